@@ -27,28 +27,28 @@ use raptormq_store::disk::Disk;
 use raptormq_store::{BitMaps, CleanOptions, Clock, Queue, Store};
 
 use crate::StartError;
-use crate::alarm::Alarm;
-use crate::budget::Budget;
-use crate::clients::Clients;
-use crate::failure::Failure;
-use crate::filter::kept::ConsumerFilters;
-use crate::groups::Groups;
-use crate::ha::{self, GroupRule, SyncRule};
-use crate::hold::Holds;
-use crate::lane::Lanes;
-use crate::locks::Locks;
-use crate::members::Members;
-use crate::offsets::Offsets;
-use crate::outer::Outer;
-use crate::persist::{Intervals, Keeper, Table};
-use crate::readers::Readers;
-use crate::request_modes::RequestModes;
-use crate::routes::Routes;
-use crate::schedule::Schedule;
+use crate::cluster::ha::{self, GroupRule, SyncRule};
+use crate::cluster::members::Members;
+use crate::cluster::registration::Outer;
+use crate::cluster::routes::Routes;
+use crate::consume::clients::Clients;
+use crate::consume::filter::kept::ConsumerFilters;
+use crate::consume::hold::Holds;
+use crate::consume::locks::Locks;
+use crate::consume::readers::Readers;
+use crate::deferred::alarm::Alarm;
+use crate::deferred::schedule::Schedule;
+use crate::deferred::transaction::Transactions;
+use crate::metadata::groups::Groups;
+use crate::metadata::offsets::Offsets;
+use crate::metadata::persist::{Intervals, Keeper, Table};
+use crate::metadata::request_modes::RequestModes;
+use crate::metadata::topics::{Topic, Topics, is_batch};
+use crate::request::budget::Budget;
+use crate::request::failure::Failure;
+use crate::request::lane::Lanes;
 use crate::start;
 use crate::stats::{Counters, History, Stats, Totals};
-use crate::topics::{Topic, Topics, is_batch};
-use crate::transaction::Transactions;
 
 /// One broker. Handlers borrow it; nothing in it is wired later.
 pub struct Broker {

@@ -11,8 +11,8 @@ use raptormq_remoting::Responder;
 use raptormq_store::disk::Disk;
 
 use crate::broker::Broker;
-use crate::dispatch::refuse_waiting;
-use crate::failure::Failure;
+use crate::request::dispatch::refuse_waiting;
+use crate::request::failure::Failure;
 use crate::start;
 
 /// Longest configuration file that is changed.

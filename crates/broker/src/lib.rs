@@ -1,54 +1,26 @@
 //! Answers every request of producers, consumers and admins over one store.
 //!
-//! The way of a request: an I/O thread's [`service`] gets it from remoting; [`dispatch`] has the one table of requests
-//! and finds its handler in [`handle`]; the handler borrows the [`Broker`] and answers at once, or at the end of the turn
-//! (a send, when the turn's messages are appended), or later (a pull that waits in [`hold`] or whose messages [`readers`]
-//! fetch from the disk, a change that [`persist`] must keep first). A refusal is a [`failure`].
+//! An I/O thread gets a [`request`] from remoting and finds its handler in [`handle`]. The handler borrows the [`Broker`]
+//! and answers at once, or at the end of the turn (a send, when the turn's messages are appended), or later (a pull that
+//! waits or whose messages come from the disk, a change that must be kept first).
 //!
-//! What the broker knows: [`topics`], [`groups`] and [`offsets`], which [`persist`] keeps on disk; [`clients`] and
-//! [`locks`], which live as long as their connections. [`filter`] says which messages a group wants, [`names`] which names
-//! are allowed, [`outer`] tells the name servers, which [`address_server`] may find, [`routes`] asks them, [`stats`] counts,
-//! [`configure`] changes settings while the broker runs. [`ha`] is the broker's part in replication, and what a [`slave`]
-//! copies beside the log. [`start`] puts it all together and takes it apart again.
+//! [`metadata`] is what the broker keeps beside the messages, [`consume`] what it knows of its consumers, [`deferred`]
+//! what it delivers later, [`cluster`] its part among other servers. [`stats`] counts, [`configure`] changes settings
+//! while the broker runs, [`start`] puts it all together and takes it apart again.
 #![forbid(unsafe_code)]
 
-mod access;
-mod address_server;
-mod alarm;
-mod attributes;
 mod broker;
-mod budget;
-mod clients;
+mod cluster;
 mod configure;
-mod deliver;
-mod dispatch;
-mod escape;
-mod failure;
-mod filter;
-mod groups;
-mod ha;
+mod consume;
+mod deferred;
 mod handle;
-mod hold;
-mod lane;
-mod locks;
-mod members;
-mod names;
-mod offsets;
-mod outer;
-mod persist;
-mod readers;
-mod reput;
-mod request_modes;
-mod routes;
-mod schedule;
-mod service;
-mod slave;
+mod metadata;
+mod request;
 mod start;
 mod stats;
-mod topics;
-mod transaction;
 
 pub use broker::Broker;
-pub use filter::sql;
-pub use persist::KeptError;
+pub use consume::filter::sql;
+pub use metadata::persist::KeptError;
 pub use start::{RunningBroker, StartError, start, start_with};

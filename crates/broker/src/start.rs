@@ -16,11 +16,14 @@ use raptormq_store::{
 use tokio::sync::oneshot;
 
 use crate::broker::Broker;
-use crate::dispatch::VIP_LISTENER;
-use crate::persist::KeptError;
-use crate::service::BrokerService;
+use crate::cluster::{address_server, ha, members, registration, routes};
+use crate::consume::{hold, readers};
+use crate::deferred::deliver;
+use crate::metadata::persist;
+use crate::metadata::persist::KeptError;
+use crate::request::dispatch::VIP_LISTENER;
+use crate::request::service::BrokerService;
 use crate::stats::SAMPLE_INTERVAL;
-use crate::{address_server, deliver, ha, hold, members, outer, persist, readers, routes};
 
 /// How far below the broker's port its VIP port is.
 const VIP_PORT_BELOW: u16 = 2;
@@ -131,8 +134,8 @@ pub fn start_with(
 ) -> Result<RunningBroker, StartError> {
     let options = server_options(&settings)?;
     // Each belongs to the thread that uses it.
-    let client = outer::client(&settings)?;
-    let master_client = outer::client(&settings)?;
+    let client = registration::client(&settings)?;
+    let master_client = registration::client(&settings)?;
     let ha_places = ha::places(&settings, options.listen[0].address.ip())?;
     let ha_port = settings.store.ha_listen_port;
     // A port that the system chooses must be known before name servers are told of it.
@@ -296,13 +299,13 @@ fn keep_house(broker: Arc<Broker>, client: Client, stop: oneshot::Receiver<()>) 
             tokio::spawn(every(ACL_INTERVAL, Arc::clone(&broker), Broker::follow_accounts));
         }
         tokio::spawn(address_server::run(Arc::clone(&broker)));
-        let registering = tokio::spawn(outer::run(Arc::clone(&broker), client.clone()));
+        let registering = tokio::spawn(registration::run(Arc::clone(&broker), client.clone()));
         tokio::spawn(members::run(Arc::clone(&broker), client.clone()));
         tokio::spawn(routes::run(Arc::clone(&broker), client.clone()));
         // The sender is dropped to stop.
         let _ = stop.await;
         registering.abort();
-        outer::unregister(&broker, &client).await;
+        registration::unregister(&broker, &client).await;
     });
 }
 

@@ -14,8 +14,8 @@ use raptormq_remoting::{Exchange, Output};
 use serde::Serialize;
 
 use crate::broker::Broker;
-use crate::dispatch::{Call, Reply};
-use crate::failure::Failure;
+use crate::request::dispatch::{Call, Reply};
+use crate::request::failure::Failure;
 
 /// The accounts; without access control there is nobody who answers.
 fn accounts(broker: &Broker, code: i32) -> Result<&PlainAcl, Failure> {

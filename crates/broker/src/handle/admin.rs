@@ -10,8 +10,8 @@ use raptormq_protocol::command::Version;
 use raptormq_protocol::header::ViewBrokerStatsDataRequestHeader;
 
 use crate::broker::Broker;
-use crate::dispatch::{Call, Reply};
-use crate::failure::Failure;
+use crate::request::dispatch::{Call, Reply};
+use crate::request::failure::Failure;
 use crate::stats::Totals;
 
 /// GET_BROKER_RUNTIME_INFO (28).

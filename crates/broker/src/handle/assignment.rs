@@ -13,12 +13,12 @@ use raptormq_protocol::json;
 use raptormq_remoting::Response;
 
 use crate::broker::Broker;
-use crate::dispatch::{Call, Reply};
-use crate::failure::Failure;
-use crate::names;
-use crate::persist::Table;
-use crate::routes::Question;
-use crate::topics::LIGHT_PREFIX;
+use crate::cluster::routes::Question;
+use crate::metadata::names;
+use crate::metadata::persist::Table;
+use crate::metadata::topics::LIGHT_PREFIX;
+use crate::request::dispatch::{Call, Reply};
+use crate::request::failure::Failure;
 
 /// The queue of a light topic.
 const LIGHT_QUEUE_ID: i32 = 0;

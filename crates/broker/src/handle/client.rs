@@ -17,12 +17,12 @@ use raptormq_protocol::heartbeat::{ConsumeType, ConsumerData, HeartbeatData};
 use raptormq_protocol::json;
 
 use crate::broker::Broker;
-use crate::clients::{Caller, Change, Member};
-use crate::dispatch::{Call, Reply};
-use crate::failure::Failure;
+use crate::consume::clients::{Caller, Change, Member};
 use crate::handle::pull;
-use crate::names;
-use crate::topics::UNIT_SUB;
+use crate::metadata::names;
+use crate::metadata::topics::UNIT_SUB;
+use crate::request::dispatch::{Call, Reply};
+use crate::request::failure::Failure;
 
 /// HEART_BEAT (34).
 ///

@@ -10,8 +10,8 @@ use raptormq_protocol::json;
 
 use crate::broker::Broker;
 use crate::configure::Change;
-use crate::dispatch::{Call, Reply};
-use crate::failure::Failure;
+use crate::request::dispatch::{Call, Reply};
+use crate::request::failure::Failure;
 
 /// GET_BROKER_CONFIG (26): every key and value, as lines of a properties file.
 pub(crate) fn get(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {

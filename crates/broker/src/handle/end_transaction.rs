@@ -15,14 +15,14 @@ use raptormq_remoting::{Exchange, Output, Responder};
 use raptormq_store::{NewMessage, PutError, PutStatus, Queue, Slot, Staging};
 
 use crate::broker::Broker;
-use crate::dispatch::{self, Call, Reply, refuse_waiting};
-use crate::failure::Failure;
-use crate::names;
-use crate::reput;
-use crate::service::Ticket;
+use crate::deferred::reput;
+use crate::deferred::transaction::End;
+use crate::deferred::transaction::check::immunity_ms;
+use crate::metadata::names;
+use crate::request::dispatch::{self, Call, Reply, refuse_waiting};
+use crate::request::failure::Failure;
+use crate::request::service::Ticket;
 use crate::stats::Counters;
-use crate::transaction::End;
-use crate::transaction::check::immunity_ms;
 
 /// An end of a transaction that is staged.
 #[derive(Clone, Copy, Debug)]

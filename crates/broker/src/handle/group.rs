@@ -9,13 +9,13 @@ use raptormq_protocol::header::{
 };
 use raptormq_protocol::json;
 
-use crate::attributes;
 use crate::broker::Broker;
-use crate::dispatch::{Call, Reply};
-use crate::failure::Failure;
 use crate::handle::topic::Page;
-use crate::names;
-use crate::persist::Table;
+use crate::metadata::attributes;
+use crate::metadata::names;
+use crate::metadata::persist::Table;
+use crate::request::dispatch::{Call, Reply};
+use crate::request::failure::Failure;
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP (200).
 pub(crate) fn create(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {

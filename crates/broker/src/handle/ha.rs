@@ -7,9 +7,9 @@ use raptormq_protocol::header::{
 use raptormq_replication::SlaveStatus;
 
 use crate::broker::Broker;
-use crate::dispatch::{Call, Reply};
-use crate::failure::Failure;
-use crate::members;
+use crate::cluster::members;
+use crate::request::dispatch::{Call, Reply};
+use crate::request::failure::Failure;
 
 /// GET_BROKER_HA_STATUS (907).
 pub(crate) fn status(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {

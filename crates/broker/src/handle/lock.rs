@@ -4,8 +4,8 @@ use raptormq_protocol::body::{LockBatchRequestBody, LockBatchResponseBody, Unloc
 use raptormq_protocol::json;
 
 use crate::broker::Broker;
-use crate::dispatch::{Call, Reply};
-use crate::failure::Failure;
+use crate::request::dispatch::{Call, Reply};
+use crate::request::failure::Failure;
 
 /// LOCK_BATCH_MQ (41).
 pub(crate) fn lock(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {

@@ -14,8 +14,8 @@ use raptormq_remoting::Output;
 use raptormq_store::{Boundary, Queue};
 
 use crate::broker::Broker;
-use crate::dispatch::{self, Call, Reply};
-use crate::failure::Failure;
+use crate::request::dispatch::{self, Call, Reply};
+use crate::request::failure::Failure;
 
 /// QUERY_CONSUMER_OFFSET (14).
 ///

@@ -16,11 +16,11 @@ use raptormq_protocol::header::{
 };
 
 use crate::broker::Broker;
-use crate::dispatch::{Call, Reply};
-use crate::failure::Failure;
 use crate::handle::offset;
-use crate::names;
-use crate::topics::{QUEUES_MAX, Topic};
+use crate::metadata::names;
+use crate::metadata::topics::{QUEUES_MAX, Topic};
+use crate::request::dispatch::{Call, Reply};
+use crate::request::failure::Failure;
 
 /// GET_CONSUME_STATS (208): of one topic, of those named, or of all that the group has offsets of.
 pub(crate) fn consume_stats(

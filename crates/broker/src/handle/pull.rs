@@ -16,17 +16,17 @@ use raptormq_remoting::{Exchange, Output, Responder};
 use raptormq_store::{Arrival, Extension, Filter, GetLimits, GetResult, GetStatus, Queue};
 
 use crate::broker::Broker;
-use crate::dispatch::{Call, Reply, refuse_waiting};
-use crate::failure::{Failure, Forbidden};
-use crate::filter::kept::ConsumerFilter;
-use crate::filter::sql::Expression;
-use crate::filter::{Subscription, TagFilter};
-use crate::hold::NotHeld;
-use crate::names;
-use crate::offsets::{Given, Progress};
-use crate::persist::Table;
+use crate::consume::filter::kept::ConsumerFilter;
+use crate::consume::filter::sql::Expression;
+use crate::consume::filter::{Subscription, TagFilter};
+use crate::consume::hold::NotHeld;
+use crate::metadata::names;
+use crate::metadata::offsets::{Given, Progress};
+use crate::metadata::persist::Table;
+use crate::metadata::topics::Topic;
+use crate::request::dispatch::{Call, Reply, refuse_waiting};
+use crate::request::failure::{Failure, Forbidden};
 use crate::stats::Counters;
-use crate::topics::Topic;
 
 /// Bits of a pull's `sysFlag`. Java: `common/sysflag/PullSysFlag.java`.
 mod pull_flag {
@@ -51,7 +51,7 @@ pub(crate) struct Pull {
     is_lite: bool,
     /// The request has brought the filter.
     has_own_filter: bool,
-    /// [`Keeper::rules`](crate::persist::Keeper::rules) by which it was allowed.
+    /// [`Keeper::rules`](crate::metadata::persist::Keeper::rules) by which it was allowed.
     rules: u64,
     topic_sys_flag: i32,
     pub(crate) group: Arc<SubscriptionGroupConfig>,

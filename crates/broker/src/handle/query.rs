@@ -19,11 +19,11 @@ use raptormq_remoting::Output;
 use raptormq_store::{Extension, Queue, Unit};
 
 use crate::broker::Broker;
-use crate::dispatch::{self, Call, Reply};
-use crate::failure::Failure;
-use crate::filter::kept::ConsumerFilter;
-use crate::filter::{Subscription, bloom};
+use crate::consume::filter::kept::ConsumerFilter;
+use crate::consume::filter::{Subscription, bloom};
 use crate::handle::offset;
+use crate::request::dispatch::{self, Call, Reply};
+use crate::request::failure::Failure;
 
 /// Most units that one answer has.
 const UNITS_MAX: usize = 1 << 15;

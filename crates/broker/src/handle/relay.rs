@@ -14,10 +14,10 @@ use raptormq_remoting::{CallError, Request, Responder};
 use tokio::sync::oneshot;
 
 use crate::broker::Broker;
-use crate::clients::Member;
-use crate::dispatch::{Call, Reply, refuse_waiting};
-use crate::failure::Failure;
-use crate::lane::Place;
+use crate::consume::clients::Member;
+use crate::request::dispatch::{Call, Reply, refuse_waiting};
+use crate::request::failure::Failure;
+use crate::request::lane::Place;
 
 /// How long a client has to answer. Java: `Broker2Client.callClient`.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -17,9 +17,9 @@ use raptormq_store::{NewMessage, PutStatus, Slot, Staging};
 use super::send::answer::write_fields;
 use super::send::{Send, check};
 use crate::broker::Broker;
-use crate::dispatch::{Call, Reply};
-use crate::failure::Failure;
-use crate::service::Ticket;
+use crate::request::dispatch::{Call, Reply};
+use crate::request::failure::Failure;
+use crate::request::service::Ticket;
 
 /// How long the waiting client has to take a reply. Java: `Broker2Client.callClient`.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(10);

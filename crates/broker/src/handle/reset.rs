@@ -16,12 +16,13 @@ use raptormq_remoting::{Request, Response};
 use raptormq_store::Boundary;
 
 use crate::broker::Broker;
-use crate::clients::Member;
-use crate::dispatch::{Call, Reply};
-use crate::failure::Failure;
+use crate::consume::clients::Member;
+use crate::consume::hold;
 use crate::handle::offset;
-use crate::topics::{QUEUES_MAX, Topic};
-use crate::{hold, names};
+use crate::metadata::names;
+use crate::metadata::topics::{QUEUES_MAX, Topic};
+use crate::request::dispatch::{Call, Reply};
+use crate::request::failure::Failure;
 
 /// How long a client has to say what it holds. Java: `Broker2Client.getConsumeStatus`.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);

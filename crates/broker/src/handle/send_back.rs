@@ -14,13 +14,13 @@ use raptormq_remoting::{Exchange, Output, Responder};
 use raptormq_store::{NewMessage, PutError, PutStatus, Queue, Slot, Staging};
 
 use crate::broker::Broker;
-use crate::dispatch::{self, Call, Reply};
-use crate::failure::Failure;
-use crate::names;
-use crate::reput;
-use crate::service::Ticket;
+use crate::deferred::reput;
+use crate::metadata::names;
+use crate::metadata::topics::UNIT_SUB;
+use crate::request::dispatch::{self, Call, Reply};
+use crate::request::failure::Failure;
+use crate::request::service::Ticket;
 use crate::stats::Counters;
-use crate::topics::UNIT_SUB;
 
 /// The level of a message's first retry.
 const FIRST_LEVEL: i32 = 3;

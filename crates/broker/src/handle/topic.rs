@@ -14,14 +14,14 @@ use raptormq_protocol::header::{
 };
 use raptormq_protocol::json;
 
-use crate::attributes::{self, Changes, MESSAGE_TYPE};
 use crate::broker::Broker;
-use crate::dispatch::{Call, Reply};
-use crate::failure::Failure;
 use crate::handle::offset;
-use crate::names;
-use crate::persist::Table;
-use crate::topics::{QUEUES_MAX, Topic};
+use crate::metadata::attributes::{self, Changes, MESSAGE_TYPE};
+use crate::metadata::names;
+use crate::metadata::persist::Table;
+use crate::metadata::topics::{QUEUES_MAX, Topic};
+use crate::request::dispatch::{Call, Reply};
+use crate::request::failure::Failure;
 
 /// UPDATE_AND_CREATE_TOPIC (17).
 pub(crate) fn create(

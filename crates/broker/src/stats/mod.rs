@@ -20,7 +20,7 @@ use raptormq_protocol::body::BrokerStatsData;
 use raptormq_store::{Puts, Queue};
 
 use crate::broker::Broker;
-use crate::offsets::Reads;
+use crate::metadata::offsets::Reads;
 
 pub(crate) use put_times::PutTimes;
 use samples::Samples;

@@ -10,7 +10,7 @@ use smol_str::SmolStr;
 use super::series::{Count, Series};
 use super::{ALL_QUEUES, Subject, count_of_puts, count_of_reads};
 use crate::broker::Broker;
-use crate::offsets::Given;
+use crate::metadata::offsets::Given;
 
 /// How often what is no longer needed is dropped: every ten minutes.
 const TIDY_TICKS: u64 = 60;

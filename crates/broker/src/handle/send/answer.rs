@@ -11,9 +11,9 @@ use raptormq_store::{PutStatus, Slot, Staging};
 
 use super::later::{Flush, Held, Later};
 use crate::broker::Broker;
-use crate::dispatch;
-use crate::failure::Failure;
-use crate::ha::{self, SyncRule};
+use crate::cluster::ha::{self, SyncRule};
+use crate::request::dispatch;
+use crate::request::failure::Failure;
 use crate::stats::Counters;
 
 /// A send whose message is staged.

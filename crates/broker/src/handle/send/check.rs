@@ -11,11 +11,11 @@ use raptormq_store::PutError;
 use super::Send;
 use super::given::Given;
 use crate::broker::Broker;
-use crate::dispatch::Call;
-use crate::failure::Failure;
-use crate::names;
+use crate::metadata::names;
+use crate::metadata::topics::{Topic, UNIT, UNIT_SUB, Wanted};
+use crate::request::dispatch::Call;
+use crate::request::failure::Failure;
 use crate::stats::Counters;
-use crate::topics::{Topic, UNIT, UNIT_SUB, Wanted};
 
 /// The attribute of a topic whose messages must have keys.
 const CLEANUP_POLICY: &str = "cleanup.policy";

@@ -16,9 +16,9 @@ use tokio::time::Instant;
 
 use super::answer::write_sent;
 use crate::broker::Broker;
-use crate::ha::{self, SyncRule};
-use crate::lane::Place;
-use crate::persist::Table;
+use crate::cluster::ha::{self, SyncRule};
+use crate::metadata::persist::Table;
+use crate::request::lane::Place;
 
 /// A send that is answered after its turn.
 pub(super) struct Later {

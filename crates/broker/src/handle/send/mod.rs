@@ -24,11 +24,11 @@ use self::answer::SendTicket;
 use self::check::Target;
 use self::given::Given;
 use crate::broker::Broker;
-use crate::dispatch::{Call, Reply};
-use crate::failure::Failure;
-use crate::ha;
-use crate::service::Ticket;
-use crate::transaction::Transactions;
+use crate::cluster::ha;
+use crate::deferred::transaction::Transactions;
+use crate::request::dispatch::{Call, Reply};
+use crate::request::failure::Failure;
+use crate::request::service::Ticket;
 
 /// A send in the form that all its codes have in common.
 #[derive(Clone, Copy, Debug)]

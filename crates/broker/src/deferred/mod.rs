@@ -1,0 +1,9 @@
+//! Messages that wait before they reach their queue: delayed ones and retries ([`schedule`]), half messages
+//! ([`transaction`]). The thread of [`deliver`] sleeps on an [`alarm`] and stores them again ([`reput`]).
+//! May use `Broker`, `metadata`, `consume` and `request`; parses no request.
+
+pub(crate) mod alarm;
+pub(crate) mod deliver;
+pub(crate) mod reput;
+pub(crate) mod schedule;
+pub(crate) mod transaction;

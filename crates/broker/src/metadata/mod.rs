@@ -1,0 +1,11 @@
+//! What the broker keeps in `store/config`: [`topics`], [`groups`], [`offsets`] and [`request_modes`].
+//! [`names`] and [`attributes`] say what is allowed in them, [`persist`] reads and writes the files.
+//! Of the rest of the crate it may use only `request::failure`.
+
+pub(crate) mod attributes;
+pub(crate) mod groups;
+pub(crate) mod names;
+pub(crate) mod offsets;
+pub(crate) mod persist;
+pub(crate) mod request_modes;
+pub(crate) mod topics;

@@ -1,0 +1,10 @@
+//! The way of a request: [`service`] gets it from remoting, [`dispatch`] finds its handler, [`access`] checks its rights.
+//! [`lane`] and [`budget`] bound what waits; a refusal is a [`failure`].
+//! [`service`] and [`dispatch`] may use every other folder; [`failure`], [`lane`] and [`budget`] are used by them.
+
+pub(crate) mod access;
+pub(crate) mod budget;
+pub(crate) mod dispatch;
+pub(crate) mod failure;
+pub(crate) mod lane;
+pub(crate) mod service;
