@@ -74,7 +74,7 @@ config! {
         /// Refuse transactional messages.
         pub reject_transaction_message: bool = "rejectTransactionMessage" => false, important, dynamic;
         /// Resolve the host names of namesrvAddr again at every update, and use every address that they have.
-        pub fetch_name_srv_addr_by_dns_lookup: bool = "fetchNameSrvAddrByDnsLookup" => false, important, dynamic, no_effect;
+        pub fetch_name_srv_addr_by_dns_lookup: bool = "fetchNameSrvAddrByDnsLookup" => false, important, dynamic;
         /// Ask an HTTP address server (rmqAddressServerDomain) for the name servers, where namesrvAddr names none.
         pub fetch_namesrv_addr_by_address_server: bool = "fetchNamesrvAddrByAddressServer" => false, important, dynamic;
         /// Sends whose answers wait for the disk, for slaves or for name servers; while there are so many, further ones are refused. Also messages given back that wait for a thread.
@@ -372,7 +372,7 @@ config! {
         /// Let one topic hold messages of different types.
         pub enable_mixed_message_type: bool = "enableMixedMessageType" => false, dynamic;
         /// Register topics in several parts.
-        pub enable_split_registration: bool = "enableSplitRegistration" => false, dynamic, no_effect;
+        pub enable_split_registration: bool = "enableSplitRegistration" => false, dynamic;
         /// Unacknowledged messages of a queue above which pops wait.
         pub pop_inflight_message_threshold: u64 = "popInflightMessageThreshold" => 10_000, dynamic, no_effect;
         /// Apply popInflightMessageThreshold.
@@ -384,7 +384,7 @@ config! {
         /// Groups from which they are logged.
         pub print_channel_groups_min_num: u32 = "printChannelGroupsMinNum" => 5, no_effect;
         /// Topics in one part of a registration.
-        pub split_registration_size: u32 = "splitRegistrationSize" => 800, dynamic, no_effect;
+        pub split_registration_size: u32 = "splitRegistrationSize" => 800, dynamic;
         /// Keys that are never changed over the wire, separated by semicolons.
         pub config_black_list: String = "configBlackList" => "configBlackList;brokerConfigPath", fixed;
         /// Drop a checkpoint that was written too often.

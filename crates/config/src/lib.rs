@@ -21,6 +21,7 @@ mod properties;
 mod server;
 mod settings;
 mod store;
+mod system;
 mod tls;
 mod value;
 
@@ -35,5 +36,9 @@ pub use properties::{Entry, Properties};
 pub use server::ServerConfig;
 pub use settings::{BrokerSettings, NamesrvSettings, Remarks};
 pub use store::{BrokerRole, FlushDiskType, StoreConfig};
+pub use system::SystemConfig;
 pub use tls::{TlsClientAuth, TlsConfig, TlsMode};
 pub use value::Value;
+
+/// The `tracing` target of what whoever starts a role must see: the binary writes such events to stderr as well as to the log.
+pub const TERMINAL: &str = "terminal";

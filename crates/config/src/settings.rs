@@ -8,8 +8,8 @@ use crate::key::{AnyFamily, Family, Key};
 use crate::properties::{Entry, Properties};
 use crate::store::BrokerRole;
 use crate::{
-    AuthConfig, BrokerConfig, ClientNetConfig, Environment, NamesrvConfig, ServerConfig, StoreConfig, TlsConfig,
-    TlsMode,
+    AuthConfig, BrokerConfig, ClientNetConfig, Environment, NamesrvConfig, ServerConfig, StoreConfig, SystemConfig,
+    TlsConfig, TlsMode,
 };
 
 /// Spellings that are still found in files, and what they are called now. As in RocketMQ they have no effect.
@@ -51,6 +51,8 @@ pub struct BrokerSettings {
     pub tls: TlsConfig,
     /// Who may do what.
     pub auth: AuthConfig,
+    /// What system properties may say as well as the file.
+    pub system: SystemConfig,
     /// The file says how many replicas must have a message (`inSyncReplicas`).
     pub is_in_sync_replicas_set: bool,
     environment: Environment,
@@ -66,6 +68,7 @@ impl BrokerSettings {
             store: StoreConfig::new(environment),
             tls: TlsConfig::new(environment),
             auth: AuthConfig::new(environment),
+            system: SystemConfig::new(environment),
             is_in_sync_replicas_set: false,
             environment: environment.clone(),
         }
@@ -205,8 +208,16 @@ impl BrokerSettings {
         Ok(changed)
     }
 
-    fn families_mut(&mut self) -> [&mut dyn AnyFamily; 6] {
-        [&mut self.broker, &mut self.server, &mut self.client, &mut self.store, &mut self.tls, &mut self.auth]
+    fn families_mut(&mut self) -> [&mut dyn AnyFamily; 7] {
+        [
+            &mut self.broker,
+            &mut self.server,
+            &mut self.client,
+            &mut self.store,
+            &mut self.tls,
+            &mut self.auth,
+            &mut self.system,
+        ]
     }
 }
 
