@@ -237,7 +237,7 @@ impl Arguments {
     pub(crate) fn moment(&self, key: &str) -> Result<Option<i64>> {
         self.get(key)
             .map(|text| {
-                crate::text::moment(text).ok_or_else(|| {
+                crate::output::text::moment(text).ok_or_else(|| {
                     Failure::argument(format!(
                         "-{key} {text}: a time is expected, in milliseconds since 1970 or as yyyy-MM-dd#HH:mm:ss:SSS"
                     ))

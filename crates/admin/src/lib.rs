@@ -10,44 +10,21 @@
 
 #![forbid(unsafe_code)]
 
-mod absent;
-mod broker;
+mod cli;
 mod cluster;
 mod command;
 mod commands;
 pub mod commons_cli;
-mod completions;
-mod connection;
-mod consumer_info;
-mod credentials;
-mod dump;
-#[cfg(test)]
-mod every_command;
-mod export;
 mod failure;
-mod file;
-mod group;
-mod ha;
-mod lists;
-mod manual;
-mod message;
-mod name_server;
-mod offset;
-mod pretty;
-mod print_messages;
-mod progress;
-mod reference;
-mod send;
+mod output;
 mod session;
-mod start;
-mod stats;
-mod targets;
-mod text;
-mod topic;
-mod trace;
-mod track;
 
-pub use self::completions::{Shell, completions};
-pub use self::manual::manual;
-pub use self::reference::{absent_commands, reference, working_commands};
-pub use self::start::{Invocation, Style, run, run_on};
+// Compiled with the crate: it makes its command lines from the declarations, which are private.
+#[cfg(test)]
+#[path = "../tests/unit/every_command.rs"]
+mod every_command;
+
+pub use self::cli::completions::{Shell, completions};
+pub use self::cli::manual::manual;
+pub use self::cli::reference::{absent_commands, reference, working_commands};
+pub use self::cli::start::{Invocation, Style, run, run_on};

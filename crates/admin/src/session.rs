@@ -216,7 +216,7 @@ impl<'o> Session<'o> {
     pub(crate) fn report(&self, text: &str) {
         let mut streams = self.streams.borrow_mut();
         // Nobody to tell when even that cannot be printed.
-        self.progress.suspend(|| drop(writeln!(streams.errors, "{} {text}", crate::stats::stamp())));
+        self.progress.suspend(|| drop(writeln!(streams.errors, "{} {text}", crate::commands::stats::stamp())));
     }
 
     /// Whether something was complained about.

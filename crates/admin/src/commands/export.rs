@@ -9,15 +9,15 @@ use raptormq_protocol::json;
 use raptormq_protocol::route::BrokerData;
 use serde::{Serialize, Serializer};
 
+use crate::cluster::targets::{self, MASTER_ID};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::connection;
+use crate::commands::connection;
+use crate::commands::stats;
+use crate::commands::topic::{DLQ_PREFIX, RETRY_PREFIX};
 use crate::failure::{Failure, Result};
-use crate::file;
+use crate::output::file;
+use crate::output::text;
 use crate::session::{Session, line, print};
-use crate::stats;
-use crate::targets::{self, MASTER_ID};
-use crate::text;
-use crate::topic::{DLQ_PREFIX, RETRY_PREFIX};
 
 /// Where files are written unless another folder is named.
 const FOLDER: &str = "/tmp/rocketmq/export";

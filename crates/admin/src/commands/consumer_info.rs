@@ -7,10 +7,10 @@ use raptormq_protocol::body::{ConsumerRunningInfo, ProcessQueueInfo};
 use raptormq_protocol::hash::sort_as_java_map;
 
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::connection;
+use crate::commands::connection;
 use crate::failure::{Failure, Result};
+use crate::output::text::{self, front};
 use crate::session::{Session, line, print, record};
-use crate::text::{self, front};
 
 /// Property of a consumer that says whether messages are pushed to it. Java: `ConsumerRunningInfo.PROP_CONSUME_TYPE`.
 const CONSUME_TYPE: &str = "PROP_CONSUME_TYPE";

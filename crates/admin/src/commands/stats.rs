@@ -11,15 +11,15 @@ use raptormq_client::{ConsumeFrom, PullFrom};
 use raptormq_protocol::body::{BrokerStatsData, MessageQueue, OffsetWrapper};
 use raptormq_protocol::route::TopicRouteData;
 
+use crate::cluster::targets::MASTER_ID;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::connection;
+use crate::commands::connection;
+use crate::commands::message::TOOLS_GROUP;
+use crate::commands::progress;
+use crate::commands::topic::{self, DLQ_PREFIX, RETRY_PREFIX};
 use crate::failure::{Failure, Result};
-use crate::message::TOOLS_GROUP;
-use crate::progress;
+use crate::output::text::{self, front};
 use crate::session::{ASKED_AT_ONCE, Session, line, record};
-use crate::targets::MASTER_ID;
-use crate::text::{self, front};
-use crate::topic::{self, DLQ_PREFIX, RETRY_PREFIX};
 
 /// The statistic of messages put into a topic.
 const PUT_NUMS: &str = "TOPIC_PUT_NUMS";
@@ -298,7 +298,7 @@ async fn report_lag(
 
 /// When the last message of a queue was stored, ms since 1970.
 async fn newest(session: &Session<'_>, queue: &MessageQueue, end: i64) -> Option<i64> {
-    let address = crate::message::address_of(session, &queue.topic, &queue.broker_name).await.ok()?;
+    let address = crate::commands::message::address_of(session, &queue.topic, &queue.broker_name).await.ok()?;
     let from = PullFrom { queue, group: TOOLS_GROUP, expression: "*", offset: end - 1, messages_max: 1 };
     let pulled = session.admin.pull(&address, from).await.ok()?;
     pulled.messages.first().map(|message| message.store_timestamp_ms)

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use raptormq_protocol::route::ClusterInfo;
 
+use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::Result;
+use crate::output::text;
 use crate::session::{Session, line, record};
-use crate::targets;
-use crate::text;
 
 pub(crate) const LIST: Command = Command {
     name: "clusterList",

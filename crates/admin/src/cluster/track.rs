@@ -7,11 +7,11 @@ use raptormq_protocol::body::ConsumerConnection;
 use raptormq_protocol::heartbeat::{ConsumeType, MessageModel};
 use raptormq_protocol::message::MessageExt;
 
-use crate::connection;
+use crate::commands::connection;
+use crate::commands::progress;
+use crate::commands::topic;
 use crate::failure::Result;
-use crate::progress;
 use crate::session::Session;
-use crate::topic;
 
 /// A group and a message.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::broker::{check_keys, check_values, naming_key};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
+use crate::commands::broker::{check_keys, check_values, naming_key};
 use crate::failure::{Failure, Result};
 use crate::session::{Session, line, record};
 

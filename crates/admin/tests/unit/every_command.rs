@@ -12,11 +12,11 @@ use raptormq_protocol::header::RegisterBrokerRequestHeader;
 use raptormq_remoting::Request;
 use raptormq_testkit::{Cluster, Peer};
 
+use crate::cli::start::{CLEAR, Ending, Extras, Invocation, Style, run_on, run_with, status};
 use crate::command::{Command, DRY_RUN, Extra, JSON, NUMBER, Run, TIME, WATCH};
 use crate::commands;
 use crate::commons_cli::{Known, Need};
 use crate::session::Streams;
-use crate::start::{CLEAR, Ending, Extras, Invocation, Style, run_on, run_with, status};
 
 /// An address where nobody listens.
 const NOBODY: &str = "127.0.0.1:1";
@@ -180,7 +180,7 @@ impl Place {
         let folder = tempfile::tempdir().unwrap();
         let list = r#"[{"topicName":"Orders","groupName":"readers"}]"#;
         std::fs::write(folder.path().join("list.json"), list).unwrap();
-        std::fs::write(folder.path().join("records"), crate::dump::tests::record()).unwrap();
+        std::fs::write(folder.path().join("records"), crate::commands::dump::tests::record()).unwrap();
         Place { namesrv: namesrv.to_owned(), broker: broker.to_owned(), folder }
     }
 

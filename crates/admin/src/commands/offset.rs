@@ -7,13 +7,13 @@ use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::header::ResetOffsetRequestHeader;
 use raptormq_protocol::route::TopicRouteData;
 
+use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
+use crate::commands::progress;
+use crate::commands::topic::RETRY_PREFIX;
 use crate::failure::{Failure, Result};
-use crate::progress;
+use crate::output::text::{self, front};
 use crate::session::{Session, line, print, record};
-use crate::targets;
-use crate::text::{self, front};
-use crate::topic::RETRY_PREFIX;
 
 const GROUP: Opt = Opt::value("g", "group", "Name of the consumer group").required();
 const TOPIC: Opt = Opt::value("t", "topic", "Name of the topic").required();

@@ -4,11 +4,11 @@ use raptormq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use raptormq_protocol::json;
 use serde::de::DeserializeOwned;
 
+use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::commons_cli;
 use crate::failure::{Failure, Result};
 use crate::session::{Session, line, print};
-use crate::targets;
 
 const BROKER: Opt = Opt::value("b", "brokerAddr", "Only this broker, host:port").one_of();
 const CLUSTER: Opt = Opt::value("c", "clusterName", "All masters of this cluster").one_of();

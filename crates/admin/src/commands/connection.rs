@@ -3,12 +3,12 @@
 use raptormq_client::ResponseCode;
 use raptormq_protocol::body::{Connection, ConsumerConnection, ConsumerRunningInfo};
 
+use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
+use crate::commands::topic::RETRY_PREFIX;
 use crate::failure::{Failure, Result};
+use crate::output::text;
 use crate::session::{Session, line, record};
-use crate::targets;
-use crate::text;
-use crate::topic::RETRY_PREFIX;
 
 pub(crate) const PRODUCERS: Command = Command {
     name: "producerConnection",

@@ -8,13 +8,13 @@ use raptormq_protocol::hash::sort_as_java_map;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::properties::name;
 
+use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
+use crate::commands::message::address_of;
+use crate::commands::trace;
 use crate::failure::{Failure, Result};
-use crate::message::address_of;
+use crate::output::text;
 use crate::session::{Session, line, print, record};
-use crate::targets;
-use crate::text;
-use crate::trace;
 
 const TOPIC: Opt = Opt::value("t", "topic", "Name of the topic").required();
 const AMOUNT: Opt = Opt::number("a", "amount", "Messages to send, 100 unless given");

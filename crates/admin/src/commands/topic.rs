@@ -8,12 +8,12 @@ use raptormq_protocol::hash::sort_as_java_map;
 use raptormq_protocol::json;
 use raptormq_protocol::route::{ClusterInfo, TopicRouteData};
 
+use crate::cluster::targets::{self, MASTER_ID};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
-use crate::pretty;
+use crate::output::pretty;
+use crate::output::text::{self, front};
 use crate::session::{Session, line, print, record};
-use crate::targets::{self, MASTER_ID};
-use crate::text::{self, front};
 
 /// Namespace of the settings of globally ordered topics. Java: `NamesrvUtil.NAMESPACE_ORDER_TOPIC_CONFIG`.
 const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";

@@ -1,10 +1,26 @@
 //! All commands, in the original's order. Java: `MQAdminStartup.initCommand`.
 
+pub(crate) mod absent;
+pub(crate) mod broker;
+pub(crate) mod cluster;
+pub(crate) mod connection;
+pub(crate) mod consumer_info;
+pub(crate) mod dump;
+pub(crate) mod export;
+pub(crate) mod group;
+pub(crate) mod ha;
+pub(crate) mod lists;
+pub(crate) mod message;
+pub(crate) mod name_server;
+pub(crate) mod offset;
+pub(crate) mod print_messages;
+pub(crate) mod progress;
+pub(crate) mod send;
+pub(crate) mod stats;
+pub(crate) mod topic;
+pub(crate) mod trace;
+
 use crate::command::Command;
-use crate::{
-    absent, broker, cluster, connection, consumer_info, dump, export, group, ha, lists, message, name_server, offset,
-    print_messages, progress, send, stats, topic, trace,
-};
 
 /// Every command that there is.
 pub(crate) fn all() -> impl Iterator<Item = &'static Command> {
@@ -120,7 +136,7 @@ mod tests {
     use crate::commons_cli::Need;
 
     /// Commands and their options as a live 5.3.3 has them.
-    const RECORDED: &str = include_str!("../../../golden/mqadmin/options.tsv");
+    const RECORDED: &str = include_str!("../../../../golden/mqadmin/options.tsv");
 
     #[test]
     fn names_letters_and_needs_are_the_originals() {

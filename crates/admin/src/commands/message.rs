@@ -12,15 +12,15 @@ use raptormq_protocol::json;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::id::OffsetMessageId;
 
+use crate::cluster::targets;
+use crate::cluster::track;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::connection;
-use crate::consumer_info;
+use crate::commands::connection;
+use crate::commands::consumer_info;
 use crate::failure::{Failure, Result};
-use crate::file;
+use crate::output::file;
+use crate::output::text;
 use crate::session::{Session, line, print, record};
-use crate::targets;
-use crate::text;
-use crate::track;
 
 /// The group that tools read as; every broker has it. Java: `MixAll.TOOLS_CONSUMER_GROUP`.
 pub(crate) const TOOLS_GROUP: &str = "TOOLS_CONSUMER";
@@ -394,7 +394,7 @@ const RESEND_GROUP: &str = "ReSendMsgById";
 
 async fn send_again(session: &Session<'_>, message: &MessageExt, id: &str) -> Result<()> {
     print!(session, "prepare resend msg. originalMsgId={id}");
-    let receipt = crate::send::copy(session, RESEND_GROUP, message).await?;
+    let receipt = crate::commands::send::copy(session, RESEND_GROUP, message).await?;
     record!(session, "originalMsgId": id, "msgId": receipt.message_id, "status": receipt.status.to_string());
     print!(session, "{receipt}");
     Ok(())

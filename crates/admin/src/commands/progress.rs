@@ -10,13 +10,13 @@ use raptormq_protocol::body::{ConsumeStats, ConsumerConnection, MessageQueue, Of
 use raptormq_protocol::heartbeat::ConsumeType;
 use raptormq_protocol::route::TopicRouteData;
 
+use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::connection;
+use crate::commands::connection;
+use crate::commands::topic::RETRY_PREFIX;
 use crate::failure::{Failure, Result};
+use crate::output::text::{self, front};
 use crate::session::{ASKED_AT_ONCE, Session, line, record};
-use crate::targets;
-use crate::text::{self, front};
-use crate::topic::RETRY_PREFIX;
 
 pub(crate) const COMMAND: Command = Command {
     name: "consumerProgress",

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use raptormq_client::Client;
 
+use crate::cli::completions::{Shell, completions};
+use crate::cli::credentials;
+use crate::cli::manual::manual;
 use crate::command::{Arguments, By, Command, DRY_RUN, JSON, Run, STRICT, WATCH};
 use crate::commands;
 use crate::commons_cli::{self, OptionError};
-use crate::completions::{Shell, completions};
-use crate::credentials;
 use crate::failure::{Failure, Result};
-use crate::manual::manual;
 use crate::session::{Output, Session, Streams, coloured};
 
 /// As which program it was called: that decides about the exit status.
@@ -446,7 +446,7 @@ mod tests {
     }
 
     /// Command lines, and what a live 5.3.3 makes of them.
-    const RECORDED: &str = include_str!("../../../golden/vectors/mqadmin.json");
+    const RECORDED: &str = include_str!("../../../../golden/vectors/mqadmin.json");
 
     /// A record: the options that were read, or how it ended.
     #[derive(serde::Deserialize)]

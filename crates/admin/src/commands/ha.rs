@@ -2,11 +2,11 @@
 
 use raptormq_protocol::body::{HAClientRuntimeInfo, HARuntimeInfo};
 
+use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
+use crate::output::text;
 use crate::session::{Session, line, record};
-use crate::targets;
-use crate::text;
 
 /// Seconds between two times when none are given.
 const INTERVAL_S: u64 = 3;

@@ -8,10 +8,10 @@ use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::message::MessageExt;
 
 use crate::command::{Arguments, Command, Kind, Opt, Run};
+use crate::commands::message::{TOOLS_GROUP, address_of, charset, fields_of, shown_id};
 use crate::failure::{Failure, Result};
-use crate::message::{TOOLS_GROUP, address_of, charset, fields_of, shown_id};
+use crate::output::text;
 use crate::session::{Session, line, print, record};
-use crate::text;
 
 /// Messages that one pull may bring.
 const PULL_BATCH: i32 = 32;

@@ -6,12 +6,12 @@ use raptormq_protocol::body::{
 use raptormq_protocol::hash::sort_as_java_map;
 use raptormq_protocol::json;
 
+use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
+use crate::commands::topic::{self, DLQ_PREFIX, RETRY_PREFIX};
 use crate::failure::{Failure, Result};
+use crate::output::text;
 use crate::session::{Session, line, print, record};
-use crate::targets;
-use crate::text;
-use crate::topic::{self, DLQ_PREFIX, RETRY_PREFIX};
 
 const GROUP: Opt = Opt::value("g", "groupName", "Name of the group").required();
 const BROKER: Opt = Opt::value("b", "brokerAddr", "Only this broker, host:port");

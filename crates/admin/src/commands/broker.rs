@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use raptormq_client::{Admin, ResponseCode};
 
+use crate::cluster::targets::{self, MASTER_ID};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
+use crate::output::text::{self, front};
 use crate::session::{Session, line, print, record};
-use crate::targets::{self, MASTER_ID};
-use crate::text::{self, front};
 
 const BROKER: Opt = Opt::value("b", "brokerAddr", "The broker, host:port");
 const CLUSTER: Opt = Opt::value("c", "clusterName", "All brokers of this cluster");

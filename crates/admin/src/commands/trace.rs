@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use raptormq_protocol::message::MessageExt;
 
 use crate::command::{Arguments, Command, Kind, Opt, Run};
+use crate::commands::message::{Query, query_all};
 use crate::failure::{Failure, Result};
-use crate::message::{Query, query_all};
+use crate::output::text;
 use crate::session::{Session, line, record};
-use crate::text;
 
 /// The topic of traces unless another one is named.
 pub(crate) const TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";

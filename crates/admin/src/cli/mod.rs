@@ -1,0 +1,9 @@
+//! The command line: from its words to a command and back to an exit status; completions, manual page and reference.
+//!
+//! It may use everything else in the crate, and nothing else uses it.
+
+pub(crate) mod completions;
+mod credentials;
+pub(crate) mod manual;
+pub(crate) mod reference;
+pub(crate) mod start;
