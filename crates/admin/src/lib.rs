@@ -1,9 +1,8 @@
 //! `mqadmin`: RocketMQ's administration from the command line, with the original's commands, options and output.
 //!
-//! A command is declared once, in the module of its family (`topic`, `group`, `broker`, `cluster`, `message`,
-//! `name_server`, …): name, options, what it does, the function that runs it. [`commands`] puts them in the original's
-//! order. [`run`] finds the command, [`commons_cli`] reads its options as the original's parser does, and the function
-//! asks the cluster through [`raptormq_client::Admin`] and prints.
+//! A command is declared once, in `commands`: name, options, what it does, the function that runs it. [`run`], in `cli`,
+//! finds the command, and [`commons_cli`] reads its options as the original's parser does. The function gets a `session`,
+//! asks the servers through [`raptormq_client::Admin`] and `cluster`, and prints with the help of `output`.
 //!
 //! Standard output is the original's, column by column, because people's scripts read it. Standard error is one line:
 //! what failed, where, and what to do.
@@ -16,6 +15,7 @@ mod command;
 mod commands;
 pub mod commons_cli;
 mod failure;
+mod names;
 mod output;
 mod session;
 

@@ -11,6 +11,7 @@ use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 use crate::failure::{Failure, Result};
+use crate::output::text;
 
 /// Topics or groups that a command over all of them asks for at the same time, and holds the answers of until those before
 /// them are printed.
@@ -216,7 +217,7 @@ impl<'o> Session<'o> {
     pub(crate) fn report(&self, text: &str) {
         let mut streams = self.streams.borrow_mut();
         // Nobody to tell when even that cannot be printed.
-        self.progress.suspend(|| drop(writeln!(streams.errors, "{} {text}", crate::commands::stats::stamp())));
+        self.progress.suspend(|| drop(writeln!(streams.errors, "{} {text}", text::stamp())));
     }
 
     /// Whether something was complained about.

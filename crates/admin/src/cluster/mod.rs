@@ -2,5 +2,10 @@
 //!
 //! It uses the session and `output`, and knows no command.
 
+pub(crate) mod consumers;
+pub(crate) mod lag;
+pub(crate) mod messages;
+pub(crate) mod settings;
 pub(crate) mod targets;
 pub(crate) mod track;
+pub(crate) mod traffic;

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use raptormq_client::ErrorKind;
+use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::route::{BrokerData, TopicRouteData};
 
 use crate::failure::{Failure, Result};
+use crate::output::text;
 use crate::session::{Session, print};
 
 /// Id of a broker group's master.
@@ -84,4 +86,29 @@ pub(crate) fn any_member(group: &BrokerData) -> Option<&str> {
 pub(crate) fn brokers(route: &TopicRouteData) -> Vec<(&str, &str)> {
     let brokers = route.broker_datas.iter();
     brokers.filter_map(|group| Some((group.broker_name.as_str(), any_member(group)?))).collect()
+}
+
+/// The address of a broker that has a topic, by its name.
+pub(crate) async fn address_of(session: &Session<'_>, topic: &str, broker_name: &str) -> Result<String> {
+    let route = session.admin.topic_route(topic).await?;
+    let found = brokers(&route).into_iter().find(|(name, _)| *name == broker_name);
+    let unknown = || {
+        let names: Vec<_> = route.broker_datas.iter().map(|group| group.broker_name.as_str()).collect();
+        Failure::argument(format!("topic {topic} is not on a broker {broker_name}; it is on {}", names.join(", ")))
+    };
+    Ok(found.ok_or_else(unknown)?.1.to_owned())
+}
+
+/// A queue of a topic, another one each time; of one broker, if it is named.
+pub(crate) async fn any_queue(
+    session: &Session<'_>,
+    topic: &str,
+    broker_name: Option<&str>,
+) -> Result<(MessageQueue, String)> {
+    let mut queues = session.admin.publish_queues(topic).await?;
+    queues.retain(|(queue, _)| broker_name.is_none_or(|name| queue.broker_name == name));
+    let place = broker_name.map_or_else(String::new, |name| format!(" on broker {name}"));
+    let none = || Failure::argument(format!("topic {topic} has no queue to send to{place}"));
+    let at = (text::now_ms() as usize).checked_rem(queues.len()).ok_or_else(none)?;
+    Ok(queues.swap_remove(at))
 }

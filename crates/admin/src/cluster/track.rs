@@ -7,9 +7,8 @@ use raptormq_protocol::body::ConsumerConnection;
 use raptormq_protocol::heartbeat::{ConsumeType, MessageModel};
 use raptormq_protocol::message::MessageExt;
 
-use crate::commands::connection;
-use crate::commands::progress;
-use crate::commands::topic;
+use crate::cluster::consumers;
+use crate::cluster::lag;
 use crate::failure::Result;
 use crate::session::Session;
 
@@ -66,7 +65,7 @@ impl fmt::Display for Track {
 pub(crate) async fn of(session: &Session<'_>, message: &MessageExt) -> Result<Vec<Track>> {
     let route = session.admin.topic_route(&message.topic).await?;
     let mut tracks = Vec::new();
-    for group in topic::groups_of(session, &route, &message.topic).await? {
+    for group in consumers::groups_of(session, &route, &message.topic).await? {
         let (kind, problem) = kind(session, message, &group).await;
         tracks.push(Track { group, kind, problem });
     }
@@ -74,7 +73,7 @@ pub(crate) async fn of(session: &Session<'_>, message: &MessageExt) -> Result<Ve
 }
 
 async fn kind(session: &Session<'_>, message: &MessageExt, group: &str) -> (Kind, Option<String>) {
-    let address = match connection::broker_of_group(session, group).await {
+    let address = match consumers::broker_of_group(session, group).await {
         Ok(address) => address,
         Err(failure) => return (Kind::Unknown, Some(failure.line())),
     };
@@ -104,7 +103,7 @@ async fn kind(session: &Session<'_>, message: &MessageExt, group: &str) -> (Kind
 
 /// Whether a group's offset has passed a message, on the broker that has it.
 async fn is_consumed(session: &Session<'_>, message: &MessageExt, group: &str) -> Result<bool> {
-    let stats = progress::stats_of(session, group).await?;
+    let stats = lag::stats_of(session, group).await?;
     let info = session.admin.cluster_info().await?;
     let holder = message.store_host.to_string();
     let has_passed = stats.offset_table.iter().any(|(queue, offset)| {

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raptormq_client::{Admin, ResponseCode};
+use raptormq_client::Admin;
 
+use crate::cluster::settings;
 use crate::cluster::targets::{self, MASTER_ID};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
@@ -164,60 +165,15 @@ async fn update_config(session: &Session<'_>, arguments: &Arguments) -> Result<(
 /// Changes a setting of a broker. That it has no such key, or did not take the value, is a failure: the original's broker
 /// says that it is done.
 async fn change(session: &Session<'_>, address: &str, settings: &BTreeMap<String, String>) -> Result<()> {
-    check_keys(address, &session.admin.broker_config(address).await?, settings)?;
+    settings::check_keys(address, &session.admin.broker_config(address).await?, settings)?;
     let wanted: Vec<_> = settings.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let update = session.admin.update_broker_config(address, settings);
     let outcome = session.change(format_args!("set {} on broker {address}", wanted.join(", ")), update).await;
-    outcome.map_err(|failure| naming_key(failure, address, settings))?;
+    outcome.map_err(|failure| settings::naming_key(failure, address, settings))?;
     if session.is_dry_run() {
         return Ok(());
     }
-    check_values(address, &session.admin.broker_config(address).await?, settings)
-}
-
-/// Refuses keys that a server does not have.
-pub(crate) fn check_keys(
-    address: &str,
-    known: &BTreeMap<String, String>,
-    wanted: &BTreeMap<String, String>,
-) -> Result<()> {
-    match wanted.keys().find(|key| !known.contains_key(*key)) {
-        Some(key) => {
-            Err(Failure::argument(format!("{address} has no setting {key}; see getBrokerConfig, getNamesrvConfig")))
-        }
-        None => Ok(()),
-    }
-}
-
-/// Says which key may not be changed where the server says only that there is one.
-pub(crate) fn naming_key(failure: Failure, address: &str, settings: &BTreeMap<String, String>) -> Failure {
-    match &failure {
-        // Access control has advice of its own.
-        Failure::Cluster(error) if error.code() == Some(ResponseCode::NO_PERMISSION) && error.advice().is_none() => {
-            let keys: Vec<&str> = settings.keys().map(String::as_str).collect();
-            let keys = keys.join(", ");
-            Failure::argument(format!("{address} lets nobody change {keys} while it runs; set it in its file"))
-        }
-        _ => failure,
-    }
-}
-
-/// Says which values a server did not take.
-pub(crate) fn check_values(
-    address: &str,
-    known: &BTreeMap<String, String>,
-    wanted: &BTreeMap<String, String>,
-) -> Result<()> {
-    let is_same = |one: &str, other: &str| {
-        one.eq_ignore_ascii_case(other) || one.parse::<f64>().is_ok_and(|number| other.parse() == Ok(number))
-    };
-    for (key, value) in wanted {
-        let now = known.get(key).map_or("", String::as_str);
-        if !is_same(now, value) {
-            return Err(Failure::argument(format!("{address} did not take {key}={value}: it still is {now}")));
-        }
-    }
-    Ok(())
+    settings::check_values(address, &session.admin.broker_config(address).await?, settings)
 }
 
 async fn get_config(session: &Session<'_>, arguments: &Arguments) -> Result<()> {

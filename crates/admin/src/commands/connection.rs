@@ -1,11 +1,11 @@
 //! Commands about who is connected.
 
 use raptormq_client::ResponseCode;
-use raptormq_protocol::body::{Connection, ConsumerConnection, ConsumerRunningInfo};
+use raptormq_protocol::body::Connection;
 
+use crate::cluster::consumers;
 use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::commands::topic::RETRY_PREFIX;
 use crate::failure::{Failure, Result};
 use crate::output::text;
 use crate::session::{Session, line, record};
@@ -39,52 +39,6 @@ pub(crate) const ALL_PRODUCERS: Command = Command {
     options: &[Opt::value("b", "broker", "The broker, host:port").required()],
     run: Run::By(|session, arguments| Box::pin(all_producers(session, arguments))),
 };
-
-/// A broker that knows the members of a consumer group. Members greet all brokers of their topics, so any broker of the
-/// group's retry topic knows them.
-pub(crate) async fn broker_of_group(session: &Session<'_>, group: &str) -> Result<String> {
-    let no_group = |error: raptormq_client::Error| match error.kind() {
-        raptormq_client::ErrorKind::TopicNotExist => Failure::argument(format!(
-            "there is no consumer group {group}, or it never was on line; consumerProgress lists the groups"
-        )),
-        _ => error.into(),
-    };
-    let route = session.admin.topic_route(&format!("{RETRY_PREFIX}{group}")).await.map_err(no_group)?;
-    let brokers = targets::brokers(&route);
-    let first = brokers.first().map(|(_, address)| (*address).to_owned());
-    first.ok_or_else(|| Failure::argument(format!("no broker serves the group {group} now")))
-}
-
-/// The members of a consumer group, which must have some.
-pub(crate) async fn members(session: &Session<'_>, address: &str, group: &str) -> Result<ConsumerConnection> {
-    match session.admin.consumer_connections(address, group).await {
-        Ok(connections) if !connections.connection_set.is_empty() => Ok(connections),
-        Ok(_) => Err(not_online(group)),
-        Err(error) if error.code() == Some(ResponseCode::CONSUMER_NOT_ONLINE) => Err(not_online(group)),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// What a member of a group says of itself. One that is not on line is told with where to find those that are.
-pub(crate) async fn running_info(
-    session: &Session<'_>,
-    address: &str,
-    (group, client): (&str, &str),
-    jstack: bool,
-) -> Result<ConsumerRunningInfo> {
-    match session.admin.running_info(address, group, client, jstack).await {
-        Err(error) if error.code() == Some(ResponseCode::SYSTEM_ERROR) && error.text().contains("not online") => {
-            Err(Failure::argument(format!(
-                "{client} is no member of the group {group}, or not on line; consumerConnection shows the members"
-            )))
-        }
-        info => Ok(info?),
-    }
-}
-
-fn not_online(group: &str) -> Failure {
-    Failure::argument(format!("the consumer group {group} is not on line: none of its members is connected"))
-}
 
 async fn producers(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let (group, topic) = (arguments.require("g")?, arguments.require("t")?);
@@ -132,9 +86,9 @@ async fn consumers(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let group = arguments.require("g")?;
     let address = match arguments.get("b") {
         Some(address) => address.to_owned(),
-        None => broker_of_group(session, group).await?,
+        None => consumers::broker_of_group(session, group).await?,
     };
-    let connections = members(session, &address, group).await?;
+    let connections = consumers::members(session, &address, group).await?;
     line!(session, "{:<36} {:<22} {:<10} #Version", "#ClientId", "#ClientAddr", "#Language");
     for one in &connections.connection_set {
         record_client(session, one)?;

@@ -6,16 +6,12 @@ use std::path::Path;
 use raptormq_protocol::body::{ConsumerRunningInfo, ProcessQueueInfo};
 use raptormq_protocol::hash::sort_as_java_map;
 
+use crate::cluster::consumers;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::commands::connection;
 use crate::failure::{Failure, Result};
 use crate::output::text::{self, front};
 use crate::session::{Session, line, print, record};
 
-/// Property of a consumer that says whether messages are pushed to it. Java: `ConsumerRunningInfo.PROP_CONSUME_TYPE`.
-const CONSUME_TYPE: &str = "PROP_CONSUME_TYPE";
-/// Its value for one that they are pushed to.
-const PUSH: &str = "CONSUME_PASSIVELY";
 /// Property that says whether it consumes in order.
 const ORDERLY: &str = "PROP_CONSUMEORDERLY";
 /// Property that says since when it runs.
@@ -50,23 +46,18 @@ pub(crate) const OFFSETS: Command = Command {
     run: Run::By(|session, arguments| Box::pin(offsets(session, arguments))),
 };
 
-/// Whether messages are pushed to the consumer.
-pub(crate) fn is_push(info: &ConsumerRunningInfo) -> bool {
-    info.properties.get(CONSUME_TYPE).is_some_and(|kind| kind == PUSH)
-}
-
 async fn status(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let group = arguments.require("g")?;
-    let of_group = connection::broker_of_group(session, group).await;
+    let of_group = consumers::broker_of_group(session, group).await;
     let asked = match arguments.get("b") {
         Some(address) => address.to_owned(),
         None => of_group.as_ref().map_err(|failure| Failure::argument(failure.to_string()))?.clone(),
     };
     let address = of_group.unwrap_or_else(|_| asked.clone());
-    let members = connection::members(session, &asked, group).await?;
+    let members = consumers::members(session, &asked, group).await?;
     let jstack = arguments.has("s");
     if let Some(client) = arguments.get("i") {
-        let info = connection::running_info(session, &address, (group, client), jstack).await?;
+        let info = consumers::running_info(session, &address, (group, client), jstack).await?;
         record!(session, "clientId": client, "runningInfo": in_json(&info));
         print!(session, "{}", shown(&info));
         return Ok(());
@@ -128,13 +119,13 @@ fn print_verdict(session: &Session<'_>, members: &[(String, ConsumerRunningInfo)
     let start = first.properties.get(START_TIMESTAMP).and_then(|start| start.parse().ok());
     let is_settled = start.is_some_and(|start: i64| text::now_ms() - start > START_PHASE_MS);
     let is_same = members.windows(2).all(|pair| pair[0].1.subscription_set == pair[1].1.subscription_set);
-    if is_push(first) && is_settled && !is_same {
+    if consumers::is_push(first) && is_settled && !is_same {
         print!(session, "\n\nWARN: Different subscription in the same group of consumer!!!");
         return Ok(());
     }
     print!(session, "\n\nSame subscription in the same group of consumer");
     print!(session, "\n\nRebalance OK\n");
-    for (client, info) in members.iter().filter(|(_, info)| is_push(info)) {
+    for (client, info) in members.iter().filter(|(_, info)| consumers::is_push(info)) {
         let is_orderly = info.properties.get(ORDERLY).is_some_and(|text| text.eq_ignore_ascii_case("true"));
         for (queue, state) in &info.mq_table {
             let now_ms = text::now_ms();
@@ -260,7 +251,7 @@ fn shown_state(state: &ProcessQueueInfo) -> String {
 async fn offsets(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let (group, topic) = (arguments.require("g")?, arguments.require("t")?);
     let client = arguments.get("i").filter(|client| !client.is_empty());
-    let address = connection::broker_of_group(session, group).await?;
+    let address = consumers::broker_of_group(session, group).await?;
     let table = session.admin.member_offsets(&address, topic, group, client).await?;
     let shown = client.unwrap_or_default();
     line!(session, "get consumer status from client. group={group}, topic={topic}, originClientId={shown}");

@@ -7,8 +7,8 @@ use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::record::{RecordHead, RecordView};
 
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::commands::message::fields_of;
 use crate::failure::{Failure, Result};
+use crate::output::message::fields_of;
 use crate::session::{Session, line};
 
 /// Bytes of a record's first two fields.

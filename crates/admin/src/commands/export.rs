@@ -9,12 +9,12 @@ use raptormq_protocol::json;
 use raptormq_protocol::route::BrokerData;
 use serde::{Serialize, Serializer};
 
+use crate::cluster::consumers;
 use crate::cluster::targets::{self, MASTER_ID};
+use crate::cluster::traffic;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::commands::connection;
-use crate::commands::stats;
-use crate::commands::topic::{DLQ_PREFIX, RETRY_PREFIX};
 use crate::failure::{Failure, Result};
+use crate::names::{DLQ_PREFIX, RETRY_PREFIX};
 use crate::output::file;
 use crate::output::text;
 use crate::session::{Session, line, print};
@@ -371,8 +371,8 @@ async fn rates(session: &Session<'_>, address: &str, figures: &BTreeMap<String, 
         normal_in: (rate(["putTps", "putTps"]), day("Put")),
         // Brokers of 4.x spell it otherwise.
         normal_out: (rate(["getTransferredTps", "getTransferedTps"]), day("Get")),
-        transactions: stats::put(session, address, "RMQ_SYS_TRANS_HALF_TOPIC").await,
-        schedule: stats::put(session, address, "SCHEDULE_TOPIC_XXXX").await,
+        transactions: traffic::put(session, address, "RMQ_SYS_TRANS_HALF_TOPIC").await,
+        schedule: traffic::put(session, address, "SCHEDULE_TOPIC_XXXX").await,
     }
 }
 
@@ -381,7 +381,7 @@ async fn clients(session: &Session<'_>, groups: &JavaMap<SubscriptionGroupConfig
     let mut found = BTreeSet::new();
     for (group, _) in &groups.0 {
         // Who is not on line has no clients.
-        let Ok(address) = connection::broker_of_group(session, group).await else { continue };
+        let Ok(address) = consumers::broker_of_group(session, group).await else { continue };
         let Ok(members) = session.admin.consumer_connections(&address, group).await else { continue };
         found.extend(
             members.connection_set.iter().map(|one| format!("{}%{}", one.language, text::version(one.version))),

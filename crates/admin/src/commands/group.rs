@@ -6,10 +6,11 @@ use raptormq_protocol::body::{
 use raptormq_protocol::hash::sort_as_java_map;
 use raptormq_protocol::json;
 
+use crate::cluster::settings;
 use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::commands::topic::{self, DLQ_PREFIX, RETRY_PREFIX};
 use crate::failure::{Failure, Result};
+use crate::names::{DLQ_PREFIX, RETRY_PREFIX};
 use crate::output::text;
 use crate::session::{Session, line, print, record};
 
@@ -124,7 +125,7 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
             .number_from("w", 0)?
             .unwrap_or(defaults.which_broker_when_consume_slowly),
         notify_consumer_ids_changed_enable: arguments.truth("a").unwrap_or(true),
-        attributes: topic::attributes(arguments.get("attributes").unwrap_or_default())?,
+        attributes: settings::attributes(arguments.get("attributes").unwrap_or_default())?,
         ..SubscriptionGroupConfig::default()
     };
     if let Some(address) = arguments.get("b") {

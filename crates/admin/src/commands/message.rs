@@ -1,39 +1,31 @@
 //! Commands that find messages: by id, key, place; and the units of a queue.
 
-use std::time::Duration;
-
 use encoding_rs::Encoding;
-use raptormq_client::{PullFrom, PullStatus, QueueRange};
+use raptormq_client::{Message, PullFrom, PullStatus, QueueRange, SendReceipt};
 use raptormq_protocol::body::{
     ConsumeMessageDirectlyResult, ConsumeQueueData, MessageQueue, QueryConsumeQueueResponseBody,
 };
-use raptormq_protocol::header::{ConsumeMessageDirectlyResultRequestHeader, QueryMessageRequestHeader};
+use raptormq_protocol::header::ConsumeMessageDirectlyResultRequestHeader;
 use raptormq_protocol::json;
 use raptormq_protocol::message::MessageExt;
-use raptormq_protocol::message::id::OffsetMessageId;
+use raptormq_protocol::message::properties::name;
 
+use crate::cluster::consumers;
+use crate::cluster::messages::{self, Query, UNIQUE_MESSAGES_MAX};
 use crate::cluster::targets;
 use crate::cluster::track;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::commands::connection;
-use crate::commands::consumer_info;
 use crate::failure::{Failure, Result};
+use crate::names::TOOLS_GROUP;
 use crate::output::file;
+use crate::output::message::{charset, fields_of, shown_id};
 use crate::output::text;
 use crate::session::{Session, line, print, record};
 
-/// The group that tools read as; every broker has it. Java: `MixAll.TOOLS_CONSUMER_GROUP`.
-pub(crate) const TOOLS_GROUP: &str = "TOOLS_CONSUMER";
 /// Where bodies are written, because people look for them there.
 const BODY_FOLDER: &str = "/tmp/rocketmq/msgbodys";
-/// How far back a message is looked for by the id that its producer gave it, ms. Java: three days.
-const UNIQUE_SPAN_MS: i64 = 3 * 24 * 3_600_000;
-/// Messages that are looked at for one unique id.
-const UNIQUE_MESSAGES_MAX: i32 = 32;
 /// Units of a queue that are asked for at a time: what is to be shown may be millions.
 const UNITS_MAX: i32 = 1024;
-/// How long a query may take: it may read old parts of the log from disk.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
 
 const TOPIC: Opt = Opt::value("t", "topic", "Name of the topic").required();
 const CLUSTER: Opt = Opt::value("c", "cluster", "Only the brokers of this cluster");
@@ -114,23 +106,6 @@ pub(crate) const QUEUE: Command = Command {
     run: Run::By(|session, arguments| Box::pin(queue(session, arguments))),
 };
 
-/// The charset of that name.
-pub(crate) fn charset(name: &str) -> Result<&'static Encoding> {
-    let unknown = || Failure::argument(format!("{name}: no such charset; for example UTF-8, GBK, ISO-8859-1"));
-    Encoding::for_label(name.as_bytes()).ok_or_else(unknown)
-}
-
-/// The address of a broker that has a topic, by its name.
-pub(crate) async fn address_of(session: &Session<'_>, topic: &str, broker_name: &str) -> Result<String> {
-    let route = session.admin.topic_route(topic).await?;
-    let found = targets::brokers(&route).into_iter().find(|(name, _)| *name == broker_name);
-    let unknown = || {
-        let names: Vec<_> = route.broker_datas.iter().map(|group| group.broker_name.as_str()).collect();
-        Failure::argument(format!("topic {topic} is not on a broker {broker_name}; it is on {}", names.join(", ")))
-    };
-    Ok(found.ok_or_else(unknown)?.1.to_owned())
-}
-
 async fn by_id(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let topic = arguments.require("t")?;
     let cluster = arguments.get("c");
@@ -140,7 +115,7 @@ async fn by_id(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     for id in ids {
         // A bad id does not stand in the way of the others.
         let outcome = async {
-            let message = find(session, cluster, topic, id).await?;
+            let message = messages::find(session, cluster, topic, id).await?;
             if let Some(consumer) = consumer {
                 return consume_directly(session, consumer, &message).await;
             }
@@ -153,88 +128,6 @@ async fn by_id(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         session.go_on(outcome.await)?;
     }
     Ok(())
-}
-
-/// The message of an id: one that tells its broker and place, or one that a producer gave.
-async fn find(session: &Session<'_>, cluster: Option<&str>, topic: &str, id: &str) -> Result<MessageExt> {
-    let place = id.parse::<OffsetMessageId>().ok();
-    if let Some(place) = &place {
-        // An id that a producer gave may look like a place; then its address is nobody's.
-        let address = place.store_host.to_string();
-        let known = session.admin.cluster_info().await?;
-        let mut members = known.broker_addr_table.values().flat_map(|group| group.broker_addrs.values());
-        if members.any(|member| *member == address) {
-            return Ok(session.admin.message_at(&address, topic, place.log_offset).await?);
-        }
-    }
-    let query = Query { topic, key: id, max: UNIQUE_MESSAGES_MAX, span: (text::now_ms() - UNIQUE_SPAN_MS, i64::MAX) };
-    let found = query_all(session, cluster, &query, true).await?;
-    found.into_iter().next().ok_or_else(|| {
-        Failure::argument(format!("no message {id} in topic {topic}: none of its brokers has it, or not any more"))
-    })
-}
-
-/// What messages are looked for.
-pub(crate) struct Query<'a> {
-    pub(crate) topic: &'a str,
-    pub(crate) key: &'a str,
-    /// Messages of each broker.
-    pub(crate) max: i32,
-    /// Stored from … to, ms since 1970.
-    pub(crate) span: (i64, i64),
-}
-
-/// Messages of all brokers that have a key.
-pub(crate) async fn query_all(
-    session: &Session<'_>,
-    cluster: Option<&str>,
-    query: &Query<'_>,
-    unique: bool,
-) -> Result<Vec<MessageExt>> {
-    let route = session.admin.topic_route(query.topic).await?;
-    let admin = session.admin.with_timeout(QUERY_TIMEOUT);
-    let header = QueryMessageRequestHeader {
-        topic: query.topic,
-        key: query.key,
-        max_num: query.max,
-        begin_timestamp: query.span.0,
-        end_timestamp: query.span.1,
-    };
-    let is_meant = |message: &MessageExt| {
-        if unique {
-            return message.unique_key() == Some(query.key) || message.msg_id == query.key;
-        }
-        // Index slots are shared by keys of the same hash.
-        let has_key = message.keys().is_some_and(|keys| keys.split(' ').any(|key| key == query.key));
-        has_key && message.topic == query.topic
-    };
-    let mut found = Vec::new();
-    let groups: Vec<_> =
-        route.broker_datas.iter().filter(|group| cluster.is_none_or(|cluster| cluster == group.cluster)).collect();
-    if let (Some(cluster), true) = (cluster, groups.is_empty()) {
-        return Err(Failure::argument(format!("topic {} is on no broker of a cluster {cluster}", query.topic)));
-    }
-    let (mut failures, mut has_answer) = (Vec::new(), false);
-    for address in groups.into_iter().filter_map(targets::any_member) {
-        match admin.messages_by_key(address, &header, unique).await {
-            Ok(messages) => {
-                has_answer = true;
-                found.extend(messages.into_iter().filter(|message| is_meant(message)));
-            }
-            Err(error) => failures.push(Failure::from(error)),
-        }
-    }
-    if let (false, Some(failure)) = (has_answer, failures.pop()) {
-        return Err(failure);
-    }
-    // Another broker may have it.
-    failures.iter().for_each(|failure| session.complain(failure));
-    Ok(found)
-}
-
-/// The id that people know a message by: the producer's if it gave one.
-pub(crate) fn shown_id(message: &MessageExt) -> &str {
-    message.unique_key().unwrap_or(&message.msg_id)
 }
 
 /// Prints all that is known of a message. Java: `QueryMsgByIdSubCommand.printMsg`.
@@ -266,28 +159,6 @@ async fn record_message(session: &Session<'_>, message: &MessageExt, format: Opt
     }
     fields.push(("tracks", tracks.into()));
     session.record(&fields)
-}
-
-/// What is known of a message, its body apart.
-pub(crate) fn fields_of(message: &MessageExt) -> Vec<(&'static str, serde_json::Value)> {
-    vec![
-        ("msgId", shown_id(message).into()),
-        ("offsetMsgId", message.msg_id.as_str().into()),
-        ("topic", message.topic.as_str().into()),
-        ("brokerName", message.broker_name.as_str().into()),
-        ("queueId", message.queue_id.into()),
-        ("queueOffset", message.queue_offset.into()),
-        ("commitLogOffset", message.commit_log_offset.into()),
-        ("reconsumeTimes", message.reconsume_times.into()),
-        ("bornTimestamp", message.born_timestamp_ms.into()),
-        ("storeTimestamp", message.store_timestamp_ms.into()),
-        ("bornHost", message.born_host.to_string().into()),
-        ("storeHost", message.store_host.to_string().into()),
-        ("sysFlag", message.sys_flag.into()),
-        ("flag", message.flag.into()),
-        ("bodySize", message.body.len().into()),
-        ("properties", message.properties.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()),
-    ]
 }
 
 fn print_fields(session: &Session<'_>, message: &MessageExt, path: &str) -> Result<()> {
@@ -354,9 +225,9 @@ fn consumer(arguments: &Arguments) -> Result<Option<(&str, &str)>> {
 
 /// Has a member of a group consume a message.
 async fn consume_directly(session: &Session<'_>, (group, client): (&str, &str), message: &MessageExt) -> Result<()> {
-    let address = connection::broker_of_group(session, group).await?;
-    let info = connection::running_info(session, &address, (group, client), false).await?;
-    if !consumer_info::is_push(&info) {
+    let address = consumers::broker_of_group(session, group).await?;
+    let info = consumers::running_info(session, &address, (group, client), false).await?;
+    if !consumers::is_push(&info) {
         print!(session, "this {client} client is not push consumer ,not support direct push \n");
         return Err(Failure::argument(format!(
             "{client} pulls itself; only a consumer that is pushed to can be told what to consume"
@@ -394,17 +265,32 @@ const RESEND_GROUP: &str = "ReSendMsgById";
 
 async fn send_again(session: &Session<'_>, message: &MessageExt, id: &str) -> Result<()> {
     print!(session, "prepare resend msg. originalMsgId={id}");
-    let receipt = crate::commands::send::copy(session, RESEND_GROUP, message).await?;
+    let receipt = copy(session, RESEND_GROUP, message).await?;
     record!(session, "originalMsgId": id, "msgId": receipt.message_id, "status": receipt.status.to_string());
     print!(session, "{receipt}");
     Ok(())
+}
+
+/// Sends a message that was found once more, to any queue of its topic. It gets a new id.
+async fn copy(session: &Session<'_>, group: &str, message: &MessageExt) -> Result<SendReceipt> {
+    let mut copy = Message::new(&message.topic, message.body.clone()).flag(message.flag);
+    for (key, value) in message.properties.iter() {
+        copy = match key {
+            name::TAGS => copy.tag(value),
+            name::KEYS => copy.key(value),
+            key if name::ALL.contains(&key) => copy,
+            key => copy.property(key, value),
+        };
+    }
+    let (queue, address) = targets::any_queue(session, &message.topic, None).await?;
+    Ok(session.admin.send_to(&address, &queue, group, &copy).await?)
 }
 
 async fn by_key(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let (topic, key) = (arguments.require("t")?, arguments.require("k")?);
     let span = (arguments.number("b")?.unwrap_or(0), arguments.number("e")?.unwrap_or(i64::MAX));
     let query = Query { topic, key, max: arguments.number("m")?.unwrap_or(64), span };
-    let found = query_all(session, arguments.get("c"), &query, false).await?;
+    let found = messages::query_all(session, arguments.get("c"), &query, false).await?;
     if found.is_empty() {
         return Err(Failure::argument(format!("no message of topic {topic} has the key {key} in that time")));
     }
@@ -421,11 +307,11 @@ async fn by_key(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
 async fn by_unique_key(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let (topic, id) = (arguments.require("t")?, arguments.require("i")?);
     if let Some(consumer) = consumer(arguments)? {
-        let message = find(session, arguments.get("c"), topic, id).await?;
+        let message = messages::find(session, arguments.get("c"), topic, id).await?;
         return consume_directly(session, consumer, &message).await;
     }
     let query = Query { topic, key: id, max: UNIQUE_MESSAGES_MAX, span: (0, i64::MAX) };
-    let mut found = query_all(session, arguments.get("c"), &query, true).await?;
+    let mut found = messages::query_all(session, arguments.get("c"), &query, true).await?;
     if found.is_empty() {
         return Err(Failure::argument(format!("no message {id} in topic {topic}")));
     }
@@ -448,7 +334,7 @@ async fn by_offset(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let queue_id: i32 = arguments.number("i")?.unwrap_or_default();
     let offset: i64 = arguments.number("o")?.unwrap_or_default();
     let format = arguments.get("f").map(charset).transpose()?;
-    let address = address_of(session, topic, broker_name).await?;
+    let address = targets::address_of(session, topic, broker_name).await?;
     let queue = MessageQueue { broker_name: broker_name.to_owned(), queue_id, topic: topic.to_owned() };
     let from = PullFrom { queue: &queue, group: TOOLS_GROUP, expression: "*", offset, messages_max: 1 };
     let pulled = session.admin.pull(&address, from).await?;

@@ -1,24 +1,26 @@
 //! All commands, in the original's order. Java: `MQAdminStartup.initCommand`.
+//!
+//! A file holds one family. None imports another: what they share is in `cluster`, `output` and `names`.
 
-pub(crate) mod absent;
-pub(crate) mod broker;
-pub(crate) mod cluster;
-pub(crate) mod connection;
-pub(crate) mod consumer_info;
+mod absent;
+mod broker;
+mod cluster;
+mod connection;
+mod consumer_info;
 pub(crate) mod dump;
-pub(crate) mod export;
-pub(crate) mod group;
-pub(crate) mod ha;
-pub(crate) mod lists;
-pub(crate) mod message;
-pub(crate) mod name_server;
-pub(crate) mod offset;
-pub(crate) mod print_messages;
-pub(crate) mod progress;
-pub(crate) mod send;
-pub(crate) mod stats;
-pub(crate) mod topic;
-pub(crate) mod trace;
+mod export;
+mod group;
+mod ha;
+mod lists;
+mod message;
+mod name_server;
+mod offset;
+mod print_messages;
+mod progress;
+mod send;
+mod stats;
+mod topic;
+mod trace;
 
 use crate::command::Command;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::cluster::settings;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::commands::broker::{check_keys, check_values, naming_key};
 use crate::failure::{Failure, Result};
 use crate::session::{Session, line, record};
 
@@ -137,12 +137,12 @@ async fn update_config(session: &Session<'_>, arguments: &Arguments) -> Result<(
     let settings = BTreeMap::from([(key.to_owned(), value.to_owned())]);
     let servers = servers(session)?;
     for server in &servers {
-        check_keys(server, &session.admin.name_server_config(server).await?, &settings)?;
+        settings::check_keys(server, &session.admin.name_server_config(server).await?, &settings)?;
         let work = session.admin.update_name_server_config(server, &settings);
         let outcome = session.change(format_args!("set {key}={value} in name server {server}"), work).await;
-        outcome.map_err(|failure| naming_key(failure, server, &settings))?;
+        outcome.map_err(|failure| settings::naming_key(failure, server, &settings))?;
         if !session.is_dry_run() {
-            check_values(server, &session.admin.name_server_config(server).await?, &settings)?;
+            settings::check_values(server, &session.admin.name_server_config(server).await?, &settings)?;
         }
     }
     line!(session, "update name server config success![{}]", servers.join(", "));

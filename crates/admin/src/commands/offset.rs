@@ -7,11 +7,11 @@ use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::header::ResetOffsetRequestHeader;
 use raptormq_protocol::route::TopicRouteData;
 
+use crate::cluster::lag;
 use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::commands::progress;
-use crate::commands::topic::RETRY_PREFIX;
 use crate::failure::{Failure, Result};
+use crate::names::RETRY_PREFIX;
 use crate::output::text::{self, front};
 use crate::session::{Session, line, print, record};
 
@@ -287,7 +287,7 @@ fn print_rollbacks(session: &Session<'_>, rows: &[Rollback], last: &str) -> Resu
 /// Java: `CloneGroupOffsetCommand`. The topic names the brokers; the offsets of all topics are given on.
 async fn clone(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let (source, target, topic) = (arguments.require("s")?, arguments.require("d")?, arguments.require("t")?);
-    let stats = progress::stats_of(session, source).await?;
+    let stats = lag::stats_of(session, source).await?;
     let route = session.admin.topic_route(topic).await?;
     let brokers: BTreeMap<&str, &str> = targets::brokers(&route).into_iter().collect();
     // The retry topic is of the one group only.

@@ -7,9 +7,11 @@ use raptormq_client::{PullFrom, PullStatus, Pulled};
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::message::MessageExt;
 
+use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::commands::message::{TOOLS_GROUP, address_of, charset, fields_of, shown_id};
 use crate::failure::{Failure, Result};
+use crate::names::TOOLS_GROUP;
+use crate::output::message::{charset, fields_of, shown_id};
 use crate::output::text;
 use crate::session::{Session, line, print, record};
 
@@ -202,7 +204,7 @@ async fn print_queue(session: &Session<'_>, arguments: &Arguments) -> Result<()>
     let prints = arguments.truth("p").unwrap_or(false);
     let counts = arguments.truth("f").unwrap_or(false);
     let expression = arguments.get("s").unwrap_or("*");
-    let address = address_of(session, topic, broker_name).await?;
+    let address = targets::address_of(session, topic, broker_name).await?;
     let queue = MessageQueue { broker_name: broker_name.to_owned(), queue_id, topic: topic.to_owned() };
     let span = Span::of(session, (queue, address), arguments.moment("b")?, arguments.moment("e")?).await?;
     // Bounded by the tags of the queue.
@@ -279,7 +281,7 @@ async fn consume(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         }
         return consume_queues(session, queues, (group, count), (begin_ms, end_ms)).await;
     };
-    let address = address_of(session, topic, broker_name).await?;
+    let address = targets::address_of(session, topic, broker_name).await?;
     let queue = MessageQueue { broker_name: broker_name.to_owned(), queue_id, topic: topic.to_owned() };
     let mut span = Span::of(session, (queue, address), begin_ms, end_ms).await?;
     let offset = offset.unwrap_or(0);

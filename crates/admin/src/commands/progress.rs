@@ -1,20 +1,20 @@
 //! `consumerProgress`: how far groups are.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::pin::pin;
 
 use futures_util::StreamExt as _;
 use futures_util::stream;
 use raptormq_client::ResponseCode;
-use raptormq_protocol::body::{ConsumeStats, ConsumerConnection, MessageQueue, OffsetWrapper};
+use raptormq_protocol::body::{ConsumerConnection, MessageQueue};
 use raptormq_protocol::heartbeat::ConsumeType;
-use raptormq_protocol::route::TopicRouteData;
 
+use crate::cluster::consumers;
+use crate::cluster::lag;
 use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::commands::connection;
-use crate::commands::topic::RETRY_PREFIX;
 use crate::failure::{Failure, Result};
+use crate::names::RETRY_PREFIX;
 use crate::output::text::{self, front};
 use crate::session::{ASKED_AT_ONCE, Session, line, record};
 
@@ -41,66 +41,19 @@ async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     }
 }
 
-/// How far a group is, on all brokers: the original asks only those that have the group's retry topic, and misses queues
-/// that are elsewhere.
-pub(crate) async fn stats_of(session: &Session<'_>, group: &str) -> Result<ConsumeStats> {
-    let info = session.admin.cluster_info().await?;
-    sum(session, group, None, info.broker_addr_table.values().filter_map(targets::any_member)).await
-}
-
-/// How far a group is in a topic, on the brokers of its route.
-pub(crate) async fn stats_in(
-    session: &Session<'_>,
-    group: &str,
-    topic: &str,
-    route: &TopicRouteData,
-) -> Result<ConsumeStats> {
-    sum(session, group, Some(topic), targets::brokers(route).into_iter().map(|(_, address)| address)).await
-}
-
-async fn sum<'a>(
-    session: &Session<'_>,
-    group: &str,
-    topic: Option<&str>,
-    addresses: impl Iterator<Item = &'a str>,
-) -> Result<ConsumeStats> {
-    let mut all = ConsumeStats::default();
-    for address in addresses.collect::<BTreeSet<_>>() {
-        match session.admin.consume_stats(address, group, topic).await {
-            Ok(stats) => {
-                all.offset_table.extend(stats.offset_table);
-                all.consume_tps += stats.consume_tps;
-            }
-            // A broker need not know every group.
-            Err(error) if error.code() == Some(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(all)
-}
-
-/// Messages that a group still has to consume.
-pub(crate) fn total_diff(stats: &ConsumeStats) -> i64 {
-    stats.offset_table.values().map(diff).sum()
-}
-
-fn diff(offset: &OffsetWrapper) -> i64 {
-    offset.broker_offset - offset.consumer_offset
-}
-
 async fn one_group(session: &Session<'_>, arguments: &Arguments, group: &str) -> Result<()> {
     let stats = match arguments.get("t") {
         Some(topic) => match targets::route(session, topic, arguments.get("c")).await {
-            Ok(route) => stats_in(session, group, topic, &route).await?,
+            Ok(route) => lag::stats_in(session, group, topic, &route).await?,
             // The group has nothing in a topic that does not exist.
             Err(failure) => session.or_nothing(Err(failure)),
         },
-        None => stats_of(session, group).await?,
+        None => lag::stats_of(session, group).await?,
     };
     if stats.offset_table.is_empty() && arguments.get("t").is_none() {
         // Nothing is known of its offsets: who broadcasts keeps them to themselves.
-        let address = connection::broker_of_group(session, group).await?;
-        connection::members(session, &address, group).await?;
+        let address = consumers::broker_of_group(session, group).await?;
+        consumers::members(session, &address, group).await?;
     }
     let owners = match arguments.truth("s") {
         Some(true) => Some(session.or_nothing(owners(session, group).await)),
@@ -121,7 +74,7 @@ async fn one_group(session: &Session<'_>, arguments: &Arguments, group: &str) ->
     );
     let (mut diff_total, mut inflight_total) = (0, 0);
     for (queue, offset) in &stats.offset_table {
-        let (diff, inflight) = (diff(offset), offset.pull_offset - offset.consumer_offset);
+        let (diff, inflight) = (lag::diff(offset), offset.pull_offset - offset.consumer_offset);
         (diff_total, inflight_total) = (diff_total + diff, inflight_total + inflight);
         let last_time = match offset.last_timestamp {
             0 => "N/A".to_owned(),
@@ -160,9 +113,9 @@ async fn one_group(session: &Session<'_>, arguments: &Arguments, group: &str) ->
 
 /// The addresses of the members that have the queues, as they say themselves.
 async fn owners(session: &Session<'_>, group: &str) -> Result<BTreeMap<MessageQueue, String>> {
-    let address = connection::broker_of_group(session, group).await?;
+    let address = consumers::broker_of_group(session, group).await?;
     let mut owners = BTreeMap::new();
-    for member in connection::members(session, &address, group).await?.connection_set {
+    for member in consumers::members(session, &address, group).await?.connection_set {
         let info = session.admin.running_info(&address, group, &member.client_id, false).await?;
         let ip = member.client_id.split('@').next().unwrap_or_default();
         owners.extend(info.mq_table.into_keys().map(|queue| (queue, ip.to_owned())));
@@ -172,7 +125,7 @@ async fn owners(session: &Session<'_>, group: &str) -> Result<BTreeMap<MessageQu
 
 /// The members of a group; none when it is not on line.
 async fn members_of(session: &Session<'_>, group: &str) -> Result<ConsumerConnection> {
-    let address = connection::broker_of_group(session, group).await?;
+    let address = consumers::broker_of_group(session, group).await?;
     match session.admin.consumer_connections(&address, group).await {
         Err(error) if error.code() == Some(ResponseCode::CONSUMER_NOT_ONLINE) => Ok(ConsumerConnection::default()),
         members => Ok(members?),
@@ -196,7 +149,7 @@ async fn all_groups(session: &Session<'_>) -> Result<()> {
         session.progress(|| format!("group {} of {}: {group}", at + 1, groups.len()));
         async move {
             // Not how far each queue is: there may be many.
-            let stats = stats_of(session, group).await.map(|stats| (stats.consume_tps, total_diff(&stats)));
+            let stats = lag::stats_of(session, group).await.map(|stats| (stats.consume_tps, lag::total_diff(&stats)));
             (group, stats, members_of(session, group).await)
         }
     });

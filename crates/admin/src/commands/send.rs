@@ -5,14 +5,11 @@ use std::time::{Duration, Instant};
 use raptormq_client::{Message, SendReceipt};
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::hash::sort_as_java_map;
-use raptormq_protocol::message::MessageExt;
-use raptormq_protocol::message::properties::name;
 
 use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::commands::message::address_of;
-use crate::commands::trace;
 use crate::failure::{Failure, Result};
+use crate::names::TRACE_TOPIC;
 use crate::output::text;
 use crate::session::{Session, line, print, record};
 
@@ -89,10 +86,10 @@ async fn send(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
             return Err(Failure::argument("-i needs -b with the name of the queue's broker, too"));
         }
         (Some(broker_name), Some(queue_id @ 0..)) => {
-            let address = address_of(session, topic, broker_name).await?;
+            let address = targets::address_of(session, topic, broker_name).await?;
             (MessageQueue { broker_name: broker_name.to_owned(), queue_id, topic: topic.to_owned() }, address)
         }
-        (broker_name, _) => any_queue(session, topic, broker_name).await?,
+        (broker_name, _) => targets::any_queue(session, topic, broker_name).await?,
     };
     let group = text::now_ms().to_string();
     let begin_ms = text::now_ms();
@@ -119,16 +116,6 @@ async fn send(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     record!(session, "brokerName": broker, "queueId": id, "sendResult": status, "msgId": receipt.message_id);
     line!(session, "{broker:<32}  {id:<4}  {status:<20}    {}", receipt.message_id);
     Ok(())
-}
-
-/// A queue of a topic, another one each time; of one broker, if it is named.
-async fn any_queue(session: &Session<'_>, topic: &str, broker_name: Option<&str>) -> Result<(MessageQueue, String)> {
-    let mut queues = session.admin.publish_queues(topic).await?;
-    queues.retain(|(queue, _)| broker_name.is_none_or(|name| queue.broker_name == name));
-    let place = broker_name.map_or_else(String::new, |name| format!(" on broker {name}"));
-    let none = || Failure::argument(format!("topic {topic} has no queue to send to{place}"));
-    let at = (text::now_ms() as usize).checked_rem(queues.len()).ok_or_else(none)?;
-    Ok(queues.swap_remove(at))
 }
 
 /// The group of those who send traces. Java: `TraceConstants.GROUP_NAME_PREFIX`.
@@ -167,28 +154,13 @@ async fn record(session: &Session<'_>, sent: &Sent<'_>) -> Result<()> {
         "true",
     ];
     let body = format!("{}\u{2}", fields.join("\u{1}"));
-    let mut message = Message::new(trace::TOPIC, body).key(&receipt.message_id);
+    let mut message = Message::new(TRACE_TOPIC, body).key(&receipt.message_id);
     if !keys.is_empty() {
         message = message.key(keys);
     }
-    let (queue, address) = any_queue(session, trace::TOPIC, None).await?;
+    let (queue, address) = targets::any_queue(session, TRACE_TOPIC, None).await?;
     session.admin.send_to(&address, &queue, TRACE_GROUP, &message).await?;
     Ok(())
-}
-
-/// Sends a message that was found once more, to any queue of its topic. It gets a new id.
-pub(crate) async fn copy(session: &Session<'_>, group: &str, message: &MessageExt) -> Result<SendReceipt> {
-    let mut copy = Message::new(&message.topic, message.body.clone()).flag(message.flag);
-    for (key, value) in message.properties.iter() {
-        copy = match key {
-            name::TAGS => copy.tag(value),
-            name::KEYS => copy.key(value),
-            key if name::ALL.contains(&key) => copy,
-            key => copy.property(key, value),
-        };
-    }
-    let (queue, address) = any_queue(session, &message.topic, None).await?;
-    Ok(session.admin.send_to(&address, &queue, group, &copy).await?)
 }
 
 /// A body of that many bytes.

@@ -8,23 +8,19 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream;
 use raptormq_client::{ConsumeFrom, PullFrom};
-use raptormq_protocol::body::{BrokerStatsData, MessageQueue, OffsetWrapper};
+use raptormq_protocol::body::{MessageQueue, OffsetWrapper};
 use raptormq_protocol::route::TopicRouteData;
 
-use crate::cluster::targets::MASTER_ID;
+use crate::cluster::consumers;
+use crate::cluster::lag;
+use crate::cluster::targets::{self, MASTER_ID};
+use crate::cluster::traffic::{self, GET_NUMS, PUT_NUMS};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::commands::connection;
-use crate::commands::message::TOOLS_GROUP;
-use crate::commands::progress;
-use crate::commands::topic::{self, DLQ_PREFIX, RETRY_PREFIX};
 use crate::failure::{Failure, Result};
-use crate::output::text::{self, front};
+use crate::names::{DLQ_PREFIX, RETRY_PREFIX, TOOLS_GROUP};
+use crate::output::text::front;
 use crate::session::{ASKED_AT_ONCE, Session, line, record};
 
-/// The statistic of messages put into a topic.
-const PUT_NUMS: &str = "TOPIC_PUT_NUMS";
-/// The statistic of messages that a group got of a topic.
-const GET_NUMS: &str = "GROUP_GET_NUMS";
 /// How often `startMonitoring` looks. Java: `MonitorConfig.roundInterval`.
 const ROUND_INTERVAL: Duration = Duration::from_secs(60);
 /// The topic in which brokers say that a consumer's messages were deleted before it had them.
@@ -102,7 +98,7 @@ struct Topic<'t> {
 async fn topic_of<'t>(session: &Session<'_>, name: &'t str) -> Result<Topic<'t>> {
     let route = session.admin.topic_route(name).await?;
     let sent = flow(session, &route, PUT_NUMS, name).await;
-    let groups = topic::groups_of(session, &route, name).await?;
+    let groups = consumers::groups_of(session, &route, name).await?;
     Ok(Topic { name, route, sent, groups })
 }
 
@@ -137,8 +133,8 @@ async fn line_of<'t>(session: &Session<'_>, part: Result<Part<'t>>) -> Result<Li
         Some(number) => {
             let group = &topic.groups[number];
             let got = flow(session, &topic.route, GET_NUMS, &format!("{}@{group}", topic.name)).await;
-            let stats = progress::stats_in(session, group, topic.name, &topic.route).await;
-            let lag = stats.map(|stats| progress::total_diff(&stats).max(0));
+            let stats = lag::stats_in(session, group, topic.name, &topic.route).await;
+            let lag = stats.map(|stats| lag::total_diff(&stats).max(0));
             Some(Consumed { group: number, got, lag })
         }
         None => None,
@@ -202,21 +198,10 @@ async fn flow(session: &Session<'_>, route: &TopicRouteData, name: &str, key: &s
     for address in route.broker_datas.iter().filter_map(|group| group.broker_addrs.get(&MASTER_ID)) {
         if let Ok(stats) = session.admin.stats(address, name, key).await {
             sum.per_second += stats.stats_minute.map_or(0.0, |minute| minute.tps);
-            sum.day += day_of(&stats);
+            sum.day += traffic::day_of(&stats);
         }
     }
     sum
-}
-
-/// Messages that a broker stored in a topic: in a second, and in a day. One without the figure stored none.
-pub(crate) async fn put(session: &Session<'_>, address: &str, topic: &str) -> (f64, i64) {
-    let stats = session.admin.stats(address, PUT_NUMS, topic).await.ok();
-    stats.map_or((0.0, 0), |stats| (stats.stats_minute.map_or(0.0, |minute| minute.tps), day_of(&stats)))
-}
-
-fn day_of(stats: &BrokerStatsData) -> i64 {
-    let sums = [stats.stats_day, stats.stats_hour, stats.stats_minute].map(|item| item.map_or(0, |item| item.sum));
-    sums.into_iter().find(|sum| *sum != 0).unwrap_or(0)
 }
 
 async fn monitor(session: &Session<'_>) -> Result<()> {
@@ -248,11 +233,11 @@ async fn round(session: &Session<'_>) -> Result<()> {
     for topic in session.admin.topics().await? {
         let Some(group) = topic.strip_prefix(RETRY_PREFIX) else { continue };
         // Who is not on line has nobody who could be told.
-        let Ok(address) = connection::broker_of_group(session, group).await else { continue };
-        if connection::members(session, &address, group).await.is_err() {
+        let Ok(address) = consumers::broker_of_group(session, group).await else { continue };
+        if consumers::members(session, &address, group).await.is_err() {
             continue;
         }
-        let stats = session.or_nothing(progress::stats_of(session, group).await);
+        let stats = session.or_nothing(lag::stats_of(session, group).await);
         let mut topics: BTreeMap<&str, Vec<(&MessageQueue, &OffsetWrapper)>> = BTreeMap::new();
         for (queue, offset) in &stats.offset_table {
             topics.entry(&queue.topic).or_default().push((queue, offset));
@@ -298,13 +283,8 @@ async fn report_lag(
 
 /// When the last message of a queue was stored, ms since 1970.
 async fn newest(session: &Session<'_>, queue: &MessageQueue, end: i64) -> Option<i64> {
-    let address = crate::commands::message::address_of(session, &queue.topic, &queue.broker_name).await.ok()?;
+    let address = targets::address_of(session, &queue.topic, &queue.broker_name).await.ok()?;
     let from = PullFrom { queue, group: TOOLS_GROUP, expression: "*", offset: end - 1, messages_max: 1 };
     let pulled = session.admin.pull(&address, from).await.ok()?;
     pulled.messages.first().map(|message| message.store_timestamp_ms)
-}
-
-/// When something happened, for lines of a log.
-pub(crate) fn stamp() -> String {
-    text::time_ms(text::now_ms())
 }

@@ -8,19 +8,18 @@ use raptormq_protocol::hash::sort_as_java_map;
 use raptormq_protocol::json;
 use raptormq_protocol::route::{ClusterInfo, TopicRouteData};
 
+use crate::cluster::consumers;
+use crate::cluster::settings;
 use crate::cluster::targets::{self, MASTER_ID};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
+use crate::names::{DLQ_PREFIX, RETRY_PREFIX};
 use crate::output::pretty;
 use crate::output::text::{self, front};
 use crate::session::{Session, line, print, record};
 
 /// Namespace of the settings of globally ordered topics. Java: `NamesrvUtil.NAMESPACE_ORDER_TOPIC_CONFIG`.
 const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
-/// What the topic of a group's messages to be consumed again begins with.
-pub(crate) const RETRY_PREFIX: &str = "%RETRY%";
-/// What the topic of a group's dead letters begins with.
-pub(crate) const DLQ_PREFIX: &str = "%DLQ%";
 /// What to do about attributes that a broker does not take. Java: `common/TopicAttributes.java`.
 const ATTRIBUTES: &str =
     "topics have message.type and reserve.time, and queue.type and cleanup.policy from their creation on";
@@ -120,7 +119,7 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let is_order = arguments.truth("o").unwrap_or(false);
     let topic = TopicConfig {
         topic_name: arguments.require("t")?.to_owned(),
-        attributes: attributes(arguments.get("a").unwrap_or_default())?,
+        attributes: settings::attributes(arguments.get("a").unwrap_or_default())?,
         read_queue_nums: arguments.number_from("r", 1)?.unwrap_or(8),
         write_queue_nums: arguments.number_from("w", 1)?.unwrap_or(8),
         perm: arguments.number("p")?.unwrap_or(6),
@@ -158,24 +157,6 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     }
     line!(session, "{}", text::topic(&topic));
     Ok(())
-}
-
-/// Reads `+key=value,-key`. Java: `common/attribute/AttributeParser.java`.
-pub(crate) fn attributes(changes: &str) -> Result<BTreeMap<String, String>> {
-    let mut read = BTreeMap::new();
-    for change in changes.split(',').filter(|change| !change.is_empty()) {
-        let (key, value) = change.split_once('=').unwrap_or((change, ""));
-        let sign = if change.contains('=') { '+' } else { '-' };
-        if !key.starts_with(sign) {
-            return Err(Failure::argument(format!(
-                "attribute {change}: write +key=value to set one, -key to remove it"
-            )));
-        }
-        if read.insert(key.to_owned(), value.to_owned()).is_some() {
-            return Err(Failure::argument(format!("attribute {key} is there twice")));
-        }
-    }
-    Ok(read)
 }
 
 async fn broker_name(session: &Session<'_>, address: &str) -> Result<String> {
@@ -414,7 +395,9 @@ async fn list(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     for topic in topics.iter().filter(|topic| !topic.starts_with(RETRY_PREFIX) && !topic.starts_with(DLQ_PREFIX)) {
         // A topic without queues has no route; what else fails is said once, and the other topics are listed.
         let (cluster, groups) = match session.admin.topic_route(topic).await {
-            Ok(route) => (cluster_of(&route, &info), session.or_nothing(groups_of(session, &route, topic).await)),
+            Ok(route) => {
+                (cluster_of(&route, &info), session.or_nothing(consumers::groups_of(session, &route, topic).await))
+            }
             Err(error) if error.kind() == ErrorKind::TopicNotExist => (String::new(), Vec::new()),
             Err(error) => (String::new(), session.or_nothing(Err(error.into()))),
         };
@@ -433,15 +416,6 @@ fn cluster_of(route: &TopicRouteData, info: &ClusterInfo) -> String {
     let mut clusters = info.cluster_addr_table.iter();
     let cluster = clusters.find(|(_, brokers)| brokers.contains(&first.broker_name));
     cluster.map(|(name, _)| name.clone()).unwrap_or_default()
-}
-
-/// The groups that consume a topic, of all its brokers.
-pub(crate) async fn groups_of(session: &Session<'_>, route: &TopicRouteData, topic: &str) -> Result<Vec<String>> {
-    let mut groups = std::collections::BTreeSet::new();
-    for (_, address) in targets::brokers(route) {
-        groups.extend(session.admin.groups_of_topic(address, topic).await?);
-    }
-    Ok(groups.into_iter().collect())
 }
 
 async fn update_order(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
@@ -496,19 +470,4 @@ async fn allocate(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let text = json::to_vec(&BTreeMap::from([("result", result)])).map_err(unwritable)?;
     line!(session, "{}", String::from_utf8_lossy(&text));
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn attributes_are_set_with_a_plus_and_removed_with_a_minus() {
-        let read = attributes("+message.type=FIFO,-queue.type").unwrap();
-        let read: Vec<_> = read.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
-        assert_eq!(read, [("+message.type", "FIFO"), ("-queue.type", "")]);
-        for wrong in ["message.type", "message.type=FIFO", "+a=1,+a=2"] {
-            assert!(attributes(wrong).is_err(), "{wrong}");
-        }
-    }
 }

@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 
 use raptormq_protocol::message::MessageExt;
 
+use crate::cluster::messages::{self, Query};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::commands::message::{Query, query_all};
 use crate::failure::{Failure, Result};
+use crate::names::TRACE_TOPIC;
 use crate::output::text;
 use crate::session::{Session, line, record};
 
-/// The topic of traces unless another one is named.
-pub(crate) const TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
 /// What stands between the fields of a record.
 const FIELD_END: char = '\u{1}';
 /// What stands behind a record.
@@ -45,9 +44,9 @@ struct View {
 async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let id = arguments.require("i")?;
     let span = (arguments.number("b")?.unwrap_or(0), arguments.number("e")?.unwrap_or(i64::MAX));
-    let topic = arguments.get("t").unwrap_or(TOPIC);
+    let topic = arguments.get("t").unwrap_or(TRACE_TOPIC);
     let query = Query { topic, key: id, max: arguments.number("c")?.unwrap_or(64), span };
-    let records = query_all(session, None, &query, false).await?;
+    let records = messages::query_all(session, None, &query, false).await?;
     if records.is_empty() {
         return Err(Failure::argument(format!(
             "no trace of {id} in {topic}: its clients record none, or not in that time"

@@ -49,6 +49,11 @@ pub(crate) fn now_ms() -> i64 {
     Timestamp::now().as_millisecond()
 }
 
+/// When something happened, for lines of a log.
+pub(crate) fn stamp() -> String {
+    time_ms(now_ms())
+}
+
 /// A floating-point number as Java's `Double.toString` writes it.
 pub(crate) fn double(number: f64) -> String {
     // That is how it stands in JSON, too, and a number can always be written.

@@ -1,0 +1,85 @@
+//! Checks of what commands set: keys of servers, attributes of topics and groups.
+
+use std::collections::BTreeMap;
+
+use raptormq_client::ResponseCode;
+
+use crate::failure::{Failure, Result};
+
+/// Refuses keys that a server does not have.
+pub(crate) fn check_keys(
+    address: &str,
+    known: &BTreeMap<String, String>,
+    wanted: &BTreeMap<String, String>,
+) -> Result<()> {
+    match wanted.keys().find(|key| !known.contains_key(*key)) {
+        Some(key) => {
+            Err(Failure::argument(format!("{address} has no setting {key}; see getBrokerConfig, getNamesrvConfig")))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Says which key may not be changed where the server says only that there is one.
+pub(crate) fn naming_key(failure: Failure, address: &str, settings: &BTreeMap<String, String>) -> Failure {
+    match &failure {
+        // Access control has advice of its own.
+        Failure::Cluster(error) if error.code() == Some(ResponseCode::NO_PERMISSION) && error.advice().is_none() => {
+            let keys: Vec<&str> = settings.keys().map(String::as_str).collect();
+            let keys = keys.join(", ");
+            Failure::argument(format!("{address} lets nobody change {keys} while it runs; set it in its file"))
+        }
+        _ => failure,
+    }
+}
+
+/// Says which values a server did not take.
+pub(crate) fn check_values(
+    address: &str,
+    known: &BTreeMap<String, String>,
+    wanted: &BTreeMap<String, String>,
+) -> Result<()> {
+    let is_same = |one: &str, other: &str| {
+        one.eq_ignore_ascii_case(other) || one.parse::<f64>().is_ok_and(|number| other.parse() == Ok(number))
+    };
+    for (key, value) in wanted {
+        let now = known.get(key).map_or("", String::as_str);
+        if !is_same(now, value) {
+            return Err(Failure::argument(format!("{address} did not take {key}={value}: it still is {now}")));
+        }
+    }
+    Ok(())
+}
+
+/// Reads `+key=value,-key`. Java: `common/attribute/AttributeParser.java`.
+pub(crate) fn attributes(changes: &str) -> Result<BTreeMap<String, String>> {
+    let mut read = BTreeMap::new();
+    for change in changes.split(',').filter(|change| !change.is_empty()) {
+        let (key, value) = change.split_once('=').unwrap_or((change, ""));
+        let sign = if change.contains('=') { '+' } else { '-' };
+        if !key.starts_with(sign) {
+            return Err(Failure::argument(format!(
+                "attribute {change}: write +key=value to set one, -key to remove it"
+            )));
+        }
+        if read.insert(key.to_owned(), value.to_owned()).is_some() {
+            return Err(Failure::argument(format!("attribute {key} is there twice")));
+        }
+    }
+    Ok(read)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn attributes_are_set_with_a_plus_and_removed_with_a_minus() {
+        let read = attributes("+message.type=FIFO,-queue.type").unwrap();
+        let read: Vec<_> = read.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
+        assert_eq!(read, [("+message.type", "FIFO"), ("-queue.type", "")]);
+        for wrong in ["message.type", "message.type=FIFO", "+a=1,+a=2"] {
+            assert!(attributes(wrong).is_err(), "{wrong}");
+        }
+    }
+}

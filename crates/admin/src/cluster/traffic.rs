@@ -1,0 +1,21 @@
+//! How many messages go through a topic, from a broker's statistics.
+
+use raptormq_protocol::body::BrokerStatsData;
+
+use crate::session::Session;
+
+/// The statistic of messages put into a topic.
+pub(crate) const PUT_NUMS: &str = "TOPIC_PUT_NUMS";
+/// The statistic of messages that a group got of a topic.
+pub(crate) const GET_NUMS: &str = "GROUP_GET_NUMS";
+
+/// Messages that a broker stored in a topic: in a second, and in a day. One without the figure stored none.
+pub(crate) async fn put(session: &Session<'_>, address: &str, topic: &str) -> (f64, i64) {
+    let stats = session.admin.stats(address, PUT_NUMS, topic).await.ok();
+    stats.map_or((0.0, 0), |stats| (stats.stats_minute.map_or(0.0, |minute| minute.tps), day_of(&stats)))
+}
+
+pub(crate) fn day_of(stats: &BrokerStatsData) -> i64 {
+    let sums = [stats.stats_day, stats.stats_hour, stats.stats_minute].map(|item| item.map_or(0, |item| item.sum));
+    sums.into_iter().find(|sum| *sum != 0).unwrap_or(0)
+}
