@@ -37,6 +37,20 @@ impl Message {
         Message { topic, body, flag: 0, waits_for_store: true, properties: Vec::new() }
     }
 
+    /// A stored message, to be sent again. It keeps its id, so that both are found by it, and its tag, keys, sharding key and
+    /// user properties. What says how it was delivered, such as a delay or a transaction, is left out.
+    pub fn copy_of(stored: &MessageExt) -> Message {
+        const KEPT: [&str; 5] = [name::UNIQ_KEY, name::TAGS, name::KEYS, name::SHARDING_KEY, name::TRACE_CONTEXT];
+        let kept = stored.properties.iter().filter(|(key, _)| KEPT.contains(key) || !name::ALL.contains(key));
+        let copy = Message::new(&stored.topic, stored.body.clone()).flag(stored.flag);
+        kept.fold(copy, |copy, (key, value)| copy.put(key, value.to_owned()))
+    }
+
+    /// The id of the message that this is a copy of.
+    pub(crate) fn kept_id(&self) -> Option<String> {
+        self.get(name::UNIQ_KEY).map(str::to_owned)
+    }
+
     /// Sets the tag, which consumers filter by.
     pub fn tag(self, tag: impl Into<String>) -> Message {
         self.put(name::TAGS, tag.into())
@@ -192,7 +206,7 @@ impl Message {
         let mut text = String::with_capacity(self.property_bytes() + unique_key.len() + 24);
         properties::append(&mut text, name::UNIQ_KEY, unique_key);
         properties::append(&mut text, name::WAIT, if self.waits_for_store { "true" } else { "false" });
-        for (name, value) in &self.properties {
+        for (name, value) in self.properties.iter().filter(|(known, _)| known != name::UNIQ_KEY) {
             properties::append(&mut text, name, value);
         }
         if text.len() > properties::BYTES_MAX {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use raptormq_client::ResponseCode;
 use raptormq_protocol::header::QueryMessageRequestHeader;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::id::OffsetMessageId;
@@ -20,21 +21,45 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The message of an id: one that tells its broker and place, or one that a producer gave.
 pub(crate) async fn find(session: &Session<'_>, cluster: Option<&str>, topic: &str, id: &str) -> Result<MessageExt> {
-    let place = id.parse::<OffsetMessageId>().ok();
-    if let Some(place) = &place {
-        // An id that a producer gave may look like a place; then its address is nobody's.
-        let address = place.store_host.to_string();
-        let known = session.admin.cluster_info().await?;
-        let mut members = known.broker_addr_table.values().flat_map(|group| group.broker_addrs.values());
-        if members.any(|member| *member == address) {
-            return Ok(session.admin.message_at(&address, topic, place.log_offset).await?);
-        }
+    // An id that a producer gave may look like a place; then no broker holds it.
+    if let Ok(place) = id.parse::<OffsetMessageId>()
+        && let Some(address) = holder(session, topic, place).await?
+    {
+        return Ok(session.admin.message_at(&address, topic, place.log_offset).await?);
     }
     let query = Query { topic, key: id, max: UNIQUE_MESSAGES_MAX, span: (text::now_ms() - UNIQUE_SPAN_MS, i64::MAX) };
     let found = query_all(session, cluster, &query, true).await?;
     found.into_iter().next().ok_or_else(|| {
         Failure::argument(format!("no message {id} in topic {topic}: none of its brokers has it, or not any more"))
     })
+}
+
+/// The address under which the broker of a message is registered; else the one that the message has.
+pub(crate) async fn broker_of(session: &Session<'_>, message: &MessageExt) -> Result<String> {
+    let place = OffsetMessageId { store_host: message.store_host, log_offset: message.commit_log_offset };
+    Ok(holder(session, &message.topic, place).await?.unwrap_or_else(|| message.store_host.to_string()))
+}
+
+/// The registered broker that holds a place. An id has the IP address that the broker had for itself then. One that is
+/// registered by host name may have another by now, or seen from here, so all that listen on the same port are asked.
+async fn holder(session: &Session<'_>, topic: &str, place: OffsetMessageId) -> Result<Option<String>> {
+    let known = session.admin.cluster_info().await?;
+    let members = || known.broker_addr_table.values().flat_map(|group| group.broker_addrs.values());
+    let (named, port) = (place.store_host.to_string(), format!(":{}", place.store_host.port()));
+    if members().any(|address| *address == named) {
+        return Ok(Some(named));
+    }
+    let mut unanswered = None;
+    for address in members().filter(|address| address.ends_with(&port)) {
+        match session.admin.message_at(address, topic, place.log_offset).await {
+            Ok(message) if message.store_host == place.store_host => return Ok(Some(address.clone())),
+            // Another broker's log has another message there, or none.
+            Ok(_) => {}
+            Err(error) if error.code() == Some(ResponseCode::SYSTEM_ERROR) => {}
+            Err(error) => unanswered = Some(error),
+        }
+    }
+    unanswered.map_or(Ok(None), |error| Err(error.into()))
 }
 
 /// What messages are looked for.

@@ -7,8 +7,7 @@ use raptormq_protocol::body::ConsumerConnection;
 use raptormq_protocol::heartbeat::{ConsumeType, MessageModel};
 use raptormq_protocol::message::MessageExt;
 
-use crate::cluster::consumers;
-use crate::cluster::lag;
+use crate::cluster::{consumers, lag, messages};
 use crate::failure::Result;
 use crate::session::Session;
 
@@ -105,7 +104,7 @@ async fn kind(session: &Session<'_>, message: &MessageExt, group: &str) -> (Kind
 async fn is_consumed(session: &Session<'_>, message: &MessageExt, group: &str) -> Result<bool> {
     let stats = lag::stats_of(session, group).await?;
     let info = session.admin.cluster_info().await?;
-    let holder = message.store_host.to_string();
+    let holder = messages::broker_of(session, message).await?;
     let has_passed = stats.offset_table.iter().any(|(queue, offset)| {
         let addresses = info.broker_addr_table.get(&queue.broker_name).map(|group| &group.broker_addrs);
         queue.topic == message.topic

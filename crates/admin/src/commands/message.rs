@@ -1,14 +1,13 @@
 //! Commands that find messages: by id, key, place; and the units of a queue.
 
 use encoding_rs::Encoding;
-use raptormq_client::{Message, PullFrom, PullStatus, QueueRange, SendReceipt};
+use raptormq_client::{Message, PullFrom, PullStatus, QueueRange};
 use raptormq_protocol::body::{
     ConsumeMessageDirectlyResult, ConsumeQueueData, MessageQueue, QueryConsumeQueueResponseBody,
 };
 use raptormq_protocol::header::ConsumeMessageDirectlyResultRequestHeader;
 use raptormq_protocol::json;
 use raptormq_protocol::message::MessageExt;
-use raptormq_protocol::message::properties::name;
 
 use crate::cluster::consumers;
 use crate::cluster::messages::{self, Query, UNIQUE_MESSAGES_MAX};
@@ -242,7 +241,7 @@ async fn consume_directly(session: &Session<'_>, (group, client): (&str, &str), 
         topic_sys_flag: None,
         group_sys_flag: None,
     };
-    let result = session.admin.consume_directly(&message.store_host.to_string(), &header).await?;
+    let result = session.admin.consume_directly(&messages::broker_of(session, message).await?, &header).await?;
     record!(session, "msgId": shown_id(message), "result": result);
     print!(session, "{}", shown_result(&result));
     Ok(())
@@ -265,25 +264,11 @@ const RESEND_GROUP: &str = "ReSendMsgById";
 
 async fn send_again(session: &Session<'_>, message: &MessageExt, id: &str) -> Result<()> {
     print!(session, "prepare resend msg. originalMsgId={id}");
-    let receipt = copy(session, RESEND_GROUP, message).await?;
+    let (queue, address) = targets::any_queue(session, &message.topic, None).await?;
+    let receipt = session.admin.send_to(&address, &queue, RESEND_GROUP, &Message::copy_of(message)).await?;
     record!(session, "originalMsgId": id, "msgId": receipt.message_id, "status": receipt.status.to_string());
     print!(session, "{receipt}");
     Ok(())
-}
-
-/// Sends a message that was found once more, to any queue of its topic. It gets a new id.
-async fn copy(session: &Session<'_>, group: &str, message: &MessageExt) -> Result<SendReceipt> {
-    let mut copy = Message::new(&message.topic, message.body.clone()).flag(message.flag);
-    for (key, value) in message.properties.iter() {
-        copy = match key {
-            name::TAGS => copy.tag(value),
-            name::KEYS => copy.key(value),
-            key if name::ALL.contains(&key) => copy,
-            key => copy.property(key, value),
-        };
-    }
-    let (queue, address) = targets::any_queue(session, &message.topic, None).await?;
-    Ok(session.admin.send_to(&address, &queue, group, &copy).await?)
 }
 
 async fn by_key(session: &Session<'_>, arguments: &Arguments) -> Result<()> {

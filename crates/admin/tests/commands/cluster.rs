@@ -1,9 +1,11 @@
 //! Commands against a name server and a broker of ours: what they print, what they change, and what they refuse.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use raptormq_admin::{Invocation, Style, run_on};
-use raptormq_testkit::Cluster;
+use raptormq_client::{Client, ConsumeFrom, Message};
+use raptormq_testkit::{Cluster, PATIENCE};
 
 /// What a command line did.
 #[derive(Debug)]
@@ -369,5 +371,46 @@ async fn what_brokers_have_is_exported() {
     let metrics = read("metrics.json");
     assert_eq!(metrics["evaluateReport"][cluster.broker_name()]["runtimeQuota"]["topicSize"], 1);
     assert_eq!(metrics["totalData"]["totalOneDayNum"]["normalOneDayInNum"], 0);
+    cluster.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_message_is_found_by_its_id_on_a_broker_that_is_registered_by_host_name() {
+    let cluster = Cluster::builder().set("brokerIP1", "localhost").start().await.unwrap();
+    ok(&cluster, "updateTopic -c DefaultCluster -t Orders -r 1 -w 1").await;
+    let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
+    let producer = client.producer("senders").start().await.unwrap();
+    let id = producer.send(Message::new("Orders", "hello")).await.unwrap().offset_message_id;
+    let query = format!("queryMsgById -t Orders -i {id} -f UTF-8");
+    assert_eq!(records(&cluster, &query).await[0]["body"], "hello");
+    let of_another_host = format!("queryMsgById -t Orders -i 7F000002{}", &id[id.len() - 24..]);
+    assert!(refused(&cluster, &of_another_host).await.contains("none of its brokers has it"));
+
+    let consumer = client.consumer("readers").subscribe("Orders", "*").from(ConsumeFrom::First);
+    let consumer = consumer.start(|_| async { Ok(()) }).await.unwrap();
+    let is_consumed = async {
+        while !ok(&cluster, &query).await.contains("trackType=CONSUMED,") {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, is_consumed).await.expect("the message is shown as consumed");
+    assert!(ok(&cluster, &format!("{query} -g readers -d {}", client.id())).await.contains("CR_SUCCESS"));
+    consumer.shutdown().await;
+    producer.shutdown().await;
+    client.shutdown().await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_message_that_is_sent_again_keeps_its_id() {
+    let cluster = Cluster::start().await.unwrap();
+    ok(&cluster, "updateTopic -c DefaultCluster -t Orders -r 1 -w 1").await;
+    let sent = records(&cluster, "sendMessage -t Orders -p hello -c TagA -k k1").await;
+    let id = sent[0]["msgId"].as_str().unwrap();
+    let again = records(&cluster, &format!("queryMsgById -t Orders -i {id} -s true")).await;
+    assert_eq!(again[0]["msgId"], id);
+    let both = records(&cluster, &format!("queryMsgByUniqueKey -t Orders -i {id} -a")).await;
+    assert_eq!(both.len(), 2, "{both:?}");
+    assert_eq!(both[0]["properties"], both[1]["properties"]);
     cluster.shutdown().await;
 }

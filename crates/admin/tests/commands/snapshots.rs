@@ -8,7 +8,7 @@ use std::time::Duration;
 use raptormq_admin::{Invocation, Style, run_on};
 use raptormq_client::{Client, Message};
 use raptormq_protocol::message::record::{self, Place, RecordParts};
-use raptormq_testkit::Cluster;
+use raptormq_testkit::{Cluster, PATIENCE};
 
 /// Standard output of a command: it takes some lines, and then nobody reads any more. So commands end that go on for ever.
 struct Page {
@@ -307,7 +307,7 @@ async fn every_command_prints_what_it_printed() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(40), is_there).await.expect("the group is on line");
+    tokio::time::timeout(PATIENCE, is_there).await.expect("the group is on line");
     scenario.play(ON_LINE).await;
     consumer.shutdown().await;
     producer.shutdown().await;

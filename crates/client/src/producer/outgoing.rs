@@ -63,7 +63,7 @@ impl Outgoing {
     ) -> Result<Outgoing> {
         message.check(settings.body_bytes_max)?;
         let now_ms = clock::now_ms();
-        let message_id = client.new_message_id(now_ms);
+        let message_id = message.kept_id().unwrap_or_else(|| client.new_message_id(now_ms));
         let retried = message.topic().starts_with(RETRY_PREFIX).then(|| message.take_retries());
         let (code, kind_flag) = match kind {
             Kind::Normal => (RequestCode::SEND_MESSAGE_V2, 0),
@@ -113,7 +113,7 @@ impl Outgoing {
                     "TimeDelayLevel is not supported for batching: send delayed messages by themselves",
                 ));
             }
-            let id = client.new_message_id(now_ms);
+            let id = message.kept_id().unwrap_or_else(|| client.new_message_id(now_ms));
             encode_inner(message, &id, &mut body)?;
             if body.len() > settings.body_bytes_max {
                 let text = format!(
