@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use crate::error::ConfigError;
+use crate::error::{BadValue, ConfigError};
 use crate::key::Family;
 use crate::macros::config;
 use crate::properties::Properties;
@@ -45,11 +45,11 @@ config! {
         pub server_mode: TlsMode = "tls.server.mode" => TlsMode::Permissive, fixed, hidden;
         /// Connect to others by TLS; also where the mode is `enforcing`. useTLS of the config file overrides it.
         pub enable: bool = "tls.enable" => false, fixed, hidden;
-        /// Make a certificate at each start and trust everybody. For trying out: it encrypts and proves nothing.
+        /// Make a certificate at each start, for trying out: it encrypts and proves nothing. Off unless set, once tls.server.certPath is.
         pub test_mode_enable: bool = "tls.test.mode.enable" => true, fixed, hidden;
-        /// File with keys of this list, which override those given elsewhere; it need not exist.
+        /// File with keys of this list, which override those given elsewhere; only the default need not exist.
         pub config_file: String = "tls.config.file" => "/etc/rocketmq/tls.properties", fixed, hidden;
-        /// Whether servers ask clients for a certificate.
+        /// Whether servers ask clients for a certificate; `require` unless set, once tls.server.authClient is true.
         pub server_need_client_auth: TlsClientAuth = "tls.server.need.client.auth" => TlsClientAuth::None, fixed, hidden;
         /// File of the server's private key (PEM).
         pub server_key_path: String = "tls.server.keyPath" => "", fixed, hidden;
@@ -57,7 +57,7 @@ config! {
         pub server_key_password: String = "tls.server.keyPassword" => "", fixed, hidden;
         /// File of the server's certificate and those that sign it (PEM).
         pub server_cert_path: String = "tls.server.certPath" => "", fixed, hidden;
-        /// Check the certificates of clients.
+        /// Check the certificates of clients. On unless set, once they are asked for and tls.server.trustCertPath is set.
         pub server_auth_client: bool = "tls.server.authClient" => false, fixed, hidden;
         /// File of the certificates that clients' certificates must be signed by (PEM).
         pub server_trust_cert_path: String = "tls.server.trustCertPath" => "", fixed, hidden;
@@ -69,7 +69,7 @@ config! {
         pub client_key_password: String = "tls.client.keyPassword" => "", fixed, hidden;
         /// File of the certificate for connections to others and those that sign it (PEM).
         pub client_cert_path: String = "tls.client.certPath" => "", fixed, hidden;
-        /// Check the certificates of servers. Their names are not compared, as in the original.
+        /// Check the certificates of servers. Their names are not compared, as in the original. On unless set, once tls.client.trustCertPath is.
         pub client_auth_server: bool = "tls.client.authServer" => false, fixed, hidden;
         /// File of the certificates that servers' certificates must be signed by (PEM).
         pub client_trust_cert_path: String = "tls.client.trustCertPath" => "", fixed, hidden;
@@ -77,7 +77,116 @@ config! {
 }
 
 impl TlsConfig {
-    /// Takes the keys of the file that `tls.config.file` names, if there is one.
+    /// Takes the keys of the file that `tls.config.file` names, and turns on the checks that the keys ask for. `given` are
+    /// the keys that were set before. Returns warnings: of unknown keys, and of checks that another key turns off.
+    ///
+    /// # Errors
+    /// A file that was named cannot be read, has a value that its key does not take, or asks in vain for `enforcing`.
+    pub fn settle(&mut self, given: &Properties) -> Result<Vec<String>, ConfigError> {
+        let mut file = self.read_file(given)?;
+        let mut warnings = self.ignored_in(&file, given)?;
+        file.entries.retain(|entry| !NOT_IN_FILE.contains(&entry.key.as_str()));
+        self.apply(&file)?;
+        self.imply(|key| given.get(key).or(file.get(key)).is_none());
+        warnings.extend(self.unchecked().map(str::to_owned));
+        Ok(warnings)
+    }
+
+    fn read_file(&self, given: &Properties) -> Result<Properties, ConfigError> {
+        let (key, default) = ("tls.config.file", TlsConfig::default().config_file);
+        let path = Path::new(&self.config_file);
+        let is_named = given.get(key).is_some() || self.config_file != default;
+        if self.config_file.is_empty() || !is_named && !path.is_file() {
+            return Ok(Properties::default());
+        }
+        Properties::load(path).map_err(|error| match error {
+            ConfigError::Read { reason, .. } => {
+                let expected = format!("a file that this process can read ({reason})");
+                let value = BadValue { key: key.to_owned(), value: self.config_file.clone(), expected };
+                ConfigError::Value { origin: "TLS".to_owned(), value, default }
+            }
+            error => error,
+        })
+    }
+
+    /// A warning for each line of the file that does not do what it says.
+    fn ignored_in(&self, file: &Properties, given: &Properties) -> Result<Vec<String>, ConfigError> {
+        let mut wanted = self.clone();
+        wanted.apply(file)?;
+        let mut warnings = Vec::new();
+        for entry in &file.entries {
+            let (key, origin) = (entry.key.as_str(), file.origin(entry));
+            if self.get(key).is_none() {
+                let distances =
+                    Self::KEYS.iter().map(|known| (strsim::damerau_levenshtein(key, known.name), known.name));
+                let nearest = distances.min().filter(|(distance, _)| *distance <= key.len() / 4);
+                let hint = nearest.map(|(_, name)| format!(" (did you mean {name}?)")).unwrap_or_default();
+                warnings.push(format!("{origin}: unknown key, ignored: {key}{hint}"));
+            } else if NOT_IN_FILE.contains(&key) && wanted.get(key) != self.get(key) {
+                if key == "tls.server.mode" && wanted.server_mode == TlsMode::Enforcing && given.get(key).is_none() {
+                    let reason = "has no effect in this file, so plain text would be taken; start with \
+                                  -Dtls.server.mode=enforcing, or remove the line";
+                    return Err(ConfigError::Refused { key: format!("{origin}: {key}"), reason });
+                }
+                warnings
+                    .push(format!("{origin}: {key} has no effect in this file; start with -D{key}={}", entry.value));
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// Keys that nobody has set follow those that would mean nothing without them.
+    fn imply(&mut self, is_unset: impl Fn(&str) -> bool) {
+        if is_unset("tls.test.mode.enable") && self.names_certificate() {
+            self.test_mode_enable = false;
+        }
+        let asks_clients = self.server_need_client_auth != TlsClientAuth::None;
+        if is_unset("tls.server.need.client.auth") && self.server_auth_client && !asks_clients {
+            self.server_need_client_auth = TlsClientAuth::Require;
+        }
+        self.server_auth_client |=
+            is_unset("tls.server.authClient") && asks_clients && !self.server_trust_cert_path.is_empty();
+        self.client_auth_server |= is_unset("tls.client.authServer") && !self.client_trust_cert_path.is_empty();
+    }
+
+    fn names_certificate(&self) -> bool {
+        !self.server_cert_path.is_empty() || !self.server_key_path.is_empty()
+    }
+
+    /// What looks like a check and is none.
+    fn unchecked(&self) -> impl Iterator<Item = &'static str> {
+        let asks_clients = self.server_need_client_auth != TlsClientAuth::None;
+        let is_enforcing = self.server_mode == TlsMode::Enforcing;
+        let cases = [
+            (
+                self.test_mode_enable && self.names_certificate(),
+                "tls.server.certPath and tls.server.keyPath are not used; set tls.test.mode.enable=false",
+            ),
+            (
+                !asks_clients && (self.server_auth_client || !self.server_trust_cert_path.is_empty()),
+                "no client is asked for a certificate; to check clients, set tls.server.need.client.auth=require",
+            ),
+            (
+                asks_clients && !self.server_auth_client,
+                "certificates of clients are not checked; set tls.server.trustCertPath and tls.server.authClient=true",
+            ),
+            (
+                self.server_need_client_auth == TlsClientAuth::Require && !is_enforcing,
+                "clients that send plain text need no certificate; set tls.server.mode=enforcing",
+            ),
+            (
+                !self.client_auth_server && !self.client_trust_cert_path.is_empty(),
+                "tls.client.trustCertPath is not used and every server is trusted; set tls.client.authServer=true",
+            ),
+            (
+                self.client_auth_server && !self.enable && !is_enforcing,
+                "servers are checked only on connections by TLS; set tls.enable=true",
+            ),
+        ];
+        cases.into_iter().filter_map(|(holds, warning)| holds.then_some(warning))
+    }
+
+    /// Takes the keys of the file that `tls.config.file` names, if there is one. [`TlsConfig::settle`] also checks them.
     ///
     /// # Errors
     /// The file is there and cannot be read, or has a value that its key does not take.
@@ -95,6 +204,56 @@ impl TlsConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const ENFORCING: &str = "tls.server.mode=enforcing";
+
+    /// The keys and the warnings that come of `-D` properties and a file; blanks part the lines of both.
+    fn settled(given: &str, file: &str) -> Result<(TlsConfig, String), String> {
+        let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
+        std::fs::write(&path, file.replace(' ', "\n")).unwrap();
+        let given = Properties::from_pairs("-D", given.split(' ').filter_map(|pair| pair.split_once('=')));
+        let mut config = TlsConfig { config_file: path.to_string_lossy().into_owned(), ..TlsConfig::default() };
+        config.apply(&given).unwrap();
+        let warnings = config.settle(&given).map_err(|error| error.to_string())?;
+        Ok((config, warnings.join("\n")))
+    }
+
+    #[test]
+    fn a_misspelt_switch_is_named_and_turns_no_check_off() {
+        let whole = "tls.test.mode.enable=false tls.server.need.client.auth=require tls.server.authClient=true \
+                     tls.client.authServer=true tls.server.certPath=c tls.server.trustCertPath=t tls.client.trustCertPath=t";
+        assert_eq!(settled(ENFORCING, whole).unwrap().1, "");
+        for (key, _) in whole.split(' ').take(4).filter_map(|pair| pair.split_once('=')) {
+            let (config, warnings) = settled(ENFORCING, &whole.replace(key, &format!("{key}d"))).unwrap();
+            assert!(warnings.ends_with(&format!("{key}d (did you mean {key}?)")), "{warnings}");
+            assert!(!config.test_mode_enable && config.server_auth_client && config.client_auth_server, "{key}");
+            assert_eq!(config.server_need_client_auth, TlsClientAuth::Require);
+        }
+    }
+
+    #[test]
+    fn what_turns_a_check_off_holds_and_is_named() {
+        assert_eq!(settled("", "").unwrap().1, "");
+        for (file, advice) in [
+            ("tls.test.mode.enable=true tls.server.certPath=c", "tls.test.mode.enable=false"),
+            ("tls.server.authClient=true tls.server.need.client.auth=none", "auth=require"),
+            ("tls.server.need.client.auth=optional", "tls.server.authClient=true"),
+            ("tls.server.authClient=true", ENFORCING),
+            ("tls.client.authServer=false tls.client.trustCertPath=t", "tls.client.authServer=true"),
+            ("tls.client.trustCertPath=t", "set tls.enable=true"),
+            ("tls.enable=true", "-Dtls.enable=true"),
+        ] {
+            let (_, warnings) = settled("", file).unwrap();
+            assert!(warnings.ends_with(advice), "{file}: {warnings}");
+        }
+    }
+
+    #[test]
+    fn a_missing_file_and_a_mode_without_effect_are_refused() {
+        assert!(settled("tls.config.file=/no/such", "").unwrap_err().contains("tls.config.file=/no/such: expected"));
+        assert!(settled("", ENFORCING).unwrap_err().contains("line 1: tls.server.mode: has no effect"));
+        assert_eq!(settled(ENFORCING, ENFORCING).unwrap().1, "");
+    }
 
     #[test]
     fn the_file_overrides_all_but_the_mode() {

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use pkcs8::pkcs5::Error::{NoPbes1CryptSupport, UnsupportedAlgorithm};
 use pkcs8::{EncryptedPrivateKeyInfo, SecretDocument};
 use raptormq_config::TlsConfig;
 use rcgen::{CertificateParams, KeyPair};
@@ -9,9 +10,10 @@ use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 
-use super::TlsError;
+use super::{TlsError, trust};
 
 /// A file, and the key that names it.
 struct Named<'k> {
@@ -40,14 +42,29 @@ pub(super) fn server_identity(keys: &TlsConfig, provider: &CryptoProvider) -> Re
     identity(&certificate, &key, &keys.server_key_password, provider)
 }
 
-/// What we show to servers that ask; `None` when nothing is configured. In test mode nothing is shown.
+/// What we show to servers that ask; `None` when nothing is configured, or in test mode without any check.
 pub(super) fn client_identity(keys: &TlsConfig, provider: &CryptoProvider) -> Result<Option<CertifiedKey>, TlsError> {
     let certificate = Named { key: "tls.client.certPath", path: &keys.client_cert_path };
     let key = Named { key: "tls.client.keyPath", path: &keys.client_key_path };
-    if keys.test_mode_enable || (certificate.path.is_empty() && key.path.is_empty()) {
+    let is_trial = keys.test_mode_enable && !keys.client_auth_server && !keys.server_auth_client;
+    if is_trial || certificate.path.is_empty() && key.path.is_empty() {
         return Ok(None);
     }
     identity(&certificate, &key, &keys.client_key_password, provider).map(Some)
+}
+
+/// Where peers are checked, they most likely check us too, and tell us no reason: names our certificates that would fail.
+pub(super) fn warn_of_version_1(keys: &TlsConfig) {
+    let server = (keys.client_auth_server, Named { key: "tls.server.certPath", path: &keys.server_cert_path });
+    let client = (keys.server_auth_client, Named { key: "tls.client.certPath", path: &keys.client_cert_path });
+    for (is_checked, named) in [server, client] {
+        if is_checked
+            && let Ok(chain) = certificates(&named)
+            && ParsedCertificate::try_from(&chain[0]).is_err_and(|error| trust::is_version_1(&error))
+        {
+            tracing::warn!(target: "terminal", "{}={} {}", named.key, named.path, trust::VERSION_1);
+        }
+    }
 }
 
 /// The certificates to trust. `why` is said when the key names no file.
@@ -94,22 +111,37 @@ fn certificates(named: &Named<'_>) -> Result<Vec<CertificateDer<'static>>, TlsEr
 
 fn private_key(named: &Named<'_>, password: &str) -> Result<PrivateKeyDer<'static>, TlsError> {
     let bytes = named.read()?;
+    let text = String::from_utf8_lossy(&bytes);
+    let old_cipher = || {
+        named.content(format!(
+            "the private key is encrypted with an old cipher (such as PBE-SHA1-RC4-128, PBE-SHA1-3DES or PBE-MD5-DES) that \
+             RaptorMQ does not read; encrypt it anew and name the new file: `openssl pkcs8 -topk8 -v2 aes-256-cbc \
+             -v2prf hmacWithSHA256 -provider legacy -provider default -in '{0}' -out '{0}.aes'` (before OpenSSL 3, \
+             without -provider)",
+            named.path
+        ))
+    };
+    if text.contains("Proc-Type: 4,ENCRYPTED") {
+        return Err(old_cipher());
+    }
     if let Ok(key) = PrivateKeyDer::from_pem_slice(&bytes) {
         return Ok(key);
     }
-    let text = String::from_utf8_lossy(&bytes);
     let Some(begin) = text.find("-----BEGIN ENCRYPTED PRIVATE KEY-----") else {
         return Err(named.content("no private key in it; expected one in PEM (PKCS#8)".to_owned()));
     };
-    let sealed = |error: &dyn std::fmt::Display| {
-        named.content(format!(
-            "the private key cannot be decrypted with the configured password: {error}; \
-             `openssl pkcs8 -topk8 -v2 aes-256-cbc` encrypts it in a way that can be read"
-        ))
-    };
-    let (_, document) = SecretDocument::from_pem(&text[begin..]).map_err(|error| sealed(&error))?;
-    let info = EncryptedPrivateKeyInfo::try_from(document.as_bytes()).map_err(|error| sealed(&error))?;
-    let key = info.decrypt(password).map_err(|error| sealed(&error))?;
+    // A certificate may follow in the same file.
+    let block = text[begin..].split_inclusive("-----END ENCRYPTED PRIVATE KEY-----").next().unwrap_or_default();
+    let (_, document) = SecretDocument::from_pem(block)
+        .map_err(|error| named.content(format!("the private key is damaged: {error}; expected PEM (PKCS#8)")))?;
+    let info = EncryptedPrivateKeyInfo::try_from(document.as_bytes()).map_err(|_| old_cipher())?;
+    let key = info.decrypt(password).map_err(|error| match error {
+        pkcs8::Error::EncryptedPrivateKey(NoPbes1CryptSupport | UnsupportedAlgorithm { .. }) => old_cipher(),
+        _ => named.content(format!(
+            "the private key cannot be decrypted with the configured password; check {}",
+            named.key.replace("Path", "Password")
+        )),
+    })?;
     Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec()).into())
 }
 

@@ -8,7 +8,7 @@ mod session;
 mod trust;
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,6 +77,7 @@ impl ServerTls {
         if keys.server_mode == TlsMode::Disabled {
             return Ok(None);
         }
+        material::warn_of_version_1(keys);
         Ok(Some(ServerTls {
             is_enforcing: keys.server_mode == TlsMode::Enforcing,
             handshake_timeout: Duration::from_millis(keys.server_handshake_timeout_millis),
@@ -96,11 +97,11 @@ impl ServerTls {
         Ok(())
     }
 
-    /// The files that [`ServerTls::reload`] reads; none when the certificate is made here.
+    /// The files that [`ServerTls::reload`] reads.
     pub(crate) fn files(&self) -> Vec<PathBuf> {
         let keys = &self.keys;
         let files = [&keys.server_cert_path, &keys.server_key_path, &keys.server_trust_cert_path];
-        let is_watched = |file: &&&String| !keys.test_mode_enable && !file.is_empty();
+        let is_watched = |file: &&&String| (!keys.test_mode_enable || keys.server_auth_client) && !file.is_empty();
         files.iter().filter(is_watched).map(PathBuf::from).collect()
     }
 }
@@ -112,20 +113,60 @@ pub struct ClientTls {
 }
 
 impl ClientTls {
-    /// Reads what the keys `tls.client.*` name.
+    /// Connects only to servers whose certificate is signed by one in `file` (PEM). Host names are not compared, as in
+    /// RocketMQ: trust an authority of your own, not a public one.
+    ///
+    /// # Errors
+    /// The file cannot be read or has no certificate.
+    pub fn trusting(file: impl AsRef<Path>) -> Result<ClientTls, TlsError> {
+        let client_trust_cert_path = file.as_ref().to_string_lossy().into_owned();
+        ClientTls::new(&TlsConfig { client_auth_server: true, client_trust_cert_path, ..TlsConfig::default() })
+    }
+
+    /// Encrypts and checks nobody: whoever sits in between can read and change everything. For trying out.
+    pub fn insecure() -> ClientTls {
+        ClientTls::new(&TlsConfig::default()).expect("the defaults name no file")
+    }
+
+    /// Shows this certificate to servers that ask for one. Both files are PEM; for an encrypted key see [`ClientTls::new`].
+    ///
+    /// # Errors
+    /// A file cannot be read or used.
+    pub fn with_certificate(
+        mut self,
+        certificate: impl AsRef<Path>,
+        key: impl AsRef<Path>,
+    ) -> Result<ClientTls, TlsError> {
+        let keys = TlsConfig {
+            test_mode_enable: false,
+            client_cert_path: certificate.as_ref().to_string_lossy().into_owned(),
+            client_key_path: key.as_ref().to_string_lossy().into_owned(),
+            ..TlsConfig::default()
+        };
+        let missing = TlsError::Missing { key: "tls.client.certPath", why: "to show a certificate" };
+        let identity = material::client_identity(&keys, &provider())?.ok_or(missing)?;
+        Arc::make_mut(&mut self.config).client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
+        Ok(self)
+    }
+
+    /// Reads what the keys `tls.client.*` name. Servers are checked if `client_auth_server` is set or a trust file is named,
+    /// whatever `test_mode_enable` says.
     ///
     /// # Errors
     /// A file cannot be read or used.
     pub fn new(keys: &TlsConfig) -> Result<ClientTls, TlsError> {
-        Ok(ClientTls { config: Arc::new(client_config(keys)?) })
+        let client_auth_server = keys.client_auth_server || !keys.client_trust_cert_path.is_empty();
+        let keys = TlsConfig { client_auth_server, test_mode_enable: false, ..keys.clone() };
+        Ok(ClientTls { config: Arc::new(client_config(&keys)?) })
     }
 
-    /// The same, for a role whose settings may say that it connects in plain text: `None` then.
+    /// The same, for a role whose settings may say that it connects in plain text: `None` then. Here
+    /// `tls.client.authServer` alone decides, as [`TlsConfig::settle`] has left it.
     ///
     /// # Errors
     /// A file cannot be read or used.
     pub fn of(client: &ClientNetConfig, keys: &TlsConfig) -> Result<Option<ClientTls>, TlsError> {
-        if client.use_tls { ClientTls::new(keys).map(Some) } else { Ok(None) }
+        client.use_tls.then(|| Ok(ClientTls { config: Arc::new(client_config(keys)?) })).transpose()
     }
 
     /// The session of a connection to `server`. No name is sent and none compared, as in the original.

@@ -11,6 +11,7 @@ use rustls::Connection;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 
+use super::trust;
 use crate::Output;
 
 /// Bytes read from the socket at once.
@@ -106,6 +107,9 @@ impl Session {
             Err(error) => {
                 // The peer is told why, if it can be.
                 let _ = self.flush(stream);
+                if trust::is_version_1(&error) {
+                    return Err(invalid(format!("its certificate {}", trust::VERSION_1)));
+                }
                 return Err(invalid(error.to_string()));
             }
         };

@@ -9,7 +9,7 @@ use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signat
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
 use super::{TlsError, material};
 
@@ -19,7 +19,7 @@ pub(super) fn of_clients(
     provider: &Arc<CryptoProvider>,
 ) -> Result<Option<Arc<dyn ClientCertVerifier>>, TlsError> {
     let is_required = keys.server_need_client_auth == TlsClientAuth::Require;
-    if keys.test_mode_enable || keys.server_need_client_auth == TlsClientAuth::None {
+    if keys.server_need_client_auth == TlsClientAuth::None || keys.test_mode_enable && !keys.server_auth_client {
         return Ok(None);
     }
     if !keys.server_auth_client {
@@ -38,13 +38,23 @@ pub(super) fn of_servers(
     keys: &TlsConfig,
     provider: &Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
-    if keys.test_mode_enable || !keys.client_auth_server {
+    if !keys.client_auth_server {
         return Ok(Arc::new(Anyone { is_required: false, provider: provider.clone() }));
     }
     let why =
         "when tls.client.authServer=true; /etc/ssl/certs/ca-certificates.crt holds the system's, where it has any";
     let roots = material::roots("tls.client.trustCertPath", &keys.client_trust_cert_path, why)?;
     Ok(Arc::new(Signed { roots, provider: provider.clone() }))
+}
+
+/// What is to be said of a certificate of X.509 version 1, which `openssl x509 -req` makes when it is given no extension.
+pub(super) const VERSION_1: &str = "is of X.509 version 1, which RaptorMQ cannot check; sign its request again as version 3, \
+    with the same keys: `echo basicConstraints=CA:FALSE > v3.ext && openssl x509 -req -days 365 -extfile v3.ext \
+    -in NAME.csr -CA ca.pem -CAkey CA_KEY -CAcreateserial -out NAME.pem`";
+
+/// Whether a certificate was refused for its version. rustls has no variant for that, and passes on the verifier's name.
+pub(super) fn is_version_1(error: &Error) -> bool {
+    matches!(error, Error::InvalidCertificate(CertificateError::Other(cause)) if cause.to_string().contains("UnsupportedCertVersion"))
 }
 
 /// Believes everybody: what is encrypted can be read by whoever sits in between. The original's way when it is not told to
