@@ -15,7 +15,7 @@ config! {
         pub client_oneway_semaphore_value: u32 = "clientOnewaySemaphoreValue" => 65_535, no_effect;
         /// Requests on their way.
         pub client_async_semaphore_value: u32 = "clientAsyncSemaphoreValue" [1..=2147483647] => 65_535;
-        /// Milliseconds that opening a connection may take.
+        /// Milliseconds that opening a connection may take, after its host name was looked up.
         pub connect_timeout_millis: u64 = "connectTimeoutMillis" [1..=2147483647] => 3000;
         /// Milliseconds between two checks of idle connections.
         pub channel_not_active_interval: u64 = "channelNotActiveInterval" => 60_000, no_effect;
@@ -29,7 +29,7 @@ config! {
         pub client_socket_rcv_buf_size: u32 = "clientSocketRcvBufSize" => 0, no_effect;
         /// Pool Netty's buffers.
         pub client_pooled_byte_buf_allocator_enable: bool = "clientPooledByteBufAllocatorEnable" => false, no_effect;
-        /// Close a connection on which a request timed out.
+        /// Close a connection on which a request timed out; always so here, if the server has been silent since.
         pub client_close_socket_if_timeout: bool = "clientCloseSocketIfTimeout" => true, no_effect;
         /// Connect by TLS; also set by tls.enable and tls.server.mode=enforcing.
         pub use_tls: bool = "useTLS" => false;

@@ -7,7 +7,7 @@ use crate::macros::config;
 config! {
     /// How a role listens and what it grants its connections.
     pub struct ServerConfig {
-        /// Address to listen on; 0.0.0.0 means every IPv4 address, :: every address.
+        /// Address to listen on; 0.0.0.0 and :: mean every address, of IPv4 and IPv6.
         pub bind_address: String = "bindAddress" => "0.0.0.0", address;
         /// Port to listen on. A broker also opens this port less 2 (the VIP port) and, for slaves, this port plus 1.
         pub listen_port: u16 = "listenPort" => 10_911;
@@ -19,7 +19,7 @@ config! {
         pub server_selector_threads: u32 = "serverSelectorThreads" => 3, no_effect;
         /// One-way requests to clients on their way.
         pub server_oneway_semaphore_value: u32 = "serverOnewaySemaphoreValue" => 256, no_effect;
-        /// Requests to one client that wait for its answer.
+        /// Requests to one client that wait for its answer; more wait to be sent.
         pub server_async_semaphore_value: u32 = "serverAsyncSemaphoreValue" [1..=2147483647] => 64;
         /// Seconds after which a silent connection is closed.
         pub server_channel_max_idle_time_seconds: u32 = "serverChannelMaxIdleTimeSeconds" [1..=2147483647] => 120;
@@ -54,11 +54,11 @@ config! {
         pub turn_bytes_max: u32 = "turnBytesMax" [1024..=1073741824] => 256 * 1024, own;
         /// Requests taken from one connection before the others have their turn.
         pub turn_frames_max: u32 = "turnFramesMax" [1..=1000000] => 1024, own;
-        /// Bytes of frames that have not wholly arrived, over all connections; above it the connection that has been at its frame for the longest time is closed.
+        /// Bytes of frames that have not wholly arrived, over all connections. Near it long frames are read one after another; above it the connection that has been at its frame for the longest time is closed.
         pub unfinished_bytes_max: u64 = "unfinishedBytesMax" [1048576..=1099511627776] => 96 * 1024 * 1024, own;
         /// Unsent bytes above which a connection is not read until it has taken them.
         pub output_bytes_max: u64 = "outputBytesMax" [65536..=1099511627776] => 4 * 1024 * 1024, own;
-        /// Unsent bytes of later answers above which a connection is closed, and of requests to the client above which no more are sent to it.
+        /// Unsent bytes above which no more requests are sent to a client. For answers beyond it all connections share eight times as much; one that finds that used up is closed.
         pub outbox_bytes_max: u64 = "outboxBytesMax" [65536..=1099511627776] => 64 * 1024 * 1024, own;
     }
 }

@@ -71,9 +71,29 @@ impl<T: Inquiry> InPlace for T {
     }
 }
 
+/// Longer times are cut to this one, thirty years, which a clock can still add.
+pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(30 * 365 * 86_400);
+
+/// The time that a call has.
+#[derive(Clone, Copy)]
+pub(crate) struct Term {
+    pub(crate) began: Instant,
+    pub(crate) deadline: Instant,
+}
+
+impl Term {
+    pub(crate) fn new(began: Instant, timeout: Duration) -> Term {
+        Term { began, deadline: began + timeout.min(TIMEOUT_MAX) }
+    }
+
+    pub(crate) fn timeout(self) -> Duration {
+        self.deadline - self.began
+    }
+}
+
 /// A call that waits for its answer.
 pub(crate) struct Waiter {
-    pub(crate) deadline: Instant,
+    pub(crate) term: Term,
     pub(crate) taker: Taker,
 }
 
@@ -121,8 +141,8 @@ impl Calls {
 
     /// Lets somebody wait for the answer with that number.
     pub(crate) fn insert(&mut self, opaque: i32, waiter: Waiter) {
-        if self.next_deadline.is_none_or(|next| waiter.deadline < next) {
-            self.next_deadline = Some(waiter.deadline);
+        if self.next_deadline.is_none_or(|next| waiter.term.deadline < next) {
+            self.next_deadline = Some(waiter.term.deadline);
         }
         self.waiters.insert(opaque, waiter);
     }
@@ -139,9 +159,9 @@ impl Calls {
         }
         let mut next: Option<Instant> = None;
         let late = self.waiters.extract_if(|_, waiter| {
-            let late = waiter.deadline <= now;
-            if !late && next.is_none_or(|next| waiter.deadline < next) {
-                next = Some(waiter.deadline);
+            let late = waiter.term.deadline <= now;
+            if !late && next.is_none_or(|next| waiter.term.deadline < next) {
+                next = Some(waiter.term.deadline);
             }
             late
         });
@@ -218,7 +238,7 @@ mod tests {
     use super::*;
 
     fn waiter(deadline: Instant) -> Waiter {
-        Waiter { deadline, taker: Taker::Pending(oneshot::channel().0) }
+        Waiter { term: Term::new(deadline, Duration::ZERO), taker: Taker::Pending(oneshot::channel().0) }
     }
 
     #[test]

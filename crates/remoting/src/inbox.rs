@@ -26,6 +26,11 @@ impl Inbox {
         self.held.capacity()
     }
 
+    /// The length of the frame at the front, once that is known.
+    pub(crate) fn announced_len(&self) -> Option<usize> {
+        frame::announced_len(&self.held[self.handled..])
+    }
+
     /// Hands every whole frame in what is held and in `data` behind it to `take`, until it says stop.
     pub(crate) fn drain(
         &mut self,

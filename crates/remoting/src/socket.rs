@@ -1,45 +1,62 @@
-//! The one place that knows what a connection's bytes go through: nothing, or TLS.
+//! The one place that knows what a connection's bytes go through: nothing or TLS, perhaps behind a PROXY header.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use crate::Output;
+use crate::proxy_protocol::{self, Header};
+use crate::resolve::canonical;
 use crate::tls::{ClientTls, HANDSHAKE_BYTE, ServerTls, Session};
+
+/// How often the kernel probes a quiet connection to a server.
+const KEEPALIVE: Duration = Duration::from_secs(20);
 
 /// A connected socket of the current runtime.
 pub(crate) struct Socket {
     stream: TcpStream,
     layer: Layer,
+    /// The client that a PROXY header has named, until it is taken.
+    proxied: Option<SocketAddr>,
 }
 
 /// What stands between the socket and the frames.
 enum Layer {
     Plain,
     Tls(Box<Session>),
-    /// A server knows when the first byte has come.
-    Unknown(Arc<ServerTls>),
+    /// A server knows when the first bytes have come.
+    Unknown {
+        tls: Option<Arc<ServerTls>>,
+        /// What has come of a PROXY header; `None` behind it.
+        header: Option<Vec<u8>>,
+    },
 }
 
 impl Socket {
     /// A socket that a server has accepted: TLS or plain, whatever the client begins with and `tls` allows.
     pub(crate) fn accepted(stream: TcpStream, tls: Option<Arc<ServerTls>>) -> io::Result<Socket> {
         stream.set_nodelay(true)?;
-        Ok(Socket { stream, layer: tls.map_or(Layer::Plain, Layer::Unknown) })
+        Ok(Socket { stream, layer: Layer::Unknown { tls, header: Some(Vec::new()) }, proxied: None })
     }
 
     /// A socket to a server, when both have agreed on how to speak.
     pub(crate) async fn connected(mut stream: TcpStream, tls: Option<&ClientTls>) -> io::Result<Socket> {
         stream.set_nodelay(true)?;
-        let Some(tls) = tls else { return Ok(Socket { stream, layer: Layer::Plain }) };
+        if let Err(error) = keep_alive(&stream) {
+            tracing::debug!(%error, "a connection has no TCP keep-alive");
+        }
+        let Some(tls) = tls else { return Ok(Socket { stream, layer: Layer::Plain, proxied: None }) };
         let mut session = Box::new(tls.session(stream.peer_addr()?.ip()).map_err(io::Error::other)?);
         poll_fn(|context| session.poll_handshake(&mut stream, context)).await?;
-        Ok(Socket { stream, layer: Layer::Tls(session) })
+        Ok(Socket { stream, layer: Layer::Tls(session), proxied: None })
     }
 
     /// Reads into `room`; 0 bytes are the end. A read that does not fill `room` is known to have emptied the socket,
@@ -48,26 +65,28 @@ impl Socket {
         match &mut self.layer {
             Layer::Plain => poll_stream(&mut self.stream, context, room),
             Layer::Tls(session) => session.poll_read(&mut self.stream, context, room),
-            Layer::Unknown(_) => self.poll_first(context, room),
+            Layer::Unknown { .. } => self.poll_first(context, room),
         }
     }
 
     /// The first read of a server's connection: its first byte says what the client speaks.
     #[cold]
     fn poll_first(&mut self, context: &mut Context<'_>, room: &mut [u8]) -> Poll<io::Result<usize>> {
-        let count = match poll_stream(&mut self.stream, context, room) {
-            Poll::Ready(Ok(count)) if count > 0 => count,
-            other => return other,
-        };
-        let Layer::Unknown(tls) = &self.layer else { return Poll::Ready(Ok(count)) };
+        let count = ready!(self.poll_behind_header(context, room))?;
+        if count == 0 {
+            return Poll::Ready(Ok(0));
+        }
         let refused = |reason: String| Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, reason)));
-        if room[0] != HANDSHAKE_BYTE {
-            if tls.is_enforcing {
+        let tls = match &self.layer {
+            Layer::Unknown { tls: Some(tls), .. } if room[0] == HANDSHAKE_BYTE => tls,
+            Layer::Unknown { tls: Some(tls), .. } if tls.is_enforcing => {
                 return refused("it sent plain text, and tls.server.mode=enforcing".to_owned());
             }
-            self.layer = Layer::Plain;
-            return Poll::Ready(Ok(count));
-        }
+            _ => {
+                self.layer = Layer::Plain;
+                return Poll::Ready(Ok(count));
+            }
+        };
         let mut session = match tls.session() {
             Ok(session) => Box::new(session),
             Err(error) => return refused(error.to_string()),
@@ -77,11 +96,43 @@ impl Socket {
         self.poll_read(context, room)
     }
 
+    /// Reads the first bytes that are no PROXY header. `room` holds the longest header.
+    fn poll_behind_header(&mut self, context: &mut Context<'_>, room: &mut [u8]) -> Poll<io::Result<usize>> {
+        while let Layer::Unknown { header, .. } = &mut self.layer
+            && let Some(begun) = header
+        {
+            let end = match ready!(poll_stream(&mut self.stream, context, &mut room[begun.len()..]))? {
+                0 => return Poll::Ready(Ok(0)),
+                count => begun.len() + count,
+            };
+            room[..begun.len()].copy_from_slice(begun);
+            match proxy_protocol::parse(&room[..end]).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))? {
+                Header::Absent => return Poll::Ready(Ok(end)),
+                Header::Incomplete => *begun = room[..end].to_vec(),
+                Header::Whole { bytes, client } => {
+                    *header = None;
+                    self.proxied = client.map(canonical);
+                    if end > bytes {
+                        room.copy_within(bytes..end, 0);
+                        return Poll::Ready(Ok(end - bytes));
+                    }
+                }
+            }
+        }
+        poll_stream(&mut self.stream, context, room)
+    }
+
+    /// The client that a PROXY header has named; once.
+    #[inline]
+    pub(crate) fn take_proxied(&mut self) -> Option<SocketAddr> {
+        self.proxied.take()
+    }
+
     /// Sends what it can; `true` when nothing is left.
     pub(crate) fn send(&mut self, output: &mut Output) -> io::Result<bool> {
         match &mut self.layer {
             Layer::Tls(session) => session.send(&self.stream, output),
-            Layer::Plain | Layer::Unknown(_) => output.send(|slices: &[IoSlice<'_>]| match slices {
+            Layer::Plain | Layer::Unknown { .. } => output.send(|slices: &[IoSlice<'_>]| match slices {
                 [one] => self.stream.try_write(one),
                 several => self.stream.try_write_vectored(several),
             }),
@@ -97,7 +148,7 @@ impl Socket {
     pub(crate) fn tls(&self) -> Option<&Session> {
         match &self.layer {
             Layer::Tls(session) => Some(session),
-            Layer::Plain | Layer::Unknown(_) => None,
+            Layer::Plain | Layer::Unknown { .. } => None,
         }
     }
 
@@ -113,6 +164,15 @@ impl Socket {
         }
         Pin::new(&mut self.stream).poll_shutdown(context)
     }
+}
+
+/// Lets the kernel end a connection whose other machine is gone. One-way requests and calls without a limit have no
+/// timeout that would.
+fn keep_alive(stream: &TcpStream) -> io::Result<()> {
+    let socket = SockRef::from(stream);
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_user_timeout(Some(3 * KEEPALIVE))?;
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))
 }
 
 fn poll_stream(stream: &mut TcpStream, context: &mut Context<'_>, room: &mut [u8]) -> Poll<io::Result<usize>> {

@@ -12,6 +12,8 @@ use raptormq_protocol::frame::Frame;
 use tokio::time::{Instant, Sleep};
 
 use super::pool::Pool;
+use super::silence::Silence;
+use crate::calls::{TIMEOUT_MAX, Unanswered};
 use crate::inbox::{Flow, Inbox};
 use crate::socket::Socket;
 use crate::{Connection, Output};
@@ -23,7 +25,7 @@ const READS_MAX: usize = 16;
 
 /// Carries one connection to its end.
 pub(super) async fn drive(connection: Connection, socket: Socket, address: Box<str>, pool: Arc<Pool>) {
-    let idle = pool.options.idle_timeout;
+    let idle = pool.options.idle_timeout.min(TIMEOUT_MAX);
     // Dropped in any case, also with the runtime.
     let mut link = Link {
         output: connection.new_output(),
@@ -35,6 +37,8 @@ pub(super) async fn drive(connection: Connection, socket: Socket, address: Box<s
         pool,
         active: true,
         idle_at: Instant::now() + idle,
+        silence: Silence::default(),
+        blocked: false,
         behind: false,
         closing: None,
         end: None,
@@ -55,6 +59,9 @@ struct Link {
     /// Something was read or written since the idle time began.
     active: bool,
     idle_at: Instant,
+    silence: Silence,
+    /// The socket did not take all of the last write.
+    blocked: bool,
     /// Nothing is read until what waits is sent.
     behind: bool,
     /// Why it shall end when everything is sent.
@@ -118,6 +125,7 @@ impl Link {
                 Poll::Ready(Ok(0)) => return Poll::Ready("closed by the server".to_owned()),
                 Poll::Ready(Ok(count)) => {
                     self.active = true;
+                    self.silence.heard(Instant::now());
                     if let Err(reason) = self.handle(count) {
                         tracing::warn!(address = %self.address, reason, "connection closed: the server sent what is no command");
                         return Poll::Ready(reason);
@@ -164,9 +172,14 @@ impl Link {
 
     fn send(&mut self, context: &mut Context<'_>) -> Poll<String> {
         while !self.output.is_empty() || self.socket.has_unsent() {
+            let waiting = self.output.len();
             match self.socket.send(&mut self.output) {
                 Ok(sent) => {
                     self.active = true;
+                    // A full socket takes more only when the server does: the line is slow, not dead.
+                    if std::mem::replace(&mut self.blocked, !sent) && self.output.len() < waiting {
+                        self.silence.heard(Instant::now());
+                    }
                     if sent {
                         self.output.trim();
                         if self.behind {
@@ -186,6 +199,24 @@ impl Link {
         Poll::Pending
     }
 
+    /// Fails the calls whose time is up; why the connection ends, if they show that it is dead.
+    fn expire(&mut self, now: Instant, context: &mut Context<'_>) -> Poll<String> {
+        let late = self.connection.take_late(now);
+        let silence = late.iter().filter_map(|call| self.silence.timed_out(call.term.began, now)).max();
+        if silence.is_some() {
+            // First, so that whoever asks again does so on another connection.
+            self.pool.forget(&self.address, &self.connection);
+        } else if !late.is_empty() {
+            // A retired connection may have waited for these.
+            context.waker().wake_by_ref();
+        }
+        for call in late {
+            call.tell(Err(Unanswered::Timeout));
+        }
+        let Some(silence) = silence else { return Poll::Pending };
+        Poll::Ready(format!("a request timed out, and the server has been silent for {} ms", silence.as_millis()))
+    }
+
     /// Keeps the times: of the calls, and of the connection when nothing happens on it.
     fn watch(&mut self, mut timer: Pin<&mut Sleep>, context: &mut Context<'_>) -> Poll<String> {
         loop {
@@ -198,15 +229,14 @@ impl Link {
                 return Poll::Pending;
             }
             let now = Instant::now();
-            if self.connection.expire(now) {
-                // A retired connection may have waited for these.
-                context.waker().wake_by_ref();
+            if let Poll::Ready(reason) = self.expire(now, context) {
+                return Poll::Ready(reason);
             }
             if now >= self.idle_at {
                 if !std::mem::take(&mut self.active) && !self.connection.has_calls() {
                     return Poll::Ready(format!("idle for {} s", self.pool.options.idle_timeout.as_secs()));
                 }
-                self.idle_at = now + self.pool.options.idle_timeout.max(Duration::from_millis(1));
+                self.idle_at = now + self.pool.options.idle_timeout.clamp(Duration::from_millis(1), TIMEOUT_MAX);
             }
         }
     }

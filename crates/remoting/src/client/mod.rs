@@ -2,8 +2,10 @@
 //!
 //! [`pool`] opens connections and keeps them; [`link`] is the task that reads and writes one.
 
+mod dial;
 mod link;
 mod pool;
+mod silence;
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -18,8 +20,8 @@ use raptormq_protocol::frame::{FRAME_BYTES_MAX, Serialization};
 use tokio::time::Instant;
 
 use self::pool::Pool;
-use crate::calls::Pending;
-use crate::connection::{Refusal, Settings};
+use crate::calls::{Pending, Term};
+use crate::connection::{Limit, Refusal, Settings};
 use crate::tls::ClientTls;
 use crate::{CallError, Connection, Inquiry, Output, Request, Response};
 
@@ -74,7 +76,7 @@ pub struct ClientOptions {
     pub retry_max: Duration,
     /// The longest frame taken and sent, its length word included; by default 16 MiB, as Java's.
     pub frame_bytes_max: usize,
-    /// Unsent bytes for one address above which calls are refused; by default 64 MiB.
+    /// Unsent bytes for one address above which [`Client::call`] waits and other requests are refused; by default 64 MiB.
     pub outbox_bytes_max: usize,
     /// Calls to one address that wait for an answer; more are refused. By default 65,535, as Java's.
     pub calls_max: usize,
@@ -112,6 +114,9 @@ impl ClientOptions {
 
 /// Calls servers by their address. Cheap to clone; the last clone closes the connections. Usable from any tokio runtime
 /// with I/O and time; a connection lives on the runtime of the call that opened it.
+///
+/// A call that times out ends its connection if the server has given no sign of life since the call began, and for a
+/// second at least: other calls on it fail, and the next one connects anew.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -131,48 +136,38 @@ impl Client {
     /// time a connection takes. A server that tells us to go away, or whose connection ended just before the request was
     /// sent, is asked again on a new connection, once.
     pub async fn call(&self, address: &str, request: Request, timeout: Duration) -> Result<Response, CallError> {
-        let deadline = Instant::now() + timeout;
-        match self.attempt(address, &request, timeout, deadline).await {
+        let term = Term::new(Instant::now(), timeout);
+        match self.attempt(address, &request, term).await {
             Ok(response) if response.code == ResponseCode::GO_AWAY => {}
             Err(CallError::Lost { sent: false, .. }) => {}
             result => return result,
         }
-        self.attempt(address, &request, timeout, deadline).await
+        self.attempt(address, &request, term).await
     }
 
-    async fn attempt(
-        &self,
-        address: &str,
-        request: &Request,
-        timeout: Duration,
-        deadline: Instant,
-    ) -> Result<Response, CallError> {
-        self.begin_by(address, request, timeout, deadline).await?.await
+    async fn attempt(&self, address: &str, request: &Request, term: Term) -> Result<Response, CallError> {
+        let link = self.link(address, request.code, term).await?;
+        let begun = link.begin_when_room(&self.signed(request), term, &[Limit::Bytes]).await;
+        let pending = begun.map_err(|refusal| self.explain(refusal, address, request.code))?;
+        pending.await.map_err(|why| why.explain(address, request.code, term.timeout()))
     }
 
     /// Puts a request on its way to `address` and returns at once when a connection is open: requests that follow each
     /// other travel together. The call waits for the answer, at most until `timeout` has passed from now on. A server
     /// that tells us to go away gets no further request on that connection, and who called decides whether to ask again.
     pub async fn begin(&self, address: &str, request: &Request, timeout: Duration) -> Result<PendingCall, CallError> {
-        let deadline = Instant::now() + timeout;
-        match self.begin_by(address, request, timeout, deadline).await {
-            Err(CallError::Lost { sent: false, .. }) => self.begin_by(address, request, timeout, deadline).await,
+        let term = Term::new(Instant::now(), timeout);
+        match self.begin_by(address, request, term).await {
+            Err(CallError::Lost { sent: false, .. }) => self.begin_by(address, request, term).await,
             result => result,
         }
     }
 
-    async fn begin_by(
-        &self,
-        address: &str,
-        request: &Request,
-        timeout: Duration,
-        deadline: Instant,
-    ) -> Result<PendingCall, CallError> {
-        let link = self.link(address, request.code, timeout, deadline).await?;
-        let pending = link
-            .begin(&self.signed(request), deadline)
-            .map_err(|refusal| self.explain(refusal, address, request.code))?;
-        Ok(PendingCall { address: address.into(), code: request.code, timeout, pending })
+    async fn begin_by(&self, address: &str, request: &Request, term: Term) -> Result<PendingCall, CallError> {
+        let link = self.link(address, request.code, term).await?;
+        let pending =
+            link.begin(&self.signed(request), term).map_err(|refusal| self.explain(refusal, address, request.code))?;
+        Ok(PendingCall { address: address.into(), code: request.code, timeout: term.timeout(), pending })
     }
 
     /// As [`Client::begin`], for somebody who takes the answer where it is read, without a copy of it and without a task
@@ -184,18 +179,18 @@ impl Client {
         began: Instant,
         timeout: Duration,
     ) -> Result<(), (CallError, Box<T>)> {
-        let (code, deadline) = (inquiry.code(), began + timeout);
+        let (code, term) = (inquiry.code(), Term::new(began, timeout));
         let mut is_second = false;
         loop {
-            let link = match self.link(address, code, timeout, deadline).await {
+            let link = match self.link(address, code, term).await {
                 Ok(link) => link,
                 Err(error) => return Err((error, inquiry)),
             };
             let begun = match &self.shared.pool.options.signer {
-                None => link.begin_inquiry(inquiry, deadline),
+                None => link.begin_inquiry(inquiry, term),
                 Some(signer) => {
                     let request = Request::new(code).header(&inquiry.header()).body(inquiry.body().clone());
-                    link.begin_signed_inquiry(inquiry, &with_signature(signer, request), deadline)
+                    link.begin_signed_inquiry(inquiry, &with_signature(signer, request), term)
                 }
             };
             match begun {
@@ -214,11 +209,11 @@ impl Client {
     /// Sends a request that wants no answer. An error says that it was not sent; nobody learns whether it arrives.
     pub async fn oneway(&self, address: &str, request: &Request) -> Result<(), CallError> {
         let timeout = self.shared.pool.options.connect_timeout;
-        let deadline = Instant::now() + timeout;
+        let term = Term::new(Instant::now(), timeout);
         let signed = self.signed(request);
-        match self.link(address, request.code, timeout, deadline).await?.oneway(&signed) {
+        match self.link(address, request.code, term).await?.oneway(&signed) {
             // It ended in between.
-            Err(CallError::Lost { .. }) => self.link(address, request.code, timeout, deadline).await?.oneway(&signed),
+            Err(CallError::Lost { .. }) => self.link(address, request.code, term).await?.oneway(&signed),
             result => result,
         }
     }
@@ -234,19 +229,13 @@ impl Client {
         Cow::Owned(with_signature(signer, request.clone()))
     }
 
-    async fn link(
-        &self,
-        address: &str,
-        code: RequestCode,
-        timeout: Duration,
-        deadline: Instant,
-    ) -> Result<Connection, CallError> {
+    async fn link(&self, address: &str, code: RequestCode, term: Term) -> Result<Connection, CallError> {
         let pool = &self.shared.pool;
         if let Some(link) = pool.open_link(address) {
             return Ok(link);
         }
-        let late = |_| CallError::Timeout { address: address.to_owned(), code, timeout, sent: false };
-        tokio::time::timeout_at(deadline, pool.connect(address, code)).await.map_err(late)?
+        let late = |_| CallError::Timeout { address: address.to_owned(), code, timeout: term.timeout(), sent: false };
+        tokio::time::timeout_at(term.deadline, pool.connect(address, code)).await.map_err(late)?
     }
 
     /// The connection to `address`, if one is open.

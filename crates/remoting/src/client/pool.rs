@@ -1,6 +1,7 @@
 //! Opens connections when they are needed and keeps one an address.
 
 use std::collections::HashMap;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,14 +12,18 @@ use raptormq_protocol::code::RequestCode;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use super::link;
 use super::{ClientOptions, Inbound};
+use super::{dial, link};
+use crate::calls::TIMEOUT_MAX;
 use crate::connection::{Doorbell, Ends};
+use crate::resolve::Lookup;
 use crate::socket::Socket;
-use crate::{CallError, Connection};
+use crate::{CallError, ClientTls, Connection};
 
 /// Addresses remembered; those without a connection are forgotten beyond.
 const ADDRESSES_MAX: usize = 1024;
+/// A look-up that was begun longer ago is not used: the name may have other addresses by now.
+const LOOKUP_AGE_MAX: Duration = Duration::from_secs(120);
 
 pub(super) struct Pool {
     pub(super) options: ClientOptions,
@@ -48,6 +53,8 @@ struct Failed {
     attempts: u32,
     retry_at: Option<Instant>,
     reason: String,
+    /// A look-up that took longer than its caller waited, and when it began. The next attempt goes on with it.
+    lookup: Option<(Lookup, Instant)>,
 }
 
 impl Pool {
@@ -74,7 +81,7 @@ impl Pool {
         if let Some(wait) = failed.retry_at.and_then(|at| at.checked_duration_since(Instant::now())) {
             return Err(refused(format!("{}; tried again in {} ms", failed.reason, wait.as_millis())));
         }
-        let (socket, ends) = match self.open(address).await {
+        let (socket, ends) = match self.open(address, &mut failed).await {
             Ok(opened) => opened,
             Err(error) => {
                 if let CallError::Connect { reason, .. } = &error {
@@ -109,32 +116,13 @@ impl Pool {
         Some(slot)
     }
 
-    async fn open(&self, address: &str) -> Result<(Socket, Ends), CallError> {
-        let unknown = |reason: String| CallError::Address { address: address.to_owned(), reason };
-        let refused = |reason: String| CallError::Connect { address: address.to_owned(), reason };
-        let resolve_and_connect = async {
-            let candidates: Vec<SocketAddr> =
-                tokio::net::lookup_host(address).await.map_err(|error| unknown(error.to_string()))?.collect();
-            let mut reason = None;
-            for candidate in candidates {
-                match self.socket(candidate).await {
-                    Ok(opened) => return Ok(opened),
-                    Err(error) => reason = Some(error.to_string()),
-                }
-            }
-            Err(reason.map_or_else(|| unknown("the name has no address".to_owned()), refused))
-        };
-        let limit = self.options.connect_timeout;
-        let late = |_| refused(format!("no answer within {} ms", limit.as_millis()));
-        tokio::time::timeout(limit, resolve_and_connect).await.map_err(late)?
-    }
-
-    /// Connects to one address; under TLS, when the handshake is over.
-    async fn socket(&self, candidate: SocketAddr) -> std::io::Result<(Socket, Ends)> {
-        let stream = TcpStream::connect(candidate).await?;
+    async fn open(&self, address: &str, failed: &mut Failed) -> Result<(Socket, Ends), CallError> {
+        let unknown = |error: io::Error| CallError::Address { address: address.to_owned(), reason: error.to_string() };
+        let candidates = failed.resolve(address).await.map_err(unknown)?;
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let ends = Ends { id, address: stream.peer_addr()?, local: stream.local_addr()?, listener: 0 };
-        Ok((Socket::connected(stream, self.options.tls.as_ref()).await?, ends))
+        let attempts = candidates.into_iter().map(|candidate| socket(id, candidate, self.options.tls.clone()));
+        let opened = dial::first(attempts, self.options.connect_timeout).await;
+        opened.map_err(|reason| CallError::Connect { address: address.to_owned(), reason })
     }
 
     fn start(self: &Arc<Self>, address: &str, socket: Socket, ends: Ends) -> Connection {
@@ -172,11 +160,45 @@ impl Pool {
     }
 }
 
+/// Connects to one address; under TLS, when the handshake is over.
+async fn socket(id: u64, address: SocketAddr, tls: Option<ClientTls>) -> io::Result<(Socket, Ends)> {
+    let stream = TcpStream::connect(address).await?;
+    let ends = Ends { id, address: stream.peer_addr()?, local: stream.local_addr()?, listener: 0 };
+    Ok((Socket::connected(stream, tls.as_ref()).await?, ends))
+}
+
 impl Failed {
+    async fn resolve(&mut self, address: &str) -> io::Result<Vec<SocketAddr>> {
+        let lookup = match self.lookup.take().filter(|(_, began)| began.elapsed() < LOOKUP_AGE_MAX) {
+            Some(earlier) => earlier,
+            None => (Lookup::begin(address)?, Instant::now()),
+        };
+        let found = self.lookup.insert(lookup).0.addresses().await;
+        self.lookup = None;
+        found
+    }
+
     fn note(&mut self, reason: &str, options: &ClientOptions) {
         let wait = options.retry_min.saturating_mul(1 << self.attempts.min(16)).min(options.retry_max);
         self.attempts += 1;
-        self.retry_at = Some(Instant::now() + wait.max(Duration::from_millis(1)));
+        self.retry_at = Some(Instant::now() + wait.clamp(Duration::from_millis(1), TIMEOUT_MAX));
         self.reason = reason.to_owned();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_look_up_outlasts_the_connect_timeout_and_serves_the_next_attempt() {
+        let pool = Pool::new(ClientOptions::default(), Arc::new(()));
+        let (resolver, lookup) = Lookup::held();
+        let mut failed = Failed { lookup: Some((lookup, Instant::now())), ..Failed::default() };
+        assert!(tokio::time::timeout(Duration::from_secs(5), pool.open("slow", &mut failed)).await.is_err());
+        let found = SocketAddr::from(([127, 0, 0, 1], 5));
+        resolver.send(Ok(vec![found])).unwrap();
+        assert_eq!(failed.resolve("slow").await.unwrap(), [found]);
+        assert!(failed.resolve("slow").await.is_err(), "an answer is used once");
     }
 }

@@ -13,6 +13,7 @@ use super::Common;
 use super::absence::Absence;
 use super::thread::Control;
 use crate::connection::Ends;
+use crate::resolve::canonical;
 
 /// How long to wait when the system has no descriptor or memory for another connection.
 const REST: Duration = Duration::from_millis(200);
@@ -76,7 +77,7 @@ impl Dealer {
     pub(super) async fn accept(self, listener: TcpListener, index: usize) {
         loop {
             match listener.accept().await {
-                Ok((stream, address)) => self.deal(stream, address, index),
+                Ok((stream, address)) => self.deal(stream, canonical(address), index),
                 // The peer has gone while it waited.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
@@ -101,7 +102,7 @@ impl Dealer {
         let price = |place: &&Place| (place.absence.is_long(now), place.is_spare, place.load.load(Ordering::Relaxed));
         let Some(Place { control, load, .. }) = self.threads.iter().min_by_key(price) else { return };
         // A connection that ends in between has nothing to be told.
-        let Ok(local) = stream.local_addr() else { return };
+        let Ok(local) = stream.local_addr().map(canonical) else { return };
         let Ok(stream) = stream.into_std() else { return };
         let id = self.common.next_id.fetch_add(1, Ordering::Relaxed);
         let ends = Ends { id, address, local, listener };

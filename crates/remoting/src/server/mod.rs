@@ -6,12 +6,14 @@
 
 mod absence;
 mod accept;
+mod listen;
 mod serve;
 mod thread;
+mod unfinished;
 mod watch;
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -20,12 +22,12 @@ use parking_lot::Mutex;
 use raptormq_config::TlsConfig;
 use raptormq_protocol::command::{Command, Language};
 use raptormq_protocol::frame::{FRAME_BYTES_MAX, Serialization};
-use socket2::{Domain, Protocol, Socket, Type};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use self::absence::Absence;
 pub use self::absence::IoThread;
 use self::accept::Place;
+pub use self::listen::listen;
 use self::thread::Control;
 use crate::connection::Settings;
 use crate::tls::ServerTls;
@@ -96,17 +98,17 @@ pub struct ServerOptions {
     /// Requests taken from one connection before the others have their turn; by default 1024.
     pub turn_frames_max: usize,
     /// Bytes of frames that have not wholly arrived, over all connections; by default 96 MiB. Each thread has its
-    /// share, and never less than two of the longest frames. Above it, the connection that has been at its frame for
-    /// the longest time is closed.
+    /// share, and never less than two of the longest frames. Near it, long frames are read one after another. Above it,
+    /// the connection that has been at its frame for the longest time is closed.
     pub unfinished_bytes_max: usize,
     /// Unsent bytes above which a connection is not read until it has taken them; by default 4 MiB.
     pub output_bytes_max: usize,
-    /// Unsent bytes of later answers and of requests to the client above which the connection is closed (answers) or
-    /// nothing more is taken (requests); by default 64 MiB.
+    /// Unsent bytes of later answers and of requests to the client above which no request is taken; by default 64 MiB.
+    /// For answers beyond it all connections share eight times as much, and one that finds that used up is closed.
     pub outbox_bytes_max: usize,
     /// Connections at a time; more are closed at once. By default 65,536.
     pub connections_max: usize,
-    /// Requests to one client that wait for its answer; by default 64, as Java's.
+    /// Requests to one client that wait for its answer, while more wait to be sent; by default 64, as Java's.
     pub calls_max: usize,
     /// A connection on which nothing was read or written for so long is closed; by default 120 s, as Java's. Zero:
     /// never.
@@ -162,6 +164,8 @@ struct Common {
     /// Open connections of all threads.
     connections: AtomicUsize,
     next_id: AtomicU64,
+    /// A permit for each byte that outboxes may hold beyond their limits.
+    overflow: Arc<Semaphore>,
     warnings: Warnings,
     tls: Option<Arc<ServerTls>>,
 }
@@ -180,8 +184,8 @@ struct Thread {
     handle: Mutex<Option<std::thread::JoinHandle<()>>>,
 }
 
-/// Connections that may wait to be accepted. Java: `serverSocketBacklog`.
-const BACKLOG: i32 = 1024;
+/// So many outboxes' worth all connections together may hold beyond their own.
+const OVERFLOW_OUTBOXES: usize = 8;
 
 impl Server {
     /// Listens and serves. `make_service` is called once on each thread. When this returns an error, nothing listens and no
@@ -193,15 +197,18 @@ impl Server {
     {
         let mut listeners = Vec::with_capacity(options.listen.len());
         let mut local_addrs = Vec::with_capacity(options.listen.len());
-        for listen in &options.listen {
-            let refused = |source| StartError::Listen { address: listen.address, key: listen.key, source };
-            let listener = bind(listen.address).map_err(refused)?;
-            local_addrs.push(listener.local_addr().map_err(refused)?);
+        for &Listen { mut address, key } in &options.listen {
+            let refused = move |source| StartError::Listen { address, key, source };
+            let listener = listen(address).map_err(refused)?;
+            address.set_port(listener.local_addr().map_err(refused)?.port());
+            local_addrs.push(address);
             listeners.push(listener);
         }
         let tls = options.tls.as_ref().map(ServerTls::new).transpose()?.flatten().map(Arc::new);
         let watch = tls.as_ref().and_then(watch::Watch::start).transpose().map_err(StartError::Thread)?;
+        let overflow_bytes = options.outbox_bytes_max.saturating_mul(OVERFLOW_OUTBOXES).min(Semaphore::MAX_PERMITS);
         let common = Arc::new(Common {
+            overflow: Arc::new(Semaphore::new(overflow_bytes)),
             options,
             connections: AtomicUsize::new(0),
             next_id: AtomicU64::new(1),
@@ -279,13 +286,4 @@ impl Drop for Server {
             self.order(index, Control::Stop);
         }
     }
-}
-
-fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    socket.set_reuse_address(true)?;
-    socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
-    Ok(socket.into())
 }

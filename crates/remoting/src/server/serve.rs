@@ -8,12 +8,13 @@ use std::task::{Context, Poll, Waker};
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::{Command, CommandError, Version};
-use raptormq_protocol::frame::Frame;
+use raptormq_protocol::frame::{Frame, FrameError};
 use tokio::task::spawn_local;
 use tokio::time::Instant;
 
 use super::accept::Seat;
 use super::thread::{Phase, Thread};
+use super::unfinished::Reservation;
 use super::{Outcome, Service};
 use crate::Output;
 use crate::connection::Connection;
@@ -47,6 +48,7 @@ pub(super) struct Conn<S: Service> {
 struct State<T> {
     socket: Socket,
     inbox: Inbox,
+    reservation: Reservation,
     output: Output,
     tickets: Vec<T>,
     waker: Option<Waker>,
@@ -97,6 +99,7 @@ impl<S: Service> Conn<S> {
         let state = State {
             socket,
             inbox: Inbox::default(),
+            reservation: Reservation::None,
             output: public.new_output(),
             tickets: Vec::new(),
             waker: None,
@@ -209,10 +212,21 @@ impl<S: Service> Conn<S> {
             flow = self.handle(thread, state, &[], &mut pass);
         }
         while flow == Flow::Continue && state.end.is_none() && pass.bytes > 0 {
-            match state.socket.poll_read(context, &mut input) {
+            let read = match thread.unfinished.poll_room(&mut state.reservation, &state.inbox, context) {
+                Poll::Ready(room) => {
+                    let room = room.min(input.len());
+                    state.socket.poll_read(context, &mut input[..room])
+                }
+                Poll::Pending => Poll::Pending,
+            };
+            match read {
                 Poll::Ready(Ok(0)) => state.end = Some(End::Closed),
                 Poll::Ready(Ok(count)) => {
                     self.active.set(true);
+                    if let Some(client) = state.socket.take_proxied() {
+                        self.public.set_client_addr(client);
+                    }
+                    thread.unfinished.arrived(&state.reservation, count);
                     pass.bytes = pass.bytes.saturating_sub(count);
                     flow = self.handle(thread, state, &input[..count], &mut pass);
                 }
@@ -232,7 +246,7 @@ impl<S: Service> Conn<S> {
 
     /// Handles the frames that are whole with `data`.
     fn handle(&self, thread: &Thread<S>, state: &mut State<S::Ticket>, data: &[u8], pass: &mut Pass) -> Flow {
-        let State { socket, inbox, output, tickets, .. } = state;
+        let State { socket, inbox, reservation, output, tickets, .. } = state;
         let options = &thread.common.options;
         output.lend_buffer(|| thread.spare_buffer());
         let frames_before = pass.frames;
@@ -256,17 +270,22 @@ impl<S: Service> Conn<S> {
             *scratch = Vec::new();
         }
         let held_bytes = inbox.capacity() + socket.tls().map_or(0, Session::held_bytes);
-        self.account(thread, held_bytes, pass.frames < frames_before);
+        let completed = pass.frames < frames_before;
+        if completed {
+            *reservation = Reservation::None;
+        }
+        self.account(thread, held_bytes, completed);
         let reason = match (found, bad) {
             (Ok(flow), None) => return flow,
             (Ok(_), Some(error)) => error.to_string(),
+            (Err(error @ FrameError::Length { .. }), _) => format!("{error}; frameBytesMax sets the limit"),
             (Err(error), _) => error.to_string(),
         };
         if let Some(suppressed) = thread.common.warnings.allow() {
             tracing::warn!(peer = %self.public.peer_addr(), reason, suppressed, "connection closed: it sent what is no command");
         }
         state.end = Some(End::Asked(reason));
-        state.inbox = Inbox::default();
+        (state.inbox, state.reservation) = (Inbox::default(), Reservation::None);
         self.account(thread, 0, false);
         Flow::Stop
     }
@@ -317,12 +336,11 @@ impl<S: Service> Conn<S> {
     fn account(&self, thread: &Thread<S>, now: usize, completed: bool) {
         let books = &thread.unfinished;
         let before = self.booked.replace(now);
-        books.bytes.set(books.bytes.get() + now - before);
+        books.book(before, now);
         if now == 0 {
             self.unfinished.set(None);
         } else if completed || before == 0 {
-            books.began.set(books.began.get() + 1);
-            self.unfinished.set(Some(books.began.get()));
+            self.unfinished.set(Some(books.next_number()));
         }
         if now > before {
             thread.shed_unfinished();
@@ -338,7 +356,7 @@ impl<S: Service> Conn<S> {
             } else {
                 state.end.get_or_insert(End::Asked(close.reason));
             }
-            state.inbox = Inbox::default();
+            (state.inbox, state.reservation) = (Inbox::default(), Reservation::None);
             self.account(thread, 0, false);
         }
     }
@@ -399,7 +417,7 @@ impl<S: Service> Conn<S> {
     /// Gives back what is held, and says why the connection ends.
     fn release(&self, thread: &Thread<S>) -> String {
         let mut state = self.state.borrow_mut();
-        state.inbox = Inbox::default();
+        (state.inbox, state.reservation) = (Inbox::default(), Reservation::None);
         self.account(thread, 0, false);
         state.tickets.clear();
         match state.end.replace(End::Broken) {

@@ -18,8 +18,11 @@ use tokio::time::Instant;
 
 use super::accept::{Dealer, Dealt};
 use super::serve::{self, Conn};
+use super::unfinished::Unfinished;
 use super::{Common, Service};
+use crate::calls::TIMEOUT_MAX;
 use crate::connection::{Connection, Doorbell, Mailbox};
+use crate::proxy_protocol;
 use crate::socket::Socket;
 
 /// What a thread is told to do.
@@ -63,7 +66,7 @@ pub(super) struct Thread<S: Service> {
     pub(super) input: RefCell<Vec<u8>>,
     /// For headers that are written in an unusual way.
     pub(super) scratch: RefCell<Vec<u8>>,
-    pub(super) unfinished: Unfinished,
+    pub(super) unfinished: Rc<Unfinished>,
     connections: RefCell<HashMap<u64, Rc<Conn<S>>>>,
     /// Connections whose requests wait for the end of the turn.
     turn: RefCell<Vec<Rc<Conn<S>>>>,
@@ -73,14 +76,6 @@ pub(super) struct Thread<S: Service> {
     lingering: Cell<usize>,
     /// Woken when a connection has ended or begins to linger.
     left: tokio::sync::Notify,
-}
-
-/// Memory of frames that have not wholly arrived.
-#[derive(Default)]
-pub(super) struct Unfinished {
-    pub(super) bytes: Cell<usize>,
-    /// Numbers the frames in the order in which they began.
-    pub(super) began: Cell<u64>,
 }
 
 /// Runs one I/O thread to its end.
@@ -123,17 +118,19 @@ impl<S: Service> Thread<S> {
             .await;
         });
         let turn = given.await.expect("the task that ends turns gives its waker first of all");
-        let input = vec![0; common.options.turn_bytes_max.max(4096)];
+        let input = vec![0; common.options.turn_bytes_max.max(proxy_protocol::HEADER_BYTES_MAX)];
+        let unfinished = Rc::new(Unfinished::new(&common.options));
+        let mailbox = Arc::new(Mailbox::new(turn, common.overflow.clone()));
         let thread = Rc::new(Thread {
             service,
             common,
             phase: Cell::new(Phase::Running),
             input: RefCell::new(input),
             scratch: RefCell::default(),
-            unfinished: Unfinished::default(),
+            unfinished,
             connections: RefCell::default(),
             turn: RefCell::default(),
-            mailbox: Arc::new(Mailbox::new(turn)),
+            mailbox,
             spare: RefCell::default(),
             lingering: Cell::new(0),
             left: tokio::sync::Notify::new(),
@@ -257,9 +254,7 @@ impl<S: Service> Thread<S> {
 
     /// Keeps the memory of unfinished frames bounded: the oldest of them goes.
     pub(super) fn shed_unfinished(&self) {
-        let options = &self.common.options;
-        let share = options.unfinished_bytes_max / options.io_threads.max(1);
-        if self.unfinished.bytes.get() <= share.max(2 * options.frame_bytes_max) {
+        if !self.unfinished.is_over_limit() {
             return;
         }
         let connections = self.connections.borrow();
@@ -269,7 +264,7 @@ impl<S: Service> Thread<S> {
             .min_by_key(|conn| conn.unfinished.get());
         if let Some(conn) = oldest {
             // Its memory goes when it looks into its outbox, before anybody reads again.
-            self.unfinished.bytes.set(self.unfinished.bytes.get() - conn.booked.take());
+            self.unfinished.book(conn.booked.take(), 0);
             conn.unfinished.set(None);
             conn.public.close("frames that do not arrive fill the memory set aside for them; this one is the oldest");
         }
@@ -277,7 +272,7 @@ impl<S: Service> Thread<S> {
 
     /// Closes connections on which nothing happens. The clock is not read when something does.
     async fn sweep(self: Rc<Self>) {
-        let idle = self.common.options.idle_timeout;
+        let idle = self.common.options.idle_timeout.min(TIMEOUT_MAX);
         if idle.is_zero() {
             return;
         }

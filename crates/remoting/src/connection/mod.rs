@@ -1,20 +1,25 @@
 //! A connection as everybody but its owner sees it: who it is, and ways to say something on it from any thread.
 
+mod responder;
+mod waiting;
+
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::{Command, Head, Language};
 use raptormq_protocol::frame::Serialization;
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 
-use crate::calls::{Calls, Pending, Taker, Unanswered, Waiter};
+pub use self::responder::Responder;
+use self::waiting::Waiting;
+use crate::calls::{Calls, Pending, Taker, Term, Unanswered, Waiter};
 use crate::message;
 use crate::{CallError, Exchange, Inquiry, Output, Request, Response};
 
@@ -34,6 +39,9 @@ pub(crate) struct Peer {
     /// The doorbell was rung and the owner has not looked yet.
     rung: AtomicBool,
     outbox: Mutex<Outbox>,
+    waiting: Waiting,
+    /// The client that a PROXY header has named.
+    proxied: OnceLock<SocketAddr>,
 }
 
 /// What is the same for all connections of one server or client.
@@ -71,12 +79,14 @@ pub(crate) enum Doorbell {
 pub(crate) struct Mailbox {
     rung: Mutex<Vec<u64>>,
     turn: Waker,
+    /// A permit for each byte that the outboxes of the whole server may hold beyond their limits.
+    overflow: Arc<Semaphore>,
 }
 
 impl Mailbox {
     /// `turn` wakes the task that ends the thread's turn.
-    pub(crate) fn new(turn: Waker) -> Mailbox {
-        Mailbox { rung: Mutex::new(Vec::new()), turn }
+    pub(crate) fn new(turn: Waker, overflow: Arc<Semaphore>) -> Mailbox {
+        Mailbox { rung: Mutex::new(Vec::new()), turn, overflow }
     }
 
     /// Wakes the task that ends the thread's turn.
@@ -93,6 +103,10 @@ impl Mailbox {
 
 struct Outbox {
     output: Output,
+    /// For the bytes of `output` beyond the limit …
+    overflow: Option<OwnedSemaphorePermit>,
+    /// … and for those that the owner has collected and is sending.
+    overflow_collected: Option<OwnedSemaphorePermit>,
     calls: Calls,
     /// Why nothing more is taken.
     end: Option<String>,
@@ -113,10 +127,17 @@ pub(crate) struct Close {
 /// While so much waits to be sent already, an outbox keeps what it has, and its limit counts.
 const COLLECT_BYTES_MAX: usize = 1 << 20;
 
+/// What a connection has a limit for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Limit {
+    Calls,
+    Bytes,
+}
+
 /// Why a request was not taken.
 #[derive(Debug)]
 pub(crate) enum Refusal {
-    Busy(&'static str),
+    Busy(Limit),
     TooLong(usize),
     Ended(String),
 }
@@ -125,14 +146,26 @@ impl Connection {
     pub(crate) fn new(ends: Ends, settings: Settings, doorbell: Doorbell) -> Connection {
         let outbox = Outbox {
             output: Output::new(settings.serialization),
+            overflow: None,
+            overflow_collected: None,
             calls: Calls::default(),
             end: None,
             close: None,
             retired: false,
         };
         let Ends { id, address, local, listener } = ends;
-        let peer =
-            Peer { id, address, local, listener, settings, doorbell, rung: false.into(), outbox: Mutex::new(outbox) };
+        let peer = Peer {
+            id,
+            address,
+            local,
+            listener,
+            settings,
+            doorbell,
+            rung: false.into(),
+            outbox: Mutex::new(outbox),
+            waiting: Waiting::new(),
+            proxied: OnceLock::new(),
+        };
         Connection { peer: Arc::new(peer) }
     }
 
@@ -149,6 +182,16 @@ impl Connection {
     /// The other end.
     pub fn peer_addr(&self) -> SocketAddr {
         self.peer.address
+    }
+
+    /// The client that a load balancer has named by the PROXY protocol, or else the other end. Any peer can name any
+    /// address: grant nothing by this one alone.
+    pub fn client_addr(&self) -> SocketAddr {
+        *self.peer.proxied.get().unwrap_or(&self.peer.address)
+    }
+
+    pub(crate) fn set_client_addr(&self, address: SocketAddr) {
+        self.peer.proxied.get_or_init(|| address);
     }
 
     /// This end.
@@ -168,7 +211,7 @@ impl Connection {
 
     /// Promises an answer that is given later, from any thread.
     pub fn responder(&self, to: impl Into<Exchange>) -> Responder {
-        Responder { connection: self.clone(), to: to.into(), answered: false }
+        Responder::new(self.clone(), to.into())
     }
 
     /// Sends a request that wants no answer. It is on its way when this returns; nobody learns whether it arrives.
@@ -177,11 +220,13 @@ impl Connection {
         sent.map(drop).map_err(|refusal| self.refused(refusal, request))
     }
 
-    /// Sends a request and waits for its answer, at most for `timeout`.
+    /// Sends a request and waits for its answer, at most for `timeout`. While too much is on its way, it waits for room
+    /// within that time.
     pub async fn call(&self, request: Request, timeout: Duration) -> Result<Response, CallError> {
-        let deadline = Instant::now() + timeout;
-        let pending = self.begin(&request, deadline).map_err(|refusal| self.refused(refusal, &request))?;
-        let answer = tokio::time::timeout_at(deadline, pending).await.unwrap_or(Err(Unanswered::Timeout));
+        let term = Term::new(Instant::now(), timeout);
+        let begun = self.begin_when_room(&request, term, &[Limit::Calls, Limit::Bytes]).await;
+        let pending = begun.map_err(|refusal| self.refused(refusal, &request))?;
+        let answer = tokio::time::timeout_at(term.deadline, pending).await.unwrap_or(Err(Unanswered::Timeout));
         answer.map_err(|why| why.explain(self.peer.address.to_string(), request.code, timeout))
     }
 
@@ -209,20 +254,16 @@ impl Connection {
     }
 
     /// Sends a request whose answer the returned future waits for, without end: the deadline is kept by whoever calls
-    /// [`Connection::expire`], or by the caller.
-    pub(crate) fn begin(&self, request: &Request, deadline: Instant) -> Result<Pending, Refusal> {
+    /// [`Connection::take_late`], or by the caller.
+    pub(crate) fn begin(&self, request: &Request, term: Term) -> Result<Pending, Refusal> {
         let outbox = self.admit(request.size_hint(), true)?;
         let (sender, receiver) = oneshot::channel();
-        let opaque = self.put_request(outbox, request, Some(Waiter { deadline, taker: Taker::Pending(sender) }));
+        let opaque = self.put_request(outbox, request, Some(Waiter { term, taker: Taker::Pending(sender) }));
         Ok(Pending::new(self.clone(), opaque, receiver))
     }
 
     /// Sends what somebody asks who takes the answer where it is read. One that is refused is given back.
-    pub(crate) fn begin_inquiry<T: Inquiry>(
-        &self,
-        inquiry: Box<T>,
-        deadline: Instant,
-    ) -> Result<(), (Refusal, Box<T>)> {
+    pub(crate) fn begin_inquiry<T: Inquiry>(&self, inquiry: Box<T>, term: Term) -> Result<(), (Refusal, Box<T>)> {
         let header = inquiry.header();
         let bytes = message::size_hint(&header, inquiry.body());
         let mut outbox = match self.admit(bytes, true) {
@@ -236,7 +277,7 @@ impl Connection {
         let head = self.head(Head::request(inquiry.code().0, opaque));
         message::write_header(&mut outbox.output, head, &header, inquiry.body());
         drop(header);
-        self.put(outbox, opaque, Some(Waiter { deadline, taker: Taker::InPlace(inquiry) }));
+        self.put(outbox, opaque, Some(Waiter { term, taker: Taker::InPlace(inquiry) }));
         Ok(())
     }
 
@@ -245,11 +286,11 @@ impl Connection {
         &self,
         inquiry: Box<T>,
         signed: &Request,
-        deadline: Instant,
+        term: Term,
     ) -> Result<(), (Refusal, Box<T>)> {
         match self.admit(signed.size_hint(), true) {
             Ok(outbox) => {
-                self.put_request(outbox, signed, Some(Waiter { deadline, taker: Taker::InPlace(inquiry) }));
+                self.put_request(outbox, signed, Some(Waiter { term, taker: Taker::InPlace(inquiry) }));
                 Ok(())
             }
             Err(refusal) => Err((refusal, inquiry)),
@@ -267,11 +308,11 @@ impl Connection {
             return Err(Refusal::Ended(reason.clone()));
         }
         if is_call && outbox.calls.len() >= settings.calls_max {
-            return Err(Refusal::Busy("calls in flight"));
+            return Err(Refusal::Busy(Limit::Calls));
         }
         // One request always finds room, however long.
         if !outbox.output.is_empty() && outbox.output.len() + bytes > settings.outbox_bytes_max {
-            return Err(Refusal::Busy("bytes waiting to be sent"));
+            return Err(Refusal::Busy(Limit::Bytes));
         }
         Ok(outbox)
     }
@@ -305,6 +346,7 @@ impl Connection {
     pub(crate) fn forget_call(&self, opaque: i32) {
         let forgotten = self.peer.outbox.lock().calls.remove(opaque);
         drop(forgotten);
+        self.peer.waiting.wake();
     }
 
     fn refused(&self, refusal: Refusal, request: &Request) -> CallError {
@@ -353,10 +395,20 @@ impl Connection {
             self.peer.rung.swap(false, Ordering::AcqRel);
         }
         let mut outbox = self.peer.outbox.lock();
-        if has_room && !outbox.output.is_empty() {
-            output.append(&mut outbox.output);
+        let close = outbox.close.clone();
+        if has_room {
+            if !outbox.output.is_empty() {
+                output.append(&mut outbox.output);
+            }
+            outbox.overflow_collected = outbox.overflow.take();
+            if outbox.overflow_collected.is_some() {
+                // So the owner comes again when that is sent, which gives the permits back.
+                self.peer.rung.store(true, Ordering::Release);
+            }
+            drop(outbox);
+            self.peer.waiting.wake();
         }
-        outbox.close.clone()
+        close
     }
 
     /// Whether the outbox has something, or was not looked into since it had.
@@ -367,17 +419,15 @@ impl Connection {
     /// Hands an answer to the call that waits for it; `false` when none does.
     pub(crate) fn answered(&self, answer: &Command<'_>) -> bool {
         let waiter = self.peer.outbox.lock().calls.remove(answer.opaque);
+        self.peer.waiting.wake();
         waiter.map(|waiter| waiter.tell(Ok(answer))).is_some()
     }
 
-    /// Fails the calls whose time is up; `true` when there were any.
-    pub(crate) fn expire(&self, now: Instant) -> bool {
+    /// The calls whose time is up, to be told so.
+    pub(crate) fn take_late(&self, now: Instant) -> Vec<Waiter> {
         let late = self.peer.outbox.lock().calls.late(now);
-        let any = !late.is_empty();
-        for waiter in late {
-            waiter.tell(Err(Unanswered::Timeout));
-        }
-        any
+        self.peer.waiting.wake();
+        late
     }
 
     /// When the first of the calls is late, or earlier.
@@ -396,7 +446,9 @@ impl Connection {
         outbox.end.get_or_insert_with(|| reason.to_owned());
         outbox.output = Output::new(self.peer.settings.serialization);
         let calls = outbox.calls.take_all();
+        (outbox.overflow, outbox.overflow_collected) = (None, None);
         drop(outbox);
+        self.peer.waiting.wake();
         for waiter in calls {
             waiter.tell(Err(Unanswered::Lost(reason.to_owned())));
         }
@@ -421,71 +473,10 @@ impl Eq for Connection {}
 impl Refusal {
     pub(crate) fn explain(self, address: String, code: RequestCode, max: usize) -> CallError {
         match self {
-            Refusal::Busy(what) => CallError::Busy { address, what },
+            Refusal::Busy(Limit::Calls) => CallError::Busy { address, what: "calls in flight" },
+            Refusal::Busy(Limit::Bytes) => CallError::Busy { address, what: "bytes waiting to be sent" },
             Refusal::TooLong(bytes) => CallError::TooLong { address, code, bytes, max },
             Refusal::Ended(reason) => CallError::Lost { address, code, reason, sent: false },
-        }
-    }
-}
-
-/// The duty to answer a request, to be met later and from any thread. When it is dropped instead, the requester waits
-/// until its own time is up.
-#[derive(Debug)]
-pub struct Responder {
-    connection: Connection,
-    to: Exchange,
-    answered: bool,
-}
-
-impl Responder {
-    /// The connection that the request came in by.
-    pub fn connection(&self) -> &Connection {
-        &self.connection
-    }
-
-    /// Answers without fields or body.
-    pub fn respond(self, code: ResponseCode, remark: Option<&str>) {
-        self.answer(|to, out| out.respond(to, code, remark));
-    }
-
-    /// Answers with `response`.
-    pub fn respond_with(self, response: &Response) {
-        self.answer(|to, out| out.respond_with(to, response));
-    }
-
-    /// Answers with what `write` puts into the output: one command for the exchange given. `write` runs under the
-    /// connection's lock: it writes and does nothing else. After the connection's end it is not called at all.
-    pub fn answer(mut self, write: impl FnOnce(Exchange, &mut Output)) {
-        self.answered = true;
-        if self.to.oneway {
-            return;
-        }
-        let peer = &self.connection.peer;
-        let mut outbox = peer.outbox.lock();
-        if outbox.end.is_some() || outbox.close.is_some() {
-            return;
-        }
-        outbox.output.lend_buffer(|| Vec::with_capacity(512));
-        write(self.to, &mut outbox.output);
-        let waiting = outbox.output.len();
-        if waiting > peer.settings.outbox_bytes_max {
-            let reason = format!("{waiting} bytes of answers wait, and the peer does not read");
-            outbox.close = Some(Close { reason, at_once: true });
-            drop(outbox);
-            // The owner was rung long ago and waits for the socket.
-            self.connection.ring();
-            self.connection.wake_owner();
-            return;
-        }
-        drop(outbox);
-        self.connection.ring();
-    }
-}
-
-impl Drop for Responder {
-    fn drop(&mut self) {
-        if !self.answered && !self.to.oneway {
-            tracing::debug!(peer = %self.connection.peer_addr(), opaque = self.to.opaque, "a request is left unanswered");
         }
     }
 }

@@ -1,0 +1,49 @@
+//! Tells a connection that has died without a word from one on which a single answer is late.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A shorter silence says nothing about the connection, however impatient a caller is.
+const SILENCE_MIN: Duration = Duration::from_secs(1);
+
+/// What is known of the server's signs of life.
+#[derive(Default)]
+pub(super) struct Silence {
+    heard_at: Option<Instant>,
+    /// When the first call began that has timed out with nothing heard since.
+    since: Option<Instant>,
+}
+
+impl Silence {
+    /// The server has sent something, or taken bytes that had to wait.
+    pub(super) fn heard(&mut self, now: Instant) {
+        *self = Silence { heard_at: Some(now), since: None };
+    }
+
+    /// A call has timed out. Returns how long the connection has been silent, if that means that it is dead.
+    pub(super) fn timed_out(&mut self, began: Instant, now: Instant) -> Option<Duration> {
+        if self.heard_at.is_some_and(|heard_at| heard_at > began) {
+            return None;
+        }
+        let since = *self.since.insert(self.since.map_or(began, |since| since.min(began)));
+        Some(now - since).filter(|silence| *silence >= SILENCE_MIN)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_calls_add_up_until_something_is_heard() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let mut silence = Silence::default();
+        assert_eq!(silence.timed_out(at(0), at(600)), None);
+        silence.heard(at(700));
+        assert_eq!(silence.timed_out(at(0), at(3000)), None);
+        assert_eq!(silence.timed_out(at(3000), at(3600)), None);
+        assert_eq!(silence.timed_out(at(3600), at(4200)), Some(Duration::from_millis(1200)));
+    }
+}

@@ -1,0 +1,79 @@
+//! Calls that wait, in order, for room on a connection.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::sync::{Notify, Semaphore};
+
+use super::{Connection, Limit, Refusal};
+use crate::Request;
+use crate::calls::{Pending, Term};
+
+/// The calls of one connection that found no room. Together they hold no more than an outbox.
+pub(super) struct Waiting {
+    bytes: AtomicUsize,
+    /// Held by the call that is next.
+    front: Semaphore,
+    room: Notify,
+}
+
+impl Waiting {
+    pub(super) fn new() -> Waiting {
+        Waiting { bytes: AtomicUsize::new(0), front: Semaphore::new(1), room: Notify::new() }
+    }
+
+    /// There may be room now. A call is counted before it takes the outbox's lock, so who made room after that sees it.
+    pub(super) fn wake(&self) {
+        if self.bytes.load(Ordering::Relaxed) > 0 {
+            self.room.notify_one();
+        }
+    }
+}
+
+/// Bytes that count until it is dropped.
+struct Counted<'w>(&'w Waiting, usize);
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.bytes.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+impl Connection {
+    /// As [`Connection::begin`], but waits within the call's time while one of `limits` is met.
+    pub(crate) async fn begin_when_room(
+        &self,
+        request: &Request,
+        term: Term,
+        limits: &[Limit],
+    ) -> Result<Pending, Refusal> {
+        let waiting = &self.peer.waiting;
+        let mut met = limits[0];
+        let mut attempt = || match self.begin(request, term) {
+            Err(Refusal::Busy(limit)) if limits.contains(&limit) => {
+                met = limit;
+                None
+            }
+            begun => Some(begun),
+        };
+        if waiting.bytes.load(Ordering::Relaxed) == 0
+            && let Some(begun) = attempt()
+        {
+            return begun;
+        }
+        let counted = Counted(waiting, request.size_hint());
+        if waiting.bytes.fetch_add(counted.1, Ordering::Relaxed) >= self.peer.settings.outbox_bytes_max {
+            return Err(Refusal::Busy(Limit::Bytes));
+        }
+        let wait = async {
+            let _front = waiting.front.acquire().await;
+            loop {
+                if let Some(begun) = attempt() {
+                    return begun;
+                }
+                waiting.room.notified().await;
+            }
+        };
+        let begun = tokio::time::timeout_at(term.deadline, wait).await;
+        begun.unwrap_or(Err(Refusal::Busy(met)))
+    }
+}

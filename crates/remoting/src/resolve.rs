@@ -1,0 +1,116 @@
+//! Turns host names and written addresses into socket addresses.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+
+use tokio::sync::oneshot;
+
+/// Addresses that are taken of one name.
+const ADDRESSES_MAX: usize = 128;
+
+/// All addresses of `host:port`, those of IPv4 first as in a JVM. Takes as long as the system's resolver, on a thread of
+/// its own.
+///
+/// # Errors
+/// The text is no `host:port`, or the name has no address.
+pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
+    Lookup::begin(address)?.addresses().await
+}
+
+/// The first address of a host, which is a name or an IP address with or without brackets. Blocks while a name is looked up.
+///
+/// # Errors
+/// The name has no address.
+pub fn resolve_host(host: &str, port: u16) -> io::Result<SocketAddr> {
+    Ok(addresses_of(bare(host), port)?[0])
+}
+
+/// A look-up that goes on whether or not somebody waits for it.
+pub(crate) struct Lookup(oneshot::Receiver<io::Result<Vec<SocketAddr>>>);
+
+impl Lookup {
+    pub(crate) fn begin(address: &str) -> io::Result<Lookup> {
+        let parts = address.rsplit_once(':').and_then(|(host, port)| Some((bare(host).to_owned(), port.parse().ok()?)));
+        let (host, port) = parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "it has no port"))?;
+        let is_name = host.parse::<IpAddr>().is_err();
+        let (sender, receiver) = oneshot::channel();
+        // Who asked may have gone.
+        let work = move || drop(sender.send(addresses_of(&host, port)));
+        if is_name {
+            std::thread::Builder::new().name("resolver".to_owned()).spawn(work)?;
+        } else {
+            work();
+        }
+        Ok(Lookup(receiver))
+    }
+
+    /// At least one. May be called again after its future was dropped, but not after it has returned.
+    pub(crate) async fn addresses(&mut self) -> io::Result<Vec<SocketAddr>> {
+        (&mut self.0).await.map_err(io::Error::other)?
+    }
+
+    /// A look-up that ends when a test says so.
+    #[cfg(test)]
+    pub(crate) fn held() -> (oneshot::Sender<io::Result<Vec<SocketAddr>>>, Lookup) {
+        let (sender, receiver) = oneshot::channel();
+        (sender, Lookup(receiver))
+    }
+}
+
+/// An IPv4 address as such, where a socket of both families has it as `::ffff:1.2.3.4`.
+pub(crate) fn canonical(mut address: SocketAddr) -> SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
+}
+
+/// A host without brackets, and without a zone that it does not need: Java brokers register `[fd00::1%eth0]`, with an
+/// interface of their own machine.
+fn bare(host: &str) -> &str {
+    let host = host.trim().trim_matches(['[', ']']);
+    match host.split_once('%') {
+        Some((text, _)) if matches!(text.parse(), Ok(IpAddr::V6(ip)) if !ip.is_unicast_link_local()) => text,
+        _ => host,
+    }
+}
+
+fn addresses_of(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    let addresses = ordered((host, port).to_socket_addrs()?);
+    if addresses.is_empty() {
+        return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
+    }
+    Ok(addresses)
+}
+
+fn ordered(found: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
+    let mut addresses = Vec::new();
+    for address in found.take(ADDRESSES_MAX).map(canonical) {
+        if !addresses.contains(&address) {
+            addresses.push(address);
+        }
+    }
+    addresses.sort_by_key(SocketAddr::is_ipv6);
+    addresses
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn addresses_are_read_as_java_writes_them() {
+        for text in ["[fd00::1]:5", "fd00:0:0:0:0:0:0:1:5", "[fd00:0:0:0:0:0:0:1%eth7]:5"] {
+            assert_eq!(resolve(text).await.unwrap()[0].to_string(), "[fd00::1]:5", "{text}");
+        }
+        for host in ["::1", "[::1]"] {
+            assert_eq!(resolve_host(host, 5).unwrap().to_string(), "[::1]:5");
+        }
+        assert_eq!(bare("[fe80::1%eth0]"), "fe80::1%eth0");
+    }
+
+    #[test]
+    fn ipv4_comes_first_and_no_address_twice() {
+        let parse = |text: &str| text.parse::<SocketAddr>().unwrap();
+        let found = ["[::1]:5", "127.0.0.2:5", "[::ffff:127.0.0.2]:5", "127.0.0.1:5"].map(parse);
+        assert_eq!(ordered(found.into_iter()), ["127.0.0.2:5", "127.0.0.1:5", "[::1]:5"].map(parse));
+    }
+}

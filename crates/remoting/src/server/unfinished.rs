@@ -1,0 +1,169 @@
+//! The memory of one I/O thread for frames that have not wholly arrived.
+//!
+//! When it gets scarce, a long frame is read on only after the room for its rest is reserved. The others wait in order, and
+//! TCP holds their senders back. If those that have room do not use it, waiting helps nobody: all are read again, and the
+//! thread closes the oldest at the limit.
+
+use std::cell::Cell;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::ServerOptions;
+use crate::inbox::Inbox;
+
+/// Frames up to this length never wait.
+const SHORT_FRAME_BYTES: usize = 128 << 10;
+/// Bytes read at once while memory is scarce, so that a frame that waits holds little.
+const SCARCE_READ_BYTES: usize = 32 << 10;
+/// Frames wait as long as those with a reservation bring so many bytes together …
+const PROGRESS_BYTES_MIN: u64 = 512 << 10;
+/// … in this time.
+const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
+
+/// The books of one thread.
+pub(super) struct Unfinished {
+    bytes: Cell<usize>,
+    bytes_max: usize,
+    /// Above so many bytes memory is scarce.
+    scarce_bytes: usize,
+    /// Numbers the frames in the order in which they began.
+    began: Cell<u64>,
+    /// A permit for each byte that can be reserved.
+    room: Arc<Semaphore>,
+    room_bytes: usize,
+    /// Bytes that have come for reservations.
+    arrived_bytes: Cell<u64>,
+    /// Waiting has not helped since memory became scarce.
+    is_stalled: Cell<bool>,
+}
+
+/// Room for the rest of a connection's frame.
+pub(super) enum Reservation {
+    None,
+    Wanted(Pin<Box<dyn Future<Output = Reservation>>>),
+    Made { _room: OwnedSemaphorePermit },
+}
+
+impl Unfinished {
+    pub(super) fn new(options: &ServerOptions) -> Unfinished {
+        let share = options.unfinished_bytes_max / options.io_threads.max(1);
+        let bytes_max = share.max(options.frame_bytes_max.saturating_mul(2));
+        // Less than a half is free for all and a third is reserved; the rest is for short frames and those that wait.
+        let room_bytes = (bytes_max / 3).min(Semaphore::MAX_PERMITS);
+        Unfinished {
+            bytes: Cell::new(0),
+            bytes_max,
+            scarce_bytes: (bytes_max - options.frame_bytes_max) / 2,
+            began: Cell::new(0),
+            room: Arc::new(Semaphore::new(room_bytes)),
+            room_bytes,
+            arrived_bytes: Cell::new(0),
+            is_stalled: Cell::new(false),
+        }
+    }
+
+    /// A connection that held `before` bytes holds `now`.
+    #[inline]
+    pub(super) fn book(&self, before: usize, now: usize) {
+        self.bytes.set(self.bytes.get() + now - before);
+        if self.bytes.get() <= self.scarce_bytes {
+            self.is_stalled.set(false);
+        }
+    }
+
+    /// The number of a frame that begins.
+    pub(super) fn next_number(&self) -> u64 {
+        self.began.replace(self.began.get() + 1)
+    }
+
+    pub(super) fn is_over_limit(&self) -> bool {
+        self.bytes.get() > self.bytes_max
+    }
+
+    /// So many bytes were read from a connection.
+    #[inline]
+    pub(super) fn arrived(&self, reservation: &Reservation, bytes: usize) {
+        if matches!(reservation, Reservation::Made { .. }) {
+            self.arrived_bytes.set(self.arrived_bytes.get() + bytes as u64);
+        }
+    }
+
+    /// How many bytes a connection may read at once, when it may read.
+    #[inline]
+    pub(super) fn poll_room(
+        self: &Rc<Self>,
+        reservation: &mut Reservation,
+        inbox: &Inbox,
+        context: &mut Context<'_>,
+    ) -> Poll<usize> {
+        loop {
+            let is_free = self.bytes.get() <= self.scarce_bytes || self.is_stalled.get();
+            *reservation = match reservation {
+                Reservation::None if is_free => return Poll::Ready(usize::MAX),
+                Reservation::None => match inbox.announced_len() {
+                    // An announcement alone reserves nothing.
+                    Some(len) if len > SHORT_FRAME_BYTES && (SCARCE_READ_BYTES..len).contains(&inbox.capacity()) => {
+                        Reservation::Wanted(Box::pin(self.clone().reserve(len - inbox.capacity())))
+                    }
+                    _ => return Poll::Ready(SCARCE_READ_BYTES),
+                },
+                Reservation::Wanted(wanted) => ready!(wanted.as_mut().poll(context)),
+                Reservation::Made { .. } => return Poll::Ready(usize::MAX),
+            };
+        }
+    }
+
+    async fn reserve(self: Rc<Self>, bytes: usize) -> Reservation {
+        let permits = u32::try_from(bytes.min(self.room_bytes)).unwrap_or(u32::MAX);
+        let mut room = pin!(self.room.clone().acquire_many_owned(permits));
+        loop {
+            let before = self.arrived_bytes.get();
+            if let Ok(room) = tokio::time::timeout(PROGRESS_PERIOD, &mut room).await {
+                return Reservation::Made { _room: room.expect("the semaphore is never closed") };
+            }
+            if self.arrived_bytes.get() - before < PROGRESS_BYTES_MIN {
+                self.is_stalled.set(true);
+                return Reservation::None;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use super::*;
+    use crate::inbox::Flow;
+
+    async fn may_read(books: &Rc<Unfinished>, reservation: &mut Reservation, frame_bytes: u32) -> bool {
+        let mut inbox = Inbox::default();
+        let begun = [&frame_bytes.to_be_bytes()[..], &[0; SCARCE_READ_BYTES]].concat();
+        inbox.drain(&begun, usize::MAX, &mut |_, _| Flow::Continue).unwrap();
+        poll_fn(|context| Poll::Ready(books.poll_room(reservation, &inbox, context).is_ready())).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn long_frames_wait_for_those_that_arrive_and_not_for_those_that_stall() {
+        let books = Rc::new(Unfinished::new(&ServerOptions { io_threads: 8, ..ServerOptions::default() }));
+        books.book(0, 9 << 20);
+        let [mut first, mut second, mut third] = [const { Reservation::None }; 3];
+        assert!(may_read(&books, &mut first, 15 << 20).await);
+        for _ in 0..3 {
+            assert!(!may_read(&books, &mut second, 15 << 20).await);
+            assert!(may_read(&books, &mut third, 100_000).await);
+            books.arrived(&first, 1 << 20);
+            tokio::time::sleep(2 * PROGRESS_PERIOD).await;
+        }
+        drop(first);
+        assert!(may_read(&books, &mut second, 15 << 20).await);
+        assert!(!may_read(&books, &mut third, 1 << 20).await);
+        tokio::time::sleep(2 * PROGRESS_PERIOD).await;
+        assert!(may_read(&books, &mut third, 1 << 20).await);
+    }
+}
