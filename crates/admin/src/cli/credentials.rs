@@ -30,13 +30,18 @@ pub(crate) fn find(system_properties: &BTreeMap<String, String>) -> Result<Optio
 /// What the file says; a secret of digits alone is a number there.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Keys {
-    access_key: Value,
-    secret_key: Value,
+struct Keys<T> {
+    access_key: T,
+    secret_key: T,
 }
 
 fn read(text: &str) -> Result<Option<(String, String)>, serde_yaml_ng::Error> {
-    let keys: Option<Keys> = serde_yaml_ng::from_str(text)?;
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    // Digits that are too many for a number are taken as they are written.
+    let keys: Option<Keys<Value>> = serde_yaml_ng::from_str(text).or_else(|_| {
+        serde_yaml_ng::from_str::<Keys<String>>(text)
+            .map(|keys| Some(Keys { access_key: keys.access_key.into(), secret_key: keys.secret_key.into() }))
+    })?;
     let value = |value: Value| match value {
         Value::String(text) if !text.trim().is_empty() => Some(text.trim().to_owned()),
         Value::Number(number) => Some(number.to_string()),
@@ -58,5 +63,12 @@ mod tests {
             assert_eq!(read(nothing).unwrap(), None, "{nothing}");
         }
         assert!(read("accessKey: [").is_err());
+    }
+
+    #[test]
+    fn a_long_secret_of_digits_and_a_byte_order_mark_are_read() {
+        let secret = "1234567890123456789012345";
+        let keys = read(&format!("\u{feff}accessKey: operators\nsecretKey: {secret}\n")).unwrap();
+        assert_eq!(keys, Some(("operators".to_owned(), secret.to_owned())));
     }
 }
