@@ -9,6 +9,7 @@ use crate::error::{AclError, Denied};
 use crate::file::AccountConfig;
 use crate::permission::{self, Permissions};
 use crate::signature::Secret;
+use crate::spelling::Limit;
 
 /// Keys of this length are too short. Java: `AclConstants.ACCESS_KEY_MIN_LENGTH`, `SECRET_KEY_MIN_LENGTH`.
 const KEY_BYTES_TOO_FEW: usize = 6;
@@ -43,6 +44,9 @@ impl Account {
             pairs.map(|pair| pair.map(|(name, permissions)| (name.to_owned(), permissions))).collect()
         };
         let default = |word: &Option<String>| Permissions::parse(word.as_deref().unwrap_or_default());
+        let (topics, mut groups) = (table(&config.topic_perms)?, table(&config.group_perms)?);
+        let retries = topics.iter().filter_map(|(topic, owned)| Some((topic.strip_prefix(RETRY_PREFIX)?, *owned)));
+        groups.extend(retries.map(|(group, owned)| (group.to_owned(), owned)));
         Ok(Account {
             access_key: access_key.to_owned(),
             secret: Secret::new(secret_key),
@@ -50,9 +54,21 @@ impl Account {
             is_admin: config.admin,
             default_topic: default(&config.default_topic_perm),
             default_group: default(&config.default_group_perm),
-            topics: table(&config.topic_perms)?,
-            groups: table(&config.group_perms)?,
+            topics,
+            groups,
         })
+    }
+
+    /// Takes away what a limit does not allow, and nothing else.
+    pub(crate) fn limit(&mut self, limit: &Limit) {
+        if self.is_unrestricted() {
+            (self.default_topic, self.default_group) = (Permissions::PUB_SUB, Permissions::PUB_SUB);
+        }
+        let owned = match limit.name.strip_prefix(RETRY_PREFIX).or(limit.is_group.then_some(limit.name.as_str())) {
+            Some(group) => self.groups.entry(group.to_owned()).or_insert(self.default_group),
+            None => self.topics.entry(limit.name.clone()).or_insert(self.default_topic),
+        };
+        *owned = owned.and(limit.permissions);
     }
 
     /// Its name.
@@ -63,6 +79,11 @@ impl Account {
     /// Whether requests from there need no signature of this account.
     pub(crate) fn trusts(&self, address: IpAddr) -> bool {
         self.address.matches(address)
+    }
+
+    /// Whether the file says `admin: true`.
+    pub fn is_admin(&self) -> bool {
+        self.is_admin
     }
 
     /// Whether it is an administrator's.

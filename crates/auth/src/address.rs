@@ -39,9 +39,9 @@ impl AddressRule {
         }
         let bad = || AclError::Address(text.to_owned());
         let rule = if let Some((front, ends)) = text.strip_suffix('}').and_then(|text| text.split_once('{')) {
-            one_of(ends.split(',').map(|end| format!("{front}{}", end.trim())))
+            one_of(list(ends).map(|end| format!("{front}{end}")))
         } else if text.contains(',') {
-            one_of(text.split(',').map(|one| one.trim().to_owned()))
+            one_of(list(text).map(str::to_owned))
         } else if text.contains(['*', '-']) {
             if text.contains(':') { v6(text) } else { v4(text) }
         } else {
@@ -61,6 +61,11 @@ impl AddressRule {
             (AddressRule::V4(_) | AddressRule::V6(_), _) => false,
         }
     }
+}
+
+/// The parts between commas; empty ones do not count.
+fn list(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(str::trim).filter(|part| !part.is_empty())
 }
 
 fn all_in<N: PartialOrd>(ranges: &[RangeInclusive<N>], parts: &[N]) -> bool {
@@ -117,6 +122,8 @@ mod tests {
         let cases = [
             ("1.2.3.4", "1.2.3.4", "1.2.3.5"),
             ("1.2.3.4, 1.2.3.6", "1.2.3.6", "1.2.3.5"),
+            ("1.2.3.4,", "1.2.3.4", "1.2.3.5"),
+            ("1.2.3.{4,}", "1.2.3.4", "1.2.3.5"),
             ("1.2.3.{4,6}", "1.2.3.4", "1.2.3.5"),
             ("192.168.0.*", "192.168.0.77", "192.168.1.77"),
             ("192.168.*.*", "192.168.9.77", "192.167.1.77"),
@@ -145,7 +152,7 @@ mod tests {
             "1.2.3.256",
             "1.2.3.{",
             "1.2.3.{4,x}",
-            "1.2.3.4,",
+            ",",
             "1.2.10-5.*",
             "1.2.-1.*",
             "1.2.*",

@@ -3,7 +3,7 @@
 
 use std::fmt;
 use std::fs::File;
-use std::io::Write as _;
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::path::Path;
 
 use serde::de::{self, Deserializer, SeqAccess, Visitor};
@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use serde_yaml_ng::{Mapping, Value};
 
 use crate::error::AclError;
+use crate::spelling::{self, ACCESS_KEY, ACCOUNTS, DATA_VERSION, GLOBAL_WHITE_ADDRESSES, Limit};
+use crate::yaml;
 
-const ACCOUNTS: &str = "accounts";
-const ACCESS_KEY: &str = "accessKey";
-const GLOBAL_WHITE_ADDRESSES: &str = "globalWhiteRemoteAddresses";
-const DATA_VERSION: &str = "dataVersion";
+/// Longest file that is read: some hundred thousand accounts.
+const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// An account as it is written in a file and shown to administrators. What is not written is not there.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,21 +65,28 @@ pub struct Version {
 }
 
 /// What stands in a file.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Content {
     #[serde(deserialize_with = "texts")]
     pub(crate) global_white_remote_addresses: Option<Vec<String>>,
     pub(crate) accounts: Option<Vec<AccountConfig>>,
     pub(crate) data_version: Option<Vec<Version>>,
+    /// Of each account, in their order.
+    #[serde(skip)]
+    pub(crate) limits: Vec<Vec<Limit>>,
+    #[serde(skip)]
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Content {
-    /// Reads a file; an empty one has nothing, and so has one that is not there.
-    pub(crate) fn read(path: &Path) -> Result<Content, AclError> {
-        let value = read(path)?;
+    /// Reads a file; `None` when it is empty but for comments, or not there.
+    pub(crate) fn read(path: &Path) -> Result<Option<Content>, AclError> {
+        let mut warnings = Vec::new();
+        let value = read(path, &mut warnings)?;
+        let limits = spelling::check(&value, &mut warnings);
         let content: Option<Content> = serde_yaml_ng::from_value(value).map_err(|error| content(path, &error))?;
-        Ok(content.unwrap_or_default())
+        Ok(content.map(|content| Content { limits, warnings, ..content }))
     }
 }
 
@@ -95,7 +102,7 @@ pub(crate) enum Edit<'e> {
 
 /// Changes a file as a whole and safely on disk; keys that nobody knows stay. `false` when there is nothing to change.
 pub(crate) fn edit(path: &Path, edit: &Edit<'_>, now_ms: i64) -> Result<bool, AclError> {
-    let mut file = match read(path)? {
+    let mut file = match read(path, &mut Vec::new())? {
         Value::Mapping(file) => file,
         Value::Null => Mapping::new(),
         _ => return Err(content(path, &"it is no mapping")),
@@ -152,13 +159,19 @@ fn is_of(account: &Value, access_key: &str) -> bool {
     }
 }
 
-fn read(path: &Path) -> Result<Value, AclError> {
-    let bytes = match std::fs::read(path) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Value::Null),
+fn read(path: &Path, warnings: &mut Vec<String>) -> Result<Value, AclError> {
+    let mut bytes = Vec::new();
+    match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)) {
+        Ok(count) if count as u64 > FILE_BYTES_MAX => {
+            return Err(content(path, &format!("longer than {FILE_BYTES_MAX} bytes; split it into files in conf/acl")));
+        }
+        Ok(_) => {}
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Value::Null),
         Err(source) => return Err(AclError::File { path: path.into(), source }),
-    };
-    serde_yaml_ng::from_slice(&bytes).map_err(|error| content(path, &error))
+    }
+    let mut file = yaml::parse(&bytes, warnings).map_err(|error| content(path, &error))?;
+    spelling::unify(&mut file, warnings);
+    Ok(file)
 }
 
 /// Writes aside and renames: who reads it meanwhile sees the old file or the new one.
@@ -173,7 +186,11 @@ fn write(path: &Path, value: &Value) -> Result<(), AclError> {
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         std::fs::rename(&aside, path)?;
-        path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+        match path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all()) {
+            // Some file systems cannot sync a folder.
+            Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
+            synced => synced,
+        }
     };
     replace().map_err(|source| AclError::File { path: path.into(), source })
 }
@@ -206,7 +223,7 @@ fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D:
 }
 
 fn flag<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
-    Ok(text(deserializer)?.is_some_and(|word| word.eq_ignore_ascii_case("true")))
+    Ok(text(deserializer)?.and_then(|word| spelling::flag(&word)).unwrap_or(false))
 }
 
 fn texts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {

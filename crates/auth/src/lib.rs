@@ -15,6 +15,8 @@ mod permission;
 mod plain;
 mod rules;
 mod signature;
+mod spelling;
+mod yaml;
 
 pub use self::account::Account;
 pub use self::address::AddressRule;

@@ -28,6 +28,11 @@ impl Permissions {
         }
     }
 
+    /// The rights that are in both.
+    pub(crate) fn and(self, other: Permissions) -> Permissions {
+        Permissions { bits: self.bits & other.bits }
+    }
+
     /// Whether all of `needed` are here.
     pub fn include(self, needed: Permissions) -> bool {
         self.bits & needed.bits == needed.bits
@@ -45,12 +50,16 @@ pub(crate) fn split(resource: &str) -> Result<(&str, Permissions), AclError> {
 
 /// As [`split`], and the permission must be one: what an administrator writes is not to be lost.
 pub(crate) fn check(resource: &str) -> Result<(), AclError> {
-    let (_, permissions) = split(resource)?;
-    let is_denied = resource.rsplit('=').next().is_some_and(|word| word.trim() == "DENY");
-    match permissions == Permissions::DENY && !is_denied {
-        true => Err(AclError::ResourcePermission(resource.to_owned())),
-        false => Ok(()),
+    split(resource)?;
+    match resource.rsplit('=').find(|part| !part.is_empty()).is_some_and(is_word) {
+        true => Ok(()),
+        false => Err(AclError::ResourcePermission(resource.to_owned())),
     }
+}
+
+/// Whether a word names a permission.
+pub(crate) fn is_word(word: &str) -> bool {
+    word.trim() == "DENY" || Permissions::parse(word) != Permissions::DENY
 }
 
 #[cfg(test)]

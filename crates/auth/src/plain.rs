@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::SystemTime;
 
 use arc_swap::{ArcSwap, Guard};
@@ -18,6 +19,12 @@ use crate::rules::Rules;
 /// Folders in folders beyond are not looked into: links may go round.
 const FOLDERS_DEEP: usize = 8;
 
+/// Calls of [`PlainAcl::follow`] in a row for which a file that is gone is waited for.
+const MISSES_MAX: u32 = 5;
+
+/// What is said of a file that had something in it.
+const EMPTIED: &str = "the file is empty, so what it held before still counts; write `accounts: []` to remove that";
+
 /// The accounts, and where they are kept.
 pub struct PlainAcl {
     /// Every `.yml` and `.yaml` below is read.
@@ -27,6 +34,8 @@ pub struct PlainAcl {
     rules: ArcSwap<Rules>,
     /// What the files looked like when they were read; held while they are read or changed.
     seen: Mutex<Vec<Trait>>,
+    /// How often in a row a file was found to be gone.
+    misses: AtomicU32,
 }
 
 /// How a file looks from outside.
@@ -43,6 +52,7 @@ impl PlainAcl {
             default_file: home.join(default_file),
             rules: ArcSwap::default(),
             seen: Mutex::default(),
+            misses: AtomicU32::new(0),
         };
         let mut seen = acl.seen.lock();
         *seen = acl.look();
@@ -63,13 +73,31 @@ impl PlainAcl {
     }
 
     /// Reads the files again if one of them has changed; `true` when they are in effect. As long as one cannot be used,
-    /// what was read before stays.
+    /// what was read before stays. A file that has become empty counts as it was: it is probably being written.
     ///
     /// # Errors
     /// A file that cannot be used. It is not said again before the file changes.
     pub fn reload(&self, now_ms: i64) -> Result<bool, AclError> {
+        self.reload_after(0, now_ms)
+    }
+
+    /// As [`PlainAcl::reload`], to be called periodically: five calls pass before a file counts as removed, because some
+    /// editors remove the old file before they write the new one.
+    ///
+    /// # Errors
+    /// As [`PlainAcl::reload`].
+    pub fn follow(&self, now_ms: i64) -> Result<bool, AclError> {
+        self.reload_after(MISSES_MAX, now_ms)
+    }
+
+    fn reload_after(&self, misses_max: u32, now_ms: i64) -> Result<bool, AclError> {
         let mut seen = self.seen.lock();
         let now = self.look();
+        let is_one_gone = now != *seen && seen.iter().any(|(path, ..)| now.iter().all(|(there, ..)| there != path));
+        if is_one_gone && self.misses.fetch_add(1, Ordering::Relaxed) < misses_max {
+            return Ok(false);
+        }
+        self.misses.store(0, Ordering::Relaxed);
         if now == *seen {
             return Ok(false);
         }
@@ -123,6 +151,10 @@ impl PlainAcl {
 
     fn edit(&self, path: &Path, edit: &Edit<'_>, now_ms: i64) -> Result<bool, AclError> {
         let mut seen = self.seen.lock();
+        // The change would become all that the file says.
+        if self.rules.load().contents.contains_key(path) && Content::read(path)?.is_none() {
+            return Err(AclError::Content { path: path.into(), reason: EMPTIED.into() });
+        }
         let is_changed = file::edit(path, edit, now_ms)?;
         *seen = self.look();
         self.rules.store(Arc::new(self.read(&seen, now_ms)?));
@@ -130,9 +162,15 @@ impl PlainAcl {
     }
 
     fn read(&self, files: &[Trait], now_ms: i64) -> Result<Rules, AclError> {
-        let mut rules = Rules::default();
+        let (before, mut rules) = (self.rules.load(), Rules::default());
         for (path, ..) in files {
-            rules.take(path.clone(), Content::read(path)?, now_ms)?;
+            let earlier = |content: &Content| Content { warnings: vec![EMPTIED.into()], ..content.clone() };
+            let content = Content::read(path)?.or_else(|| before.contents.get(path).map(earlier));
+            rules.take(path.clone(), content.clone().unwrap_or_default(), now_ms)?;
+            rules.contents.extend(content.map(|content| (path.clone(), content)));
+        }
+        for warning in rules.warnings.difference(&before.warnings) {
+            tracing::warn!(target: "terminal", "{warning}");
         }
         Ok(rules)
     }

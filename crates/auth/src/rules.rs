@@ -1,8 +1,9 @@
 //! What the files say at one time: who is known, from where nobody needs to be.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use raptormq_protocol::command::Command;
 
@@ -21,13 +22,17 @@ pub struct Rules {
     pub configs: Vec<AccountConfig>,
     /// The version of each file.
     pub versions: BTreeMap<PathBuf, Version>,
+    /// What is probably a slip in the files, one sentence each.
+    pub warnings: BTreeSet<String>,
+    /// What each file said when it was last seen with something in it.
+    pub(crate) contents: HashMap<PathBuf, Content>,
     global: Vec<AddressRule>,
     accounts: HashMap<String, Known>,
 }
 
 #[derive(Debug)]
 struct Known {
-    account: Account,
+    account: Arc<Account>,
     file: PathBuf,
 }
 
@@ -47,14 +52,16 @@ impl Rules {
             self.global.push(AddressRule::parse(&address).map_err(in_file)?);
             self.global_white_addresses.push(address);
         }
-        for config in content.accounts.into_iter().flatten() {
-            let account = Account::new(&config).map_err(in_file)?;
+        self.warnings.extend(content.warnings.iter().map(|warning| format!("{}: {warning}", path.display())));
+        for (config, limits) in content.accounts.into_iter().flatten().zip(content.limits) {
+            let mut account = Account::new(&config).map_err(in_file)?;
+            limits.iter().for_each(|limit| account.limit(limit));
             let name = account.access_key().to_owned();
             if self.accounts.contains_key(&name) {
-                tracing::warn!(account = name, file = %path.display(), "an account stands in several ACL files; the first counts");
+                self.warnings.insert(format!("{}: account {name} is there twice; the first counts", path.display()));
                 continue;
             }
-            self.accounts.insert(name, Known { account, file: path.clone() });
+            self.accounts.insert(name, Known { account: Arc::new(account), file: path.clone() });
             self.configs.push(config);
         }
         let version = content.data_version.and_then(|versions| versions.first().copied());
@@ -67,20 +74,25 @@ impl Rules {
     /// # Errors
     /// It is not signed by an account that is known.
     pub fn authenticate(&self, request: &Command<'_>, address: IpAddr) -> Result<Option<&Account>, Denied> {
+        let Some(account) = self.named_by(request, address)? else { return Ok(None) };
+        let signature = request.fields.get(SIGNATURE).unwrap_or_default();
+        match account.secret.has_signed(signature, request.fields.iter(), request.body) {
+            true => Ok(Some(account)),
+            false => Err(Denied::Signature(account.access_key().to_owned())),
+        }
+    }
+
+    /// The account of a request that has passed [`Rules::authenticate`]. The signature is not checked again.
+    ///
+    /// # Errors
+    /// It names no account that is known.
+    pub fn named_by(&self, request: &Command<'_>, address: IpAddr) -> Result<Option<&Arc<Account>>, Denied> {
         if self.global.iter().any(|rule| rule.matches(address)) {
             return Ok(None);
         }
         let access_key = request.fields.get(ACCESS_KEY).ok_or(Denied::NoAccessKey)?;
         let known = self.accounts.get(access_key).ok_or_else(|| Denied::Unknown(access_key.to_owned()))?;
-        let account = &known.account;
-        if account.trusts(address) {
-            return Ok(None);
-        }
-        let signature = request.fields.get(SIGNATURE).unwrap_or_default();
-        match account.secret.has_signed(signature, request.fields.iter(), request.body) {
-            true => Ok(Some(account)),
-            false => Err(Denied::Signature(access_key.to_owned())),
-        }
+        Ok((!known.account.trusts(address)).then_some(&known.account))
     }
 
     /// The file in which the account stands.

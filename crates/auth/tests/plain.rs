@@ -5,7 +5,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use raptormq_auth::{AccountConfig, Credentials, Denied, PlainAcl};
+use raptormq_auth::{Account, AccountConfig, Credentials, Denied, Permissions, PlainAcl};
 use raptormq_protocol::command::{Command, CommandWriter, Head};
 use raptormq_protocol::frame::{self, FRAME_BYTES_MAX, Serialization};
 use raptormq_protocol::header::{FieldSink as _, FieldValue};
@@ -66,6 +66,16 @@ impl Home {
 
 /// Who a request is from, in words.
 fn whose(acl: &PlainAcl, credentials: Option<&Credentials>, address: &str) -> Result<String, Denied> {
+    ask(acl, credentials, address, |account| account.map_or("anybody", Account::access_key).to_owned())
+}
+
+/// Asks the account of a request something.
+fn ask<T>(
+    acl: &PlainAcl,
+    credentials: Option<&Credentials>,
+    address: &str,
+    question: impl FnOnce(Option<&Account>) -> T,
+) -> Result<T, Denied> {
     let fields = [("topic", "topicB"), ("b", "2")];
     let mut bytes = Vec::new();
     let mut writer = CommandWriter::new(&mut bytes, Serialization::Json, Head::request(10, 1));
@@ -79,8 +89,7 @@ fn whose(acl: &PlainAcl, credentials: Option<&Credentials>, address: &str) -> Re
     let command = Command::decode(&bytes, &frame, &mut scratch).unwrap();
     let address: IpAddr = address.parse().unwrap();
     let rules = acl.rules();
-    let account = rules.authenticate(&command, address)?;
-    Ok(account.map_or_else(|| "anybody".to_owned(), |account| account.access_key().to_owned()))
+    rules.authenticate(&command, address).map(question)
 }
 
 #[test]
@@ -174,4 +183,103 @@ fn what_cannot_be_used_is_refused_with_its_file() {
     for empty in ["", "# nothing\n", "accounts:\nglobalWhiteRemoteAddresses:\n"] {
         assert_eq!(whose(&Home::new(empty).open(), None, "1.1.1.1"), Err(Denied::NoAccessKey));
     }
+}
+
+const ACCOUNT: &str = "accounts:\n- accessKey: RocketMQ\n  secretKey: 12345678\n";
+
+/// What the account `RocketMQ` may do: send to the topics `a` and `b`, consume in the group `g`, be `admin`.
+fn rights(acl: &PlainAcl) -> String {
+    let listed = ask(acl, Some(&Credentials::new("RocketMQ", "12345678")), "1.1.1.1", |account| {
+        let account = account.unwrap();
+        let send = |topic| (topic, account.check_topic(topic, Permissions::PUB));
+        let all = [send("a"), send("b"), ("g", account.check_group("g")), ("admin", account.check_admin(17))];
+        all.into_iter().filter_map(|(name, check)| check.ok().map(|()| name)).collect::<Vec<_>>().join(" ")
+    });
+    listed.unwrap_or_else(|denied| denied.to_string())
+}
+
+#[test]
+fn files_count_as_in_rocketmq_also_after_an_edit() {
+    let common = "all: &all {defaultTopicPerm: PUB}\nteam: &team {<<: *all, defaultGroupPerm: SUB}\n";
+    for (text, expected) in [
+        (format!("{common}{ACCOUNT}  <<: *team\n"), "a b g"),
+        (format!("{common}{ACCOUNT}  defaultTopicPerm: DENY\n  <<: [*team]\n"), "g"),
+        (format!("{ACCOUNT}  admin: yes\n"), "a b g admin"),
+        (format!("{ACCOUNT}  admin: No\n"), ""),
+        (format!("{ACCOUNT}  topicPerms: ['%RETRY%g=PUB|SUB']\n"), "g"),
+        (format!("{ACCOUNT}  defaultGroupPerm: SUB\n  topicPerms: ['%RETRY%g=DENY']\n"), ""),
+        (format!("{}  default_topic_perm: PUB\n  topic-perms: [a=DENY]\n", ACCOUNT.replace("Key", "key")), "b"),
+        (format!("{ACCOUNT}  defaultTopicPerm: DENY\n  defaultTopicPerm: PUB\n"), "a b"),
+        (format!("\u{feff}{ACCOUNT}  topicPerms: [a=PUB]\ndataVersion:\n").replace('\n', "\r\n"), "a"),
+    ] {
+        let home = Home::new(&text);
+        let acl = home.open();
+        assert_eq!(rights(&acl), expected, "{text}");
+        assert!(acl.set_global_addresses(&["2.2.2.2".into()], None, 8).unwrap());
+        assert_eq!(rights(&home.open()), expected, "{text}");
+        assert!(acl.delete("RocketMQ", 9).unwrap(), "{text}");
+    }
+}
+
+#[test]
+fn a_long_secret_of_digits_and_utf_16_are_read() {
+    let (home, secret) = (Home::new(""), "1234567890123456789012345");
+    let text = format!("\u{feff}{}", ACCOUNT.replace("12345678", secret));
+    for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+        std::fs::write(home.folder.path().join(FILE), text.encode_utf16().flat_map(unit).collect::<Vec<_>>()).unwrap();
+        assert_eq!(whose(&home.open(), Some(&Credentials::new("RocketMQ", secret)), "1.1.1.1"), Ok("RocketMQ".into()));
+    }
+}
+
+#[test]
+fn slips_are_named_and_a_misspelt_list_only_takes_rights_away() {
+    assert!(Home::new(SHIPPED).open().rules().warnings.is_empty());
+    for (lines, expected, warning) in [
+        (
+            "  defaultTopicPerm: PUB\n  topicPerm: [a=DENY]",
+            "b",
+            "RocketMQ: unknown key topicPerm (did you mean topicPerms?)",
+        ),
+        ("  topicPermissions: [a=PUB]", "", "did you mean topicPerms?"),
+        ("  admin: true\n  gruopPerms: [g=DENY]", "a b admin", "did you mean groupPerms?"),
+        ("  defaultTopicPerms: PUB", "", "did you mean defaultTopicPerm?"),
+        ("  defaultTopicPerm: pub", "", "pub counts as DENY"),
+        ("  topicPerms: [a=ALL]", "", "a=ALL counts as DENY"),
+        ("  admin: ture", "", "ture counts as false"),
+        ("  admin: true\n  admin: false", "", "admin stands twice"),
+        ("  admin: false\n  Admin: true", "", "Admin is ignored"),
+        ("- accessKey: another\n  secretKey: 12345678.10", "", "put it in quotes"),
+        ("topicPerms: [a=PUB]", "", "topicPerms stands outside every account"),
+        ("globalWhiteRemoteAddress: ['*']", "", "did you mean globalWhiteRemoteAddresses?"),
+    ] {
+        let acl = Home::new(&format!("{ACCOUNT}{lines}\n")).open();
+        assert_eq!(rights(&acl), expected, "{lines}");
+        let said = Vec::from_iter(acl.rules().warnings.clone());
+        assert!(matches!(&said[..], [one] if one.contains(warning) && one.contains(FILE)), "{lines}: {said:?}");
+    }
+}
+
+#[test]
+fn accounts_outlast_a_file_that_is_being_written() {
+    let text = format!("{ACCOUNT}  topicPerms: [a=PUB]\n");
+    let home = Home::new(&text);
+    let acl = home.open();
+    for empty in ["", "# accounts\n"] {
+        home.write(FILE, empty);
+        acl.follow(8).unwrap();
+        assert_eq!(rights(&acl), "a");
+    }
+    assert!(acl.set_global_addresses(&[], None, 8).unwrap_err().to_string().contains("the file is empty"));
+    home.write(FILE, "accounts: []\n");
+    acl.follow(9).unwrap();
+    assert_eq!(rights(&acl), "No acl config for RocketMQ");
+    for _ in 0..2 {
+        home.write(FILE, &text);
+        acl.follow(10).unwrap();
+        std::fs::remove_file(home.folder.path().join(FILE)).unwrap();
+        (0..5).for_each(|_| assert!(!acl.follow(11).unwrap()));
+        assert_eq!(rights(&acl), "a");
+    }
+    assert!(acl.follow(12).unwrap());
+    assert_eq!(rights(&acl), "No acl config for RocketMQ");
 }
