@@ -143,7 +143,7 @@ fn accounts(settings: &BrokerSettings, now_ms: i64) -> Result<Option<PlainAcl>, 
     }
     let acl = PlainAcl::open(broker.rocketmq_home.as_ref(), broker.plain_acl_file.as_ref(), now_ms)?;
     if acl.rules().configs.is_empty() {
-        tracing::warn!(home = broker.rocketmq_home, "aclEnable=true and there is no account: every request is refused");
+        tracing::warn!(target: raptormq_config::TERMINAL, home = broker.rocketmq_home, "aclEnable=true and there is no account: every request is refused");
     }
     Ok(Some(acl))
 }
@@ -266,11 +266,11 @@ impl Broker {
 
     /// Reads the accounts again when their files have changed.
     pub(crate) fn follow_accounts(&self) {
-        match self.acl.as_ref().map(|acl| acl.reload(self.now_ms())) {
+        match self.acl.as_ref().map(|acl| acl.follow(self.now_ms())) {
             None | Some(Ok(false)) => {}
             Some(Ok(true)) => tracing::info!("the accounts of access control were read again"),
             Some(Err(error)) => {
-                tracing::warn!(%error, "accounts have changed and cannot be used; the earlier ones count")
+                tracing::warn!(target: raptormq_config::TERMINAL, %error, "accounts have changed and cannot be used; the earlier ones count")
             }
         }
     }

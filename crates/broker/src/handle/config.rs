@@ -10,6 +10,7 @@ use raptormq_protocol::json;
 
 use crate::broker::Broker;
 use crate::configure::Change;
+use crate::request::access::Sender;
 use crate::request::dispatch::{Call, Reply};
 use crate::request::failure::Failure;
 
@@ -19,6 +20,9 @@ pub(crate) fn get(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Fai
     let mut pairs: BTreeMap<&str, String> = BTreeMap::new();
     // A key that two families have counts as the later one says.
     pairs.extend(settings.pairs());
+    if !Sender::of(broker, call)?.is_admin() {
+        pairs.retain(|key, _| !matches!(*key, "haSharedSecret" | "innerClientAuthenticationCredentials"));
+    }
     let mut text = String::new();
     for (key, value) in &pairs {
         text.push_str(key);

@@ -19,6 +19,7 @@ use crate::deferred::reput;
 use crate::deferred::transaction::End;
 use crate::deferred::transaction::check::immunity_ms;
 use crate::metadata::names;
+use crate::request::access::Sender;
 use crate::request::dispatch::{self, Call, Reply, refuse_waiting};
 use crate::request::failure::Failure;
 use crate::request::service::Ticket;
@@ -46,6 +47,7 @@ pub(crate) fn end_transaction(
         _ => return Err(Failure::system("commitOrRollback field wrong")),
     };
     let wish = Wish {
+        sender: Sender::of(broker, call)?,
         log_offset: header.commit_log_offset,
         half_offset: header.tran_state_table_offset,
         producer_group: header.producer_group,
@@ -109,8 +111,9 @@ fn missing() -> Failure {
 }
 
 /// What a producer wants to become of a half.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Wish<'a> {
+    sender: Sender,
     /// Where the half is in the log, and in its queue.
     log_offset: i64,
     half_offset: i64,
@@ -140,6 +143,7 @@ impl Wish<'_> {
             return Err(missing());
         }
         let text = half.properties();
+        self.sender.may_end(Properties(&text))?;
         check(broker, &half, Properties(&text), self)?;
         let Some(half_offsets) = broker.transactions.claim(half.queue_offset) else { return Ok(None) };
         if !self.is_commit {

@@ -22,6 +22,7 @@ use crate::broker::Broker;
 use crate::consume::filter::kept::ConsumerFilter;
 use crate::consume::filter::{Subscription, bloom};
 use crate::handle::offset;
+use crate::request::access::Sender;
 use crate::request::dispatch::{self, Call, Reply};
 use crate::request::failure::Failure;
 
@@ -37,9 +38,12 @@ pub(crate) fn view_message(
     call: &mut Call<'_, '_>,
     header: ViewMessageRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
-    let log_offset = header.offset;
+    let (log_offset, sender) = (header.offset, Sender::of(broker, call)?);
     Ok(call.answer_later(&broker.readers.queries, move |broker| match broker.store.record_at(log_offset) {
-        Some(record) => Ok(move |to, out: &mut Output| dispatch::write_body(record, to, out)),
+        Some(record) => {
+            sender.may_read(broker, &record)?;
+            Ok(move |to, out: &mut Output| dispatch::write_body(record, to, out))
+        }
         None => Err(Failure::system(format!("can not find message by the offset, {log_offset}"))),
     }))
 }

@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::broker::Broker;
 use crate::consume::clients::Member;
+use crate::request::access::Sender;
 use crate::request::dispatch::{Call, Reply, refuse_waiting};
 use crate::request::failure::Failure;
 use crate::request::lane::Place;
@@ -41,6 +42,7 @@ pub(crate) fn consume_directly(
     call: &mut Call<'_, '_>,
     header: ConsumeMessageDirectlyResultRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
+    let sender = Sender::of(broker, call)?;
     let id = header.msg_id.unwrap_or_default();
     let place: OffsetMessageId = id.parse().map_err(|error| Failure::system(format!("{id}: {error}")))?;
     let member = find_member(broker, header.consumer_group, header.client_id.unwrap_or_default());
@@ -58,8 +60,12 @@ pub(crate) fn consume_directly(
     // A thread that may wait for the disk reads the message; this one speaks with the client then.
     let (found, reading) = oneshot::channel();
     broker.readers.tools.run(call.responder(), move |broker, responder| {
+        let record = broker.store.record_at(place.log_offset);
+        if let Some(Err(failure)) = record.as_ref().map(|record| sender.may_read(broker, record)) {
+            return refuse_waiting(responder, &failure);
+        }
         // Whoever waits for it ends only with the I/O thread.
-        let _ = found.send((broker.store.record_at(place.log_offset), responder));
+        let _ = found.send((record, responder));
     });
     tokio::task::spawn_local(async move {
         // Without a message the requester was refused already.

@@ -17,6 +17,7 @@ use crate::broker::Broker;
 use crate::deferred::reput;
 use crate::metadata::names;
 use crate::metadata::topics::UNIT_SUB;
+use crate::request::access::Sender;
 use crate::request::dispatch::{self, Call, Reply};
 use crate::request::failure::Failure;
 use crate::request::service::Ticket;
@@ -56,6 +57,7 @@ pub(crate) fn send_back(
         return Err(Failure::forbidden(format!("the topic[{topic_name}] sending message is forbidden")));
     }
     let back = GivenBack {
+        sender: Sender::of(broker, call)?,
         log_offset: header.offset,
         delay_level: header.delay_level,
         max_reconsume_times: header.max_reconsume_times.filter(|_| call.request.version >= Version::V3_4_9),
@@ -110,6 +112,7 @@ fn read_and_store(broker: &Broker, back: &GivenBack, responder: Responder) {
 
 /// A message that a group gives back, as far as that is known without the message.
 struct GivenBack {
+    sender: Sender,
     log_offset: i64,
     group: Arc<SubscriptionGroupConfig>,
     retry_topic: String,
@@ -138,6 +141,7 @@ impl GivenBack {
         put: impl FnOnce(&Arc<Queue>, &NewMessage<'_>) -> Result<Slot, PutError>,
     ) -> Result<Staged, Failure> {
         let view = RecordView::parse(record).map_err(|_| missing(self.log_offset))?;
+        self.sender.may_read(broker, record)?;
         let level = self.level(&view);
         let delay = level.and_then(|level| broker.schedule.delay(level));
         let (queue, way) = match (level, &delay) {

@@ -86,15 +86,15 @@ requests! {
     SEND_MESSAGE_V2(SendMessageRequestHeaderV2) => send::send_v2, Send, Publish("b");
     SEND_BATCH_MESSAGE(SendMessageRequestHeaderV2) => send::send_batch, Send, Publish("b");
     CONSUMER_SEND_MSG_BACK(ConsumerSendMsgBackRequestHeader) => send_back::send_back, Send, Group("group");
-    SEND_REPLY_MESSAGE(SendMessageRequestHeader) => reply::reply, Reply, Account;
-    SEND_REPLY_MESSAGE_V2(SendMessageRequestHeaderV2) => reply::reply_v2, Reply, Account;
+    SEND_REPLY_MESSAGE(SendMessageRequestHeader) => reply::reply, Reply, Reply("topic");
+    SEND_REPLY_MESSAGE_V2(SendMessageRequestHeaderV2) => reply::reply_v2, Reply, Reply("b");
     END_TRANSACTION(EndTransactionRequestHeader) => end_transaction::end_transaction, End, Account;
     RESUME_CHECK_HALF_MESSAGE(ResumeCheckHalfMessageRequestHeader) => end_transaction::resume, Admin, Admin;
     PULL_MESSAGE(PullMessageRequestHeader) => pull::pull, Pull, Subscribe("topic", "consumerGroup");
     LITE_PULL_MESSAGE(PullMessageRequestHeader) => pull::lite_pull, Pull, Subscribe("topic", "consumerGroup");
     VIEW_MESSAGE_BY_ID(ViewMessageRequestHeader) => query::view_message, Admin, Account;
     QUERY_MESSAGE(QueryMessageRequestHeader) => query::query_message, Admin, Subscribe("topic", "");
-    QUERY_CONSUME_QUEUE(QueryConsumeQueueRequestHeader) => query::query_consume_queue, Admin, Account;
+    QUERY_CONSUME_QUEUE(QueryConsumeQueueRequestHeader) => query::query_consume_queue, Admin, Subscribe("topic", "");
     QUERY_CONSUMER_OFFSET(QueryConsumerOffsetRequestHeader) => offset::query_consumer_offset, Client, Account;
     UPDATE_CONSUMER_OFFSET(UpdateConsumerOffsetRequestHeader) => offset::update_consumer_offset, Client, Subscribe("topic", "consumerGroup");
     SEARCH_OFFSET_BY_TIMESTAMP(SearchOffsetRequestHeader) => offset::search_offset, Client, Account;
@@ -121,12 +121,12 @@ requests! {
     GET_PRODUCER_CONNECTION_LIST(GetProducerConnectionListRequestHeader) => client::producer_connections, Admin, Account;
     GET_ALL_PRODUCER_INFO => client::all_producers, Admin, Account;
     GET_CONSUMER_RUNNING_INFO(GetConsumerRunningInfoRequestHeader) => relay::running_info, Admin, Account;
-    CONSUME_MESSAGE_DIRECTLY(ConsumeMessageDirectlyResultRequestHeader) => relay::consume_directly, Admin, Account;
+    CONSUME_MESSAGE_DIRECTLY(ConsumeMessageDirectlyResultRequestHeader) => relay::consume_directly, Admin, Group("consumerGroup");
     QUERY_ASSIGNMENT => assignment::query, Client, Account;
     SET_MESSAGE_REQUEST_MODE => assignment::set_mode, Admin, Admin;
     GET_ALL_MESSAGE_REQUEST_MODE => assignment::all_modes, Admin, Account;
-    LOCK_BATCH_MQ => lock::lock, Client, Account;
-    UNLOCK_BATCH_MQ => lock::unlock, Client, Account;
+    LOCK_BATCH_MQ => lock::lock, Client, Locks;
+    UNLOCK_BATCH_MQ => lock::unlock, Client, Locks;
     UPDATE_AND_CREATE_TOPIC(CreateTopicRequestHeader) => topic::create, Admin, Admin;
     UPDATE_AND_CREATE_TOPIC_LIST => topic::create_list, Admin, Admin;
     DELETE_TOPIC_IN_BROKER(DeleteTopicRequestHeader) => topic::delete, Admin, Admin;
@@ -148,9 +148,9 @@ requests! {
     SET_COMMITLOG_READ_MODE => config::set_read_mode, Admin, Admin;
     GET_BROKER_RUNTIME_INFO => admin::runtime_info, Admin, Account;
     VIEW_BROKER_STATS_DATA(ViewBrokerStatsDataRequestHeader) => admin::stats, Admin, Account;
-    EXCHANGE_BROKER_HA_INFO(ExchangeHAInfoRequestHeader) => ha::exchange, Admin, Account;
+    EXCHANGE_BROKER_HA_INFO(ExchangeHAInfoRequestHeader) => ha::exchange, Admin, Replica("masterHaAddress");
     GET_BROKER_HA_STATUS => ha::status, Admin, Account;
-    NOTIFY_MIN_BROKER_ID_CHANGE(NotifyMinBrokerIdChangeRequestHeader) => ha::smallest_id, Admin, Account;
+    NOTIFY_MIN_BROKER_ID_CHANGE(NotifyMinBrokerIdChangeRequestHeader) => ha::smallest_id, Admin, Replica("minBrokerAddr");
     RESET_MASTER_FLUSH_OFFSET => admin::nothing_to_do, Admin, Account;
     UPDATE_AND_CREATE_ACL_CONFIG(CreateAccessConfigRequestHeader) => acl::put, Admin, Admin;
     DELETE_ACL_CONFIG(DeleteAccessConfigRequestHeader) => acl::delete, Admin, Admin;
@@ -294,7 +294,7 @@ pub(crate) const VIP_LISTENER: usize = 1;
 /// Refuses whoever may not do that, when access control is on.
 fn known(broker: &Broker, call: &Call<'_, '_>, need: Need) -> Result<(), Failure> {
     match &broker.acl {
-        Some(acl) => access::check(acl, call.peer, call.request, need),
+        Some(acl) => access::check(broker, acl, call, need),
         None => Ok(()),
     }
 }

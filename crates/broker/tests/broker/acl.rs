@@ -4,6 +4,7 @@
 use std::time::Instant;
 
 use raptormq_auth::Credentials;
+use raptormq_config::BrokerSettings;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{Request, Response};
 use tempfile::TempDir;
@@ -23,6 +24,10 @@ const DIFFERENT: &[(&str, i32, &str)] = &[
 
 /// A broker with access control, and the folder of its accounts.
 fn rig() -> (Rig, TempDir) {
+    rig_with(|_| ())
+}
+
+fn rig_with(change: impl FnOnce(&mut BrokerSettings)) -> (Rig, TempDir) {
     let home = tempfile::tempdir().unwrap();
     std::fs::create_dir(home.path().join("conf")).unwrap();
     std::fs::write(home.path().join("conf/plain_acl.yml"), ACCOUNTS).unwrap();
@@ -30,6 +35,7 @@ fn rig() -> (Rig, TempDir) {
         settings.broker.acl_enable = true;
         settings.broker.trace_topic_enable = true;
         settings.broker.rocketmq_home = home.path().to_string_lossy().into_owned();
+        change(settings);
     });
     (rig, home)
 }
@@ -99,6 +105,18 @@ async fn more_is_asked_for_than_by_java_where_java_leaves_a_way_around() {
         ("361 topic=topicA consumerGroup=groupB", topic_a.clone()),
         ("361 topic=topicB consumerGroup=groupA", group_a.clone()),
         ("222 topic=topicA group=groupB timestamp=0 isForce=true", topic_a.clone()),
+        ("324 producerGroup=g topic=topicA body=x", topic_a.clone()),
+        ("325 a=g b=topicA body=x", topic_a.clone()),
+        ("325 a=g b=My_REPLY_TOPIC body=x", (1, "No default permission for topic:My_REPLY_TOPIC".to_owned())),
+        ("321 topic=topicA queueId=0", topic_a.clone()),
+        ("309 consumerGroup=groupA", group_a.clone()),
+        (r#"41 body={"consumerGroup":"groupA","clientId":"c","mqSet":[]}"#, group_a.clone()),
+        (r#"42 body={"consumerGroup":"groupA","clientId":"c","mqSet":[]}"#, group_a.clone()),
+        (r#"41 body={"consumerGroup":"groupB","mqSet":[{"topic":"topicA"}]}"#, topic_a.clone()),
+        (r#"41 body={"consumerGroup":"groupB","mqSet":[{"topic":"topicB"}]}"#, (0, String::new())),
+        ("905 minBrokerId=0 minBrokerAddr=", admin(905)),
+        ("906 masterHaAddress=", admin(906)),
+        ("906 x=1", (0, String::new())),
         ("314 srcGroup=x destGroup=groupA topic=topicB", group_a),
         ("10 producerGroup=g topic=%RETRY%groupA body=x", (1, "No default permission for group:groupA".to_owned())),
         ("50 accessKey=RocketMQ secretKey=12345678 admin=true", admin(50)),
@@ -165,4 +183,62 @@ async fn without_access_control_everybody_is_served_and_nobody_answers_for_accou
         assert_eq!(ask(&peer, &format!("- - {code} accessKey=a")).await, expected);
     }
     assert_eq!(peer.send("T", "x").await.code, ResponseCode::SUCCESS);
+}
+
+/// Sends a message as the administrator; returns its id, its place in the log and that in its queue.
+async fn stored(peer: &Peer, topic: &str, properties: &str) -> (String, i64, i64) {
+    let properties = properties.replace(':', "\u{1}").replace(';', "\u{2}");
+    let text = format!("rocketmq2 12345678 310 a=g b={topic} c=TBW102 d=4 e=0 f=0 g=1 h=0 i={properties} body=x");
+    let response = peer.ask(request(&text)).await;
+    assert_eq!(response.code, ResponseCode::SUCCESS, "{response:?}");
+    let field = |name| response.fields.get(name).unwrap();
+    let id = field("msgId");
+    (id.to_owned(), i64::from_str_radix(&id[16..], 16).unwrap(), field("queueOffset").parse().unwrap())
+}
+
+#[tokio::test]
+async fn a_message_named_by_its_place_needs_the_rights_of_its_topic() {
+    let (rig, _home) = rig();
+    let peer = rig.peer();
+    let user = async |text: String| ask(&peer, &format!("RocketMQ 12345678 {text}")).await;
+    let denied = |topic: &str| (1, format!("No default permission for topic:{topic}"));
+    for (topic, expected) in [("topicA", denied("topicA")), ("topicC", (0, String::new()))] {
+        for properties in ["", "DELAY:18;", "REAL_TOPIC:topicB;"] {
+            let (_, place, _) = stored(&peer, topic, properties).await;
+            assert_eq!(user(format!("33 offset={place}")).await, expected, "{properties}");
+            assert_eq!(user(format!("36 group=groupB delayLevel=0 offset={place}")).await, expected, "{properties}");
+        }
+    }
+    let (id, ..) = stored(&peer, "topicA", "").await;
+    assert_eq!(user(format!("309 consumerGroup=groupB topic=topicB msgId={id}")).await, denied("topicA"));
+    for (topic, expected) in [("topicC", denied("topicC")), ("topicB", (0, String::new()))] {
+        for end in [8, 12] {
+            let (_, place, half) = stored(&peer, topic, "TRAN_MSG:true;PGROUP:g;").await;
+            let half = format!("commitLogOffset={place} tranStateTableOffset={half}");
+            assert_eq!(user(format!("37 producerGroup=g {half} commitOrRollback={end}")).await, expected);
+        }
+    }
+}
+
+#[tokio::test]
+async fn every_account_may_reply_in_the_reply_topic() {
+    let (rig, _home) = rig();
+    let said = ask(&rig.peer(), "RocketMQ 12345678 325 a=g b=DefaultCluster_REPLY_TOPIC e=0 body=x").await.1;
+    assert_eq!(said, "reply message properties[REPLY_TO_CLIENT] is null");
+}
+
+#[tokio::test]
+async fn the_account_of_brokers_may_name_a_master_and_only_administrators_see_its_secret() {
+    let (rig, _home) = rig_with(|settings| {
+        settings.auth.inner_client_authentication_credentials =
+            r#"{"accessKey":"RocketMQ","secretKey":"12345678"}"#.into();
+        settings.store.ha_shared_secret = "for-slaves-only".into();
+    });
+    let peer = rig.peer();
+    assert_eq!(ask(&peer, "RocketMQ 12345678 906 masterHaAddress=").await.0, 0);
+    for (account, is_shown) in [("RocketMQ", false), ("rocketmq2", true)] {
+        let body = peer.ask(request(&format!("{account} 12345678 26 x=1"))).await.body;
+        let has = |part| String::from_utf8_lossy(&body).contains(part);
+        assert_eq!(["brokerName", "secretKey", "for-slaves-only"].map(has), [true, is_shown, is_shown]);
+    }
 }
