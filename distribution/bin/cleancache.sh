@@ -1,7 +1,8 @@
 #!/bin/sh
 # Gives back the memory of the page cache that holds nothing unwritten. As root.
 set -eu
-free -m
+show() { free -m 2> /dev/null || head -n 5 /proc/meminfo; } # small images have no `free`
+show
 sync
 echo 1 > /proc/sys/vm/drop_caches
-free -m
+show

@@ -8,7 +8,7 @@ set -eu
 dry=${1:-}
 put() { # key value why
   echo "$1 = $2    # $3"
-  [ "$dry" = -n ] || sysctl -q -w "$1=$2"
+  [ "$dry" = -n ] || echo "$2" > "/proc/sys/$(echo "$1" | tr . /)"
 }
 put vm.overcommit_memory 1 "memory that is reserved is not refused"
 put vm.zone_reclaim_mode 0 "memory of other NUMA nodes is used before the page cache is given up"
