@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use raptormq_config::{
     AuthConfig, BrokerConfig, ClientNetConfig, Environment, Family, Key, NamesrvConfig, ServerConfig, StoreConfig,
-    TlsConfig,
+    SystemConfig, TlsConfig,
 };
 
 /// A generated page.
@@ -147,11 +147,13 @@ backslashes doubled. `mqbroker -c FILE` reads the keys of broker, server, client
 - A value that its key does not take keeps the process from starting; the message names file, line and key.
 - **dynamic**: a change over the wire (`updateBrokerConfig`, `updateNamesrvConfig`) takes effect at once; other keys
   need a restart. **fixed**: never changed over the wire.
-- **no effect**: accepted so that files written for RocketMQ work, and without effect in this version.
+- **no effect**: accepted so that files written for RocketMQ work, and without effect in this version. One that is not
+  at its default is named in a warning, with what happens instead where data or a cluster depends on it.
 - **own**: a key of RaptorMQ that RocketMQ does not know.
 
-Defaults that depend on the machine are shown for two processors, `${user.home}` is the user's home folder, `${host}` the
-host name, `${ip}` the first address that is not loopback. A name server's `listenPort` is 9876.
+Defaults that depend on the machine are shown for two processors, `${user.home}` is `HOME`, `${host}` the host name, `${ip}`
+the first address that is not loopback; VPNs and interfaces that are down come last. A JVM takes the home folder from the
+list of users instead: a role warns when its data is new and there is some in that folder. A name server's `listenPort` is 9876.
 
 | Setting outside of files | Meaning |
 |---|---|
@@ -160,11 +162,19 @@ host name, `${ip}` the first address that is not loopback. A name server's `list
 | `ROCKETMQ_HOME`, `-Drocketmq.home.dir=` | default of `rocketmqHome`; never required |
 | `-Duser.home=` | the folder that `${user.home}` stands for, instead of the user's |
 | `-Dtls.KEY=` | keys of TLS, as the original takes them; the config file overrides them, and the file of `tls.config.file` both |
+| `TZ`, `-Duser.timezone=` | time zone of `deleteWhen`, logs and printed times, as `Asia/Shanghai`; the property also takes `GMT+8` |
+| `-Dcom.rocketmq.remoting.frameMaxLength=` | default of `frameBytesMax`, at most 1 GiB; those of `unfinishedBytesMax` and `outboxBytesMax` grow to four such frames |
+| `-Dcom.rocketmq.remoting.client.connect.timeout=` | default of `connectTimeoutMillis` |
+| `-Dcom.rocketmq.remoting.client.channel.maxIdleTimeSeconds=` | default of `clientChannelMaxIdleTimeSeconds` |
+| `-Dcom.rocketmq.remoting.clientAsyncSemaphoreValue=` | default of `clientAsyncSemaphoreValue` |
+| `-Drocketmq.acl.plain.file=` | overrides `plainAclFile` |
+| `-Drocketmq.broker.diskSpaceWarningLevelRatio=`, `-Drocketmq.broker.diskSpaceCleanForciblyRatio=` | override those keys, as a number from 0 to 1 |
+| a `-D` property that is not on this page | named in a warning, unless it only tunes a JVM (`java.*`, `io.netty.*` and the like) |
 | `ROCKETMQ_LOG_LEVEL` | `error`, `warn`, `info`, `debug`, or by crate: `raptormq_store=debug,info` |
 | `ROCKETMQ_LOG_STDOUT=true` | log to stdout instead of `~/logs/rocketmqlogs/ROLE.log` |
 
 A role ends with status 0 after SIGTERM or Ctrl-C (RocketMQ's JVM ends with 143), so that service managers see a clean
-end.
+end. On Linux SIGHUP does the same, except under `nohup`. The soft limit of open files is raised to the hard one.
 ";
 
 fn config_page() -> String {
@@ -174,6 +184,7 @@ fn config_page() -> String {
     family(&mut page, "Server: listening and connections", &ServerConfig::new(&environment));
     family(&mut page, "Client: connections to others", &ClientNetConfig::new(&environment));
     family(&mut page, "Store", &StoreConfig::new(&environment));
+    family(&mut page, "Broker: in the file or as -Dkey=value", &SystemConfig::new(&environment));
     family(&mut page, "Name server", &NamesrvConfig::new(&environment));
     family(&mut page, "TLS", &TlsConfig::new(&environment));
     family(&mut page, "Users and rights", &AuthConfig::new(&environment));
@@ -241,7 +252,8 @@ mod tests {
     fn keys_that_nothing_reads_are_marked_as_without_effect() {
         let mut text = String::new();
         sources(&crate::root().join("crates"), &mut text);
-        let families: [fn(&str) -> Vec<&'static str>; 6] = [
+        let families: [fn(&str) -> Vec<&'static str>; 7] = [
+            unread::<SystemConfig>,
             unread::<BrokerConfig>,
             unread::<StoreConfig>,
             unread::<ServerConfig>,

@@ -129,7 +129,7 @@ config! {
         pub register_broker_timeout_mills: u64 = "registerBrokerTimeoutMills" => 24_000, dynamic;
         /// Milliseconds that a heartbeat to a name server or controller may take.
         pub send_heartbeat_timeout_millis: u64 = "sendHeartbeatTimeoutMillis" => 1000, no_effect;
-        /// Tell consumers that have fallen behind to read from a slave.
+        /// A slave answers pulls; a master tells consumers that have fallen behind to read from a slave.
         pub slave_read_enable: bool = "slaveReadEnable" => false, dynamic;
         /// Stop groups that have fallen behind by consumerFallbehindThreshold: they may not consume until an administrator lets them (updateSubGroup).
         pub disable_consume_if_consumer_read_slowly: bool = "disableConsumeIfConsumerReadSlowly" => false, dynamic;
@@ -175,8 +175,8 @@ config! {
         pub force_register: bool = "forceRegister" => true, dynamic;
         /// Milliseconds between two registrations, from 10,000 to 60,000.
         pub register_name_server_period: u64 = "registerNameServerPeriod" [1..=3600000] => 30_000;
-        /// Milliseconds between two readings of the name server addresses.
-        pub update_name_server_addr_period: u64 = "updateNameServerAddrPeriod" => 120_000, no_effect;
+        /// Milliseconds between two lookups under fetchNameSrvAddrByDnsLookup, from 1,000 to 10,000.
+        pub update_name_server_addr_period: u64 = "updateNameServerAddrPeriod" => 120_000;
         /// Milliseconds between two heartbeats to the name servers, if they are sent.
         pub broker_heartbeat_interval: u64 = "brokerHeartbeatInterval" => 1000;
         /// Milliseconds without a heartbeat after which a name server takes this broker for gone.
@@ -305,8 +305,8 @@ config! {
         pub delay_offset_update_version_step: u64 = "delayOffsetUpdateVersionStep" => 200;
         /// Lock a queue only when enough replicas agree.
         pub lock_in_strict_mode: bool = "lockInStrictMode" => false, dynamic, no_effect;
-        /// Send what name servers before 5.0 understand.
-        pub compatible_with_old_name_srv: bool = "compatibleWithOldNameSrv" => true, dynamic, no_effect;
+        /// Ask name servers for the brokers of a group in a way that those before 5.0 answer.
+        pub compatible_with_old_name_srv: bool = "compatibleWithOldNameSrv" => true, dynamic;
         /// Let a controller decide who is master.
         pub enable_controller_mode: bool = "enableControllerMode" => false, no_effect;
         /// Controllers as host:port, separated by semicolons.
@@ -403,7 +403,7 @@ config! {
         pub allow_recall_when_broker_not_writeable: bool = "allowRecallWhenBrokerNotWriteable" => true, dynamic, no_effect;
         /// Allow that delayed messages are recalled.
         pub recall_message_enable: bool = "recallMessageEnable" => false, dynamic, no_effect;
-        /// Remember producers from their heartbeats.
+        /// With `false` and `rejectTransactionMessage=true`, new producers are not remembered from their heartbeats.
         pub enable_register_producer: bool = "enableRegisterProducer" => true, dynamic;
         /// Create the system groups at the start.
         pub enable_create_sys_group: bool = "enableCreateSysGroup" => true, dynamic, no_effect;

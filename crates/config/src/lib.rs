@@ -17,6 +17,7 @@ mod found;
 mod key;
 mod macros;
 mod namesrv;
+mod no_effect;
 mod properties;
 mod server;
 mod settings;

@@ -367,12 +367,12 @@ fn remarks(
     (unknown, environment): (&[&Entry], &Environment),
 ) -> Remarks {
     let source = properties.source.display();
-    let mut no_effect: Vec<&str> = Vec::new();
+    let mut no_effect: Vec<String> = Vec::new();
     let mut foreign: Vec<&str> = Vec::new();
     for key in properties.entries.iter().map(|entry| entry.key.as_str()) {
         let is_without_effect = families.iter().any(|family| is_without_effect(&**family, key, environment));
-        if is_without_effect && !no_effect.contains(&key) {
-            no_effect.push(key);
+        if is_without_effect {
+            no_effect.push(crate::no_effect::describe(key));
         }
         let value = families.iter().find_map(|family| family.text_of(key));
         if cfg!(not(windows)) && key.contains("Path") && value.is_some_and(|path| is_of_windows(&path)) {

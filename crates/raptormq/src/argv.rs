@@ -18,13 +18,14 @@ pub(crate) struct Invocation {
 }
 
 impl Invocation {
-    /// Takes the `-D` words out of `words`.
+    /// Takes the `-D` words out of `words`; one without `=` or a dot right behind an option is its value, as in `-p -Dear`.
     pub(crate) fn new(program: &str, words: Vec<String>) -> Invocation {
         let mut system_properties = BTreeMap::new();
-        let mut left = Vec::with_capacity(words.len());
+        let mut left: Vec<String> = Vec::with_capacity(words.len());
         for word in words {
+            let is_value = !word.contains(['=', '.']) && left.last().is_some_and(|last| last.starts_with('-'));
             match word.strip_prefix("-D") {
-                Some(pair) if !pair.is_empty() => {
+                Some(pair) if !pair.is_empty() && !is_value => {
                     let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
                     system_properties.insert(key.to_owned(), value.to_owned());
                 }
@@ -97,9 +98,9 @@ mod tests {
 
     #[test]
     fn system_properties_are_collected_from_anywhere() {
-        let words = ["-Duser.home=/x", "-n", "a:1", "-Dflag"].map(str::to_owned).to_vec();
+        let words = ["-Duser.home=/x", "-n", "a:1", "-Dflag", "-p", "-Dear"].map(str::to_owned).to_vec();
         let invocation = Invocation::new("mqbroker", words);
-        assert_eq!(invocation.words, ["-n", "a:1"]);
+        assert_eq!(invocation.words, ["-n", "a:1", "-p", "-Dear"]);
         assert_eq!(invocation.system_properties["user.home"], "/x");
         assert_eq!(invocation.system_properties["flag"], "");
     }

@@ -3,8 +3,22 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
+use std::time::Instant;
 
 use raptormq_config::Environment;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// The system properties that [`environment`] reads.
+pub(crate) const PROPERTIES: [&str; 5] = [
+    "user.home",
+    "rocketmq.home.dir",
+    "rocketmq.namesrv.addr",
+    "rocketmq.namesrv.domain",
+    "rocketmq.namesrv.domain.subgroup",
+];
+
+/// Open files that are asked for where the hard limit is "unlimited", which macOS does not take as a soft one: its `OPEN_MAX`.
+const OPEN_FILES_FALLBACK: u64 = 10_240;
 
 /// Reads the surroundings; `-D` properties come before environment variables, as in RocketMQ.
 pub(crate) fn environment(system_properties: &BTreeMap<String, String>) -> Environment {
@@ -32,34 +46,67 @@ pub(crate) fn environment(system_properties: &BTreeMap<String, String>) -> Envir
 
 /// The address that others can most likely reach, and why that one: IPv4 before IPv6, no loopback, no link-local address,
 /// no bridge (those of containers), and 192.168 only when there is nothing else; 127.0.0.1 on a machine without a network.
+/// Interfaces that are down, point to point (a VPN) or aliases (`eth0:1`) come behind all others.
 ///
 /// Java: `common/…/common/utils/NetworkUtil.java` getLocalAddress.
 fn local_ip() -> (String, String) {
     let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
     let is_bridge = |name: &str| Path::new("/sys/class/net").join(name).join("bridge").exists();
     let reachable = interfaces.iter().filter(|one| !one.is_loopback() && !one.is_link_local() && !is_bridge(&one.name));
-    choose(reachable.map(|one| (one.name.as_str(), one.ip())))
+    choose(reachable.map(|one| (one.name.as_str(), one.ip(), Link::of(one))))
 }
 
-fn choose<'a>(reachable: impl Iterator<Item = (&'a str, IpAddr)>) -> (String, String) {
+/// Kinds of interfaces, the best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Link {
+    Network,
+    Alias,
+    PointToPoint,
+    Down,
+}
+
+impl Link {
+    fn of(interface: &if_addrs::Interface) -> Link {
+        match interface {
+            one if !one.is_oper_up() => Link::Down,
+            one if one.is_p2p() => Link::PointToPoint,
+            one if one.name.contains(':') => Link::Alias,
+            _ => Link::Network,
+        }
+    }
+}
+
+fn choose<'a>(reachable: impl Iterator<Item = (&'a str, IpAddr, Link)>) -> (String, String) {
     let rank = |ip: &IpAddr| match ip {
         IpAddr::V4(ip) if ip.octets()[..2] == [192, 168] => 1,
         IpAddr::V4(_) => 0,
         IpAddr::V6(_) => 2,
     };
     let all: Vec<_> = reachable.collect();
-    match (all.iter().min_by_key(|(_, ip)| rank(ip)), all.len()) {
+    match (all.iter().min_by_key(|(_, ip, link)| (*link, rank(ip))), all.len()) {
         (None, _) => ("127.0.0.1".into(), "this machine has no address but loopback".into()),
-        (Some((name, ip)), 1) => (ip.to_string(), format!("of {name}, the only one")),
-        (Some((name, ip)), count) => {
-            (ip.to_string(), format!("of {name}, the first of {count}: IPv4 before IPv6, 192.168 behind other IPv4"))
+        (Some((name, ip, _)), 1) => (ip.to_string(), format!("of {name}, the only one")),
+        (Some((name, ip, _)), count) => {
+            let order = "VPNs last, IPv4 before IPv6, 192.168 behind other IPv4";
+            (ip.to_string(), format!("of {name}, the first of {count}: {order}"))
         }
     }
 }
 
-/// Milliseconds since 1970.
-pub(crate) fn now_ms() -> i64 {
-    jiff::Timestamp::now().as_millisecond()
+/// Raises the soft limit of open files to the hard one, as a JVM does: shells give 1024, and each client takes one.
+pub(crate) fn raise_open_files() {
+    let limit = getrlimit(Resource::Nofile);
+    let wanted = limit.maximum.unwrap_or(OPEN_FILES_FALLBACK);
+    if limit.current.is_some_and(|current| current < wanted) {
+        // Where that is forbidden the limit stays, and whatever runs into it says so.
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..limit });
+    }
+}
+
+/// A clock of milliseconds since 1970 that does not jump when the machine's is set.
+pub(crate) fn steady_clock() -> impl Fn() -> i64 + Send + Sync {
+    let (begun, begun_ms) = (Instant::now(), jiff::Timestamp::now().as_millisecond());
+    move || begun_ms.saturating_add(i64::try_from(begun.elapsed().as_millis()).unwrap_or(i64::MAX))
 }
 
 #[cfg(test)]
@@ -68,8 +115,14 @@ mod tests {
 
     #[test]
     fn the_address_that_others_most_likely_reach_is_chosen() {
-        let chosen =
-            |texts: &[(&'static str, &str)]| choose(texts.iter().map(|(name, ip)| (*name, ip.parse().unwrap()))).0;
+        let chosen = |texts: &[(&'static str, &str)]| {
+            choose(texts.iter().map(|(name, ip)| (*name, ip.parse().unwrap(), Link::Network))).0
+        };
+        for link in [Link::Alias, Link::PointToPoint, Link::Down] {
+            let both = [("a", [10, 8, 0, 2].into(), link), ("b", [192, 168, 1, 5].into(), Link::Network)];
+            assert_eq!(choose(both.into_iter()).0, "192.168.1.5");
+            assert_eq!(choose(both.into_iter().take(1)).0, "10.8.0.2");
+        }
         assert_eq!(chosen(&[]), "127.0.0.1");
         assert_eq!(chosen(&[("a", "fd00::1")]), "fd00::1");
         assert_eq!(chosen(&[("a", "fd00::1"), ("b", "192.168.1.1"), ("c", "10.0.0.1"), ("d", "10.0.0.2")]), "10.0.0.1");

@@ -10,6 +10,7 @@ mod logging;
 mod machine;
 mod role;
 mod stop;
+mod time_zone;
 mod tool;
 
 use std::process::ExitCode;
@@ -91,7 +92,7 @@ fn main() -> ExitCode {
     let called = std::path::Path::new(&called).file_stem().unwrap_or_default().to_string_lossy().into_owned();
     let words: Vec<String> = words.collect();
     if let Some(command) = COMMANDS.iter().find(|command| !command.script.is_empty() && command.script == called) {
-        return (command.run)(Invocation::new(command.script, words));
+        return run(command, Invocation::new(command.script, words));
     }
     // System properties may stand anywhere, so also before the command.
     let at = words.iter().position(|word| !word.starts_with("-D")).unwrap_or(words.len());
@@ -106,10 +107,17 @@ fn main() -> ExitCode {
             // Roles show the script's name whatever they are called by; tools go by what the user typed.
             let is_tool = command.script.is_empty() || command.name == ADMIN && name == ADMIN;
             let shown = if is_tool { format!("raptormq {name}") } else { command.script.into() };
-            (command.run)(Invocation::new(&shown, rest))
+            run(command, Invocation::new(&shown, rest))
         }
         None => other_word(&name),
     }
+}
+
+/// Prepares the process as a JVM would, and runs a command.
+fn run(command: &Command, invocation: Invocation) -> ExitCode {
+    time_zone::follow(&invocation);
+    machine::raise_open_files();
+    (command.run)(invocation)
 }
 
 /// Help and version in their usual spellings; everything else is a mistake.

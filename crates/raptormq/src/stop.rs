@@ -1,12 +1,14 @@
-//! Waits for the word to stop: SIGTERM or Ctrl-C. A second one ends the process at once.
+//! Waits for the word to stop: SIGTERM, Ctrl-C or SIGHUP. A second one ends the process at once, except SIGHUP: a terminal
+//! that is closed may send two.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Catches SIGTERM and SIGINT from its making on, so that neither kills a start half done.
+/// Catches the signals from its making on, so that none kills a start half done.
 pub(crate) struct Stop {
     runtime: tokio::runtime::Runtime,
     terminate: Signal,
     interrupt: Signal,
+    hangup: Hangup,
 }
 
 /// Exit status of a process that was told twice to stop.
@@ -19,21 +21,23 @@ impl Stop {
         let guard = runtime.enter();
         let terminate = signal(SignalKind::terminate())?;
         let interrupt = signal(SignalKind::interrupt())?;
+        let hangup = Hangup::catch()?;
         drop(guard);
-        Ok(Stop { runtime, terminate, interrupt })
+        Ok(Stop { runtime, terminate, interrupt, hangup })
     }
 
     /// Blocks until the first signal, and names it. From then on a second one ends the process.
     pub(crate) fn wait(mut self) -> &'static str {
-        let Stop { runtime, terminate, interrupt } = &mut self;
+        let Stop { runtime, terminate, interrupt, hangup } = &mut self;
         let name = runtime.block_on(async {
             tokio::select! {
                 _ = terminate.recv() => "SIGTERM",
                 _ = interrupt.recv() => "Ctrl-C",
+                () = hangup.wait() => "SIGHUP",
             }
         });
         std::thread::spawn(move || {
-            let Stop { runtime, terminate, interrupt } = &mut self;
+            let Stop { runtime, terminate, interrupt, .. } = &mut self;
             runtime.block_on(async {
                 tokio::select! {
                     _ = terminate.recv() => {}
@@ -43,6 +47,26 @@ impl Stop {
             std::process::exit(EXIT_HURRIED);
         });
         name
+    }
+}
+
+/// SIGHUP, unless the process was started to ignore it (`nohup`).
+pub(crate) struct Hangup(Option<Signal>);
+
+impl Hangup {
+    /// Begins to catch it. That would undo `nohup`, so it is left alone unless the system says that it is not ignored.
+    pub(crate) fn catch() -> std::io::Result<Hangup> {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let mask = status.lines().find_map(|line| u128::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+        // The lowest bit is that of signal 1.
+        let is_fatal = mask.is_some_and(|ignored| ignored & 1 == 0);
+        is_fatal.then(|| signal(SignalKind::hangup())).transpose().map(Hangup)
+    }
+
+    /// Waits for it; for ever when it is not caught.
+    pub(crate) async fn wait(&mut self) {
+        let Some(signal) = &mut self.0 else { return std::future::pending().await };
+        signal.recv().await;
     }
 }
 

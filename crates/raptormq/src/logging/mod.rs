@@ -2,14 +2,15 @@
 //!
 //! A line is `2026-01-31 12:00:00 INFO thread - text key=value`, the first fields being RocketMQ's, in local time.
 //! `ROCKETMQ_LOG_LEVEL` sets the level (`debug`, or `raptormq_store=debug,info`); `ROCKETMQ_LOG_STDOUT=true` sends the
-//! lines of a role to stdout.
+//! lines of a role to stdout. Warnings and errors with the target [`TERMINAL`] go to stderr too, whatever the level.
 
 mod rolling;
 
 use std::fmt;
-use std::io::IsTerminal as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::path::PathBuf;
 
+use raptormq_config::TERMINAL;
 use tracing::{Event, Subscriber};
 use tracing_appender::non_blocking::{NonBlocking, NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::EnvFilter;
@@ -74,9 +75,9 @@ pub(crate) fn start(destination: &Destination, default_level: &str) -> anyhow::R
     })?;
     let is_colourful = matches!(destination, Destination::Stdout) && std::io::stdout().is_terminal();
     let subscriber = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+        .with_env_filter(filter.add_directive(format!("{TERMINAL}=warn").parse()?))
         .with_ansi(is_colourful && std::env::var_os("NO_COLOR").is_none())
-        .event_format(RocketmqLine)
+        .event_format(RocketmqLine { is_on_stderr: matches!(destination, Destination::Stderr) })
         .with_writer(Lines(writer))
         .finish();
     tracing::subscriber::set_global_default(subscriber)?;
@@ -98,7 +99,10 @@ impl<'a> MakeWriter<'a> for Lines {
 }
 
 /// The line layout of RocketMQ's log files.
-struct RocketmqLine;
+struct RocketmqLine {
+    /// Then nothing needs to be repeated there.
+    is_on_stderr: bool,
+}
 
 impl<S, N> FormatEvent<S, N> for RocketmqLine
 where
@@ -106,6 +110,13 @@ where
     N: for<'a> FormatFields<'a> + 'static,
 {
     fn format_event(&self, context: &FmtContext<'_, S, N>, mut line: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+        if event.metadata().target() == TERMINAL && !self.is_on_stderr {
+            let mut text = "warning: ".to_owned();
+            context.format_fields(Writer::new(&mut text), event)?;
+            text.push('\n');
+            // The terminal may be closed; the log has it all the same.
+            let _ = std::io::stderr().write_all(text.as_bytes());
+        }
         let now = jiff::Zoned::now();
         let thread = std::thread::current();
         let thread = thread.name().unwrap_or("-");

@@ -1,14 +1,15 @@
 //! The roles as processes: what they print, where they log, how they stop and with which status they end.
 
 pub(crate) mod broker;
+mod home;
+mod load;
 pub(crate) mod namesrv;
 pub(crate) mod standalone;
 
-use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use raptormq_config::{ConfigError, Environment, Properties, Remarks};
+use raptormq_config::{ConfigError, Environment, TERMINAL};
 
 use crate::argv::{self, Invocation};
 use crate::logging::{self, Destination};
@@ -75,11 +76,11 @@ fn refuse(program: &str, reason: &ConfigError) -> ExitCode {
 fn run_logged(
     program: &str,
     destination: &Destination,
-    remarks: &Remarks,
+    warnings: &[String],
     serve: impl FnOnce() -> anyhow::Result<()>,
 ) -> ExitCode {
     let served = logging::start(destination, "info").and_then(|_logging| {
-        warn(remarks);
+        warn(warnings);
         serve().inspect_err(|reason| tracing::error!("not started: {reason}"))
     });
     match served {
@@ -88,18 +89,11 @@ fn run_logged(
     }
 }
 
-/// Warns about the config file, on stderr for who starts the role and in the log for who looks later.
-fn warn(remarks: &Remarks) {
-    for line in remarks.lines() {
-        eprintln!("warning: {line}");
-        tracing::warn!("{line}");
+/// Warns about the settings, on stderr for who starts the role and in the log for who looks later.
+fn warn(warnings: &[String]) {
+    for line in warnings {
+        tracing::warn!(target: TERMINAL, "{line}");
     }
-}
-
-/// The keys of TLS among the system properties, where RocketMQ reads them.
-fn tls_properties(properties: &BTreeMap<String, String>) -> Properties {
-    let of_tls = properties.iter().filter(|(key, _)| key.starts_with("tls."));
-    Properties::from_pairs("-D", of_tls.map(|(key, value)| (key.as_str(), value.as_str())))
 }
 
 /// The surroundings of a role.

@@ -1,12 +1,12 @@
 //! `mqnamesrv`: a name server as a process.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use raptormq_config::{ConfigError, NamesrvSettings, Properties, Remarks};
+use raptormq_config::{ConfigError, NamesrvSettings};
 
+use super::{home, load};
 use crate::argv::Invocation;
 use crate::logging::Destination;
 use crate::machine;
@@ -39,31 +39,30 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
     let program = invocation.program.as_str();
     let environment = super::environment(&invocation);
     let mut settings = NamesrvSettings::new(&environment);
-    let remarks = match load(&mut settings, &options, &invocation.system_properties) {
-        Ok(remarks) => remarks,
+    let mut warnings = match load(&mut settings, &options, &invocation) {
+        Ok(warnings) => warnings,
         Err(refusal) => return super::refuse(program, &refusal),
     };
     if options.print_config {
         super::say_pairs(&settings.printed());
         return ExitCode::SUCCESS;
     }
+    warnings.extend(home::KV_CONFIG.left_behind(&invocation, &environment.home, &settings.namesrv.kv_config_path));
     let destination = Destination::of_role("namesrv", &environment.home);
-    super::run_logged(program, &destination, &remarks, || serve(settings))
+    super::run_logged(program, &destination, &warnings, || serve(settings))
 }
 
 fn load(
     settings: &mut NamesrvSettings,
     options: &Options,
-    properties: &BTreeMap<String, String>,
-) -> Result<Remarks, ConfigError> {
-    let mut remarks = settings.load(&super::tls_properties(properties))?;
+    invocation: &Invocation,
+) -> Result<Vec<String>, ConfigError> {
+    let warnings = load::namesrv(settings, invocation.system_properties.clone(), options.config_file.as_deref())?;
     if let Some(file) = &options.config_file {
-        remarks = settings.load(&Properties::load(file)?)?;
         settings.namesrv.config_store_path = file.to_string_lossy().into_owned();
         super::say(&format!("load config properties file OK, {}\n", file.display()));
     }
-    settings.tls.load_file()?;
-    Ok(remarks)
+    Ok(warnings)
 }
 
 /// The line that tells scripts that the name server is up.
@@ -75,7 +74,7 @@ pub(crate) fn boot_line(bind_address: &str, port: u16) -> String {
 fn serve(settings: NamesrvSettings) -> anyhow::Result<()> {
     let stop = Stop::catch()?;
     let bind_address = settings.server.bind_address.clone();
-    let running = raptormq_namesrv::start(settings, Arc::new(machine::now_ms))?;
+    let running = raptormq_namesrv::start(settings, Arc::new(machine::steady_clock()))?;
     let line = boot_line(&bind_address, running.local_addr().port());
     tracing::info!("{line}");
     super::say(&format!("{line}\n"));

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use raptormq_config::{BrokerConfig, BrokerSettings, ConfigError, Environment, NamesrvSettings, Properties, Remarks};
+use raptormq_config::{BrokerConfig, BrokerSettings, ConfigError, Environment, NamesrvSettings};
 
 use crate::argv::Invocation;
 use crate::logging::{self, Destination};
@@ -71,17 +71,16 @@ impl Standalone {
         Standalone { namesrv, broker }
     }
 
-    /// Takes the config file, for the broker, and the keys of TLS, for both.
-    fn load(&mut self, options: &Options, tls: &Properties) -> Result<Remarks, ConfigError> {
-        let mut remarks = self.broker.load(tls)?;
-        if let Some(file) = &options.config_file {
-            remarks = self.broker.load(&Properties::load(file)?)?;
-        }
-        self.broker.tls.load_file()?;
+    /// Takes the settings of the broker; TLS and the longest frame count for both. Returns the warnings.
+    fn load(&mut self, options: &Options, invocation: &Invocation) -> Result<Vec<String>, ConfigError> {
+        let given = invocation.system_properties.clone();
+        let warnings = super::load::broker(&mut self.broker, given, options.config_file.as_deref())?;
         self.broker.settle()?;
         self.namesrv.tls = self.broker.tls.clone();
         self.namesrv.client.use_tls = self.broker.client.use_tls;
-        Ok(remarks)
+        let longest = &mut self.namesrv.server.frame_bytes_max;
+        *longest = self.broker.server.frame_bytes_max.max(*longest);
+        Ok(warnings)
     }
 
     /// Starts the name server, then the broker, and waits until the broker is registered. When the broker cannot
@@ -91,7 +90,7 @@ impl Standalone {
     /// What keeps one of them from starting.
     pub(crate) fn start(self) -> anyhow::Result<Running> {
         let config = self.broker.broker.clone();
-        let namesrv = raptormq_namesrv::start(self.namesrv, Arc::new(machine::now_ms))?;
+        let namesrv = raptormq_namesrv::start(self.namesrv, Arc::new(machine::steady_clock()))?;
         match raptormq_broker::start(self.broker) {
             Ok(broker) => {
                 finish(broker.registered());
@@ -143,12 +142,12 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
     let data = options.data.clone().unwrap_or_else(|| PathBuf::from("raptormq-data"));
     let mut settings =
         Standalone::new(&super::environment(&invocation), &data, options.port_offset.unwrap_or_default());
-    let remarks = match settings.load(&options, &super::tls_properties(&invocation.system_properties)) {
-        Ok(remarks) => remarks,
+    let warnings = match settings.load(&options, &invocation) {
+        Ok(warnings) => warnings,
         Err(refusal) => return super::refuse(program, &refusal),
     };
     let served = logging::start(&Destination::Stdout, "info").and_then(|_logging| {
-        super::warn(&remarks);
+        super::warn(&warnings);
         serve(settings)
     });
     match served {

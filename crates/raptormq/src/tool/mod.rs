@@ -64,10 +64,12 @@ fn run_to_end(program: &str, work: impl Future<Output = anyhow::Result<ExitCode>
     outcome.unwrap_or_else(|error| fail(program, &error))
 }
 
-/// Waits until this program is told to end: by Ctrl-C or by a termination signal.
+/// Waits until this program is told to end: by Ctrl-C, a termination signal, or its terminal being closed.
 async fn until_told() -> anyhow::Result<()> {
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+    let mut hangup = crate::stop::Hangup::catch()?;
     tokio::select! {
+        () = hangup.wait() => {}
         interrupted = tokio::signal::ctrl_c() => interrupted?,
         _ = terminate.recv() => {}
     }

@@ -12,4 +12,5 @@ mod replicas;
 mod roles;
 mod scripts;
 mod shipped;
+mod surroundings;
 mod tools;

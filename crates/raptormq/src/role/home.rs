@@ -1,0 +1,91 @@
+//! Data that RocketMQ has left in another home folder: a JVM takes the user's home from the list of users, we take `HOME`.
+//! They differ under `sudo -E`, `su -m` and in many containers.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::argv::Invocation;
+
+/// What a role keeps in the home folder unless a key says otherwise.
+pub(super) struct Data {
+    key: &'static str,
+    /// Its place there.
+    path: &'static str,
+    is_there: fn(&Path) -> bool,
+}
+
+/// A broker's store.
+pub(super) const STORE: Data = Data {
+    key: "storePathRootDir",
+    path: "store",
+    is_there: |root| {
+        let has_files = |name| root.join(name).read_dir().is_ok_and(|mut files| files.next().is_some());
+        ["commitlog", "consumequeue", "config"].into_iter().any(has_files)
+    },
+};
+
+/// A name server's key-value table.
+pub(super) const KV_CONFIG: Data = Data { key: "kvConfigPath", path: "namesrv/kvConfig.json", is_there: Path::is_file };
+
+impl Data {
+    /// A warning when `used` is the default place in `home` and new, and a JVM would have found data elsewhere.
+    pub(super) fn left_behind(&self, invocation: &Invocation, home: &str, used: &str) -> Option<String> {
+        let used = Path::new(used);
+        let is_default =
+            !invocation.system_properties.contains_key("user.home") && used == Path::new(home).join(self.path);
+        is_default.then(|| self.compare(used, listed_home))?
+    }
+
+    fn compare(&self, used: &Path, listed_home: impl FnOnce() -> Option<PathBuf>) -> Option<String> {
+        if (self.is_there)(used) {
+            return None;
+        }
+        let other = listed_home().map(|home| home.join(self.path)).filter(|other| (self.is_there)(other))?;
+        let (key, used, other) = (self.key, used.display(), other.display());
+        Some(format!(
+            "{used} is new, but there is data in {other}: RocketMQ takes the home folder from the list of users, \
+             RaptorMQ from HOME; set {key}={other} to go on with that data"
+        ))
+    }
+}
+
+/// This user's home in the list of users; `getent` also knows those of a directory service.
+fn listed_home() -> Option<PathBuf> {
+    let uid = rustix::process::getuid().as_raw().to_string();
+    let local = std::fs::read("/etc/passwd").ok().and_then(|users| home_in(&users, &uid));
+    local.or_else(|| home_in(&Command::new("getent").args(["passwd", &uid]).output().ok()?.stdout, &uid))
+}
+
+fn home_in(users: &[u8], uid: &str) -> Option<PathBuf> {
+    String::from_utf8_lossy(users).lines().find_map(|line| match line.split(':').collect::<Vec<_>>()[..] {
+        [_, _, id, _, _, home, ..] if id == uid => Some(home.into()),
+        _ => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_in_the_listed_home_is_named_while_ours_is_new() {
+        for (data, file) in [(STORE, "store/commitlog/00000000000000000000"), (KV_CONFIG, "namesrv/kvConfig.json")] {
+            let (ours, listed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+            let users = format!("a:x:1:3000::/none:/bin/sh\nmq:x:3000:1::{}:/bin/sh\n", listed.path().display());
+            let said = || data.compare(&ours.path().join(data.path), || home_in(users.as_bytes(), "3000"));
+            let fill = |home: &Path| {
+                std::fs::create_dir_all(home.join(file).parent().unwrap()).unwrap();
+                std::fs::write(home.join(file), "x").unwrap();
+            };
+            assert_eq!(said(), None);
+            fill(listed.path());
+            assert!(said().unwrap().contains(&format!(
+                "set {}={} ",
+                data.key,
+                listed.path().join(data.path).display()
+            )));
+            fill(ours.path());
+            assert_eq!(said(), None);
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Where a role's settings come from: system properties (`-Dkey=value`), then the config file, then the file of TLS.
+//! What is given and not used is named in a warning.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use raptormq_config::{
+    BrokerRole, BrokerSettings, ConfigError, Family as _, Key, NamesrvSettings, Properties, ServerConfig, SystemConfig,
+    TlsConfig,
+};
+
+use crate::{machine, time_zone};
+
+/// System properties that nothing has taken yet.
+type Given = BTreeMap<String, String>;
+
+const FRAME_MAX_LENGTH: &str = "com.rocketmq.remoting.frameMaxLength";
+
+/// System properties that set the default of a key. Java: `NettySystemConfig`.
+const DEFAULTS: &[(&str, &str)] = &[
+    ("com.rocketmq.remoting.clientAsyncSemaphoreValue", "clientAsyncSemaphoreValue"),
+    ("com.rocketmq.remoting.client.connect.timeout", "connectTimeoutMillis"),
+    ("com.rocketmq.remoting.client.channel.maxIdleTimeSeconds", "clientChannelMaxIdleTimeSeconds"),
+];
+
+/// How properties begin that only tune a JVM and its libraries; start scripts are full of them.
+const OF_THE_JVM: &[&str] =
+    &["java.", "jdk.", "sun.", "com.sun.", "file.encoding", "io.netty.", "log4j", "logback.", "rmq.logback."];
+
+/// Reads the settings of a broker, which are still to be settled; returns the warnings.
+pub(super) fn broker(
+    settings: &mut BrokerSettings,
+    mut given: Given,
+    file: Option<&Path>,
+) -> Result<Vec<String>, ConfigError> {
+    take_frame_length(&mut settings.server, &mut given)?;
+    let sources = sources(&mut given, SystemConfig::KEYS, file)?;
+    let mut warnings = Vec::new();
+    for source in &sources {
+        warnings.extend(settings.load(source)?.lines().map(str::to_owned));
+    }
+    warnings.extend(settle_tls(&mut settings.tls, &sources)?);
+    take_overrides(settings, &mut given)?;
+    warnings.extend(unused(&given));
+    let (id, name) = (settings.broker.broker_id, &settings.broker.broker_name);
+    if id > 0 && settings.store.broker_role != BrokerRole::Slave {
+        let role = settings.store.get("brokerRole").unwrap_or_default();
+        warnings.push(format!(
+            "brokerId={id} with brokerRole={role}: this broker registers as the master (id 0) of {name}; set \
+             brokerRole=SLAVE for a slave, or brokerId=0"
+        ));
+    }
+    Ok(warnings)
+}
+
+/// Reads the settings of a name server; returns the warnings.
+pub(super) fn namesrv(
+    settings: &mut NamesrvSettings,
+    mut given: Given,
+    file: Option<&Path>,
+) -> Result<Vec<String>, ConfigError> {
+    take_frame_length(&mut settings.server, &mut given)?;
+    let sources = sources(&mut given, &[], file)?;
+    let mut warnings = Vec::new();
+    for source in &sources {
+        warnings.extend(settings.load(source)?.lines().map(str::to_owned));
+    }
+    warnings.extend(settle_tls(&mut settings.tls, &sources)?);
+    warnings.extend(unused(&given));
+    Ok(warnings)
+}
+
+/// The system properties that stand for keys, those of the role's `own` among them, and then the file.
+fn sources(given: &mut Given, own: &[Key], file: Option<&Path>) -> Result<Vec<Properties>, ConfigError> {
+    let is_key = |name: &str| name.starts_with("tls.") || own.iter().any(|key| key.name == name);
+    let mut pairs: Vec<_> = given.extract_if(.., |name, _| is_key(name)).collect();
+    pairs.extend(DEFAULTS.iter().filter_map(|&(property, key)| Some((key.to_owned(), given.remove(property)?))));
+    let mut sources = vec![Properties::from_pairs("-D", pairs)];
+    sources.extend(file.map(Properties::load).transpose()?);
+    Ok(sources)
+}
+
+fn settle_tls(tls: &mut TlsConfig, sources: &[Properties]) -> Result<Vec<String>, ConfigError> {
+    let entries = sources.iter().flat_map(|source| &source.entries).filter(|entry| entry.key.starts_with("tls."));
+    let given = Properties::from_pairs("-D", entries.map(|entry| (&entry.key, &entry.value)));
+    tls.settle(&given)
+}
+
+/// Sets `frameBytesMax`, and makes room for such frames in the limits that RocketMQ does not have.
+fn take_frame_length(server: &mut ServerConfig, given: &mut Given) -> Result<(), ConfigError> {
+    let Some(text) = given.remove(FRAME_MAX_LENGTH) else { return Ok(()) };
+    let bytes: u32 = text.trim().parse().ok().filter(|bytes| *bytes >= 1024).ok_or_else(|| ConfigError::Refused {
+        key: format!("-D{FRAME_MAX_LENGTH}={text}"),
+        reason: "expected a number of bytes from 1024 on, as 33554432",
+    })?;
+    // People write Java's largest number for "no limit".
+    server.frame_bytes_max = bytes.min(1 << 30);
+    for limit in [&mut server.unfinished_bytes_max, &mut server.outbox_bytes_max] {
+        *limit = (*limit).max(4 * u64::from(server.frame_bytes_max));
+    }
+    Ok(())
+}
+
+/// Takes what the original reads from system properties: the file of accounts, and the thresholds as parts of the disk from
+/// 0 to 1. They override the keys. Java: `PlainPermissionManager`, `DefaultMessageStore.CleanCommitLogService`.
+fn take_overrides(settings: &mut BrokerSettings, given: &mut Given) -> Result<(), ConfigError> {
+    if let Some(file) = given.remove("rocketmq.acl.plain.file") {
+        settings.broker.plain_acl_file = file;
+    }
+    let store = &mut settings.store;
+    let thresholds = [
+        ("rocketmq.broker.diskSpaceWarningLevelRatio", &mut store.disk_space_warning_level_ratio),
+        ("rocketmq.broker.diskSpaceCleanForciblyRatio", &mut store.disk_space_clean_forcibly_ratio),
+    ];
+    for (key, percent) in thresholds {
+        match given.remove(key).map(|value| value.parse::<f64>()) {
+            None => {}
+            Some(Ok(ratio)) if (0.0..=1.0).contains(&ratio) => *percent = (ratio * 100.0).round() as u32,
+            Some(_) => {
+                let reason = "not a part of the disk; expected a number from 0 to 1, as 0.85";
+                return Err(ConfigError::Refused { key: format!("-D{key}"), reason });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Names the properties that nothing has taken; not their values, which may be secrets.
+fn unused(given: &Given) -> Option<String> {
+    let is_read = |name: &str| name == time_zone::PROPERTY || machine::PROPERTIES.contains(&name);
+    let names = given.keys().filter(|name| !is_read(name) && !OF_THE_JVM.iter().any(|start| name.starts_with(start)));
+    let names: Vec<_> = names.map(|name| format!("-D{name}")).collect();
+    let advice = "config keys are read from the file that -c names";
+    (!names.is_empty()).then(|| format!("system properties without effect here: {} ({advice})", names.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::argv::Invocation;
+
+    fn loaded(words: &str, text: &str) -> Result<(BrokerSettings, Vec<String>), ConfigError> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        let given = Invocation::new("", words.split(' ').map(str::to_owned).collect()).system_properties;
+        let mut settings = BrokerSettings::new(&raptormq_config::Environment::default());
+        broker(&mut settings, given, Some(file.path())).map(|warnings| (settings, warnings))
+    }
+
+    #[test]
+    fn system_properties_reach_the_settings() {
+        let words = "-Dcom.rocketmq.remoting.frameMaxLength=134217728 -Drocketmq.broker.rebalance.lockMaxLiveTime=5000 \
+                     -Dcom.rocketmq.remoting.client.connect.timeout=7 -Duser.home=/x -Djava.net.preferIPv4Stack=true";
+        let (settings, warnings) = loaded(words, "").unwrap();
+        assert_eq!((settings.server.frame_bytes_max, settings.server.unfinished_bytes_max), (128 << 20, 512 << 20));
+        assert_eq!((settings.system.lock_max_live_time_ms, settings.client.connect_timeout_millis), (5000, 7));
+        assert!(warnings.is_empty(), "{warnings:?}");
+        assert_eq!(loaded(words, "frameBytesMax=4096").unwrap().0.server.frame_bytes_max, 4096);
+        let refusal = loaded("-Dcom.rocketmq.remoting.frameMaxLength=32m", "").unwrap_err().to_string();
+        assert!(refusal.contains("frameMaxLength=32m: expected a number of bytes"), "{refusal}");
+    }
+
+    #[test]
+    fn what_is_not_used_is_named() {
+        for (words, text, expected) in [
+            ("-DbrokerIP1=a -Drocketmq.serialize.type=ROCKETMQ", "", "here: -DbrokerIP1, -Drocketmq.serialize.type ("),
+            ("-Dtls.server.mod=enforcing", "", "tls.server.mod (did you mean tls.server.mode?"),
+            ("-Dtls.client.authServer=false", "tls.client.trustCertPath=ca.pem", "every server is trusted"),
+            ("", "brokerId=1", "brokerId=1 with brokerRole=ASYNC_MASTER"),
+            ("", "lockInStrictMode=true", "lockInStrictMode (queues are locked at this broker only"),
+        ] {
+            let warnings = loaded(words, text).unwrap().1;
+            assert!(warnings.iter().any(|warning| warning.contains(expected)), "{warnings:?}");
+        }
+    }
+
+    #[test]
+    fn thresholds_come_from_system_properties_too() {
+        let taken = |value: &str| {
+            let store = loaded(&format!("-Drocketmq.broker.diskSpaceWarningLevelRatio={value}"), "").ok()?.0.store;
+            Some((store.disk_space_warning_level_ratio, store.disk_space_clean_forcibly_ratio))
+        };
+        assert_eq!((taken("0.8"), taken("1")), (Some((80, 85)), Some((100, 85))));
+        for wrong in ["", "x", "80", "-0.1", "NaN"] {
+            assert_eq!(taken(wrong), None, "{wrong:?}");
+        }
+    }
+}
