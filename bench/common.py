@@ -13,7 +13,6 @@ import tempfile
 import time
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-SHARED = os.environ.get("SHARED", os.path.join(os.path.dirname(ROOT), "shared"))
 TOOLS = os.environ.get("BENCH_TOOLS", "/tmp/raptormq-bench")
 TARGET = os.environ.get("CARGO_TARGET_DIR", f"{ROOT}/target")
 FILE_BYTES = 1 << 30
@@ -28,9 +27,14 @@ def run(*command, **options):
 class Bench:
     """One run: its folder, its tools, its servers. Ends all of them."""
 
-    def __init__(self, flush="async", out=None):
+    def __init__(self, flush="async", out=None, with_tools=True):
         self.flush = f"{flush.upper()}_FLUSH"
-        self.loadgen, self.floor, self.lib = tools()
+        # Whatever is to be built is built before anything is measured.
+        if "RAPTORMQ_BIN" not in os.environ:
+            run("cargo", "build", "-q", "--release", cwd=ROOT)
+        if with_tools:
+            self.loadgen, self.floor = build_loadgen()
+            self.lib = fetch_jars()
         self.out = open(out, "a") if out else None
         self.work = tempfile.mkdtemp(prefix="raptormq-bench-")
         self.servers = []
@@ -99,7 +103,7 @@ class Bench:
         os.makedirs(f"{self.work}/{folder}", exist_ok=True)
         env = {"LIB": self.lib, "DATA": f"{self.work}/{folder}", "JAVA_HEAP": "4g", "LOG_FILE_SIZE": str(FILE_BYTES), "FLUSH": self.flush,
                "NS_PORT": str(port - 1000), "BROKER_PORT": str(port)}
-        cluster = f"{SHARED}/kit/java-cluster/run.sh"
+        cluster = f"{ROOT}/interop/java-cluster/run.sh"
         names = self.name_server("java-namesrv", port - 1000, [cluster, "namesrv"], env={**env, "JAVA_HEAP": "256m"})
         began = time.perf_counter()
         return self.serve("java", port, [cluster, "broker"], env=env, helpers=[names]), began
@@ -184,18 +188,21 @@ class Bench:
                            rss=median(name, lambda r: r.get("broker", {}).get("rss_anon_kib", 0)) / 1024) for name in found}
 
 
-def tools():
-    """The load generator, the floor and the Java jars, made when they are missing; and our own binary."""
-    run("cargo", "build", "-q", "--release", "--bins", "--examples", "--manifest-path", f"{SHARED}/loadgen/Cargo.toml",
-        "--target-dir", f"{TOOLS}/loadgen")
+def build_loadgen() -> tuple[str, str]:
+    """The load generator and the floor."""
+    run("cargo", "build", "-q", "--release", "--locked", "--bins", "--examples", "--manifest-path",
+        f"{ROOT}/bench/loadgen/Cargo.toml", "--target-dir", f"{TOOLS}/loadgen")
+    return f"{TOOLS}/loadgen/release/loadgen", f"{TOOLS}/loadgen/release/examples/floor"
+
+
+def fetch_jars() -> str:
+    """The folder of RocketMQ's jars, fetched when it is missing."""
     lib = f"{TOOLS}/java-lib"
     if not os.path.isdir(lib):
-        run("mvn", "-q", "-B", "-ntp", "-f", f"{SHARED}/kit/java-cluster/pom.xml", "dependency:copy-dependencies",
+        run("mvn", "-q", "-B", "-ntp", "-f", f"{ROOT}/interop/java-cluster/pom.xml", "dependency:copy-dependencies",
             f"-DoutputDirectory={lib}.part")
         os.rename(f"{lib}.part", lib)
-    if "RAPTORMQ_BIN" not in os.environ:
-        run("cargo", "build", "-q", "--release", cwd=ROOT)
-    return f"{TOOLS}/loadgen/release/loadgen", f"{TOOLS}/loadgen/release/examples/floor", lib
+    return lib
 
 
 def is_free(port):
