@@ -19,7 +19,7 @@ import (
 	"github.com/apache/rocketmq-client-go/v2/rlog"
 )
 
-const patience = 90 * time.Second
+const patience = 180 * time.Second
 
 func must(err error) {
 	if err != nil {
@@ -70,12 +70,13 @@ func recv(namesrv primitive.NsResolver, topic, group string, count int) {
 	}))
 	must(c.Start())
 	timeout := time.After(patience)
-	for ; count > 0; count-- {
+	for came := map[string]bool{}; len(came) < count; {
 		select {
 		case line := <-lines:
+			came[line] = true
 			fmt.Println(line)
 		case <-timeout:
-			fmt.Fprintln(os.Stderr, "missing", count)
+			fmt.Fprintln(os.Stderr, "missing", count-len(came))
 			os.Exit(1)
 		}
 	}

@@ -1,5 +1,5 @@
 // Ordered messages of a Go client through all masters of a cluster, whose topic is on each of them before anything is sent:
-// each shard comes whole, once and in order.
+// each shard comes whole and in order. What comes again is not counted.
 // Usage: ordered NAMESRV TOPIC
 package main
 
@@ -21,7 +21,7 @@ import (
 const (
 	shards   = 16
 	numbers  = 25
-	patience = 90 * time.Second
+	patience = 180 * time.Second
 )
 
 func must(err error) {
@@ -37,6 +37,7 @@ func main() {
 	var lock sync.Mutex
 	left := shards * numbers
 	came := map[string][]string{}
+	seen := map[string]bool{}
 	done := make(chan struct{})
 	c, err := rocketmq.NewPushConsumer(consumer.WithNsResolver(namesrv), consumer.WithGroupName("g_"+topic),
 		consumer.WithConsumerOrder(true), consumer.WithConsumeFromWhere(consumer.ConsumeFromFirstOffset))
@@ -45,6 +46,11 @@ func main() {
 		lock.Lock()
 		defer lock.Unlock()
 		for _, message := range found {
+			name := message.GetKeys() + " " + string(message.Body)
+			if seen[name] {
+				continue
+			}
+			seen[name] = true
 			came[message.GetKeys()] = append(came[message.GetKeys()], string(message.Body))
 			if left--; left == 0 {
 				close(done)

@@ -19,7 +19,7 @@ import (
 )
 
 const messages = 20
-const patience = 90 * time.Second
+const patience = 180 * time.Second
 
 var failed = false
 

@@ -10,7 +10,7 @@ import org.apache.rocketmq.tools.admin.DefaultMQAdminExt;
 
 /** What programs that check something of a cluster have in common: a topic and a group, and lines that say what is so. */
 class Cases {
-    static final long PATIENCE_MS = 90_000;
+    static final long PATIENCE_MS = 180_000;
     private static final int TIMEOUT_MS = 30_000;
     private static final long LOOK_MS = 100;
     private static int failed = 0;
@@ -83,6 +83,12 @@ class Cases {
             }
             Thread.sleep(LOOK_MS);
         }
+    }
+
+    /** Whether the group has committed the end of each queue of the topic, so that a rebalance delivers nothing again. */
+    static boolean isCommitted(DefaultMQAdminExt admin, String topic, String group) throws Exception {
+        var offsets = admin.examineConsumeStats(group, topic).getOffsetTable().values();
+        return !offsets.isEmpty() && offsets.stream().allMatch(one -> one.getConsumerOffset() == one.getBrokerOffset());
     }
 
     /** Ends the program. */

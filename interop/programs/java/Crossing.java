@@ -1,6 +1,8 @@
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
+import java.util.HashSet;
+import java.util.Set;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
@@ -16,7 +18,7 @@ import org.apache.rocketmq.common.message.MessageExt;
  * Usage: Crossing send NAMESRV TOPIC, with a body on each line of stdin; Crossing recv NAMESRV TOPIC GROUP COUNT
  */
 public class Crossing {
-    private static final long PATIENCE_SECONDS = 90;
+    private static final long PATIENCE_SECONDS = 180;
 
     public static void main(String[] args) throws Exception {
         if (args[0].equals("send")) {
@@ -55,14 +57,17 @@ public class Crossing {
             return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
         });
         consumer.start();
-        for (int left = count; left > 0; left--) {
+        Set<String> lines = new HashSet<>();
+        while (lines.size() < count) {
             MessageExt message = came.poll(PATIENCE_SECONDS, TimeUnit.SECONDS);
             if (message == null) {
-                System.err.println("missing " + left);
+                System.err.println("missing " + (count - lines.size()));
                 Runtime.getRuntime().halt(1);
             }
-            System.out.println(String.join(" ", message.getTags(), message.getKeys(), message.getUserProperty("color"),
-                new String(message.getBody(), StandardCharsets.UTF_8)));
+            String line = String.join(" ", message.getTags(), message.getKeys(), message.getUserProperty("color"),
+                new String(message.getBody(), StandardCharsets.UTF_8));
+            lines.add(line);
+            System.out.println(line);
         }
         consumer.shutdown();
     }

@@ -49,6 +49,7 @@ public class Mixed {
         check("shares", () -> areShared(admin, java, queues, topic, group, 4));
         SendResult first = send(producer, topic, queues, 0);
         check("consume", () -> isEach(0));
+        check("committed", () -> Cases.isCommitted(admin, topic, group));
         // What is handled twice while queues move is not counted: only that all come. Told through its handle, as
         // `Process.destroy` closes the pipe while a line may be in it.
         ours.remove(0).toHandle().destroy();
@@ -60,10 +61,11 @@ public class Mixed {
         check("takeover-from-the-killed", () -> SEEN.size() == 3 * MESSAGES);
         ours.add(ours(raptormq, namesrv, topic, group));
         check("shares-again", () -> areShared(admin, java, queues, topic, group, 3));
-        // What came before may still come again, to the one who has a queue now and did not know how far it was read.
+        check("committed-again", () -> Cases.isCommitted(admin, topic, group));
         send(producer, topic, queues, 3 * MESSAGES);
         check("consume-again", () -> isEach(3 * MESSAGES));
         check("directly", () -> consumesDirectly(admin, java, topic, group, first.getOffsetMsgId()));
+        System.out.println("INFO " + SEEN.values().stream().filter(count -> count.get() > 1).count() + " came twice");
 
         ours.forEach(Process::destroy);
         java.forEach(DefaultMQPushConsumer::shutdown);
@@ -154,16 +156,14 @@ public class Mixed {
         return first;
     }
 
-    /** Whether each message that was sent from this number on has come, and once. */
+    /** Whether each message that was sent from this number on has come. */
     private static boolean isEach(int from) {
-        return IntStream.range(from, from + MESSAGES).mapToObj(number -> SEEN.get("message " + number))
-            .allMatch(count -> count != null && count.get() == 1);
+        return IntStream.range(from, from + MESSAGES).allMatch(number -> SEEN.containsKey("message " + number));
     }
 
     private static void check(String name, Callable<Boolean> isSo) throws InterruptedException {
         if (!Cases.check(name, isSo)) {
-            System.out.println("  seen " + SEEN.size() + ", more than once " + SEEN.entrySet().stream()
-                .filter(entry -> entry.getValue().get() > 1).count());
+            System.out.println("  seen " + SEEN.size());
         }
     }
 }

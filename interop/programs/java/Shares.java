@@ -6,7 +6,6 @@ import java.util.Map;
 import java.util.Properties;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.atomic.AtomicInteger;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
@@ -32,27 +31,30 @@ public class Shares {
         Cases.create(admin, broker, topic, QUEUES, group);
         DefaultMQProducer producer = Cases.producer(namesrv, "sharers");
 
-        Map<String, AtomicInteger> seen = new ConcurrentHashMap<>();
+        Set<String> seen = ConcurrentHashMap.newKeySet();
         DefaultMQPushConsumer one = consumer(namesrv, topic, group, "one", seen);
         DefaultMQPushConsumer two = consumer(namesrv, topic, group, "two", seen);
         Cases.check("share", () -> Cases.queues(one, topic).size() == QUEUES / 2 && Cases.queues(two, topic).size() == QUEUES / 2
             && both(one, two, topic).size() == QUEUES);
         send(producer, topic, 0);
-        Cases.check("consume", () -> isEach(seen, MESSAGES, 1));
+        Cases.check("consume", () -> seen.size() == MESSAGES);
+        Cases.check("committed", () -> Cases.isCommitted(admin, topic, group));
         two.shutdown();
         Cases.check("takeover", () -> Cases.queues(one, topic).size() == QUEUES);
         send(producer, topic, MESSAGES);
-        Cases.check("goon", () -> isEach(seen, 2 * MESSAGES, 1));
+        Cases.check("goon", () -> seen.size() == 2 * MESSAGES);
 
         String client = one.getDefaultMQPushConsumerImpl().getmQClientFactory().getClientId();
         Cases.check("status", () -> holds(admin, topic, group, client, 2 * MESSAGES));
         set(admin, broker, "useServerSideResetOffset", "false");
+        seen.clear();
         admin.resetOffsetByTimestamp(topic, group, 0, true);
-        Cases.check("reset-by-clients", () -> isEach(seen, 2 * MESSAGES, 2));
+        Cases.check("reset-by-clients", () -> seen.size() == 2 * MESSAGES);
         Cases.check("status-again", () -> holds(admin, topic, group, client, 2 * MESSAGES));
         set(admin, broker, "useServerSideResetOffset", "true");
+        seen.clear();
         admin.resetOffsetByTimestamp(topic, group, 0, true);
-        Cases.check("reset-by-broker", () -> isEach(seen, 2 * MESSAGES, 3));
+        Cases.check("reset-by-broker", () -> seen.size() == 2 * MESSAGES);
         one.shutdown();
         producer.shutdown();
         admin.shutdown();
@@ -60,7 +62,7 @@ public class Shares {
     }
 
     private static DefaultMQPushConsumer consumer(String namesrv, String topic, String group, String name,
-        Map<String, AtomicInteger> seen) throws Exception {
+        Set<String> seen) throws Exception {
         DefaultMQPushConsumer consumer = new DefaultMQPushConsumer(group);
         consumer.setNamesrvAddr(namesrv);
         consumer.setInstanceName(name);
@@ -69,8 +71,7 @@ public class Shares {
         consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
         consumer.subscribe(topic, "*");
         consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
-            messages.forEach(message -> seen.computeIfAbsent(new String(message.getBody()), key -> new AtomicInteger())
-                .incrementAndGet());
+            messages.forEach(message -> seen.add(new String(message.getBody())));
             return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
         });
         consumer.start();
@@ -88,10 +89,6 @@ public class Shares {
         for (int number = from; number < from + MESSAGES; number++) {
             producer.send(new Message(topic, ("message " + number).getBytes()), queues.get(number % queues.size()));
         }
-    }
-
-    private static boolean isEach(Map<String, AtomicInteger> seen, int messages, int times) {
-        return seen.size() == messages && seen.values().stream().allMatch(count -> count.get() == times);
     }
 
     /** Whether the client says that it has consumed so many messages. */

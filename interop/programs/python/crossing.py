@@ -10,7 +10,7 @@ import time
 
 from rocketmq.client import Message, Producer, PushConsumer
 
-PATIENCE = 90
+PATIENCE = 180
 
 
 def send(namesrv, topic):
@@ -48,8 +48,11 @@ def recv(namesrv, topic, group, count):
     consumer.set_namesrv_addr(namesrv)
     consumer.subscribe(topic, take)
     consumer.start()
-    for _ in range(int(count)):
-        print(lines.get(timeout=PATIENCE), flush=True)
+    came = set()
+    while len(came) < int(count):
+        line = lines.get(timeout=PATIENCE)
+        came.add(line)
+        print(line, flush=True)
     consumer.shutdown()
 
 

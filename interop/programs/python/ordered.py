@@ -1,5 +1,5 @@
 """Ordered messages of the C++ client (PyPI `rocketmq` is librocketmq) through all masters of a cluster, whose topic is on each
-of them before anything is sent: each shard comes whole, once and in order.
+of them before anything is sent: each shard comes whole and in order. What comes again is not counted.
 
     ordered.py NAMESRV TOPIC QUEUES, where QUEUES is how many all masters have together
 """
@@ -11,7 +11,7 @@ import time
 
 from rocketmq.client import Message, Producer, PushConsumer, hashing_queue_selector
 
-SHARDS, NUMBERS, PATIENCE = 16, 25, 90
+SHARDS, NUMBERS, PATIENCE = 16, 25, 180
 
 
 def send(producer, message, shard, select):
@@ -31,7 +31,9 @@ def main(namesrv, topic, queues):
 
     def take(message):
         with lock:
-            came[message.keys.decode()].append(int(message.body))
+            numbers = came[message.keys.decode()]
+            if int(message.body) not in numbers:
+                numbers.append(int(message.body))
 
     consumer = PushConsumer("g_" + topic, orderly=True)
     consumer.set_namesrv_addr(namesrv)

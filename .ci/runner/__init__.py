@@ -1,0 +1,12 @@
+"""What pytest lacks for our jobs: namespaces, a share of the cores, the rule of the second try, a short report."""
+
+import os
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+INTEROP = ROOT / "interop"
+CACHE = Path(os.environ["RAPTORMQ_CI_CACHE"])
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
+RAPTORMQ = Path(os.environ.get("RAPTORMQ_BIN", TARGET / "release/raptormq"))
+
+Word = str | Path | int

@@ -1,0 +1,100 @@
+"""Name servers and brokers, ours and Java's, on a job's machine."""
+
+import re
+from pathlib import Path
+
+from runner import INTEROP, RAPTORMQ, Word
+from runner.job import Job
+from runner.kits import JARS
+from runner.machine import Process, until
+from runner.result import Failure
+
+# The records of mqadmin know servers by ports of five digits.
+NAMESRV_PORT, PORT_A, PORT_B, PORT_SLAVE = 29876, 20911, 21911, 22911
+NAMESRV, BROKER_A, BROKER_B = (f"127.0.0.1:{port}" for port in (NAMESRV_PORT, PORT_A, PORT_B))
+# A broker refuses what has waited for 200 ms on a busy machine, and the Go client does not send that again: here none does.
+PATIENT: dict[str, Word] = {"brokerFastFailureEnable": "false", "osPageCacheBusyTimeOutMills": 60_000}
+BROKER: dict[str, Word] = {
+    "brokerName": "broker-a",
+    "brokerIP1": "127.0.0.1",
+    "listenPort": PORT_A,
+    "mappedFileSizeCommitLog": 64 << 20,
+    "maxHashSlotNum": 50_000,
+    "maxIndexNum": 200_000,
+    "traceTopicEnable": "true",
+    "transactionCheckInterval": 5000,
+    "enablePropertyFilter": "true",
+    **PATIENT,
+}
+# Our binary with the home $0, where `Job` looks for ERROR lines and panics.
+OURS = ["sh", "-c", 'mkdir -p "$0" && HOME=$0 ROCKETMQ_HOME=$0 exec "$RAPTORMQ_BIN" "$@" 2>> "$0/stderr"']
+
+
+def properties(settings: dict[str, Word]) -> str:
+    return "".join(f"{key}={value}\n" for key, value in settings.items())
+
+
+def booted(server: Process) -> Process:
+    until(f"{server.log.stem} boots", lambda: server.status is not None or re.search("(boot|startup) success", server.output))
+    assert server.status is None, server.ending()
+    return server
+
+
+class Cluster:
+    """At the end of its `with`, our servers must stop in order and their stores pass `raptormq store check`."""
+
+    def __init__(self, job: Job) -> None:
+        self.job = job
+        self._ours: list[Process] = []
+
+    def __enter__(self) -> "Cluster":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for server in reversed(self._ours):
+            server.stop()
+            if server.status != 0:
+                self.job.result.failures.append(Failure(server.ending()))
+        for store in self.job.folder.glob("ours-*/store"):
+            check = self.job.run("store-check", RAPTORMQ, "store", "check", store, "--index-slots", BROKER["maxHashSlotNum"])
+            if check.status != 0:
+                self.job.result.failures.append(Failure(check.ending()))
+
+    def up(self, namesrv: str = "ours", broker: str = "ours") -> "Cluster":
+        """A name server and broker-a, each `ours` or `java`."""
+        self.namesrv() if namesrv == "ours" else self.java("namesrv")
+        self.broker("a") if broker == "ours" else self.java("broker")
+        self.registered(BROKER_A)
+        return self
+
+    def namesrv(self, *options: Word) -> None:
+        self._start("namesrv", {"listenPort": NAMESRV_PORT}, "namesrv", *options)
+
+    def broker(self, name: str, *options: Word, **settings: Word) -> None:
+        store = self.home(name) / "store"
+        self._start(name, {**BROKER, "storePathRootDir": store, **settings}, "broker", "-n", NAMESRV, *options)
+
+    def java(self, role: str, name: str = "broker-a", port: int = PORT_A) -> None:
+        data = self.job.folder / f"java-{role}"
+        env: dict[str, Word] = {"LIB": JARS, "DATA": data, "NS_PORT": NAMESRV_PORT, "BROKER_NAME": name, "BROKER_PORT": port}
+        booted(self.job.start(data.name, INTEROP / "java-cluster/run.sh", role, EXTRA_CONF=properties(PATIENT), **env))
+
+    def mqadmin(self, *words: Word) -> str:
+        call = self.job.run("mqadmin", RAPTORMQ, "mqadmin", *words, "-n", NAMESRV)
+        output = call.output
+        self.job.processes.remove(call)
+        call.log.unlink()
+        return output
+
+    def registered(self, address: str) -> None:
+        until(f"{address} is registered", lambda: address in self.mqadmin("topicRoute", "-t", "TBW102"))
+
+    def home(self, name: str) -> Path:
+        home = self.job.folder / f"ours-{name}"
+        (home / "conf").mkdir(parents=True, exist_ok=True)
+        return home
+
+    def _start(self, name: str, settings: dict[str, Word], *words: Word) -> None:
+        conf = self.home(name) / "conf/server.conf"
+        conf.write_text(properties(settings))
+        self._ours.append(booted(self.job.start(f"ours-{name}", *OURS, self.home(name), *words, "-c", conf)))

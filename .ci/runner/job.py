@@ -1,0 +1,64 @@
+"""What a test of .ci/suites gets: a machine, and ways to say what passed and what failed."""
+
+import re
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+from runner.machine import Machine, Process
+from runner.result import Failure, Result, is_slow
+
+
+def by_its_words(reason: str) -> Failure:
+    return Failure(reason, is_final=not is_slow(reason))
+
+
+class Job(Machine):
+    def __init__(self, folder: Path, result: Result, cases: list[str]) -> None:
+        super().__init__(folder)
+        self.result = result
+        # Those of `--only JOB:CASE,...`; none means all.
+        self.cases = cases
+        # Parts of the ERROR lines that this job provokes in our servers.
+        self.expected_errors: list[str] = []
+
+    def check(self, is_right: object, failure: Failure) -> None:
+        if is_right:
+            self.result.passed += 1
+        else:
+            self.result.failures.append(failure)
+
+    def succeeds(self, process: Process) -> None:
+        self.check(process.wait().status == 0, Failure(process.ending()))
+
+    def count(self, process: Process, judge: Callable[[str], Failure] = by_its_words) -> None:
+        """Counts a program's lines `PASS|FAIL|SKIP case reason`, with the indented ones behind each. A skip fails."""
+        verdicts = re.findall(r"^(PASS|FAIL|SKIP) (.*(?:\n  .*)*)", process.wait().output, re.MULTILINE)
+        failures = [judge(text) if word == "FAIL" else Failure(f"skipped: {text}") for word, text in verdicts if word != "PASS"]
+        self.result.passed += len(verdicts) - len(failures)
+        self.result.failures += failures
+        # With another status than that of failed cases, it may not have come to all of them.
+        if not verdicts or process.status not in (0, int(bool(failures))):
+            self.result.failures.append(by_its_words(process.ending()))
+
+    def end(self) -> None:
+        super().end()
+        self._read_logs()
+        if not self.result.failures:
+            for commitlog in list(self.folder.rglob("commitlog")):
+                shutil.rmtree(commitlog.parent, ignore_errors=True)
+
+    def _read_logs(self) -> None:
+        """Notes each server's last warnings. One whose home is called `ours*` must not have logged an ERROR or a panic."""
+        last: list[list[str]] = []
+        for path in sorted([*self.folder.rglob("*.log"), *self.folder.glob("**/ours*/stderr")]):
+            name = path.relative_to(self.folder)
+            if not path.is_file() or "client" in str(name):
+                continue
+            lines = re.findall(r"^.*(?: WARN | ERROR |panicked at).*", path.read_text(errors="replace"), re.MULTILINE)
+            is_ours = any(part.startswith("ours") for part in name.parts)
+            last.insert(0 if is_ours else len(last), [f"{name}: {line}" for line in lines[-2:]])
+            if is_ours:
+                errors = [line for line in lines if not any(text in line for text in [" WARN ", *self.expected_errors])]
+                self.result.failures += [Failure(f"{name}: {line}") for line in errors[:1]]
+        self.result.warnings = [line for lines in last for line in lines]

@@ -1,0 +1,87 @@
+"""Downloads and builds the foreign clients, Java RocketMQ and the tools of interop/, each when its sources have changed."""
+
+import hashlib
+import shutil
+import subprocess
+from pathlib import Path
+
+from runner import CACHE, INTEROP, Word
+
+JAVA_CLIENTS = ["5.3.3", "4.9.8", "5.5.0"]
+JARS = CACHE / "java-cluster/lib"
+STORECHECK = CACHE / "tools/storecheck"
+LOADGEN = CACHE / "tools/loadgen"
+PYTHON = CACHE / "python/bin/python"
+GO = CACHE / "go"
+
+PRELUDE = """
+thrice() { "$@" || { sleep 5; "$@"; } || { sleep 20; "$@"; }; }
+jars() { MAVEN_OPTS=-XX:TieredStopAtLevel=1 thrice mvn -q -B -ntp -U dependency:copy-dependencies -DoutputDirectory="$1/lib" \\
+  -DmarkersDirectory="$1/markers" -DincludeScope=runtime -f "${@:2}"; }
+compile() { javac -J-XX:TieredStopAtLevel=1 -encoding UTF-8 -nowarn -d "$1/classes" -cp "$2/lib/*" "${@:3}"; }
+"""
+# A folder of the cache: its sources below interop/, and the script that fills it ($1). They run in turn, as Maven does not
+# lock its repository.
+RECIPES = {
+    # No JVM here lives long enough to gain by the optimising compiler, which would take half of its CPU.
+    "jvm": (
+        [],
+        """printf '#!/bin/sh\\nexec %s -XX:TieredStopAtLevel=1 -XX:-UsePerfData "$@"\\n' "$(command -v java)" > "$1/java"
+        printf '#!/bin/sh\\nexec %s -J-XX:TieredStopAtLevel=1 -J-XX:-UsePerfData "$@"\\n' "$(command -v javac)" > "$1/javac"
+        chmod +x "$1"/java*""",
+    ),
+    "java-cluster": (["java-cluster/pom.xml"], 'jars "$1" java-cluster/pom.xml'),
+    **{
+        f"java-{version}": (
+            ["clients/java"],
+            f'jars "$1" clients/java/pom.xml -Drocketmq.version={version}; compile "$1" "$1" clients/java/Kit.java',
+        )
+        for version in JAVA_CLIENTS
+    },
+    "programs": (
+        ["programs/java", "programs/java4", "exchange/Exchange.java", "java-cluster/pom.xml"],
+        """compile "$1" "$1/../java-cluster" programs/java/*.java exchange/Exchange.java
+        compile "$1" "$1/../java-4.9.8" programs/java4/*.java""",
+    ),
+    "go": (
+        ["clients/go", "programs/go"],
+        """cp clients/go/* programs/go/*.go "$1"
+        for program in main Crossing Ordered Resets; do thrice go build -C "$1" "$program.go"; done
+        thrice go build -C programs/go/secured -buildvcs=false -o "$1/secured" .""",
+    ),
+    "python": (
+        ["clients/python/requirements.txt"],
+        'python3 -m venv "$1"; thrice "$1/bin/pip" install -q -r clients/python/requirements.txt',
+    ),
+    "node": (["clients/node"], 'cp clients/node/* "$1"; cd "$1"; thrice npm ci --no-audit --no-fund'),
+    "tools": (
+        ["storecheck", "../bench/loadgen"],
+        """export CARGO_TARGET_DIR=$1/target CARGO_PROFILE_RELEASE_OPT_LEVEL=1 CARGO_PROFILE_RELEASE_DEBUG=false
+        for tool in storecheck ../bench/loadgen; do cargo build --release --locked --manifest-path $tool/Cargo.toml; done
+        mv "$1"/target/release/{storecheck,loadgen} "$1"; rm -r "$1/target" """,
+    ),
+}
+
+
+def install(logs: Path) -> None:
+    versions = subprocess.check_output("java --version; go version; node --version; python3 --version; rustc -V", shell=True)
+    for name, (sources, script) in RECIPES.items():
+        folder, log = CACHE / name, logs / f"{name}.out"
+        files = [path for source in sources for path in [INTEROP / source, *sorted((INTEROP / source).rglob("*"))]]
+        contents = [path.read_bytes() for path in files if path.is_file() and "target" not in path.relative_to(INTEROP).parts]
+        stamp = folder / hashlib.sha256(b"".join([versions, (PRELUDE + script).encode(), *contents])).hexdigest()
+        if stamp.exists():
+            continue
+        shutil.rmtree(folder, ignore_errors=True)
+        folder.mkdir()
+        with open(log, "w") as out:
+            status = subprocess.call(["bash", "-ec", PRELUDE + script, name, folder], cwd=INTEROP, stdout=out, stderr=out)
+        assert status == 0, f"{name} cannot be installed:\n{log.read_text()[-2000:]}"
+        stamp.touch()
+
+
+def java(home: Path, jars: str = "java-cluster") -> list[Word]:
+    """A JVM that has the programs of interop/ and one release's jars."""
+    opens = [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in ["java.nio", "sun.nio.ch", "java.lang", "java.util"]]
+    path = f"{CACHE}/programs/classes:{CACHE}/{jars}/classes:{CACHE}/{jars}/lib/*"
+    return ["java", "-Xmx512m", "-XX:+UseSerialGC", f"-Duser.home={home}", f"-Drocketmq.home.dir={home}", *opens, "-cp", path]

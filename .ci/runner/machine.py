@@ -1,0 +1,99 @@
+"""Network, PID and mount namespaces for one job: every port is free, no other host is in reach, no process outlives it."""
+
+import itertools
+import os
+import subprocess
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+import psutil
+
+from runner import CACHE, RAPTORMQ, ROOT, Word
+
+PATIENCE_S = 180
+# Clients name themselves by an address that is not loopback. The shell is process 1, and ends when its input does.
+INIT = """
+ip link set lo up
+ip link add eth0 type veth peer name eth1
+ip address add 192.0.2.9/24 dev eth0
+ip link set eth0 up
+ip link set eth1 up
+mkdir -p /run/netns
+mount -t tmpfs none /run/netns
+echo ready
+cat
+exit
+"""
+
+
+def until(what: str, is_so: Callable[[], object]) -> None:
+    end = time.monotonic() + PATIENCE_S
+    while not is_so():
+        if time.monotonic() > end:
+            raise TimeoutError(f"not within {PATIENCE_S} s: {what}")
+        time.sleep(0.2)
+
+
+@dataclass
+class Process:
+    nsenter: subprocess.Popen[bytes]
+    log: Path
+
+    @property
+    def output(self) -> str:
+        return self.log.read_text(errors="replace")
+
+    @property
+    def status(self) -> int | None:
+        return self.nsenter.poll()
+
+    def ending(self) -> str:
+        state = "still runs" if self.status is None else f"ended with status {self.status}"
+        return "\n".join([f"{self.log.stem} {state}", *self.output.splitlines()[-20:]])
+
+    def wait(self) -> "Process":
+        self.nsenter.wait()
+        return self
+
+    def stop(self) -> None:
+        if self.status is None:
+            for child in psutil.Process(self.nsenter.pid).children():
+                child.terminate()
+            until(f"{self.log.stem} ends after SIGTERM", lambda: self.status is not None)
+
+
+class Machine:
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.processes: list[Process] = []
+        self._numbers = itertools.count(1)
+        (folder / "tmp").mkdir(parents=True)
+        homes = {"CARGO_HOME": Path.home() / ".cargo", "RUSTUP_HOME": Path.home() / ".rustup"}
+        self._env: dict[str, Word] = {**homes, **os.environ, "HOME": folder, "TMPDIR": folder / "tmp", "LC_ALL": "C.UTF-8"}
+        self._env |= {"PATH": f"{CACHE}/jvm:{os.environ['PATH']}", "JAVA_HOME": "", "RAPTORMQ_BIN": RAPTORMQ}
+        self._env["CARGO_NET_OFFLINE"] = "true"
+        unshare = ["unshare", "--mount", "--pid", "--net", "--fork", "--kill-child", "--mount-proc", "bash", "-ec", INIT]
+        self._unshare = subprocess.Popen(unshare, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        assert self._unshare.stdout and self._unshare.stdout.readline(), "this machine refuses namespaces"
+        self._init = psutil.Process(self._unshare.pid).children()[0]
+
+    def start(self, name: str, *command: Word, stdin: Word = os.devnull, **env: Word) -> Process:
+        """Starts a command in the repository's folder; both its outputs go to a file."""
+        log = self.folder / f"{next(self._numbers):02}-{name}.out"
+        words = ["nsenter", f"--target={self._init.pid}", "--mount", "--pid", "--net", "env", "-C", ROOT, *command]
+        variables = {key: str(value) for key, value in (self._env | env).items()}
+        with open(stdin) as given, open(log, "w") as out:
+            process = Process(subprocess.Popen(list(map(str, words)), stdin=given, stdout=out, stderr=out, env=variables), log)
+        self.processes.append(process)
+        return process
+
+    def run(self, name: str, *command: Word, **env: Word) -> Process:
+        return self.start(name, *command, **env).wait()
+
+    def end(self) -> None:
+        self._init.kill()
+        self._unshare.communicate()
+        for process in self.processes:
+            process.wait()

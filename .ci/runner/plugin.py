@@ -1,0 +1,109 @@
+"""Makes jobs of pytest's tests: chooses and orders them, gives each a `Job`, and keeps its result."""
+
+import os
+import re
+import sys
+import time
+from collections.abc import Generator, Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import pytest
+
+from runner import pool
+from runner.job import Job
+from runner.result import Failure, Result
+from runner.stalls import Stalls
+
+# These begin first, in this order; the others follow, longest first.
+FIRST = ["build", "kits", "workspace", "release"]
+JOB = pytest.StashKey[Job]()
+
+
+@dataclass
+class Plan:
+    """The arguments of `pytest.mark.job`."""
+
+    cores: float
+    minutes: float
+    needs: list[str] = field(default_factory=list)
+    on_request: bool = False
+
+
+def plan(item: pytest.Item) -> Plan:
+    marks = reversed(list(item.iter_markers("job")))
+    return Plan(**{key: value for mark in marks for key, value in mark.kwargs.items()})
+
+
+def name(item: pytest.Item) -> str:
+    return item.name.removeprefix("test_")
+
+
+def asked_for(config: pytest.Config) -> dict[str, str]:
+    """The jobs of `--only`, each with its cases."""
+    return {job: cases for job, _, cases in (word.partition(":") for word in config.option.only)}
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--only", action="append", default=[])
+    parser.addoption("--marked", default="")
+    parser.addoption("--stalls", action="store_true")
+    parser.addoption("--logs")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    usual = [item for item in items if not plan(item).on_request]
+    chosen = [] if config.option.only else usual
+    for job in asked_for(config):
+        found = [item for item in items if name(item) == job] or [item for item in usual if name(item).startswith(f"{job}[")]
+        if not found:
+            raise pytest.UsageError(f"--only {job}: no such job; there are {', '.join(map(name, items))}")
+        chosen += found
+    chosen = [item for item in chosen if not config.option.marked or item.get_closest_marker(config.option.marked)]
+    names = {job for item in chosen for job in [name(item), *plan(item).needs]}
+    items[:] = [item for item in items if name(item) in names]
+    items.sort(key=lambda item: ([*FIRST, name(item)].index(name(item)), -plan(item).minutes))
+    for item in items:
+        item.add_marker(pytest.mark.timeout(60 * (10 + 3 * plan(item).minutes)))
+
+
+@pytest.fixture
+def job(request: pytest.FixtureRequest) -> Iterator[Job]:
+    item, items, logs = request.node, request.session.items, Path(request.config.option.logs)
+    before = [None, *map(name, items)][items.index(item)]
+    folder = logs / re.sub(r"\[(.*)\]", r"-\1", name(item))
+    result, needs = Result(name(item), logs=str(folder)), plan(item).needs
+    with pool.admitted(logs / "pool", result.job, before, needs, plan(item).cores):
+        if failed := [needed for needed in needs if Result.load(logs, needed).failures]:
+            # The run fails by the job that was needed, and the report keeps its room for that one.
+            result.save(logs)
+            item.user_properties.append(("line", f"NOT RUN {result.job}: {failed[0]} failed"))
+            pytest.skip()
+        cases = asked_for(request.config).get(result.job)
+        job = item.stash[JOB] = Job(folder, result, cases.split(",") if cases else [])
+        began, stalls = time.monotonic(), Stalls(are_made=request.config.option.stalls and bool(needs))
+        yield job
+        result.stall = stalls.end()
+        job.end()
+        if not result.passed and not result.failures:
+            result.failures.append(Failure("no case has run"))
+        result.save(logs)
+    minutes, cpu = (time.monotonic() - began) / 60, (os.times().children_user + os.times().children_system) / 60
+    line = f"{'FAILED' if result.failures else 'ok':6} {result.job:32} {result.passed:4} cases {minutes:5.1f} min, CPU {cpu:4.1f}"
+    item.user_properties.append(("line", line))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, object, object]:
+    if call.excinfo and JOB in item.stash and call.when != "teardown":
+        job = item.stash[JOB]
+        # A job that reaches its own time limit is final: what its program had found until then is not counted.
+        running = [process.ending() for process in job.processes if process.status is None]
+        reason = [call.excinfo.exconly(), *running[-1:]]
+        job.result.failures.append(Failure("\n".join(reason), is_final=not call.excinfo.errisinstance(TimeoutError)))
+    return (yield)
+
+
+def pytest_runtest_logreport(report: pytest.TestReport) -> None:
+    if report.when == "teardown" and "PYTEST_XDIST_WORKER" not in os.environ:
+        print(time.strftime("%H:%M:%S"), dict(report.user_properties).get("line", report.nodeid), file=sys.stderr, flush=True)

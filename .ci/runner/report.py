@@ -1,0 +1,40 @@
+"""The end of a run's output: all that is needed to understand its failures, in a hundred lines."""
+
+import shlex
+
+from runner.result import Result
+
+LINES = 90
+LINES_OF_A_JOB = 30
+JOBS_SHOWN = 9
+COLUMNS = 400
+
+
+def report(results: list[Result], footer: str) -> str:
+    failed = [result for result in results if result.failures]
+    shown, others = failed[:JOBS_SHOWN], failed[JOBS_SHOWN:]
+    lines = [line for result in shown for line in explain(result, min(LINES_OF_A_JOB, LINES // len(shown)))]
+    if others:
+        lines.append("FAILED too: " + " ".join(result.job for result in others))
+    for result in results:
+        if result.unsteady:
+            reasons = "; ".join(" ".join(failure.reason.split())[:COLUMNS] for failure in result.unsteady)
+            lines.append(f"UNSTEADY {result.job}: {reasons} ({result.stall})")
+    counts = f"{sum(result.passed for result in results)} passed, {sum(len(result.failures) for result in failed)} failed"
+    return "\n".join([*lines, footer, counts])
+
+
+def explain(result: Result, room: int) -> list[str]:
+    head = [f"FAILED {result.job}; repeat it with: .ci/run --only {shlex.quote(result.selector())}"]
+    foot = [*result.warnings[: room // 2 - 1], f"{result.stall}; logs in {result.logs}".lstrip("; ")]
+    room -= len(head) + len(foot)
+    each = max(3, room // len(result.failures))
+    worst_first = sorted(result.failures, key=lambda failure: not failure.is_final)
+    reasons = [line for failure in worst_first for line in shorten(failure.reason, each)]
+    return head + [f"  {line[:COLUMNS]}" for line in reasons[:room] + foot]
+
+
+def shorten(text: str, room: int) -> list[str]:
+    """Its beginning and its end: an assertion stands first, a program's complaint last."""
+    lines = [line for line in text.splitlines() if line.strip()]
+    return lines if len(lines) <= room else lines[: room - room // 2] + lines[-(room // 2) :]

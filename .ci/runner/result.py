@@ -1,0 +1,67 @@
+"""What a job has found, and which failures are tried once more."""
+
+import json
+import re
+from dataclasses import asdict, dataclass, field, replace
+from pathlib import Path
+
+# Only a failure that says that time ran out or a port was taken is tried again, so words that nobody foresaw excuse nothing.
+SLOW = re.compile(
+    r"time(d|s)?[ -]?out|not in time|not within|no answer within|waited too long|not seen:|elapsed|deadline|WouldBlock"
+    r"|have not settled|address already in use|another process listens",
+    re.IGNORECASE,
+)
+WRONG = re.compile(
+    r"\blost\b|missing|acknowledged|differ|held by|violation|storecheck|panicked|left == right|CODE: ", re.IGNORECASE
+)
+
+
+def is_slow(reason: str) -> bool:
+    return bool(SLOW.search(reason)) and not WRONG.search(reason)
+
+
+@dataclass
+class Failure:
+    reason: str
+    # Whether it stands without a second try.
+    is_final: bool = True
+    # What `--only JOB:CASE` takes to run it alone; empty where the job runs only as a whole.
+    case: str = ""
+
+
+@dataclass
+class Result:
+    job: str
+    passed: int = 0
+    failures: list[Failure] = field(default_factory=list)
+    unsteady: list[Failure] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+    stall: str = ""
+    logs: str = ""
+
+    def may_be_tried_again(self) -> bool:
+        return bool(self.failures) and not any(failure.is_final for failure in self.failures)
+
+    def selector(self) -> str:
+        """The argument of `--only` that repeats what failed."""
+        cases = [failure.case for failure in self.failures]
+        return f"{self.job}:{','.join(cases)}" if all(cases) else self.job
+
+    def save(self, logs: Path) -> None:
+        (logs / f"{self.job}.json").write_text(json.dumps(asdict(self), indent=1))
+
+    @staticmethod
+    def load(logs: Path, job: str) -> "Result":
+        path = logs / f"{job}.json"
+        if not path.exists():
+            return Result(job, failures=[Failure("the job left no result")], logs=str(logs / "pytest.log"))
+        fields = json.loads(path.read_text())
+        return Result(**fields | {"failures": [Failure(**failure) for failure in fields["failures"]]})
+
+
+def after_second_try(first: Result, second: Result) -> Result:
+    if not second.passed and not second.failures:
+        return first
+    if second.failures:
+        return replace(second, passed=first.passed)
+    return replace(first, passed=max(first.passed + len(first.failures), second.passed), failures=[], unsteady=first.failures)

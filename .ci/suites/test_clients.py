@@ -1,0 +1,79 @@
+"""Unmodified Java, Go, C++ and Node clients at our servers, and our client beside them."""
+
+import json
+
+import pytest
+from runner import INTEROP, RAPTORMQ, TARGET, clients
+from runner.cluster import BROKER_A, NAMESRV, Cluster
+from runner.job import by_its_words
+from runner.kits import GO, PYTHON, java
+from runner.machine import until
+from runner.result import Failure
+
+pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
+
+
+@pytest.mark.job(cores=0.1, minutes=5)
+@pytest.mark.parametrize("kit", clients.CASES)
+def test_kit(job, kit):
+    with Cluster(job).up() as cluster:
+        clients.run(cluster, kit, clients.CASES[kit])
+
+
+@pytest.mark.job(cores=0.1, minutes=2)
+def test_resets(job):
+    """Java consumers that let the broker share out the queues; their offsets and a Go consumer's are set while they run."""
+    with Cluster(job).up():
+        job.count(job.start("Resets", GO / "Resets", NAMESRV, BROKER_A, RAPTORMQ))
+        job.count(job.start("Shares", *java(job.folder), "Shares", NAMESRV, BROKER_A))
+
+
+@pytest.mark.job(cores=0.3, minutes=2)
+@pytest.mark.parametrize("broker", ["ours", "java"])
+def test_mixed(job, broker):
+    """Java consumers and ours in one group; messages from our client to the others and back."""
+    with Cluster(job).up(broker=broker):
+        job.count(job.start("Mixed", *java(job.folder), "Mixed", NAMESRV, BROKER_A, RAPTORMQ))
+        cross(job, "java", [*java(job.folder), "Crossing"])
+        cross(job, "go", [GO / "Crossing"])
+        cross(job, "cpp", [PYTHON, INTEROP / "programs/python/crossing.py"])
+
+
+@pytest.mark.job(cores=0.3, minutes=3, needs=["build", "release", "kits"])
+def test_our_client(job):
+    with Cluster(job).up(broker="java"):
+        job.count(job.start("cases", TARGET / "debug/examples/cases", NAMESRV, *job.cases))
+
+
+def cross(job, other, program):
+    """Each message keeps its tag, key, property and body; one is long enough to be compressed."""
+    bodies = [f"{7:06000}", *(f"body {number}, äöü" for number in range(49))]
+    file = job.folder / "bodies"
+    file.write_text("".join(f"{body}\n" for body in bodies))
+    sent = {f"TagX KeyX blue {body}" for body in bodies}
+
+    def compare(way, came):
+        job.check(came == sent, Failure(f"{way}: {len(sent - came)} of {len(sent)} missing; not sent: {list(came - sent)[:2]}"))
+
+    def sends(sender):
+        job.check(sender.status == 0, by_its_words(sender.ending()))
+        return sender.status == 0
+
+    topic, lines = f"To_{other}", job.folder / f"to-{other}"
+    if sends(job.run("send", RAPTORMQ, "send", topic, "-n", NAMESRV, *"-q -t TagX -k KeyX -p color=blue -l".split(), file)):
+        job.run(other, "sh", "-c", 'exec "$@" > "$0"', lines, *program, "recv", NAMESRV, topic, f"g_{topic}", len(sent))
+        compare(f"ours to {other}", set(lines.read_text().splitlines()))
+
+    topic = f"From_{other}"
+    if sends(job.run(other, *program, "send", NAMESRV, topic, stdin=file)):
+        recv = job.start("recv", RAPTORMQ, "recv", topic, "-n", NAMESRV, "-g", f"g_{topic}", "--from", "first", "-f", "json")
+        try:
+            until("all have come", lambda: len(received(recv.output)) >= len(sent))
+        finally:
+            compare(f"{other} to ours", received(recv.output))
+        recv.stop()
+
+
+def received(output):
+    messages = [json.loads(line) for line in output.split("\n")[:-1] if line.startswith("{")]
+    return {" ".join([one["tags"], *one["keys"], str(one["properties"].get("color")), one["body"]]) for one in messages}

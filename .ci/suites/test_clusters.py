@@ -1,0 +1,82 @@
+"""Clusters of Java's processes and ours."""
+
+import json
+import re
+from concurrent.futures import ThreadPoolExecutor, wait
+
+import pytest
+from runner import INTEROP, clients
+from runner.cluster import BROKER_A, BROKER_B, NAMESRV, PORT_B, Cluster, booted
+from runner.job import by_its_words
+from runner.kits import GO, PYTHON, java
+
+pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
+ON_ALL_MASTERS = ["updateTopic", "-c", "DefaultCluster", "-r", 4, "-w", 4, "-t"]
+
+
+@pytest.mark.job(cores=0.4, minutes=1)
+@pytest.mark.parametrize("role", ["namesrv", "broker"])
+def test_with_java(job, role):
+    with Cluster(job).up(**{role: "java"}) as cluster:
+        for kit in ["go", "java-5.3.3"]:
+            clients.run(cluster, kit, "normal tag")
+
+
+@pytest.mark.job(cores=0.3, minutes=5)
+def test_two_masters(job):
+    """One master of ours and one of Java's."""
+    with Cluster(job).up() as cluster:
+        cluster.java("broker", "broker-b", PORT_B)
+        cluster.registered(BROKER_B)
+        java_mqadmin_says(job, [f"broker-a +0 +{BROKER_A} ", f"broker-b +0 +{BROKER_B} "], "clusterList")
+        job.count(job.start("Masters", *java(job.folder), "Masters", NAMESRV, BROKER_A, BROKER_B))
+        for topic in ["Ordered_go", "Ordered_cpp"]:
+            java_mqadmin_says(job, [f"create topic to {one} success" for one in [BROKER_A, BROKER_B]], *ON_ALL_MASTERS, topic)
+        job.count(job.start("Ordered", GO / "Ordered", NAMESRV, "Ordered_go"))
+        job.count(job.start("ordered", PYTHON, INTEROP / "programs/python/ordered.py", NAMESRV, "Ordered_cpp", 8))
+        # A client that was quicker than `spread_topics` hears of the other broker's queues late, whoever made the brokers: its
+        # delayed messages come late, a shard of ordered ones changes its queue, and the C++ client broadcasts from the end of a
+        # queue on. The Python PullConsumer keeps offsets by the number of a queue, whichever broker has it.
+        cases = {
+            "java-5.3.3": "normal batch tag txn litepull broadcast retry",
+            "go": "normal batch tag txn pull broadcast retry",
+            "python": "normal tag retry",
+        }
+        threads = ThreadPoolExecutor()
+        spread_topics(cluster, [threads.submit(clients.run, cluster, kit, cases[kit]) for kit in cases])
+
+
+@pytest.mark.job(cores=0.3, minutes=3)
+def test_proxied(job):
+    """Java's proxy in front of our broker: clients at its remoting port and over gRPC."""
+    home, grpc, remoting = job.folder / "java-proxy", 8081, 8080
+    (home / "conf").mkdir(parents=True)
+    settings = {"rocketMQClusterName": "DefaultCluster", "grpcServerPort": grpc, "remotingListenPort": remoting}
+    # The kits' topics are made by their first messages, so the proxy cannot know of what type they are.
+    settings |= {"namesrvAddr": NAMESRV, "localServeAddr": "127.0.0.1", "enableTopicMessageTypeCheck": False}
+    (home / "conf/rmq-proxy.json").write_text(json.dumps(settings))
+    with Cluster(job).up() as cluster:
+        proxy = ["-Drmq.logback.configurationFile=rmq.proxy.logback.xml", "org.apache.rocketmq.proxy.ProxyStartup"]
+        booted(job.start("proxy", *java(home), *proxy, "-n", NAMESRV, "-pc", home / "conf/rmq-proxy.json", "-pm", "cluster"))
+        job.count(job.start("Proxied", *java(job.folder), "Proxied", NAMESRV, BROKER_A, "127.0.0.1", grpc, remoting))
+        # The Go client leaves out a field that Java's proxy needs (bname). Cases that ask for the queues of a topic right after
+        # its first message (orderly, broadcast) get what the proxy knew before, and `retry` may hear too late of two topics.
+        clients.run(cluster, "java-5.3.3", "normal batch tag delay litepull", f"127.0.0.1:{remoting}")
+
+
+def java_mqadmin_says(job, patterns, *words):
+    tool = ["-Drmq.logback.configurationFile=rmq.tools.logback.xml", "org.apache.rocketmq.tools.command.MQAdminStartup"]
+    output = job.run("java-mqadmin", *java(job.folder), *tool, *words, "-n", NAMESRV).output
+    for pattern in patterns:
+        job.check(re.search(pattern, output), by_its_words(f"Java's mqadmin {words[0]} does not print {pattern}:\n{output}"))
+
+
+def spread_topics(cluster, kits):
+    """Makes the kits' topics on all masters as soon as one has them: clients ask for routes every 30 s."""
+    known = set()
+    while wait(kits, timeout=0.2).not_done:
+        for topic in set(re.findall(r"^Kit\S+", cluster.mqadmin("topicList"), re.M)) - known:
+            if cluster.mqadmin(*ON_ALL_MASTERS, topic).count("success") == 2:
+                known.add(topic)
+    for kit in kits:
+        kit.result()

@@ -1,0 +1,27 @@
+"""Fixed seeds of what `cargo xtask campaign` runs for long and with new ones."""
+
+import pytest
+from runner import TARGET, libtest
+from runner.result import Failure
+
+# xtask's status when a wait ran out and nothing was wrong.
+EX_TEMPFAIL = 75
+CYCLES = {"kill": 10, "power": 1, "pair": 10, "cluster": 10}
+
+
+@pytest.mark.job(cores=0.8, minutes=1.5, needs=["build", "release"])
+@pytest.mark.parametrize("kind", CYCLES)
+def test_crashes(job, kind):
+    xtask = job.run(kind, TARGET / "debug/xtask", kind, "--cycles", CYCLES[kind], "--seed", 1)
+    job.check(xtask.status == 0, Failure(xtask.ending(), is_final=xtask.status != EX_TEMPFAIL))
+
+
+@pytest.mark.job(cores=0.5, minutes=2.2, needs=["build"])
+def test_crowd(job):
+    command = ["cargo", "test", "--workspace", "--test", "cluster", "--", *(job.cases or ["crowd::"])]
+    libtest.count(job, job.start("cargo", *command, RAPTORMQ_CROWD_SECONDS=120))
+
+
+@pytest.mark.job(cores=0.2, minutes=8)
+def test_fuzz(job):
+    job.succeeds(job.start("fuzz", "nice", "-n19", "fuzz/run.sh", FUZZ_SEED=1, FUZZ_RUNS=200_000))

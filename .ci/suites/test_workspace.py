@@ -1,0 +1,65 @@
+"""The builds, the README's test command, and the house rules."""
+
+import os
+
+import pytest
+from runner import CACHE, ROOT, TARGET, kits, libtest
+from runner.result import Failure
+
+TOOLS = ["bench/loadgen", "interop/storecheck"]
+# Older than the linters, and not under them.
+UNLINTED = ["bench/common.py", "interop/programs/python/crossing.py", "interop/programs/python/ordered.py"]
+
+
+@pytest.mark.job(cores=2, minutes=7)
+def test_build(job):
+    job.succeeds(job.start("cargo", "cargo", "test", "--workspace", "--locked", "--no-run"))
+
+
+@pytest.mark.job(cores=0, minutes=7)
+def test_kits(job):
+    kits.install(job.folder)
+    job.result.passed += 1
+
+
+@pytest.mark.job(cores=2, minutes=6, needs=["build"])
+def test_workspace(job):
+    only = ["--tests", "--", "--exact", *job.cases] if job.cases else []
+    command = ["env", "-u", "RAPTORMQ_BIN", "cargo", "test", "--workspace", "--no-fail-fast", *only]
+    libtest.count(job, job.start("cargo", *command, RAPTORMQ_SEQUENCE_REQUESTS=200_000, RAPTORMQ_SEQUENCE_SEED=1))
+
+
+@pytest.mark.job(cores=0, minutes=12)
+def test_release(job):
+    """Takes the CPU that the tests leave while they wait."""
+    if given := os.environ.get("RAPTORMQ_BIN"):
+        job.check(os.access(given, os.X_OK), Failure(f"RAPTORMQ_BIN={given} is no program; give an absolute path"))
+    else:
+        job.succeeds(job.start("cargo", "nice", "-n19", "cargo", "build", "--release", "--locked"))
+
+
+@pytest.mark.job(cores=0.2, minutes=8)
+def test_clippy(job):
+    for project in [".", *TOOLS]:
+        manifest = f"--manifest-path={project}/Cargo.toml"
+        job.succeeds(job.start("fmt", "cargo", "fmt", manifest, "--all", "--check"))
+        # A folder of its own: cargo locks it, and other jobs would wait.
+        options = ["--workspace", "--all-targets", "--keep-going", "--message-format=short", f"--target-dir={TARGET}/clippy"]
+        job.succeeds(job.start("clippy", "nice", "-n19", "cargo", "clippy", "-q", manifest, *options, "--", "-D", "warnings"))
+
+
+@pytest.mark.job(cores=0.1, minutes=0.1, needs=["build"])
+def test_docs(job):
+    job.succeeds(job.start("docs", TARGET / "debug/xtask", "docs", "--check"))
+
+
+@pytest.mark.job(cores=0.5, minutes=0.5)
+def test_python(job):
+    found = [str(path.relative_to(ROOT)) for folder in [".ci", "bench", "interop"] for path in (ROOT / folder).rglob("*.py")]
+    files = [file for file in found if file not in UNLINTED]
+    source = [file for file in files if not file.startswith((".ci/suites/", ".ci/tests/", "interop/clients/"))]
+    job.succeeds(
+        job.start("ruff", "ruff", "check", "--no-cache", "--output-format=concise", "--config=.ci/pyproject.toml", *files)
+    )
+    job.succeeds(job.start("mypy", "mypy", "--config-file=.ci/pyproject.toml", f"--cache-dir={CACHE}/mypy", *source))
+    job.succeeds(job.start("runner", "pytest", "-q", ".ci/tests"))
