@@ -14,8 +14,6 @@ use tokio::sync::mpsc;
 
 use crate::support::*;
 
-const LONG: Duration = Duration::from_secs(20);
-
 fn client() -> Client {
     Client::new(ClientOptions::default(), Arc::new(()))
 }
@@ -104,18 +102,37 @@ async fn a_late_answer_is_an_error_that_says_so_and_the_connection_lives_on() {
     let (server, seen) = server(|_| {});
     let address = server.local_addrs()[0].to_string();
     let client = client();
-    let long = tokio::spawn({
-        let (client, address) = (client.clone(), address.clone());
-        async move { client.call(&address, ask(LATER), LONG).await }
-    });
-    client.call(&address, ask(NOW), LONG).await.unwrap();
-    let late = client.call(&address, ask(LATER), Duration::from_millis(30)).await.unwrap_err();
-    assert_eq!(late.to_string(), format!("{address} did not answer request 3 within 30 ms"));
+    let long = client.begin(&address, &ask(LATER), Duration::MAX).await.unwrap();
+    let late = client.begin(&address, &ask(LATER), LONG).await.unwrap();
+    client.call(&address, ask(NOW), Duration::MAX).await.unwrap();
+    tokio::time::pause();
+    let late = late.await.unwrap_err();
+    tokio::time::resume();
+    assert_eq!(late.to_string(), format!("{address} did not answer request 3 within 60000 ms"));
     assert!(late.outcome_unknown());
     std::mem::take(&mut *seen.held.lock()).into_iter().for_each(|held| held.respond(ResponseCode::SUCCESS, None));
-    assert!(long.await.unwrap().unwrap().is_success());
+    assert!(tokio::time::timeout(LONG, long).await.unwrap().unwrap().is_success());
     client.call(&address, ask(NOW), LONG).await.unwrap();
     assert_eq!(seen.opened.load(std::sync::atomic::Ordering::SeqCst), 1);
+    server.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_timeout_ends_a_connection_that_has_been_silent_since() {
+    let (server, seen) = server(|_| {});
+    let address = server.local_addrs()[0].to_string();
+    let (tell, mut ends) = mpsc::unbounded_channel();
+    let client = Client::new(ClientOptions::default(), Arc::new(Answering(tell)));
+    client.call(&address, ask(NOW), LONG).await.unwrap();
+    let other = client.begin(&address, &ask(LATER), 2 * LONG).await.unwrap();
+    tokio::time::pause();
+    let late = client.call(&address, ask(LATER), Duration::from_secs(3)).await.unwrap_err();
+    assert!(matches!(late, CallError::Timeout { sent: true, .. }), "{late}");
+    assert!(matches!(other.await, Err(CallError::Lost { sent: true, .. })));
+    assert!(ends.try_recv().unwrap().contains("silent"));
+    tokio::time::resume();
+    client.call(&address, ask(NOW), LONG).await.unwrap();
+    assert_eq!(seen.opened.load(std::sync::atomic::Ordering::SeqCst), 2);
     server.shutdown().await;
 }
 
@@ -148,20 +165,12 @@ async fn a_server_that_comes_back_is_connected_to_again() {
         let client = client.clone();
         async move { client.call(&address.to_string(), ask(LATER), LONG).await }
     });
-    while seen.held.lock().is_empty() {
-        tokio::task::yield_now().await;
-    }
+    until("the call is there", || !seen.held.lock().is_empty()).await;
     drop(first);
     let lost = waiting.await.unwrap().unwrap_err();
     assert!(matches!(lost, CallError::Lost { sent: true, .. }) && lost.outcome_unknown(), "{lost}");
-    let (second, _) = loop {
-        let again = std::panic::catch_unwind(|| server(|options| options.listen[0].address = address));
-        match again {
-            Ok(again) => break again,
-            // The first one's listener ends with its thread.
-            Err(_) => tokio::task::yield_now().await,
-        }
-    };
+    until("the first one's listener has ended", || std::net::TcpListener::bind(address).is_ok()).await;
+    let (second, _) = server(|options| options.listen[0].address = address);
     client.call(&address.to_string(), ask(NOW), LONG).await.unwrap();
     second.shutdown().await;
 }
@@ -180,7 +189,7 @@ async fn servers_call_clients_and_learn_when_they_go() {
     assert_eq!((answer.code.0, answer.remark.as_deref()), (41, Some("at once")));
     assert_eq!(answer.language, Language::JAVA);
     client.close();
-    assert_eq!(ends.recv().await.unwrap(), "the client is closed");
+    assert_eq!(tokio::time::timeout(LONG, ends.recv()).await.unwrap().unwrap(), "the client is closed");
     let closed = client.call(&address, ask(NOW), LONG).await.unwrap_err();
     assert!(matches!(closed, CallError::Closed { .. }) && !closed.outcome_unknown(), "{closed}");
     let lost = connection.call(ask(40), LONG).await.unwrap_err();
@@ -208,7 +217,7 @@ async fn an_idle_connection_is_closed_and_opened_again() {
     let options = ClientOptions { idle_timeout: Duration::from_millis(50), ..ClientOptions::default() };
     let client = Client::new(options, Arc::new(Answering(tell)));
     client.call(&address, ask(NOW), LONG).await.unwrap();
-    assert_eq!(ends.recv().await.unwrap(), "idle for 0 s");
+    assert_eq!(tokio::time::timeout(LONG, ends.recv()).await.unwrap().unwrap(), "idle for 0 s");
     client.call(&address, ask(NOW), LONG).await.unwrap();
     assert_eq!(seen.opened.load(std::sync::atomic::Ordering::SeqCst), 2);
     // A call that waits keeps its connection.
@@ -230,9 +239,7 @@ async fn calls_beyond_the_limit_are_refused() {
     // Dropping a call makes room.
     drop(first);
     client.call(&address, ask(NOW), LONG).await.unwrap();
-    while seen.held.lock().len() < 2 {
-        tokio::task::yield_now().await;
-    }
+    until("both calls are there", || seen.held.lock().len() == 2).await;
     std::mem::take(&mut *seen.held.lock()).into_iter().for_each(|held| held.respond(ResponseCode::SUCCESS, None));
     second.await.unwrap();
     let long = client.call(&address, ask(NOW).body(vec![0; 5000]), LONG).await.unwrap_err();

@@ -11,6 +11,9 @@ use tokio::io::AsyncWriteExt;
 
 use crate::support::*;
 
+/// After so long at least, a thread counts as away.
+const AWAY: Duration = Duration::from_millis(60);
+
 fn ask(code: i32, opaque: i32) -> Vec<u8> {
     request(Head::request(code, opaque), b"")
 }
@@ -60,14 +63,8 @@ async fn while_all_threads_are_away_a_spare_one_takes_the_connections_that_come(
     let mut away = Raw::served(&server).await;
     away.send(&ask(BLOCK, 1)).await;
     seen.gate.wait();
-    // A thread that has just gone may be back at once, and what is dealt to it waits.
-    let mut served = loop {
-        let raw = Raw::connect(&server).await;
-        tokio::time::sleep(Duration::from_millis(10)).await;
-        if seen.threads.lock().contains(&1) {
-            break raw;
-        }
-    };
+    tokio::time::sleep(AWAY).await;
+    let mut served = Raw::connect(&server).await;
     served.round_trip().await;
     seen.gate.open();
     assert_eq!(away.read().await.unwrap().opaque, 1);
@@ -91,20 +88,12 @@ async fn connections_that_come_are_not_dealt_to_a_thread_that_is_away() {
     away.send(&ask(BLOCK, 1)).await;
     seen.gate.wait();
     let mut others = Vec::new();
-    while others.len() < 20 {
-        others.push(Raw::connect(&server).await);
-        tokio::time::sleep(Duration::from_millis(10)).await;
+    tokio::time::sleep(AWAY).await;
+    for _ in 0..20 {
+        others.push(Raw::served(&server).await);
     }
-    let last = others.last_mut().unwrap();
-    last.round_trip().await;
-    // By number of connections every other one would be the first thread's.
-    let (first, second) = {
-        let threads = seen.threads.lock();
-        let count = |wanted| threads.iter().filter(|thread| **thread == wanted).count();
-        assert_eq!(count(2), 0, "the spare one is not needed");
-        (count(0), count(1))
-    };
-    assert!(first == 1 && second >= 10, "{first} and {second}");
+    // By number of connections every other one would be the first thread's; the spare one is not needed.
+    assert_eq!(seen.threads.lock()[1..], [1; 20]);
     seen.gate.open();
     assert_eq!(away.read().await.unwrap().opaque, 1);
     server.shutdown().await;
@@ -175,7 +164,7 @@ async fn the_server_calls_its_clients() {
     let asked = tokio::spawn(async move { asking.call(Request::new(RequestCode(307)), Duration::from_secs(20)).await });
     let question = raw.read().await.unwrap();
     assert_eq!((question.code, question.flag), (307, 0));
-    let refused = connection.call(Request::new(RequestCode(307)), Duration::from_secs(1)).await.unwrap_err();
+    let refused = connection.call(Request::new(RequestCode(307)), Duration::from_millis(20)).await.unwrap_err();
     assert!(matches!(refused, CallError::Busy { .. }), "{refused}");
     // An answer nobody waits for changes nothing.
     raw.send(&request(Head::response(0, 4711, None), b"")).await;
@@ -290,18 +279,14 @@ async fn a_peer_that_does_not_take_its_later_answers_is_closed() {
 
 #[tokio::test]
 async fn an_idle_connection_is_closed_and_a_busy_one_is_not() {
-    let (server, _) = server(|options| options.idle_timeout = Duration::from_secs(1));
-    let mut idle = Raw::served(&server).await;
+    let (server, _) = server(|options| options.idle_timeout = 10 * LEAP_TIME);
     let mut busy = Raw::served(&server).await;
-    let trips = async {
-        loop {
-            busy.round_trip().await;
-        }
-    };
-    tokio::select! {
-        answer = idle.read() => assert_eq!(answer, None),
-        () = trips => {}
+    let mut idle = Raw::served(&server).await;
+    for _ in 0..30 {
+        busy.send(&ask(LEAP, 1)).await;
+        assert_eq!(busy.read().await.unwrap().opaque, 1);
     }
+    assert_eq!(idle.read().await, None);
     busy.round_trip().await;
     server.shutdown().await;
 }

@@ -18,6 +18,18 @@ use raptormq_remoting::{
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+/// What takes longer has failed.
+pub const LONG: Duration = Duration::from_secs(60);
+
+/// Waits until something holds.
+pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < LONG, "waited in vain until {what}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
 /// Answered at once, with the request's body.
 pub const NOW: i32 = 1;
 /// Answered at the end of the turn.
@@ -33,6 +45,9 @@ pub const BLOCK: i32 = 5;
 pub const PANIC: i32 = 6;
 /// Makes the end of the turn panic.
 pub const PANIC_AT_END: i32 = 7;
+/// Answered when the clock of the I/O thread has leapt by [`LEAP_TIME`].
+pub const LEAP: i32 = 8;
+pub const LEAP_TIME: Duration = Duration::from_secs(60);
 
 /// Holds an I/O thread up, so that a test can decide what is ready when it goes on.
 #[derive(Default)]
@@ -47,7 +62,7 @@ impl Gate {
         *shut = true;
         self.changed.notify_all();
         while *shut {
-            self.changed.wait(&mut shut);
+            assert!(!self.changed.wait_for(&mut shut, LONG).timed_out(), "nobody came to the gate");
         }
     }
 
@@ -55,7 +70,7 @@ impl Gate {
     pub fn wait(&self) {
         let mut shut = self.is_shut.lock();
         while !*shut {
-            self.changed.wait(&mut shut);
+            assert!(!self.changed.wait_for(&mut shut, LONG).timed_out(), "nobody came to the gate");
         }
     }
 
@@ -114,6 +129,15 @@ impl Service for Counting {
             BIG => {
                 let bytes = request.fields.get("bytes").and_then(|text| text.parse().ok()).unwrap_or(0);
                 out.respond_with(request, &Response::new(ResponseCode::SUCCESS).body(vec![7; bytes]));
+            }
+            LEAP => {
+                let responder = peer.responder(request);
+                tokio::spawn(async move {
+                    tokio::time::pause();
+                    tokio::time::advance(LEAP_TIME).await;
+                    tokio::time::resume();
+                    responder.respond(ResponseCode::SUCCESS, None);
+                });
             }
             PANIC => panic!("a test asked for this"),
             PANIC_AT_END => {
@@ -209,7 +233,7 @@ impl Raw {
 
     /// The next command; `None` when the connection has ended.
     pub async fn read(&mut self) -> Option<Answer> {
-        tokio::time::timeout(Duration::from_secs(20), self.read_unbounded()).await.expect("an answer within 20 s")
+        tokio::time::timeout(LONG, self.read_unbounded()).await.expect("an answer in time")
     }
 
     async fn read_unbounded(&mut self) -> Option<Answer> {
@@ -233,4 +257,19 @@ impl Raw {
             }
         }
     }
+}
+
+/// The first bytes that a TLS client sends.
+pub fn client_hello() -> Vec<u8> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(rustls::RootCertStore::empty())
+        .with_no_client_auth();
+    let name = "broker.example".try_into().unwrap();
+    let mut connection = rustls::ClientConnection::new(Arc::new(config), name).unwrap();
+    let mut hello = Vec::new();
+    connection.write_tls(&mut hello).unwrap();
+    hello
 }

@@ -1,12 +1,7 @@
 //! TLS: modes, certificates, their exchange while connections are open, and what is no TLS.
 
-#![allow(clippy::unwrap_used)] // helpers of tests
-
-mod support;
-
 use std::io::{Read as _, Write as _};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,9 +10,10 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Head;
 use raptormq_remoting::{Client, ClientOptions, ClientTls, Request, Server, StartError};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-use support::*;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 
-const LONG: Duration = Duration::from_secs(20);
+use crate::support::*;
 
 fn mode(server_mode: TlsMode) -> TlsConfig {
     TlsConfig { server_mode, ..TlsConfig::default() }
@@ -28,8 +24,11 @@ fn server_with(tls: TlsConfig) -> Server {
 }
 
 fn client(tls: Option<&TlsConfig>) -> Client {
-    let tls = tls.map(|keys| ClientTls::new(keys).unwrap());
-    Client::new(ClientOptions { tls, ..ClientOptions::default() }, Arc::new(()))
+    client_with(tls.map(|keys| ClientTls::new(keys).unwrap()))
+}
+
+fn client_with(tls: Option<ClientTls>) -> Client {
+    Client::new(ClientOptions { tls, connect_timeout: LONG, ..ClientOptions::default() }, Arc::new(()))
 }
 
 /// Whether a request is answered, with the body that it had.
@@ -95,29 +94,28 @@ async fn answers_that_the_peer_takes_slowly_arrive_whole() {
 }
 
 #[test]
-fn openssl_agrees_in_both_versions() {
-    let server = server_with(mode(TlsMode::Permissive));
-    let address = server.local_addrs()[0].to_string();
-    for version in ["-tls1_2", "-tls1_3"] {
-        let mut child = Command::new("openssl")
-            .args(["s_client", "-connect", &address, version, "-quiet", "-no_ign_eof"])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("openssl is installed");
-        let mut stdin = child.stdin.take().unwrap();
-        stdin.write_all(&request(Head::request(NOW, 1), b"from openssl")).unwrap();
-        let mut stdout = child.stdout.take().unwrap();
+fn tls_1_2_and_1_3_are_spoken() {
+    let files = Files::new();
+    files.authority("a");
+    let server = server_with(files.server_keys("a"));
+    for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(files.path("a.ca")).unwrap()).unwrap();
+        let config = rustls::ClientConfig::builder_with_protocol_versions(&[version])
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let session = rustls::ClientConnection::new(Arc::new(config), "broker.example".try_into().unwrap()).unwrap();
+        let socket = std::net::TcpStream::connect(server.local_addrs()[0]).unwrap();
+        socket.set_read_timeout(Some(LONG)).unwrap();
+        let mut stream = rustls::StreamOwned::new(session, socket);
+        stream.write_all(&request(Head::request(NOW, 1), b"hello")).unwrap();
         let mut answer = Vec::new();
-        while !answer.windows(12).any(|window| window == b"from openssl") {
+        while !answer.ends_with(b"hello") {
             let mut chunk = [0; 1024];
-            let count = stdout.read(&mut chunk).unwrap();
-            assert_ne!(count, 0, "the end before the answer, {version}");
+            let count = stream.read(&mut chunk).unwrap();
+            assert_ne!(count, 0, "the end before the answer, {version:?}");
             answer.extend_from_slice(&chunk[..count]);
         }
-        child.kill().unwrap();
-        child.wait().unwrap();
     }
 }
 
@@ -243,45 +241,42 @@ async fn new_certificates_are_taken_and_open_connections_stay() {
     server.shutdown().await;
 }
 
-fn openssl(arguments: &[&str]) {
-    let output = Command::new("openssl").args(arguments).output().expect("openssl is installed");
-    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+#[tokio::test]
+async fn test_mode_turns_no_check_off() {
+    let files = Files::new();
+    files.authority("a");
+    files.authority("b");
+    let is_taken =
+        async |tls: ClientTls, server: &Server| is_served(&client_with(Some(tls)), server, vec![1]).await.is_ok();
+    let server = server_with(files.server_keys("a"));
+    for (trusted, is_right) in [("a.ca", true), ("b.ca", false)] {
+        let keys = TlsConfig { client_trust_cert_path: files.path(trusted), ..TlsConfig::default() };
+        assert_eq!(is_taken(ClientTls::new(&keys).unwrap(), &server).await, is_right);
+        assert_eq!(is_taken(ClientTls::trusting(files.path(trusted)).unwrap(), &server).await, is_right);
+    }
+    assert!(ClientTls::trusting("").is_err());
+    let server = server_with(TlsConfig {
+        server_need_client_auth: TlsClientAuth::Require,
+        server_auth_client: true,
+        server_trust_cert_path: files.path("a.ca"),
+        ..TlsConfig::default()
+    });
+    let showing =
+        |certificate, key| ClientTls::insecure().with_certificate(files.path(certificate), files.path(key)).unwrap();
+    assert!(is_taken(showing("a.crt", "a.key"), &server).await);
+    assert!(!is_taken(showing("b.crt", "b.key"), &server).await);
+    assert!(!is_taken(ClientTls::insecure(), &server).await);
+}
+
+/// A file that OpenSSL has made.
+fn pem(name: &str) -> String {
+    format!("{}/tests/pem/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
 #[tokio::test]
-async fn keys_and_certificates_of_openssl_are_read() {
-    let files = Files::new();
-    let (plain, sealed, old) = (files.path("plain.key"), files.path("sealed.key"), files.path("old.key"));
-    let (certificate, request, version_1) = (files.path("rsa.crt"), files.path("rsa.csr"), files.path("v1.crt"));
-    openssl(&[
-        "req",
-        "-x509",
-        "-newkey",
-        "rsa:2048",
-        "-nodes",
-        "-subj",
-        "/CN=a",
-        "-keyout",
-        &plain,
-        "-out",
-        &certificate,
-    ]);
-    openssl(&["pkcs8", "-topk8", "-v2", "aes-256-cbc", "-in", &plain, "-out", &sealed, "-passout", "pass:secret"]);
-    openssl(&["rsa", "-traditional", "-in", &plain, "-out", &old]);
-    openssl(&["req", "-new", "-key", &plain, "-subj", "/CN=a", "-out", &request]);
-    openssl(&[
-        "x509",
-        "-req",
-        "-in",
-        &request,
-        "-CA",
-        &certificate,
-        "-CAkey",
-        &plain,
-        "-CAcreateserial",
-        "-out",
-        &version_1,
-    ]);
+async fn keys_and_certificates_of_openssl_are_read_or_refused_with_the_repair() {
+    let [plain, sealed, old, certificate, version_1] =
+        ["plain.key", "aes.key", "pkcs1.key", "ca.crt", "v1.crt"].map(pem);
     let keys = |key: &str, certificate: &str, password: &str| TlsConfig {
         test_mode_enable: false,
         server_key_path: key.to_owned(),
@@ -299,7 +294,14 @@ async fn keys_and_certificates_of_openssl_are_read() {
         is_served(&client(Some(&TlsConfig::default())), &server, b"x".to_vec()).await.unwrap();
         server.shutdown().await;
     }
+    let checking = client_with(Some(ClientTls::trusting(&certificate).unwrap()));
+    let refused = is_served(&checking, &server_with(keys(&plain, &version_1, "")), vec![1]).await.unwrap_err();
+    assert!(refused.contains("X.509 version 1") && refused.contains("-extfile"), "{refused}");
     for (keys, reason) in [
+        (keys(&pem("PBE-SHA1-RC4-128.key"), &certificate, "secret"), "openssl pkcs8 -topk8 -v2"),
+        (keys(&pem("PBE-SHA1-3DES.key"), &certificate, "secret"), "openssl pkcs8 -topk8 -v2"),
+        (keys(&pem("PBE-MD5-DES.key"), &certificate, "secret"), "openssl pkcs8 -topk8 -v2"),
+        (keys(&pem("pkcs1-des3.key"), &certificate, "secret"), "openssl pkcs8 -topk8 -v2"),
         (keys(&sealed, &certificate, "wrong"), "cannot be decrypted with the configured password"),
         (keys(&certificate, &certificate, ""), "no private key in it"),
         (keys(&plain, &plain, ""), "no certificate in it"),
@@ -312,21 +314,6 @@ async fn keys_and_certificates_of_openssl_are_read() {
             other => panic!("{reason}: {:?}", other.map(|_| ())),
         }
     }
-}
-
-/// The first bytes that a client sends.
-fn client_hello() -> Vec<u8> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = rustls::ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_root_certificates(rustls::RootCertStore::empty())
-        .with_no_client_auth();
-    let name = "broker.example".try_into().unwrap();
-    let mut connection = rustls::ClientConnection::new(Arc::new(config), name).unwrap();
-    let mut hello = Vec::new();
-    connection.write_tls(&mut hello).unwrap();
-    hello
 }
 
 #[tokio::test]
@@ -400,62 +387,5 @@ async fn half_open_handshakes_cost_what_they_sent_and_the_oldest_go() {
         assert!(begun.elapsed() < LONG, "{} connections are open", server.connections());
     }
     is_served(&client(Some(&TlsConfig::default())), &server, b"x".to_vec()).await.unwrap();
-    server.shutdown().await;
-}
-
-/// Most connections of the test below.
-const CROWD_MAX: usize = 10_000;
-/// What they may cost, in bytes.
-const CROWD_BYTES_MAX: usize = 128 << 20;
-
-/// Connections to itself that this process may still open: it has both ends.
-fn connections_left() -> usize {
-    let limits = std::fs::read_to_string("/proc/self/limits").unwrap();
-    let line = limits.lines().find(|line| line.starts_with("Max open files")).unwrap();
-    let max = line.split_whitespace().nth(3).unwrap().parse().unwrap_or(usize::MAX);
-    (max - std::fs::read_dir("/proc/self/fd").unwrap().count() - 100) / 2
-}
-
-/// Bytes of memory that this process has.
-fn resident_bytes() -> usize {
-    let pages: usize = std::fs::read_to_string("/proc/self/statm").unwrap().split(' ').nth(1).unwrap().parse().unwrap();
-    pages * 4096
-}
-
-#[tokio::test]
-async fn ten_thousand_half_open_handshakes_take_little_and_hinder_nobody() {
-    let keys = TlsConfig { server_handshake_timeout_millis: 8_000, ..mode(TlsMode::Permissive) };
-    let server = server_with(keys);
-    let mut other = Raw::served(&server).await;
-    let count = CROWD_MAX.min(connections_left());
-    assert!(count > 400, "too few descriptors to try it: {count}");
-    let hello = client_hello();
-    let before = resident_bytes();
-    let mut crowd = Vec::new();
-    let mut slowest = Duration::ZERO;
-    for number in 0..count {
-        let mut raw = Raw::connect(&server).await;
-        // Cut anywhere, also behind the first byte.
-        let sent = 1 + number % (hello.len() - 1);
-        tokio::io::AsyncWriteExt::write_all(&mut raw.stream, &hello[..sent]).await.unwrap();
-        crowd.push(raw);
-        if number % 10 == 0 {
-            let begun = Instant::now();
-            other.round_trip().await;
-            slowest = slowest.max(begun.elapsed());
-        }
-    }
-    let open = server.connections();
-    let taken = resident_bytes().saturating_sub(before);
-    eprintln!("{open} connections are open, {} bytes each with both ends; slowest answer {slowest:?}", taken / count);
-    assert!(taken < CROWD_BYTES_MAX, "{taken} bytes for {count} connections");
-    assert!(slowest < Duration::from_secs(2), "{slowest:?}");
-    is_served(&client(Some(&TlsConfig::default())), &server, b"x".to_vec()).await.unwrap();
-    let begun = Instant::now();
-    while server.connections() > 2 {
-        other.round_trip().await;
-        tokio::time::sleep(Duration::from_millis(10)).await;
-        assert!(begun.elapsed() < LONG, "{} connections are open", server.connections());
-    }
     server.shutdown().await;
 }

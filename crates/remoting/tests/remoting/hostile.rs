@@ -1,13 +1,10 @@
 //! What peers send that is no protocol, or too much of it. Everybody else is served meanwhile.
 
-#![allow(clippy::unwrap_used)] // helpers of tests
-
-mod support;
-
 use raptormq_protocol::command::Head;
 use raptormq_remoting::Server;
-use support::*;
 use tokio::io::AsyncWriteExt;
+
+use crate::support::*;
 
 /// A frame with that header behind lengths that fit.
 fn frame(header: &[u8]) -> Vec<u8> {
@@ -110,28 +107,4 @@ async fn frames_that_never_end_fill_no_more_than_their_share() {
     other.round_trip().await;
     server.shutdown().await;
     assert!(seen.closed.load(std::sync::atomic::Ordering::SeqCst) > 190);
-}
-
-#[tokio::test]
-async fn an_announced_length_takes_no_memory() {
-    let (server, _) = server(|_| {});
-    let mut other = Raw::served(&server).await;
-    let before = resident_bytes();
-    let mut slow = Vec::new();
-    for _ in 0..200 {
-        let mut raw = Raw::connect(&server).await;
-        raw.send(&[((16 << 20) - 4_u32).to_be_bytes(), 200_u32.to_be_bytes()].concat()).await;
-        raw.send(&[b' '; 100]).await;
-        slow.push(raw);
-    }
-    other.round_trip().await;
-    assert_eq!(server.connections(), 201);
-    let grown = resident_bytes().saturating_sub(before);
-    assert!(grown < 32 << 20, "{grown} bytes for 200 connections that sent 108 bytes each");
-    server.shutdown().await;
-}
-
-fn resident_bytes() -> usize {
-    let statm = std::fs::read_to_string("/proc/self/statm").unwrap();
-    statm.split(' ').nth(1).unwrap().parse::<usize>().unwrap() * 4096
 }

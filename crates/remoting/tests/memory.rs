@@ -1,0 +1,85 @@
+//! What idle peers cost. One test in a program of its own, because it counts the memory of its process.
+
+#![allow(clippy::unwrap_used)] // helpers of tests
+
+mod support;
+
+use std::sync::Arc;
+
+use raptormq_config::TlsConfig;
+use raptormq_protocol::code::RequestCode;
+use raptormq_remoting::{Client, ClientOptions, ClientTls, Request};
+use support::*;
+
+#[tokio::test]
+async fn peers_cost_what_they_have_sent() {
+    an_announced_length_takes_no_memory().await;
+    ten_thousand_half_open_handshakes_take_little_and_hinder_nobody().await;
+}
+
+async fn an_announced_length_takes_no_memory() {
+    let (server, _) = server(|_| {});
+    let mut other = Raw::served(&server).await;
+    let before = resident_bytes();
+    let mut slow = Vec::new();
+    for _ in 0..200 {
+        let mut raw = Raw::connect(&server).await;
+        raw.send(&[((16 << 20) - 4_u32).to_be_bytes(), 200_u32.to_be_bytes()].concat()).await;
+        raw.send(&[b' '; 100]).await;
+        slow.push(raw);
+    }
+    until("all are accepted", || server.connections() == 201).await;
+    other.round_trip().await;
+    let grown = resident_bytes().saturating_sub(before);
+    assert!(grown < 32 << 20, "{grown} bytes for 200 connections that sent 108 bytes each");
+    server.shutdown().await;
+}
+
+/// Most connections of the test below.
+const CROWD_MAX: usize = 10_000;
+/// What they may cost, in bytes.
+const CROWD_BYTES_MAX: usize = 128 << 20;
+
+/// Connections to itself that this process may still open: it has both ends.
+fn connections_left() -> usize {
+    let limits = std::fs::read_to_string("/proc/self/limits").unwrap();
+    let line = limits.lines().find(|line| line.starts_with("Max open files")).unwrap();
+    let max = line.split_whitespace().nth(3).unwrap().parse().unwrap_or(usize::MAX);
+    (max - std::fs::read_dir("/proc/self/fd").unwrap().count() - 100) / 2
+}
+
+/// Bytes of memory that this process has.
+fn resident_bytes() -> usize {
+    let pages: usize = std::fs::read_to_string("/proc/self/statm").unwrap().split(' ').nth(1).unwrap().parse().unwrap();
+    pages * 4096
+}
+
+async fn ten_thousand_half_open_handshakes_take_little_and_hinder_nobody() {
+    let keys = TlsConfig { server_handshake_timeout_millis: 600_000, ..TlsConfig::default() };
+    let (server, _) = server(|options| options.tls = Some(keys));
+    let mut other = Raw::served(&server).await;
+    let count = CROWD_MAX.min(connections_left());
+    assert!(count > 400, "too few descriptors to try it: {count}");
+    let hello = client_hello();
+    let before = resident_bytes();
+    let mut crowd = Vec::new();
+    for number in 0..count {
+        let mut raw = Raw::connect(&server).await;
+        // Cut anywhere, also behind the first byte.
+        let sent = 1 + number % (hello.len() - 1);
+        tokio::io::AsyncWriteExt::write_all(&mut raw.stream, &hello[..sent]).await.unwrap();
+        crowd.push(raw);
+        if number % 10 == 0 {
+            other.round_trip().await;
+        }
+    }
+    until("all are accepted", || server.connections() == count + 1).await;
+    let tls = Some(ClientTls::insecure());
+    let client = Client::new(ClientOptions { tls, connect_timeout: LONG, ..ClientOptions::default() }, Arc::new(()));
+    client.call(&server.local_addrs()[0].to_string(), Request::new(RequestCode(NOW)), LONG).await.unwrap();
+    let taken = resident_bytes().saturating_sub(before);
+    assert!(taken < CROWD_BYTES_MAX, "{taken} bytes for {count} connections");
+    drop(crowd);
+    until("the crowd is gone", || server.connections() == 2).await;
+    server.shutdown().await;
+}

@@ -1,0 +1,79 @@
+//! More at one moment than a limit allows: it waits, and nothing is lost.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::command::Head;
+use raptormq_remoting::{Client, ClientOptions, Request, Response};
+
+use crate::support::*;
+
+#[tokio::test]
+async fn calls_to_a_client_beyond_the_limit_wait_in_order() {
+    let (server, seen) = server(|options| options.calls_max = 2);
+    let mut raw = Raw::served(&server).await;
+    let connection = seen.connections.lock()[0].clone();
+    let calls = join_all((0..20).map(|code| connection.call(Request::new(RequestCode(code)), LONG)));
+    let answering = async {
+        for code in 0..20 {
+            let question = raw.read().await.unwrap();
+            assert_eq!(question.code, code);
+            raw.send(&request(Head::response(0, question.opaque, None), b"")).await;
+        }
+    };
+    let (answers, ()) = tokio::join!(calls, answering);
+    assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+    server.shutdown().await;
+}
+
+#[tokio::test]
+async fn calls_wait_for_room_in_the_outbox() {
+    let (server, _) = server(|_| {});
+    let address = server.local_addrs()[0].to_string();
+    let client = Client::new(ClientOptions { outbox_bytes_max: 640_000, ..ClientOptions::default() }, Arc::new(()));
+    let call = || client.call(&address, Request::new(RequestCode(TURN)).body(vec![0; 100_000]), LONG);
+    call().await.unwrap();
+    let answers = join_all((0..9).map(|_| call())).await;
+    assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+    server.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_consumer_gets_more_than_an_outbox_of_answers_at_once_and_gives_the_room_back() {
+    let (server, seen) = server(|options| options.outbox_bytes_max = 1 << 20);
+    let answer = Response::new(ResponseCode::SUCCESS).body(Bytes::from(vec![0; 1 << 20]));
+    let mut consumers = [Raw::served(&server).await, Raw::served(&server).await];
+    for raw in &mut consumers {
+        raw.send(&[request(Head::request(LATER, 1), b"").repeat(8), request(Head::oneway(BLOCK, 2), b"")].concat())
+            .await;
+        seen.gate.wait();
+        std::mem::take(&mut *seen.held.lock()).into_iter().for_each(|held| held.respond_with(&answer));
+        seen.gate.open();
+        for _ in 0..8 {
+            assert_eq!(raw.read().await.unwrap().body.len(), 1 << 20);
+        }
+        raw.round_trip().await;
+    }
+    server.shutdown().await;
+}
+
+#[tokio::test]
+async fn long_frames_that_together_exceed_the_limit_all_arrive() {
+    let (server, _) = server(|options| {
+        options.frame_bytes_max = 2 << 20;
+        options.unfinished_bytes_max = 12 << 20;
+    });
+    let frame = request(Head::request(TURN, 1), &vec![0; 2_000_000]);
+    let producer = async |_| {
+        let mut raw = Raw::served(&server).await;
+        for piece in frame.chunks(50_000) {
+            raw.send(piece).await;
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(raw.read().await.unwrap().code, 0);
+    };
+    tokio::time::timeout(LONG, join_all((0..20).map(&producer))).await.unwrap();
+    server.shutdown().await;
+}
