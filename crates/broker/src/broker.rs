@@ -1,7 +1,7 @@
 //! The broker: everything that handlers need, built once and whole.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -453,12 +453,8 @@ impl Identity {
     fn new(settings: &BrokerSettings) -> Result<Identity, StartError> {
         let ip = &settings.broker.broker_ip1;
         let port = settings.server.listen_port;
-        let found = (ip.as_str(), port).to_socket_addrs().map(|mut addresses| addresses.next());
-        let store_host = match found {
-            Ok(Some(address)) => address,
-            Ok(None) => return Err(StartError::BrokerIp { ip: ip.clone(), reason: "it has no address".to_owned() }),
-            Err(error) => return Err(StartError::BrokerIp { ip: ip.clone(), reason: error.to_string() }),
-        };
+        let store_host = raptormq_remoting::resolve_host(ip, port)
+            .map_err(|error| StartError::BrokerIp { ip: ip.clone(), reason: error.to_string() })?;
         let mut id = OffsetMessageId { store_host, log_offset: 0 }.to_string();
         // The last sixteen digits are the log offset's.
         id.truncate(id.len() - 16);

@@ -184,7 +184,7 @@ pub(crate) fn all_producers(broker: &Broker, call: &mut Call<'_, '_>) -> Result<
         client_id: member.client_id.to_string(),
         language: member.language.name().to_owned(),
         last_update_timestamp: member.last_update_ms(),
-        remote_ip: member.connection.peer_addr().to_string(),
+        remote_ip: member.connection.client_addr().to_string(),
         version: member.version.0,
     };
     let groups = broker.clients.all_producers().into_iter();
@@ -194,7 +194,7 @@ pub(crate) fn all_producers(broker: &Broker, call: &mut Call<'_, '_>) -> Result<
 
 fn described(members: &[Arc<Member>]) -> Vec<Connection> {
     let connection = |member: &Arc<Member>| Connection {
-        client_addr: member.connection.peer_addr().to_string(),
+        client_addr: member.connection.client_addr().to_string(),
         client_id: member.client_id.to_string(),
         language: member.language.name().to_owned(),
         version: member.version.0,

@@ -80,7 +80,7 @@ fn accept(broker: &Broker, call: &mut Call<'_, '_>, send: Send<'_>) -> Result<Re
                 flag: send.flag,
                 sys_flag: send.sys_flag,
                 born_timestamp_ms: send.born_timestamp_ms,
-                born_host: call.peer.peer_addr(),
+                born_host: call.peer.client_addr(),
                 store_host: broker.identity.store_host,
                 reconsume_times: send.reconsume_times,
                 prepared_transaction_offset: 0,
@@ -124,7 +124,7 @@ fn request(broker: &Broker, call: &Call<'_, '_>, send: &Send<'_>) -> Request {
         properties: Some(&text),
         reconsume_times: Some(send.reconsume_times),
         unit_mode: send.is_unit,
-        born_host: &call.peer.peer_addr().to_string(),
+        born_host: &call.peer.client_addr().to_string(),
         store_host: &broker.identity.store_host.to_string(),
         store_timestamp: now_ms,
     };

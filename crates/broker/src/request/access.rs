@@ -4,6 +4,7 @@
 //! single sends and pulls here, and what deletes, changes accounts or shows secrets needs an administrator. A request that
 //! names a message by its place in the log is checked by its handler, through [`Sender`], when the message has been read.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use raptormq_auth::{Account, Denied, Permissions, PlainAcl};
@@ -50,9 +51,19 @@ pub(crate) enum Need {
 #[cold]
 pub(crate) fn check(broker: &Broker, acl: &PlainAcl, call: &Call<'_, '_>, need: Need) -> Result<(), Failure> {
     let rules = acl.rules();
-    match rules.authenticate(call.request, call.peer.peer_addr().ip())? {
+    match account_at(call, |ip| rules.authenticate(call.request, ip))? {
         None => Ok(()),
         Some(account) => allow(broker, account, call.request, need),
+    }
+}
+
+/// The account that `find` names, or none for a sender on a white list. Anybody can write a PROXY header, and anybody can
+/// come through a load balancer: both addresses must be on the list.
+fn account_at<A, E>(call: &Call<'_, '_>, find: impl Fn(IpAddr) -> Result<Option<A>, E>) -> Result<Option<A>, E> {
+    let (peer, client) = (call.peer.peer_addr().ip(), call.peer.client_addr().ip());
+    match find(peer)? {
+        None if client != peer => find(client),
+        account => Ok(account),
     }
 }
 
@@ -111,7 +122,8 @@ pub(crate) struct Sender(Option<Arc<Account>>);
 impl Sender {
     pub(crate) fn of(broker: &Broker, call: &Call<'_, '_>) -> Result<Sender, Failure> {
         let Some(acl) = &broker.acl else { return Ok(Sender(None)) };
-        Ok(Sender(acl.rules().named_by(call.request, call.peer.peer_addr().ip())?.cloned()))
+        let rules = acl.rules();
+        Ok(Sender(account_at(call, |ip| rules.named_by(call.request, ip))?.cloned()))
     }
 
     /// Whether it may see secrets, with which it could act as a broker.

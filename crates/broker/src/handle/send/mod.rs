@@ -202,7 +202,7 @@ fn stage(
                 Manner::Plain | Manner::Delayed(_) => send.sys_flag,
             },
         born_timestamp_ms: send.born_timestamp_ms,
-        born_host: call.peer.peer_addr(),
+        born_host: call.peer.client_addr(),
         store_host: identity.store_host,
         reconsume_times: send.reconsume_times,
         prepared_transaction_offset: 0,
