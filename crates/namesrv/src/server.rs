@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -26,10 +26,12 @@ use crate::handle::{self, Call, Reply};
 use crate::keeper::{self, Keeper};
 use crate::kv_config::KvConfigError;
 use crate::name_server::{Clock, NameServer};
-use crate::routes::{ConnectionId, MinBrokerIdChanged};
+use crate::routes::{BrokerKey, ConnectionId, MinBrokerIdChanged};
 
 /// How long telling one broker of a change may take, connecting included. Java: 300 ms in `RouteInfoManager`.
 const NOTICE_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long the answer to a probe is waited for. A late one counts, unless the master was replaced by then.
+const PROBE_WAIT: Duration = Duration::from_secs(120);
 
 /// Why a name server does not start. Nothing runs then.
 #[derive(Debug, Error)]
@@ -105,9 +107,8 @@ pub fn start(settings: NamesrvSettings, clock: Clock) -> Result<RunningNamesrv, 
 }
 
 fn resolve(host: &str, port: u16) -> Result<SocketAddr, StartError> {
-    let refused = |reason| StartError::Address { address: host.to_owned(), reason };
-    let mut addresses = (host, port).to_socket_addrs().map_err(refused)?;
-    addresses.next().ok_or_else(|| refused(io::ErrorKind::AddrNotAvailable.into()))
+    raptormq_remoting::resolve_host(host, port)
+        .map_err(|reason| StartError::Address { address: host.to_owned(), reason })
 }
 
 impl RunningNamesrv {
@@ -211,8 +212,8 @@ impl Watch {
     }
 }
 
-/// Removes silent brokers, time and again.
-async fn search(namesrv: &NameServer, brokers: &Brokers) {
+/// Removes silent brokers and probes masters whose place another one wants, time and again.
+async fn search(namesrv: &Arc<NameServer>, brokers: &Brokers) {
     let interval = Duration::from_millis(namesrv.settings().namesrv.scan_not_active_broker_interval);
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -222,6 +223,20 @@ async fn search(namesrv: &NameServer, brokers: &Brokers) {
             tracing::warn!(peer = %connection.peer_addr(), "a broker was silent for too long");
             connection.close("the broker that registered here was silent for too long");
         }
+        let probes = namesrv.routes.write().begin_probes(namesrv.now_ms());
+        for (master, id) in probes {
+            if let Some(connection) = brokers.get(id) {
+                tokio::spawn(probe(Arc::clone(namesrv), master, connection));
+            }
+        }
+    }
+}
+
+/// Asks a master on its own connection whether it lives. Brokers answer that they do not support the request, which is
+/// proof enough.
+async fn probe(namesrv: Arc<NameServer>, master: BrokerKey, connection: Connection) {
+    if connection.call(Request::new(RequestCode::BROKER_HEARTBEAT), PROBE_WAIT).await.is_ok() {
+        namesrv.routes.write().heartbeat(&master.cluster, &master.addr, namesrv.now_ms());
     }
 }
 

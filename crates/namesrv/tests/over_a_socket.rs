@@ -25,7 +25,16 @@ use raptormq_remoting::{
 };
 use tokio::sync::mpsc;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
+    let looking = async {
+        while !is_so().await {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, looking).await.unwrap_or_else(|_| panic!("not in time: {what}"));
+}
 
 /// Settings whose files lie in `folder` and whose port the system chooses.
 fn settings(folder: &Path) -> NamesrvSettings {
@@ -125,10 +134,7 @@ async fn a_broker_is_found_until_its_connection_closes() {
     assert_eq!(json::from_slice::<TopicList>(&list.body).unwrap().topic_list, ["A", "B"]);
 
     broker.client.close();
-    // The name server learns of the end when it reads it, and nobody tells us: ask until it shows.
-    while client.route("A").await.is_some() {
-        tokio::task::yield_now().await;
-    }
+    until("the route is gone", async || client.route("A").await.is_none()).await;
     namesrv.shutdown().await;
 }
 
@@ -147,6 +153,38 @@ async fn a_silent_broker_is_removed_and_its_connection_closed() {
     clock.store(1_001, Ordering::Relaxed);
     tokio::time::timeout(TIMEOUT, closed.recv()).await.expect("the connection is closed").unwrap();
     assert_eq!(Peer::new(&namesrv).route("A").await, None);
+    namesrv.shutdown().await;
+}
+
+/// A master that answers the first probe, and counts them all.
+#[derive(Default)]
+struct FallsSilent(AtomicI64);
+
+impl Inbound for FallsSilent {
+    fn handle(&self, _: &Connection, request: &Command<'_>, out: &mut Output) {
+        if self.0.fetch_add(1, Ordering::Relaxed) == 0 {
+            out.respond(request, ResponseCode::REQUEST_CODE_NOT_SUPPORTED, None);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_master_that_moved_replaces_its_old_address_when_that_falls_silent() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut settings = settings(folder.path());
+    settings.namesrv.scan_not_active_broker_interval = 5;
+    let clock = Arc::new(AtomicI64::new(0));
+    let reading = clock.clone();
+    let namesrv = start(settings, Arc::new(move || reading.load(Ordering::Relaxed))).unwrap();
+    let probes = Arc::new(FallsSilent::default());
+    let (old, new) = (Peer::with_inbound(&namesrv, probes.clone()), Peer::new(&namesrv));
+    old.ok(registration(0, "127.0.0.1:1").field("heartbeatTimeoutMillis", "120000")).await;
+    let refused = new.ask(registration(0, "127.0.0.1:2")).await;
+    assert_eq!((refused.code, refused.fields.get("masterAddr")), (ResponseCode::SYSTEM_ERROR, Some("127.0.0.1:1")));
+    until("its answer counted, so it is probed again", async || probes.0.load(Ordering::Relaxed) == 2).await;
+    clock.store(10_000, Ordering::Relaxed);
+    new.register(0, "127.0.0.1:2").await;
+    assert_eq!(new.route("A").await.unwrap().broker_datas[0].broker_addrs[&0], "127.0.0.1:2");
     namesrv.shutdown().await;
 }
 

@@ -18,7 +18,10 @@ use super::route::ZONE_NAME;
 use super::{Call, Failure, Reply, success, success_with};
 use crate::kv_config::ORDER_TOPIC_CONFIG;
 use crate::name_server::NameServer;
-use crate::routes::{BrokerKey, Departure, Registration};
+use crate::routes::{BrokerKey, Departure, RegisterRefused, Registration};
+
+/// Field by which RaptorMQ's brokers say that a registration has only a part of their topics.
+const PARTIAL: &str = "partial";
 
 /// REGISTER_BROKER (103).
 pub(super) fn register(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Reply, Failure> {
@@ -31,16 +34,29 @@ pub(super) fn register(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Repl
         header: header.clone(),
         zone_name: call.request.fields.get(ZONE_NAME),
         topics: body.topic_config_serialize_wrapper,
+        is_partial: call.request.fields.get(PARTIAL) == Some("true"),
         filter_servers: body.filter_server_list,
         connection: call.connection,
         now_ms: namesrv.now_ms(),
     };
     let settings = namesrv.settings();
     let registered = namesrv.routes.write().register(registration, &settings.namesrv);
-    let registered = registered.map_err(|refusal| {
-        tracing::warn!(broker = header.broker_name, addr = header.broker_addr, %refusal, "a registration is refused");
-        Failure::system(refusal)
-    })?;
+    let registered = match registered {
+        Ok(registered) => registered,
+        Err(refusal) => return Ok(Reply::Now(refuse(&header, &refusal))),
+    };
+    let (broker, addr) = (header.broker_name, header.broker_addr);
+    if let Some(replaced) = registered.replaced {
+        tracing::warn!(broker, id = header.broker_id, addr, replaced, "a broker replaces one of the same name and id");
+    }
+    if registered.left_out > 0 {
+        tracing::warn!(
+            broker,
+            addr,
+            count = registered.left_out,
+            "topics or filter servers are left out: names too long"
+        );
+    }
     namesrv.notify(registered.notice);
 
     let response = Response::new(ResponseCode::SUCCESS).with_header(&RegisterBrokerResponseHeader {
@@ -55,6 +71,19 @@ pub(super) fn register(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Repl
         Some(table) => response.body(json::to_vec(&table)?),
         None => response,
     }))
+}
+
+/// Logs a refusal, and makes its answer. A second master is told where the first one is.
+fn refuse(header: &RegisterBrokerRequestHeader<'_>, refusal: &RegisterRefused) -> Response {
+    let response = Failure::system(refusal).into_response();
+    let RegisterRefused::SecondMaster { description, master_addr, is_repeated } = refusal else {
+        tracing::warn!(broker = header.broker_name, addr = header.broker_addr, %refusal, "a registration is refused");
+        return response;
+    };
+    if !is_repeated {
+        tracing::warn!(target: raptormq_config::TERMINAL, "{description}");
+    }
+    response.with_header(&RegisterBrokerResponseHeader { ha_server_addr: None, master_addr: Some(master_addr) })
 }
 
 /// UNREGISTER_BROKER (104).

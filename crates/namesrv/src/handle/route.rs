@@ -7,7 +7,7 @@ use raptormq_protocol::json;
 use raptormq_protocol::route::TopicRouteData;
 use raptormq_remoting::Response;
 
-use super::{Call, Failure, Reply, success_with};
+use super::{Call, Failure, Reply};
 use crate::kv_config::ORDER_TOPIC_CONFIG;
 use crate::name_server::NameServer;
 use crate::routes::keep_zone;
@@ -50,10 +50,13 @@ fn encode(route: &TopicRouteData, version: Version, wants_standard: bool) -> Res
     if version >= Version::V4_9_4 || wants_standard { json::to_vec_strict(route) } else { json::to_vec(route) }
 }
 
-/// GET_BROKER_CLUSTER_INFO (106).
+/// GET_BROKER_CLUSTER_INFO (106). What is wrong with the clusters stands in the remark, a line each, which RocketMQ's
+/// clients pass over.
 pub(super) fn cluster_info(namesrv: &NameServer, _: &Call<'_, '_>) -> Result<Reply, Failure> {
     let info = namesrv.routes.read().cluster_info();
-    success_with(&info)
+    let warnings = namesrv.routes.read().duplicate_masters();
+    let response = Response::new(ResponseCode::SUCCESS).body(json::to_vec(&info)?);
+    Ok(Reply::Now(if warnings.is_empty() { response } else { response.remark(warnings.join("\n")) }))
 }
 
 #[cfg(test)]

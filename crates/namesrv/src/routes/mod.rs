@@ -2,10 +2,11 @@
 //!
 //! Pure data: no clock, no socket, no lock. Whoever calls says what time it is and which connection spoke, and carries
 //! out what the tables ask for (connections to close, brokers to tell). What happens to the tables is in [`register`]
-//! and [`remove`], what they answer is in [`query`] and [`lists`].
+//! and [`remove`], what they answer is in [`query`] and [`lists`]. [`duplicates`] keeps a second master out.
 //!
 //! Java: `namesrv/…/namesrv/routeinfo/RouteInfoManager.java`.
 
+mod duplicates;
 mod lists;
 mod query;
 mod register;
@@ -16,9 +17,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use raptormq_protocol::body::DataVersion;
 use raptormq_protocol::route::{BrokerData, QueueData, TopicQueueMappingInfo};
 
+use self::duplicates::Duplicate;
 pub(crate) use self::lists::UnitTopics;
 pub(crate) use self::query::keep_zone;
-pub(crate) use self::register::Registration;
+pub(crate) use self::register::{RegisterRefused, Registration};
 pub(crate) use self::remove::Departure;
 
 /// Broker id of a master.
@@ -40,10 +42,12 @@ pub(crate) struct Routes {
     clusters: BTreeMap<String, BTreeSet<String>>,
     /// Who has registered and was heard of since. Java: `brokerLiveTable`, `filterServerTable`.
     live: HashMap<BrokerKey, LiveBroker>,
+    /// Masters that were refused because their group has one; at most `brokersMax`.
+    duplicates: BTreeMap<BrokerKey, Duplicate>,
 }
 
 /// What identifies one broker process.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct BrokerKey {
     pub(crate) cluster: String,
     /// Where clients reach it: `host:port`.
@@ -64,6 +68,8 @@ struct LiveBroker {
     heard_ms: i64,
     /// After how long without a word it is taken for dead, ms.
     timeout_ms: i64,
+    /// When it was asked whether it lives, if it has not been heard of since.
+    probed_ms: Option<i64>,
     /// Version of the topics that it registered.
     data_version: DataVersion,
     /// The connection that it registered on: when it closes, the broker is gone.
@@ -93,6 +99,7 @@ impl Routes {
     pub(crate) fn heartbeat(&mut self, cluster: &str, addr: &str, now_ms: i64) {
         if let Some(live) = self.live.get_mut(&BrokerKey::new(cluster, addr)) {
             live.heard_ms = now_ms;
+            live.probed_ms = None;
         }
     }
 
@@ -136,6 +143,7 @@ mod testing {
         Registration {
             header,
             zone_name: None,
+            is_partial: false,
             topics: Default::default(),
             filter_servers: Vec::new(),
             connection: 1,

@@ -12,10 +12,11 @@ use super::{BrokerKey, ConnectionId, Departure, LiveBroker, MASTER_ID, MinBroker
 
 /// After how long without a word a broker is taken for dead, if it does not say so itself, ms.
 /// Java: `RouteInfoManager.DEFAULT_BROKER_CHANNEL_EXPIRED_TIME`.
-const HEARTBEAT_TIMEOUT_MS: i64 = 120_000;
+pub(super) const HEARTBEAT_TIMEOUT_MS: i64 = 120_000;
 
-/// The longest name or address that is taken, in bytes. A topic's length is one byte in the commit log.
-const NAME_BYTES_MAX: usize = 255;
+/// The longest name or address that is taken, in bytes. The longest that RocketMQ makes, a retry topic of the names
+/// of a group and a topic, has about 400.
+const NAME_BYTES_MAX: usize = 1024;
 
 /// Filter servers of one broker. RocketMQ has given them up; old brokers have one or two.
 const FILTER_SERVERS_MAX: usize = 64;
@@ -26,6 +27,8 @@ pub(crate) struct Registration<'a> {
     /// The zone it stands in, where zones are used.
     pub(crate) zone_name: Option<&'a str>,
     pub(crate) topics: TopicConfigAndMappingSerializeWrapper,
+    /// The broker has more topics than these, and registers them in parts.
+    pub(crate) is_partial: bool,
     pub(crate) filter_servers: Vec<String>,
     /// The connection it speaks on.
     pub(crate) connection: ConnectionId,
@@ -41,6 +44,10 @@ pub(crate) struct Registered {
     pub(crate) master_addr: Option<String>,
     /// Whom else to tell.
     pub(crate) notice: Option<MinBrokerIdChanged>,
+    /// The address that had this broker's name and id until now.
+    pub(crate) replaced: Option<String>,
+    /// How many topics and filter servers were left out, because their names are too long.
+    pub(crate) left_out: usize,
 }
 
 /// Why a registration is refused. The first words are the ones that Java answers.
@@ -49,12 +56,22 @@ pub(crate) enum RegisterRefused {
     /// A broker that is not known yet announces a single changed topic; its whole table must come first.
     #[error("register broker failed")]
     SingleTopic,
-    /// Without a name, an address and a cluster nobody could use it.
+    /// Without a name and an address nobody could use it.
     #[error("register broker failed: {0} is empty")]
     Nameless(&'static str),
     /// A name longer than any that a broker has.
     #[error("register broker failed: {0} is longer than {NAME_BYTES_MAX} bytes")]
     TooLong(&'static str),
+    /// The group has a master that lives.
+    #[error("register broker failed: {description}")]
+    SecondMaster {
+        /// Who they are, and what to do.
+        description: String,
+        /// The master that stays.
+        master_addr: String,
+        /// This broker was refused for the same reason before.
+        is_repeated: bool,
+    },
     /// The tables are full.
     #[error("register broker failed: the name server holds {max} {what} already; raise {key} to let it hold more")]
     Full {
@@ -71,26 +88,32 @@ impl Routes {
     /// Takes a broker and its topics into the tables, or brings them up to date.
     ///
     /// # Errors
-    /// The registration is refused; nothing has changed.
+    /// The registration is refused; the routes have not changed.
     pub(crate) fn register(
         &mut self,
-        registration: Registration<'_>,
+        mut registration: Registration<'_>,
         config: &NamesrvConfig,
     ) -> Result<Registered, RegisterRefused> {
-        let header = &registration.header;
         check_names(&registration)?;
+        let is_single_topic = registration.topics.topic_config_table.len() == 1;
+        let left_out = drop_long_names(&mut registration);
+        let header = &registration.header;
         let key = BrokerKey::new(header.cluster_name, header.broker_addr);
         if self.is_superseded(&registration) {
             let departure = Departure { key, broker_name: header.broker_name.to_owned() };
             self.unregister(&[departure], config);
             return Ok(Registered::default());
         }
+        self.check_only_master(&key, &registration, config)?;
+        let replaced = self.holder(header).map(|(addr, _)| addr.to_owned());
         let group = self.groups.get(header.broker_name);
         let is_first = group.is_none_or(|group| !group.broker_addrs.contains_key(&header.broker_id));
         let min_before = group.and_then(min_id);
-        if is_first && registration.topics.topic_config_table.len() == 1 {
+        if is_first && is_single_topic {
             return Err(RegisterRefused::SingleTopic);
         }
+        // A broker whose new topics find no room keeps the routes that it has.
+        self.heartbeat(header.cluster_name, header.broker_addr, registration.now_ms);
         self.check_room(&key, &registration, config)?;
 
         let group = self.join_group(&registration);
@@ -102,31 +125,32 @@ impl Routes {
         let notice = (config.notify_min_broker_id_changed && min_before.is_some_and(|min| header.broker_id < min))
             .then(|| came_online(group, header));
         if header.broker_id == MASTER_ID || is_lowest_slave {
-            self.take_topics(&registration, is_first, perm_mask, config);
+            self.take_topics(&registration, is_first || replaced.is_some(), perm_mask, config);
         }
 
         let master_addr = self.groups.get(header.broker_name).and_then(|group| group.broker_addrs.get(&MASTER_ID));
         let master_addr = master_addr.filter(|_| header.broker_id != MASTER_ID).cloned();
         self.live.insert(key, live_broker(&registration));
-        let Some(master_addr) = master_addr else { return Ok(Registered { notice, ..Registered::default() }) };
-        let master = self.live.get(&BrokerKey::new(header.cluster_name, &master_addr));
-        Ok(match master {
-            Some(master) => Registered {
-                ha_server_addr: Some(master.ha_server_addr.clone()),
-                master_addr: Some(master_addr),
-                notice,
-            },
-            None => Registered { notice, ..Registered::default() },
-        })
+        let master = master_addr.as_ref().and_then(|addr| self.live.get(&BrokerKey::new(header.cluster_name, addr)));
+        let ha_server_addr = master.map(|master| master.ha_server_addr.clone());
+        Ok(Registered { ha_server_addr, master_addr: master.and(master_addr), notice, replaced, left_out })
     }
+
+    /// The broker at another address that is registered with this name and id.
+    pub(super) fn holder(&self, header: &RegisterBrokerRequestHeader<'_>) -> Option<(&str, &LiveBroker)> {
+        let addr = self.groups.get(header.broker_name)?.broker_addrs.get(&header.broker_id);
+        let addr = addr.filter(|addr| *addr != header.broker_addr)?;
+        // Of whichever cluster: routes tell groups apart by name alone.
+        let (_, live) =
+            self.live.iter().find(|(key, live)| key.addr == *addr && live.broker_name == header.broker_name)?;
+        Some((addr, live))
+    }
+
     /// Whether another broker holds the same id with a newer state: a master of an earlier epoch that has not noticed
     /// yet that it was replaced. Its registration is answered, and has no effect.
     fn is_superseded(&self, registration: &Registration<'_>) -> bool {
-        let header = &registration.header;
-        let holder = self.groups.get(header.broker_name).and_then(|group| group.broker_addrs.get(&header.broker_id));
-        let holder = holder.filter(|addr| *addr != header.broker_addr);
-        let live = holder.and_then(|addr| self.live.get(&BrokerKey::new(header.cluster_name, addr)));
-        live.is_some_and(|live| live.data_version.state_version > registration.topics.data_version.state_version)
+        let epoch = registration.topics.data_version.state_version;
+        self.holder(&registration.header).is_some_and(|(_, live)| live.data_version.state_version > epoch)
     }
 
     /// Whether the tables may grow by what is registered.
@@ -177,7 +201,10 @@ impl Routes {
         let broker_name = header.broker_name;
         let known_version = self.data_version(header.cluster_name, header.broker_addr);
         let is_changed = is_first || known_version != Some(topics.data_version);
-        if config.delete_topic_with_broker_registration && topics.topic_queue_mapping_info_map.is_empty() {
+        if config.delete_topic_with_broker_registration
+            && !registration.is_partial
+            && topics.topic_queue_mapping_info_map.is_empty()
+        {
             self.topics.retain(|topic, brokers| {
                 if !topics.topic_config_table.contains_key(topic) {
                     brokers.remove(broker_name);
@@ -218,21 +245,34 @@ pub(super) fn has_room<T>(table: &BTreeMap<String, BTreeMap<String, T>>, new: us
 }
 
 fn check_names(registration: &Registration<'_>) -> Result<(), RegisterRefused> {
-    let Registration { header, topics, filter_servers, .. } = registration;
-    let names =
-        [("brokerName", header.broker_name), ("brokerAddr", header.broker_addr), ("clusterName", header.cluster_name)];
+    let header = &registration.header;
+    let names = [("brokerName", header.broker_name), ("brokerAddr", header.broker_addr)];
     if let Some((field, _)) = names.iter().find(|(_, value)| value.is_empty()) {
         return Err(RegisterRefused::Nameless(field));
     }
-    let further = [("haServerAddr", header.ha_server_addr), ("zone", registration.zone_name.unwrap_or_default())];
-    let topics = topics.topic_config_table.keys().chain(topics.topic_queue_mapping_info_map.keys());
-    let mut all = (names.into_iter().chain(further))
-        .chain(topics.map(|topic| ("a topic", topic.as_str())))
-        .chain(filter_servers.iter().map(|server| ("a filter server", server.as_str())));
-    match all.find(|(_, value)| value.len() > NAME_BYTES_MAX) {
+    let further = [
+        ("clusterName", header.cluster_name),
+        ("haServerAddr", header.ha_server_addr),
+        ("zone", registration.zone_name.unwrap_or_default()),
+    ];
+    match names.into_iter().chain(further).find(|(_, value)| value.len() > NAME_BYTES_MAX) {
         Some((field, _)) => Err(RegisterRefused::TooLong(field)),
         None => Ok(()),
     }
+}
+
+/// Takes out topics and filter servers whose names are too long, so that the rest is registered; returns how many.
+fn drop_long_names(registration: &mut Registration<'_>) -> usize {
+    let mut count = 0;
+    let mut fits = |name: &str| {
+        let is_long = name.len() > NAME_BYTES_MAX;
+        count += usize::from(is_long);
+        !is_long
+    };
+    registration.topics.topic_config_table.retain(|topic, _| fits(topic));
+    registration.topics.topic_queue_mapping_info_map.retain(|topic, _| fits(topic));
+    registration.filter_servers.retain(|server| fits(server));
+    count
 }
 
 /// What the others of the group are told about a broker whose id is the smallest now. Alone, it is told itself.
@@ -253,6 +293,7 @@ fn live_broker(registration: &Registration<'_>) -> LiveBroker {
     LiveBroker {
         broker_name: header.broker_name.to_owned(),
         heard_ms: *now_ms,
+        probed_ms: None,
         timeout_ms: header.heartbeat_timeout_millis.filter(|timeout| *timeout > 0).unwrap_or(HEARTBEAT_TIMEOUT_MS),
         data_version: topics.data_version,
         connection: *connection,
@@ -312,11 +353,29 @@ mod tests {
     fn names_are_needed() {
         let refusal = Routes::default().register(broker("", 0, "a:0"), &config()).unwrap_err();
         assert_eq!(refusal.to_string(), "register broker failed: brokerName is empty");
-        let long = "x".repeat(256);
+        let long = "x".repeat(1025);
         let refusal = Routes::default().register(broker("a", 0, &long), &config()).unwrap_err();
-        assert_eq!(refusal.to_string(), "register broker failed: brokerAddr is longer than 255 bytes");
-        let topic = Registration { topics: topics(&[&long, "B"], 1), ..broker("a", 0, "a:0") };
-        assert_eq!(Routes::default().register(topic, &config()), Err(RegisterRefused::TooLong("a topic")));
+        assert_eq!(refusal.to_string(), "register broker failed: brokerAddr is longer than 1024 bytes");
+    }
+
+    #[test]
+    fn a_long_name_keeps_no_other_topic_from_its_route() {
+        let mut routes = Routes::default();
+        let (retry, long) = (format!("%RETRY%{}+{}", "g".repeat(255), "t".repeat(127)), "x".repeat(1025));
+        let topics = topics(&[&retry, &long, "B"], 1);
+        let registration = Registration { topics, filter_servers: vec![long.clone()], ..broker("a", 0, "a:0") };
+        assert_eq!(routes.register(registration, &config()).unwrap().left_out, 2);
+        assert_eq!([&*retry, &*long, "B"].map(|topic| perm(&routes, topic, "a")), [6, -1, 6]);
+    }
+
+    #[test]
+    fn a_broker_whose_new_topics_find_no_room_does_not_expire() {
+        let mut routes = one_master();
+        let config = NamesrvConfig { topics_max: 2, ..config() };
+        let more = Registration { topics: topics(&["A", "B", "X"], 2), now_ms: 100_000, ..broker("a", 0, "a:0") };
+        routes.register(more, &config).unwrap_err();
+        routes.expire(200_000, &config);
+        assert_eq!(perm(&routes, "A", "a"), 6);
     }
 
     #[test]
@@ -415,7 +474,11 @@ mod tests {
         assert_eq!(addrs(&routes, "a"), [(0, "new:0".to_owned())]);
         assert_eq!(routes.data_version("C", "old:0"), None);
         routes.register(of_epoch("third:0", 2), &config()).unwrap();
-        assert_eq!(addrs(&routes, "a"), [(0, "third:0".to_owned())], "an equal epoch takes over");
+        assert_eq!(
+            addrs(&routes, "a"),
+            [(0, "third:0".to_owned())],
+            "an equal epoch on the same connection takes over"
+        );
     }
 
     #[test]

@@ -33,6 +33,7 @@ impl Routes {
         let mut offline = Vec::new();
         for Departure { key, broker_name } in departures {
             self.live.remove(key);
+            self.duplicates.remove(key);
             let Some(group) = self.groups.get_mut(broker_name) else { continue };
             let min_before = min_id(group);
             group.broker_addrs.retain(|_, addr| *addr != key.addr);
@@ -98,6 +99,7 @@ impl Routes {
         connection: ConnectionId,
         config: &NamesrvConfig,
     ) -> Vec<MinBrokerIdChanged> {
+        self.duplicates.retain(|_, duplicate| duplicate.connection != connection);
         let of_connection = self.live.iter().filter(|(_, live)| live.connection == connection);
         let departures: Vec<Departure> = of_connection
             .map(|(key, live)| Departure { key: key.clone(), broker_name: live.broker_name.clone() })
@@ -107,6 +109,7 @@ impl Routes {
 
     /// Removes every broker that was last heard of longer ago than it said.
     pub(crate) fn expire(&mut self, now_ms: i64, config: &NamesrvConfig) -> Expired {
+        self.duplicates.retain(|_, duplicate| now_ms <= duplicate.expires_ms);
         let mut departures = Vec::new();
         let mut connections = Vec::new();
         for (key, live) in &self.live {

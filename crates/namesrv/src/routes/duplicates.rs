@@ -1,0 +1,169 @@
+//! Two masters of one broker name: the first stays while it lives, because its messages would be out of reach otherwise.
+//!
+//! A master that came back on another machine looks like a second one while its old connection has not ended. So the
+//! registered master is probed on its connection, and loses its place when it does not answer.
+
+use std::collections::HashSet;
+
+use raptormq_config::NamesrvConfig;
+
+use super::register::HEARTBEAT_TIMEOUT_MS;
+use super::{BrokerKey, ConnectionId, MASTER_ID, RegisterRefused, Registration, Routes};
+
+/// How long a master may leave a probe unanswered: the default of `brokerNotActiveTimeoutMillis`.
+const PROBE_TIMEOUT_MS: i64 = 10_000;
+
+/// Most refused masters that one answer names.
+const SHOWN_MAX: usize = 16;
+
+/// A master that was refused.
+#[derive(Debug)]
+pub(super) struct Duplicate {
+    broker_name: String,
+    /// The master that is registered.
+    master_addr: String,
+    pub(super) connection: ConnectionId,
+    /// When it is forgotten, unless it tries again.
+    pub(super) expires_ms: i64,
+}
+
+impl Duplicate {
+    fn describe(&self, key: &BrokerKey) -> String {
+        let Duplicate { broker_name, master_addr, .. } = self;
+        format!(
+            "{broker_name} has two masters: {master_addr} is registered, and {} is refused while that one lives; give one \
+             of them another brokerName, or brokerRole=SLAVE and a brokerId above 0",
+            key.addr
+        )
+    }
+}
+
+impl Routes {
+    /// Refuses a master whose group has another one, and remembers it.
+    pub(super) fn check_only_master(
+        &mut self,
+        key: &BrokerKey,
+        registration: &Registration<'_>,
+        config: &NamesrvConfig,
+    ) -> Result<(), RegisterRefused> {
+        let before = self.duplicates.remove(key);
+        let Some(master_addr) = self.master_that_stays(key, registration).map(str::to_owned) else { return Ok(()) };
+        let duplicate = Duplicate {
+            broker_name: registration.header.broker_name.to_owned(),
+            master_addr: master_addr.clone(),
+            connection: registration.connection,
+            expires_ms: registration.now_ms.saturating_add(HEARTBEAT_TIMEOUT_MS),
+        };
+        let description = duplicate.describe(key);
+        if self.duplicates.len() < config.brokers_max as usize {
+            self.duplicates.insert(key.clone(), duplicate);
+        }
+        let is_repeated = before.is_some_and(|before| before.master_addr == master_addr);
+        Err(RegisterRefused::SecondMaster { description, master_addr, is_repeated })
+    }
+
+    /// The address of the master that this registration must not replace.
+    fn master_that_stays(&self, key: &BrokerKey, registration: &Registration<'_>) -> Option<&str> {
+        let Registration { header, topics, connection, now_ms, .. } = registration;
+        let (addr, master) = self.holder(header).filter(|_| header.broker_id == MASTER_ID)?;
+        let has_changed_address = master.connection == *connection;
+        let has_higher_epoch = topics.data_version.state_version > master.data_version.state_version;
+        // A slave that becomes master without a restart was elected; DLedger names no epoch.
+        let is_elected = self.live.get(key).is_some_and(|live| live.connection == *connection)
+            && self.groups.get(header.broker_name)?.broker_addrs.values().any(|addr| *addr == key.addr);
+        let is_silent = master.probed_ms.is_some_and(|probed_ms| now_ms.saturating_sub(probed_ms) >= PROBE_TIMEOUT_MS);
+        (!(has_changed_address || has_higher_epoch || is_elected || is_silent)).then_some(addr)
+    }
+
+    /// The masters to probe now: another one wants their place, and they owe no answer yet. An answer is a
+    /// [`heartbeat`](Routes::heartbeat).
+    pub(crate) fn begin_probes(&mut self, now_ms: i64) -> Vec<(BrokerKey, ConnectionId)> {
+        let wanted: HashSet<&str> = self.duplicates.values().map(|duplicate| &*duplicate.master_addr).collect();
+        let mut probes = Vec::new();
+        for (key, live) in &mut self.live {
+            if live.probed_ms.is_none() && wanted.contains(&*key.addr) {
+                live.probed_ms = Some(now_ms);
+                probes.push((key.clone(), live.connection));
+            }
+        }
+        probes
+    }
+
+    /// A sentence for each master that is refused because of one that is still registered.
+    pub(crate) fn duplicate_masters(&self) -> Vec<String> {
+        let current = self.duplicates.iter().filter(|(_, duplicate)| {
+            let group = self.groups.get(&duplicate.broker_name);
+            group.and_then(|group| group.broker_addrs.get(&MASTER_ID)) == Some(&duplicate.master_addr)
+        });
+        current.take(SHOWN_MAX).map(|(key, duplicate)| duplicate.describe(key)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{broker, config, one_master, perm, topics};
+    use super::*;
+
+    fn second(now_ms: i64) -> Registration<'static> {
+        Registration { topics: topics(&["A", "X"], 1), connection: 2, now_ms, ..broker("a", 0, "second:0") }
+    }
+
+    fn master(routes: &Routes) -> &str {
+        &routes.groups["a"].broker_addrs[&MASTER_ID]
+    }
+
+    #[test]
+    fn a_second_master_of_any_cluster_is_refused_until_the_first_is_gone() {
+        for cluster_name in ["C", "other"] {
+            let mut routes = one_master();
+            let mut registration = second(0);
+            registration.header.cluster_name = cluster_name;
+            let refusal = routes.register(registration, &config()).unwrap_err().to_string();
+            assert!(refusal.contains("a:0 is registered, and second:0 is refused"), "{refusal}");
+            assert_eq!((master(&routes), perm(&routes, "X", "a"), routes.duplicate_masters().len()), ("a:0", -1, 1));
+            routes.connection_closed(1, &config());
+            routes.register(second(0), &config()).unwrap();
+            assert_eq!((master(&routes), routes.duplicate_masters().len()), ("second:0", 0));
+        }
+    }
+
+    #[test]
+    fn a_second_master_that_is_gone_or_silent_is_forgotten() {
+        let mut routes = one_master();
+        routes.register(second(0), &config()).unwrap_err();
+        routes.connection_closed(2, &config());
+        assert!(routes.duplicates.is_empty());
+        routes.register(second(0), &config()).unwrap_err();
+        routes.expire(HEARTBEAT_TIMEOUT_MS + 1, &config());
+        assert!(routes.duplicates.is_empty());
+    }
+
+    #[test]
+    fn a_changed_address_a_higher_epoch_and_an_elected_slave_pass() {
+        let mut of_higher_epoch = second(0);
+        of_higher_epoch.topics.data_version.state_version = 1;
+        let elected = Registration { connection: 3, ..second(0) };
+        for registration in [Registration { connection: 1, ..second(0) }, of_higher_epoch, elected] {
+            let mut routes = one_master();
+            routes.register(Registration { connection: 3, ..broker("a", 1, "second:0") }, &config()).unwrap();
+            routes.register(second(0), &config()).expect_err("the slave was restarted with a master's role");
+            assert_eq!(routes.register(registration, &config()).unwrap().replaced.as_deref(), Some("a:0"));
+            assert_eq!(master(&routes), "second:0");
+        }
+    }
+
+    #[test]
+    fn a_master_keeps_its_place_as_long_as_it_answers_probes() {
+        let mut routes = one_master();
+        assert_eq!(routes.begin_probes(0), []);
+        routes.register(second(0), &config()).unwrap_err();
+        assert_eq!(routes.begin_probes(0), [(BrokerKey::new("C", "a:0"), 1)]);
+        routes.heartbeat("C", "a:0", 1);
+        routes.register(second(20_000), &config()).unwrap_err();
+        assert_eq!((routes.begin_probes(20_000).len(), routes.begin_probes(25_000).len()), (1, 0));
+        routes.register(second(29_999), &config()).unwrap_err();
+        routes.register(second(30_000), &config()).unwrap();
+        routes.connection_closed(1, &config());
+        assert_eq!(master(&routes), "second:0");
+    }
+}
