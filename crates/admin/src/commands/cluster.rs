@@ -32,6 +32,9 @@ async fn list(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
             true => print_totals(session, &rows).await?,
             false => print_load(session, &rows).await?,
         }
+        for warning in session.admin.cluster_warnings().await? {
+            session.report(&format!("warning: {warning}"));
+        }
         if let Some(unknown) = wanted.filter(|wanted| !info.cluster_addr_table.contains_key(*wanted)) {
             session.complain(&targets::no_such_cluster(unknown));
         }

@@ -181,6 +181,16 @@ async fn groups_brokers_and_name_servers_are_administrated() {
 }
 
 #[tokio::test]
+async fn cluster_list_names_both_masters_of_one_name() {
+    let cluster = Cluster::start().await.unwrap();
+    assert_eq!(call(&cluster, "clusterList").await.errors, "");
+    let second = Cluster::builder().set("namesrvAddr", cluster.namesrv_addr()).start().await.unwrap();
+    let Outcome { status, out, errors } = call(&cluster, "clusterList").await;
+    assert!(status == 0 && out.contains(cluster.broker_addr()) && !out.contains(second.broker_addr()), "{out}");
+    assert!(errors.contains(cluster.broker_addr()) && errors.contains(second.broker_addr()), "{errors}");
+}
+
+#[tokio::test]
 async fn a_slave_is_not_given_topics_and_groups_of_its_own() {
     let cluster = Cluster::start().await.unwrap();
     ok(&cluster, "updateTopic -c DefaultCluster -t Orders -r 1 -w 1").await;

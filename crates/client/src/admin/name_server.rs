@@ -32,6 +32,18 @@ impl Admin {
         self.client.name_servers().cluster(self.client.remoting()).await
     }
 
+    /// What the name server finds wrong with the clusters, a sentence each: two masters of one broker name. RocketMQ's name
+    /// servers say nothing.
+    pub async fn cluster_warnings(&self) -> Result<Vec<String>> {
+        let request = Request::new(RequestCode::GET_BROKER_CLUSTER_INFO);
+        let servers = self.client.name_servers();
+        let response = servers.call(self.client.remoting(), request).await?;
+        if !response.is_success() {
+            return Err(Error::refused(response.code.0, response.remark.as_deref(), &servers.answering()));
+        }
+        Ok(response.remark.unwrap_or_default().lines().map(str::to_owned).collect())
+    }
+
     /// The names of all topics.
     #[doc(alias = "fetchAllTopicList")]
     pub async fn topics(&self) -> Result<Vec<String>> {
