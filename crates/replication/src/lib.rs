@@ -23,6 +23,8 @@ mod slaves;
 mod wire;
 
 use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
 
 use raptormq_store::{Arrival, Store};
 
@@ -52,4 +54,9 @@ pub trait Host: Send + Sync + 'static {
     /// Whether the master's log has the same past as this one; if not, what is different. Asked before each connection
     /// to this address.
     fn same_past(&self, ha_address: &str) -> impl Future<Output = Result<(), String>> + Send;
+
+    /// The addresses of a master's `host:port`, in the order in which they are tried.
+    fn resolve(&self, ha_address: &str) -> impl Future<Output = io::Result<Vec<SocketAddr>>> + Send {
+        async move { Ok(tokio::net::lookup_host(ha_address).await?.collect()) }
+    }
 }

@@ -88,6 +88,8 @@ async fn accept<H: Host>(door: Arc<Door<H>>, listener: TcpListener) {
         while connections.try_join_next().is_some() {}
         match listener.accept().await {
             Ok((stream, address)) => {
+                // A peer of IPv4 comes to a socket of IPv6 as `::ffff:1.2.3.4`.
+                let address = SocketAddr::new(address.ip().to_canonical(), address.port());
                 if !door.has_room(address).await {
                     continue;
                 }

@@ -23,6 +23,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const REST: Duration = Duration::from_secs(5);
 /// The first rest; each further one is twice as long, up to [`REST`].
 const REST_MIN: Duration = Duration::from_millis(250);
+/// Longest rest while the master cannot be reached: a SYNC_MASTER that is back waits for its slave.
+const REST_UNREACHED: Duration = Duration::from_secs(1);
 /// Bytes that are read at once.
 const READ_BYTES: usize = 1 << 20;
 
@@ -153,6 +155,8 @@ pub async fn follow<H: Host>(host: Arc<H>) {
         }
         if has_grown {
             rest = REST_MIN;
+        } else if matches!(end, End::Connect(_) | End::Silent(_)) {
+            rest = rest.min(REST_UNREACHED);
         }
         said = text;
         if !matches!(end, End::Moved) {
@@ -167,7 +171,8 @@ async fn follow_one<H: Host>(host: &Arc<H>, master: &str) -> End {
     if let Err(reason) = host.same_past(master).await {
         return End::OtherPast(reason);
     }
-    let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(master)).await;
+    let connecting = async { TcpStream::connect(host.resolve(master).await?.as_slice()).await };
+    let connected = timeout(CONNECT_TIMEOUT, connecting).await;
     let mut stream = match connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
         Ok(stream) => stream,
         Err(error) => return End::Connect(error),

@@ -3,123 +3,18 @@
 
 #![allow(clippy::unwrap_used, reason = "these are tests")]
 
+mod support;
+
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raptormq_replication::{Following, Host, Options, Slaves, follow, listen, serve};
-use raptormq_store::disk::real::RealDisk;
-use raptormq_store::{Arrival, NewMessage, Store, StoreOptions, SystemClock};
-use tempfile::TempDir;
+use raptormq_replication::{Options, follow, listen, serve};
+use raptormq_store::Store;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-const PATIENCE: Duration = Duration::from_secs(30);
-
-struct Node {
-    store: Store,
-    slaves: Slaves,
-    following: Following,
-    other_past: Option<String>,
-    _folder: TempDir,
-}
-
-impl Host for Node {
-    fn store(&self) -> &Store {
-        &self.store
-    }
-
-    fn slaves(&self) -> &Slaves {
-        &self.slaves
-    }
-
-    fn following(&self) -> &Following {
-        &self.following
-    }
-
-    fn now_ms(&self) -> i64 {
-        1
-    }
-
-    fn arrived(&self, _arrivals: &[Arrival<'_>]) {}
-
-    async fn same_past(&self, _ha_address: &str) -> Result<(), String> {
-        self.other_past.clone().map_or(Ok(()), Err)
-    }
-}
-
-fn open(folder: &Path) -> Store {
-    let options = StoreOptions {
-        segment_bytes: 64 << 10,
-        queue_file_bytes: 6000,
-        index_slots: 100,
-        index_entries: 400,
-        ..StoreOptions::new(folder)
-    };
-    Store::open(options, Arc::new(RealDisk), Arc::new(SystemClock)).unwrap()
-}
-
-fn node(master: Option<SocketAddr>, change: impl FnOnce(&mut Options)) -> Node {
-    let folder = tempfile::tempdir().unwrap();
-    let mut options = Options {
-        heartbeat_interval: Duration::from_millis(50),
-        housekeeping_interval: Duration::from_secs(1),
-        frame_bytes: 2000,
-        bytes_per_second_max: None,
-        gap_max: 1 << 20,
-        connections_max: 4,
-        shared_secret: String::new(),
-        is_sync_flush: false,
-        sends_wait: false,
-    };
-    change(&mut options);
-    Node {
-        store: open(folder.path()),
-        slaves: Slaves::new(options),
-        following: Following::new(master.map(|address| address.to_string())),
-        other_past: None,
-        _folder: folder,
-    }
-}
-
-fn put(store: &Store, count: usize, body_len: usize) {
-    let queue = store.queue_or_create("T", 0).unwrap();
-    let mut staging = store.staging();
-    for number in 0..count {
-        let message = NewMessage {
-            flag: number as i32,
-            sys_flag: 0,
-            born_timestamp_ms: 1,
-            born_host: "127.0.0.1:1".parse().unwrap(),
-            store_host: "127.0.0.1:2".parse().unwrap(),
-            reconsume_times: 0,
-            prepared_transaction_offset: 0,
-            body: &vec![number as u8; body_len],
-            properties: &[],
-        };
-        staging.put(&queue, &message).unwrap();
-        store.append(&mut staging);
-        staging.clear();
-    }
-}
-
-/// Serves slaves; returns where.
-fn start_serving(master: &Arc<Node>) -> SocketAddr {
-    let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
-    let address = listener.local_addr().unwrap();
-    tokio::spawn(serve(master.clone(), vec![listener]));
-    address
-}
-
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let looking = async {
-        while !is_so() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, looking).await.unwrap_or_else(|_| panic!("not in time: {what}"));
-}
+use crate::support::*;
 
 fn assert_same(master: &Store, slave: &Store) {
     let mut at = slave.log_min_offset();
@@ -184,7 +79,10 @@ async fn a_slave_that_is_ahead_or_has_another_past_keeps_what_it_has() {
 
 #[tokio::test]
 async fn strangers_at_the_port_are_bounded_and_disturb_nobody() {
-    let master = Arc::new(node(None, |options| options.connections_max = 3));
+    let master = Arc::new(node(None, |options| {
+        options.connections_max = 3;
+        options.housekeeping_interval = Duration::from_secs(1);
+    }));
     put(&master.store, 10, 500);
     let address = start_serving(&master);
     let slave = Arc::new(node(Some(address), |_| ()));
@@ -267,60 +165,12 @@ async fn who_says_that_it_is_there_and_never_reads_is_closed() {
     }
     let end = master.store.log_max_offset();
     until("the slave has everything", || slave.store.log_max_offset() == end).await;
-    assert_eq!(master.slaves.status(end).len(), 1);
-}
-
-/// Memory of this process that is nobody's file, in KiB.
-fn own_memory_kib() -> usize {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap();
-    let line = status.lines().find(|line| line.starts_with("RssAnon")).unwrap();
-    line.split_whitespace().nth(1).unwrap().parse().unwrap()
-}
-
-#[tokio::test]
-async fn slow_slaves_cost_no_memory() {
-    let count = 16;
-    let master = Arc::new(node(None, |options| {
-        options.connections_max = count;
-        options.housekeeping_interval = Duration::from_secs(600);
-    }));
-    put(&master.store, 1, 100);
-    let address = start_serving(&master);
-    let mut slow = Vec::new();
-    for _ in 0..count {
-        let mut stream = TcpStream::connect(address).await.unwrap();
-        stream.write_all(&0_i64.to_be_bytes()).await.unwrap();
-        slow.push(stream);
-    }
-    until("all are served", || master.slaves.status(0).len() == count).await;
-    let before = own_memory_kib();
-    put(&master.store, 320, 50_000);
-    let end = master.store.log_max_offset();
-    assert!(end > 16_000_000);
-    until("they are sent what goes into their sockets", || {
-        master.slaves.status(end).iter().all(|slave| slave.sent > 1000)
-    })
-    .await;
-    let after = own_memory_kib();
-    // For each of them the log would be 16 MiB, 256 together.
-    assert!(after < before + (32 << 10), "{before} KiB before, {after} after");
-    // And one that reads after all gets everything.
-    let mut stream = slow.swap_remove(0);
-    let mut buffer = vec![0; 1 << 20];
-    let mut left = usize::try_from(end).unwrap();
-    while left > 0 {
-        let read = tokio::time::timeout(PATIENCE, stream.read(&mut buffer)).await.unwrap().unwrap();
-        assert!(read > 0);
-        left = left.saturating_sub(read);
-    }
+    until("only the slave is left", || master.slaves.status(end).len() == 1).await;
 }
 
 #[tokio::test]
 async fn those_that_say_nothing_keep_no_slave_out() {
-    let master = Arc::new(node(None, |options| {
-        options.connections_max = 3;
-        options.housekeeping_interval = PATIENCE;
-    }));
+    let master = Arc::new(node(None, |options| options.connections_max = 3));
     put(&master.store, 10, 500);
     let address = start_serving(&master);
     let mut silent = Vec::new();
@@ -441,7 +291,7 @@ async fn a_slave_takes_nothing_of_frames_that_make_no_sense() {
         put(&slave.store, count, 100);
         let end = slave.store.log_max_offset();
         let following = tokio::spawn(follow(slave.clone()));
-        let (mut stream, _) = listener.accept().await.unwrap();
+        let (mut stream, _) = tokio::time::timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
         let mut report = [0; 8];
         stream.read_exact(&mut report).await.unwrap();
         // It may close while this is written; a record that is not whole yet it waits for.
@@ -466,4 +316,14 @@ async fn an_empty_slave_begins_at_the_last_file_and_a_flow_limit_holds() {
     until("it has the last file", || slave.store.log_max_offset() == master.store.log_max_offset()).await;
     assert_eq!(slave.store.log_min_offset(), start);
     assert_same(&master.store, &slave.store);
+}
+
+#[tokio::test]
+async fn a_slave_whose_master_is_silent_connects_again() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let slave = node(listener.local_addr().ok(), |options| options.housekeeping_interval = Duration::from_millis(100));
+    tokio::spawn(follow(Arc::new(slave)));
+    let accept = async || tokio::time::timeout(PATIENCE, listener.accept()).await.unwrap().unwrap().0;
+    let _silent = accept().await;
+    assert_eq!(accept().await.read_i64().await.unwrap(), 0);
 }
