@@ -217,7 +217,7 @@ fn listen_for_slaves(places: &[IpAddr], mut port: u16) -> Result<Vec<std::net::T
     for ip in places {
         let address = SocketAddr::new(*ip, port);
         let refused = |source| raptormq_remoting::StartError::Listen { address, key: "haListenPort", source };
-        let listener = raptormq_replication::listen(address).map_err(refused)?;
+        let listener = raptormq_remoting::listen(address).map_err(refused)?;
         port = listener.local_addr().map_err(refused)?.port();
         listeners.push(listener);
     }

@@ -1,4 +1,5 @@
-//! Name servers from an address server: asked at the start and then again and again, while the settings name none.
+//! Name servers from an address server: asked at the start and then again and again, while the settings name none. Or from
+//! [DNS](super::dns), in the same way.
 //!
 //! Java: `BrokerController.initializeScheduledTasks`, `out/BrokerOuterAPI.java` fetchNameServerAddr.
 
@@ -10,20 +11,30 @@ use raptormq_remoting::ask_address_server;
 use tokio::sync::watch;
 
 use crate::broker::Broker;
+use crate::cluster::dns::Lookup;
 use crate::cluster::registration::NameServers;
 
-/// An address server, and how often it is asked.
+/// Who names the name servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct AddressServer {
-    url: String,
-    interval: Duration,
+pub(crate) enum Source {
+    AddressServer { url: String, interval: Duration },
+    Dns(Lookup),
 }
 
-impl AddressServer {
-    /// That of the settings; none when they name the name servers.
-    pub(crate) fn of(settings: &BrokerSettings) -> Option<AddressServer> {
+impl Source {
+    /// That of the settings; none when they name the name servers themselves.
+    pub(crate) fn of(settings: &BrokerSettings) -> Option<Source> {
         let interval = Duration::from_millis(settings.broker.fetch_namesrv_addr_interval);
-        settings.address_server().map(|url| AddressServer { url, interval })
+        let server = settings.address_server().map(|url| Source::AddressServer { url, interval });
+        server.or_else(|| Lookup::of(&settings.broker).map(Source::Dns))
+    }
+
+    async fn follow(&self, broker: &Broker) {
+        let take = |names| broker.outer.take_names(self, names);
+        match self {
+            Source::AddressServer { url, interval } => ask(broker, url, *interval, take).await,
+            Source::Dns(lookup) => lookup.run(take).await,
+        }
     }
 }
 
@@ -31,37 +42,37 @@ impl AddressServer {
 pub(crate) async fn run(broker: Arc<Broker>) {
     let mut known = broker.outer.name_servers();
     loop {
-        let server = match known.wait_for(|known| known.address_server.is_some()).await {
-            Ok(known) => known.address_server.clone(),
+        let source = match known.wait_for(|known| known.source.is_some()).await {
+            Ok(known) => known.source.clone(),
             // The broker is gone.
             Err(_) => return,
         };
-        let Some(server) = server else { continue };
+        let Some(source) = source else { continue };
         tokio::select! {
-            () = ask(&broker, &server) => {}
+            () = source.follow(&broker) => {}
             // What the other one answers counts no more.
-            () = replaced(&mut known, &server) => {}
+            () = replaced(&mut known, &source) => {}
         }
     }
 }
 
-/// Waits until another address server is to be asked, or none.
-async fn replaced(known: &mut watch::Receiver<NameServers>, server: &AddressServer) {
+/// Waits until another source is to be asked, or none.
+async fn replaced(known: &mut watch::Receiver<NameServers>, source: &Source) {
     // An error would be a broker that is gone, which ends this as well.
-    let _ = known.wait_for(|known| known.address_server.as_ref() != Some(server)).await;
+    let _ = known.wait_for(|known| known.source.as_ref() != Some(source)).await;
 }
 
-/// Asks again and again. While no list comes, the last one counts.
-async fn ask(broker: &Broker, server: &AddressServer) {
+/// Asks again and again; `take` says whether a list is new. While none comes, the last one counts.
+async fn ask(broker: &Broker, url: &str, interval: Duration, take: impl Fn(Vec<String>) -> bool) {
     let mut is_failing = false;
     loop {
-        match ask_address_server(&server.url).await {
+        match ask_address_server(url).await {
             Ok(names) => {
                 let list = names.join(";");
-                if broker.outer.take_names(server, names) {
-                    tracing::info!(url = server.url, list, "the address server names other name servers");
+                if take(names) {
+                    tracing::info!(url, list, "the address server names other name servers");
                 } else if is_failing {
-                    tracing::info!(url = server.url, "the address server answers again");
+                    tracing::info!(url, "the address server answers again");
                 }
                 is_failing = false;
             }
@@ -74,6 +85,6 @@ async fn ask(broker: &Broker, server: &AddressServer) {
                 is_failing = true;
             }
         }
-        tokio::time::sleep(server.interval).await;
+        tokio::time::sleep(interval).await;
     }
 }

@@ -2,7 +2,7 @@
 //! rules by which a synchronous master's sends wait for slaves. Java: `store/ha/DefaultHAService.java`,
 //! `store/CommitLog.java` (`handleDiskFlushAndHA`).
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +14,12 @@ use raptormq_protocol::header::ViewMessageRequestHeader;
 use raptormq_protocol::json;
 use raptormq_remoting::{Client, Request};
 use raptormq_replication::{self as replication, Following, Host, Options, Slaves};
-use raptormq_store::{Arrival, Store};
+use raptormq_store::{Arrival, ReadError, Store};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::broker::Broker;
+use crate::cluster::registration::RECONNECT_PAUSE;
 use crate::cluster::{escape, slave};
 use crate::consume::hold;
 use crate::request::failure::Failure;
@@ -26,6 +27,8 @@ use crate::start::{StartError, parse_address};
 
 /// How long the master may take to show a record of its log.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+/// Between two attempts to read from a disk that fails.
+const READ_PAUSE: Duration = Duration::from_secs(5);
 
 /// What `haMasterAddress` has at least when it is meant to be one. Java: `BrokerController.HA_ADDRESS_MIN_LENGTH`.
 const ADDRESS_LEN_MIN: usize = 6;
@@ -156,7 +159,7 @@ pub(crate) fn options(settings: &BrokerSettings) -> Options {
 pub(crate) fn places(settings: &BrokerSettings, bind_ip: IpAddr) -> Result<Vec<IpAddr>, StartError> {
     let wanted = settings.store.ha_bind_address.trim();
     if !wanted.is_empty() {
-        return Ok(vec![parse_address("haBindAddress", wanted)?]);
+        return Ok(vec![parse_address("haBindAddress", wanted.trim_start_matches('[').trim_end_matches(']'))?]);
     }
     let told = settings.broker.broker_ip2.trim().trim_start_matches('[').trim_end_matches(']');
     // Only addresses of this machine can be listened on.
@@ -167,7 +170,7 @@ pub(crate) fn places(settings: &BrokerSettings, bind_ip: IpAddr) -> Result<Vec<I
         IpAddr::V4(_) => IpAddr::from(Ipv4Addr::LOCALHOST),
         IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
     };
-    Ok([own, loopback].into_iter().take(if own == loopback { 1 } else { 2 }).collect())
+    Ok([own, loopback].into_iter().take(if own == loopback || !is_own(&loopback) { 1 } else { 2 }).collect())
 }
 
 /// Whether the settings name the master.
@@ -208,49 +211,66 @@ impl Host for Replica {
         hold::wake_for(&self.broker, arrivals.iter().copied(), log_end);
     }
 
-    /// Compares the last record here with what the master has there: it says when and where the message came from, so two
-    /// logs that agree in it agree in everything before.
     async fn same_past(&self, _ha_address: &str) -> Result<(), String> {
-        let store = &self.broker.store;
-        let Some(log_offset) = store.last_record_offset() else { return Ok(()) };
-        let (Some(master), Some(own)) = (self.broker.outer.log_master_addr(), store.record_at(log_offset)) else {
-            return Ok(());
-        };
-        let header = ViewMessageRequestHeader { topic: None, offset: log_offset };
-        let request = Request::new(RequestCode::VIEW_MESSAGE_BY_ID).header(&header);
-        match self.client.call(&master, request, ASK_TIMEOUT).await {
-            Ok(theirs) if theirs.is_success() && theirs.body != own => {
-                Err(format!("at log offset {log_offset} it has another message than this slave"))
-            }
-            Ok(theirs) if theirs.code == ResponseCode::SYSTEM_ERROR => {
-                self.lacks(&master, log_offset..log_offset + own.len() as i64).await
-            }
-            // It is busy, or of a kind that does not answer.
-            Ok(_) | Err(_) => Ok(()),
-        }
+        same_past(&self.broker, &self.client).await
+    }
+
+    async fn resolve(&self, ha_address: &str) -> std::io::Result<Vec<SocketAddr>> {
+        raptormq_remoting::resolve(ha_address).await
     }
 }
 
-impl Replica {
-    /// Why a master has no message where this slave has its last one. That is no other past only if the master has deleted
-    /// what was there.
-    async fn lacks(&self, master: &str, own: Range<i64>) -> Result<(), String> {
-        let request = Request::new(RequestCode::GET_BROKER_RUNTIME_INFO);
-        let Ok(answer) = self.client.call(master, request, ASK_TIMEOUT).await else { return Ok(()) };
-        let Ok(info) = json::from_slice::<KVTable>(&answer.body) else { return Ok(()) };
-        let value = |key| info.table.get(key).and_then(|value: &String| value.parse::<i64>().ok());
-        let (Some(min), Some(max)) = (value("commitLogMinOffset"), value("commitLogMaxOffset")) else { return Ok(()) };
-        if own.end > max {
-            return Err(format!(
-                "it ends at log offset {max}, and this slave's at {}: it may have lost messages",
-                own.end
-            ));
+/// Compares the last record here with what the master has there: it says when and where the message came from, so two
+/// logs that agree in it agree in everything before.
+pub(super) async fn same_past(broker: &Broker, client: &Client) -> Result<(), String> {
+    let store = &broker.store;
+    let Some(log_offset) = store.last_record_offset() else { return Ok(()) };
+    let Some(master) = broker.outer.log_master_addr() else { return Ok(()) };
+    let own = loop {
+        match store.record(log_offset) {
+            Ok(own) => break own,
+            Err(ReadError::Io(error)) => {
+                tracing::warn!(log_offset, %error, "the last message cannot be read to compare it with the master's; trying on");
+                tokio::time::sleep(READ_PAUSE).await;
+            }
+            Err(ReadError::NotThere(_) | ReadError::Damaged { .. }) => return Ok(()),
         }
-        if own.start >= min {
-            return Err(format!("at log offset {} it has no message, and this slave has", own.start));
-        }
-        Ok(())
+    };
+    let header = ViewMessageRequestHeader { topic: None, offset: log_offset };
+    let request = Request::new(RequestCode::VIEW_MESSAGE_BY_ID).header(&header);
+    let mut answer = client.call(&master, request.clone(), ASK_TIMEOUT).await;
+    if answer.is_err() {
+        // The connection had died silently, or the master has only just come: a new connection may reach it.
+        tokio::time::sleep(RECONNECT_PAUSE).await;
+        answer = client.call(&master, request, ASK_TIMEOUT).await;
     }
+    match answer {
+        Ok(theirs) if theirs.is_success() && theirs.body != own => {
+            Err(format!("at log offset {log_offset} it has another message than this slave"))
+        }
+        Ok(theirs) if theirs.code == ResponseCode::SYSTEM_ERROR => {
+            lacks(client, &master, log_offset..log_offset + own.len() as i64).await
+        }
+        // It is busy, or of a kind that does not answer.
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// Why a master has no message where this slave has its last one. That is no other past only if the master has deleted
+/// what was there.
+async fn lacks(client: &Client, master: &str, own: Range<i64>) -> Result<(), String> {
+    let request = Request::new(RequestCode::GET_BROKER_RUNTIME_INFO);
+    let Ok(answer) = client.call(master, request, ASK_TIMEOUT).await else { return Ok(()) };
+    let Ok(info) = json::from_slice::<KVTable>(&answer.body) else { return Ok(()) };
+    let value = |key| info.table.get(key).and_then(|value: &String| value.parse::<i64>().ok());
+    let (Some(min), Some(max)) = (value("commitLogMinOffset"), value("commitLogMaxOffset")) else { return Ok(()) };
+    if own.end > max {
+        return Err(format!("it ends at log offset {max}, and this slave's at {}: it may have lost messages", own.end));
+    }
+    if own.start >= min {
+        return Err(format!("at log offset {} it has no message, and this slave has", own.start));
+    }
+    Ok(())
 }
 
 /// The thread: serves slaves, and follows the master if this is a slave, until `stop`.

@@ -19,7 +19,7 @@ use raptormq_protocol::header::{
     BrokerHeartbeatRequestHeader, ExchangeHAInfoRequestHeader, ExchangeHAInfoResponseHeader,
     GetBrokerMemberGroupRequestHeader,
 };
-use raptormq_protocol::json;
+use raptormq_protocol::route::ClusterInfo;
 use raptormq_remoting::{Client, Request};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -28,7 +28,7 @@ use crate::broker::Broker;
 use crate::cluster::slave;
 
 /// Broker id of a master.
-const MASTER_ID: i64 = 0;
+pub(super) const MASTER_ID: i64 = 0;
 /// How long a name server or another broker has to answer. Java: `BrokerOuterAPI.java`.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a master waits for a slave to connect. Java: `HAConnectionStateNotificationService`.
@@ -219,26 +219,45 @@ async fn ask(broker: &Arc<Broker>, client: &Client) {
 
 /// The group, as the first name server says that answers.
 async fn members_of(broker: &Broker, client: &Client) -> Result<BrokerMemberGroup, String> {
-    let request = {
-        let identity = &broker.settings().broker;
-        Request::new(RequestCode::GET_BROKER_MEMBER_GROUP).header(&GetBrokerMemberGroupRequestHeader {
-            cluster_name: &identity.broker_cluster_name,
-            broker_name: &identity.broker_name,
-        })
-    };
     let mut problem = "no name server is set".to_owned();
     for name in broker.outer.names() {
-        match client.call(&name, request.clone(), TIMEOUT).await {
-            Ok(response) if response.is_success() => {
-                let body: GetBrokerMemberGroupResponseBody =
-                    json::from_slice(&response.body).map_err(|error| format!("{name}: {error}"))?;
-                return Ok(body.broker_member_group.unwrap_or_default());
-            }
-            Ok(response) => problem = format!("{name}: {}", response.remark.unwrap_or_default()),
-            Err(error) => problem = error.to_string(),
+        match members_at(broker, client, &name, TIMEOUT).await {
+            Ok(group) => return Ok(group),
+            Err(reason) => problem = format!("{name}: {reason}"),
         }
     }
     Err(problem)
+}
+
+/// The group, as one name server says. Those before 5.0 leave the request for it (901) unanswered, so under
+/// `compatibleWithOldNameSrv` it is taken from the list of all brokers (106), which has groups without a master, too.
+pub(super) async fn members_at(
+    broker: &Broker,
+    client: &Client,
+    name_server: &str,
+    timeout: Duration,
+) -> Result<BrokerMemberGroup, String> {
+    let identity = &broker.settings().broker;
+    let request = match identity.compatible_with_old_name_srv {
+        true => Request::new(RequestCode::GET_BROKER_CLUSTER_INFO),
+        false => Request::new(RequestCode::GET_BROKER_MEMBER_GROUP).header(&GetBrokerMemberGroupRequestHeader {
+            cluster_name: &identity.broker_cluster_name,
+            broker_name: &identity.broker_name,
+        }),
+    };
+    let response = client.call(name_server, request, timeout).await.map_err(|error| error.to_string())?;
+    if !identity.compatible_with_old_name_srv {
+        let body: GetBrokerMemberGroupResponseBody = slave::body_of(&response)?;
+        return Ok(body.broker_member_group.unwrap_or_default());
+    }
+    let mut all: ClusterInfo = slave::body_of(&response)?;
+    let group = all.broker_addr_table.remove(&identity.broker_name).unwrap_or_default();
+    Ok(BrokerMemberGroup { broker_addrs: group.broker_addrs, broker_name: group.broker_name, cluster: group.cluster })
+}
+
+/// Whether a broker answers at that address, whatever it says.
+pub(super) async fn is_alive(client: &Client, addr: &str) -> bool {
+    client.call(addr, Request::new(RequestCode::GET_BROKER_HA_STATUS), TIMEOUT).await.is_ok()
 }
 
 /// Where a master's log is had (906).
@@ -254,7 +273,7 @@ async fn ha_address_of(client: &Client, master: &str) -> Result<String, String> 
 async fn prepare(broker: &Arc<Broker>, client: &Client) -> Result<(i64, String), String> {
     let own_id = broker.members.own_id;
     if broker.outer.waits_for_names() {
-        return Err("the address server has not named the name servers yet".to_owned());
+        return Err("the address server or DNS has not named the name servers yet".to_owned());
     }
     let mut group = match broker.outer.names().is_empty() {
         true => BrokerMemberGroup::default(),
@@ -262,9 +281,15 @@ async fn prepare(broker: &Arc<Broker>, client: &Client) -> Result<(i64, String),
     };
     broker.members.count(&group);
     // What an earlier run registered does not count.
-    group.broker_addrs.remove(&own_id);
+    let registered = group.broker_addrs.remove(&own_id);
+    let has_other_master = match registered.filter(|addr| own_id == MASTER_ID && addr != broker.outer.broker_addr()) {
+        Some(other) => is_alive(client, &other).await,
+        None => false,
+    };
     let others = group.broker_addrs;
     match (own_id, others.first_key_value()) {
+        // The slaves stay with a master that lives; registration says that there are two.
+        (MASTER_ID, _) if has_other_master => Ok((MASTER_ID, broker.outer.broker_addr().to_owned())),
         (MASTER_ID, _) => {
             for addr in others.values() {
                 take_back(broker, client, addr).await.map_err(|reason| format!("{addr}: {reason}"))?;
@@ -293,8 +318,8 @@ async fn take_back(broker: &Arc<Broker>, client: &Client, slave: &str) -> Result
     if !response.is_success() {
         return Err(response.remark.unwrap_or_default());
     }
-    let ips: Vec<_> =
-        tokio::net::lookup_host(slave).await.map_err(|error| error.to_string())?.map(|it| it.ip()).collect();
+    let addresses = raptormq_remoting::resolve(slave).await.map_err(|error| error.to_string())?;
+    let ips: Vec<_> = addresses.iter().map(|address| address.ip()).collect();
     connected(|| broker.slaves.status(0).iter().any(|connected| ips.contains(&connected.address.ip()))).await?;
     slave::take_back(broker, client, slave).await
 }

@@ -1,11 +1,13 @@
-//! The broker among other servers: name servers ([`registration`], [`routes`], [`address_server`]), its master or its
-//! slaves ([`ha`], [`slave`], [`members`]), and brokers of other names ([`escape`]).
+//! The broker among other servers: name servers ([`registration`], [`routes`], [`address_server`], [`dns`]), its master
+//! or its slaves ([`ha`], [`slave`], [`offset_sync`], [`members`]), and brokers of other names ([`escape`]).
 //! May use `Broker`, `metadata`, `consume` and `deferred`; answers no client.
 
 pub(crate) mod address_server;
+mod dns;
 pub(crate) mod escape;
 pub(crate) mod ha;
 pub(crate) mod members;
+mod offset_sync;
 pub(crate) mod registration;
 pub(crate) mod routes;
 pub(crate) mod slave;

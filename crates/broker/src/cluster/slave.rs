@@ -15,10 +15,12 @@ use raptormq_protocol::body::{
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{GetAllSubscriptionGroupRequestHeader, GetAllTopicConfigRequestHeader};
 use raptormq_protocol::json;
-use raptormq_remoting::{Client, Request, Response};
+use raptormq_remoting::{Client, Connection, Request, Response};
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
 use crate::broker::Broker;
+use crate::cluster::offset_sync::OffsetSync;
 use crate::metadata::persist::Table;
 
 /// Between two copies.
@@ -26,7 +28,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// After the start, and after a copy that failed.
 const INTERVAL_SHORT: Duration = Duration::from_secs(1);
 /// How long the master may take to answer. Java: `getAllTopicConfig`.
-const TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 /// Entries that are asked for at once. Java: `splitMetadataSize`.
 const PAGE: i32 = 2000;
 /// Pages at most, so that a master that says nonsense is not asked for ever.
@@ -35,17 +37,21 @@ const PAGES_MAX: usize = 4096;
 /// Copies again and again, for as long as this is polled.
 pub(crate) async fn run(broker: Arc<Broker>, client: Client) {
     let mut said = String::new();
+    let mut offsets = OffsetSync::new(&broker);
     loop {
-        let copied = match broker.outer.master_addr() {
-            Some(master) => copy(&broker, &client, &master).await.map_err(|reason| (master, reason)),
-            None => Err((String::new(), "no name server has told of a master yet".to_owned())),
+        let master = broker.outer.master_addr().unwrap_or_default();
+        let copied = match master.is_empty() {
+            true => Err("no name server has told of a master yet".to_owned()),
+            false => copy(&broker, &client, &master, &mut offsets).await,
         };
-        let pause = match copied {
+        match copied {
             Ok(()) => {
                 said.clear();
-                INTERVAL
+                if ends_within_interval(client.connection(&master)).await {
+                    offsets.master_is_away();
+                }
             }
-            Err((master, reason)) => {
+            Err(reason) => {
                 // Each reason is said once.
                 if reason != said {
                     tracing::warn!(
@@ -55,19 +61,31 @@ pub(crate) async fn run(broker: Arc<Broker>, client: Client) {
                     );
                     said = reason;
                 }
-                INTERVAL_SHORT
+                offsets.master_is_away();
+                tokio::time::sleep(INTERVAL_SHORT).await;
             }
-        };
-        tokio::time::sleep(pause).await;
+        }
     }
 }
 
+/// Waits until the next copy is due, or the connection has ended; returns whether it has.
+async fn ends_within_interval(connection: Option<Connection>) -> bool {
+    let due = Instant::now() + INTERVAL;
+    while Instant::now() < due {
+        tokio::time::sleep(INTERVAL_SHORT).await;
+        if connection.as_ref().is_none_or(Connection::is_closed) {
+            return true;
+        }
+    }
+    false
+}
+
 /// Copies everything once.
-async fn copy(broker: &Broker, client: &Client, master: &str) -> Result<(), String> {
+async fn copy(broker: &Broker, client: &Client, master: &str, offsets: &mut OffsetSync) -> Result<(), String> {
     copy_topics(broker, client, master).await?;
     copy_groups(broker, client, master).await?;
-    let offsets: ConsumerOffsetSerializeWrapper = ask(client, master, RequestCode::GET_ALL_CONSUMER_OFFSET).await?;
-    broker.offsets.take_from_master(offsets);
+    let of_master = ask(client, master, RequestCode::GET_ALL_CONSUMER_OFFSET).await?;
+    offsets.exchange(broker, client, master, of_master).await?;
     let delays: DelayOffsetSerializeWrapper = ask(client, master, RequestCode::GET_ALL_DELAY_OFFSET).await?;
     broker.schedule.take_from_master(&delays);
     copy_modes(broker, client, master).await
@@ -180,7 +198,7 @@ fn total_of(response: &Response, field: &str) -> Option<usize> {
     response.fields.get(field).and_then(|total| total.parse().ok())
 }
 
-async fn ask<T: DeserializeOwned>(client: &Client, master: &str, code: RequestCode) -> Result<T, String> {
+pub(super) async fn ask<T: DeserializeOwned>(client: &Client, master: &str, code: RequestCode) -> Result<T, String> {
     call(client, master, Request::new(code)).await.map(|(body, _)| body)
 }
 
@@ -189,7 +207,7 @@ async fn call<T: DeserializeOwned>(client: &Client, master: &str, request: Reque
     Ok((body_of(&response)?, response))
 }
 
-fn body_of<T: DeserializeOwned>(response: &Response) -> Result<T, String> {
+pub(super) fn body_of<T: DeserializeOwned>(response: &Response) -> Result<T, String> {
     if !response.is_success() {
         return Err(format!("it answered {}: {}", response.code, response.remark.as_deref().unwrap_or_default()));
     }

@@ -16,6 +16,7 @@ mod producing;
 mod pulling;
 mod refusals;
 mod refusing;
+mod registration;
 mod restart;
 mod sending;
 mod serving;

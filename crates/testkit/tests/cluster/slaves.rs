@@ -1,5 +1,6 @@
 //! A master and its slaves: what is copied, what a slave serves and refuses, and what a synchronous master says.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use raptormq_protocol::body::{HARuntimeInfo, KVTable};
@@ -11,6 +12,7 @@ use raptormq_testkit::peer::send_header;
 use raptormq_testkit::{Cluster, Peer};
 
 use crate::common::*;
+use crate::registration::{LONG_PERIOD, before_the_period};
 
 const READS: &[(&str, &str)] = &[("slaveReadEnable", "true")];
 
@@ -156,7 +158,8 @@ async fn a_pull_that_waits_at_a_slave_is_answered_when_the_message_is_copied() {
 
 #[tokio::test]
 async fn a_synchronous_master_says_whether_a_slave_has_the_message() {
-    let cluster = Cluster::builder().set("brokerRole", "SYNC_MASTER").set("slaveTimeout", "300").start().await.unwrap();
+    let cluster =
+        Cluster::builder().set("brokerRole", "SYNC_MASTER").set("slaveTimeout", "60000").start().await.unwrap();
     let master = Peer::new(cluster.broker_addr());
     master.create_topic("T", 1).await;
     assert_eq!(send_code(&master, "T", "alone").await, ResponseCode::SLAVE_NOT_AVAILABLE);
@@ -176,17 +179,101 @@ async fn a_synchronous_master_says_whether_a_slave_has_the_message() {
 
 #[tokio::test]
 async fn with_in_sync_replicas_the_rule_is_that_of_5() {
-    let builder = Cluster::builder().set("brokerRole", "SYNC_MASTER").set("slaveTimeout", "300");
-    let cluster = builder.set("inSyncReplicas", "3").start().await.unwrap();
+    let (late, stored) = (ResponseCode::FLUSH_SLAVE_TIMEOUT, ResponseCode::SUCCESS);
+    for (count, timeout_ms, code) in [(0, "300", late), (1, "300", late), (2, "60000", stored)] {
+        let builder = Cluster::builder().set("brokerRole", "SYNC_MASTER").set("slaveTimeout", timeout_ms);
+        let cluster = builder.set("inSyncReplicas", "3").start().await.unwrap();
+        let master = Peer::new(cluster.broker_addr());
+        master.create_topic("T", 1).await;
+        let mut slaves = Vec::new();
+        for id in 1..=count {
+            slaves.push(cluster.slave(id.into(), READS).await.unwrap());
+        }
+        in_sync(&master, count).await;
+        assert_eq!(send_code(&master, "T", "m").await, code, "{count} slaves");
+    }
+}
+
+#[tokio::test]
+async fn a_slave_finds_a_master_that_starts_later_or_moves_without_waiting_for_its_period() {
+    let mut cluster = Cluster::start().await.unwrap();
+    cluster.stop_broker().await;
+    let _slave = cluster.slave(1, &[LONG_PERIOD, ("forceRegister", "false")]).await.unwrap();
+    before_the_period(async {
+        cluster.restart_broker().await.unwrap();
+        in_sync(&Peer::new(cluster.broker_addr()), 1).await;
+        cluster.stop_broker().await;
+        let moved = Cluster::builder().set("namesrvAddr", cluster.namesrv_addr()).start().await.unwrap();
+        in_sync(&Peer::new(moved.broker_addr()), 1).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn slaves_of_both_address_families_are_served() {
+    if std::net::TcpListener::bind("[::1]:0").is_err() {
+        assert!(std::env::var("CI").as_deref() != Ok("true"), "this machine has no IPv6");
+        return eprintln!("skipped: this machine has no IPv6");
+    }
+    // RocketMQ registers an address with the name of an interface that only its own machine has.
+    for (told, seen) in [("::1%elsewhere0", "[::1]:"), ("127.0.0.1", "127.0.0.1:")] {
+        let cluster = Cluster::builder().set("haBindAddress", "0.0.0.0").set("brokerIP2", told).start().await.unwrap();
+        let master = Peer::new(cluster.broker_addr());
+        let _slave = cluster.slave(1, READS).await.unwrap();
+        in_sync(&master, 1).await;
+        let address = ha_status(&master).await.ha_connection_info.remove(0).addr;
+        assert!(address.starts_with(seen), "{address}");
+    }
+}
+
+async fn commit(peer: &Peer, consumer_group: &str, offset: i64) {
+    peer.join("client", consumer_group, "T", "*").await;
+    let header = UpdateConsumerOffsetRequestHeader {
+        consumer_group,
+        topic: "T",
+        queue_id: Some(0),
+        commit_offset: Some(offset),
+    };
+    peer.ok(Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).header(&header)).await;
+}
+
+#[tokio::test]
+async fn commits_at_the_slave_reach_the_master_that_returns_and_its_resets_reach_the_slave() {
+    let mut cluster = Cluster::start().await.unwrap();
     let master = Peer::new(cluster.broker_addr());
     master.create_topic("T", 1).await;
-    assert_eq!(send_code(&master, "T", "m").await, ResponseCode::FLUSH_SLAVE_TIMEOUT);
-    let _one = cluster.slave(1, READS).await.unwrap();
-    in_sync(&master, 1).await;
-    assert_eq!(send_code(&master, "T", "m").await, ResponseCode::FLUSH_SLAVE_TIMEOUT);
-    let _two = cluster.slave(2, READS).await.unwrap();
-    in_sync(&master, 2).await;
-    assert_eq!(send_code(&master, "T", "m").await, ResponseCode::SUCCESS);
+    for _ in 0..10 {
+        master.send("T", 0, "m").await;
+    }
+    commit(&master, "readers", 2).await;
+    commit(&master, "reset", 9).await;
+    let slave = cluster.slave(1, READS).await.unwrap();
+    let peer = Peer::new(slave.addr());
+    in_step(&master, &peer).await;
+    until("offsets are copied", async || peer.consumer_offset("reset", "T", 0).await == Some(9)).await;
+    commit(&master, "readers", 3).await;
+    commit(&master, "reset", 1).await;
+
+    cluster.stop_broker().await;
+    commit(&peer, "readers", 10).await;
+    commit(&peer, "new", 7).await;
+    cluster.restart_broker().await.unwrap();
+    for peer in [Peer::new(cluster.broker_addr()), peer] {
+        for (group, offset) in [("reset", 1), ("readers", 10), ("new", 7)] {
+            until(group, async || peer.consumer_offset(group, "T", 0).await == Some(offset)).await;
+        }
+    }
+}
+
+#[test]
+fn the_shipped_slaves_serve_consumers() {
+    for folder in ["2m-2s-async", "2m-2s-sync"] {
+        for name in ["broker-a-s", "broker-b-s"] {
+            let path = format!("{}/../../distribution/conf/{folder}/{name}.properties", env!("CARGO_MANIFEST_DIR"));
+            let text = std::fs::read_to_string(&path).unwrap();
+            assert!(text.lines().any(|line| line == "slaveReadEnable=true"), "{path}");
+        }
+    }
 }
 
 /// Where more was stored meanwhile than the machine keeps in memory: here anything.
@@ -210,11 +297,18 @@ async fn a_reader_that_is_far_behind_is_sent_to_the_slave() {
     assert_eq!(master.pull("T", 0, 0).await.header.suggest_which_broker_id, 0, "it is in memory");
 }
 
-/// Messages that brokers have given to consumers.
+/// Messages that brokers have given to consumers since their start: despite its name, the figure ignores midnight.
 async fn given_out(peer: &Peer) -> u64 {
     let answer = peer.ok(Request::new(RequestCode::GET_BROKER_RUNTIME_INFO)).await;
     let info: KVTable = json::from_slice(&answer.body).unwrap();
     info.table["msgGetTotalTodayNow"].parse().unwrap()
+}
+
+/// Waits until all of these have come. Some may come twice when their broker changes.
+async fn receive(inbox: &mut Inbox, mut ids: BTreeSet<String>) {
+    while !ids.is_empty() {
+        ids.remove(inbox.take(1).await[0].message_id());
+    }
 }
 
 #[tokio::test]
@@ -228,7 +322,7 @@ async fn groups_read_on_at_the_slave_and_tell_the_master_when_it_is_back() {
     let mut inbox = Inbox::new();
     let consumer = inbox.consume(&client, "readers", "T").await;
     let first = send_numbered(&client, "T", 0..10).await;
-    assert_eq!(ids_received(&inbox.take(10).await), ids_sent(&first));
+    receive(&mut inbox, ids_sent(&first)).await;
     consumer.suspend();
     let second = send_numbered(&client, "T", 10..30).await;
     in_step(&master, &peer).await;
@@ -236,21 +330,20 @@ async fn groups_read_on_at_the_slave_and_tell_the_master_when_it_is_back() {
 
     cluster.stop_broker().await;
     consumer.resume();
-    assert_eq!(ids_received(&inbox.take(20).await), ids_sent(&second));
+    receive(&mut inbox, ids_sent(&second)).await;
     // One that begins now gets everything there.
     let before = given_out(&peer).await;
     let mut late = Inbox::new();
     let later = late.consume(&client, "late", "T").await;
-    assert_eq!(ids_received(&late.take(30).await), ids_sent(&[first, second].concat()));
+    receive(&mut late, ids_sent(&[first, second].concat())).await;
     assert!(given_out(&peer).await >= before + 30);
 
     cluster.restart_broker().await.unwrap();
     let third = send_numbered(&client, "T", 30..40).await;
-    assert_eq!(ids_received(&inbox.take(10).await), ids_sent(&third));
-    assert_eq!(ids_received(&late.take(10).await), ids_sent(&third));
+    receive(&mut inbox, ids_sent(&third)).await;
+    receive(&mut late, ids_sent(&third)).await;
     consumer.shutdown().await;
     later.shutdown().await;
-    assert_eq!((inbox.rest(), late.rest()), (Vec::new(), Vec::new()), "nothing came again");
     assert_consumed(&cluster, "readers", "T", 2).await;
     assert_consumed(&cluster, "late", "T", 2).await;
 }

@@ -1,0 +1,87 @@
+//! Name servers from DNS (`fetchNameSrvAddrByDnsLookup`): every address of each host name in `namesrvAddr` is one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use raptormq_config::BrokerConfig;
+
+/// Shortest and longest time between two lookups. A name server at a new address has no routes until the next one.
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+const INTERVAL_MAX: Duration = Duration::from_secs(10);
+
+/// What is looked up, and how often.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Lookup {
+    /// `host:port`.
+    names: Vec<String>,
+    interval: Duration,
+}
+
+impl Lookup {
+    pub(super) fn of(config: &BrokerConfig) -> Option<Lookup> {
+        let names = super::registration::configured_names(config);
+        let interval = Duration::from_millis(config.update_name_server_addr_period).clamp(INTERVAL_MIN, INTERVAL_MAX);
+        (config.fetch_name_srv_addr_by_dns_lookup && !names.is_empty()).then_some(Lookup { names, interval })
+    }
+
+    /// Looks up again and again; `take` says whether a list is new.
+    pub(super) async fn run(&self, take: impl Fn(Vec<String>) -> bool) {
+        let mut found = Found::default();
+        loop {
+            for name in &self.names {
+                found.note(name, raptormq_remoting::resolve(name).await);
+            }
+            if take(found.list()) {
+                tracing::info!(list = found.list().join(";"), "DNS names other name servers");
+            }
+            tokio::time::sleep(if found.failing.is_empty() { self.interval } else { INTERVAL_MIN }).await;
+        }
+    }
+}
+
+/// What the lookups gave. A name that cannot be resolved keeps its addresses.
+#[derive(Default)]
+struct Found {
+    addresses: BTreeMap<String, Vec<SocketAddr>>,
+    failing: BTreeSet<String>,
+}
+
+impl Found {
+    fn note(&mut self, name: &str, addresses: std::io::Result<Vec<SocketAddr>>) {
+        match addresses {
+            Ok(addresses) => {
+                self.addresses.insert(name.to_owned(), addresses);
+                self.failing.remove(name);
+            }
+            Err(error) => {
+                if self.failing.insert(name.to_owned()) {
+                    tracing::warn!(name, %error, "a host of namesrvAddr cannot be resolved; trying on");
+                }
+            }
+        }
+    }
+
+    /// Each address once.
+    fn list(&self) -> Vec<String> {
+        let all: BTreeSet<&SocketAddr> = self.addresses.values().flatten().collect();
+        all.into_iter().map(SocketAddr::to_string).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_address_is_a_name_server_and_stays_one_while_dns_fails() {
+        let addresses = |list: &str| Ok(list.split(';').map(|address| address.parse().unwrap()).collect());
+        let mut found = Found::default();
+        found.note("a:1", addresses("127.0.0.3:1;127.0.0.2:1"));
+        found.note("b:1", addresses("[::1]:1;127.0.0.2:1"));
+        found.note("a:1", Err(std::io::ErrorKind::TimedOut.into()));
+        assert_eq!(found.list(), ["127.0.0.2:1", "127.0.0.3:1", "[::1]:1"]);
+        found.note("a:1", addresses("127.0.0.4:1"));
+        assert_eq!(found.list(), ["127.0.0.2:1", "127.0.0.4:1", "[::1]:1"]);
+    }
+}

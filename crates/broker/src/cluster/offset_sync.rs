@@ -1,0 +1,153 @@
+//! Consumer offsets between a slave and its master. The master's count, but what a group has committed at the slave is
+//! committed at the master first, by the request that consumers use, so RocketMQ's masters take it, too.
+//!
+//! In doubt the master's offset stays: messages come twice then, and none is skipped. So it is after a restart of the slave,
+//! whose file does not say which offsets were committed there.
+
+use std::collections::BTreeMap;
+
+use raptormq_protocol::body::ConsumerOffsetSerializeWrapper;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::header::{GetSubscriptionGroupConfigRequestHeader, UpdateConsumerOffsetRequestHeader};
+use raptormq_remoting::{Client, Request};
+
+use crate::broker::Broker;
+use crate::cluster::{ha, slave};
+
+/// `topic@group` to queue id to queue offset.
+type OffsetTable = BTreeMap<String, BTreeMap<i32, i64>>;
+
+/// What a slave remembers from one copy to the next.
+pub(super) struct OffsetSync {
+    /// The slave's offsets after the last copy, and after the one before.
+    last: OffsetTable,
+    before_last: OffsetTable,
+    /// The master was out of reach since the last copy.
+    was_away: bool,
+}
+
+impl OffsetSync {
+    pub(super) fn new(broker: &Broker) -> OffsetSync {
+        let last = broker.offsets.snapshot().offset_table;
+        OffsetSync { before_last: last.clone(), last, was_away: true }
+    }
+
+    pub(super) fn master_is_away(&mut self) {
+        self.was_away = true;
+    }
+
+    /// Gives the master what it lacks, and takes its offsets over. After an error the slave's are as they were.
+    pub(super) async fn exchange(
+        &mut self,
+        broker: &Broker,
+        client: &Client,
+        master: &str,
+        mut theirs: ConsumerOffsetSerializeWrapper,
+    ) -> Result<(), String> {
+        let mut own = broker.offsets.snapshot().offset_table;
+        let end_of = |topic: &str, id| broker.store.queue(topic, id).map_or(0, |queue| queue.max_offset());
+        let commits = self.commits(&own, &theirs.offset_table, end_of);
+        // A master that has lost messages has others at their offsets.
+        if !commits.is_empty() && ha::same_past(broker, client).await.is_ok() {
+            for header in &commits {
+                commit(client, master, header).await?;
+            }
+            tracing::info!(master, count = commits.len(), "offsets that were committed here were sent to the master");
+            theirs = slave::ask(client, master, RequestCode::GET_ALL_CONSUMER_OFFSET).await?;
+        }
+        // Only what differs is set: a commit that came meanwhile stays for the next time.
+        for (key, queues) in &mut theirs.offset_table {
+            let own = own.entry(key.clone()).or_default();
+            queues.retain(|queue_id, offset| own.insert(*queue_id, *offset) != Some(*offset));
+        }
+        broker.offsets.take_from_master(theirs);
+        self.before_last = std::mem::replace(&mut self.last, own);
+        self.was_away = false;
+        Ok(())
+    }
+
+    /// What the master is to be told. `end_of` says where a queue of a topic ends here.
+    fn commits<'a>(
+        &self,
+        own: &'a OffsetTable,
+        theirs: &OffsetTable,
+        end_of: impl Fn(&str, i32) -> i64,
+    ) -> Vec<UpdateConsumerOffsetRequestHeader<'a>> {
+        let mut commits = Vec::new();
+        for (key, queues) in own {
+            let Some((topic, consumer_group)) = key.split_once('@') else { continue };
+            for (&queue_id, &offset) in queues {
+                let [theirs, last, before_last] =
+                    [theirs, &self.last, &self.before_last].map(|table| table.get(key)?.get(&queue_id).copied());
+                let is_set_there = match self.was_away {
+                    // It went on until it left, and a kill takes it back by a few seconds. Only a reset goes farther.
+                    true => theirs < last.min(before_last),
+                    false => theirs != last,
+                };
+                if last == Some(offset) || is_set_there {
+                    continue;
+                }
+                let commit_offset = Some(offset.min(end_of(topic, queue_id)));
+                if commit_offset > theirs {
+                    let queue_id = Some(queue_id);
+                    commits.push(UpdateConsumerOffsetRequestHeader { consumer_group, topic, queue_id, commit_offset });
+                }
+            }
+        }
+        commits
+    }
+}
+
+/// Commits at the master. An error is worth another try; a refusal is logged.
+async fn commit(client: &Client, master: &str, header: &UpdateConsumerOffsetRequestHeader<'_>) -> Result<(), String> {
+    let call =
+        |request| async move { client.call(master, request, slave::TIMEOUT).await.map_err(|error| error.to_string()) };
+    let (group, topic) = (header.consumer_group, header.topic);
+    let update = Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).header(header);
+    let mut response = call(update.clone()).await?;
+    if response.code == ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST {
+        // The group began at the slave. Asking for it creates it, under `autoCreateSubscriptionGroup`.
+        let header = GetSubscriptionGroupConfigRequestHeader { group };
+        call(Request::new(RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG).header(&header)).await?;
+        response = call(update).await?;
+    }
+    match response.code {
+        ResponseCode::SUCCESS => {}
+        ResponseCode::SYSTEM_BUSY => return Err("it is too busy to take offsets".to_owned()),
+        code => {
+            let remark = response.remark.unwrap_or_default();
+            tracing::warn!(master, group, topic, %code, remark, "the master refuses an offset that was committed here");
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table(offset: i64) -> OffsetTable {
+        [("T@g".to_owned(), [(0, offset)].into())].into()
+    }
+
+    #[test]
+    fn commits_at_the_slave_reach_the_master_unless_it_is_ahead_or_was_reset() {
+        // The last two copies said 5 and 10, and the queue ends at 100.
+        for (case, was_away, own, theirs, told) in [
+            ("consumed at the slave", true, 50, 10, Some(50)),
+            ("the master went on before it left", true, 50, 15, Some(50)),
+            ("the master was killed", true, 50, 8, Some(50)),
+            ("beyond what the slave has", true, 120, 10, Some(100)),
+            ("the master is ahead", true, 50, 60, None),
+            ("reset after its return", true, 50, 0, None),
+            ("reset, and nothing consumed", true, 10, 8, None),
+            ("consumers have not gone back yet", false, 50, 10, Some(50)),
+            ("reset while both run", false, 50, 8, None),
+        ] {
+            let sync = OffsetSync { last: table(10), before_last: table(5), was_away };
+            let own = table(own);
+            let commits = sync.commits(&own, &table(theirs), |_, _| 100);
+            assert_eq!(commits.first().and_then(|header| header.commit_offset), told, "{case}");
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! What the broker sends to a name server: its topics, whole or in parts, and that it leaves.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raptormq_protocol::body::{
+    DataVersion, KVTable, PERM_READ, PERM_WRITE, RegisterBrokerBody, TopicConfig, TopicConfigAndMappingSerializeWrapper,
+};
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::header::{
+    QueryDataVersionRequestHeader, QueryDataVersionResponseHeader, RegisterBrokerRequestHeader,
+    RegisterBrokerResponseHeader, UnRegisterBrokerRequestHeader,
+};
+use raptormq_protocol::json;
+use raptormq_remoting::{CallError, Client, Connection, Request, Response};
+
+use super::timeout;
+use crate::broker::Broker;
+
+/// How long a name server has to answer when the broker leaves. Java: `unregisterBrokerAll`.
+const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long without a registration a name server keeps a broker. Java: the default of `heartbeatTimeoutMillis`.
+const HEARTBEAT_TIMEOUT_MS: i64 = 120_000;
+/// Fewest topics of a part: name servers refuse a first registration with a single one.
+const PART_TOPICS_MIN: usize = 2;
+/// Field that keeps RaptorMQ's name servers from deleting the topics of the other parts.
+const PARTIAL: &str = "partial";
+
+/// Why the broker is not registered.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NotRegistered {
+    /// No answer came.
+    #[error("{0}")]
+    Unreachable(String),
+    /// It will not work before somebody changes something.
+    #[error("{0}")]
+    Refused(String),
+    /// Another master of this name lives, at that address.
+    #[error(
+        "the master at {0} has the same brokerName; give one of them another brokerName, or brokerRole=SLAVE and a brokerId \
+         above 0"
+    )]
+    OtherMaster(String),
+}
+
+impl From<CallError> for NotRegistered {
+    fn from(error: CallError) -> NotRegistered {
+        match error {
+            CallError::TooLong { bytes, max, .. } => NotRegistered::Refused(format!(
+                "its topics take {bytes} bytes, and a frame has at most {max}; set enableSplitRegistration=true, with a \
+                 splitRegistrationSize that fits"
+            )),
+            error => NotRegistered::Unreachable(error.to_string()),
+        }
+    }
+}
+
+/// Registers. Returns the connection on which that began, if it is still open: the name server forgets the broker when it
+/// ends.
+pub(super) async fn register(
+    broker: &Broker,
+    client: &Client,
+    name_server: &str,
+) -> Result<Option<Connection>, NotRegistered> {
+    if broker.settings().broker.enable_split_registration {
+        return register_in_parts(broker, client, name_server).await;
+    }
+    let response = send(broker, client, name_server, request(broker, whole_body(broker)?)).await?;
+    take_answer(broker, &response);
+    Ok(client.connection(name_server))
+}
+
+async fn register_in_parts(
+    broker: &Broker,
+    client: &Client,
+    name_server: &str,
+) -> Result<Option<Connection>, NotRegistered> {
+    let size = (broker.settings().broker.split_registration_size as usize).max(PART_TOPICS_MIN);
+    let table = broker.topics.snapshot();
+    let is_changed = needs_register(broker, client, name_server, table.data_version).await?;
+    let count = table.topic_config_table.len().div_ceil(size).max(1);
+    let mut topics = table.topic_config_table.into_iter();
+    let mut connection = None;
+    for left in (0..count).rev() {
+        // A name server updates known topics only when the version differs from the one before. So each part of a changed
+        // table has its own, and the last has the table's. An unchanged table must not undo `wipeWritePerm`.
+        let mut version = table.data_version;
+        if is_changed {
+            version.timestamp = version.timestamp.wrapping_sub(left as i64);
+        }
+        let body = encode(broker, topics.by_ref().take(size).collect(), version)?;
+        let request = request(broker, body).field(PARTIAL, &(count > 1).to_string());
+        let response = send(broker, client, name_server, request).await?;
+        if left == count - 1 {
+            connection = client.connection(name_server);
+            take_answer(broker, &response);
+        }
+    }
+    Ok(connection)
+}
+
+fn request(broker: &Broker, body: Bytes) -> Request {
+    let outer = &broker.outer;
+    let identity = &broker.settings().broker;
+    let header = RegisterBrokerRequestHeader {
+        broker_name: &identity.broker_name,
+        broker_addr: &outer.broker_addr,
+        cluster_name: &identity.broker_cluster_name,
+        ha_server_addr: &outer.ha_server_addr,
+        broker_id: identity.broker_id,
+        heartbeat_timeout_millis: Some(match identity.enable_slave_acting_master {
+            true => i64::try_from(identity.broker_not_active_timeout_millis).unwrap_or(i64::MAX),
+            false => HEARTBEAT_TIMEOUT_MS,
+        }),
+        enable_acting_master: Some(identity.enable_slave_acting_master),
+        compressed: identity.compressed_register,
+        body_crc32: raptormq_protocol::message::record::body_crc(&body),
+    };
+    Request::new(RequestCode::REGISTER_BROKER).header(&header).body(body)
+}
+
+async fn send(
+    broker: &Broker,
+    client: &Client,
+    name_server: &str,
+    request: Request,
+) -> Result<Response, NotRegistered> {
+    let response = client.call(name_server, request, timeout(broker)).await?;
+    if response.is_success() {
+        return Ok(response);
+    }
+    Err(match response.header::<RegisterBrokerResponseHeader<'_>>().ok().and_then(|header| header.master_addr) {
+        Some(master) => NotRegistered::OtherMaster(master.to_owned()),
+        None => {
+            NotRegistered::Refused(format!("{}: {}", response.code, response.remark.as_deref().unwrap_or_default()))
+        }
+    })
+}
+
+/// Takes over where the master is and which topics are ordered. A name server that does not know says nothing.
+fn take_answer(broker: &Broker, response: &Response) {
+    if broker.is_slave()
+        && let Ok(header) = response.header::<RegisterBrokerResponseHeader<'_>>()
+    {
+        let (address, ha_address) = (header.master_addr, header.ha_server_addr);
+        broker.outer.set_master(broker, address.unwrap_or_default(), ha_address.unwrap_or_default());
+    }
+    if !response.body.is_empty()
+        && let Ok(orders) = json::from_slice::<KVTable>(&response.body)
+    {
+        broker.take_order_topics(orders.table.keys());
+    }
+}
+
+/// Whether the name server has another version of the topics. When it does not say, it is told.
+pub(super) async fn needs_register(
+    broker: &Broker,
+    client: &Client,
+    name_server: &str,
+    version: DataVersion,
+) -> Result<bool, NotRegistered> {
+    let identity = &broker.settings().broker;
+    let header = QueryDataVersionRequestHeader {
+        broker_name: &identity.broker_name,
+        broker_addr: &broker.outer.broker_addr,
+        cluster_name: &identity.broker_cluster_name,
+        broker_id: identity.broker_id,
+    };
+    let Ok(body) = json::to_vec(&version) else { return Ok(true) };
+    let request = Request::new(RequestCode::QUERY_DATA_VERSION).header(&header).body(body);
+    let response = client.call(name_server, request, timeout(broker)).await?;
+    let changed = response.header::<QueryDataVersionResponseHeader>().is_ok_and(|header| header.changed);
+    let theirs = json::from_slice::<DataVersion>(&response.body).ok();
+    Ok(!response.is_success() || changed || theirs.is_some_and(|theirs| theirs != version))
+}
+
+/// The register body of the topics as they are.
+fn whole_body(broker: &Broker) -> Result<Bytes, NotRegistered> {
+    let mut known = broker.outer.body.lock();
+    let version = broker.topics.version();
+    if let Some((_, body)) = known.as_ref().filter(|(known, _)| *known == version) {
+        return Ok(body.clone());
+    }
+    let table = broker.topics.snapshot();
+    let body = encode(broker, table.topic_config_table, table.data_version)?;
+    *known = Some((table.data_version, body.clone()));
+    Ok(body)
+}
+
+fn encode(
+    broker: &Broker,
+    mut topic_config_table: BTreeMap<String, TopicConfig>,
+    data_version: DataVersion,
+) -> Result<Bytes, NotRegistered> {
+    let permission = i32::try_from(broker.settings().broker.broker_permission).unwrap_or(PERM_READ | PERM_WRITE);
+    if permission != PERM_READ | PERM_WRITE {
+        topic_config_table.values_mut().for_each(|topic| topic.perm &= permission);
+    }
+    let body = RegisterBrokerBody {
+        filter_server_list: Vec::new(),
+        topic_config_serialize_wrapper: TopicConfigAndMappingSerializeWrapper {
+            data_version,
+            topic_config_table,
+            ..Default::default()
+        },
+    };
+    let encoded = match broker.settings().broker.compressed_register {
+        true => body.encode_compressed(),
+        false => body.encode(),
+    };
+    encoded.map(Bytes::from).map_err(|error| NotRegistered::Refused(error.to_string()))
+}
+
+/// Tells every name server that the broker leaves; each has three seconds.
+pub(crate) async fn unregister(broker: &Broker, client: &Client) {
+    let identity = &broker.settings().broker;
+    let header = UnRegisterBrokerRequestHeader {
+        broker_name: &identity.broker_name,
+        broker_addr: &broker.outer.broker_addr,
+        cluster_name: &identity.broker_cluster_name,
+        broker_id: identity.broker_id,
+    };
+    let request = Request::new(RequestCode::UNREGISTER_BROKER).header(&header);
+    let names = broker.outer.names();
+    let calls: Vec<_> = names
+        .into_iter()
+        .map(|name| {
+            let (client, request) = (client.clone(), request.clone());
+            tokio::spawn(async move { (client.call(&name, request, UNREGISTER_TIMEOUT).await, name) })
+        })
+        .collect();
+    for call in calls {
+        if let Ok((Err(error), name_server)) = call.await {
+            tracing::warn!(name_server, %error, "cannot unregister");
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! When the broker registers with one name server: in its period, when topics change, when the connection has ended, and
+//! when the master of a slave has come.
+
+use std::collections::BTreeMap;
+use std::mem::discriminant;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raptormq_remoting::{Client, Connection};
+use tokio::time::{Instant, sleep};
+
+use super::requests::{self, NotRegistered};
+use super::{PERIOD_MAX, timeout};
+use crate::broker::Broker;
+use crate::cluster::members::{self, MASTER_ID};
+
+/// Longest rest between two registrations while topics change.
+const REST_MAX: Duration = Duration::from_secs(1);
+/// Between two attempts while the broker is not registered, and between two looks whether it still is.
+const TICK: Duration = Duration::from_secs(1);
+/// Between two attempts at a name server that refuses, and logs each of them.
+const REFUSED_PAUSE: Duration = Duration::from_secs(3);
+
+struct Task {
+    broker: Arc<Broker>,
+    client: Client,
+    name_server: String,
+    /// The connection that the broker is registered on.
+    connection: Option<Connection>,
+    /// The master that the name server showed at the last look.
+    shown_master: Option<String>,
+    /// Since when the name server does not know the master for which this one was refused.
+    other_missing_since: Option<Instant>,
+}
+
+/// Keeps the broker registered with the name server at `index` of the list, for as long as this is polled.
+pub(super) async fn run(broker: Arc<Broker>, client: Client, index: usize, name_server: String) {
+    broker.members.online().await;
+    let mut changes = broker.outer.changes.subscribe();
+    let mut task = Task {
+        broker: Arc::clone(&broker),
+        client,
+        name_server,
+        connection: None,
+        shown_master: None,
+        other_missing_since: None,
+    };
+    let mut failure = None;
+    let mut is_periodic = false;
+    loop {
+        // What changes from now on is a reason to come again.
+        let changes_seen = *changes.borrow_and_update();
+        let begin = Instant::now();
+        let outcome = if is_periodic { task.renew().await } else { task.register().await }.err();
+        // Each kind of failure is said once.
+        if outcome.as_ref().map(discriminant) != failure.as_ref().map(discriminant) {
+            task.log(outcome.as_ref());
+        }
+        failure = outcome;
+        broker.outer.attempts.send_modify(|attempts| {
+            // The list may have been made anew.
+            if let Some(attempt) = attempts.get_mut(index) {
+                *attempt = changes_seen + 1;
+            }
+        });
+        // While thousands of topics are being made, a large table must not be on its way all the time.
+        sleep(begin.elapsed().min(REST_MAX)).await;
+        let pause = match failure {
+            None => broker.outer.period,
+            Some(NotRegistered::Refused(_)) => REFUSED_PAUSE,
+            Some(_) => TICK,
+        };
+        is_periodic = tokio::select! {
+            () = sleep(pause) => failure.is_none(),
+            // The sender lives as long as the broker.
+            _ = changes.changed() => false,
+            () = task.outdated(), if failure.is_none() => false,
+        };
+    }
+}
+
+impl Task {
+    async fn register(&mut self) -> Result<(), NotRegistered> {
+        self.give_way().await?;
+        let outcome = requests::register(&self.broker, &self.client, &self.name_server).await;
+        match &outcome {
+            Ok(_) => *self.broker.outer.other_master.lock() = None,
+            Err(NotRegistered::OtherMaster(addr)) => *self.broker.outer.other_master.lock() = Some(addr.clone()),
+            Err(_) => {}
+        }
+        self.connection = outcome?;
+        Ok(())
+    }
+
+    /// What is due in each period. Without `forceRegister`, a name server that has this version of the topics is left alone.
+    async fn renew(&mut self) -> Result<(), NotRegistered> {
+        if !self.broker.is_slave() {
+            self.warn_if_replaced().await;
+        }
+        let (is_forced, version) = (self.broker.settings().broker.force_register, self.broker.topics.version());
+        if is_forced || requests::needs_register(&self.broker, &self.client, &self.name_server, version).await? {
+            self.register().await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the name server has forgotten the broker, or shows a master that this slave has to be told of.
+    async fn outdated(&mut self) {
+        loop {
+            sleep(TICK).await;
+            if self.connection.as_ref().is_none_or(Connection::is_closed) {
+                return;
+            }
+            if !self.broker.is_slave() {
+                continue;
+            }
+            if self.broker.following.status().is_connected && self.broker.outer.master_addr().is_some() {
+                // After a restart the same address may have another `haListenPort`.
+                self.shown_master = None;
+            } else if self.new_master().await.is_some() {
+                return;
+            }
+        }
+    }
+
+    /// The master that the name server shows, if it did not at the last look.
+    async fn new_master(&mut self) -> Option<String> {
+        let master = self.members().await.ok()?.remove(&MASTER_ID);
+        let before = std::mem::replace(&mut self.shown_master, master.clone());
+        master.filter(|_| self.shown_master != before)
+    }
+
+    /// RocketMQ's name servers take whichever master registered last, so only a broker can tell that there are two.
+    async fn warn_if_replaced(&mut self) {
+        if let Some(other) = self.new_master().await.filter(|master| master != self.broker.outer.broker_addr()) {
+            self.log(Some(&NotRegistered::OtherMaster(other)));
+        }
+    }
+
+    /// A name server that was restarted takes the master that comes first. So one that was refused lets the other one go
+    /// ahead while that answers, for as long as a broker may take to register again.
+    async fn give_way(&mut self) -> Result<(), NotRegistered> {
+        let since = self.other_missing_since.take().unwrap_or_else(Instant::now);
+        let Some(other) = self.broker.outer.other_master.lock().clone() else { return Ok(()) };
+        let members = self.members().await.map_err(NotRegistered::Unreachable)?;
+        if members.contains_key(&MASTER_ID)
+            || members.values().any(|addr| *addr == other)
+            || since.elapsed() > PERIOD_MAX
+        {
+            return Ok(());
+        }
+        if !members::is_alive(&self.client, &other).await {
+            return Ok(());
+        }
+        self.other_missing_since = Some(since);
+        Err(NotRegistered::OtherMaster(other))
+    }
+
+    /// The addresses of the brokers of this name, by id.
+    async fn members(&self) -> Result<BTreeMap<i64, String>, String> {
+        let group = members::members_at(&self.broker, &self.client, &self.name_server, timeout(&self.broker)).await?;
+        Ok(group.broker_addrs)
+    }
+
+    fn log(&self, failure: Option<&NotRegistered>) {
+        let (name_server, addr) = (self.name_server.as_str(), self.broker.outer.broker_addr());
+        match failure {
+            None => tracing::info!(name_server, "registered again"),
+            Some(NotRegistered::Unreachable(reason)) => {
+                tracing::warn!(name_server, reason, "cannot register; trying on")
+            }
+            Some(reason) => tracing::warn!(
+                target: raptormq_config::TERMINAL,
+                "the broker at {addr} is not registered with the name server {name_server}, and keeps trying: {reason}"
+            ),
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! A broker at its name servers: when they restart or fall silent, when they are old, and beside a second master.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::command::Command;
+use raptormq_protocol::json;
+use raptormq_protocol::route::{ClusterInfo, TopicRouteData};
+use raptormq_remoting::{Connection, Listen, Outcome, Output, Request, Response, Server, ServerOptions, Service};
+use raptormq_testkit::{Cluster, PATIENCE, Peer};
+use tokio::net::TcpStream;
+use tokio::sync::{Notify, watch};
+
+use crate::common::*;
+
+/// The longest period that there is.
+pub(crate) const LONG_PERIOD: (&str, &str) = ("registerNameServerPeriod", "60000");
+
+/// Fails when it took so long that [`LONG_PERIOD`] may have brought it about.
+pub(crate) async fn before_the_period(steps: impl Future<Output = ()>) {
+    tokio::time::timeout(Duration::from_secs(50), steps).await.expect("it waited for registerNameServerPeriod");
+}
+
+/// The master of `broker-a` at the cluster's name server, and what that warns of.
+async fn master(names: &Peer) -> (Option<String>, String) {
+    let answer = names.ok(Request::new(RequestCode::GET_BROKER_CLUSTER_INFO)).await;
+    let info: ClusterInfo = json::from_slice(&answer.body).unwrap();
+    let addr = info.broker_addr_table.get("broker-a").and_then(|group| group.broker_addrs.get(&0));
+    (addr.cloned(), answer.remark.unwrap_or_default())
+}
+
+/// Waits until the name server of one cluster has the broker of the other as master.
+async fn registered(names: &Cluster, broker: &Cluster) {
+    let names = Peer::new(names.namesrv_addr());
+    until("it is registered", async || master(&names).await.0.as_deref() == Some(broker.broker_addr())).await;
+}
+
+async fn queue_count(names: &Peer, topic: &str) -> Option<i32> {
+    let answer = names.call(Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).field("topic", topic)).await;
+    Some(json::from_slice::<TopicRouteData>(&answer.body).ok()?.queue_datas.first()?.read_queue_nums)
+}
+
+/// A cluster of which only the name server runs.
+async fn name_server() -> Cluster {
+    let mut cluster = Cluster::start().await.unwrap();
+    cluster.stop_broker().await;
+    cluster
+}
+
+/// A way to `target`. Once it is notified, the connections that it has stay open and carry nothing.
+async fn gate(target: &str) -> (String, Arc<Notify>) {
+    let (target, cut) = (target.to_owned(), Arc::new(Notify::new()));
+    let shared = Arc::clone(&cut);
+    let address = server(move |mut near| {
+        let (target, cut) = (target.clone(), Arc::clone(&shared));
+        async move {
+            let Ok(mut far) = TcpStream::connect(target).await else { return };
+            tokio::select! {
+                _ = tokio::io::copy_bidirectional(&mut near, &mut far) => {}
+                () = cut.notified() => std::future::pending().await,
+            }
+        }
+    });
+    (address.await.to_string(), cut)
+}
+
+#[tokio::test]
+async fn a_restarted_name_server_knows_the_broker_without_waiting_for_its_period() {
+    let builder = Cluster::builder().set(LONG_PERIOD.0, LONG_PERIOD.1).set("forceRegister", "false");
+    let mut cluster = builder.start().await.unwrap();
+    cluster.start_name_server().await.unwrap();
+    before_the_period(registered(&cluster, &cluster)).await;
+}
+
+#[tokio::test]
+async fn a_broker_whose_connection_fell_silent_registers_on_a_new_one() {
+    let names = name_server().await;
+    let (address, cut) = gate(names.namesrv_addr()).await;
+    let builder = Cluster::builder().set("namesrvAddr", &address).set("registerBrokerTimeoutMills", "1000");
+    let broker = builder.start().await.unwrap();
+    registered(&names, &broker).await;
+    cut.notify_waiters();
+    Peer::new(broker.broker_addr()).create_topic("T", 3).await;
+    let names = Peer::new(names.namesrv_addr());
+    until("the topic has a route", async || queue_count(&names, "T").await == Some(3)).await;
+}
+
+#[tokio::test]
+async fn a_second_master_waits_until_the_first_is_gone_also_over_a_restart_of_the_name_server() {
+    let mut names = name_server().await;
+    let (address, cut) = gate(names.namesrv_addr()).await;
+    let builder = Cluster::builder().set("namesrvAddr", &address).set("registerBrokerTimeoutMills", "2000");
+    let mut first = builder.start().await.unwrap();
+    registered(&names, &first).await;
+    let second = Cluster::builder().set("namesrvAddr", names.namesrv_addr()).start().await.unwrap();
+    let (shown, warning) = master(&Peer::new(names.namesrv_addr())).await;
+    assert_eq!(shown.as_deref(), Some(first.broker_addr()));
+    assert!(warning.contains(first.broker_addr()) && warning.contains(second.broker_addr()), "{warning}");
+
+    // The first does not see the restart, so the second is there before it.
+    cut.notify_waiters();
+    names.start_name_server().await.unwrap();
+    Peer::new(first.broker_addr()).create_topic("T", 1).await;
+    registered(&names, &first).await;
+
+    first.stop_broker().await;
+    registered(&names, &second).await;
+    assert_eq!(master(&Peer::new(names.namesrv_addr())).await.1, "");
+}
+
+#[tokio::test]
+async fn topics_that_fit_into_no_frame_are_registered_and_changed_in_parts() {
+    let builder = Cluster::builder().set("enableSplitRegistration", "true").set("splitRegistrationSize", "1");
+    let builder = builder.set_namesrv("frameBytesMax", "2048").set_namesrv("deleteTopicWithBrokerRegistration", "true");
+    let cluster = builder.start().await.unwrap();
+    let (names, broker) = (Peer::new(cluster.namesrv_addr()), Peer::new(cluster.broker_addr()));
+    // In the first part, in the middle and in the last.
+    let topics = ["A", "S", "z"];
+    for queues in [1, 2] {
+        for topic in topics {
+            broker.create_topic(topic, queues).await;
+        }
+        for topic in topics {
+            until(topic, async || queue_count(&names, topic).await == Some(queues)).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn name_servers_are_found_by_dns_lookup() {
+    let (one, other) = (name_server().await, name_server().await);
+    let list = format!("{};{}", one.namesrv_addr().replace("127.0.0.1", "localhost"), other.namesrv_addr());
+    let builder = Cluster::builder().set("namesrvAddr", &list).set("fetchNameSrvAddrByDnsLookup", "true");
+    let broker = builder.start().await.unwrap();
+    registered(&one, &broker).await;
+    registered(&other, &broker).await;
+}
+
+/// A name server of 4.9, which leaves the requests of 5.0 unanswered; tells whether a broker has registered.
+struct OldNameServer(watch::Sender<bool>);
+
+impl Service for OldNameServer {
+    type Ticket = ();
+
+    fn handle(&self, _: &Connection, request: &Command<'_>, out: &mut Output) -> Outcome<()> {
+        if request.code == RequestCode::REGISTER_BROKER.0 {
+            self.0.send_replace(true);
+        }
+        if request.code < RequestCode::GET_BROKER_MEMBER_GROUP.0 {
+            out.respond_with(request, &Response::new(ResponseCode::SUCCESS).body("{}"));
+        }
+        Outcome::Done
+    }
+
+    fn end_turn(&self) {}
+
+    fn finish(&self, _: &Connection, (): (), _: &mut Output) {}
+
+    fn closed(&self, _: &Connection) {}
+}
+
+#[tokio::test]
+async fn a_broker_with_acting_masters_registers_with_a_name_server_of_4() {
+    let (sender, is_registered) = watch::channel(false);
+    let listen = Listen { address: "127.0.0.1:0".parse().unwrap(), key: "listenPort" };
+    let options = ServerOptions { listen: vec![listen], io_threads: 1, ..ServerOptions::default() };
+    let names = Server::start(options, move |_| OldNameServer(sender.clone())).unwrap();
+    let builder = Cluster::builder().set("enableSlaveActingMaster", "true").set("totalReplicas", "2");
+    let start = builder.set("namesrvAddr", &names.local_addrs()[0].to_string()).start();
+    let cluster = tokio::time::timeout(PATIENCE, start).await.unwrap().unwrap();
+    assert!(*is_registered.borrow());
+    cluster.shutdown().await;
+    names.shutdown().await;
+}
