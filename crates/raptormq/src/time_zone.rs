@@ -49,6 +49,11 @@ mod tests {
     use super::*;
 
     #[test]
+    fn zones_are_known_without_those_of_the_system() {
+        assert!(jiff::tz::TimeZoneDatabase::bundled().get("Asia/Shanghai").is_ok());
+    }
+
+    #[test]
     fn offsets_change_their_sign() {
         for (name, expected) in
             [("GMT+8", "GMT-8:00"), ("GMT+0530", "GMT-5:30"), ("GMT-03:30", "GMT+3:30"), ("UTC", "UTC")]
