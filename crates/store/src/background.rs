@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
+use crate::clock::Pause;
 use crate::commit_log::LogEnd;
 use crate::consume_queue::tails::LogEnds;
 use crate::disk::syncs;
@@ -94,22 +95,23 @@ pub(crate) struct Background {
 /// When the steps last did what.
 #[derive(Default)]
 pub(crate) struct Pace {
-    queues_written_at_ms: i64,
-    queues_flushed_at_ms: i64,
-    slots_written_at_ms: i64,
+    /// Before queues are written, before they are synced however little they have, and before slots are written.
+    writing: Pause,
+    syncing: Pause,
+    slots: Pause,
     /// Store timestamp of the last record that is on disk.
     log_timestamp_ms: i64,
     /// Where a record begins that is on disk with all before it; -1 when there is none.
     log_last_record: i64,
     tails: TailsPace,
     /// When to try again to make the next log file, after that failed.
-    segment_retry_at_ms: Option<i64>,
+    segment_retry: Option<Pause>,
 }
 
 /// What decides when the next picture of the queues' ends is taken.
 #[derive(Default)]
 struct TailsPace {
-    not_before_ms: i64,
+    pause: Pause,
     /// Where the log ended when the last one was taken.
     log_end: i64,
     /// Bytes of the last one.
@@ -208,8 +210,8 @@ impl Shared {
         self.log.stop_if_failed();
         self.make_segment(now_ms);
         let fill_ms = self.log.fill_step();
-        if now_ms - self.pace.lock().queues_written_at_ms >= self.options.flush_queues_interval_ms {
-            self.pace.lock().queues_written_at_ms = now_ms;
+        if self.pace.lock().writing.is_over(now_ms) {
+            self.pace.lock().writing = Pause::new(now_ms, self.options.flush_queues_interval_ms);
             self.keep_queues(now_ms);
             self.log.release_views(VIEWED_BYTES_MAX);
         }
@@ -219,12 +221,12 @@ impl Shared {
 
     /// Makes the next log file if it is time.
     fn make_segment(&self, now_ms: i64) {
-        if self.pace.lock().segment_retry_at_ms.take_if(|at_ms| *at_ms <= now_ms).is_some() {
+        if self.pace.lock().segment_retry.take_if(|pause| pause.is_over(now_ms)).is_some() {
             self.log.want_segment();
         }
         if let Err(error) = self.log.prepare_segment() {
             tracing::error!(%error, "the next log file could not be made; the last one goes on as long as it has room");
-            self.pace.lock().segment_retry_at_ms = Some(now_ms + SEGMENT_RETRY_MS);
+            self.pace.lock().segment_retry = Some(Pause::new(now_ms, SEGMENT_RETRY_MS));
         }
     }
 
@@ -304,13 +306,12 @@ impl Shared {
     /// Syncs the queue files when enough was written to them or it is time, and moves the checkpoint.
     fn sync_queues(&self, now_ms: i64, until_ms: i64) -> io::Result<()> {
         let options = &self.options;
-        let since = now_ms - self.pace.lock().queues_flushed_at_ms;
         let bytes = self.files.unsynced_bytes();
-        let thorough = since >= options.flush_queues_thorough_interval_ms;
+        let thorough = self.pace.lock().syncing.is_over(now_ms);
         if bytes < options.flush_queues_pages_min * PAGE_BYTES && !thorough {
             return Ok(());
         }
-        self.pace.lock().queues_flushed_at_ms = now_ms;
+        self.pace.lock().syncing = Pause::new(now_ms, options.flush_queues_thorough_interval_ms);
         self.files.sync()?;
         self.move_checkpoint(until_ms)
     }
@@ -321,10 +322,10 @@ impl Shared {
         let log = LogEnds::at(self.log.min_offset(), from_offset.min(self.pace.lock().log_last_record));
         let appended = self.log.appended.value();
         let is_due = {
-            let TailsPace { not_before_ms, log_end, bytes } = self.pace.lock().tails;
+            let TailsPace { pause, log_end, bytes } = self.pace.lock().tails;
             let grown = appended - log_end;
             let is_worth_it = grown > bytes / TAILS_PART || !self.tails.is_valid(log.min);
-            grown >= TAILS_LOG_BYTES.max(bytes * TAILS_TIMES) || now_ms >= not_before_ms && is_worth_it
+            grown >= TAILS_LOG_BYTES.max(bytes * TAILS_TIMES) || pause.is_over(now_ms) && is_worth_it
         };
         // While queues still follow the log, not all of them begin where it does.
         if !is_due || log.end < log.min || self.options.ext_enabled || !self.has_followed_log() {
@@ -339,7 +340,7 @@ impl Shared {
         let written = self.tails.write(log, &queues, seen);
         let mut pace = self.pace.lock();
         let took_ms = i64::try_from(begun.elapsed().as_millis()).unwrap_or(i64::MAX);
-        pace.tails.not_before_ms = now_ms.saturating_add(took_ms.saturating_mul(TAILS_COST).max(TAILS_INTERVAL_MS));
+        pace.tails.pause = Pause::new(now_ms, took_ms.saturating_mul(TAILS_COST).max(TAILS_INTERVAL_MS));
         pace.tails.log_end = appended;
         match written {
             Ok(bytes) => pace.tails.bytes = bytes as i64,
@@ -359,9 +360,9 @@ impl Shared {
 
     /// Writes the index out; files that became full are synced, and then count for the checkpoint.
     fn keep_index(&self, now_ms: i64) -> io::Result<()> {
-        let slots = now_ms - self.pace.lock().slots_written_at_ms >= SLOTS_INTERVAL_MS;
+        let slots = self.pace.lock().slots.is_over(now_ms);
         if slots {
-            self.pace.lock().slots_written_at_ms = now_ms;
+            self.pace.lock().slots = Pause::new(now_ms, SLOTS_INTERVAL_MS);
         }
         self.index.write(slots)?;
         self.note_full_index()

@@ -46,3 +46,24 @@ impl Clock for ManualClock {
         self.0.load(Ordering::SeqCst)
     }
 }
+
+/// A span of time in milliseconds in which something is not done. A clock that goes back ends it.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Pause {
+    from_ms: i64,
+    until_ms: i64,
+}
+
+impl Pause {
+    pub(crate) fn new(now_ms: i64, interval_ms: i64) -> Pause {
+        Pause { from_ms: now_ms, until_ms: now_ms.saturating_add(interval_ms) }
+    }
+
+    pub(crate) fn is_over(self, now_ms: i64) -> bool {
+        !(self.from_ms..self.until_ms).contains(&now_ms)
+    }
+
+    pub(crate) fn left_ms(self, now_ms: i64) -> i64 {
+        if self.is_over(now_ms) { 0 } else { self.until_ms - now_ms }
+    }
+}

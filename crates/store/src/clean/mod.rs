@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use jiff::tz::TimeZone;
 use parking_lot::Mutex;
 
+use crate::clock::Pause;
 use crate::consume_queue::Queue;
 use crate::figures::emptiest;
 use crate::open::{Shared, Store};
@@ -75,27 +76,6 @@ struct Round {
     left: u32,
     /// Whether it is made because of the hour or of a request, and not only as long as room is needed.
     is_called: bool,
-}
-
-/// A span of time in milliseconds in which something is not done. A clock that goes back ends it.
-#[derive(Clone, Copy, Default)]
-struct Pause {
-    from_ms: i64,
-    until_ms: i64,
-}
-
-impl Pause {
-    fn new(now_ms: i64, interval_ms: i64) -> Pause {
-        Pause { from_ms: now_ms, until_ms: now_ms.saturating_add(interval_ms) }
-    }
-
-    fn is_over(self, now_ms: i64) -> bool {
-        !(self.from_ms..self.until_ms).contains(&now_ms)
-    }
-
-    fn left_ms(self, now_ms: i64) -> i64 {
-        if self.is_over(now_ms) { 0 } else { self.until_ms - now_ms }
-    }
 }
 
 impl Clean {
