@@ -59,6 +59,10 @@ impl Disk for NowhereDisk {
     fn sync_folder(&self, _folder: &Path) -> io::Result<()> {
         Ok(())
     }
+    fn can_sync_all(&self, _folder: &Path) -> bool {
+        true
+    }
+
     fn sync_all(&self, _folder: &Path) -> io::Result<()> {
         Ok(())
     }

@@ -117,7 +117,7 @@ impl Store {
         arrived: &mut dyn FnMut(&[Arrival<'_>]),
     ) -> Result<(), CopyError> {
         let shared = &*self.shared;
-        if !shared.is_writeable() {
+        if !shared.can_write() {
             return Err(CopyError::NotWriteable);
         }
         if copy.next != log_offset {

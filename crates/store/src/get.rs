@@ -153,7 +153,8 @@ impl Store {
     /// touched and says whether it is wanted.
     ///
     /// A message that the queue names but that is not there any more, or not what the queue says, is left out. An error
-    /// of the device ends the read with what it has; without anything it is [`GetStatus::OffsetFoundNull`].
+    /// of the device ends the read with what it has; without anything it is [`GetStatus::OffsetFoundNull`]. The next
+    /// offset is never behind what could not be read.
     pub fn get(
         &self,
         queue: &Arc<Queue>,
@@ -389,16 +390,8 @@ impl<'a> Read<'a> {
             let count = match self.queue.read(&shared.files, self.result.next_offset, into, self.patience) {
                 Ok(count) if count > 0 => count,
                 Ok(_) => return,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.needs_disk = true;
-                    return;
-                }
-                Err(error) => {
-                    if error.kind() != io::ErrorKind::NotFound {
-                        tracing::error!(queue = ?self.queue, %error, "a consume queue cannot be read");
-                    }
-                    return self.skip_file();
-                }
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return self.skip_file(),
+                Err(error) => return self.stop_at(&error),
             };
             let mut window_start = -1;
             for (number, unit) in Unit::decode_all(&buffer[..count * UNIT_BYTES]).enumerate() {
@@ -445,13 +438,13 @@ impl<'a> Read<'a> {
         }
         let mut position = match self.queue.position_of_with(&shared.files, from, self.patience) {
             Ok(position) => position,
-            Err(error) => return self.batch_unreadable(&error),
+            Err(error) => return self.stop_at(&error),
         };
         loop {
             let unit = match self.queue.batch_unit_with(&shared.files, position, self.patience) {
                 Ok(Some(unit)) if unit.base_offset < scan_end => unit,
                 Ok(_) => return,
-                Err(error) => return self.batch_unreadable(&error),
+                Err(error) => return self.stop_at(&error),
             };
             if !self.take(&unit.unit, (unit.base_offset, usize::from(unit.count.unsigned_abs())), filter) {
                 return;
@@ -461,12 +454,14 @@ impl<'a> Read<'a> {
         }
     }
 
-    fn batch_unreadable(&mut self, error: &io::Error) {
+    /// Ends the read before what cannot be read now, so that the reader asks for it again.
+    fn stop_at(&mut self, error: &io::Error) {
         if error.kind() == io::ErrorKind::WouldBlock {
             self.needs_disk = true;
             return;
         }
-        tracing::error!(queue = ?self.queue, %error, "a batch consume queue cannot be read");
+        let offset = self.result.next_offset;
+        tracing::error!(queue = ?self.queue, offset, %error, "a message cannot be read; its consumer stays before it");
         if self.result.count == 0 {
             self.result.status = GetStatus::OffsetFoundNull;
         }
@@ -510,11 +505,11 @@ impl<'a> Read<'a> {
                 }
                 self.skip_log_until = self.store.shared.log.next_segment_start(unit.log_offset);
             }
-            Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => {
-                self.needs_disk = true;
+            Err(ReadError::Io(error)) => {
+                self.stop_at(&error);
                 return false;
             }
-            Err(error) => {
+            Err(error @ ReadError::Damaged { .. }) => {
                 let offset = self.result.next_offset;
                 tracing::error!(queue = ?self.queue, offset, %error, "a message is passed over");
             }
@@ -618,12 +613,13 @@ impl<'a> Read<'a> {
         }
     }
 
-    /// Goes on behind a file that is missing.
+    /// Goes on behind a file that is missing, or with those of its units that are still in memory.
     fn skip_file(&mut self) {
         if self.result.count == 0 {
             let units = self.store.shared.files.units_per_file(QueueType::Simple);
             self.result.status = GetStatus::OffsetFoundNull;
-            self.result.next_offset = self.result.next_offset / units * units + units;
+            let next_file = self.result.next_offset / units * units + units;
+            self.result.next_offset = next_file.min(self.queue.written_tail().max);
         }
     }
 

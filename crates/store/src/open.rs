@@ -26,6 +26,7 @@ use crate::options::{OptionsError, StoreOptions};
 use crate::recover::Recovered;
 use crate::staging::Staging;
 use crate::unfit::{Leftover, Unfit};
+use crate::unopened::Unopened;
 use crate::watermark::Watermark;
 
 /// The messages of one broker. `Send` and `Sync`; one value, shared by `Arc`.
@@ -77,7 +78,7 @@ pub(crate) struct Found {
     /// Whether the file `abort` is there.
     pub(crate) abort: bool,
     /// When the file `lock` was last changed, before the store was locked.
-    lock_stamp: Option<u64>,
+    pub(crate) lock_stamp: Option<u64>,
     /// Keeps others away from the store; the opened store holds it.
     lock: Option<Box<dyn Send + Sync>>,
     /// Where the log ended when the queues' ends were written down, if that can be believed.
@@ -167,7 +168,17 @@ impl Store {
     /// Opens the store, makes it when there is none, and starts its background threads. After an unclean stop it is
     /// recovered first.
     pub fn open(options: StoreOptions, disk: Arc<dyn Disk>, clock: Arc<dyn Clock>) -> Result<Store, OpenError> {
-        let store = Store::open_still(options, disk, clock)?;
+        Store::open_if(options, disk, clock, |_| Ok(()))
+    }
+
+    /// The same, unless `accept` refuses. It sees the store when that is locked, before anything is changed.
+    pub fn open_if(
+        options: StoreOptions,
+        disk: Arc<dyn Disk>,
+        clock: Arc<dyn Clock>,
+        accept: impl FnOnce(&Unopened<'_>) -> Result<(), Unfit>,
+    ) -> Result<Store, OpenError> {
+        let store = Store::open_still_if(options, disk, clock, accept)?;
         let io = |error| OpenError::Io { root: store.shared.options.root.clone(), error };
         let background = Background::start(&store.shared).map_err(io)?;
         *store.background.lock() = Some(background);
@@ -176,6 +187,15 @@ impl Store {
 
     /// Opens the store without background threads: [`Store::step`] does their work when it is called.
     pub fn open_still(options: StoreOptions, disk: Arc<dyn Disk>, clock: Arc<dyn Clock>) -> Result<Store, OpenError> {
+        Store::open_still_if(options, disk, clock, |_| Ok(()))
+    }
+
+    fn open_still_if(
+        options: StoreOptions,
+        disk: Arc<dyn Disk>,
+        clock: Arc<dyn Clock>,
+        accept: impl FnOnce(&Unopened<'_>) -> Result<(), Unfit>,
+    ) -> Result<Store, OpenError> {
         let options = Arc::new(options.checked()?);
         let root = options.root.clone();
         disk.create_folder(&root).map_err(Unfit::io(&root))?;
@@ -185,7 +205,9 @@ impl Store {
             _ => Unfit::io(&root.join("lock"))(error).into(),
         })?;
         let mut found = Found { lock_stamp, lock: Some(lock), ..Found::default() };
-        let shared = Shared::load(options, disk.clone(), clock, &mut found).inspect_err(|_| {
+        let loaded = Shared::load(options, disk.clone(), clock, &mut found);
+        let accepted = loaded.and_then(|shared| accept(&Unopened { shared: &shared, found: &found }).map(|()| shared));
+        let shared = accepted.inspect_err(|_| {
             if lock_stamp.is_none() {
                 // It came with this start, which changes nothing. That it stays would do no harm.
                 let _ = disk.remove(&root.join("lock"));
@@ -368,10 +390,14 @@ impl Shared {
     }
 
     pub(crate) fn is_writeable(&self) -> bool {
+        self.can_write() && !self.clean.is_full()
+    }
+
+    /// The same without `diskSpaceWarningLevelRatio`, which is a limit for producers: a slave copies while it has room.
+    pub(crate) fn can_write(&self) -> bool {
         !self.is_closed.load(Ordering::Acquire)
             && !self.log.has_failed()
             && !self.has_queue_error.load(Ordering::Acquire)
-            && !self.clean.is_full()
             && !self.log.lacks_room()
     }
 

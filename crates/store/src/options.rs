@@ -8,6 +8,7 @@ use crate::clean::{CleanOptions, HoursError};
 use crate::consume_queue::QueueType;
 use crate::consume_queue::ext::BitMaps;
 use crate::consume_queue::unit::{BATCH_UNIT_BYTES, UNIT_BYTES};
+use crate::machine::MEMORY_BYTES;
 use crate::unfit::FILE_START_MAX;
 
 /// Settings of a store. [`StoreOptions::new`] has the original's defaults.
@@ -222,11 +223,9 @@ impl StoreOptions {
     }
 }
 
-/// So many percent of the machine's memory, in bytes.
+/// So many percent of the machine's memory, or of the container's limit if that is less, in bytes.
 pub fn in_memory_bytes(percent: i64) -> i64 {
-    let info = rustix::system::sysinfo();
-    let total = (info.totalram as u128).saturating_mul(info.mem_unit.into());
-    i64::try_from(total).unwrap_or(i64::MAX) / 100 * percent
+    *MEMORY_BYTES / 100 * percent
 }
 
 /// Reads `messageDelayLevel`: delays separated by spaces, each a number and `s`, `m`, `h` or `d`.

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
+use crate::commit_log::ReadError;
 use crate::hash;
 use crate::index::Wanted;
 use crate::open::Store;
@@ -38,7 +39,14 @@ impl Store {
         // A key that a message has twice is in the index twice.
         found.log_offsets.sort_unstable();
         found.log_offsets.dedup();
-        let records = found.log_offsets.iter().filter_map(|log_offset| self.record_at(*log_offset)).collect();
+        let mut records = Vec::with_capacity(found.log_offsets.len());
+        for log_offset in found.log_offsets {
+            match self.record(log_offset) {
+                Ok(record) => records.push(record),
+                Err(ReadError::Io(error)) => return Err(error),
+                Err(ReadError::NotThere(_) | ReadError::Damaged { .. }) => {}
+            }
+        }
         Ok(QueryResult {
             records,
             index_last_update_timestamp_ms: found.last_timestamp_ms,

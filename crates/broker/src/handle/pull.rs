@@ -508,6 +508,7 @@ fn read_cached(broker: &Broker, pull: &Pull) -> Option<Answer> {
 /// What is answered for what was read in that time.
 fn answer(broker: &Broker, pull: &Pull, mut result: GetResult, took: Duration) -> Answer {
     broker.stats.note_get_time(took);
+    let is_unreadable = result.status == GetStatus::OffsetFoundNull && result.next_offset == pull.queue_offset;
     let is_corrected = corrects_offsets(broker, result.status);
     if !is_corrected {
         result.next_offset = pull.queue_offset;
@@ -515,6 +516,8 @@ fn answer(broker: &Broker, pull: &Pull, mut result: GetResult, took: Duration) -
     pull.progress.note_pulled(result.next_offset);
     let code = match result.status {
         GetStatus::Found => ResponseCode::SUCCESS,
+        // After an error clients pause; after PULL_NOT_FOUND they would ask a failing disk again at once.
+        GetStatus::OffsetFoundNull if is_unreadable => ResponseCode::SYSTEM_ERROR,
         GetStatus::MessageWasRemoving | GetStatus::NoMatchedMessage => ResponseCode::PULL_RETRY_IMMEDIATELY,
         GetStatus::NoMatchedLogicQueue | GetStatus::NoMessageInQueue if pull.queue_offset != 0 => {
             ResponseCode::PULL_OFFSET_MOVED
@@ -599,7 +602,13 @@ fn reset_to(broker: &Broker, queue: &Queue, offset: i64) -> GetResult {
 impl Answer {
     /// Writes the answer; the messages are slices of the log, sent without a copy.
     fn write(self, to: Exchange, out: &mut Output) {
-        let Some(writer) = out.answer(to, self.code, Some(self.result.status.name())) else { return };
+        let remark = match self.code {
+            ResponseCode::SYSTEM_ERROR => {
+                "the broker cannot read this offset from its disk now; see its log, and pull again"
+            }
+            _ => self.result.status.name(),
+        };
+        let Some(writer) = out.answer(to, self.code, Some(remark)) else { return };
         let bytes = self.result.slices.iter().map(|slice| slice.len()).sum();
         writer.header(&self.header).finish_detached(bytes);
         for slice in self.result.slices {

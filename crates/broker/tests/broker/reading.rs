@@ -7,7 +7,6 @@ use std::sync::Arc;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::ConsumerSendMsgBackRequestHeader;
 use raptormq_remoting::{Request, Response};
-use raptormq_store::SystemClock;
 use raptormq_store::disk::memory::MemoryDisk;
 use serde_json::{Value, json};
 
@@ -78,22 +77,16 @@ async fn everything_is_answered_as_java_answers_it() {
 async fn what_is_on_the_disk_only_is_read_as_what_is_in_memory() {
     let folder = tempfile::TempDir::new().unwrap();
     let disk = MemoryDisk::default();
-    let mut settings = settings(&folder);
-    settings.settle().unwrap();
-    let port = settings.server.listen_port;
-    let start =
-        || raptormq_broker::start_with(settings.clone(), Arc::new(disk.clone()), Arc::new(SystemClock)).unwrap();
-    let broker = start();
-    let peer = Peer::new(port);
+    let mut rig = Rig::on(settings(&folder), Arc::new(disk.clone()));
+    let peer = rig.peer();
     for number in 0..20 {
         peer.ask(Message::new("T").property("KEYS", "k").request(&format!("message {number}"))).await;
     }
     let warm = peer.pull(Pull::new("T", 3)).await;
     assert_eq!(bodies(&warm).len(), 17);
-    broker.shutdown().await;
-    let broker = start();
+    rig.restart().await;
     disk.set_cold(true);
-    let peer = Peer::new(port);
+    let peer = rig.peer();
     let cold = peer.pull(Pull::new("T", 3)).await;
     assert_eq!((cold.code, &cold.body, &cold.remark), (warm.code, &warm.body, &warm.remark));
     // A pull that may wait does so only where there is nothing.
@@ -116,5 +109,21 @@ async fn what_is_on_the_disk_only_is_read_as_what_is_in_memory() {
     assert_eq!(bodies(&dead), ["message 3"]);
     let missed = peer.get(RequestCode::CONSUMER_SEND_MSG_BACK, &back(offset + 1)).await;
     assert_refused(&missed, ResponseCode::SYSTEM_ERROR, &format!("look message by offset failed, {}", offset + 1));
-    broker.shutdown().await;
+    rig.stop().await;
+}
+
+#[tokio::test]
+async fn a_pull_that_cannot_be_read_is_an_error_and_keeps_its_offset() {
+    let mut rig = Rig::new();
+    rig.peer().send("T", "kept").await;
+    rig.restart().await;
+    let file = rig.folder.path().join("store/consumequeue/T/0/00000000000000000000");
+    let aside = rig.folder.path().join("aside");
+    std::fs::rename(&file, &aside).unwrap();
+    std::fs::create_dir(&file).unwrap();
+    let failed = rig.peer().pull(Pull::new("T", 0).waiting(60_000)).await;
+    assert_eq!((failed.code, failed.fields.get("nextBeginOffset")), (ResponseCode::SYSTEM_ERROR, Some("0")));
+    std::fs::remove_dir(&file).unwrap();
+    std::fs::rename(&aside, &file).unwrap();
+    assert_eq!(bodies(&rig.peer().pull(Pull::new("T", 0)).await), ["kept"]);
 }

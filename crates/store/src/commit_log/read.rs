@@ -127,6 +127,10 @@ impl CommitLog {
     /// When the record at an offset was stored, in milliseconds.
     pub(crate) fn store_timestamp_ms(&self, log_offset: i64, size: i32) -> Result<i64, ReadError> {
         let bytes = self.slice(log_offset, size.max(0) as usize)?;
+        // An error of the device within a mapping would end the process.
+        if !self.is_cached(log_offset, bytes.len())? {
+            self.fetch(log_offset, bytes.len(), 0)?;
+        }
         check_record(&bytes, log_offset).map(|view| view.store_timestamp_ms)
     }
 

@@ -161,17 +161,26 @@ impl CommitLog {
     /// What `look` makes of the good record at an offset, if there is one. It may lie behind the end, which is not known
     /// yet at opening.
     pub(crate) fn probe_record<T>(&self, log_offset: i64, look: impl FnOnce(&RecordView<'_>) -> T) -> Option<T> {
-        let segment = self.segment(log_offset)?;
+        self.try_probe_record(log_offset, look).ok().flatten()
+    }
+
+    /// The same where something is dropped if there is no record: one that cannot be read is an error.
+    pub(crate) fn try_probe_record<T>(
+        &self,
+        log_offset: i64,
+        look: impl FnOnce(&RecordView<'_>) -> T,
+    ) -> io::Result<Option<T>> {
+        let Some(segment) = self.segment(log_offset) else { return Ok(None) };
         let at = (log_offset - segment.start) as u64;
         let left = segment.end - log_offset;
-        let head = segment.file.view(at, left.min(8) as usize).ok()?;
-        let RecordHead::Record(size) = RecordHead::read(&head) else { return None };
+        let head = segment.file.view(at, left.min(8) as usize)?;
+        let RecordHead::Record(size) = RecordHead::read(&head) else { return Ok(None) };
         if size as i64 > left {
-            return None;
+            return Ok(None);
         }
-        let bytes = segment.file.view(at, size).ok()?;
-        let view = check_record(&bytes, log_offset).ok()?;
-        (view.crc_matches() && !misses_sector(&view, at)).then(|| look(&view))
+        let bytes = segment.file.view(at, size)?;
+        let Ok(view) = check_record(&bytes, log_offset) else { return Ok(None) };
+        Ok((view.crc_matches() && !misses_sector(&view, at)).then(|| look(&view)))
     }
 
     /// Why no good record lies at an offset, `left` bytes before the end of its file.

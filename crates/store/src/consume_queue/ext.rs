@@ -168,9 +168,12 @@ impl Queue {
             position -= 1;
             if let Some(at) = self.unit(files, position)?.and_then(|unit| address_of(unit.tags_code)) {
                 let mut size = [0; 2];
-                let found = files.read_ext(self, at, &mut size, Patience::Disk);
-                let size = found.ok().map(|()| i16::from_be_bytes(size)).filter(|size| *size > 0);
-                written = at + i64::from(size.unwrap_or(HEAD_BYTES as i16));
+                match files.read_ext(self, at, &mut size, Patience::Disk) {
+                    // The file is missing or too short: there is no bit map that the next unit could overwrite.
+                    Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidInput) => {}
+                    read => read?,
+                }
+                written = at + i64::from(i16::from_be_bytes(size).max(HEAD_BYTES as i16));
                 break;
             }
         }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::changes::Changes;
 use super::unit::Unit;
 use super::{Queue, QueueType};
 use crate::disk::{Disk, LogFile, Space};
@@ -37,6 +38,8 @@ pub(crate) struct QueueFiles {
     ext: Place,
     open: Mutex<OpenFiles>,
     unsynced: Mutex<Unsynced>,
+    /// Whether one sync of the file system can stand for those of many files.
+    can_sync_all: bool,
 }
 
 /// Where the queues of one type are.
@@ -73,6 +76,8 @@ struct OpenFiles {
 struct Unsynced {
     /// At most [`SYNC_SINGLY_MAX`] files; when there are more, or one is new, `everything` is set instead.
     files: HashMap<FileKey, Arc<dyn LogFile>>,
+    /// In place of `files`, however many there are, where the file system cannot be synced as a whole.
+    changes: Changes,
     everything: bool,
     bytes: u64,
 }
@@ -83,7 +88,9 @@ impl QueueFiles {
             assert!(file_bytes.is_multiple_of(queue_type.unit_bytes() as u64), "a unit never spans two files");
             Place { folder: options.queues_folder(queue_type), file_bytes: file_bytes as i64 }
         };
+        let folders = [QueueType::Simple, QueueType::Batch].map(|queue_type| options.queues_folder(queue_type));
         QueueFiles {
+            can_sync_all: folders.iter().all(|folder| disk.can_sync_all(folder)),
             disk,
             simple: place(QueueType::Simple, options.queue_file_bytes),
             batch: place(QueueType::Batch, options.batch_queue_file_bytes),
@@ -181,7 +188,7 @@ impl QueueFiles {
             let (run, rest) = units.split_at(units.len().min(units_left * unit_bytes));
             let file = self.open_or_create(queue, position)?;
             file.write_at(at, run)?;
-            self.note_written((queue.serial, self.file_start(queue, position)), file, run.len());
+            self.note_written(queue, (queue.serial, self.file_start(queue, position)), file, run.len());
             position += (run.len() / unit_bytes) as i64;
             units = rest;
         }
@@ -197,7 +204,7 @@ impl QueueFiles {
             let in_file = ((end - from) as u64 * unit_bytes as u64).min(file_bytes as u64 - at);
             let file = self.open(queue, file_start)?;
             file.zero(at, in_file)?;
-            self.note_written((queue.serial, file_start), file, in_file as usize);
+            self.note_written(queue, (queue.serial, file_start), file, in_file as usize);
             file_start += file_bytes;
         }
         while file_start < end * unit_bytes as i64 {
@@ -275,13 +282,13 @@ impl QueueFiles {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     let path = self.ext_path(queue, file_start);
                     let file = self.disk.create(&path, self.ext.file_bytes as u64, Space::Sparse)?;
-                    self.keep_new(key, &file);
+                    self.keep_new(queue, key, &file);
                     file
                 }
                 result => result?,
             };
             file.write_at(within as u64, run)?;
-            self.note_written(key, file, run.len());
+            self.note_written(queue, key, file, run.len());
             at += run.len() as i64;
             bytes = rest;
         }
@@ -305,7 +312,7 @@ impl QueueFiles {
         self.open.lock().files.retain(|(serial, _), _| *serial & !EXT != queue.serial);
         self.unsynced.lock().files.retain(|(serial, _), _| *serial & !EXT != queue.serial);
         let removed = self.disk.remove_folder(&self.queue_folder(queue));
-        self.assume_unsynced();
+        self.note_name(&self.path(queue, 0));
         removed
     }
 
@@ -319,8 +326,7 @@ impl QueueFiles {
         self.disk.remove_folder(&self.batch.folder.join(topic))
     }
 
-    /// Notes that the next sync must be one of everything: a process before this one wrote files and died, or folders were
-    /// removed, which would be there again after a loss of power.
+    /// Notes that the next sync must be one of everything: a process before this one wrote files and died.
     pub(crate) fn assume_unsynced(&self) {
         self.unsynced.lock().everything = true;
     }
@@ -333,7 +339,9 @@ impl QueueFiles {
     /// Makes everything durable that was written before the call. After an error it is all tried again at the next.
     pub(crate) fn sync(&self) -> io::Result<()> {
         let unsynced = std::mem::take(&mut *self.unsynced.lock());
-        let synced = if unsynced.everything {
+        let synced = if !self.can_sync_all {
+            self.sync_changes(unsynced.changes, unsynced.everything)
+        } else if unsynced.everything {
             self.sync_places()
         } else {
             unsynced.files.values().try_for_each(|file| file.sync())
@@ -358,11 +366,38 @@ impl QueueFiles {
         Ok(())
     }
 
-    fn note_written(&self, key: FileKey, file: Arc<dyn LogFile>, bytes: usize) {
+    /// Syncs these files and folders one by one, or all that there are.
+    fn sync_changes(&self, mut changes: Changes, everything: bool) -> io::Result<()> {
+        if everything {
+            for place in [&self.simple, &self.batch, &self.ext] {
+                changes.note_all(&*self.disk, &place.folder)?;
+            }
+        }
+        changes.sync(&*self.disk)
+    }
+
+    fn path_of(&self, queue: &Queue, (serial, file_start): FileKey) -> PathBuf {
+        if serial & EXT == 0 { self.path(queue, file_start) } else { self.ext_path(queue, file_start) }
+    }
+
+    /// Notes that a file was made or removed, which is durable only together with its folders.
+    fn note_name(&self, file: &Path) {
+        let mut unsynced = self.unsynced.lock();
+        if !self.can_sync_all {
+            return unsynced.changes.note_name(file);
+        }
+        unsynced.everything = true;
+        unsynced.files.clear();
+    }
+
+    fn note_written(&self, queue: &Queue, key: FileKey, file: Arc<dyn LogFile>, bytes: usize) {
         let mut unsynced = self.unsynced.lock();
         unsynced.bytes += bytes as u64;
         if unsynced.everything {
             return;
+        }
+        if !self.can_sync_all {
+            return unsynced.changes.note_written(self.path_of(queue, key));
         }
         unsynced.files.insert(key, file);
         if unsynced.files.len() > SYNC_SINGLY_MAX {
@@ -384,12 +419,8 @@ impl QueueFiles {
         Ok(file)
     }
 
-    fn keep_new(&self, key: FileKey, file: &Arc<dyn LogFile>) {
-        // A new file is durable only together with its folders.
-        let mut unsynced = self.unsynced.lock();
-        unsynced.everything = true;
-        unsynced.files.clear();
-        drop(unsynced);
+    fn keep_new(&self, queue: &Queue, key: FileKey, file: &Arc<dyn LogFile>) {
+        self.note_name(&self.path_of(queue, key));
         self.open.lock().keep(key, file.clone());
     }
 
@@ -411,7 +442,7 @@ impl QueueFiles {
         if at > 0 {
             file.write_at(0, &Unit::BLANK.encode().repeat(at as usize / queue.queue_type.unit_bytes()))?;
         }
-        self.keep_new((queue.serial, file_start), &file);
+        self.keep_new(queue, (queue.serial, file_start), &file);
         Ok(file)
     }
 }

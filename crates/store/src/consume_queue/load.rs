@@ -267,13 +267,17 @@ impl Queue {
 
     /// Drops units from the end up to the last one whose message `is_real`, given by its offset and the unit: a crash may
     /// have written a part of one.
-    pub(crate) fn cut_unreal(&self, files: &QueueFiles, is_real: impl Fn(i64, &Unit) -> bool) -> io::Result<i64> {
+    pub(crate) fn cut_unreal(
+        &self,
+        files: &QueueFiles,
+        is_real: impl Fn(i64, &Unit) -> io::Result<bool>,
+    ) -> io::Result<i64> {
         let end = self.end();
         let mut from = end;
         while from > self.first()
             && let Some(unit) = self.unit(files, from - 1)?
             && !unit.is_blank()
-            && !is_real(self.offset_at(files, from - 1)?, &unit)
+            && !is_real(self.offset_at(files, from - 1)?, &unit)?
         {
             from -= 1;
         }

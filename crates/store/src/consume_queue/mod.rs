@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use smol_str::SmolStr;
 
 mod batch;
+mod changes;
 mod clean;
 pub(crate) mod ext;
 pub(crate) mod files;

@@ -249,6 +249,19 @@ impl TailsFile {
         Some(ends)
     }
 
+    /// See [`Unopened::served_until`](crate::Unopened::served_until); `lock` as in [`Left`].
+    pub(crate) fn served_until(&self, lock: Option<u64>) -> Option<i64> {
+        let mut head = [0; BODY_AT + 3 * size_of::<i64>()];
+        self.disk.open(&self.path()).ok()?.read_at(0, &mut head).ok()?;
+        let mut reader = Reader(&head[STAMPS_AT as usize..]);
+        let was_stopped = reader.array::<16>()? != [0; 16];
+        if lock == Some(u64::from_be_bytes(reader.array()?)) {
+            return Some(i64::MAX);
+        }
+        let ends = LogEnds { min: reader.i64()?, last_record: reader.i64()?, end: reader.i64()? };
+        Some(if was_stopped { ends.end } else { ends.last_record.saturating_add(1) })
+    }
+
     /// Whether there is a folder for every topic that has units.
     fn have_folders(&self, queues: &[QueueTail<'_>]) -> bool {
         let Ok(entries) = self.disk.list(&self.queues_folder()) else { return false };

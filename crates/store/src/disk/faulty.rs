@@ -205,6 +205,10 @@ impl Disk for FaultyDisk {
         self.sync("sync_folder", folder, || self.disk.sync_folder(folder))
     }
 
+    fn can_sync_all(&self, folder: &Path) -> bool {
+        self.disk.can_sync_all(folder)
+    }
+
     fn sync_all(&self, folder: &Path) -> io::Result<()> {
         self.sync_or_hang("sync_all", folder, || self.disk.sync_all(folder))
     }

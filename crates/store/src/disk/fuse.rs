@@ -11,6 +11,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use rustix::io::Errno;
 
 use super::syncs::Syncs;
 use super::{Disk, Entry, LogFile, Space, Usage};
@@ -47,8 +48,10 @@ impl Fuse {
             return Err(io::Error::other(format!("not synced, because {reason}")));
         }
         self.syncs.run(path.clone(), sync).inspect_err(|error| {
-            // Of what is not there nothing can be lost.
-            if error.kind() != io::ErrorKind::NotFound {
+            // Nothing was tried, and so nothing lost, where the folder could not be opened.
+            if !matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
+                && error.kind() != io::ErrorKind::NotFound
+            {
                 self.blow(format!("a sync of {} failed: {error}", path.display()));
             }
         })
@@ -107,6 +110,10 @@ impl Disk for FusedDisk {
 
     fn sync_folder(&self, folder: &Path) -> io::Result<()> {
         self.fuse.sync(&folder.into(), || self.disk.sync_folder(folder))
+    }
+
+    fn can_sync_all(&self, folder: &Path) -> bool {
+        self.disk.can_sync_all(folder)
     }
 
     fn sync_all(&self, folder: &Path) -> io::Result<()> {
@@ -190,6 +197,13 @@ impl LogFile for FusedFile {
 mod tests {
     use super::*;
     use crate::disk::memory::{Fault, MemoryDisk};
+
+    #[test]
+    fn too_many_open_files_do_not_stop_the_store_for_good() {
+        let (fuse, folder) = (Fuse::default(), Path::new("/s").into());
+        assert!(fuse.sync(&folder, || Err(Errno::MFILE.into())).is_err());
+        assert!(fuse.sync(&folder, || Ok(())).is_ok());
+    }
 
     #[test]
     fn after_a_failed_sync_no_file_and_no_folder_is_synced() {

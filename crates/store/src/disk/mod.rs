@@ -65,6 +65,12 @@ pub trait Disk: Send + Sync + 'static {
     /// Makes durable everything that was written to the file system of `folder`.
     fn sync_all(&self, folder: &Path) -> io::Result<()>;
 
+    /// Whether [`Disk::sync_all`] is known to write everything there, and to report what fails. Where it is not, the store
+    /// syncs each file by itself.
+    fn can_sync_all(&self, _folder: &Path) -> bool {
+        false
+    }
+
     /// Takes the store under `root` for this process until the guard is dropped: the file `lock`, as the original does.
     /// `WouldBlock` when somebody has it.
     fn lock(&self, root: &Path) -> io::Result<Box<dyn Send + Sync>>;

@@ -6,7 +6,7 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -15,11 +15,10 @@ use rustix::fs::{Advice, FallocateFlags, FlockOperation, fadvise};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use super::{Disk, Entry, LogFile, Space, Usage, checked_range};
+use crate::machine::{self, TMPFS_MAGIC};
 
 /// What the file `lock` holds.
 const LOCK: &[u8; 4] = b"lock";
-/// What the kernel calls tmpfs (`statfs(2)`).
-const TMPFS_MAGIC: i64 = 0x0102_1994;
 
 /// What `stat(2)` counts blocks in.
 const STAT_BLOCK_BYTES: u64 = 512;
@@ -134,7 +133,27 @@ impl Disk for RealDisk {
     }
 
     fn sync_folder(&self, folder: &Path) -> io::Result<()> {
-        File::open(folder)?.sync_all()
+        static WARNED: Once = Once::new();
+        match File::open(folder)?.sync_all() {
+            Err(error)
+                if matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::BADF | Errno::OPNOTSUPP)) =>
+            {
+                WARNED.call_once(|| {
+                    tracing::warn!(
+                        target: raptormq_config::TERMINAL,
+                        "the file system of {} cannot sync folders ({error}): a loss of power may take new files \
+                         away with their messages; for production set storePathRootDir to a local disk",
+                        folder.display()
+                    );
+                });
+                Ok(())
+            }
+            synced => synced,
+        }
+    }
+
+    fn can_sync_all(&self, folder: &Path) -> bool {
+        machine::has_reliable_syncfs(folder)
     }
 
     fn sync_all(&self, folder: &Path) -> io::Result<()> {
@@ -375,8 +394,8 @@ impl RealFile {
     }
 }
 
-/// Whether all pages of a part of a mapping are in memory.
-fn are_resident(view: &[u8]) -> io::Result<bool> {
+/// Whether all pages of a part of a mapping are known to be in memory; a sandbox may refuse to tell.
+fn are_resident(view: &[u8]) -> bool {
     /// Pages that are asked about at once.
     const PAGES: usize = 64;
     let page_bytes = rustix::param::page_size();
@@ -390,15 +409,12 @@ fn are_resident(view: &[u8]) -> io::Result<bool> {
         // the range and writes one byte a page into `is_resident`, of which there are at most `PAGES`.
         #[allow(unsafe_code)]
         let result = unsafe { libc::mincore(std::ptr::without_provenance_mut(at), len, is_resident.as_mut_ptr()) };
-        if result != 0 {
-            return Err(io::Error::last_os_error());
-        }
-        if is_resident[..len.div_ceil(page_bytes)].iter().any(|page| page & 1 == 0) {
-            return Ok(false);
+        if result != 0 || is_resident[..len.div_ceil(page_bytes)].iter().any(|page| page & 1 == 0) {
+            return false;
         }
         at += len;
     }
-    Ok(true)
+    true
 }
 
 impl LogFile for RealFile {
@@ -422,15 +438,16 @@ impl LogFile for RealFile {
         while done < into.len() {
             let rest = &mut into[done..];
             match preadv2(&self.file, &mut [IoSliceMut::new(rest)], at + done as u64, ReadWriteFlags::NOWAIT) {
-                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                // Linux 5.9 and 5.10 answer so at a page that is being read ahead.
+                Ok(0) => return Ok(false),
                 Ok(count) => done += count,
-                Err(Errno::AGAIN) => return Ok(false),
                 Err(Errno::INTR) => {}
                 // The file system cannot tell, as tmpfs of older kernels, which has everything in memory anyway.
                 Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
                     return self.file.read_exact_at(&mut into[done..], at + done as u64).map(|()| true);
                 }
-                Err(error) => return Err(error.into()),
+                // EAGAIN, or EPERM of a sandbox. An error of the device shows in the read that may wait.
+                Err(_) => return Ok(false),
             }
         }
         Ok(true)
@@ -447,11 +464,11 @@ impl LogFile for RealFile {
         }
         let bytes = self.mapped(0..0)?;
         let whole = (blocks.start * BLOCK_BYTES) as usize..(blocks.end * BLOCK_BYTES).min(self.len) as usize;
-        if are_resident(&bytes[whole])? {
+        if are_resident(&bytes[whole]) {
             self.mapping.lock().found.add(blocks);
             return Ok(true);
         }
-        are_resident(&bytes[range])
+        Ok(are_resident(&bytes[range]))
     }
 
     fn read_ahead(&self, at: u64, len: usize) {
@@ -550,6 +567,23 @@ mod tests {
         file.read_ahead(50_000, usize::MAX);
         file.load(1, 99_999).unwrap();
         assert!(file.is_cached(1, 100_000).is_err() && file.load(0, 100_001).is_err(), "behind the end");
+    }
+
+    #[test]
+    fn a_read_without_waiting_that_gives_nothing_is_left_to_one_that_waits() {
+        let empty = RealFile::new(tempfile::tempfile().unwrap(), 8).unwrap();
+        let write_only = File::options().write(true).open("/dev/null").unwrap();
+        let can_tell = preadv2(&empty.file, &mut [IoSliceMut::new(&mut [0])], 0, ReadWriteFlags::NOWAIT).is_ok();
+        assert_eq!(empty.read_cached_at(0, &mut [0; 8]).ok(), can_tell.then_some(false));
+        assert!(!RealFile::new(write_only, 8).unwrap().read_cached_at(0, &mut [0; 8]).unwrap());
+    }
+
+    #[test]
+    fn a_folder_that_cannot_be_synced_is_no_error() {
+        // procfs answers EINVAL, as the shared folders of VirtualBox do.
+        assert!(File::open("/proc").unwrap().sync_all().is_err());
+        assert!(RealDisk.sync_folder(Path::new("/proc")).is_ok());
+        assert!(!RealDisk.can_sync_all(Path::new("/proc/store/consumequeue")));
     }
 
     #[test]

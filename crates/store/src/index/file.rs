@@ -160,8 +160,10 @@ impl IndexFile {
     pub(crate) fn make(disk: &dyn Disk, path: &Path, layout: Layout) -> io::Result<Arc<dyn LogFile>> {
         let file = disk.create(path, layout.file_bytes(), Space::Sparse)?;
         file.sync()?;
-        for folder in path.ancestors().skip(1).take(2) {
-            disk.sync_folder(folder)?;
+        if let Err(error) = path.ancestors().skip(1).take(2).try_for_each(|folder| disk.sync_folder(folder)) {
+            // It would be in the way of the next attempt.
+            disk.remove(path)?;
+            return Err(error);
         }
         Ok(file)
     }

@@ -29,6 +29,8 @@ use table::{Behind, End, From, Indexed, Known, Log, Place, Seen, Stop, Tails, Th
 
 /// A checkpoint so far ahead of the clock is no checkpoint.
 const CHECKPOINT_AHEAD_MAX_MS: i64 = 3_600_000;
+/// A log so far ahead of the clock is worth a warning.
+const LOG_AHEAD_WARNED_MS: i64 = 60_000;
 /// Bytes of the log between two looks at the clock.
 const PROGRESS_BYTES: i64 = 8 << 20;
 /// Queues that recovery writes itself.
@@ -187,6 +189,13 @@ impl Shared {
                 "messages that queues had are not in the log any more"
             );
         }
+        let ahead_ms = last_stored_ms.saturating_sub(self.clock.now_ms());
+        if ahead_ms > LOG_AHEAD_WARNED_MS {
+            tracing::warn!(
+                ahead_ms,
+                "the last message is ahead of the clock; new ones get its store timestamp until then"
+            );
+        }
         if last_stored_ms < recovered.on_disk_until_ms {
             tracing::error!(
                 last_stored_ms,
@@ -213,8 +222,8 @@ impl Shared {
     /// Walks the log; returns its end, and what is done there. Nothing when the queues are not what was written down.
     fn replay_log(&self, tails: Option<LogEnds>, recovered: &mut Recovered) -> io::Result<Option<Replayed>> {
         let stop = recovered.stop();
-        // Queues that somebody removed are not those that the checkpoint vouches for.
-        let has_queues = tails.is_some() || !self.queues.all().is_empty();
+        // Queues that somebody removed, and files left from before RocksDB, are not those that the checkpoint vouches for.
+        let has_queues = tails.is_some() || !self.queues.all().is_empty() && self.rocksdb_queues().is_none();
         let until_ms = self.vouched_until_ms().filter(|_| has_queues);
         recovered.on_disk_until_ms = self.log_vouched_until_ms().unwrap_or(0);
         let starts = self.log.segment_starts_from_last();
@@ -302,7 +311,7 @@ impl Shared {
                 self.replay(record, manner, progress)
             })?;
             let place = if walked.is_torn { Place::Damaged } else { Place::Unwritten };
-            let (behind, next) = self.behind(walked.end);
+            let (behind, next) = self.behind(walked.end)?;
             let row = table::end(recovered.stop(), place, behind);
             match next {
                 Some(next) if row.then == Then::GoOn && !walked.was_stopped => {
@@ -318,16 +327,17 @@ impl Shared {
     }
 
     /// What the log file behind an offset begins with, and where.
-    fn behind(&self, log_offset: i64) -> (Behind, Option<i64>) {
+    fn behind(&self, log_offset: i64) -> io::Result<(Behind, Option<i64>)> {
         let Some(next) = self.log.segment(log_offset).map(|segment| segment.end) else {
-            return (Behind::Nothing, None);
+            return Ok((Behind::Nothing, None));
         };
-        let behind = match (self.log.probe(next), self.log_vouched_until_ms()) {
+        let first_ms = self.log.try_probe_record(next, |record| record.store_timestamp_ms)?;
+        let behind = match (first_ms, self.log_vouched_until_ms()) {
             (None, _) => Behind::Nothing,
             (Some(stored_ms), Some(until_ms)) if stored_ms <= until_ms => Behind::Vouched,
             (Some(_), _) => Behind::Younger,
         };
-        (behind, Some(next))
+        Ok((behind, Some(next)))
     }
 
     /// Store timestamp up to which the checkpoint says that log and queues are on disk; `None` when it cannot be believed.
@@ -367,7 +377,7 @@ impl Shared {
     }
 
     /// Log offset behind the last record that a queue knows, if the log really has that record.
-    fn queues_log_end(&self) -> io::Result<Option<i64>> {
+    pub(crate) fn queues_log_end(&self) -> io::Result<Option<i64>> {
         Ok(self.last_unit()?.filter(|unit| self.log.probe(unit.log_offset).is_some()).map(|unit| unit.log_end()))
     }
 
@@ -478,9 +488,11 @@ impl Shared {
             };
             let is_real = |queue_offset, unit: &Unit| {
                 // What was deleted with its log file cannot be looked at, and needs no repair.
-                unit.log_offset < self.log.min_offset()
-                    || self.log.probe_record(unit.log_offset, |record| is_message(record, queue_offset, unit))
-                        == Some(true)
+                if unit.log_offset < self.log.min_offset() {
+                    return Ok(true);
+                }
+                let found = self.log.try_probe_record(unit.log_offset, |record| is_message(record, queue_offset, unit));
+                found.map(|found| found == Some(true))
             };
             let dropped = queue.cut_unreal(&self.files, is_real)?;
             if dropped > 0 {

@@ -371,6 +371,10 @@ impl Disk for Watched {
     fn sync_folder(&self, folder: &Path) -> io::Result<()> {
         self.disk.sync_folder(folder)
     }
+    fn can_sync_all(&self, folder: &Path) -> bool {
+        self.disk.can_sync_all(folder)
+    }
+
     fn sync_all(&self, folder: &Path) -> io::Result<()> {
         self.disk.sync_all(folder)
     }

@@ -1,7 +1,9 @@
 //! What the tests of the store share: small stores, and messages to put into them.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use proptest::test_runner::{Config, RngSeed};
 use raptormq_protocol::message::MessageExt;
 use raptormq_store::clock::ManualClock;
 use raptormq_store::disk::Disk;
@@ -95,6 +97,23 @@ pub(crate) fn bodies(store: &Store, topic: &str, queue_id: i32) -> Vec<Vec<u8>> 
 /// Settings of small files, with a topic of batch queues.
 pub(crate) fn mixed_options() -> StoreOptions {
     StoreOptions { batch_queue_file_bytes: 46 * 5, batch_topics: ["B".to_owned()].into(), ..small_options() }
+}
+
+/// Waits until it is so.
+pub(crate) fn until(what: &str, is_so: impl Fn() -> bool) {
+    let begun = Instant::now();
+    while !is_so() {
+        assert!(begun.elapsed() < Duration::from_secs(60), "not in time: {what}");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+/// Makes a property test draw the same cases in every run, unless `PROPTEST_RNG_SEED` names other ones.
+pub(crate) fn seeded(mut config: Config) -> Config {
+    if matches!(config.rng_seed, RngSeed::Random) {
+        config.rng_seed = RngSeed::Fixed(1);
+    }
+    config
 }
 
 /// Numbers that look drawn: xorshift (Marsaglia).

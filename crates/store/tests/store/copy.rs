@@ -2,6 +2,7 @@
 //! file, and what it refuses.
 
 use proptest::prelude::*;
+use raptormq_store::disk::Usage;
 use raptormq_store::disk::memory::MemoryDisk;
 use raptormq_store::{CopyError, LogCopy, Store};
 
@@ -44,7 +45,7 @@ fn assert_same(master: &Store, slave: &Store, from: i64) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(seeded(ProptestConfig::with_cases(64)))]
 
     #[test]
     fn the_copy_is_the_same_however_it_is_cut(pieces in proptest::collection::vec(1_usize..3000, 1..20), stop in 1_u32..60) {
@@ -149,4 +150,15 @@ fn what_does_not_follow_is_refused_and_changes_nothing() {
     assert_eq!(one.log_max_offset(), end);
     fill(&one, 5, 1);
     assert_eq!(bodies(&one, "U", 2).len(), 1);
+}
+
+#[test]
+fn a_slave_copies_on_a_disk_that_is_too_full_for_producers() {
+    let (master, disk) = (open(&MemoryDisk::default(), &clock()), MemoryDisk::default());
+    fill(&master, 0, 20);
+    disk.set_usage("/store".as_ref(), Usage { total_bytes: 100 << 30, used_bytes: 92 << 30, free_bytes: 8 << 30 });
+    let slave = open(&disk, &clock());
+    assert!(!slave.is_writeable());
+    assert_eq!(copy_all(&master, &slave, &mut slave.log_copy(), 0, &[1000]).unwrap(), 20);
+    assert_same(&master, &slave, 0);
 }

@@ -78,9 +78,7 @@ fn nobody_waits_behind_a_sync_that_hangs_but_who_syncs() {
             store.flush_soon();
             placed.log_end
         });
-        while disk.hanging().is_empty() {
-            std::thread::yield_now();
-        }
+        until("the sync hangs", || !disk.hanging().is_empty());
         // The first notices, and the others need not.
         for _ in 0..1_000 {
             let placed = put(&store, "T", 0, &message(b"n", &[]));
@@ -105,12 +103,8 @@ fn a_disk_that_has_hung_is_left_to_the_background_for_a_while() {
         put(&store, "T", 0, &message(b"hung", &[]));
         disk.hang(true);
         scope.spawn(|| store.step(START_MS));
-        let (path, took) = loop {
-            std::thread::yield_now();
-            if let Some(found) = store.long_sync() {
-                break found;
-            }
-        };
+        until("the sync counts as long", || store.long_sync().is_some());
+        let (path, took) = store.long_sync().unwrap();
         disk.hang(false);
         assert!(path.to_str().unwrap().contains("/commitlog/") && took.as_secs() >= 1, "{path:?} {took:?}");
     });

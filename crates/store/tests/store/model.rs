@@ -147,6 +147,8 @@ fn run(actions: &[Action]) {
 }
 
 proptest! {
+    #![proptest_config(seeded(ProptestConfig::default()))]
+
     #[test]
     fn the_store_holds_what_the_model_holds(actions in proptest::collection::vec(action(), 1..40)) {
         run(&actions);

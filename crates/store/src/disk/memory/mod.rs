@@ -378,6 +378,10 @@ impl Disk for MemoryDisk {
         Ok(())
     }
 
+    fn can_sync_all(&self, _folder: &Path) -> bool {
+        true
+    }
+
     fn sync_all(&self, _folder: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
         state.fail_sync()?;

@@ -94,6 +94,16 @@ fn every_crash_leaves_a_store_that_keeps_its_promises() {
     assert!(believed >= images / 20, "{believed} images had the queues' ends written down");
 }
 
+#[test]
+fn the_promises_hold_where_files_are_synced_one_by_one() {
+    let setup = Setup { between: |disk| std::sync::Arc::new(crate::syncfs::InUserSpace(disk)), ..Setup::default() };
+    let (mut images, mut seed) = (0, 0);
+    while images < SUITE_IMAGES / 10 {
+        images += run_seed(seed, &setup, 100).unwrap_or_else(|failure| panic!("{failure}"));
+        seed += 1;
+    }
+}
+
 /// Once the queues' ends are written down nobody looks whether a folder that was removed is there again.
 #[test]
 fn a_queue_that_was_deleted_before_an_orderly_stop_stays_deleted() {

@@ -156,6 +156,10 @@ impl Disk for QueueFirst {
         self.inner.sync_folder(folder)
     }
 
+    fn can_sync_all(&self, folder: &Path) -> bool {
+        self.inner.can_sync_all(folder)
+    }
+
     fn sync_all(&self, folder: &Path) -> io::Result<()> {
         let_go(&self.held)?;
         self.inner.sync_all(folder)

@@ -1,0 +1,85 @@
+//! What the store has to know of the machine: how much memory it may use, and what its kernel's `syncfs` is worth.
+
+use std::fs;
+use std::path::Path;
+use std::sync::LazyLock;
+
+/// What the kernel calls file systems (`statfs(2)`).
+pub(crate) const TMPFS_MAGIC: i64 = 0x0102_1994;
+const EXT4_MAGIC: i64 = 0xEF53;
+const XFS_MAGIC: i64 = 0x5846_5342;
+const BTRFS_MAGIC: i64 = 0x9123_683E;
+const F2FS_MAGIC: i64 = 0xF2F5_2010;
+const OVERLAYFS_MAGIC: i64 = 0x794C_7630;
+
+/// Bytes of memory: the machine's, or the limit of this process's container or service if that is less.
+pub(crate) static MEMORY_BYTES: LazyLock<i64> = LazyLock::new(|| {
+    let info = rustix::system::sysinfo();
+    let total = i64::try_from((info.totalram as u128).saturating_mul(info.mem_unit.into())).unwrap_or(i64::MAX);
+    let cgroups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    memory_limit(Path::new("/sys/fs/cgroup"), &cgroups).map_or(total, |limit| limit.min(total))
+});
+
+/// The lowest limit of these cgroups and of those above them. A container may see its own cgroup as the topmost.
+fn memory_limit(mount: &Path, cgroups: &str) -> Option<i64> {
+    let of_line = |line: &str| {
+        let (controllers, cgroup) = line.split_once(':')?.1.split_once(":/")?;
+        let file = match controllers {
+            "" => "memory.max",
+            _ if controllers.split(',').any(|name| name == "memory") => "memory.limit_in_bytes",
+            _ => return None,
+        };
+        let files = Path::new(cgroup).ancestors().map(|cgroup| mount.join(controllers).join(cgroup).join(file));
+        files.filter_map(|path| fs::read_to_string(path).ok()?.trim().parse::<i64>().ok()).min()
+    };
+    cgroups.lines().filter_map(of_line).min()
+}
+
+/// Whether `syncfs` writes everything and reports failures on the file system of `folder`, or of where it will be made.
+pub(crate) fn has_reliable_syncfs(folder: &Path) -> bool {
+    let stat = Path::new(".").join(folder).ancestors().find_map(|folder| rustix::fs::statfs(folder).ok());
+    stat.is_some_and(|stat| is_syncfs_reliable(stat.f_type, &rustix::system::uname().release().to_string_lossy()))
+}
+
+/// Under FUSE it succeeds and does nothing. Linux reports failed writes from 5.8 on, through overlayfs later.
+fn is_syncfs_reliable(file_system: i64, kernel: &str) -> bool {
+    let mut numbers = kernel.split(['.', '-']).map(|number| number.parse::<u32>().unwrap_or(0));
+    let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+    match file_system {
+        TMPFS_MAGIC => true,
+        EXT4_MAGIC | XFS_MAGIC | BTRFS_MAGIC | F2FS_MAGIC => version >= (5, 8),
+        OVERLAYFS_MAGIC => version >= (5, 15),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_memory_of_a_container_is_the_lowest_limit_above_it() {
+        let mount = tempfile::tempdir().unwrap();
+        for (file, text) in [
+            ("pod/memory.max", "1000\n"),
+            ("pod/broker/memory.max", "max\n"),
+            ("pod/small/memory.max", "500\n"),
+            ("memory/memory.limit_in_bytes", "2000\n"),
+        ] {
+            let path = mount.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        let limit = |cgroups| memory_limit(mount.path(), cgroups);
+        assert_eq!((limit("0::/pod/broker\n"), limit("0::/pod/small\n")), (Some(1000), Some(500)));
+        assert_eq!(limit("5:cpu:/pod\n4:memory:/docker/1f\n0::/\n"), Some(2000));
+        assert_eq!((limit("0::/other\n"), limit("")), (None, None));
+    }
+
+    #[test]
+    fn syncfs_is_relied_on_for_local_file_systems_of_newer_kernels() {
+        const FUSE_MAGIC: i64 = 0x6573_5546;
+        assert!(is_syncfs_reliable(EXT4_MAGIC, "5.10.0-28-amd64") && is_syncfs_reliable(XFS_MAGIC, "6.1"));
+        assert!(!is_syncfs_reliable(EXT4_MAGIC, "4.18.0") && !is_syncfs_reliable(FUSE_MAGIC, "6.8.0"));
+    }
+}
