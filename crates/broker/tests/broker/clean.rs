@@ -71,15 +71,6 @@ async fn asked(peer: &Peer, code: RequestCode) {
     assert_eq!((answer.code, answer.remark), (ResponseCode::SUCCESS, None));
 }
 
-/// Waits until something holds.
-async fn until(mut holds: impl AsyncFnMut() -> bool) {
-    let begun = std::time::Instant::now();
-    while !holds().await {
-        assert!(begun.elapsed() < LONG, "it did not come");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
-
 #[tokio::test]
 async fn old_files_go_when_asked_and_offsets_go_on() {
     let mut rig = small();
@@ -100,15 +91,18 @@ async fn old_files_go_when_asked_and_offsets_go_on() {
     tokio::time::sleep(Duration::from_millis(50)).await;
     assert!(Path::exists(&first));
     // Queues are written behind.
-    until(async || queue_folders(&rig, "Wide").len() == 4).await;
+    until("the queues have their folders", async || queue_folders(&rig, "Wide").len() == 4).await;
     asked(&peer, RequestCode::CLEAN_EXPIRED_CONSUMEQUEUE).await;
     assert_eq!(queue_folders(&rig, "Wide"), ["0", "1", "2", "3"]);
 
     age(&rig);
     asked(&peer, RequestCode::DELETE_EXPIRED_COMMITLOG).await;
-    until(async || ranges(&peer, "Wide").await == [(1, 1), (1, 1)]).await;
+    until("old messages are deleted", async || ranges(&peer, "Wide").await == [(1, 1), (1, 1)]).await;
     assert!(!Path::exists(&first));
-    until(async || peer.runtime().await["commitLogMinOffset"] == (3 * SEGMENT_BYTES).to_string()).await;
+    until("old messages are deleted", async || {
+        peer.runtime().await["commitLogMinOffset"] == (3 * SEGMENT_BYTES).to_string()
+    })
+    .await;
     let pulled = peer.pull(Pull::new("Wide", 0)).await;
     assert_eq!(pulled.code, ResponseCode::PULL_OFFSET_MOVED);
 

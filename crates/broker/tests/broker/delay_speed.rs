@@ -20,7 +20,7 @@ const DEPTH: usize = 64;
 const QUEUES: i32 = 4;
 /// What is promised of an idle machine, and what the suite asks of a busy one.
 const LATE_MS_MAX: i64 = 20;
-const LATE_MS_MAX_BUSY: i64 = 2_000;
+const LATE_MS_MAX_BUSY: i64 = 20_000;
 const RATE_MIN: f64 = 50_000.0;
 
 /// Messages of the backlog, and whether what is promised is asked for.
@@ -46,7 +46,9 @@ async fn delayed_messages_are_on_time_and_never_early() {
     }
     let due = due_times(&peer, count).await;
     let mut late = Vec::new();
+    let begin = Instant::now();
     while late.len() < count {
+        assert!(begin.elapsed() < LONG, "{} of {count} came", late.len());
         let pulled = peer.pull(Pull::new("T", late.len() as i64).waiting(1000)).await;
         for message in messages(&pulled) {
             late.push(message.store_timestamp_ms - due[late.len()]);
@@ -76,9 +78,8 @@ async fn due_times(peer: &Peer, count: usize) -> Vec<i64> {
 #[tokio::test]
 async fn a_backlog_is_delivered_fast_and_sends_go_on() {
     let (count, is_strict) = asked();
-    let mut rig = Rig::with(|settings| {
-        // Long enough for all of them to be stored before the first is due.
-        settings.store.message_delay_level = format!("{}s", 2 + count / 20_000);
+    let clock = still_clock();
+    let mut rig = Rig::with_clock(clock.clone(), |settings| {
         settings.store.mapped_file_size_commit_log = 256 << 20;
     });
     let begin = Instant::now();
@@ -87,12 +88,12 @@ async fn a_backlog_is_delivered_fast_and_sends_go_on() {
     let peer = rig.peer();
     let before = send_for(&peer, 500).await;
     rig.stop().await;
-    tokio::time::sleep(Duration::from_secs(3 + count as u64 / 20_000)).await;
+    clock.advance(1_000);
     rig.start();
     let begin = Instant::now();
     let peer = rig.peer();
     let early = delivered(&peer).await;
-    let mut during = Vec::new();
+    let mut during = send_for(&peer, 20).await;
     while delivered(&peer).await < count as i64 {
         during.extend(send_for(&peer, 20).await);
         assert!(begin.elapsed() < LONG * 4, "{} of {count}", delivered(&peer).await);

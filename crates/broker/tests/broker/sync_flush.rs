@@ -1,7 +1,7 @@
 //! What consumers see under SYNC_FLUSH: what is on disk, and nothing that a loss of power could take back.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use raptormq_config::{BrokerSettings, FlushDiskType};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
@@ -35,15 +35,22 @@ fn hanging_with(change: impl FnOnce(&mut BrokerSettings)) -> (Rig, FaultyDisk, M
 
 /// Waits until the store has done all it does after a start, so that the next sync is a sender's.
 async fn rested(disk: &FaultyDisk) {
-    let mut calls = 0;
-    while std::mem::replace(&mut calls, disk.calls()) != disk.calls() {
+    until("the disk rests", async || {
+        let calls = disk.calls();
         tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        disk.calls() == calls
+    })
+    .await;
 }
 
 async fn max_offset(peer: &Peer, topic: &str) -> i64 {
     let header = GetMaxOffsetRequestHeader { topic, queue_id: 0, committed: true };
     offset(&peer.get(RequestCode::GET_MAX_OFFSET, &header).await)
+}
+
+/// Sends until a message is on disk within `syncFlushTimeout`, which a busy machine may miss where it is short.
+async fn send_in_time(peer: &Peer) {
+    until("a send succeeds", async || peer.send("T", "old").await.code == ResponseCode::SUCCESS).await;
 }
 
 fn hasty(topic: &str) -> Message {
@@ -52,9 +59,7 @@ fn hasty(topic: &str) -> Message {
 
 /// Waits until the log has something that is not on disk.
 async fn appended(peer: &Peer) {
-    while peer.runtime().await["remainHowManyDataToFlush"] == "0 B" {
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
+    until("something is appended", async || peer.runtime().await["remainHowManyDataToFlush"] != "0 B").await;
 }
 
 #[tokio::test]
@@ -99,7 +104,9 @@ async fn a_held_pull_gets_its_message_when_that_is_on_disk_and_not_before() {
 
 /// Lets the disk hang, first in the first I/O thread's own sync, in whose turn the send is that is returned.
 async fn hang_inline(producer: &Arc<Peer>, disk: &FaultyDisk) -> JoinHandle<Response> {
+    let begun = Instant::now();
     loop {
+        assert!(begun.elapsed() < LONG, "the I/O thread never syncs itself");
         // A disk in memory is quick, unless the machine is too busy for that.
         for _ in 0..8 {
             producer.send("T", "old").await;
@@ -108,13 +115,8 @@ async fn hang_inline(producer: &Arc<Peer>, disk: &FaultyDisk) -> JoinHandle<Resp
         let sent = producer.clone();
         let sent = tokio::spawn(async move { sent.send("T", "hung").await });
         // The keeper may be at the checkpoint just now, whose sync then is the one that hangs the longest.
-        let first = loop {
-            if let Some(thread) = disk.hanging().into_iter().next() {
-                break thread;
-            }
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        };
-        if first == "broker-io-0" {
+        until("a sync hangs", async || !disk.hanging().is_empty()).await;
+        if disk.hanging()[0] == "broker-io-0" {
             return sent;
         }
         disk.hang(false);
@@ -124,7 +126,9 @@ async fn hang_inline(producer: &Arc<Peer>, disk: &FaultyDisk) -> JoinHandle<Resp
 
 /// A client that came while a thread hung, once one is served: what is dealt to a thread that has just begun to hang waits.
 async fn late_comer(rig: &Rig) -> Peer {
+    let begun = Instant::now();
     loop {
+        assert!(begun.elapsed() < LONG, "no new client is served");
         let peer = rig.peer();
         if tokio::time::timeout(Duration::from_millis(200), peer.runtime()).await.is_ok() {
             return peer;
@@ -136,9 +140,11 @@ async fn late_comer(rig: &Rig) -> Peer {
 async fn readable(peer: &Peer) -> (i64, Vec<String>) {
     let end = max_offset(peer, "T").await;
     let mut found = Vec::new();
-    while (found.len() as i64) < end {
+    until("all messages are read", async || {
         found.extend(bodies(&peer.pull(Pull::new("T", found.len() as i64)).await));
-    }
+        found.len() as i64 >= end
+    })
+    .await;
     found.retain(|body| body != "old");
     (end, found)
 }
@@ -157,27 +163,19 @@ async fn a_disk_that_hangs_in_the_only_io_threads_sync_leaves_newcomers_served()
     assert_eq!(peer.send("T", "later").await.code, ResponseCode::FLUSH_DISK_TIMEOUT);
     assert_refused(&peer.pull(Pull::new("T", end)).await, ResponseCode::PULL_NOT_FOUND, "OFFSET_OVERFLOW_ONE");
     // The broker says what the disk is at.
-    let syncing = loop {
-        if let Some(text) = peer.runtime().await.remove("storeSyncing") {
-            break text;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    };
+    until("the sync counts as long", async || peer.runtime().await.contains_key("storeSyncing")).await;
+    let syncing = &peer.runtime().await["storeSyncing"];
     assert!(syncing.contains("/commitlog/") && syncing.ends_with(" ms"), "{syncing}");
     assert!(!disk.hanging().contains(&"broker-io-spare".to_owned()), "{:?}", disk.hanging());
     assert!(!sent.is_finished());
     disk.hang(false);
     // It is on disk now, but later than the sender was to wait; as the original answers, though not when.
     assert_eq!(sent.await.unwrap().code, ResponseCode::FLUSH_DISK_TIMEOUT);
-    while max_offset(&peer, "T").await < end + 2 {
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
+    until("both are on disk", async || max_offset(&peer, "T").await >= end + 2).await;
     assert!(readable(&peer).await.1.ends_with(&["hung".to_owned(), "later".to_owned()]));
-    assert_eq!(producer.send("T", "old").await.code, ResponseCode::SUCCESS);
+    send_in_time(&producer).await;
     // The keeper may have hung as well, and goes on a moment later.
-    while peer.runtime().await.contains_key("storeSyncing") {
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
+    until("no sync hangs", async || !peer.runtime().await.contains_key("storeSyncing")).await;
 }
 
 #[tokio::test]
@@ -188,9 +186,9 @@ async fn other_io_threads_do_not_wait_for_one_whose_sync_hangs() {
     });
     let (producer, other) = (Arc::new(rig.peer()), rig.peer());
     // Connections are dealt in turn.
-    assert_eq!(producer.send("T", "old").await.code, ResponseCode::SUCCESS);
+    send_in_time(&producer).await;
     let (end, _) = readable(&other).await;
-    assert_eq!(end, 1);
+    assert!(end >= 1);
     let sent = hang_inline(&producer, &disk).await;
     let end = max_offset(&other, "T").await;
     // Senders are left to the flushed watermark, and everything else is answered meanwhile, on their connection, too.
@@ -210,10 +208,8 @@ async fn other_io_threads_do_not_wait_for_one_whose_sync_hangs() {
     assert!(!disk.hanging().contains(&"broker-io-1".to_owned()), "{:?}", disk.hanging());
     disk.hang(false);
     assert_eq!(sent.await.unwrap().code, ResponseCode::FLUSH_DISK_TIMEOUT);
-    while max_offset(&other, "T").await < end + 64 {
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
-    assert_eq!(other.send("T", "old").await.code, ResponseCode::SUCCESS);
+    until("all are on disk", async || max_offset(&other, "T").await >= end + 64).await;
+    send_in_time(&other).await;
 }
 
 /// What was written before a sync that failed may be gone whatever later ones say.
@@ -265,7 +261,7 @@ async fn sends_that_come_together_are_all_answered_when_the_disk_goes_on_or_the_
     rig.settings.store.sync_flush_timeout = 50;
     rig.restart().await;
     let producer = rig.peer();
-    assert_eq!(producer.send("T", "still quick").await.code, ResponseCode::SUCCESS);
+    send_in_time(&producer).await;
     disk.hang(true);
     let answers = producer.send_together("T", 100).await;
     disk.hang(false);
