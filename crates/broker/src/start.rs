@@ -320,7 +320,7 @@ async fn every(interval: Duration, broker: Arc<Broker>, step: fn(&Broker)) {
 
 /// An address to listen on.
 pub(crate) fn parse_address(key: &'static str, text: &str) -> Result<IpAddr, StartError> {
-    text.parse().map_err(|_| StartError::BindAddress { key, text: text.to_owned() })
+    text.trim_matches(['[', ']']).parse().map_err(|_| StartError::BindAddress { key, text: text.to_owned() })
 }
 
 fn server_options(settings: &BrokerSettings) -> Result<ServerOptions, StartError> {
