@@ -3,6 +3,7 @@
 //! May use `Broker`, `metadata`, `consume` and `request`; parses no request.
 
 pub(crate) mod alarm;
+mod arrivals;
 pub(crate) mod deliver;
 pub(crate) mod reput;
 pub(crate) mod schedule;

@@ -18,6 +18,7 @@ use raptormq_store::{PutStatus, Queue, QueueNameError, ReadError, Slot, Staging,
 
 use crate::StartError;
 use crate::broker::Broker;
+use crate::deferred::arrivals::Arrivals;
 use crate::deferred::reput;
 use crate::metadata::names;
 
@@ -51,15 +52,25 @@ struct Level {
     /// The first message that is not delivered.
     offset: AtomicI64,
     safe: Mutex<Safe>,
+    arrivals: Mutex<Arrivals>,
     /// Whether the file says how far it is: the original writes a level from its first message on.
     is_kept: AtomicBool,
 }
 
 impl Level {
-    /// When a message is due that is not yet. A time that is farther than the delay is wrong, because the clock was.
-    fn waits_until(&self, unit: &Unit, now_ms: i64) -> Option<i64> {
-        let waits = unit.tags_code > now_ms && unit.tags_code <= now_ms.saturating_add(self.delay_ms);
-        waits.then_some(unit.tags_code)
+    /// When the message at an offset is due, if it is not yet: when its queue says, or a delay after it came if that is
+    /// earlier.
+    fn waits_until(&self, store: &Store, offset: i64, unit: &Unit, now_ms: i64) -> Option<i64> {
+        let queued_ms = match store.extension(&self.queue, unit) {
+            Ok(extension) => extension.map_or(unit.tags_code, |extension| extension.tags_code),
+            // The record tells the same.
+            Err(_) => store.timestamp_at(&self.queue, offset).unwrap_or(i64::MAX).saturating_add(self.delay_ms),
+        };
+        if queued_ms <= now_ms {
+            return None;
+        }
+        let came_ms = self.arrivals.lock().by_ms(offset).unwrap_or(now_ms);
+        Some(queued_ms.min(came_ms.saturating_add(self.delay_ms))).filter(|due_ms| *due_ms > now_ms)
     }
 }
 
@@ -138,7 +149,8 @@ impl Schedule {
                 is_other_than_kept = true;
             }
             let safe = Mutex::new(Safe { offset: right, next: None, last: None });
-            Ok(Level { number, delay_ms, queue, offset: right.into(), safe, is_kept: offset.is_some().into() })
+            let is_kept = offset.is_some().into();
+            Ok(Level { number, delay_ms, queue, offset: right.into(), safe, arrivals: Mutex::default(), is_kept })
         };
         let levels: Vec<Level> = (1..).zip(delays).map(level).collect::<Result<_, _>>()?;
         let count = levels.len();
@@ -224,6 +236,7 @@ impl Schedule {
         let mut due = Vec::new();
         for level in &self.levels {
             let from = level.offset.load(Ordering::Acquire).max(level.queue.min_offset());
+            level.arrivals.lock().note(level.queue.max_offset(), now_ms, level.delay_ms);
             let units = match store.units(&level.queue, from, STEP_COUNT_MAX) {
                 Ok(units) => units,
                 Err(error) => {
@@ -232,7 +245,7 @@ impl Schedule {
                 }
             };
             for (offset, unit) in (from..).zip(units) {
-                if level.waits_until(&unit, now_ms).is_some() {
+                if level.waits_until(store, offset, &unit, now_ms).is_some() {
                     break;
                 }
                 let record = match store.record(unit.log_offset) {
@@ -302,6 +315,8 @@ impl Deliverer {
         if from >= level.queue.max_offset() {
             return i64::MAX;
         }
+        // The clock is read after the end, so that no message counts as older than it is.
+        level.arrivals.lock().note(level.queue.max_offset(), broker.now_ms(), level.delay_ms);
         let units = match broker.store.units(&level.queue, from, STEP_COUNT_MAX) {
             Ok(units) => units,
             Err(error) => {
@@ -313,7 +328,7 @@ impl Deliverer {
         let mut staged: Vec<(i64, Slot)> = Vec::with_capacity(units.len());
         let (mut end, mut next_ms) = (from, now_ms);
         for unit in &units {
-            if let Some(due_ms) = level.waits_until(unit, now_ms) {
+            if let Some(due_ms) = level.waits_until(&broker.store, end, unit, now_ms) {
                 next_ms = due_ms;
                 break;
             }

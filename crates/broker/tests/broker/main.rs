@@ -10,6 +10,7 @@ mod clients;
 mod conditions;
 mod delay;
 mod delay_speed;
+mod delay_times;
 mod filters;
 mod formats;
 mod lifecycle;

@@ -9,6 +9,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::*;
 use raptormq_protocol::message::{MessageExt, sys_flag};
 use raptormq_remoting::{Request, Response};
+use raptormq_store::clock::ManualClock;
 use raptormq_store::disk::memory::{MemoryDisk, Plan};
 
 use crate::support::*;
@@ -64,14 +65,6 @@ async fn end(peer: &Peer, sent: &Sent, what: i32) -> Response {
 
 async fn at(peer: &Peer, topic: &str, queue_id: i32) -> Vec<MessageExt> {
     messages(&peer.pull(Pull { queue_id, ..Pull::new(topic, 0) }).await)
-}
-
-async fn until<F: Future<Output = bool>>(what: &str, is_true: impl Fn() -> F) {
-    let deadline = Instant::now() + LONG;
-    while !is_true().await {
-        assert!(Instant::now() < deadline, "{what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
 }
 
 #[tokio::test]
@@ -226,6 +219,44 @@ async fn a_producers_own_time_counts() {
     assert_eq!(message.property("TRAN_PREPARED_QUEUE_OFFSET"), Some("0"));
     let late = end(&peer, &sent, sys_flag::TRANSACTION_COMMIT).await;
     assert_eq!(late.code, ResponseCode::ILLEGAL_OPERATION);
+}
+
+#[tokio::test]
+async fn a_producers_own_time_brings_the_check_forward() {
+    let clock = still_clock();
+    let rig = Rig::with_clock(clock.clone(), |settings| {
+        settings.broker.transaction_check_interval = 50;
+        settings.broker.transaction_time_out = 3_600_000;
+    });
+    let peer = rig.peer();
+    peer.heartbeat("p1", &[]).await;
+    peer.ask(half("one").property("CHECK_IMMUNITY_TIME_IN_SECONDS", "5").request("one")).await;
+    assert_eq!(bodies(&asked_as_time_passes(&peer, &clock).await), ["one"]);
+}
+
+#[tokio::test]
+async fn producers_are_asked_after_the_clock_was_set_back() {
+    const AHEAD_MS: i64 = 8 * 3_600_000;
+    let clock = still_clock();
+    clock.advance(AHEAD_MS);
+    let rig = Rig::with_clock(clock.clone(), |settings| settings.broker.transaction_check_interval = 50);
+    let peer = rig.peer();
+    peer.send("T", "ahead").await;
+    clock.advance(-AHEAD_MS);
+    peer.heartbeat("p1", &[]).await;
+    send_half(&peer, "one").await;
+    assert_eq!(bodies(&asked_as_time_passes(&peer, &clock).await), ["one"]);
+}
+
+/// The next question, while the clock runs twenty times as fast.
+async fn asked_as_time_passes(peer: &Peer, clock: &ManualClock) -> Response {
+    let mut asked = std::pin::pin!(peer.asked());
+    loop {
+        match tokio::time::timeout(Duration::from_millis(10), &mut asked).await {
+            Ok(question) => return question,
+            Err(_) => clock.advance(200),
+        }
+    }
 }
 
 #[tokio::test]

@@ -56,6 +56,8 @@ pub(crate) struct Checker {
 
 struct Round {
     started_ms: i64,
+    /// The end of the queue then. Store timestamps cannot tell what came since: they may be ahead of the clock.
+    end: i64,
     position: i64,
 }
 
@@ -127,11 +129,14 @@ impl Checker {
         }
         self.keep(broker, broker.store.watermarks().flushed.value());
         if self.round.is_none() {
+            // The clock may have been set back.
+            self.next_round_ms = self.next_round_ms.min(now_ms + interval_ms(&broker.settings()));
             if now_ms < self.next_round_ms {
                 let soon = self.found.map_or(i64::MAX, |_| now_ms + RETRY_MS);
                 return self.next_round_ms.min(soon);
             }
-            self.round = Some(Round { started_ms: now_ms, position: self.half_done });
+            let end = broker.transactions.half.max_offset();
+            self.round = Some(Round { started_ms: now_ms, end, position: self.half_done });
         }
         if self.step_round(broker, now_ms) {
             return now_ms;
@@ -196,7 +201,7 @@ impl Checker {
         }
         round.position = pass_ended(broker, round.position);
         let mut position = round.position;
-        let started_ms = round.started_ms;
+        let round_end = round.end;
         self.staging.clear();
         let mut staged: Vec<Staged> = Vec::new();
         let mut goes_on = true;
@@ -207,7 +212,7 @@ impl Checker {
             }
             // What an earlier run stored again is looked at there.
             if !(broker.transactions.is_ended(position) || broker.transactions.is_copied(position)) {
-                match self.look(broker, position, started_ms) {
+                match self.look(broker, position, round_end) {
                     Look::Passed => {}
                     Look::Staged(one) => staged.push(*one),
                     Look::Stop => {
@@ -263,7 +268,7 @@ impl Checker {
         Ok(())
     }
 
-    fn look(&mut self, broker: &Broker, position: i64, started_ms: i64) -> Look {
+    fn look(&mut self, broker: &Broker, position: i64, round_end: i64) -> Look {
         let record = match read(broker, &broker.transactions.half, position) {
             Ok(record) => record,
             Err(ReadError::Io(error)) => {
@@ -282,7 +287,7 @@ impl Checker {
         if first.is_some_and(|first| broker.transactions.is_ended(first)) {
             return Look::Passed;
         }
-        let verdict = judge(&broker.settings(), &view, Properties(&text), (started_ms, broker.now_ms()));
+        let verdict = judge(&broker.settings(), &view, Properties(&text), round_end, broker.now_ms());
         let (text, is_asked) = match verdict {
             Verdict::Young => return Look::Stop,
             Verdict::Discard => return self.discard(broker, &view, &text, position),
@@ -440,12 +445,13 @@ fn read(broker: &Broker, queue: &Arc<Queue>, offset: i64) -> Result<bytes::Bytes
     }
 }
 
-/// Decides on a half that was not ended; `started_ms` is when the round began.
+/// Decides on a half that was not ended; `round_end` is where the queue ended when the round began.
 fn judge(
     settings: &BrokerSettings,
     half: &RecordView<'_>,
     given: Properties<'_>,
-    (started_ms, now_ms): (i64, i64),
+    round_end: i64,
+    now_ms: i64,
 ) -> Verdict {
     let broker = &settings.broker;
     let times = match given.get(name::TRANSACTION_CHECK_TIMES) {
@@ -462,7 +468,7 @@ fn judge(
     if age_ms > i64::from(settings.store.file_reserved_time) * 3_600_000 {
         return Verdict::Discard;
     }
-    if half.store_timestamp_ms >= started_ms {
+    if half.queue_offset >= round_end {
         return Verdict::Young;
     }
     let timeout_ms = i64::try_from(broker.transaction_time_out).unwrap_or(i64::MAX);
@@ -470,7 +476,7 @@ fn judge(
     let asked = [(name::TRANSACTION_CHECK_TIMES, Some(times.as_str())), (name::WAIT, None)];
     let changed = properties::changed(given.0, &asked);
     match given.get(name::CHECK_IMMUNITY_TIME_IN_SECONDS) {
-        Some(text) if age_ms < immunity_ms(text, timeout_ms) => {
+        Some(text) if age_ms < wished_ms(text).unwrap_or(timeout_ms) => {
             let first = given.get(name::TRAN_PREPARED_QUEUE_OFFSET);
             if first.is_some_and(|first| first.parse::<i64>().is_err()) {
                 return Verdict::Ask(changed);
@@ -485,9 +491,14 @@ fn judge(
     }
 }
 
-/// How long a producer that said a time of its own is left alone, in milliseconds.
+/// After how many milliseconds a producer wants to be asked (CHECK_IMMUNITY_TIME_IN_SECONDS), if the text is a time.
+fn wished_ms(text: &str) -> Option<i64> {
+    text.parse::<i64>().ok().filter(|seconds| *seconds >= 0).map(|seconds| seconds.saturating_mul(1000))
+}
+
+/// How long a producer that said a time of its own may end its transaction unasked, in milliseconds.
 pub(crate) fn immunity_ms(text: &str, timeout_ms: i64) -> i64 {
-    text.parse::<i64>().unwrap_or(0).saturating_mul(1000).max(timeout_ms)
+    wished_ms(text).unwrap_or(0).max(timeout_ms)
 }
 
 /// The message as its producer knows it, at the place of its newest form.

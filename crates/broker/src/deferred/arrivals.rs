@@ -1,0 +1,55 @@
+//! By when the messages of a delay level had come, by the clock as it is now.
+//!
+//! A delayed message is due at its store timestamp plus the delay. But store timestamps never go back: after the clock
+//! was set back they are ahead of it, also those of new messages. The delay then counts from the time noted here.
+
+use std::collections::VecDeque;
+
+/// Times are rounded up to this part of the delay, and to [`STEP_MS_MIN`].
+const STEPS: i64 = 1024;
+const STEP_MS_MIN: i64 = 100;
+
+/// Ends of a level's queue, and by when it had each. Both grow; there is one for each step of the delay at most.
+#[derive(Debug, Default)]
+pub(super) struct Arrivals(VecDeque<(i64, i64)>);
+
+impl Arrivals {
+    /// Notes that the messages before the offset `end` are there.
+    pub(super) fn note(&mut self, end: i64, now_ms: i64, delay_ms: i64) {
+        let step_ms = (delay_ms / STEPS).max(STEP_MS_MIN);
+        let by_ms = (now_ms / step_ms + 1).saturating_mul(step_ms);
+        // Later ones were noted before the clock was set back.
+        self.0.truncate(self.0.partition_point(|(_, noted_ms)| *noted_ms < by_ms));
+        if self.0.back().is_none_or(|(last, _)| *last < end) {
+            self.0.push_back((end, by_ms));
+        }
+        // Of those that are due the last stands for all.
+        while self.0.get(1).is_some_and(|(_, noted_ms)| noted_ms.saturating_add(delay_ms) <= now_ms) {
+            self.0.pop_front();
+        }
+    }
+
+    /// By when the message at an offset had come; `None` when it was not noted yet.
+    pub(super) fn by_ms(&self, offset: i64) -> Option<i64> {
+        self.0.get(self.0.partition_point(|(end, _)| *end <= offset)).map(|(_, by_ms)| *by_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arrivals_keep_their_times_until_the_clock_goes_back_and_stay_few() {
+        let mut arrivals = Arrivals::default();
+        for (end, now_ms) in [(1, 5_010), (2, 5_250), (2, 5_900)] {
+            arrivals.note(end, now_ms, 1_000);
+        }
+        assert_eq!([0, 1, 2].map(|offset| arrivals.by_ms(offset)), [Some(5_100), Some(5_300), None]);
+        arrivals.note(2, 30, 1_000);
+        assert_eq!([0, 1].map(|offset| arrivals.by_ms(offset)), [Some(100); 2]);
+        (100..10_000).for_each(|number| arrivals.note(number, number, 1_000));
+        assert!(arrivals.0.len() <= 12, "{arrivals:?}");
+        assert_eq!(arrivals.by_ms(0), Some(8_900));
+    }
+}
