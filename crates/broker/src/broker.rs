@@ -169,11 +169,11 @@ impl Broker {
         let filters: ConsumerFilterTable = keeper.load(Table::Filters)?;
         let groups: SubscriptionGroupWrapper = keeper.load(Table::Groups)?;
         let request_modes: MessageRequestModeSerializeWrapper = keeper.load(Table::RequestModes)?;
-        keeper.load_offsets()?;
+        let offsets = keeper.load_offsets()?;
         keeper.load::<DelayOffsetSerializeWrapper>(Table::DelayOffsets)?;
         let filters = Arc::new(ConsumerFilters::new(&settings.broker, filters, budget.clone(), now_ms));
         options.bit_maps = Some(Arc::clone(&filters) as Arc<dyn BitMaps>);
-        let store = Store::open(options, disk, Arc::clone(&clock))?;
+        let store = crate::takeover::open_store(&settings, &offsets, options, disk, Arc::clone(&clock))?;
         let now_ms = clock.now_ms();
         // Again: a broker that had the store until just now wrote these last of all.
         let offsets = keeper.load_offsets()?;

@@ -6,7 +6,8 @@
 //!
 //! [`metadata`] is what the broker keeps beside the messages, [`consume`] what it knows of its consumers, [`deferred`]
 //! what it delivers later, [`cluster`] its part among other servers. [`stats`] counts, [`configure`] changes settings
-//! while the broker runs, [`start`] puts it all together and takes it apart again.
+//! while the broker runs, [`start`] puts it all together and takes it apart again. [`takeover`] refuses a store of
+//! RocketMQ 5 of which something would be lost.
 #![forbid(unsafe_code)]
 
 mod broker;
@@ -19,6 +20,7 @@ mod metadata;
 mod request;
 mod start;
 mod stats;
+mod takeover;
 
 pub use broker::Broker;
 pub use consume::filter::sql;

@@ -20,7 +20,17 @@ impl Unopened<'_> {
     /// The log offset before which RaptorMQ has served this store already: `i64::MAX` when no other broker has run since,
     /// `None` when there is no sign that it ever did.
     pub fn served_until(&self) -> Option<i64> {
-        self.shared.tails.served_until(self.found.lock_stamp)
+        self.shared.tails.served_until(self.found.lock_stamp).or_else(|| self.has_own_abort().then_some(i64::MAX))
+    }
+
+    /// With extension files only a clean stop leaves `raptormq.queues`. After a kill `abort` tells: RocketMQ writes it
+    /// together with `abort.bak`.
+    fn has_own_abort(&self) -> bool {
+        const TOGETHER_MS: i64 = 2_000;
+        let Shared { disk, options, .. } = self.shared;
+        let modified_ms = |name: &str| disk.modified_ms(&options.root.join(name)).ok();
+        let times = modified_ms("abort").zip(modified_ms("abort.bak"));
+        options.ext_enabled && times.is_some_and(|(abort_ms, bak_ms)| abort_ms.saturating_sub(bak_ms) > TOGETHER_MS)
     }
 
     /// The folder in which RocketMQ has kept consume queues in RocksDB, if it has.

@@ -22,4 +22,5 @@ mod sequences;
 #[path = "../support/mod.rs"]
 mod support;
 mod sync_flush;
+mod takeover;
 mod transactions;

@@ -1,0 +1,130 @@
+//! What RocketMQ 5 keeps beside the commit log: compaction logs, RocksDB databases, the metadata of tiered storage.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+use raptormq_config::TERMINAL;
+use raptormq_protocol::json;
+use raptormq_store::disk::Disk;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use super::{Takeover, Unserved, counted};
+
+/// Topics that are named in a line.
+const NAMED_MAX: usize = 5;
+/// Longest metadata of tiered storage that is read.
+const TIERED_BYTES_MAX: u64 = 1 << 30;
+
+/// RocksDB databases of `storeType=defaultRocksDB`, and the files that they can be exported to.
+const EXPORTED: [(&str, &str); 4] = [
+    ("config/topics", "config/topics.json"),
+    ("config/subscriptionGroups", "config/subscriptionGroup.json"),
+    ("config/consumerOffsets", "config/consumerOffset.json"),
+    ("config/metadata", "config/consumerOffset.json"),
+];
+
+/// RocksDB databases that cannot be exported: where, of what, and the way out.
+const NOT_EXPORTED: [(&str, &str, &str); 2] = [
+    ("config/rdb", "topics, groups and offsets", "copy them by running as a slave of RocketMQ on an empty store"),
+    ("kvStore", "the state of popped messages", "let consumers finish them at RocketMQ, then move the folder away"),
+];
+
+fn unserved(text: String) -> Unserved {
+    Unserved { text, log_offset: -1 }
+}
+
+/// Topics that have messages in a compaction log.
+pub(super) fn compaction(takeover: &Takeover<'_>) -> io::Result<Option<Unserved>> {
+    let folder = takeover.root.join("compaction/compactionLog");
+    let mut topics = Vec::new();
+    for topic in takeover.disk.list(&folder)? {
+        if topic.is_folder && has_records(takeover.disk, &folder.join(&topic.name))? {
+            topics.push(topic.name);
+        }
+    }
+    let count = counted(topics.len() as u64, "compacted topic");
+    let names = topics[..topics.len().min(NAMED_MAX)].join(", ");
+    let more = if topics.len() > NAMED_MAX { ", …" } else { "" };
+    let text = format!("{count} in compaction/ ({names}{more}: keep them at RocketMQ, here their last values expire)");
+    Ok((!topics.is_empty()).then(|| unserved(text)))
+}
+
+/// Whether a file of a topic's queues begins with a record; they are made before there is one.
+fn has_records(disk: &dyn Disk, topic: &Path) -> io::Result<bool> {
+    for queue in disk.list(topic)?.iter().filter(|entry| entry.is_folder) {
+        let folder = topic.join(&queue.name);
+        for file in disk.list(&folder)?.iter().filter(|entry| entry.len >= size_of::<i32>() as u64) {
+            let mut size = [0; size_of::<i32>()];
+            disk.open_to_read(&folder.join(&file.name))?.read_at(0, &mut size)?;
+            if i32::from_be_bytes(size) != 0 {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Databases whose content is nowhere else. Warns of the others.
+pub(super) fn rocksdb(takeover: &Takeover<'_>) -> io::Result<Vec<Unserved>> {
+    let modified_ms = |name: &str| match takeover.disk.modified_ms(&takeover.root.join(name)) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
+        modified => modified.map(Some),
+    };
+    // RocksDB writes this file whenever it opens a database.
+    let opened_ms = |folder: &str| modified_ms(&format!("{folder}/CURRENT"));
+    let mut found = Vec::new();
+    let mut unexported = Vec::new();
+    for (folder, file) in EXPORTED {
+        let Some(opened_ms) = opened_ms(folder)? else { continue };
+        if modified_ms(file)?.is_some_and(|exported_ms| exported_ms > opened_ms) {
+            let folder = takeover.root.join(folder);
+            tracing::warn!(target: TERMINAL, "RocksDB in {} is not read: {file} is newer and is used", folder.display());
+        } else {
+            unexported.push(folder);
+        }
+    }
+    if !unexported.is_empty() {
+        found.push(unserved(format!(
+            "metadata in RocksDB in {} (export it from the running RocketMQ: mqadmin rocksDBConfigToJson -n NAMESRV \
+             -c CLUSTER -t 'topics;subscriptionGroups;consumerOffsets')",
+            unexported.join(", ")
+        )));
+    }
+    for (folder, what, advice) in NOT_EXPORTED {
+        if opened_ms(folder)?.is_some() {
+            found.push(unserved(format!("{what} in RocksDB in {folder} ({advice})")));
+        }
+    }
+    if let Some(folder) = takeover.store.rocksdb_queues().filter(|_| found.is_empty()) {
+        let folder = folder.display();
+        tracing::warn!(target: TERMINAL, "RocksDB in {folder} is not read: consume queues are built from the commit log");
+    }
+    Ok(found)
+}
+
+/// What counts of `tieredStoreMetadata.json`.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct TieredMetadata {
+    /// The files of each queue.
+    commit_log_file_segment_table: BTreeMap<String, BTreeMap<String, IgnoredAny>>,
+}
+
+/// Messages that were moved to tiered storage. Metadata of a form that is not known is taken to name some.
+pub(super) fn tiered_storage(takeover: &Takeover<'_>) -> io::Result<Option<Unserved>> {
+    const NAME: &str = "tieredStoreMetadata.json";
+    let text = takeover.config_file(NAME, TIERED_BYTES_MAX)?;
+    if text.trim_ascii().is_empty() {
+        return Ok(None);
+    }
+    let count =
+        |metadata: TieredMetadata| metadata.commit_log_file_segment_table.values().map(BTreeMap::len).sum::<usize>();
+    let files = match json::from_slice(&text).map(count) {
+        Ok(0) => return Ok(None),
+        Ok(count) => counted(count as u64, "file"),
+        Err(_) => "files".to_owned(),
+    };
+    Ok(Some(unserved(format!("{files} of messages in tiered storage (see config/{NAME}; consume them at RocketMQ)"))))
+}
