@@ -276,11 +276,11 @@ fn known(remarks: Remarks) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts a name server on a port of the system's choice; returns the settings that have that port.
+/// Starts a name server on a port that stays free while it is stopped; returns the settings that have that port.
 fn start_namesrv(folder: &Path, pairs: &[(String, String)]) -> anyhow::Result<(RunningNamesrv, NamesrvSettings)> {
     let mut settings = NamesrvSettings::new(&environment(&folder.join("namesrv"), ""));
     settings.server.bind_address = LOOPBACK.to_owned();
-    settings.server.listen_port = 0;
+    settings.server.listen_port = free_broker_port();
     known(settings.load(&properties(pairs.iter().map(|(key, value)| (&**key, &**value))))?)?;
     let namesrv = run_namesrv(&settings)?;
     settings.server.listen_port = namesrv.local_addr().port();

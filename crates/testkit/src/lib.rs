@@ -8,15 +8,19 @@
 #![forbid(unsafe_code)]
 
 mod cluster;
+mod machine;
 pub mod peer;
 mod ports;
+mod random;
 pub mod raw;
 
 use std::time::Duration;
 
 pub use self::cluster::{Cluster, ClusterBuilder, Slave};
+pub use self::machine::{is_ci, signal, skip};
 pub use self::peer::Peer;
-pub use self::ports::{free_broker_port, is_free};
+pub use self::ports::{free_broker_port, free_port_offset, is_free};
+pub use self::random::Random;
 pub use self::raw::Raw;
 
 /// How long a test waits for something that takes milliseconds, on a machine that does much else.

@@ -94,7 +94,7 @@ impl Peer {
 
     fn with(address: String, options: ClientOptions) -> Peer {
         let (sender, notices) = mpsc::unbounded_channel();
-        let client = Client::new(options, Arc::new(Notices(sender)));
+        let client = Client::new(ClientOptions { connect_timeout: PATIENCE, ..options }, Arc::new(Notices(sender)));
         Peer { client, address, notices: Mutex::new(notices) }
     }
 

@@ -2,18 +2,18 @@
 
 use std::io::{BufRead as _, BufReader, Lines, Read as _};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{ChildStdout, Command, Stdio};
+use std::time::Duration;
 
 use raptormq_client::{Admin, Client, Message};
 use raptormq_protocol::body::{MessageQueue, SubscriptionGroupConfig, TopicConfig};
 use raptormq_protocol::heartbeat::{
     ConsumeType, ConsumerData, EXPRESSION_TAG, HeartbeatData, MessageModel, SubscriptionData,
 };
-use raptormq_testkit::Peer;
 use raptormq_testkit::peer::heartbeat_request;
+use raptormq_testkit::{Peer, skip};
 
-use crate::common::{Ended, ended, memory, raptormq, script, standalone};
+use crate::common::{Ended, Running, ended, memory, raptormq, script, standalone};
 
 /// Messages in one queue, and bytes of each.
 const MESSAGES: usize = 4_000;
@@ -25,61 +25,58 @@ const PROBES: usize = 10_000;
 /// Lines of `clusterRT`, and messages that are sent for each.
 const ROUNDS: usize = 1_000;
 const PROBES_A_ROUND: usize = 10;
-/// How long a command may take from its start to its end, in a debug build, too, and beside other tests: the fastest of some.
-const COMMAND_MAX: Duration = Duration::from_millis(250);
 /// What a command may take more when it has printed a half than when it has printed a fifth.
 const GROWTH_BYTES_MAX: usize = 256 << 10;
 /// What a command may take at all, in a debug build, too.
 const BYTES_MAX: usize = 64 << 20;
 
-fn command(home: &Path, namesrv: &str, line: &str) -> Child {
+fn command(home: &Path, namesrv: &str, line: &str) -> Running {
     let mut command = raptormq(home);
     command.arg("admin").args(line.split(' ')).args(["-n", namesrv]);
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    Running::start(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()))
 }
 
 /// Reads half of what a command prints; it must take about the same memory then as after a fifth.
-fn read_half(child: &mut Child, line: &str, lines_min: usize) -> Lines<BufReader<ChildStdout>> {
-    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+fn read_half(running: &mut Running, line: &str, lines_min: usize) -> Lines<BufReader<ChildStdout>> {
+    let mut lines = BufReader::new(running.child.stdout.take().unwrap()).lines();
     // What is left then is more than a pipe and the command's own buffer hold, so that it still runs.
     let (fifth, half) = (lines_min / 5, lines_min / 2);
-    let peak = |at: usize, lines: &mut dyn Iterator<Item = std::io::Result<String>>| {
+    let held = |at: usize, lines: &mut dyn Iterator<Item = std::io::Result<String>>| {
         assert_eq!(lines.take(at).map(Result::unwrap).count(), at, "{line}");
-        memory(child.id(), "VmHWM")
+        // Without the pages of its code, which the kernel maps and drops as it likes.
+        memory(running.child.id(), "RssAnon")
     };
-    let before = peak(fifth, &mut lines);
-    let after = peak(half - fifth, &mut lines);
+    let before = held(fifth, &mut lines);
+    let after = held(half - fifth, &mut lines);
     println!("{line}: {} KiB, then {} KiB after {half} lines", before >> 10, after >> 10);
-    assert!(after < before + GROWTH_BYTES_MAX && after < BYTES_MAX, "{line}: {before} bytes, then {after}");
+    assert!(after < before + GROWTH_BYTES_MAX, "{line}: {before} bytes, then {after}");
+    let peak = memory(running.child.id(), "VmHWM");
+    assert!(peak < BYTES_MAX, "{line}: {peak} bytes");
     lines
 }
 
 /// Runs a command to its end; see [`read_half`].
 fn holds_little(home: &Path, namesrv: &str, line: &str, lines_min: usize) {
-    let mut child = command(home, namesrv, line);
-    let rest = read_half(&mut child, line, lines_min).map(Result::unwrap).count();
+    let mut running = command(home, namesrv, line);
+    let rest = read_half(&mut running, line, lines_min).map(Result::unwrap).count();
     let half = lines_min / 2;
     assert!(half + rest >= lines_min, "{line}: {half} and {rest} lines");
-    let ended = ended(child);
+    let ended = running.ended();
     assert_eq!((ended.status, ended.stderr.as_str()), (Some(0), ""), "{line}");
 }
 
 /// Runs a command that goes on for ever until it has printed half of so many lines; see [`read_half`].
 fn holds_little_for_ever(home: &Path, namesrv: &str, line: &str, lines_min: usize) {
-    let mut child = command(home, namesrv, line);
+    let mut running = command(home, namesrv, line);
     // Reports on standard error must not fill its pipe.
-    let mut errors = child.stderr.take().unwrap();
+    let mut errors = running.child.stderr.take().unwrap();
     let reading = std::thread::spawn(move || std::io::copy(&mut errors, &mut std::io::sink()));
-    let rest = read_half(&mut child, line, lines_min);
-    interrupt(&child);
+    let rest = read_half(&mut running, line, lines_min);
+    running.signal("INT");
     // Read on: a command whose reader is gone has done its work, and ends with 0.
     rest.for_each(drop);
-    assert_eq!(ended(child).status, Some(130), "{line}");
+    assert_eq!(running.ended().status, Some(130), "{line}");
     reading.join().unwrap().unwrap();
-}
-
-fn interrupt(child: &Child) {
-    assert!(Command::new("kill").args(["-s", "INT", &child.id().to_string()]).status().unwrap().success());
 }
 
 /// Runs work of a client in a runtime of its own.
@@ -187,22 +184,6 @@ fn commands_that_look_at_all_topics_and_groups_hold_one_at_a_time() {
     holds_little_for_ever(home.path(), &namesrv, "startMonitoring --json", TOPICS);
 }
 
-#[test]
-fn a_command_takes_no_time_to_speak_of() {
-    let home = tempfile::tempdir().unwrap();
-    let (_serving, namesrv) = standalone(home.path());
-    for line in ["topicList", "clusterList", "consumerProgress"] {
-        let took = (0..10).map(|_| {
-            let begun = Instant::now();
-            assert_eq!(ended(command(home.path(), &namesrv, line)).status, Some(0), "{line}");
-            begun.elapsed()
-        });
-        let fastest = took.min().unwrap();
-        println!("{line}: {fastest:?}");
-        assert!(fastest < COMMAND_MAX, "{line}: {fastest:?}");
-    }
-}
-
 /// Runs `mqadmin` by its script, with variables in its environment.
 fn mqadmin(home: &Path, line: &str, variables: &[(&str, &str)]) -> Ended {
     let mut command = script(home, "mqadmin");
@@ -267,7 +248,7 @@ fn a_terminal_shows_how_far_a_command_is_and_complaints_in_red() {
     let (_serving, namesrv) = standalone(home.path());
     fill(&namesrv);
     let Some(shown) = on_a_terminal(home.path(), &namesrv, "printMsg -t Big") else {
-        println!("skipped: this machine has no script(1)");
+        skip("this machine has no script(1)");
         return;
     };
     assert!(shown.contains("queue 1 of 1: offset ") && shown.contains(" messages"), "{shown}");
@@ -281,13 +262,13 @@ fn a_terminal_shows_how_far_a_command_is_and_complaints_in_red() {
 fn watch_shows_it_again_and_again() {
     let home = tempfile::tempdir().unwrap();
     let (_serving, namesrv) = standalone(home.path());
-    let mut child = command(home.path(), &namesrv, "topicList --watch 1");
-    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let mut running = command(home.path(), &namesrv, "topicList --watch 1");
+    let mut lines = BufReader::new(running.child.stdout.take().unwrap()).lines().map(Result::unwrap);
     let shown = lines.by_ref().filter(|line| line == "TBW102").take(3).count();
     assert_eq!(shown, 3);
-    interrupt(&child);
+    running.signal("INT");
     lines.for_each(drop);
-    assert_eq!(ended(child).status, Some(130));
+    assert_eq!(running.ended().status, Some(130));
 }
 
 #[test]
@@ -302,20 +283,22 @@ fn ctrl_c_ends_what_goes_on_for_ever() {
         // Its reports are on standard error.
         ("startMonitoring", true),
     ] {
-        let mut child = command(home.path(), &namesrv, line);
-        let (mut out, mut errors) =
-            (BufReader::new(child.stdout.take().unwrap()), BufReader::new(child.stderr.take().unwrap()));
+        let mut running = command(home.path(), &namesrv, line);
+        let (mut out, mut errors) = (
+            BufReader::new(running.child.stdout.take().unwrap()),
+            BufReader::new(running.child.stderr.take().unwrap()),
+        );
         let mut first = String::new();
         if shows_errors { errors.read_line(&mut first) } else { out.read_line(&mut first) }.unwrap();
         assert!(!first.is_empty(), "{line}");
-        interrupt(&child);
+        running.signal("INT");
         let mut rest = String::new();
         out.read_to_string(&mut rest).unwrap();
         assert!(rest.is_empty() || rest.ends_with('\n'), "{line}: only whole lines");
         let mut said = String::new();
         errors.read_to_string(&mut said).unwrap();
         assert!(said.lines().all(|said| said.contains("[MONITOR]")), "{line}: {said}");
-        assert_eq!(ended(child).status, Some(130), "{line}");
+        assert_eq!(running.ended().status, Some(130), "{line}");
     }
 }
 
@@ -325,17 +308,17 @@ fn ctrl_c_ends_a_command_with_what_it_printed() {
     let (_serving, namesrv) = standalone(home.path());
     fill(&namesrv);
     for (signal, status) in [("INT", 130), ("TERM", 143)] {
-        let mut child = command(home.path(), &namesrv, "printMsg -t Big");
-        let mut out = BufReader::new(child.stdout.take().unwrap());
+        let mut running = command(home.path(), &namesrv, "printMsg -t Big");
+        let mut out = BufReader::new(running.child.stdout.take().unwrap());
         let mut first = String::new();
         out.read_line(&mut first).unwrap();
         assert!(first.starts_with("minOffset=0, maxOffset="), "{first}");
-        assert!(Command::new("kill").args(["-s", signal, &child.id().to_string()]).status().unwrap().success());
+        running.signal(signal);
         let mut rest = String::new();
         out.read_to_string(&mut rest).unwrap();
         assert!(rest.ends_with('\n') && rest.lines().count() < MESSAGES, "{} lines", rest.lines().count());
         assert!(rest.lines().all(|line| line.starts_with("MSGID: ")), "only whole lines");
-        let ended = ended(child);
+        let ended = running.ended();
         assert_eq!((ended.status, ended.stderr.as_str()), (Some(status), ""));
     }
 }

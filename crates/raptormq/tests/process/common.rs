@@ -1,15 +1,15 @@
 //! Runs the binary as its users do: with a home of its own, and nothing left behind.
 
-use std::io::{BufRead as _, BufReader, Read as _};
+use std::io::{BufRead as _, BufReader, Read};
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use raptormq_testkit::{free_broker_port, is_free};
+use raptormq_testkit::{PATIENCE, free_port_offset, signal};
 
-/// Longer than any start or stop takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// After so long a [`Running`] is killed, which ends a test that waits for its output.
+const RUNNING_MAX: Duration = Duration::from_secs(300);
 
 /// The binary with `home` as the user's home and a clean environment.
 pub(crate) fn raptormq(home: &Path) -> Command {
@@ -42,22 +42,74 @@ pub(crate) fn run(home: &Path, words: &[&str]) -> Ended {
     )
 }
 
-/// Waits for a process to end.
-pub(crate) fn ended(mut child: Child) -> Ended {
-    let begun = Instant::now();
-    while child.try_wait().unwrap().is_none() {
-        if begun.elapsed() > PATIENCE {
-            let _ = child.kill();
-            panic!("it still ran after {PATIENCE:?}: {:?}", child.wait_with_output());
+/// Waits for a process to end; panics when it does not.
+pub(crate) fn ended(child: Child) -> Ended {
+    Running::new(child).ended()
+}
+
+/// A process that is killed when it is dropped, so that a failed assertion leaves nothing behind.
+pub(crate) struct Running {
+    pub(crate) child: Child,
+    /// Dropping it tells the thread that watches the time to end.
+    _watched: mpsc::Sender<()>,
+}
+
+impl Running {
+    pub(crate) fn start(command: &mut Command) -> Running {
+        Running::new(command.spawn().unwrap())
+    }
+
+    fn new(child: Child) -> Running {
+        let (id, (watched, dropped)) = (child.id(), mpsc::channel());
+        std::thread::spawn(move || {
+            if dropped.recv_timeout(RUNNING_MAX) == Err(mpsc::RecvTimeoutError::Timeout) {
+                eprintln!("process {id} is killed after {RUNNING_MAX:?}: {:?}", signal(id, "KILL"));
+            }
+        });
+        Running { child, _watched: watched }
+    }
+
+    /// Sends a signal by name.
+    pub(crate) fn signal(&self, name: &str) {
+        signal(self.child.id(), name).unwrap();
+    }
+
+    /// Waits for its end, and reads meanwhile what it prints; panics when it does not end.
+    pub(crate) fn ended(mut self) -> Ended {
+        let (stdout, stderr) = (read_all(self.child.stdout.take()), read_all(self.child.stderr.take()));
+        let begun = Instant::now();
+        loop {
+            if let Some(status) = self.child.try_wait().unwrap() {
+                return Ended { stdout: stdout(), stderr: stderr(), status: status.code() };
+            }
+            if begun.elapsed() > PATIENCE {
+                drop(self);
+                panic!("it still ran after {PATIENCE:?}; stdout {}, stderr {}", stdout(), stderr());
+            }
+            std::thread::sleep(Duration::from_millis(5));
         }
-        std::thread::sleep(Duration::from_millis(5));
     }
-    let Output { status, stdout, stderr } = child.wait_with_output().unwrap();
-    Ended {
-        stdout: String::from_utf8_lossy(&stdout).into_owned(),
-        stderr: String::from_utf8_lossy(&stderr).into_owned(),
-        status: status.code(),
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
+}
+
+/// Reads a pipe in a thread; what is returned waits for its end.
+fn read_all(pipe: Option<impl Read + Send + 'static>) -> impl FnOnce() -> String {
+    let (sender, text) = mpsc::channel();
+    std::thread::spawn(move || {
+        let mut bytes = Vec::new();
+        if let Some(mut pipe) = pipe {
+            pipe.read_to_end(&mut bytes).unwrap();
+        }
+        sender.send(String::from_utf8_lossy(&bytes).into_owned())
+    });
+    move || text.recv_timeout(PATIENCE).expect("nothing that it started holds its output open")
 }
 
 /// A role that serves, until it is dropped or stopped.
@@ -95,10 +147,9 @@ impl Serving {
     }
 
     /// Sends a signal by name (`TERM`, `INT`), waits for the end, and returns what else came, with its status.
-    pub(crate) fn stop(mut self, signal: &str) -> Ended {
+    pub(crate) fn stop(mut self, name: &str) -> Ended {
         let child = self.child.take().expect("it runs until it is stopped");
-        let sent = Command::new("kill").args(["-s", signal, &child.id().to_string()]).status().unwrap();
-        assert!(sent.success());
+        signal(child.id(), name).unwrap();
         let mut ended = ended(child);
         ended.stdout = self.lines.iter().fold(String::new(), |text, line| text + &line + "\n");
         ended
@@ -128,11 +179,7 @@ pub(crate) fn standalone(home: &Path) -> (Serving, String) {
 
 /// The same with more options.
 pub(crate) fn standalone_with(home: &Path, options: &[&str]) -> (Serving, String) {
-    let mut offset = free_broker_port() - 10_911;
-    // The name server's port is not among those that were looked at.
-    while !is_free(9_876 + offset) {
-        offset = free_broker_port() - 10_911;
-    }
+    let offset = free_port_offset();
     let mut command = raptormq(home);
     command.args(["standalone", "-o", &offset.to_string()]).args(options);
     (Serving::start(command), format!("127.0.0.1:{}", 9_876 + offset))

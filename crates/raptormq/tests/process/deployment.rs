@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use raptormq_testkit::free_broker_port;
+use raptormq_testkit::{free_broker_port, skip};
 
 use crate::common::{Ended, Serving, ended, raptormq, run};
 
@@ -125,14 +125,15 @@ fn two_masters_and_two_slaves_replicate_synchronously() {
 fn alone(home: &Path, lines: &str) -> Option<Ended> {
     let unshare = |lines: &str| {
         let mut command = Command::new("unshare");
-        command.args(["--user", "--map-root-user", "--net", "--pid", "--fork", "--mount-proc", "sh", "-c", lines]);
+        command.args(["--user", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]);
+        command.args(["sh", "-c", lines]);
         command.env_clear().env("HOME", home).env("PATH", std::env::var_os("PATH").unwrap_or_default());
         command.current_dir(home);
         command
     };
     let can = unshare("ip link set lo up").stdin(Stdio::null()).stderr(Stdio::null()).status();
     if !can.is_ok_and(|status| status.success()) {
-        println!("skipped: no machine of one's own (unshare) can be had here");
+        skip("no machine of one's own (unshare) can be had here");
         return None;
     }
     Some(finish(unshare(&format!("ip link set lo up\n{lines}"))))

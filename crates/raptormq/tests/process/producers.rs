@@ -3,8 +3,11 @@
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Instant;
 
-use crate::common::{script, standalone};
+use raptormq_testkit::PATIENCE;
+
+use crate::common::{Running, script, standalone};
 
 /// `tools.sh CLASS …`, the class without its package, with the name server in the environment.
 fn class(home: &Path, namesrv: &str, words: &[&str]) -> Command {
@@ -15,10 +18,9 @@ fn class(home: &Path, namesrv: &str, words: &[&str]) -> Command {
 }
 
 fn output(mut command: Command) -> String {
-    let output = command.output().unwrap();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}: {errors}");
-    String::from_utf8(output.stdout).unwrap()
+    let ended = Running::start(command.stdout(Stdio::piped()).stderr(Stdio::piped())).ended();
+    assert_eq!(ended.status, Some(0), "{command:?}: {}", ended.stderr);
+    ended.stdout
 }
 
 #[test]
@@ -60,12 +62,11 @@ fn transactions_stay_open_until_the_program_is_ended() {
     let home = tempfile::tempdir().unwrap();
     let (_cluster, namesrv) = standalone(home.path());
     let mut command = class(home.path(), &namesrv, &["transaction.TransactionProducer"]);
-    let mut running = command.stdout(Stdio::piped()).spawn().unwrap();
-    let lines = BufReader::new(running.stdout.take().unwrap()).lines().take(10);
+    let mut running = Running::start(command.stdout(Stdio::piped()));
+    let lines = BufReader::new(running.child.stdout.take().unwrap()).lines().take(10);
     assert_eq!(lines.map_while(Result::ok).filter(|line| line.starts_with("SendResult [")).count(), 10);
-    let pid = running.id().to_string();
-    assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
-    assert_eq!(running.wait().unwrap().code(), Some(0));
+    running.signal("TERM");
+    assert_eq!(running.ended().status, Some(0));
 }
 
 #[test]
@@ -93,9 +94,9 @@ fn a_benchmark_in_the_background_ends_when_it_is_told_to() {
     let home = tempfile::tempdir().unwrap();
     let (_cluster, namesrv) = standalone(home.path());
     let mut command = class(home.path(), &namesrv, &["benchmark.TransactionProducer", "-w", "1", "-ri", "200"]);
-    let mut running = command.stdout(Stdio::piped()).spawn().unwrap();
+    let mut running = Running::start(command.stdout(Stdio::piped()));
     // It goes on although nobody reads what it prints.
-    let first = BufReader::new(running.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+    let first = BufReader::new(running.child.stdout.take().unwrap()).lines().next().unwrap().unwrap();
     assert!(first.starts_with("Current Time: ") && first.contains(" | Check: 0 | UnexpectedCheck: 0 | "), "{first}");
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../distribution/benchmark/shutdown.sh");
     let text = output({
@@ -103,8 +104,8 @@ fn a_benchmark_in_the_background_ends_when_it_is_told_to() {
         command.args([script.as_os_str(), "tproducer".as_ref()]);
         command
     });
-    assert!(text.contains(&format!("transaction producer({}) is running...", running.id())), "{text}");
-    assert_eq!(running.wait().unwrap().code(), Some(0));
+    assert!(text.contains(&format!("transaction producer({}) is running...", running.child.id())), "{text}");
+    assert_eq!(running.ended().status, Some(0));
     let wrong = Command::new("sh").arg(script).arg("everything").output().unwrap();
     assert_eq!(wrong.stdout, b"Usage: shutdown producer | consumer | tproducer | bproducer\n");
 }
@@ -115,23 +116,26 @@ fn a_request_is_replied_to() {
     let home = tempfile::tempdir().unwrap();
     let (_cluster, namesrv) = standalone(home.path());
     let mut command = class(home.path(), &namesrv, &["rpc.ResponseConsumer"]);
-    let mut replier = command.stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(replier.stdout.take().unwrap()).lines().map_while(Result::ok);
+    let mut replier = Running::start(command.stdout(Stdio::piped()));
+    let mut lines = BufReader::new(replier.child.stdout.take().unwrap()).lines().map_while(Result::ok);
     assert_eq!(lines.next().unwrap(), "Consumer Started.");
     // The first ones make the topic, which the replier has to notice.
-    let replied = (0..20).find_map(|_| {
+    let begun = Instant::now();
+    let replied = loop {
         let ended = class(home.path(), &namesrv, &["rpc.RequestProducer"]).output().unwrap();
-        ended.status.success().then(|| String::from_utf8(ended.stdout).unwrap())
-    });
-    let replied = replied.unwrap();
+        if ended.status.success() {
+            break String::from_utf8(ended.stdout).unwrap();
+        }
+        assert!(begun.elapsed() < PATIENCE, "no reply: {ended:?}");
+    };
     assert!(
         replied.starts_with("request to <RequestTopic> cost: ") && replied.contains(" replyMessage: "),
         "{replied}"
     );
     let reply_line = lines.find(|line| line.starts_with("reply to ")).unwrap();
     assert!(reply_line.contains(" , SendResult [sendStatus=SEND_OK"), "{reply_line}");
-    assert!(Command::new("kill").args(["-TERM", &replier.id().to_string()]).status().unwrap().success());
-    assert_eq!(replier.wait().unwrap().code(), Some(0));
+    replier.signal("TERM");
+    assert_eq!(replier.ended().status, Some(0));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use raptormq_testkit::free_broker_port;
+use raptormq_testkit::{free_broker_port, free_port_offset, skip};
 
 use crate::common::{Ended, Serving, raptormq, run};
 
@@ -172,7 +172,7 @@ fn brokers_and_name_servers_are_found_by_domain_name() {
 #[test]
 fn brokers_and_name_servers_are_found_by_ipv6() {
     if TcpListener::bind(("::1", 0)).is_err() {
-        println!("skipped: this machine has no IPv6");
+        skip("this machine has no IPv6");
         return;
     }
     found_by("::1", "::1");
@@ -181,7 +181,7 @@ fn brokers_and_name_servers_are_found_by_ipv6() {
 #[test]
 fn standalone_serves_both_and_keeps_its_data_in_one_folder() {
     let home = tempfile::tempdir().unwrap();
-    let offset = free_broker_port().saturating_sub(10911);
+    let offset = free_port_offset();
     let mut command = raptormq(home.path());
     command.args(["standalone", "--data", "here", "-o", &offset.to_string()]);
     let serving = Serving::start(command);

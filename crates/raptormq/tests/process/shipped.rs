@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use raptormq_config::{BrokerSettings, Environment, NamesrvSettings, Properties};
+use raptormq_testkit::skip;
 use serde_yaml_ng::Value;
 
 use crate::common::{Ended, ended, run};
@@ -132,12 +133,12 @@ fn the_compose_file_describes_two_masters_and_two_slaves() {
     ports.sort();
     ports.dedup();
     assert_eq!(ports.len(), 4, "{ports:?}");
-    let can = Command::new("docker").args(["compose", "version"]).stdout(Stdio::null()).stderr(Stdio::null()).status();
-    if !can.is_ok_and(|status| status.success()) {
-        println!("skipped: docker compose config; there is none here");
-        return;
-    }
-    let ended = finish(Command::new("docker").args(["compose", "config", "-q"]).current_dir(folder.join("docker")));
+    let shell = |line: String| finish(Command::new("sh").args(["-c", &line]).current_dir(folder.join("docker")));
+    let is_there = |program: &&str| shell(format!("{program} version")).status == Some(0);
+    let Some(program) = ["docker compose", "docker-compose"].into_iter().find(is_there) else {
+        return skip("docker compose config; there is none here");
+    };
+    let ended = shell(format!("{program} config -q"));
     assert_eq!((ended.status, &*ended.stderr), (Some(0), ""));
 }
 
@@ -197,7 +198,7 @@ fn the_service_files_start_what_the_installation_holds() {
         verified.arg(own);
     }
     if Command::new("systemd-analyze").arg("--version").stdout(Stdio::null()).status().is_err() {
-        println!("skipped: systemd-analyze verify; there is none here");
+        skip("systemd-analyze verify; there is none here");
         return;
     }
     let ended = finish(&mut verified);

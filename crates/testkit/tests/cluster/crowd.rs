@@ -16,7 +16,7 @@ use raptormq_protocol::header::{UnregisterClientRequestHeader, UpdateConsumerOff
 use raptormq_protocol::heartbeat::MessageModel;
 use raptormq_protocol::json;
 use raptormq_remoting::Request;
-use raptormq_testkit::{Cluster, PATIENCE, Peer};
+use raptormq_testkit::{Cluster, PATIENCE, Peer, Random};
 use serde::Serialize;
 
 const MEMBERS: usize = 64;
@@ -26,6 +26,8 @@ const GROUP: &str = "crowd";
 /// How long they come and go, unless the environment says another number of seconds.
 const SECONDS: u64 = 3;
 const SECONDS_KEY: &str = "RAPTORMQ_CROWD_SECONDS";
+/// The seed of how long each member stays, unless it is 1.
+const SEED_KEY: &str = "RAPTORMQ_CROWD_SEED";
 
 /// What the members have in common: only the test knows it.
 #[derive(Default)]
@@ -118,6 +120,9 @@ async fn member(address: String, id: String, stay: usize, seen: Arc<Seen>) {
 #[tokio::test]
 async fn a_crowd_that_comes_and_goes_loses_nothing_and_shares_no_queue() {
     let seconds = std::env::var(SECONDS_KEY).ok().and_then(|text| text.parse().ok()).unwrap_or(SECONDS);
+    let seed = std::env::var(SEED_KEY).map_or(1, |text| text.parse().unwrap());
+    println!("{SEED_KEY}={seed} {SECONDS_KEY}={seconds}");
+    let mut random = Random::new(seed);
     let cluster = Cluster::start().await.unwrap();
     let peer = Peer::new(cluster.broker_addr());
     peer.create_topic(TOPIC, QUEUES).await;
@@ -125,7 +130,7 @@ async fn a_crowd_that_comes_and_goes_loses_nothing_and_shares_no_queue() {
     let members: Vec<_> = (0..MEMBERS)
         .map(|number| {
             let (address, id) = (cluster.broker_addr().to_owned(), format!("c{number:02}"));
-            tokio::spawn(member(address, id, 1 + number % 7, Arc::clone(&seen)))
+            tokio::spawn(member(address, id, 1 + random.below(7), Arc::clone(&seen)))
         })
         .collect();
     let end = Instant::now() + Duration::from_secs(seconds);

@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use raptormq_testkit::{Peer, free_broker_port};
+use raptormq_testkit::{Peer, free_broker_port, skip};
 
 use super::start_on;
 use crate::common::{Ended, ended, run};
@@ -260,7 +260,7 @@ async fn what_may_not_be_read_is_refused() {
     let without = ["setpriv", "--bounding-set", "-all", "--inh-caps", "-all"];
     let is_root = user_id() == 0;
     if is_root && !works(&[&without[..], &["true"]].concat()) {
-        println!("SKIPPED: this is root, and setpriv cannot take its capabilities away");
+        skip("this is root, and setpriv cannot take its capabilities away");
         return;
     }
     all_are_refused(FORBIDDEN, if is_root { &without } else { &[] }).await;
@@ -277,7 +277,7 @@ async fn a_read_only_disk_is_refused_by_a_broker_and_checked_by_the_tool() {
     let prefix = ["unshare", "-m", "sh", "-c", script];
     let probe = Command::new(prefix[0]).args(&prefix[1..]).arg("true").current_dir(home.path()).output();
     if !probe.is_ok_and(|probe| probe.status.success()) {
-        println!("SKIPPED: a folder cannot be mounted read-only in a namespace of its own here");
+        skip("a folder cannot be mounted read-only in a namespace of its own here");
         return;
     }
     let before = contents(&home.store());

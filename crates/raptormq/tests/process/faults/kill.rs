@@ -18,6 +18,9 @@ const QUEUES: i32 = 4;
 const CONNECTIONS: usize = 4;
 /// Sends on their way on each connection.
 const DEPTH: usize = 8;
+/// What a broker rightly answers when the machine or its disk stalls.
+const TOO_SLOW: [ResponseCode; 3] =
+    [ResponseCode::SYSTEM_BUSY, ResponseCode::FLUSH_DISK_TIMEOUT, ResponseCode::FLUSH_SLAVE_TIMEOUT];
 
 /// Body of a message to the queue and the place in it.
 pub(crate) type Places = BTreeMap<String, (i32, i64)>;
@@ -49,6 +52,10 @@ pub(crate) async fn send_until_lost(peer: Arc<Peer>, name: String, goal: Arc<Goa
         let header = SendMessageRequestHeaderV2 { queue_id, ..send_header("producers", TOPIC) };
         let request = Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body(body.clone());
         let Ok(response) = peer.try_call(request).await else { break };
+        if TOO_SLOW.contains(&response.code) {
+            println!("{name}-{number} is not acknowledged: {:?}", response.code);
+            continue;
+        }
         assert!(response.is_success(), "{:?} {:?}", response.code, response.remark);
         let header: SendMessageResponseHeader<'_> = response.header().unwrap();
         acknowledged.insert(body, (header.queue_id, header.queue_offset));

@@ -34,7 +34,7 @@ async fn what_both_have_acknowledged_is_at_the_one_that_is_left() {
     let (_names, names_addr) = start(homes[0].path(), "namesrv", "");
     let common = format!("{}brokerIP2=127.0.0.1\nnamesrvAddr={names_addr}\n", BROKER.replace("8388608", "1048576"));
     let (master_port, slave_port) = (free_broker_port(), free_broker_port());
-    let of_master = format!("{common}brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=30000\n");
+    let of_master = format!("{common}brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=60000\n");
     let of_slave = format!("{common}brokerRole=SLAVE\nbrokerId=1\nslaveReadEnable=true\n");
     let master = start_on(homes[1].path(), "broker", master_port, &of_master);
     let first = slave(homes[2].path(), slave_port, &of_slave);
