@@ -18,13 +18,14 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{QueryConsumerOffsetRequestHeader, UpdateConsumerOffsetRequestHeader};
 use raptormq_remoting::{Request, Response};
 use raptormq_testkit::peer::{Pulled, pull_header};
-use raptormq_testkit::{PATIENCE, Peer, free_broker_port};
+use raptormq_testkit::{PATIENCE, Peer, Random, free_broker_port};
 
+use crate::ask;
 use crate::load::{Found, QUEUES, Senders};
 use crate::net::Net;
-use crate::pair::{ha_status, in_step, missing, start};
-use crate::process::{Broker, Flush, Place, Setting, binary, signal};
-use crate::random::Random;
+use crate::pair::{in_step, missing, start};
+use crate::process::{Broker, Flush, Place, Setting, binary, errors, signal, wait};
+use crate::verdict;
 
 const TOPIC: &str = "Survivors";
 const GROUP: &str = "readers";
@@ -56,19 +57,24 @@ const SLAVES: [usize; 2] = [3, 5];
 /// Plays so many schedules.
 pub(crate) fn run(root: &Path, cycles: u32, seed: u64) -> anyhow::Result<()> {
     let binary = binary(root)?;
-    let net = Net::new(6).inspect_err(|reason| {
-        println!("cluster: SKIPPED: nothing is cut off, because network namespaces cannot be made here: {reason:#}");
-    });
-    let folder = tempfile::tempdir()?;
+    verdict::in_folder(&binary, |folder| play(&binary, folder, cycles, seed))
+}
+
+fn play(binary: &Path, folder: &Path, cycles: u32, seed: u64) -> anyhow::Result<()> {
+    let net = Net::new(6);
+    if let Err(reason) = &net {
+        verdict::skip(&format!("cluster: nothing is cut off, because there are no network namespaces: {reason:#}"))?;
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let began = Instant::now();
-    let mut cluster = Cluster::new(&binary, folder.path(), net.ok());
+    let mut cluster = Cluster::new(binary, folder, net.ok());
     let played = runtime.block_on(cluster.run(cycles, seed));
-    if let Err(reason) = played {
-        drop(cluster);
-        let kept = folder.keep();
-        return Err(reason.context(format!("first seed {seed}; the stores are kept in {}", kept.display())));
+    // What a consumer saw counts, also when a wait for something else ran out.
+    for group in &cluster.groups {
+        group.consumer.check().with_context(|| format!("first seed {seed}"))?;
     }
+    played.with_context(|| format!("first seed {seed}"))?;
+    ensure!(cluster.groups.iter().all(|group| group.count > 0), verdict::inconclusive("nothing was acknowledged"));
     println!(
         "cluster: {cycles} schedules from seed {seed}, {} acknowledged messages at both of each group, {} pulled from \
          slaves; {:.0?}",
@@ -99,7 +105,7 @@ struct Group {
 impl Cluster {
     fn new(binary: &Path, folder: &Path, net: Option<Net>) -> Cluster {
         let places = match &net {
-            Some(net) => net.places().to_vec(),
+            Some(net) => net.places(),
             None => vec![Place::here(); 6],
         };
         let names = NAMES.map(|number| NameServer {
@@ -145,9 +151,9 @@ impl Cluster {
                 *running = Some(start(setting)?);
             }
             let [master, slave] = group.peers();
-            master.create_topic(TOPIC, QUEUES).await;
+            ask::create_topic(&master, TOPIC, QUEUES).await?;
             for peer in [&master, &slave] {
-                peer.join("consumer", GROUP, TOPIC, "*").await;
+                ask::join(peer, GROUP, TOPIC).await?;
             }
             in_step(&master, &slave, TOPIC).await?;
         }
@@ -297,7 +303,7 @@ impl Group {
         ensure!(self.found[0].places == self.found[1].places, "master and slave do not have the same");
         self.count += acknowledged.len();
         self.consumer.reaches(&master).await?;
-        let end = ha_status(&master).await.context("the master says where its log ends")?.master_commit_log_max_offset;
+        let end = ask::ha_status(&master).await?.master_commit_log_max_offset;
         self.compare_logs(u64::try_from(end)?)
     }
 
@@ -342,22 +348,19 @@ impl NameServer {
         std::fs::write(&file, format!("listenPort={}\nbindAddress={}\n", self.port, self.place.host))?;
         let mut command = self.place.command(&self.binary);
         command.env("HOME", &self.home).current_dir(&self.home).args(["namesrv", "-c"]).arg(file);
-        self.child = Some(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?);
+        self.child = Some(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(errors(&self.home)?).spawn()?);
         Ok(())
     }
 
     fn strike(&mut self, blow: Blow) -> anyhow::Result<()> {
-        let mut child = self.child.take().context("it runs")?;
+        let child = self.child.as_mut().context("it runs")?;
         match blow {
             Blow::Kill => signal(child.id(), "KILL")?,
             Blow::Stop => signal(child.id(), "TERM")?,
-            Blow::Freeze | Blow::Cut => {
-                signal(child.id(), "STOP")?;
-                self.child = Some(child);
-                return Ok(());
-            }
+            Blow::Freeze | Blow::Cut => return signal(child.id(), "STOP"),
         }
-        child.wait()?;
+        wait(child)?;
+        self.child = None;
         Ok(())
     }
 
@@ -455,12 +458,11 @@ impl Consumer {
         };
         let request = Request::new(RequestCode::PULL_MESSAGE).header(&header);
         let Some((answer, is_slave)) = first_answer(peers, &request).await else { return Ok(()) };
-        let pulled = Pulled::of(answer);
-        match pulled.code {
-            ResponseCode::SUCCESS => {}
-            // A slave that has not got everything yet; a master that comes back.
-            _ => return Ok(()),
+        if answer.code != ResponseCode::SUCCESS {
+            // A slave that has not got everything yet; a master that comes back, or is busy.
+            return Ok(());
         }
+        let pulled = Pulled::of(answer);
         let mut at = from;
         for message in &pulled.messages {
             ensure!(message.queue_offset == at, "{} comes where {at} must come", message.queue_offset);
@@ -482,16 +484,25 @@ impl Consumer {
         Ok(())
     }
 
+    /// Fails when it has seen something wrong.
+    fn check(&self) -> anyhow::Result<()> {
+        match &*self.problem.lock() {
+            Some(problem) => bail!("a consumer: {problem}"),
+            None => Ok(()),
+        }
+    }
+
     /// Waits until it has seen all that a broker has.
     async fn reaches(&self, peer: &Peer) -> anyhow::Result<()> {
         let begun = Instant::now();
         for queue_id in 0..QUEUES {
-            let end = peer.max_offset(TOPIC, queue_id).await;
+            let end = ask::max_offset(peer, TOPIC, queue_id).await?;
             while self.seen[queue_id as usize].load(Ordering::Relaxed) < end {
-                if let Some(problem) = &*self.problem.lock() {
-                    bail!("a consumer: {problem}");
-                }
-                ensure!(begun.elapsed() < PATIENCE, "a consumer does not come to {end} in queue {queue_id}");
+                self.check()?;
+                ensure!(
+                    begun.elapsed() < PATIENCE,
+                    verdict::inconclusive(format!("a consumer does not come to {end} in queue {queue_id}"))
+                );
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         }

@@ -16,7 +16,7 @@ const SECONDS_KEY: &str = "RAPTORMQ_CROWD_SECONDS";
 pub(crate) fn run(root: &Path, minutes: u64) -> anyhow::Result<()> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let seconds = minutes.saturating_mul(60).to_string();
-    let words = ["test", "-p", "raptormq-testkit", "--test", "cluster", "crowd::"];
+    let words = ["test", "--workspace", "--test", "cluster", "crowd::"];
     let status = Command::new(cargo).args(words).env(SECONDS_KEY, seconds).current_dir(root).status()?;
     ensure!(status.success(), "a crowd found a fault");
     Ok(())

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -50,8 +50,7 @@ pub(crate) fn run(root: &Path) -> anyhow::Result<()> {
     let tested = Command::new(&cargo).args(test).env("RAPTORMQ_FAULTS", "all").current_dir(root).status()?;
     ensure!(tested.success(), "the store's test found something missing");
     if !Command::new("strace").arg("-V").stdout(Stdio::null()).status().is_ok_and(|status| status.success()) {
-        println!("skipped: faults of system calls, because strace is not installed (apt-get install strace)");
-        return Ok(());
+        return crate::verdict::skip("faults of system calls, because strace is not installed");
     }
     let built = Command::new(&cargo).args(["build", "--release", "-p", "raptormq"]).current_dir(root).status()?;
     ensure!(built.success(), "the binary does not build");
@@ -161,7 +160,7 @@ impl Case {
     }
 
     fn start(&self, faulty: bool) -> anyhow::Result<Broker> {
-        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+        let port = raptormq_testkit::free_broker_port();
         let conf = self.folder.join("broker.conf");
         let store = self.folder.join("store");
         let lines = format!(

@@ -4,11 +4,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use raptormq_testkit::{Peer, free_broker_port};
+use raptormq_testkit::{Peer, Random, free_broker_port};
 
+use crate::ask;
 use crate::load::{Acknowledged, Found, QUEUES, Senders};
 use crate::process::{Broker, Failpoint, Flush, Place, Setting, binary, has_tool};
-use crate::random::Random;
+use crate::verdict;
 
 const TOPIC: &str = "Survivors";
 
@@ -33,42 +34,38 @@ pub(crate) fn run(root: &Path, cycles: u32, seed: u64) -> anyhow::Result<()> {
     let binary = binary(root)?;
     let has_strace = has_tool("strace", "-V");
     if !has_strace {
-        println!("kill: strace is not here, so only random moments are tried and no failpoints");
+        verdict::skip("kill: strace is not here, so only random moments are tried and no failpoints")?;
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     for flush in Flush::ALL {
-        let folder = tempfile::tempdir()?;
-        let home = folder.path().join("home");
-        let store = folder.path().join("store");
-        let setting = Setting {
-            binary: binary.clone(),
-            home,
-            store,
-            port: free_broker_port(),
-            place: Place::here(),
-            flush,
-            more: String::new(),
-        };
-        let began = Instant::now();
-        let mut cycles_left = Cycles { setting, found: Found::default(), pending: Vec::new(), count: 0 };
-        let mut random = Random::new(seed);
-        let done = runtime.block_on(cycles_left.run(cycles, has_strace, &mut random));
-        if let Err(reason) = done {
-            // The store is what one wants to look at now.
-            let kept = folder.keep();
-            return Err(reason.context(format!(
-                "{}, seed {seed}; the store is kept in {}",
+        verdict::in_folder(&binary, |folder| {
+            let home = folder.join("broker");
+            let store = home.join("store");
+            let setting = Setting {
+                binary: binary.clone(),
+                home,
+                store,
+                port: free_broker_port(),
+                place: Place::here(),
+                flush,
+                more: String::new(),
+            };
+            let began = Instant::now();
+            let mut cycles_left = Cycles { setting, found: Found::default(), pending: Vec::new(), count: 0 };
+            let mut random = Random::new(seed);
+            let done = runtime.block_on(cycles_left.run(cycles, has_strace, &mut random));
+            done.with_context(|| format!("{}, seed {seed}", flush.name()))?;
+            ensure!(cycles_left.count > 0, verdict::inconclusive("nothing was acknowledged"));
+            println!(
+                "kill: {}: {cycles} cycles from seed {seed}, {} acknowledged messages present once, in order, at \
+                 their offsets; {} found; {:.0?}",
                 flush.name(),
-                kept.display()
-            )));
-        }
-        println!(
-            "kill: {}: {cycles} cycles, {} acknowledged messages present once, in order, at their offsets; {} found; {:.0?}",
-            flush.name(),
-            cycles_left.count,
-            cycles_left.found.places.len(),
-            began.elapsed()
-        );
+                cycles_left.count,
+                cycles_left.found.places.len(),
+                began.elapsed()
+            );
+            Ok(())
+        })?;
     }
     Ok(())
 }
@@ -109,7 +106,7 @@ impl Cycles {
         let Some(mut broker) = self.setting.start(failpoint)? else { return Ok(()) };
         let id = broker.id()?;
         if cycle == 0 {
-            Peer::new(self.setting.address()).create_topic(TOPIC, QUEUES).await;
+            ask::create_topic(&Peer::new(self.setting.address()), TOPIC, QUEUES).await?;
         } else if failpoint.is_none() {
             self.verify().await?;
         }

@@ -10,8 +10,10 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{SendMessageRequestHeaderV2, SendMessageResponseHeader};
 use raptormq_remoting::Request;
 use raptormq_testkit::Peer;
-use raptormq_testkit::peer::send_header;
+use raptormq_testkit::peer::{Pulled, send_header};
 use tokio::task::JoinSet;
+
+use crate::ask;
 
 pub(crate) const QUEUES: i32 = 4;
 const CONNECTIONS: usize = 4;
@@ -26,6 +28,7 @@ pub(crate) struct Acknowledged {
     pub(crate) name: Name,
     pub(crate) queue_id: i32,
     pub(crate) queue_offset: i64,
+    pub(crate) log_offset: i64,
     pub(crate) at: Instant,
 }
 
@@ -96,8 +99,9 @@ async fn send(peer: Arc<Peer>, topic: String, cycle: u32, sender: u32, is_over: 
         let Ok(response) = peer.try_call(request).await else { break };
         let at = Instant::now();
         match response.header::<SendMessageResponseHeader<'_>>() {
-            Ok(SendMessageResponseHeader { queue_id, queue_offset, .. }) if response.is_success() => {
-                acknowledged.push(Acknowledged { name, queue_id, queue_offset, at });
+            Ok(SendMessageResponseHeader { msg_id, queue_id, queue_offset, .. }) if response.is_success() => {
+                let log_offset = i64::from_str_radix(&msg_id[16..], 16).expect("an id is host, port and log offset");
+                acknowledged.push(Acknowledged { name, queue_id, queue_offset, log_offset, at });
             }
             _ if is_over.load(Ordering::Relaxed) => break,
             _ => tokio::time::sleep(PAUSE).await,
@@ -110,6 +114,8 @@ async fn send(peer: Arc<Peer>, topic: String, cycle: u32, sender: u32, is_over: 
 #[derive(Default)]
 pub(crate) struct Found {
     pub(crate) places: HashMap<Name, (i32, i64)>,
+    /// Log offset of the last message.
+    pub(crate) log_offset_max: Option<i64>,
     /// Up to where each queue was read.
     next: HashMap<i32, i64>,
     /// Last message of each sender in each queue.
@@ -120,16 +126,17 @@ impl Found {
     /// Reads on in every queue: offsets have no gap, no message is there twice, and each sender's are in its order.
     pub(crate) async fn read_on(&mut self, peer: &Peer, topic: &str) -> anyhow::Result<()> {
         for queue_id in 0..QUEUES {
-            let end = peer.max_offset(topic, queue_id).await;
+            let end = ask::max_offset(peer, topic, queue_id).await?;
             let mut next = self.next.get(&queue_id).copied().unwrap_or(0);
             ensure!(next <= end, "queue {queue_id} ended at {next} and now ends at {end}");
             while next < end {
-                let pulled = peer.pull(topic, queue_id, next).await;
+                let pulled = Pulled::of(ask::pull(peer, topic, queue_id, next).await?);
                 let is_found = pulled.code == ResponseCode::SUCCESS && !pulled.messages.is_empty();
                 ensure!(is_found, "queue {queue_id} has nothing at {next} and ends at {end}: {:?}", pulled.remark);
                 for (message, text) in pulled.messages.iter().zip(pulled.texts()) {
                     ensure!(message.queue_offset == next, "queue {queue_id} has {} at {next}", message.queue_offset);
                     self.take(queue_id, next, &text)?;
+                    self.log_offset_max = self.log_offset_max.max(Some(message.commit_log_offset));
                     next += 1;
                 }
             }

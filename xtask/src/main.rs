@@ -1,6 +1,8 @@
 //! The project's own chores: `cargo xtask CHORE`.
 #![forbid(unsafe_code)]
 
+mod ask;
+mod campaign;
 mod cluster;
 mod crash;
 mod crowd;
@@ -14,10 +16,11 @@ mod pair;
 mod power;
 mod process;
 mod queues;
-mod random;
+mod verdict;
 
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
@@ -26,6 +29,9 @@ const USAGE: &str = "usage: cargo xtask CHORE
 
   docs           print the generated pages (docs/config.md, docs/mqadmin.md) anew
   docs --check   fail when a generated page is not what would be printed
+  campaign [MINUTES] [--seed N]
+                 all long and random runs, with seeds from the clock, in about so many minutes (120); then the interop
+                 suites with stalls. Prints the command that repeats each part
   faults         let each call to the disk fail in turn: nothing acknowledged may be missing; takes minutes
   crash [--images N] [--seed N]
                  open the store on N crash images (1,000,000), drawn from the seed on
@@ -43,14 +49,40 @@ const USAGE: &str = "usage: cargo xtask CHORE
                  kill, stop, freeze and cut off what runs of two name servers, two synchronous masters and two slaves, with
                  producers and consumers at them, N times (200)
   power [--cycles N] [--seed N]
-                 take the power from the release broker under load, N times for each flush mode (10), dying and going on";
+                 take the power from the release broker under load, N times for each flush mode (10), dying and going on
+
+kill, pair, cluster and power end with status 75 when only a wait ran out or their set-up failed, and with 1 when something
+is wrong; logs and stores then stay in TMPDIR. With CI=true nothing is skipped for a missing tool.";
+
+/// Whether any thread or task has panicked: that is a fault, whatever comes of it.
+static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let done = match words.as_slice() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        HAS_PANICKED.store(true, Ordering::Relaxed);
+        print(panic);
+    }));
+    let mut status = 0;
+    if let Ok(Err(reason)) = std::panic::catch_unwind(|| run(&words)) {
+        eprintln!("{reason:#}");
+        status = verdict::status(&reason);
+    }
+    if HAS_PANICKED.load(Ordering::Relaxed) { ExitCode::FAILURE } else { ExitCode::from(status) }
+}
+
+fn run(words: &[&str]) -> anyhow::Result<()> {
+    match words {
         ["docs"] => docs::write(root()),
         ["docs", "--check"] => docs::check(root()),
+        ["campaign", minutes, options @ ..] if !minutes.starts_with('-') => {
+            let minutes =
+                minutes.parse().with_context(|| format!("campaign {minutes}: expected a number of minutes"))?;
+            campaign::run(root(), minutes, seed(options)?)
+        }
+        ["campaign", options @ ..] => campaign::run(root(), campaign::FULL_MINUTES, seed(options)?),
         ["faults"] => faults::run(root()),
         ["crash", options @ ..] => number(options, "--images")
             .and_then(|images| crash::run(root(), images.unwrap_or(1_000_000), number(options, "--seed")?)),
@@ -66,21 +98,19 @@ fn main() -> ExitCode {
         ["cluster", options @ ..] => cycles(options, 200).and_then(|(cycles, seed)| cluster::run(root(), cycles, seed)),
         ["power", options @ ..] => cycles(options, 10).and_then(|(cycles, seed)| power::run(root(), cycles, seed)),
         _ => Err(anyhow::anyhow!(USAGE)),
-    };
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(reason) => {
-            eprintln!("{reason:#}");
-            ExitCode::FAILURE
-        }
     }
 }
 
-/// How many cycles, and their seed, which is another one each time unless it is given.
+/// How many cycles, and their seed.
 fn cycles(options: &[&str], unless_given: u32) -> anyhow::Result<(u32, u64)> {
     let cycles = number(options, "--cycles")?.map_or(Ok(unless_given), u32::try_from)?;
+    Ok((cycles, seed(options)?))
+}
+
+/// The seed, which is another one each time unless it is given.
+fn seed(options: &[&str]) -> anyhow::Result<u64> {
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    Ok((cycles, number(options, "--seed")?.unwrap_or(now_s)))
+    Ok(number(options, "--seed")?.unwrap_or(now_s))
 }
 
 /// The number behind an option, if it is there.

@@ -1,81 +1,89 @@
 //! Network namespaces: each process with an address of its own, which can be cut off from the others.
+//!
+//! The namespaces have no names. Each is held by a process that ends with this one, and the bridge lies in one of them, so
+//! a run that is killed leaves no interface or address for the next one to collide with.
 
-use std::process::{Command, Stdio};
+use std::io::Read as _;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 
-use crate::process::Place;
+use crate::process::{Place, tool};
 
 /// A bridge and the namespaces at it; gone when this is dropped.
 pub(crate) struct Net {
-    /// What all names begin with: an interface's has 15 letters at most.
-    name: String,
-    places: Vec<Place>,
+    bridge: Namespace,
+    members: Vec<Namespace>,
 }
 
 impl Net {
     /// So many places.
     ///
     /// # Errors
-    /// This user may not make them, or there is no `ip`.
+    /// This user may not make them, or `ip`, `unshare` or `nsenter` is missing.
     pub(crate) fn new(count: usize) -> anyhow::Result<Net> {
         let id = std::process::id();
-        let mut net = Net { name: format!("rq{id}"), places: Vec::new() };
-        let (bridge, subnet) = (net.bridge(), format!("10.213.{}", id % 250));
-        ip(&["link", "add", &bridge, "type", "bridge"])?;
-        ip(&["addr", "add", &format!("{subnet}.1/24"), "dev", &bridge])?;
-        ip(&["link", "set", &bridge, "up"])?;
+        let host = |number: usize| format!("10.213.{}.{number}", id % 250);
+        let bridge = Namespace::new(String::new())?;
+        ip(&bridge.place, "link add name hub up type bridge")?;
+        let join = |place: &Place, port: &str| {
+            ip(place, &format!("link add rq{id} type veth peer name {port} netns {}", bridge.holder.id()))?;
+            ip(&bridge.place, &format!("link set {port} master hub up"))?;
+            ip(place, &format!("addr add {}/24 dev rq{id}", place.host))?;
+            ip(place, &format!("link set rq{id} up"))
+        };
+        join(&Place { host: host(1), namespace: None }, "clients")?;
+        let mut members = Vec::new();
         for number in 0..count {
-            let (namespace, link) = (format!("{}n{number}", net.name), net.link(number));
-            let host = format!("{subnet}.{}", number + 10);
-            ip(&["netns", "add", &namespace])?;
-            net.places.push(Place { host: host.clone(), namespace: Some(namespace.clone()) });
-            ip(&["link", "add", &link, "type", "veth", "peer", "name", "eth0", "netns", &namespace])?;
-            ip(&["link", "set", &link, "master", &bridge, "up"])?;
-            ip(&["-n", &namespace, "addr", "add", &format!("{host}/24"), "dev", "eth0"])?;
-            ip(&["-n", &namespace, "link", "set", "eth0", "up"])?;
-            ip(&["-n", &namespace, "link", "set", "lo", "up"])?;
+            let member = Namespace::new(host(number + 10))?;
+            join(&member.place, &format!("port{number}"))?;
+            ip(&member.place, "link set lo up")?;
+            members.push(member);
         }
-        Ok(net)
+        Ok(Net { bridge, members })
     }
 
-    pub(crate) fn places(&self) -> &[Place] {
-        &self.places
+    pub(crate) fn places(&self) -> Vec<Place> {
+        self.members.iter().map(|member| member.place.clone()).collect()
     }
 
     /// Cuts a place off.
     pub(crate) fn cut(&self, number: usize) -> anyhow::Result<()> {
-        ip(&["link", "set", &self.link(number), "down"])
+        ip(&self.bridge.place, &format!("link set port{number} down"))
     }
 
     /// And joins it again.
     pub(crate) fn heal(&self, number: usize) -> anyhow::Result<()> {
-        ip(&["link", "set", &self.link(number), "up"])
-    }
-
-    fn bridge(&self) -> String {
-        format!("{}b", self.name)
-    }
-
-    fn link(&self, number: usize) -> String {
-        format!("{}v{number}", self.name)
+        ip(&self.bridge.place, &format!("link set port{number} up"))
     }
 }
 
-impl Drop for Net {
+struct Namespace {
+    /// Lives in it until its input is closed.
+    holder: Child,
+    place: Place,
+}
+
+impl Namespace {
+    fn new(host: String) -> anyhow::Result<Namespace> {
+        let mut command = Command::new("unshare");
+        command.args(["--net", "sh", "-c", "echo; read -r line"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let holder = command.spawn().context("unshare cannot be run")?;
+        let mut namespace = Namespace { place: Place { host, namespace: Some(holder.id()) }, holder };
+        let mut ready = namespace.holder.stdout.take().context("its output is a pipe")?;
+        ready.read_exact(&mut [0]).context("unshare --net is refused")?;
+        Ok(namespace)
+    }
+}
+
+impl Drop for Namespace {
     fn drop(&mut self) {
-        for namespace in self.places.iter().filter_map(|place| place.namespace.as_ref()) {
-            // What cannot be removed does not exist, or will not for long.
-            let _ = ip(&["netns", "delete", namespace]);
-        }
-        let _ = ip(&["link", "delete", &self.bridge()]);
+        // Waiting closes its input; how it ends says nothing.
+        let _ = self.holder.wait();
     }
 }
 
-fn ip(words: &[&str]) -> anyhow::Result<()> {
-    let output = Command::new("ip").args(words).stdin(Stdio::null()).output().context("no ip command")?;
-    if !output.status.success() {
-        bail!("ip {}: {}", words.join(" "), String::from_utf8_lossy(&output.stderr).trim());
-    }
-    Ok(())
+fn ip(place: &Place, line: &str) -> anyhow::Result<()> {
+    tool(place.command(Path::new("ip")).args(line.split(' ')))
 }

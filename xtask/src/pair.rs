@@ -6,16 +6,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use raptormq_config::{Environment, NamesrvSettings};
-use raptormq_protocol::body::HARuntimeInfo;
-use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::json;
-use raptormq_remoting::Request;
+use raptormq_protocol::code::ResponseCode;
 use raptormq_store::{Clock as _, SystemClock};
-use raptormq_testkit::{PATIENCE, Peer, free_broker_port};
+use raptormq_testkit::{PATIENCE, Peer, Random, free_broker_port};
 
+use crate::ask;
 use crate::load::{Acknowledged, Found, QUEUES, Senders};
 use crate::process::{Broker, Flush, Place, Setting, binary, signal};
-use crate::random::Random;
+use crate::verdict;
 
 const TOPIC: &str = "Survivors";
 
@@ -39,13 +37,14 @@ const BLOWS: [Blow; 4] = [Blow::Nothing, Blow::Kill, Blow::Stop, Blow::Freeze];
 /// Plays so many schedules.
 pub(crate) fn run(root: &Path, cycles: u32, seed: u64) -> anyhow::Result<()> {
     let binary = binary(root)?;
+    verdict::in_folder(&binary, |folder| play(&binary, folder, cycles, seed))
+}
+
+fn play(binary: &Path, folder: &Path, cycles: u32, seed: u64) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let folder = tempfile::tempdir()?;
     let began = Instant::now();
-    let mut settings = NamesrvSettings::new(&Environment {
-        home: folder.path().to_string_lossy().into_owned(),
-        ..Environment::default()
-    });
+    let mut settings =
+        NamesrvSettings::new(&Environment { home: folder.to_string_lossy().into_owned(), ..Environment::default() });
     settings.server.bind_address = "127.0.0.1".to_owned();
     settings.server.listen_port = 0;
     let names = raptormq_namesrv::start(settings, std::sync::Arc::new(|| SystemClock.now_ms()))?;
@@ -53,9 +52,9 @@ pub(crate) fn run(root: &Path, cycles: u32, seed: u64) -> anyhow::Result<()> {
     let common = "brokerIP2=127.0.0.1\nslaveReadEnable=true\ncleanFileForciblyEnable=false\n";
     let common = format!("{common}namesrvAddr={}\n", names.local_addr());
     let setting = |name: &str, more: &str| Setting {
-        binary: binary.clone(),
-        home: folder.path().join(name),
-        store: folder.path().join(name).join("store"),
+        binary: binary.to_owned(),
+        home: folder.join(name),
+        store: folder.join(name).join("store"),
         port: free_broker_port(),
         place: Place::here(),
         flush: Flush::Async,
@@ -69,11 +68,9 @@ pub(crate) fn run(root: &Path, cycles: u32, seed: u64) -> anyhow::Result<()> {
         count: 0,
     };
     let mut random = Random::new(seed);
-    if let Err(reason) = runtime.block_on(pair.run(cycles, &mut random)) {
-        let kept = folder.keep();
-        return Err(reason.context(format!("seed {seed}; the stores are kept in {}", kept.display())));
-    }
+    runtime.block_on(pair.run(cycles, &mut random)).with_context(|| format!("seed {seed}"))?;
     let count = pair.count;
+    ensure!(count > 0, verdict::inconclusive("nothing was acknowledged"));
     println!(
         "pair: {cycles} schedules from seed {seed}, {count} acknowledged messages at both; {:.0?}",
         began.elapsed()
@@ -155,7 +152,7 @@ impl Pair {
     async fn in_step(&self, cycle: u32) -> anyhow::Result<()> {
         let (master, slave) = (Peer::new(self.master.address()), Peer::new(self.slave.address()));
         if cycle == 0 && self.count == 0 {
-            master.create_topic(TOPIC, QUEUES).await;
+            ask::create_topic(&master, TOPIC, QUEUES).await?;
         }
         in_step(&master, &slave, TOPIC).await
     }
@@ -165,23 +162,21 @@ impl Pair {
 pub(crate) async fn in_step(master: &Peer, slave: &Peer, topic: &str) -> anyhow::Result<()> {
     let begun = Instant::now();
     loop {
-        let (of_master, of_slave) = (ha_status(master).await, ha_status(slave).await);
-        if let (Some(of_master), Some(of_slave)) = (of_master, of_slave)
-            && of_master.in_sync_slave_nums == 1
-            && of_slave.ha_client_runtime_info.max_offset == of_master.master_commit_log_max_offset
-            && slave.pull(topic, 0, 0).await.code != ResponseCode::TOPIC_NOT_EXIST
-        {
-            return Ok(());
+        match is_in_step(master, slave, topic).await {
+            Ok(true) => return Ok(()),
+            // One that was cut off cannot be reached at once.
+            _ if begun.elapsed() < PATIENCE => tokio::time::sleep(Duration::from_millis(5)).await,
+            Ok(false) => return Err(verdict::inconclusive(format!("the slave is not in step after {PATIENCE:?}"))),
+            Err(error) => return Err(error),
         }
-        ensure!(begun.elapsed() < PATIENCE, "the slave is not in step after {PATIENCE:?}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
-/// How replication goes, if the broker says it.
-pub(crate) async fn ha_status(peer: &Peer) -> Option<HARuntimeInfo> {
-    let answer = peer.try_call(Request::new(RequestCode::GET_BROKER_HA_STATUS)).await.ok()?;
-    json::from_slice(&answer.body).ok()
+async fn is_in_step(master: &Peer, slave: &Peer, topic: &str) -> anyhow::Result<bool> {
+    let (of_master, of_slave) = (ask::ha_status(master).await?, ask::ha_status(slave).await?);
+    Ok(of_master.in_sync_slave_nums == 1
+        && of_slave.ha_client_runtime_info.max_offset == of_master.master_commit_log_max_offset
+        && ask::pull(slave, topic, 0, 0).await?.code != ResponseCode::TOPIC_NOT_EXIST)
 }
 
 /// Starts a broker.

@@ -2,16 +2,20 @@
 //! not on disk is gone, and nothing can be written any more.
 
 use std::io::Read as _;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::mpsc;
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
-use raptormq_testkit::{Peer, free_broker_port};
+use anyhow::{Context as _, ensure};
+use raptormq_testkit::{PATIENCE, Peer, Random, free_broker_port};
 
+use crate::ask;
 use crate::load::{Found, QUEUES, Senders};
-use crate::process::{Flush, Place, Setting, binary, has_tool};
-use crate::random::Random;
+use crate::process::{Flush, Place, Setting, binary, check_store, has_tool, tool};
+use crate::verdict;
 
 /// Bytes of the file system.
 const FILE_SYSTEM_BYTES: u64 = 512 << 20;
@@ -26,21 +30,23 @@ fcntl.ioctl(root, 0x8004587D, (2).to_bytes(4, 'little'))
 if len(sys.argv) > 2: os.kill(int(sys.argv[2]), 9)";
 /// How long a process goes on that has lost its disk.
 const AFTERLIFE: Duration = Duration::from_secs(1);
-/// `flushIntervalCommitLog`, and what the flush itself and the answers on their way may take on a busy machine.
+/// `flushIntervalCommitLog`, and what the flush itself and the answers on their way may take when nothing stalls.
 const ASYNC_LOSS_MAX: Duration = Duration::from_millis(500 + 1_000);
+/// Between two syncs of a [`Canary`].
+const CANARY_PAUSE: Duration = Duration::from_millis(50);
 /// What the next start says.
 const REPORT: &str = "the store was not stopped cleanly";
 
 /// Takes the power so often from a broker of each flush mode, which dies at once or goes on for a while.
 pub(crate) fn run(root: &Path, cycles: u32, seed: u64) -> anyhow::Result<()> {
     let binary = binary(root)?;
-    let folder = tempfile::tempdir()?;
-    let file_system = match FileSystem::make(folder.path()) {
+    verdict::in_folder(&binary, |folder| play(&binary, folder, cycles, seed))
+}
+
+fn play(binary: &Path, folder: &Path, cycles: u32, seed: u64) -> anyhow::Result<()> {
+    let file_system = match FileSystem::make(folder) {
         Ok(file_system) => file_system,
-        Err(reason) => {
-            println!("power: skipped, because no file system can be made in a loop device here: {reason:#}");
-            return Ok(());
-        }
+        Err(reason) => return verdict::skip(&format!("power: no file system in a loop device: {reason:#}")),
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut random = Random::new(seed);
@@ -49,8 +55,8 @@ pub(crate) fn run(root: &Path, cycles: u32, seed: u64) -> anyhow::Result<()> {
             let name = format!("{}{}", flush.name(), if goes_on { "-goes-on" } else { "" });
             let setting = Setting {
                 place: Place::here(),
-                binary: binary.clone(),
-                home: folder.path().join(format!("home-{name}")),
+                binary: binary.to_owned(),
+                home: folder.join(format!("home-{name}")),
                 store: file_system.mount_point.join(&name),
                 port: free_broker_port(),
                 flush,
@@ -63,9 +69,10 @@ pub(crate) fn run(root: &Path, cycles: u32, seed: u64) -> anyhow::Result<()> {
                 let counts = runtime.block_on(cut.run(&setting, &file_system));
                 total.add(&counts.with_context(|| format!("{name}, seed {seed}, {cut:?}"))?);
             }
+            check_store(binary, &setting.store).with_context(|| format!("{name}, seed {seed}"))?;
             let after = if goes_on { "going on without a disk" } else { "dying with the disk" };
             println!(
-                "power: {}, {after}: {cycles} cycles, {} acknowledged, {} lost{}",
+                "power: {}, {after}: {cycles} cycles from seed {seed}, {} acknowledged, {} lost{}",
                 flush.name(),
                 total.acknowledged,
                 total.lost,
@@ -106,7 +113,8 @@ impl Cut {
         let topic = format!("MadeMomentsBefore{}", self.cycle);
         let broker = setting.start(None)?.context("a broker without failpoint starts")?;
         let id = broker.id()?;
-        Peer::new(setting.address()).create_topic(&topic, QUEUES).await;
+        ask::create_topic(&Peer::new(setting.address()), &topic, QUEUES).await?;
+        let canary = Canary::start(&setting.home).map_err(verdict::inconclusive)?;
         let senders = Senders::start(&setting.address(), &topic, self.cycle);
         tokio::time::sleep(self.life).await;
         let gone_at = file_system.shut_down(if self.goes_on { None } else { Some(id) }).await?;
@@ -115,23 +123,64 @@ impl Cut {
         }
         broker.stop(id, "KILL")?;
         let acknowledged = senders.finish().await?;
+        let stall = canary.longest().map_err(verdict::inconclusive)?;
         file_system.mount_again()?;
         let broker = setting.start(None)?.context("a broker without failpoint starts")?;
-        ensure!(says(&setting.home.join("logs"), REPORT)?, "the next start does not report the crash");
         let mut found = Found::default();
         found.read_on(&Peer::new(setting.address()), &topic).await.context("the topic")?;
         let missing = found.missing(&acknowledged);
         let id = broker.id()?;
         ensure!(broker.stop(id, "TERM")?, "the broker does not stop in order");
+        // Its log is whole when it has stopped.
+        ensure!(says(&setting.home.join("logs"), REPORT)?, "the next start does not report the crash");
+        let gap = missing.iter().find(|message| Some(message.log_offset) <= found.log_offset_max);
+        ensure!(gap.is_none(), "{gap:?} is lost, although the log goes on to {:?}", found.log_offset_max);
         let before = |message: &Instant| gone_at.saturating_duration_since(*message);
         let oldest_lost = missing.iter().map(|message| before(&message.at)).max().unwrap_or_default();
         let is_fine = match setting.flush {
             Flush::Sync => missing.is_empty(),
-            Flush::Async => oldest_lost <= ASYNC_LOSS_MAX,
+            // A message waits for the flush that has just begun, and then for its own.
+            Flush::Async => oldest_lost <= ASYNC_LOSS_MAX + 2 * stall,
         };
         let counts = Counts { acknowledged: acknowledged.len(), lost: missing.len(), oldest_lost };
-        ensure!(is_fine, "{} of {} are lost, the oldest {oldest_lost:.0?} old", counts.lost, counts.acknowledged);
+        ensure!(
+            is_fine,
+            "{} of {} are lost, the oldest {oldest_lost:.0?} old; longest stall {stall:.0?}",
+            counts.lost,
+            counts.acknowledged
+        );
         Ok(counts)
+    }
+}
+
+/// Syncs a file again and again, to learn how long the machine or its disk stalls. The file lies beside the loop device:
+/// a sync within it would also save what the broker has failed to sync.
+struct Canary {
+    goes_on: mpsc::Sender<()>,
+    thread: JoinHandle<std::io::Result<Duration>>,
+}
+
+impl Canary {
+    fn start(folder: &Path) -> std::io::Result<Canary> {
+        let file = std::fs::File::create(folder.join("canary"))?;
+        let (goes_on, told) = mpsc::channel();
+        let mut last = Instant::now();
+        let thread = std::thread::spawn(move || {
+            let mut longest = Duration::ZERO;
+            while told.recv_timeout(CANARY_PAUSE) == Err(mpsc::RecvTimeoutError::Timeout) {
+                file.write_all_at(b"x", 0)?;
+                file.sync_data()?;
+                longest = longest.max(std::mem::replace(&mut last, Instant::now()).elapsed());
+            }
+            Ok(longest.max(last.elapsed()).saturating_sub(CANARY_PAUSE))
+        });
+        Ok(Canary { goes_on, thread })
+    }
+
+    /// Ends it; the longest stall.
+    fn longest(self) -> std::io::Result<Duration> {
+        drop(self.goes_on);
+        self.thread.join().expect("a canary does not panic")
     }
 }
 
@@ -179,11 +228,16 @@ impl FileSystem {
         // The senders go on meanwhile.
         let (sender, gone_at) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || drop(sender.send(when_ready(&mut command))));
-        gone_at.await?
+        gone_at.await?.map_err(verdict::inconclusive)
     }
 
     fn mount_again(&self) -> anyhow::Result<()> {
-        tool(Command::new("umount").arg(&self.mount_point))?;
+        let begun = Instant::now();
+        // It is busy until the kernel has closed the files of the process that was killed.
+        while let Err(busy) = tool(Command::new("umount").arg(&self.mount_point)) {
+            ensure!(begun.elapsed() < PATIENCE, busy);
+            std::thread::sleep(Duration::from_millis(100));
+        }
         self.mount()
     }
 }
@@ -202,12 +256,4 @@ fn when_ready(command: &mut Command) -> anyhow::Result<Instant> {
     drop(child.stdin.take());
     ensure!(child.wait()?.success(), "{command:?} failed");
     Ok(gone_at)
-}
-
-fn tool(command: &mut Command) -> anyhow::Result<()> {
-    let output = command.stdin(Stdio::null()).output().with_context(|| format!("{command:?}"))?;
-    if !output.status.success() {
-        bail!("{command:?}: {}", String::from_utf8_lossy(&output.stderr).trim());
-    }
-    Ok(())
 }

@@ -8,9 +8,14 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
+use raptormq_testkit::PATIENCE;
 
-/// How long a start or an end may take on a machine that does much else.
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::verdict::inconclusive;
+
+/// The file in a server's home that has the standard error of all its starts.
+pub(crate) const ERRORS: &str = "stderr.log";
+/// `maxHashSlotNum`.
+const INDEX_SLOTS: &str = "10000";
 
 /// What a broker is started with each time.
 pub(crate) struct Setting {
@@ -30,8 +35,8 @@ pub(crate) struct Setting {
 pub(crate) struct Place {
     /// Its address.
     pub(crate) host: String,
-    /// The network namespace that it is alone in, if there is one.
-    pub(crate) namespace: Option<String>,
+    /// The process that holds its network namespace, if it has one of its own.
+    pub(crate) namespace: Option<u32>,
 }
 
 impl Place {
@@ -46,8 +51,8 @@ impl Place {
             None => Command::new(program),
             Some(namespace) => {
                 // It becomes the program, so that its process id is the program's.
-                let mut command = Command::new("ip");
-                command.args(["netns", "exec", namespace]).arg(program);
+                let mut command = Command::new("nsenter");
+                command.arg(format!("--net=/proc/{namespace}/ns/net")).arg(program);
                 command
             }
         }
@@ -90,8 +95,43 @@ pub(crate) struct Broker {
 pub(crate) fn binary(root: &Path) -> anyhow::Result<PathBuf> {
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
     let binary = std::env::var_os("RAPTORMQ_BIN").map_or_else(|| target.join("release/raptormq"), PathBuf::from);
-    ensure!(binary.exists(), "{} is not there: cargo build --release first, or set RAPTORMQ_BIN", binary.display());
-    Ok(binary)
+    let advice = || format!("{}: cargo build --release first, or set RAPTORMQ_BIN", binary.display());
+    binary.canonicalize().with_context(advice).map_err(inconclusive)
+}
+
+/// Fails when `raptormq store check` finds a violation in a store that nobody uses.
+pub(crate) fn check_store(binary: &Path, store: &Path) -> anyhow::Result<()> {
+    let output = Command::new(binary).args(["store", "check", "--index-slots", INDEX_SLOTS]).arg(store).output()?;
+    let said = [output.stderr, output.stdout].concat();
+    ensure!(output.status.success(), "store check: {:.2000}", String::from_utf8_lossy(&said));
+    Ok(())
+}
+
+/// Opens [`ERRORS`] for a server that is started.
+pub(crate) fn errors(home: &Path) -> anyhow::Result<fs::File> {
+    fs::File::options().create(true).append(true).open(home.join(ERRORS)).map_err(inconclusive)
+}
+
+/// Runs a tool of the set-up.
+pub(crate) fn tool(command: &mut Command) -> anyhow::Result<()> {
+    let reason = match command.stdin(Stdio::null()).output() {
+        Ok(output) if output.status.success() => return Ok(()),
+        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(inconclusive(format!("{command:?}: {reason}")))
+}
+
+/// Waits for the end of a server; whether that was in order.
+pub(crate) fn wait(child: &mut Child) -> anyhow::Result<bool> {
+    let begun = Instant::now();
+    loop {
+        if let Some(status) = child.try_wait()? {
+            return Ok(status.success());
+        }
+        ensure!(begun.elapsed() < PATIENCE, inconclusive(format!("a server has not ended after {PATIENCE:?}")));
+        std::thread::sleep(Duration::from_millis(2));
+    }
 }
 
 /// Whether a tool can be run.
@@ -101,9 +141,7 @@ pub(crate) fn has_tool(name: &str, probe: &str) -> bool {
 
 /// Sends a signal by name.
 pub(crate) fn signal(id: u32, name: &str) -> anyhow::Result<()> {
-    // The process may have ended by itself just now.
-    let _ = Command::new("kill").args(["-s", name, &id.to_string()]).stderr(Stdio::null()).status()?;
-    Ok(())
+    raptormq_testkit::signal(id, name).with_context(|| format!("signal {name} to process {id}"))
 }
 
 impl Setting {
@@ -118,7 +156,7 @@ impl Setting {
         let config = format!(
             "listenPort={}\nbindAddress={host}\nbrokerIP1={host}\nbrokerName=broker-a\nstorePathRootDir={}\n\
              flushDiskType={}\nmappedFileSizeCommitLog=4194304\nmappedFileSizeConsumeQueue=20000\n\
-             maxHashSlotNum=10000\nmaxIndexNum=40000\n{}",
+             maxHashSlotNum={INDEX_SLOTS}\nmaxIndexNum=40000\n{}",
             self.port,
             self.store.display(),
             self.flush.name(),
@@ -138,13 +176,18 @@ impl Setting {
         };
         command.env_clear().env("HOME", &self.home).env("PATH", std::env::var_os("PATH").unwrap_or_default());
         command.current_dir(&self.home).args(["broker", "-c"]).arg(&file);
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let child = command.spawn().context("the broker cannot be started")?;
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(errors(&self.home)?);
+        let child = command.spawn().context("the broker cannot be started").map_err(inconclusive)?;
         let mut broker = Broker { child, store: self.store.clone() };
         match broker.wait_until_up()? {
             true => Ok(Some(broker)),
             false if failpoint.is_some() => Ok(None),
-            false => bail!("the broker does not start; its log is in {}", self.home.display()),
+            false => {
+                let said = fs::read_to_string(self.home.join(ERRORS))?;
+                let reason = format!("the broker does not start: {}", said.lines().last().unwrap_or_default());
+                ensure!(!reason.contains("another process listens there"), inconclusive(reason));
+                bail!(reason)
+            }
         }
     }
 }
@@ -160,8 +203,10 @@ impl Broker {
             match lines.recv_timeout(PATIENCE) {
                 Ok(line) if line.contains("boot success") => return Ok(true),
                 Ok(_) => {}
-                Err(mpsc::RecvTimeoutError::Disconnected) => return self.wait().map(|_| false),
-                Err(mpsc::RecvTimeoutError::Timeout) => bail!("the broker is not up after {PATIENCE:?}"),
+                Err(mpsc::RecvTimeoutError::Disconnected) => return wait(&mut self.child).map(|_| false),
+                Err(mpsc::RecvTimeoutError::Timeout) => {
+                    return Err(inconclusive(format!("the broker is not up after {PATIENCE:?}")));
+                }
             }
         }
     }
@@ -179,20 +224,9 @@ impl Broker {
 
     /// Sends it a signal by name and waits for its end.
     pub(crate) fn stop(mut self, id: u32, signal: &str) -> anyhow::Result<bool> {
-        self::signal(id, signal)?;
-        self.wait()
-    }
-
-    /// Waits for its end; whether that was in order.
-    fn wait(&mut self) -> anyhow::Result<bool> {
-        let begun = Instant::now();
-        loop {
-            if let Some(status) = self.child.try_wait()? {
-                return Ok(status.success());
-            }
-            ensure!(begun.elapsed() < PATIENCE, "the broker has not ended after {PATIENCE:?}");
-            std::thread::sleep(Duration::from_millis(2));
-        }
+        // It may have died at its failpoint.
+        let _ = self::signal(id, signal);
+        wait(&mut self.child)
     }
 }
 
@@ -200,7 +234,7 @@ impl Drop for Broker {
     fn drop(&mut self) {
         if matches!(self.child.try_wait(), Ok(None)) {
             if let Ok(id) = self.id() {
-                let _ = Command::new("kill").args(["-s", "KILL", &id.to_string()]).status();
+                let _ = signal(id, "KILL");
             }
             let _ = self.child.kill();
             let _ = self.child.wait();

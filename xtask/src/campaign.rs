@@ -1,0 +1,65 @@
+//! `campaign`: the long and random runs, of which CI plays short ones with fixed seeds. A seed that finds something
+//! becomes one of those.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::{Context as _, ensure};
+
+/// The minutes that the full numbers stand for: an estimate for two cores, without builds and the interop suites.
+pub(crate) const FULL_MINUTES: u64 = 120;
+
+/// Runs every part, also after one has failed, each shortened or lengthened in proportion to `minutes`.
+pub(crate) fn run(root: &Path, minutes: u64, seed: u64) -> anyhow::Result<()> {
+    let passes = |line: &str| {
+        println!("== {line}");
+        let status = Command::new("sh").args(["-c", line]).current_dir(root).status();
+        status.map(|status| status.success()).context("sh cannot be run")
+    };
+    ensure!(passes("cargo build --release")?, "the binary does not build");
+    let (mut report, mut failed) = (String::new(), 0);
+    for line in parts(minutes, seed) {
+        let begun = Instant::now();
+        let has_passed = passes(&line)?;
+        failed += usize::from(!has_passed);
+        let word = if has_passed { "PASS" } else { "FAIL" };
+        report += &format!("{word} {:>4} min  {line}\n", begun.elapsed().as_secs() / 60);
+    }
+    print!("== cargo xtask campaign {minutes} --seed {seed}\n{report}");
+    ensure!(failed == 0, "{failed} of the parts failed; the command beside each repeats it");
+    Ok(())
+}
+
+/// The command of each part.
+fn parts(minutes: u64, seed: u64) -> Vec<String> {
+    let scaled = |full: u64| full.saturating_mul(minutes).div_ceil(FULL_MINUTES).max(1);
+    let schedules = |chore: &str, full: u64| format!("cargo xtask {chore} --cycles {} --seed {seed}", scaled(full));
+    vec![
+        format!("RAPTORMQ_CROWD_SEED={seed} cargo xtask crowd --minutes {}", scaled(10)),
+        schedules("kill", 100),
+        schedules("pair", 200),
+        schedules("cluster", 200),
+        schedules("power", 10),
+        format!(
+            "RAPTORMQ_SEQUENCE_SEED={seed} RAPTORMQ_SEQUENCE_REQUESTS={} cargo test --workspace --test broker sequences::",
+            scaled(2_000_000)
+        ),
+        // Its workloads take one seed after another, so those of two campaigns must lie far apart.
+        format!("cargo xtask crash --images {} --seed {}", scaled(10_000_000), seed << 20),
+        // Half an hour for the eight targets.
+        format!("FUZZ_SEED={seed} fuzz/run.sh {}", scaled(225)),
+        ".ci/run --stalls -m interop".to_owned(),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_campaign_has_every_part_at_least_once() {
+        assert_eq!(parts(FULL_MINUTES, 7)[4], "cargo xtask power --cycles 10 --seed 7");
+        assert_eq!(parts(1, 7)[4], "cargo xtask power --cycles 1 --seed 7");
+    }
+}
