@@ -17,6 +17,7 @@ mod pulling;
 mod refusals;
 mod refusing;
 mod registration;
+mod released;
 mod restart;
 mod sending;
 mod serving;

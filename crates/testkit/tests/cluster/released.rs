@@ -1,0 +1,191 @@
+//! What earlier releases left on disk (`golden/released`) opens whole, with their configuration files.
+
+use std::fs;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use raptormq_broker::RunningBroker;
+use raptormq_config::{BrokerSettings, Environment, NamesrvSettings, Properties};
+use raptormq_namesrv::RunningNamesrv;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_remoting::Request;
+use raptormq_store::disk::Disk as _;
+use raptormq_store::disk::read_only::ReadOnlyDisk;
+use raptormq_store::disk::real::RealDisk;
+use raptormq_store::{Clock, Offline, StoreOptions, SystemClock};
+use raptormq_testkit::peer::Pulled;
+use raptormq_testkit::{PATIENCE, Peer, free_broker_port};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+const MINUTE_MS: i64 = 60_000;
+const YEAR_MS: i64 = 365 * 24 * 60 * MINUTE_MS;
+
+#[tokio::test]
+async fn a_store_that_a_release_stopped_opens_whole() {
+    every_release_opens("stopped").await;
+}
+
+#[tokio::test]
+async fn a_store_of_a_release_that_was_killed_opens_whole() {
+    every_release_opens("killed").await;
+}
+
+async fn every_release_opens(case: &str) {
+    let entries = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../golden/released")).unwrap();
+    let releases: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()).collect();
+    assert!(!releases.is_empty());
+    for fixture in releases.iter().map(|release| release.join(case)) {
+        println!("{}, as a copy", fixture.display());
+        opens_whole(&Home::copy_of(&fixture)).await;
+        println!("{}, upgraded in place", fixture.display());
+        let home = Home::copy_of(&fixture);
+        home.stamp();
+        opens_whole(&home).await;
+    }
+}
+
+async fn opens_whole(home: &Home) {
+    let answers = &home.answers;
+    home.check_store();
+    let namesrv = home.namesrv();
+    answers_as_recorded(&Peer::new(namesrv.local_addr().to_string()), &answers["namesrv"]).await;
+    let (broker, peer) = home.broker(&namesrv, MINUTE_MS);
+    answers_as_recorded(&peer, &answers["broker"]).await;
+    broker.shutdown().await;
+
+    let (broker, peer) = home.broker(&namesrv, 10 * YEAR_MS);
+    comes_last(&peer, &answers["pullDelayed"], "two hours later").await;
+    peer.ok(request(&answers["commit"])).await;
+    comes_last(&peer, &answers["pullCommitted"], "open").await;
+    broker.shutdown().await;
+    namesrv.shutdown().await;
+    home.check_store();
+}
+
+/// Every message byte for byte, by offset and by key; consumer offsets, topics, groups, accounts.
+async fn answers_as_recorded(peer: &Peer, steps: &Value) {
+    for step in steps.as_array().unwrap() {
+        let answer = peer.call(request(&step["request"])).await;
+        let found = json!({
+            "request": step["request"],
+            "code": answer.code.0,
+            "fields": answer.fields.iter().collect::<Value>(),
+            "hex": answer.body.iter().map(|byte| format!("{byte:02x}")).collect::<String>(),
+            "json": serde_json::from_slice::<Value>(&answer.body).ok(),
+        });
+        assert!(includes(&found, step), "recorded {step}\nfound {found}\n{:?}", answer.remark);
+    }
+}
+
+/// A later release may add fields.
+fn includes(found: &Value, recorded: &Value) -> bool {
+    match recorded {
+        Value::Object(fields) => fields.iter().all(|(key, value)| includes(&found[key], value)),
+        _ => found == recorded,
+    }
+}
+
+/// Waits until a pull finds that message, and nothing behind it.
+async fn comes_last(peer: &Peer, pull: &Value, text: &str) {
+    let begun = Instant::now();
+    loop {
+        let pulled = Pulled::of(peer.call(request(pull)).await);
+        if pulled.code != ResponseCode::PULL_NOT_FOUND {
+            assert_eq!(pulled.texts(), [text], "{pulled:?}");
+            assert_eq!(pulled.header.next_begin_offset, pulled.header.max_offset, "behind {text:?}");
+            return;
+        }
+        assert!(begun.elapsed() < PATIENCE, "not in time: the message {text:?}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+fn request(recorded: &Value) -> Request {
+    let request = Request::new(RequestCode(recorded["code"].as_i64().unwrap().try_into().unwrap()));
+    let fields = recorded["extFields"].as_object().unwrap().iter();
+    fields.fold(request, |request, (key, value)| request.field(key, value.as_str().unwrap()))
+}
+
+/// A copy of the folder that a release ran in.
+struct Home {
+    folder: TempDir,
+    answers: Value,
+}
+
+impl Home {
+    fn copy_of(fixture: &Path) -> Home {
+        let answers: Value = serde_json::from_slice(&fs::read(fixture.join("answers.json")).unwrap()).unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        for name in answers["folders"].as_array().unwrap().iter().map(|name| name.as_str().unwrap()) {
+            let into = folder.path().join(name);
+            fs::create_dir_all(&into).unwrap();
+            // An empty folder is not in a checkout.
+            let entries = fs::read_dir(fixture.join("home").join(name)).into_iter().flatten().map(Result::unwrap);
+            for file in entries.filter(|entry| entry.path().is_file()) {
+                fs::write(into.join(file.file_name()), fs::read(file.path()).unwrap()).unwrap();
+            }
+        }
+        Home { folder, answers }
+    }
+
+    /// Makes the copy pass for the original: `raptormq.queues` is only believed when it has the times of the last change
+    /// of these three (`docs/formats.md`).
+    fn stamp(&self) {
+        let store = self.folder.path().join("store");
+        let file = fs::File::options().write(true).open(store.join("raptormq.queues")).unwrap();
+        for (at, name) in [(16, "."), (24, "consumequeue"), (32, "lock")] {
+            file.write_all_at(&RealDisk.changed_at(&store.join(name)).unwrap().unwrap().to_be_bytes(), at).unwrap();
+        }
+    }
+
+    fn conf(&self, name: &str) -> (Environment, Properties) {
+        let home = self.folder.path().to_str().unwrap().to_owned();
+        let path = self.folder.path().join("conf").join(name);
+        let environment = Environment { rocketmq_home: home.clone(), home, ..Environment::default() };
+        (environment, Properties::parse(&path, &fs::read(&path).unwrap()).unwrap())
+    }
+
+    fn namesrv(&self) -> RunningNamesrv {
+        let (environment, properties) = self.conf("namesrv.conf");
+        let mut settings = NamesrvSettings::new(&environment);
+        assert_eq!(settings.load(&properties).unwrap().lines().next(), None);
+        assert!(settings.namesrv.order_message_enable, "set by an admin request");
+        settings.server.listen_port = 0;
+        raptormq_namesrv::start(settings, Arc::new(|| SystemClock.now_ms())).unwrap()
+    }
+
+    /// Starts the broker so long after the recording, whatever the date is.
+    fn broker(&self, namesrv: &RunningNamesrv, later_ms: i64) -> (RunningBroker, Peer) {
+        let (environment, properties) = self.conf("broker.conf");
+        let mut settings = BrokerSettings::new(&environment);
+        assert_eq!(settings.load(&properties).unwrap().lines().next(), None);
+        assert_eq!(settings.broker.transaction_check_max, 7, "set by an admin request");
+        let port = free_broker_port();
+        (settings.server.listen_port, settings.broker.listen_port) = (port, port);
+        settings.store.ha_listen_port = port + 1;
+        settings.broker.namesrv_addr = namesrv.local_addr().to_string();
+        settings.settle().unwrap();
+        let clock = Shifted { by_ms: self.answers["recordedMs"].as_i64().unwrap() + later_ms - SystemClock.now_ms() };
+        let broker = raptormq_broker::start_with(settings, Arc::new(RealDisk), Arc::new(clock)).unwrap();
+        (broker, Peer::new(format!("127.0.0.1:{port}")))
+    }
+
+    fn check_store(&self) {
+        let options = StoreOptions { index_slots: 16, ..StoreOptions::new(self.folder.path().join("store")) };
+        let store = Offline::open(options, Arc::new(ReadOnlyDisk(RealDisk))).unwrap();
+        store.check(&mut |finding| assert!(finding.is_repaired, "{finding:?}")).unwrap();
+    }
+}
+
+struct Shifted {
+    by_ms: i64,
+}
+
+impl Clock for Shifted {
+    fn now_ms(&self) -> i64 {
+        SystemClock.now_ms() + self.by_ms
+    }
+}

@@ -1,0 +1,197 @@
+#!/usr/bin/env python3
+"""Records what a release leaves on disk, stopped and killed, with its answers. Usage: record.py BINARY FOLDER"""
+import base64, contextlib, hmac, json, shutil, signal, socket, struct, subprocess, sys, tempfile, time
+from pathlib import Path
+
+SEND, PULL, QUERY, OFFSET, COMMIT, CREATE_TOPIC, TOPICS, UPDATE_BROKER, MAX, MIN = 10, 11, 12, 14, 15, 17, 21, 25, 30, 31
+VIEW, END, UPDATE_ACCOUNT, PUT_KV, GET_KV, CREATE_GROUP, GROUPS, UPDATE_NAMESRV = 33, 37, 50, 100, 101, 200, 201, 318
+PREPARED, COMMITTED, ROLLED_BACK = 4, 8, 12
+PATIENCE_S = 60
+
+ADMIN, READER = ("operator", "operator-secret"), ("accountant", "accountant-secret")
+QUEUES = {"Orders": 2, "Delayed": 1, "Payments": 1, "Empty": 3}
+OFFSETS = [("billing", 0, 7), ("billing", 1, 3), ("audit", 1, 11)]
+KV = {"namespace": "ORDER_TOPIC_CONFIG", "key": "Orders"}
+BROKER = """\
+brokerName=broker-a
+brokerIP1=127.0.0.1
+brokerIP2=127.0.0.1
+aclEnable=true
+autoCreateTopicEnable=false
+# Small files, and several of each kind.
+mappedFileSizeCommitLog=8192
+mappedFileSizeConsumeQueue=240
+maxHashSlotNum=16
+maxIndexNum=100
+# Nothing expires, and no producer is asked about its half message.
+fileReservedTime=876000
+cleanFileForciblyEnable=false
+transactionCheckInterval=86400000
+"""
+
+
+class Server:
+    """A role of the release, and a connection to it."""
+
+    def __init__(self, stack, binary, home, role, settings):
+        self.port = free_port()
+        conf = home / f"conf/{role}.conf"
+        conf.write_text(f"listenPort={self.port}\nbindAddress=127.0.0.1\n{settings}")
+        environment = {"HOME": str(home), "ROCKETMQ_HOME": str(home), "TZ": "UTC"}
+        self.process = stack.enter_context(subprocess.Popen([binary, role, "-c", conf], env=environment, stdout=subprocess.PIPE))
+        stack.callback(self.process.kill)
+        assert any(b"boot success" in line for line in self.process.stdout), f"{role} does not start"
+        self.stream = socket.create_connection(("127.0.0.1", self.port), PATIENCE_S).makefile("rwb")
+
+    def ask(self, request, body=b"", code=0):
+        """The fields and the body of the answer, which must have that code."""
+        head = json.dumps({**request, "language": "JAVA", "version": 479, "opaque": 1, "flag": 0}).encode()
+        self.stream.write(struct.pack(">ii", 4 + len(head) + len(body), len(head)) + head + body)
+        self.stream.flush()
+        length, head_length = struct.unpack(">ii", self.stream.read(8))
+        head = json.loads(self.stream.read(head_length))
+        assert head["code"] == code, (request, head)
+        return head.get("extFields") or {}, self.stream.read(length - 4 - head_length)
+
+    def do(self, code, body=b"", **fields):
+        return self.ask(signed(code, body, **fields), body)[0]
+
+    def noted(self, request, code=0):
+        """A request with its answer, for answers.json."""
+        fields, body = self.ask(request, code=code)
+        fields = {key: value for key, value in fields.items() if key in ("offset", "nextBeginOffset", "value")}
+        return {"request": request, "code": code, "fields": fields, "hex": body.hex()}
+
+
+def free_port():
+    for port in range(16002, 17000, 4):
+        with contextlib.suppress(OSError):
+            for neighbour in (port - 2, port, port + 1):
+                socket.create_server(("127.0.0.1", neighbour)).close()
+            return port
+    sys.exit("no free port")
+
+
+def until(what, is_so):
+    deadline = time.monotonic() + PATIENCE_S
+    while not is_so():
+        assert time.monotonic() < deadline, f"not in time: {what}"
+        time.sleep(0.05)
+
+
+def signed(code, body=b"", account=ADMIN, **fields):
+    fields = {key: str(value) for key, value in {**fields, "AccessKey": account[0]}.items()}
+    content = "".join(fields[key] for key in sorted(fields)).encode() + body
+    signature = base64.b64encode(hmac.digest(account[1].encode(), content, "sha1")).decode()
+    return {"code": code, "extFields": {**fields, "Signature": signature}}
+
+
+def pull(topic, queue, offset, account=ADMIN, tags="*"):
+    return signed(PULL, account=account, consumerGroup="billing", topic=topic, queueId=queue, queueOffset=offset, maxMsgNums=1,
+                  sysFlag=4, commitOffset=0, suspendTimeoutMillis=0, subscription=tags, subVersion=0, expressionType="TAG")
+
+
+def send(broker, topic, queue, body, **properties):
+    return broker.do(SEND, body, producerGroup="shop", topic=topic, defaultTopic="TBW102", defaultTopicQueueNums=4,
+                     queueId=queue, sysFlag=PREPARED if "TRAN_MSG" in properties else 0, flag=7,
+                     bornTimestamp=int(time.time() * 1000),
+                     properties="".join(f"{name}\x01{value}\x02" for name, value in properties.items()))
+
+
+def send_orders(broker, numbers):
+    for number in numbers:
+        body = f"order {number}\r\n".encode() + bytes(range(256 - 6 * number, 256))
+        send(broker, "Orders", number % 2, body, UNIQ_KEY=f"U{number}", KEYS=f"order-{number} customer-{number % 10}",
+             TAGS=f"Tag{number % 3}", city="杭州")
+
+
+def send_half(broker, name, end):
+    """Returns the request that ends the transaction so."""
+    sent = send(broker, "Payments", 0, name.encode(), UNIQ_KEY=name, TRAN_MSG="true", PGROUP="shop")
+    return signed(END, producerGroup="shop", tranStateTableOffset=sent["queueOffset"], msgId=name, commitOrRollback=end,
+                  commitLogOffset=int(sent["msgId"][16:], 16), fromTransactionCheck="false")
+
+
+def configure(namesrv, broker):
+    namesrv.do(PUT_KV, **KV, value="broker-a:2")
+    namesrv.do(UPDATE_NAMESRV, b"orderMessageEnable=true\n")
+    broker.do(UPDATE_BROKER, b"transactionCheckMax=7\n")
+    broker.do(UPDATE_ACCOUNT, accessKey=READER[0], secretKey=READER[1], admin="false", defaultTopicPerm="DENY",
+              defaultGroupPerm="DENY", topicPerms="Orders=SUB", groupPerms="billing=SUB")
+    for topic, queues in QUEUES.items():
+        broker.do(CREATE_TOPIC, topic=topic, defaultTopic="TBW102", readQueueNums=queues, writeQueueNums=queues,
+                  perm=4 if topic == "Empty" else 6, topicFilterType="SINGLE_TAG", order=str(topic == "Orders").lower())
+    for group in ({"groupName": "billing", "retryMaxTimes": 5}, {"groupName": "audit", "consumeMessageOrderly": True}):
+        broker.do(CREATE_GROUP, json.dumps(group).encode())
+
+
+def fill(broker, store):
+    """Returns the request that commits the open transaction."""
+    def has(name, text):
+        return (store / name).exists() and text in "".join((store / name).read_text(errors="replace").split())
+
+    send_orders(broker, range(30))
+    send(broker, "Delayed", 0, b"delivered", UNIQ_KEY="delivered", DELAY=1)
+    broker.ask(send_half(broker, "committed", COMMITTED))
+    broker.ask(send_half(broker, "rolled-back", ROLLED_BACK))
+    for group, queue, offset in OFFSETS:
+        broker.do(COMMIT, consumerGroup=group, topic="Orders", queueId=queue, commitOffset=offset)
+    until("consumer offsets on disk", lambda: has("config/consumerOffset.json", "{1:11}"))
+    until("delay offsets on disk", lambda: has("config/delayOffset.json", "{1:1"))
+    until("the ends of the queues on disk", lambda: has("raptormq.queues", "Orders"))
+    # After a kill only the commit log has what follows.
+    send(broker, "Delayed", 0, b"two hours later", UNIQ_KEY="waiting", DELAY=18)
+    commit = send_half(broker, "open", COMMITTED)
+    send_orders(broker, range(30, 40))
+    return commit
+
+
+def questions(broker):
+    queues = [(topic, queue) for topic, count in QUEUES.items() for queue in range(count)]
+    own = [("SCHEDULE_TOPIC_XXXX", 0), ("SCHEDULE_TOPIC_XXXX", 17), ("RMQ_SYS_TRANS_HALF_TOPIC", 0), ("RMQ_SYS_TRANS_OP_HALF_TOPIC", 0)]
+    for topic, queue in queues + own:
+        yield from (broker.noted(signed(code, topic=topic, queueId=queue)) for code in (MIN, MAX))
+        end = int(broker.do(MAX, topic=topic, queueId=queue)["offset"])
+        yield from (broker.noted(pull(topic, queue, offset)) for offset in range(end))
+    keys = [("Orders", f"order-{number}") for number in range(40)]
+    keys += [("Orders", "customer-9"), ("Orders", "U39"), ("Delayed", "delivered"), ("Payments", "committed"),
+             ("SCHEDULE_TOPIC_XXXX", "waiting"), ("RMQ_SYS_TRANS_HALF_TOPIC", "open")]
+    for topic, key in keys:
+        yield broker.noted(signed(QUERY, topic=topic, key=key, maxNum=32, beginTimestamp=0, endTimestamp=2**63 - 1))
+    yield broker.noted(signed(VIEW, topic="Orders", offset=0))
+    for group, queue, _ in OFFSETS:
+        yield broker.noted(signed(OFFSET, consumerGroup=group, topic="Orders", queueId=queue))
+    for code, table, names in ((TOPICS, "topicConfigTable", QUEUES), (GROUPS, "subscriptionGroupTable", ("billing", "audit"))):
+        noted = broker.noted(signed(code))
+        rows = json.loads(bytes.fromhex(noted.pop("hex")))[table]
+        yield {**noted, "json": {table: {name: rows[name] for name in names}}}
+    yield broker.noted(pull("Orders", 0, 0, READER, "Tag1"))
+    yield broker.noted(pull("Payments", 0, 0, READER), code=1)
+
+
+def record(binary, folder, how):
+    with contextlib.ExitStack() as stack:
+        home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        (home / "conf").mkdir()
+        (home / "conf/plain_acl.yml").write_text("accounts:\n  - accessKey: %s\n    secretKey: %s\n    admin: true\n" % ADMIN)
+        namesrv = Server(stack, binary, home, "namesrv", "")
+        broker = Server(stack, binary, home, "broker", f"namesrvAddr=127.0.0.1:{namesrv.port}\n{BROKER}")
+        configure(namesrv, broker)
+        answers = {"commit": fill(broker, home / "store"), "pullCommitted": pull("Payments", 0, 1),
+                   "pullDelayed": pull("Delayed", 0, 1), "broker": list(questions(broker)),
+                   "namesrv": [namesrv.noted(signed(GET_KV, **KV))]}
+        for server in (broker, namesrv):
+            server.process.send_signal(how)
+            assert server.process.wait(PATIENCE_S) == (0 if how == signal.SIGTERM else -how)
+        shutil.rmtree(home / "logs")
+        answers["recordedMs"] = int(time.time() * 1000)
+        answers["folders"] = sorted(str(path.relative_to(home)) for path in home.rglob("*") if path.is_dir())
+        shutil.copytree(home, folder / "home")
+        (folder / "answers.json").write_text(json.dumps(answers).replace('{"request"', '\n{"request"').replace(" \n", "\n") + "\n")
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 3:
+        sys.exit(__doc__)
+    for case, how in (("stopped", signal.SIGTERM), ("killed", signal.SIGKILL)):
+        record(Path(sys.argv[1]).resolve(), Path(sys.argv[2], case), how)
