@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::handler::{Failure, Handler, Retry};
 use super::process_queue::{Held, ProcessQueue};
+use super::work::TimeSlice;
 use super::{Shared, Sink};
 
 /// Shortest and longest time that a queue stands still (Java: `ConsumeMessageOrderlyService.submitConsumeRequestLater`).
@@ -20,6 +21,7 @@ const LOCK_PAUSE: Duration = Duration::from_millis(100);
 /// its end.
 pub(super) async fn keep_handling(shared: Arc<Shared>, queue: Arc<ProcessQueue>) {
     let Sink::Ordered(handler) = &shared.sink else { return };
+    let mut slice = TimeSlice::default();
     loop {
         let batch = tokio::select! {
             biased;
@@ -29,11 +31,12 @@ pub(super) async fn keep_handling(shared: Arc<Shared>, queue: Arc<ProcessQueue>)
         };
         let mut left = batch;
         while !left.is_empty() {
-            let pause = match handle(&shared, handler, (&queue, &mut left)).await {
+            let pause = match handle(&shared, handler, (&queue, &mut left), &mut slice).await {
                 Some(pause) => pause,
                 None => return,
             };
             if pause.is_zero() {
+                slice.end_batch().await;
                 continue;
             }
             tokio::select! {
@@ -51,6 +54,7 @@ async fn handle(
     shared: &Shared,
     handler: &Handler,
     (queue, batch): (&ProcessQueue, &mut Vec<Held>),
+    slice: &mut TimeSlice,
 ) -> Option<Duration> {
     let permit = tokio::select! {
         biased;
@@ -70,7 +74,9 @@ async fn handle(
     let began = Instant::now();
     let outcome = shared.run(handler, shared.prepare(batch)).await;
     let done = outcome.as_ref().map_or_else(Failure::done, |()| batch.len()).min(batch.len());
-    queue.counters.handled(done, batch.len() - done, began.elapsed());
+    let took = began.elapsed();
+    slice.used += took;
+    queue.counters.handled(done, batch.len() - done, took);
     queue.finish_all(batch.drain(..done).map(|(ticket, _)| ticket));
     let Err(failure) = outcome else { return Some(Duration::ZERO) };
     settle(shared, (queue, batch), &failure).await;

@@ -20,8 +20,28 @@ use crate::trace::Consumed;
 /// When a message that could not be given back is handled again here (Java: `submitConsumeRequestLater`).
 const LOCAL_RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// Batches that a worker handles before the other tasks of its thread have their turn.
+/// Batches that a task handles before the other tasks of its thread have their turn …
 const BATCHES_MAX: usize = 64;
+/// … and how long they may take together: a handler that never awaits keeps the thread to itself.
+const SLICE_MAX: Duration = Duration::from_millis(1);
+
+/// What a task has handled since it last yielded to the runtime.
+#[derive(Default)]
+pub(super) struct TimeSlice {
+    batches: usize,
+    pub(super) used: Duration,
+}
+
+impl TimeSlice {
+    /// Counts a batch, and yields when the slice is used up.
+    pub(super) async fn end_batch(&mut self) {
+        self.batches += 1;
+        if self.batches >= BATCHES_MAX || self.used >= SLICE_MAX {
+            *self = TimeSlice::default();
+            tokio::task::yield_now().await;
+        }
+    }
+}
 
 /// The handler of a concurrent consumer, and the way to it.
 ///
@@ -98,7 +118,8 @@ async fn work(shared: Arc<Shared>) {
     // At once, unless the worker before is just ending, or the consumer stops and waits for those that run.
     let _permit = shared.permits.acquire().await;
     let mut is_new = true;
-    for handled in 1_usize.. {
+    let mut slice = TimeSlice::default();
+    loop {
         let (next, wants_worker) = {
             let mut to_do = concurrent.to_do.lock();
             if std::mem::take(&mut is_new) {
@@ -119,21 +140,21 @@ async fn work(shared: Arc<Shared>) {
         }
         work.messages.retain(|(ticket, _)| work.queue.is_wanted(*ticket));
         if !work.messages.is_empty() {
-            handle(&shared, concurrent, work).await;
+            handle(&shared, concurrent, work, &mut slice).await;
         }
-        if handled.is_multiple_of(BATCHES_MAX) {
-            tokio::task::yield_now().await;
-        }
+        slice.end_batch().await;
     }
 }
 
 /// Handles one batch to its end.
-async fn handle(shared: &Arc<Shared>, concurrent: &Concurrent, mut work: Work) {
+async fn handle(shared: &Arc<Shared>, concurrent: &Concurrent, mut work: Work, slice: &mut TimeSlice) {
     let began = Instant::now();
     let messages = shared.prepare(&mut work.messages);
     let outcome = shared.run(&concurrent.handler, messages).await;
     let done = outcome.as_ref().map_or_else(Failure::done, |()| work.messages.len()).min(work.messages.len());
-    work.queue.counters.handled(done, work.messages.len() - done, began.elapsed());
+    let took = began.elapsed();
+    slice.used += took;
+    work.queue.counters.handled(done, work.messages.len() - done, took);
     work.queue.finish_all(work.messages.drain(..done).map(|(ticket, _)| ticket));
     if let Err(failure) = outcome {
         give_back(shared, work, failure).await;
