@@ -12,6 +12,7 @@ use std::time::Duration;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::message::properties::name;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::client::Client;
@@ -42,6 +43,10 @@ const KEYS_BYTES_MAX: usize = 16_000;
 const GATHER: Duration = Duration::from_millis(100);
 /// How long a trace may take to be sent.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a shutdown waits for all traces together.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Characters of a group's name that go into that of its trace producer, which has the same limit.
+const GROUP_PART_MAX: usize = 200;
 
 /// Ordinals of Java's `MessageType`.
 mod message_type {
@@ -131,6 +136,7 @@ pub(crate) struct Tracer {
     group: String,
     items: mpsc::Sender<Item>,
     lost: AtomicU64,
+    task: AbortHandle,
 }
 
 /// Tells the trace producers of one process apart.
@@ -141,20 +147,26 @@ impl Tracer {
     pub(crate) fn start(client: &Client, group: &str, side: &str, topic: &str) -> Result<Tracer> {
         names::check_topic(topic)?;
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let inner_group = format!("_INNER_TRACE_PRODUCER-{group}-{side}-{number}");
+        let inner_group = format!("_INNER_TRACE_PRODUCER-{group:.GROUP_PART_MAX$}-{side}-{number}");
         let (items, waiting) = mpsc::channel(WAITING_MAX);
         let inner = ProducerBuilder::inner(client.clone(), inner_group).timeout(SEND_TIMEOUT).accept_weak_ack();
         let inner = inner.max_message_bytes(BODY_BYTES_MAX * 2);
-        client.runtime().spawn(run(inner, topic.to_owned(), waiting));
-        Ok(Tracer { group: group.to_owned(), items, lost: AtomicU64::new(0) })
+        let task = client.runtime().spawn(run(inner, topic.to_owned(), waiting)).abort_handle();
+        Ok(Tracer { group: group.to_owned(), items, lost: AtomicU64::new(0), task })
     }
 
-    /// Sends what waits, and ends.
+    /// Sends what waits, for [`SHUTDOWN_TIMEOUT`] at most, and ends.
     pub(crate) async fn shutdown(&self) {
         let (done, ended) = oneshot::channel();
-        if self.items.send(Item::Stop(done)).await.is_ok() {
-            // Without its task there is nothing to wait for.
-            let _ = ended.await;
+        let stop = async {
+            if self.items.send(Item::Stop(done)).await.is_ok() {
+                // Without its task there is nothing to wait for.
+                let _ = ended.await;
+            }
+        };
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, stop).await.is_err() {
+            self.task.abort();
+            tracing::warn!(group = self.group, "the shutdown waits no longer for traces; those not sent yet are lost");
         }
     }
 
