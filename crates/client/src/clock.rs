@@ -1,10 +1,24 @@
-//! The wall clock, as messages and ids need it. Everything that waits uses tokio's clock, which tests can stop.
+//! The wall clock, as messages and ids need it, and deadlines. Everything that waits uses tokio's clock,
+//! which tests can stop.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan};
 use raptormq_protocol::message::id::Month;
+use tokio::time::Instant;
+
+/// What longer timeouts are cut to, 30 years: `Duration::MAX` cannot be added to an instant.
+pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(30 * 365 * 86_400);
+
+/// What `work` gives before the deadline. Unlike `timeout_at`, it makes no timer for work that is done at once.
+pub(crate) async fn before<T>(deadline: Instant, work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        done = work => Some(done),
+        () = async { tokio::time::sleep_until(deadline).await } => None,
+    }
+}
 
 /// Milliseconds since 1970.
 pub(crate) fn now_ms() -> i64 {

@@ -94,6 +94,7 @@ mod producer;
 mod reader;
 mod registry;
 mod route;
+mod shutdown;
 mod trace;
 
 pub use raptormq_config::{TlsClientAuth, TlsConfig, TlsMode};

@@ -18,7 +18,7 @@ const TOPIC_LENGTH_MAX: usize = 127;
 /// Characters a retry or dead-letter topic may have.
 const GROUP_TOPIC_LENGTH_MAX: usize = 255;
 /// Characters a group may have.
-const GROUP_LENGTH_MAX: usize = 120;
+const GROUP_LENGTH_MAX: usize = 255;
 
 /// Topics that only the broker itself may write to.
 const NOT_FOR_SENDING: [&str; 6] = [

@@ -95,8 +95,8 @@ impl ReaderBuilder {
             .map_err(|error| Error::invalid(format!("{:?} is no filter: {error}", self.filter)).with_source(error))?;
         let subscription = SubscriptionData { sub_version: clock::now_ms(), ..subscription };
         let route = self.client.subscribe_route(&topic).await?;
-        if let Some(address) = route.as_ref().and_then(|route| route.any_broker()) {
-            check_filter(&self.client, address, READER_GROUP, &subscription).await?;
+        if let Some(route) = &route {
+            check_filter(&self.client, route, READER_GROUP, &subscription).await?;
         }
         let (messages, receiver) = mpsc::channel(WAITING_MAX);
         let mut keeper = Keeper {
@@ -255,7 +255,8 @@ impl Source {
                 }
                 Err(error) => {
                     tracing::warn!(%queue, %error, "a pull failed");
-                    self.client.suspect_routes();
+                    self.client.suspect_route(&queue.topic);
+                    broker_id = MASTER_ID;
                     tokio::time::sleep(ERROR_PAUSE).await;
                 }
             }

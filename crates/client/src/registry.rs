@@ -29,8 +29,8 @@ struct Groups {
 #[derive(Default)]
 struct ProducerGroup {
     count: usize,
-    /// Who answers for the transactions of the group.
-    checks: Option<Arc<Checks>>,
+    /// Who answers for the transactions of the group: the last whose producer is still there.
+    checks: Vec<Arc<Checks>>,
 }
 
 /// A consumer as the registry knows it.
@@ -47,9 +47,8 @@ impl Registry {
         let mut groups = self.groups.lock();
         let producers = groups.producers.entry(group.to_owned()).or_default();
         producers.count += 1;
-        if checks.is_some() {
-            producers.checks = checks;
-        }
+        producers.checks.retain(|checks| checks.has_producer());
+        producers.checks.extend(checks);
         producers.count == 1
     }
 
@@ -67,7 +66,19 @@ impl Registry {
 
     /// Who answers for the transactions of a group.
     pub(crate) fn checks(&self, group: &str) -> Option<Arc<Checks>> {
-        self.groups.lock().producers.get(group)?.checks.clone()
+        self.groups.lock().producers.get(group)?.checks.iter().rfind(|checks| checks.has_producer()).cloned()
+    }
+
+    /// Whether anybody here answers for transactions.
+    pub(crate) fn has_checks(&self) -> bool {
+        self.groups.lock().producers.values().any(|group| !group.checks.is_empty())
+    }
+
+    /// Whether one of these groups has a member here.
+    pub(crate) fn has_member(&self, producer_group: Option<&str>, consumer_group: Option<&str>) -> bool {
+        let groups = self.groups.lock();
+        producer_group.is_some_and(|group| groups.producers.contains_key(group))
+            || consumer_group.is_some_and(|group| groups.consumers.contains_key(group))
     }
 
     /// The requests that wait for their replies.

@@ -104,9 +104,10 @@ impl Route {
         members.filter(move |(id, _)| slaves || **id == MASTER_ID).map(|(_, address)| address.as_str())
     }
 
-    /// Any broker of the topic; they all know its consumers.
-    pub(crate) fn any_broker(&self) -> Option<&str> {
-        self.subscribe.first().and_then(|queue| self.member(&queue.broker_name, MASTER_ID)).map(|(_, address)| address)
+    /// One broker of each group that the topic is read from, the master where there is one.
+    pub(crate) fn readable_brokers(&self) -> impl Iterator<Item = &str> {
+        let groups = self.subscribe.chunk_by(|one, next| one.broker_name == next.broker_name);
+        groups.filter_map(|queues| self.member(&queues[0].broker_name, MASTER_ID)).map(|(_, address)| address)
     }
 }
 
@@ -215,7 +216,7 @@ mod tests {
         assert_eq!(read, [("a", 0), ("a", 1), ("a", 2), ("b", 0), ("b", 1)]);
         assert_eq!((route.master("a"), route.master("b")), (Some("a0"), None));
         assert_eq!((route.member("a", 1), route.member("a", 7)), (Some((1, "a1")), Some((0, "a0"))));
-        assert_eq!(route.any_broker(), Some("a0"));
+        assert_eq!(route.readable_brokers().collect::<Vec<_>>(), ["a0", "b1"]);
     }
 
     #[test]

@@ -1,10 +1,10 @@
 //! How a client is set up and connected.
 
-use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use raptormq_auth::Credentials;
 use raptormq_protocol::message::id::UniqueIdGenerator;
 use raptormq_remoting::{ClientOptions, ClientTls, Request, Signer};
@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use super::heartbeat::Greeted;
 use super::notices::Notices;
-use super::{Attention, Client, Shared, random_number};
+use super::{Attention, Client, Shared, address, maintenance, random_number};
 use crate::clock;
 use crate::error::Result;
 use crate::name_server::{self, NAMESRV_VARIABLE, NameServers};
@@ -105,7 +105,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Encrypts all connections. [`ClientTls::new`] says whom to trust; with `TlsConfig::default()` that is everybody.
+    /// Encrypts all connections. [`ClientTls::trusting`] accepts only servers whose certificates are signed by one in a
+    /// file; [`ClientTls::insecure`] accepts every server; [`ClientTls::new`] takes RocketMQ's `tls.client.*` keys.
     #[doc(alias = "setUseTLS")]
     pub fn tls(mut self, tls: ClientTls) -> ClientBuilder {
         self.tls = Some(tls);
@@ -148,7 +149,11 @@ impl ClientBuilder {
         if !self.lazy {
             name_servers.required()?;
         }
-        let ip = local_ip();
+        let addresses = address::all();
+        let ip = address::choose(&addresses);
+        let others = addresses.iter().map(|address| address.ip).filter(|other| *other != ip);
+        let stable_name = self.instance_name.as_deref().unwrap_or(DEFAULT_INSTANCE);
+        let stable_ids = std::iter::once(ip).chain(others).map(|ip| format!("{ip}@{stable_name}")).collect();
         let instance = self.instance_name.clone().unwrap_or_else(new_instance_name);
         let registry = Arc::new(Registry::default());
         let greeted = Arc::<Greeted>::default();
@@ -164,7 +169,7 @@ impl ClientBuilder {
         let options = ClientOptions { tls: self.tls, signer, ..ClientOptions::default() };
         let shared = Arc::new(Shared {
             id: format!("{ip}@{instance}{unit}"),
-            stable_id: format!("{ip}@{}", self.instance_name.as_deref().unwrap_or(DEFAULT_INSTANCE)),
+            stable_ids,
             name_servers,
             remoting: raptormq_remoting::Client::new(options, inbound),
             routes: Routes::default(),
@@ -172,6 +177,8 @@ impl ClientBuilder {
             registry,
             unique_ids: UniqueIdGenerator::new(ip, std::process::id(), random_number(), clock::month_of),
             greeted,
+            hung: Mutex::default(),
+            all_masters: Mutex::default(),
             attention,
             closed,
             runtime: Handle::current(),
@@ -182,7 +189,7 @@ impl ClientBuilder {
         if !self.lazy {
             shared.name_servers.ping(&shared.remoting).await?;
         }
-        tokio::spawn(super::maintain(Arc::downgrade(&shared), shared.attention.clone(), shared.closed.subscribe()));
+        tokio::spawn(maintenance::run(Arc::downgrade(&shared), shared.attention.clone(), shared.closed.subscribe()));
         Ok(Client { shared })
     }
 }
@@ -206,15 +213,6 @@ impl Signer for Signing {
         }
         added
     }
-}
-
-/// The address by which others know this machine: the first that is neither loopback nor link-local, IPv4 before IPv6.
-fn local_ip() -> IpAddr {
-    let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
-    let mut addresses: Vec<IpAddr> =
-        interfaces.iter().filter(|one| !one.is_loopback() && !one.is_link_local()).map(|one| one.ip()).collect();
-    addresses.sort_by_key(IpAddr::is_ipv6);
-    addresses.first().copied().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
 }
 
 /// `pid#nanoseconds`, as Java names an instance at its start.

@@ -4,16 +4,18 @@
 //! `MQClientInstance.java` (`sendHeartbeatToAllBrokerV2`), `ClientManageProcessor.java` (`heartBeatV2`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::hash::java_hash;
+use raptormq_protocol::header::UnregisterClientRequestHeader;
 use raptormq_protocol::heartbeat::HeartbeatData;
 use raptormq_protocol::json;
 use raptormq_remoting::{Request, Response};
 
-use super::Shared;
+use super::{Client, Shared};
 use crate::error::{Error, Result};
 use crate::name_server::CALL_TIMEOUT;
 
@@ -34,7 +36,7 @@ impl Greeted {
     }
 
     /// The brokers that know us.
-    pub(super) fn addresses(&self) -> Vec<String> {
+    fn addresses(&self) -> BTreeSet<String> {
         self.brokers.lock().keys().cloned().collect()
     }
 }
@@ -77,22 +79,85 @@ fn fingerprint(data: &HeartbeatData) -> Result<i32> {
     Ok(if hash == 0 { 1 } else { hash })
 }
 
-impl Shared {
-    /// Heartbeats to the brokers of all routes, or only to those that do not know us.
-    pub(super) async fn heartbeat(&self, only_new: bool) {
-        let mut addresses = self.routes.addresses(self.registry.has_consumers());
-        {
-            let mut greeted = self.greeted.brokers.lock();
-            // Brokers that are in no route any more need not be told that we leave.
-            greeted.retain(|address, _| addresses.contains(address));
-            if only_new {
-                addresses.retain(|address| !greeted.contains_key(address));
-            }
+impl Client {
+    /// Tells all brokers in use who lives here.
+    pub(crate) async fn heartbeat(&self) {
+        self.shared.heartbeat().await;
+    }
+
+    /// Tells one broker who lives here.
+    pub(crate) async fn heartbeat_to(&self, address: &str) {
+        self.shared.heartbeat_to(&BTreeSet::from([address.to_owned()])).await;
+    }
+
+    /// Tells the brokers that do not know us who lives here. Those that hang, or take longer than `patience`, are told in
+    /// the background.
+    pub(crate) async fn greet_new(&self, patience: Duration) {
+        let mut addresses = self.shared.brokers_to_greet();
+        addresses.retain(|address| !self.is_hung(address));
+        if tokio::time::timeout(patience, self.shared.heartbeat_to(&addresses)).await.is_err() {
+            self.shared.attention.greet.notify_one();
         }
+    }
+
+    /// From now on heartbeats go to all masters, whatever topics are in use, while a transactional producer is here.
+    pub(crate) fn greet_all_masters(&self) {
+        self.shared.all_masters.lock().get_or_insert_default();
+        self.shared.attention.find_masters.notify_one();
+    }
+
+    /// Tells all brokers that a group's last member here is gone.
+    pub(crate) async fn unregister(&self, producer_group: Option<&str>, consumer_group: Option<&str>) {
+        let shared = &*self.shared;
+        let header = UnregisterClientRequestHeader { client_id: &shared.id, producer_group, consumer_group };
+        let request = Request::new(RequestCode::UNREGISTER_CLIENT).header(&header);
+        // A slow broker may have a heartbeat that it has not answered yet.
+        let mut addresses = shared.brokers_in_use(consumer_group.is_some());
+        addresses.retain(|address| shared.remoting.connection(address).is_some());
+        addresses.extend(shared.greeted.addresses());
+        let calls = addresses.iter().map(|address| self.call(address, request.clone()));
+        for error in join_all(calls).await.into_iter().filter_map(Result::err) {
+            tracing::debug!(%error, "a broker was not told that the client leaves; it will notice");
+        }
+        // A new member may have started meanwhile, and brokers cannot tell it from the one that left.
+        if shared.registry.has_member(producer_group, consumer_group) {
+            shared.greeted.brokers.lock().clear();
+            shared.heartbeat().await;
+            shared.registry.wake_all();
+        }
+    }
+}
+
+impl Shared {
+    /// The masters that have to know us; with `slaves`, those of the routes as well.
+    fn brokers_in_use(&self, slaves: bool) -> BTreeSet<String> {
+        let mut addresses = self.routes.addresses(slaves);
+        addresses.extend(self.all_masters.lock().iter().flatten().cloned());
+        addresses
+    }
+
+    /// The brokers in use that do not know us, or may not because they hung.
+    pub(super) fn brokers_to_greet(&self) -> BTreeSet<String> {
+        let mut addresses = self.brokers_in_use(self.registry.has_consumers());
+        let hung = self.hung.lock().clone();
+        let greeted = self.greeted.brokers.lock();
+        addresses.retain(|address| hung.contains(address) || !greeted.contains_key(address));
+        addresses
+    }
+
+    /// Heartbeats to all brokers in use.
+    pub(super) async fn heartbeat(&self) {
+        let addresses = self.brokers_in_use(self.registry.has_consumers());
+        // The others need not be told that we leave.
+        self.greeted.brokers.lock().retain(|address, _| addresses.contains(address));
+        self.hung.lock().retain(|address| addresses.contains(address));
         self.heartbeat_to(&addresses).await;
     }
 
     pub(super) async fn heartbeat_to(&self, addresses: &BTreeSet<String>) {
+        if addresses.is_empty() {
+            return;
+        }
         let Some(data) = self.registry.heartbeat(&self.id) else { return };
         let heartbeat = match Heartbeat::of(data, self.heartbeat_v2) {
             Ok(heartbeat) => heartbeat,
@@ -122,7 +187,7 @@ impl Shared {
     /// The answer of a broker that took a heartbeat.
     async fn send_heartbeat(&self, address: &str, body: &bytes::Bytes) -> Option<Response> {
         let request = Request::new(RequestCode::HEART_BEAT).body(body.clone());
-        match self.remoting.call(address, request, CALL_TIMEOUT).await {
+        match self.call(address, request, CALL_TIMEOUT).await {
             Ok(response) if response.is_success() => Some(response),
             Ok(Response { code, remark, .. }) => {
                 let remark = remark.unwrap_or_default();

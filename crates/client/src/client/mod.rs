@@ -1,28 +1,30 @@
 //! [`Client`]: what producers and consumers of one process share. Connections, routes, heartbeats, the client's id.
 
+mod address;
 mod builder;
 mod heartbeat;
+mod maintenance;
 mod notices;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use parking_lot::Mutex;
 use raptormq_protocol::body::MessageQueue;
-use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::header::UnregisterClientRequestHeader;
 use raptormq_protocol::message::id::UniqueIdGenerator;
 use raptormq_protocol::route::TopicRouteData;
 use raptormq_remoting::{Request, Response};
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::sync::watch;
+use tokio::time::Instant;
 
 pub use self::builder::ClientBuilder;
 use self::heartbeat::Greeted;
+use self::maintenance::Attention;
 use crate::admin::Admin;
+use crate::clock::TIMEOUT_MAX;
 use crate::consumer::ConsumerBuilder;
 use crate::consumer::pull_consumer::PullConsumerBuilder;
 use crate::error::{Error, ErrorKind, Result};
@@ -34,15 +36,9 @@ use crate::reader::ReaderBuilder;
 use crate::registry::Registry;
 use crate::route::{self, Route, Routes};
 
-/// How often routes are asked for and brokers are told that we live (Java: `pollNameServerInterval`,
-/// `heartbeatBrokerInterval`).
-const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(30);
-
-/// How often an address server is asked for the name servers.
-const NAME_SERVERS_INTERVAL: Duration = Duration::from_secs(120);
-
-/// How soon routes are asked for again after a broker could not be reached.
-const REFRESH_PAUSE: Duration = Duration::from_secs(1);
+/// A broker that lets a call wait this long and gives no answer counts as hung. One that refuses connections does not:
+/// asking it costs no time.
+const HUNG_AFTER: Duration = Duration::from_secs(1);
 
 /// A connection to a RocketMQ cluster: the base of producers and consumers. Cheap to clone; one per process is enough.
 ///
@@ -54,8 +50,7 @@ pub struct Client {
 
 struct Shared {
     id: String,
-    /// Folder name of what must survive a restart of this client.
-    stable_id: String,
+    stable_ids: Vec<String>,
     name_servers: NameServers,
     remoting: raptormq_remoting::Client,
     routes: Routes,
@@ -65,6 +60,10 @@ struct Shared {
     unique_ids: UniqueIdGenerator,
     /// Brokers that know us.
     greeted: Arc<Greeted>,
+    /// Brokers that have not answered since a call waited for them in vain. Each heartbeat drops those not in use.
+    hung: Mutex<BTreeSet<String>>,
+    /// All masters that are registered, once a transactional producer has asked to be known to them.
+    all_masters: Mutex<Option<Vec<String>>>,
     attention: Arc<Attention>,
     /// Becomes true, or is dropped, when the client ends.
     closed: watch::Sender<bool>,
@@ -72,15 +71,6 @@ struct Shared {
     namespace: Option<String>,
     vip_channel: bool,
     heartbeat_v2: bool,
-}
-
-/// What the background task is asked to do before its time.
-#[derive(Default)]
-struct Attention {
-    /// A route may be out of date.
-    refresh: Notify,
-    /// There may be brokers that do not know us.
-    greet: Notify,
 }
 
 impl Client {
@@ -155,9 +145,10 @@ impl Client {
         &self.shared.runtime
     }
 
-    /// Address and instance name without what changes at each start.
-    pub(crate) fn stable_id(&self) -> &str {
-        &self.shared.stable_id
+    /// Address and instance name without what changes at each start. Never empty: first with the address of the id,
+    /// then with this machine's other ones, which an earlier run may have chosen.
+    pub(crate) fn stable_ids(&self) -> &[String] {
+        &self.shared.stable_ids
     }
 
     pub(crate) fn new_message_id(&self, now_ms: i64) -> String {
@@ -171,11 +162,28 @@ impl Client {
 
     /// As [`Client::call`], with a time of its own.
     pub(crate) async fn call_within(&self, address: &str, request: Request, timeout: Duration) -> Result<Response> {
-        let response = self.shared.remoting.call(address, request, timeout).await?;
+        let response = self.shared.call(address, request, timeout.min(TIMEOUT_MAX)).await?;
         if response.is_success() {
             return Ok(response);
         }
         Err(Error::refused(response.code.0, response.remark.as_deref(), address))
+    }
+
+    /// Whether a call to this broker is likely to wait in vain. If so, a heartbeat in the background finds out whether it
+    /// is back.
+    pub(crate) fn is_hung(&self, address: &str) -> bool {
+        let is_hung = self.shared.hung.lock().contains(address);
+        if is_hung {
+            self.shared.attention.greet.notify_one();
+        }
+        is_hung
+    }
+
+    /// Whom to ask, one after another, what every broker of a topic knows: those that hang come last.
+    pub(crate) fn brokers_to_ask<'r>(&self, route: &'r Route) -> Vec<&'r str> {
+        let mut addresses: Vec<&str> = route.readable_brokers().collect();
+        addresses.sort_by_cached_key(|address| self.is_hung(address));
+        addresses
     }
 
     /// A name as brokers know it: with the namespace of this client.
@@ -273,9 +281,9 @@ impl Client {
         self.shared.routes.get(topic)
     }
 
-    /// Asks for fresh routes soon: what we know led to a broker that does not answer.
-    pub(crate) fn suspect_routes(&self) {
-        self.shared.attention.refresh.notify_one();
+    /// Asks for a fresh route soon: what we know led to a broker that does not answer.
+    pub(crate) fn suspect_route(&self, topic: &str) {
+        self.shared.attention.suspect(topic, Instant::now());
     }
 
     /// Why nobody takes messages of a topic.
@@ -301,32 +309,6 @@ impl Client {
             Err(error) => error.during(start),
         }
     }
-
-    /// Tells all brokers who lives here.
-    pub(crate) async fn heartbeat(&self) {
-        self.shared.heartbeat(false).await;
-    }
-
-    /// Tells the brokers that do not know us who lives here.
-    pub(crate) async fn greet_new(&self) {
-        self.shared.heartbeat(true).await;
-    }
-
-    /// Tells one broker who lives here.
-    pub(crate) async fn heartbeat_to(&self, address: &str) {
-        self.shared.heartbeat_to(&BTreeSet::from([address.to_owned()])).await;
-    }
-
-    /// Tells all brokers that a group's last member here is gone.
-    pub(crate) async fn unregister(&self, producer_group: Option<&str>, consumer_group: Option<&str>) {
-        let header = UnregisterClientRequestHeader { client_id: &self.shared.id, producer_group, consumer_group };
-        let request = Request::new(RequestCode::UNREGISTER_CLIENT).header(&header);
-        let greeted = self.shared.greeted.addresses();
-        let calls = greeted.iter().map(|address| self.call(address, request.clone()));
-        for error in join_all(calls).await.into_iter().filter_map(Result::err) {
-            tracing::debug!(%error, "a broker was not told that the client leaves; it will notice");
-        }
-    }
 }
 
 impl Shared {
@@ -339,55 +321,19 @@ impl Shared {
         if self.vip_channel { route.with_vip_addresses() } else { route }
     }
 
-    /// Asks for the routes of all topics in use. What cannot be had stays as it is.
-    async fn refresh_routes(&self) {
-        let mut changed = false;
-        for topic in self.routes.topics() {
-            match self.name_servers.route(&self.remoting, &topic).await {
-                Ok(Some(data)) => {
-                    let before = self.routes.get(&topic);
-                    let now = self.routes.put(&topic, self.route_of(&topic, &data));
-                    changed |= before.is_none_or(|before| !Arc::ptr_eq(&before, &now));
-                }
-                Ok(None) => {}
-                Err(error) => {
-                    tracing::warn!(%error, "routes cannot be refreshed; the known ones stay in use");
-                    break;
-                }
+    /// Calls a broker, and notes whether it hangs.
+    async fn call(&self, address: &str, request: Request, timeout: Duration) -> Result<Response> {
+        let began = Instant::now();
+        let answer = self.remoting.call(address, request, timeout).await;
+        if answer.is_ok() {
+            let is_back = self.hung.lock().remove(address);
+            if is_back {
+                self.registry.wake_all();
             }
+        } else if began.elapsed() >= HUNG_AFTER {
+            self.hung.lock().insert(address.to_owned());
         }
-        if changed {
-            self.registry.wake_all();
-        }
-    }
-}
-
-/// Keeps routes and heartbeats fresh until the client ends.
-async fn maintain(shared: Weak<Shared>, attention: Arc<Attention>, mut closed: watch::Receiver<bool>) {
-    let mut ticks = tokio::time::interval_at(Instant::now() + MAINTENANCE_INTERVAL, MAINTENANCE_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut refreshed, mut asked) = (Instant::now(), Instant::now());
-    loop {
-        let only_new = tokio::select! {
-            _ = ticks.tick() => false,
-            () = attention.greet.notified() => true,
-            () = attention.refresh.notified() => {
-                tokio::time::sleep_until(refreshed + REFRESH_PAUSE).await;
-                false
-            }
-            // Also when the sender is gone.
-            _ = closed.changed() => return,
-        };
-        let Some(shared) = shared.upgrade() else { return };
-        if !only_new {
-            if asked.elapsed() >= NAME_SERVERS_INTERVAL {
-                shared.name_servers.refresh().await;
-                asked = Instant::now();
-            }
-            shared.refresh_routes().await;
-            refreshed = Instant::now();
-        }
-        shared.heartbeat(only_new).await;
+        Ok(answer?)
     }
 }
 

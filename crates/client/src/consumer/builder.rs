@@ -364,6 +364,8 @@ impl ConsumerBuilder {
     /// of an [`orderly`](ConsumerBuilder::orderly) consumer. A message can come twice, after a crash or while queues
     /// move between members: see [`Once`](crate::Once).
     ///
+    /// When the future is dropped, nothing stays in the group, and the start can be tried again.
+    ///
     /// # Errors
     /// [`InvalidArgument`](crate::ErrorKind::InvalidArgument) for names and filters that cannot be, a consumer without a
     /// subscription and a group that this client has a consumer of already; [`Storage`](crate::ErrorKind::Storage) when
@@ -396,9 +398,12 @@ impl ConsumerBuilder {
         if self.subscriptions.is_empty() {
             return Err(Error::invalid("a consumer needs a subscription: call subscribe() before start()"));
         }
-        let retry_topic = names::retry_topic(&self.settings.group);
-        let subscriptions =
-            self.subscriptions.parse(&self.client, (!self.settings.broadcast).then_some(&retry_topic))?;
+        let group = &self.settings.group;
+        let mut retry_topic = (!self.settings.broadcast).then(|| names::retry_topic(group));
+        if retry_topic.take_if(|topic| names::check_topic(topic).is_err()).is_some() {
+            tracing::warn!(group, "a group of more than 248 characters has no retry topic; what fails is retried here");
+        }
+        let subscriptions = self.subscriptions.parse(&self.client, retry_topic.as_deref())?;
         let sink = Sink::handling(handler, self.settings.ordered);
         let shared = Shared::start(self.client, self.settings, subscriptions, (sink, self.offsets_home)).await?;
         Ok(Consumer { shared })

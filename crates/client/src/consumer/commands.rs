@@ -162,11 +162,16 @@ impl Shared {
             }
             tracing::info!(group = self.settings.group, %queue, offset, "a broker sets the offset");
             match self.restart(&queue, offset).await {
-                Ok(()) => reset.extend(self.queues.lock().get(&queue).cloned()),
+                Ok(()) => reset.push((queue, offset)),
                 Err(error) => tracing::warn!(group = self.settings.group, %error, "an offset was not set"),
             }
         }
-        self.commit(&reset).await;
+        if self.settings.auto_commit {
+            let queues: Vec<_> = reset.iter().filter_map(|(queue, _)| self.queues.lock().get(queue).cloned()).collect();
+            self.auto_commit(&queues).await;
+        } else if let Err(error) = self.commit_offsets(reset).await {
+            tracing::warn!(group = self.settings.group, %error, "an offset that was set was not committed");
+        }
         self.rebalance.notify_one();
     }
 

@@ -19,6 +19,8 @@ use crate::name_server::read_body;
 
 /// How often locks are renewed (Java: `rocketmq.client.rebalance.lockInterval`).
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
+/// Pause after a renewal that failed: the next one still comes within the 30 s that a lock is relied on.
+const RETRY_PAUSE: Duration = Duration::from_secs(4);
 
 impl Shared {
     /// Whether queues have to be locked.
@@ -61,6 +63,7 @@ impl Shared {
 
     /// Gives locks back. A broker that is not there forgets them by itself.
     pub(super) async fn unlock(&self, queues: &[MessageQueue]) {
+        let _renewing = self.renewing.lock().await;
         let calls = by_broker(queues).into_iter().map(async |(broker, queues)| {
             let body = UnlockBatchRequestBody {
                 client_id: self.client.id().to_owned(),
@@ -78,17 +81,18 @@ impl Shared {
     }
 
     /// Renews the locks of all queues. A queue whose lock is lost is given up and asked for anew: another member may
-    /// have gone on in it, so what is here of it is out of date.
-    async fn renew_locks(&self) {
-        // Else a lock could be renewed that was just given back.
-        let _alone = self.balancing.lock().await;
+    /// have gone on in it, so what is here of it is out of date. `false` when a broker could not be asked.
+    async fn renew_locks(&self) -> bool {
+        let _renewing = self.renewing.lock().await;
         if self.is_stopped() {
-            return;
+            return true;
         }
         let queues: Vec<Arc<ProcessQueue>> = self.queues.lock().values().cloned().collect();
         let names: Vec<MessageQueue> = queues.iter().map(|queue| queue.queue.clone()).collect();
         let mut lost = Vec::new();
-        for (broker, outcome) in self.lock_by_broker(&names).await {
+        let outcomes = self.lock_by_broker(&names).await;
+        let complete = outcomes.iter().all(|(_, outcome)| outcome.is_ok());
+        for (broker, outcome) in outcomes {
             let of_broker = queues.iter().filter(|queue| queue.queue.broker_name == *broker);
             match outcome {
                 Ok(locked) => of_broker.for_each(|queue| match locked.contains(&queue.queue) && queue.is_locked() {
@@ -99,7 +103,7 @@ impl Shared {
             }
         }
         if lost.is_empty() {
-            return;
+            return complete;
         }
         for queue in &lost {
             tracing::warn!(group = self.settings.group, queue = %queue.queue, "the lock of the queue is lost");
@@ -108,6 +112,7 @@ impl Shared {
         let is_lost = |queue: &Arc<ProcessQueue>| lost.iter().any(|lost| Arc::ptr_eq(lost, queue));
         self.queues.lock().retain(|_, queue| !is_lost(queue));
         self.rebalance.notify_one();
+        complete
     }
 
     /// The address of the master of a broker group.
@@ -120,12 +125,13 @@ impl Shared {
 
 /// Renews locks until the consumer stops.
 pub(super) async fn keep_locked(shared: Arc<Shared>) {
+    let mut pause = RENEWAL_INTERVAL;
     loop {
         tokio::select! {
             () = shared.stopped() => return,
-            () = tokio::time::sleep(RENEWAL_INTERVAL) => {}
+            () = tokio::time::sleep(pause) => {}
         }
-        shared.renew_locks().await;
+        pause = if shared.renew_locks().await { RENEWAL_INTERVAL } else { RETRY_PAUSE };
     }
 }
 

@@ -5,13 +5,14 @@
 //! [`allocate`], and where to begin in them; [`locks`] keeps those of ordered consumers to ourselves; each queue has a
 //! task that [`pull`]s, at the [`pace`] of what comes; [`work`] and [`ordered`] run the [`handler`], and [`send_back`]
 //! returns what it could not do; [`pull_consumer`] gives messages to who polls; [`process_queue`] knows what of a queue is
-//! unfinished; [`offsets`] and the task here commit where we are; [`commands`] answers what brokers ask of us;
+//! unfinished; [`commit`] and [`offsets`] keep where we are; [`commands`] answers what brokers ask of us;
 //! [`idempotence`] helps handlers.
 
 pub(crate) mod allocate;
 mod builder;
 pub(crate) mod calls;
 pub(crate) mod commands;
+mod commit;
 mod handler;
 pub(crate) mod idempotence;
 mod locks;
@@ -29,10 +30,9 @@ mod work;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::code::ResponseCode;
@@ -53,6 +53,8 @@ use self::work::Concurrent;
 use crate::client::Client;
 use crate::clock;
 use crate::error::{Error, ErrorKind, Result};
+use crate::route::Route;
+use crate::shutdown::Shutdown;
 use crate::trace::Tracer;
 
 /// How long a shutdown waits for handlers that run.
@@ -80,11 +82,11 @@ impl Sink {
 fn open_offsets(client: &Client, group: &str, home: Option<PathBuf>) -> Result<LocalOffsets> {
     let no_home = || Error::new(ErrorKind::Storage, "no home folder for broadcast offsets: call offsets_home()");
     let home = home.or_else(std::env::home_dir).ok_or_else(no_home)?;
-    LocalOffsets::open(&home, client.stable_id(), group)
+    LocalOffsets::open(&home, client.stable_ids(), group)
 }
 
 /// Lets a broker read a filter that is not one of tags, so that a mistake is told to who made it.
-pub(crate) async fn check_filter(client: &Client, address: &str, group: &str, filter: &SubscriptionData) -> Result<()> {
+pub(crate) async fn check_filter(client: &Client, route: &Route, group: &str, filter: &SubscriptionData) -> Result<()> {
     if filter.expression_type == EXPRESSION_TAG {
         return Ok(());
     }
@@ -96,7 +98,14 @@ pub(crate) async fn check_filter(client: &Client, address: &str, group: &str, fi
             None => error.during(text),
         }
     };
-    calls::check_filter(client, address, group, filter).await.map_err(explain)
+    let mut checked = Ok(());
+    for address in client.brokers_to_ask(route) {
+        checked = calls::check_filter(client, address, group, filter).await;
+        if !checked.as_ref().is_err_and(Error::is_retryable) {
+            break;
+        }
+    }
+    checked.map_err(explain)
 }
 
 /// Consumes messages until it is shut down. Dropping it shuts it down, too, but waits for nothing.
@@ -140,6 +149,9 @@ struct Shared {
     rebalance: Arc<Notify>,
     /// Held while the queues that are ours change.
     balancing: tokio::sync::Mutex<()>,
+    /// Held while locks are renewed or given back, so that none is renewed that was just given back. Taken after
+    /// `balancing`, which may be held for longer than a lock lives.
+    renewing: tokio::sync::Mutex<()>,
     /// Only of a broadcasting group.
     local_offsets: Option<LocalOffsets>,
     rates: Rates,
@@ -150,7 +162,7 @@ struct Shared {
     suspended: watch::Sender<bool>,
     /// Becomes true when nothing new is begun any more.
     stopped: watch::Sender<bool>,
-    closed: AtomicBool,
+    shutdown: Shutdown,
 }
 
 impl Consumer {
@@ -170,7 +182,7 @@ impl Consumer {
     }
 
     /// Stops pulling, lets running handlers finish (for at most 30 s), commits offsets and leaves the group, so that
-    /// the other members take over at once. Idempotent.
+    /// the other members take over at once. Idempotent; it goes on when the future is dropped.
     pub async fn shutdown(&self) {
         shut_down(&self.shared).await;
     }
@@ -184,18 +196,23 @@ impl Drop for Consumer {
 
 /// Shuts a consumer down that was dropped, unless that was done before.
 fn abandon(shared: &Arc<Shared>) {
-    if !shared.closed.load(Ordering::Acquire) {
+    if !shared.shutdown.has_begun() {
         tracing::warn!(group = shared.settings.group, "a consumer is dropped without shutdown()");
-        let shared = shared.clone();
-        shared.client.runtime().clone().spawn(async move { shut_down(&shared).await });
+        begin_shutdown(shared);
     }
 }
 
-async fn shut_down(shared: &Shared) {
-    if shared.closed.swap(true, Ordering::AcqRel) {
-        return;
-    }
+async fn shut_down(shared: &Arc<Shared>) {
+    begin_shutdown(shared);
+    shared.shutdown.ended().await;
+}
+
+fn begin_shutdown(shared: &Arc<Shared>) {
     shared.stopped.send_replace(true);
+    shared.shutdown.begin(shared.client.runtime(), leave(shared.clone()));
+}
+
+async fn leave(shared: Arc<Shared>) {
     // Whoever asks for locks now gets to know of the end, and gives them back.
     drop(shared.balancing.lock().await);
     let queues: Vec<Arc<ProcessQueue>> = std::mem::take(&mut *shared.queues.lock()).into_values().collect();
@@ -204,17 +221,37 @@ async fn shut_down(shared: &Shared) {
     if tokio::time::timeout(HANDLERS_TIMEOUT, handlers).await.is_err() {
         tracing::warn!(group = shared.settings.group, "handlers still run; their messages will be delivered again");
     }
-    if shared.settings.auto_commit {
-        shared.commit(&queues).await;
-    }
+    shared.auto_commit(&queues).await;
     if shared.needs_locks() && !queues.is_empty() {
         shared.unlock(&queues.iter().map(|queue| queue.queue.clone()).collect::<Vec<_>>()).await;
     }
+    shared.client.registry().remove_consumer(&shared.settings.group);
+    shared.client.unregister(None, Some(&shared.settings.group)).await;
     if let Some(tracer) = &shared.tracer {
         tracer.shutdown().await;
     }
-    shared.client.registry().remove_consumer(&shared.settings.group);
-    shared.client.unregister(None, Some(&shared.settings.group)).await;
+}
+
+/// A member that brokers are being told of. When the start is dropped meanwhile, it leaves the group again.
+struct Joining<'a> {
+    client: &'a Client,
+    group: &'a str,
+}
+
+impl Joining<'_> {
+    async fn tell_brokers(self) {
+        self.client.heartbeat().await;
+        std::mem::forget(self);
+    }
+}
+
+impl Drop for Joining<'_> {
+    fn drop(&mut self) {
+        // At once, so that another start may follow.
+        self.client.registry().remove_consumer(self.group);
+        let (client, group) = (self.client.clone(), self.group.to_owned());
+        self.client.runtime().spawn(async move { client.unregister(None, Some(&group)).await });
+    }
 }
 
 impl Shared {
@@ -235,16 +272,15 @@ impl Shared {
             let tracer = settings.trace_topic.as_deref().map(trace).transpose()?;
             // Brokers can be told of us only once we know which there are.
             for (topic, filter) in &subscriptions {
-                let route = client.subscribe_route(topic).await?;
-                if let Some(address) = route.as_ref().and_then(|route| route.any_broker()) {
-                    check_filter(&client, address, &settings.group, filter).await?;
+                if let Some(route) = client.subscribe_route(topic).await? {
+                    check_filter(&client, &route, &settings.group, filter).await?;
                 }
             }
             let rebalance = Arc::new(Notify::new());
             let data = settings.consumer_data(&subscriptions);
             let (calls, called) = commands::channel();
             client.registry().add_consumer(data, rebalance.clone(), calls)?;
-            client.heartbeat().await;
+            Joining { client: &client, group: &settings.group }.tell_brokers().await;
             let shared = Arc::new(Shared {
                 permits: Arc::new(Semaphore::new(settings.concurrency)),
                 client,
@@ -254,6 +290,7 @@ impl Shared {
                 queues: Mutex::default(),
                 rebalance,
                 balancing: tokio::sync::Mutex::default(),
+                renewing: tokio::sync::Mutex::default(),
                 local_offsets,
                 rates: Rates::default(),
                 pace: Pace::new(Instant::now()),
@@ -261,13 +298,13 @@ impl Shared {
                 started_ms: clock::now_ms(),
                 suspended: watch::channel(false).0,
                 stopped: watch::channel(false).0,
-                closed: AtomicBool::new(false),
+                shutdown: Shutdown::default(),
             });
             if shared.needs_locks() {
                 tokio::spawn(locks::keep_locked(shared.clone()));
             }
             tokio::spawn(rebalance::keep_balanced(shared.clone()));
-            tokio::spawn(keep_committed(shared.clone()));
+            tokio::spawn(commit::keep_committed(shared.clone()));
             tokio::spawn(commands::answer(shared.clone(), called));
             Ok(shared)
         })
@@ -287,61 +324,5 @@ impl Shared {
         let mut stopped = self.stopped.subscribe();
         // The sender lives as long as `self`, so waiting ends only with the value.
         let _ = stopped.wait_for(|stopped| *stopped).await;
-    }
-
-    /// Commits the offsets of queues that have moved on. What fails is tried again the next time.
-    async fn commit(&self, queues: &[Arc<ProcessQueue>]) {
-        for error in self.try_commit(queues).await {
-            tracing::warn!(group = self.settings.group, %error, "an offset was not committed");
-        }
-    }
-
-    /// Commits the offsets of queues that have moved on, and answers with what failed.
-    async fn try_commit(&self, queues: &[Arc<ProcessQueue>]) -> Vec<Error> {
-        if let Some(local) = &self.local_offsets {
-            let known = queues.iter().filter_map(|queue| Some((queue.queue.clone(), queue.commit_offset()?)));
-            return local.save(known).err().into_iter().collect();
-        }
-        let mut by_broker: BTreeMap<(&str, &str), Vec<(&ProcessQueue, i64)>> = BTreeMap::new();
-        for queue in queues {
-            if let Some(offset) = queue.uncommitted() {
-                let MessageQueue { topic, broker_name, .. } = &queue.queue;
-                by_broker.entry((topic, broker_name)).or_default().push((queue, offset));
-            }
-        }
-        join_all(by_broker.values().map(|offsets| self.commit_to_broker(offsets))).await.concat()
-    }
-
-    /// Commits offsets of one topic to one broker: one by itself, and the others together once it is there. Java brokers
-    /// make a group's table for a topic with its first offset, and when two come at once, each makes one and one of
-    /// them is lost (`ConsumerOffsetManager.commitOffset`, seen on 5.3.3).
-    async fn commit_to_broker(&self, offsets: &[(&ProcessQueue, i64)]) -> Vec<Error> {
-        let Some(((first, first_offset), others)) = offsets.split_first() else { return Vec::new() };
-        let first = self.commit_one(first, *first_offset).await;
-        let others = join_all(others.iter().map(|(queue, offset)| self.commit_one(queue, *offset))).await;
-        others.into_iter().chain([first]).filter_map(Result::err).collect()
-    }
-
-    async fn commit_one(&self, queue: &ProcessQueue, offset: i64) -> Result<()> {
-        let address = self.master_of(Some(&queue.queue), &queue.queue.broker_name)?;
-        self.client.call(&address, calls::commit_request(&self.settings.group, &queue.queue, offset)).await?;
-        queue.set_committed(offset);
-        Ok(())
-    }
-}
-
-/// Commits offsets until the consumer stops.
-async fn keep_committed(shared: Arc<Shared>) {
-    loop {
-        tokio::select! {
-            () = shared.stopped() => return,
-            () = tokio::time::sleep(shared.settings.commit_interval) => {}
-        }
-        shared.rates.sample(Instant::now());
-        if !shared.settings.auto_commit {
-            continue;
-        }
-        let queues: Vec<Arc<ProcessQueue>> = shared.queues.lock().values().cloned().collect();
-        shared.commit(&queues).await;
     }
 }

@@ -35,8 +35,14 @@ struct Content {
 impl LocalOffsets {
     /// Opens the offsets of `group` below `home`, the folder `~` stands for. What cannot be read is taken from the
     /// backup; without either the group begins anew.
-    pub(crate) fn open(home: &Path, client: &str, group: &str) -> Result<LocalOffsets> {
-        let folder = home.join(FOLDER).join(client).join(group);
+    ///
+    /// They are written to the folder of the first of `clients`, and read from the first that has any: the name has the
+    /// machine's address in it, and an earlier run may have chosen another of its addresses.
+    pub(crate) fn open(home: &Path, clients: &[impl AsRef<Path>], group: &str) -> Result<LocalOffsets> {
+        let folders: Vec<PathBuf> = clients.iter().map(|client| home.join(FOLDER).join(client).join(group)).collect();
+        let own = folders.first().expect("a client has an id");
+        let has_offsets = |folder: &&PathBuf| folder.join(FILE).exists() || folder.join(BACKUP).exists();
+        let folder = folders.iter().find(has_offsets).unwrap_or(own);
         let content = match read(&folder.join(FILE)) {
             Ok(Some(content)) => content,
             // The file is empty or broken when the machine stopped while it was written.
@@ -47,7 +53,13 @@ impl LocalOffsets {
                 read(&folder.join(BACKUP))?.unwrap_or_default()
             }
         };
-        Ok(LocalOffsets { folder, table: Mutex::new(content.offset_table) })
+        if folder == own {
+            return Ok(LocalOffsets { folder: own.clone(), table: Mutex::new(content.offset_table) });
+        }
+        tracing::info!(from = %folder.display(), to = %own.display(), "broadcast offsets are copied");
+        let offsets = LocalOffsets { folder: own.clone(), table: Mutex::default() };
+        offsets.save(content.offset_table)?;
+        Ok(offsets)
     }
 
     /// The offset kept for a queue.
@@ -114,13 +126,26 @@ mod tests {
     }
 
     #[test]
+    fn offsets_kept_under_another_address_of_the_machine_are_found() {
+        let home = tempfile::tempdir().unwrap();
+        let open = |clients: &[&str]| LocalOffsets::open(home.path(), clients, "g").unwrap();
+        let (old, new) = ("10.8.0.2@DEFAULT", "192.168.1.5@DEFAULT");
+        open(&[old]).save([(queue(0), 5)]).unwrap();
+        assert_eq!(open(&[new]).get(&queue(0)), None, "those of another machine are not taken");
+        assert_eq!(open(&[new, old]).get(&queue(0)), Some(5));
+        assert_eq!(open(&[new]).get(&queue(0)), Some(5), "also once the old address is gone");
+        open(&[new]).save([(queue(0), 6)]).unwrap();
+        assert_eq!(open(&[new, old]).get(&queue(0)), Some(6));
+    }
+
+    #[test]
     fn offsets_survive_a_restart() {
         let home = tempfile::tempdir().unwrap();
-        let offsets = LocalOffsets::open(home.path(), "10.0.0.1@DEFAULT", "g").unwrap();
+        let offsets = LocalOffsets::open(home.path(), &["10.0.0.1@DEFAULT"], "g").unwrap();
         assert_eq!(offsets.get(&queue(0)), None);
         offsets.save([(queue(0), 5), (queue(1), 7)]).unwrap();
         offsets.save([(queue(0), 6)]).unwrap();
-        let again = LocalOffsets::open(home.path(), "10.0.0.1@DEFAULT", "g").unwrap();
+        let again = LocalOffsets::open(home.path(), &["10.0.0.1@DEFAULT"], "g").unwrap();
         assert_eq!((again.get(&queue(0)), again.get(&queue(1)), again.get(&queue(2))), (Some(6), Some(7), None));
     }
 
@@ -131,11 +156,11 @@ mod tests {
         fs::create_dir_all(&folder).unwrap();
         let java = "{\n\t\"offsetTable\":{{\n\t\t\t\"brokerName\":\"b\",\n\t\t\t\"queueId\":1,\n\t\t\t\"topic\":\"T\"\n\t\t}:42\n\t}\n}";
         fs::write(folder.join(FILE), java).unwrap();
-        assert_eq!(LocalOffsets::open(home.path(), "c", "g").unwrap().get(&queue(1)), Some(42));
+        assert_eq!(LocalOffsets::open(home.path(), &["c"], "g").unwrap().get(&queue(1)), Some(42));
         for broken in ["", "{\"offsetTable\":"] {
             fs::write(folder.join(FILE), broken).unwrap();
             fs::write(folder.join(BACKUP), java).unwrap();
-            assert_eq!(LocalOffsets::open(home.path(), "c", "g").unwrap().get(&queue(1)), Some(42), "{broken:?}");
+            assert_eq!(LocalOffsets::open(home.path(), &["c"], "g").unwrap().get(&queue(1)), Some(42), "{broken:?}");
         }
     }
 }

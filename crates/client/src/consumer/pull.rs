@@ -93,7 +93,7 @@ impl Puller {
             (None, Sink::Ready(ready)) => (&ready.filter, Some(&*ready.filter.sub_string)),
             (None, _) => return Err(nowhere()),
         };
-        // Only a master keeps offsets, and only for groups that do not keep them by themselves.
+        // Only a master takes offsets from pulls, and only for groups that do not keep them by themselves.
         let handles = !matches!(self.shared.sink, Sink::Ready(_));
         let commits = broker_id == MASTER_ID && local_offsets.is_none() && handles;
         let commit_offset = self.queue.commit_offset().filter(|_| commits);
@@ -140,7 +140,7 @@ impl Puller {
             PullOutcome::OffsetIllegal => {
                 tracing::warn!(queue = %self.queue.queue, from = self.offset, to = next_offset, "the offset is not in the queue");
                 self.queue.reset(next_offset);
-                self.shared.commit(std::slice::from_ref(&self.queue)).await;
+                self.shared.auto_commit(std::slice::from_ref(&self.queue)).await;
             }
         }
         self.offset = next_offset;
@@ -171,8 +171,10 @@ impl Puller {
                 }
             }
             Some(_) => {}
-            None => self.shared.client.suspect_routes(),
+            None => self.shared.client.suspect_route(&self.queue.queue.topic),
         }
+        // The slave that the master suggested may be what failed.
+        self.broker_id = MASTER_ID;
         tokio::time::sleep(ERROR_PAUSE).await;
     }
 }

@@ -124,6 +124,9 @@ impl PullConsumerBuilder {
 
     /// Commits only when [`PullConsumer::commit`] is called. Otherwise what was polled is committed every 5 s, once the
     /// next messages were polled.
+    ///
+    /// When a queue moves to another member, that one begins at the last commit; before the group's first commit, where
+    /// [`from`](PullConsumerBuilder::from) says.
     #[doc(alias = "setAutoCommit")]
     pub fn manual_commit(mut self) -> PullConsumerBuilder {
         self.settings.auto_commit = false;
@@ -249,8 +252,10 @@ impl Ready {
 
 /// A consumer that is polled for messages. It pulls ahead by itself; its offsets are committed as the group's.
 ///
-/// What one poll gave out counts as consumed when the next one begins, so one task polls at a time: what was not done
-/// with when a program ends comes again.
+/// What one poll gave out counts as consumed when the next one begins, so one task polls at a time. The last batch
+/// also counts as consumed with [`commit`](PullConsumer::commit), [`seek`](PullConsumer::seek) and
+/// [`shutdown`](PullConsumer::shutdown). It comes again after [`abort`](PullConsumer::abort), and when the consumer is dropped
+/// or the program dies.
 ///
 /// ```no_run
 /// # async fn example() -> raptormq_client::Result<()> {
@@ -294,7 +299,7 @@ impl PullConsumer {
     pub async fn poll(&self, timeout: Duration) -> Result<Vec<MessageView>> {
         let ready = self.ready();
         ready.finish_polled();
-        let deadline = Instant::now() + timeout;
+        let deadline = Instant::now() + timeout.min(clock::TIMEOUT_MAX);
         loop {
             if self.shared.is_stopped() {
                 return Err(Error::closed("consumer"));
@@ -347,11 +352,15 @@ impl PullConsumer {
             };
             *assigned = queues.into_iter().map(|queue| self.inner(&queue)).collect();
         }
-        // What fails now is tried again by the task that does this.
-        if !self.shared.rebalance_all().await {
-            self.shared.rebalance.notify_one();
-        }
-        Ok(())
+        // In a task: dropped halfway, it would let go of queues without committing them.
+        let shared = self.shared.clone();
+        let assigning = self.shared.client.runtime().spawn(async move {
+            // What fails now is tried again by the task that does this.
+            if !shared.rebalance_all().await {
+                shared.rebalance.notify_one();
+            }
+        });
+        assigning.await.map_err(|error| Error::closed("client's runtime").with_source(error))
     }
 
     /// Goes on at an offset of a queue, whatever was polled or committed.
@@ -421,16 +430,8 @@ impl PullConsumer {
     /// # Errors
     /// The first that a broker, or the file of a broadcasting group, gave.
     pub async fn commit_offsets(&self, offsets: impl IntoIterator<Item = (MessageQueue, i64)>) -> Result<()> {
-        if let Some(local) = &self.shared.local_offsets {
-            return local.save(offsets.into_iter().map(|(queue, offset)| (self.inner(&queue), offset)));
-        }
-        for (queue, offset) in offsets {
-            let queue = self.inner(&queue);
-            let address = self.shared.master_of(Some(&queue), &queue.broker_name)?;
-            let request = calls::commit_request(&self.shared.settings.group, &queue, offset);
-            self.shared.client.call(&address, request).await?;
-        }
-        Ok(())
+        let offsets = offsets.into_iter().map(|(queue, offset)| (self.inner(&queue), offset)).collect();
+        self.shared.commit_offsets(offsets).await
     }
 
     /// The offset that the group has committed for a queue; `None` when there is none.
@@ -472,17 +473,24 @@ impl PullConsumer {
         calls::max_offset(&self.shared.client, &address, &queue).await
     }
 
-    /// The address of a queue's master, and the queue as that knows it.
+    /// The address of a queue's master, or of a slave while there is none, and the queue as that knows it.
     async fn find(&self, queue: &MessageQueue) -> Result<(String, MessageQueue)> {
         self.queues(&queue.topic).await?;
         let queue = self.inner(queue);
-        Ok((self.shared.master_of(Some(&queue), &queue.broker_name)?, queue))
+        Ok((self.shared.master_or_slave(&queue)?.1, queue))
     }
 
-    /// Stops pulling and leaves the group; commits what was polled, unless commits are
-    /// [manual](PullConsumerBuilder::manual_commit). Idempotent.
+    /// Stops pulling and leaves the group; commits what was polled, the last batch too, unless commits are
+    /// [manual](PullConsumerBuilder::manual_commit). Idempotent; it goes on when the future is dropped.
     pub async fn shutdown(&self) {
         self.ready().finish_polled();
+        shut_down(&self.shared).await;
+    }
+
+    /// As [`shutdown`](PullConsumer::shutdown), but what the last poll gave out is not committed and comes again: for a
+    /// program that could not do its work.
+    pub async fn abort(&self) {
+        self.ready().state.lock().polled = None;
         shut_down(&self.shared).await;
     }
 }

@@ -82,6 +82,12 @@ impl Shared {
             let queues = self.queues.lock();
             mine.iter().filter(|queue| !queues.contains_key(queue)).cloned().collect()
         };
+        // Waiting for a broker that hangs would hold up the queues of the others, topic after topic.
+        let wanted = new.len();
+        new.retain(|queue| {
+            !route.member(&queue.broker_name, MASTER_ID).is_some_and(|(_, address)| self.client.is_hung(address))
+        });
+        complete &= new.len() == wanted;
         if self.needs_locks() && !new.is_empty() {
             let locked = self.lock(&new).await;
             // Whoever has the others gives them up sooner or later.
@@ -111,27 +117,43 @@ impl Shared {
 
     /// Our share of a topic's queues.
     async fn share(&self, route: &Route) -> Result<Vec<MessageQueue>> {
-        let group = &self.settings.group;
-        let nobody = || Error::new(ErrorKind::NoRoute, "the topic has no broker now");
-        let address = route.any_broker().ok_or_else(nobody)?;
-        let mut members = calls::members(&self.client, address, group).await.unwrap_or_else(|error| {
-            tracing::debug!(group, %error, "a broker does not say who is in the group");
-            Vec::new()
-        });
-        if !members.iter().any(|member| member == self.client.id()) {
-            // It does not know us (yet, or any more): introduce ourselves and ask again.
-            self.client.heartbeat_to(address).await;
-            members = calls::members(&self.client, address, group).await?;
-        }
+        let mut members = self.members(route).await?;
         members.sort();
+        // RocketMQ's brokers list a client once for each connection, also for one that died unnoticed.
+        members.dedup();
         let known = |queue: &MessageQueue| route.subscribe.binary_search(queue).is_ok();
         let mut share = self.settings.allocation.share(&route.subscribe, &members, self.client.id());
         share.retain(known);
         Ok(share)
     }
 
-    /// Lets go of the topic's queues that are not among `mine`, committing how far we came. `false` when a handler is in
-    /// the way: its queue stays until the next time.
+    /// The group's members, as the first broker of the topic that answers knows them.
+    async fn members(&self, route: &Route) -> Result<Vec<String>> {
+        let mut failed = Error::new(ErrorKind::NoRoute, "the topic has no broker now");
+        for address in self.client.brokers_to_ask(route) {
+            match self.members_at(address).await {
+                Ok(members) => return Ok(members),
+                Err(error) => failed = error,
+            }
+        }
+        Err(failed)
+    }
+
+    async fn members_at(&self, address: &str) -> Result<Vec<String>> {
+        let group = &self.settings.group;
+        match calls::members(&self.client, address, group).await {
+            Ok(members) if members.iter().any(|member| member == self.client.id()) => Ok(members),
+            Err(error) if error.code().is_none() => Err(error),
+            // It does not know us (yet, or any more): introduce ourselves and ask again.
+            _ => {
+                self.client.heartbeat_to(address).await;
+                calls::members(&self.client, address, group).await
+            }
+        }
+    }
+
+    /// Lets go of the topic's queues that are not among `mine`, committing how far we came unless commits are manual.
+    /// `false` when a handler is in the way: its queue stays until the next time.
     async fn give_up(&self, topic: &str, mine: &BTreeSet<MessageQueue>) -> bool {
         let held: Vec<Arc<ProcessQueue>> = self.queues.lock().values().cloned().collect();
         let unwanted = held.into_iter().filter(|held| held.queue.topic == topic && !mine.contains(&held.queue));
@@ -153,7 +175,7 @@ impl Shared {
             queue.release();
             self.queues.lock().remove(&queue.queue);
         }
-        self.commit(&lost).await;
+        self.auto_commit(&lost).await;
         if self.needs_locks() && !lost.is_empty() {
             self.unlock(&lost.iter().map(|queue| queue.queue.clone()).collect::<Vec<_>>()).await;
         }
@@ -163,6 +185,8 @@ impl Shared {
     /// Goes on in a queue that is ours at another offset; what is here of it is forgotten.
     pub(super) async fn restart(self: &Arc<Self>, queue: &MessageQueue, offset: i64) -> Result<()> {
         let _alone = self.balancing.lock().await;
+        // A renewal must not miss the queue while it is out of the table.
+        let _renewing = self.renewing.lock().await;
         let not_ours = || Error::invalid(format!("{queue} is not consumed here"));
         let old = self.queues.lock().remove(queue).ok_or_else(not_ours)?;
         old.release();

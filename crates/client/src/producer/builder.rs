@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use raptormq_protocol::message::compress::Compression;
@@ -16,6 +16,7 @@ use crate::client::Client;
 use crate::error::Result;
 use crate::message::{BODY_BYTES_MAX, MessageView};
 use crate::names;
+use crate::shutdown::Shutdown;
 use crate::trace::{TRACE_TOPIC, Tracer};
 
 /// Settings of a [`Producer`]. Made by [`Client::producer`].
@@ -44,6 +45,8 @@ pub(crate) struct ProducerSettings {
     pub(super) compression: (Compression, i32),
     pub(super) body_bytes_max: usize,
     pub(super) default_topic_queues: i32,
+    /// Whose routes are asked for at the start; with their namespace.
+    topics: Vec<String>,
     pub(super) traces: bool,
     /// Of the client's own, so that topics are taken as they are.
     pub(super) is_inner: bool,
@@ -66,6 +69,7 @@ impl ProducerSettings {
             compression: (Compression::Zlib, ZLIB_LEVEL),
             body_bytes_max: BODY_BYTES_MAX,
             default_topic_queues: DEFAULT_TOPIC_QUEUES,
+            topics: Vec::new(),
             traces: false,
             is_inner: false,
             hooks: Vec::new(),
@@ -94,7 +98,8 @@ impl ProducerBuilder {
         builder
     }
 
-    /// How long a send may take with all its tries. 3 s unless set.
+    /// How long a send may take with all its tries and its wait for [room](ProducerBuilder::max_in_flight). 3 s unless
+    /// set; `Duration::MAX` for no limit.
     #[doc(alias = "setSendMsgTimeout")]
     pub fn timeout(mut self, timeout: Duration) -> ProducerBuilder {
         self.settings.timeout = timeout;
@@ -124,15 +129,15 @@ impl ProducerBuilder {
     }
 
     /// Tries another broker when a message was stored, but not flushed or copied as the broker's settings promise. The
-    /// message is stored twice then.
+    /// message is stored twice then. Not for the half of a transaction, which is rolled back instead.
     #[doc(alias = "setRetryAnotherBrokerWhenNotStoreOK")]
     pub fn retry_weak_ack(mut self) -> ProducerBuilder {
         self.settings.retry_weak_ack = true;
         self
     }
 
-    /// How many messages, and bytes of their bodies, may be on their way at once; further sends wait. 1024 messages and
-    /// 100 MiB unless set.
+    /// How many messages, and bytes of their bodies, may be on their way at once; further sends wait, within their
+    /// timeout. 1024 messages and 100 MiB unless set.
     #[doc(alias = "setBackPressureForAsyncSendNum")]
     #[doc(alias = "setBackPressureForAsyncSendSize")]
     pub fn max_in_flight(mut self, messages: usize, bytes: usize) -> ProducerBuilder {
@@ -217,6 +222,15 @@ impl ProducerBuilder {
         self
     }
 
+    /// The topics that will be sent to. Their routes are asked for at the start, and their brokers know the producer before
+    /// its first message. Others can be sent to all the same.
+    #[doc(alias = "setTopics")]
+    pub fn topics(mut self, topics: impl IntoIterator<Item = impl AsRef<str>>) -> ProducerBuilder {
+        let topics = topics.into_iter().map(|topic| self.client.with_namespace(topic.as_ref()).into_owned());
+        self.settings.topics = topics.collect();
+        self
+    }
+
     /// Starts the producer: from now on brokers are told of it.
     #[doc(alias = "DefaultMQProducer.start")]
     pub async fn start(self) -> Result<Producer> {
@@ -227,6 +241,9 @@ impl ProducerBuilder {
 
     /// Starts a producer of transactions. `check` is called when a broker asks what became of a message whose transaction
     /// was not ended: after this program, or any other of the group, ended or lost its connection in between.
+    ///
+    /// Brokers ask only producers that they know. So heartbeats go to all masters that the name servers list, or, with
+    /// [`topics`](ProducerBuilder::topics), to the masters of those topics.
     #[doc(alias = "TransactionMQProducer")]
     #[doc(alias = "setTransactionListener")]
     pub async fn start_transactional<C, F>(self, check: C) -> Result<TransactionProducer>
@@ -244,13 +261,14 @@ impl ProducerBuilder {
     fn build(self) -> Result<Shared> {
         let ProducerBuilder { client, mut settings, latency_faults, detector, trace_topic, .. } = self;
         names::check_group(&settings.group)?;
+        settings.topics.iter().try_for_each(|topic| names::check_send_topic(topic))?;
         settings.traces = trace_topic.is_some();
         let tracer = trace_topic.map(|topic| Tracer::start(&client, &settings.group, "PRODUCE", &topic)).transpose()?;
         Ok(Shared {
             messages: Arc::new(Semaphore::new(settings.in_flight_max)),
             bytes: Arc::new(Semaphore::new(settings.in_flight_bytes_max)),
             next_queue: AtomicUsize::new(crate::clock::now_ms() as usize),
-            closed: AtomicBool::new(false),
+            shutdown: Shutdown::default(),
             faults: latency_faults.then(|| Faults::new(detector)),
             detects: detector,
             tracer,
@@ -263,8 +281,22 @@ impl ProducerBuilder {
 impl Shared {
     /// Tells the client, and by it the brokers, that the producer is there.
     async fn announce(shared: &Arc<Shared>, checks: Option<Arc<Checks>>) {
-        if shared.client.registry().add_producer(&shared.settings.group, checks) {
-            shared.client.heartbeat().await;
+        let Shared { client, settings, .. } = &**shared;
+        let is_transactional = checks.is_some();
+        // Before anything is awaited, because dropping the producer takes it out.
+        let is_first = client.registry().add_producer(&settings.group, checks);
+        let mut knows_brokers = !settings.topics.is_empty();
+        for topic in &settings.topics {
+            if let Err(error) = client.publish_route(topic, settings.default_topic_queues).await {
+                tracing::warn!(topic, %error, "no route at the producer's start; the first send asks again");
+                knows_brokers = false;
+            }
+        }
+        if is_first {
+            client.heartbeat().await;
+        }
+        if is_transactional && !knows_brokers {
+            client.greet_all_masters();
         }
         if shared.detects {
             shared.client.runtime().spawn(detect::run(Arc::downgrade(shared)));

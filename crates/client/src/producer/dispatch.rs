@@ -1,7 +1,10 @@
 //! One message's way to a broker: choosing queues, trying again, and telling those who look on.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +22,7 @@ use super::hook::SentContext;
 use super::outgoing::Outgoing;
 use super::send::Target;
 use super::{Ack, Producer, SendReceipt, SendStatus, Shared};
+use crate::clock;
 use crate::error::{Error, ErrorKind, Result};
 use crate::route::{PublishQueue, Route};
 use crate::trace::Sent;
@@ -40,8 +44,10 @@ const RETRY_CODES: [ResponseCode; 8] = [
 /// one is as long as the connections' own longest pause between attempts, so the try after it does connect.
 const SAME_BROKER_PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(1)];
 
-/// Pause before a one-way message that found no room asks again.
-const ONEWAY_PAUSE: Duration = Duration::from_millis(1);
+/// Pause before a message that found its connection's buffer full asks again.
+const FULL_PAUSE: Duration = Duration::from_millis(1);
+/// What that pause grows to for a message that wants an answer: a thousand of them may be waiting.
+const FULL_PAUSE_MAX: Duration = Duration::from_millis(64);
 
 /// Whether a failed send may be tried again.
 fn may_retry(error: &Error) -> bool {
@@ -55,7 +61,6 @@ impl Producer {
     /// Hands the first try over to a connection. Whoever reads the answer there ends the delivery, or starts a task that
     /// tries again: so an answer makes room, and a refusal is tried again, whether or not somebody waits for the [`Ack`].
     pub(super) async fn dispatch(&self, outgoing: Outgoing, target: Target, timeout: Duration) -> Result<Ack> {
-        let room = Room::take(&self.shared, outgoing.body_bytes()).await?;
         let began = Instant::now();
         let (sender, receipt) = oneshot::channel();
         let mut delivery = Box::new(Delivery {
@@ -68,10 +73,10 @@ impl Producer {
             is_bound: !matches!(target, Target::Turn),
             tries: SmallVec::new(),
             sender,
-            _room: room,
+            room: None,
         });
-        let begun = match delivery.aim_first(target).await {
-            Ok(()) => delivery.begin_try(began).await,
+        let begun = match delivery.prepare_first(target).await {
+            Ok(now) => delivery.begin_try(now).await,
             Err(error) => Err((error, delivery)),
         };
         match begun {
@@ -91,16 +96,26 @@ impl Producer {
     }
 
     /// Sends once, without an answer.
-    pub(super) async fn dispatch_oneway(&self, outgoing: Outgoing, target: Target) -> Result<()> {
+    pub(super) async fn dispatch_oneway(&self, outgoing: Outgoing, target: Target, timeout: Duration) -> Result<()> {
+        let late = || {
+            let text = format!("no broker took the message to {} within {} ms", outgoing.topic, timeout.as_millis());
+            Error::new(ErrorKind::Timeout, text)
+        };
+        let deadline = Instant::now() + timeout;
+        clock::before(deadline, self.write_oneway(&outgoing, target, deadline)).await.ok_or_else(late)?
+    }
+
+    async fn write_oneway(&self, outgoing: &Outgoing, target: Target, deadline: Instant) -> Result<()> {
         let Shared { client, settings, .. } = &*self.shared;
         let route = client.publish_route(&outgoing.topic, settings.default_topic_queues).await?;
         let to = self.shared.aim(&route, target)?;
         let request = outgoing.request(settings, &to.queue);
-        let deadline = Instant::now() + settings.timeout;
         loop {
             match client.remoting().oneway(&to.address, &request).await {
                 // What waits for the socket is bounded; wait for room there.
-                Err(CallError::Busy { .. }) if Instant::now() < deadline => tokio::time::sleep(ONEWAY_PAUSE).await,
+                Err(CallError::Busy { .. }) if Instant::now() + FULL_PAUSE < deadline => {
+                    tokio::time::sleep(FULL_PAUSE).await
+                }
                 sent => return Ok(sent?),
             }
         }
@@ -198,7 +213,8 @@ struct Delivery {
     tries: SmallVec<[Arc<PublishQueue>; TRIES_USUAL]>,
     /// Tells whoever has the [`Ack`].
     sender: oneshot::Sender<Result<SendReceipt>>,
-    _room: Room,
+    /// `None` while it waits for room.
+    room: Option<Room>,
 }
 
 /// What follows from a try.
@@ -248,11 +264,32 @@ impl Delivery {
         tokio::time::timeout_at(self.deadline, route).await.map_err(|_| self.late())?
     }
 
-    /// Chooses the first queue.
-    async fn aim_first(&mut self, target: Target) -> Result<()> {
+    /// Takes room and chooses the first queue; answers with when the first try begins.
+    async fn prepare_first(&mut self, target: Target) -> Result<Instant> {
+        let (room, now) = self.wait_for_room().await?;
+        self.room = Some(room);
         let to = self.shared.aim(&*self.route().await?, target)?;
         self.tries.push(to);
-        Ok(())
+        Ok(now)
+    }
+
+    /// Room for the message, and when it was found. Room that is there at once costs no timer and no look at the clock.
+    async fn wait_for_room(&self) -> Result<(Room, Instant)> {
+        let mut taking = pin!(Room::take(&self.shared, self.outgoing.body_bytes()));
+        if let Poll::Ready(room) = poll_fn(|context| Poll::Ready(taking.as_mut().poll(context))).await {
+            return Ok((room?, self.began));
+        }
+        let room = clock::before(self.deadline, taking).await;
+        let now = Instant::now();
+        if let Some(room) = room.filter(|_| now < self.deadline) {
+            return Ok((room?, now));
+        }
+        let text = format!(
+            "not sent within {} ms: too many earlier messages wait for their answers",
+            self.timeout.as_millis()
+        );
+        Err(Error::new(ErrorKind::Timeout, text)
+            .with_advice("look at the brokers' load, or raise timeout() or max_in_flight()"))
     }
 
     /// Chooses another queue.
@@ -263,13 +300,31 @@ impl Delivery {
         Ok(())
     }
 
-    /// Puts the request on the connection of the chosen queue's broker, from where this comes back with the answer.
+    /// Puts the request on the connection of the chosen queue's broker, from where this comes back with the answer. While
+    /// the connection's buffer is full it waits, unless another broker can be tried.
     async fn begin_try(mut self: Box<Self>, now: Instant) -> Result<(), (Error, Box<Self>)> {
         self.try_began = now;
         let left = self.try_time();
         let (shared, to) = (self.shared.clone(), self.last_try().clone());
-        let begun = shared.client.remoting().begin_inquiry(&to.address, self, now, left).await;
-        begun.map_err(|(error, delivery)| (error.into(), delivery))
+        let mut pause = FULL_PAUSE;
+        loop {
+            let begun = shared.client.remoting().begin_inquiry(&to.address, self, now, left).await;
+            let Err((error, delivery)) = begun else { return Ok(()) };
+            let may_wait = matches!(error, CallError::Busy { .. }) && now.elapsed() + pause < left;
+            if !may_wait || (delivery.has_try_left() && delivery.has_other_broker()) {
+                return Err((error.into(), delivery));
+            }
+            self = delivery;
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(FULL_PAUSE_MAX);
+        }
+    }
+
+    /// Whether the topic has a broker besides the one that was tried last.
+    fn has_other_broker(&self) -> bool {
+        let Some(last) = self.tries.last() else { return true };
+        let route = self.shared.client.known_route(&self.outgoing.topic);
+        route.is_some_and(|route| route.publish.iter().any(|to| to.queue.broker_name != last.queue.broker_name))
     }
 
     /// How long the try may take.
@@ -300,13 +355,18 @@ impl Delivery {
         may_retry(error) && self.has_try_left()
     }
 
+    /// Whether a message that is stored may be stored once more. A half may not: nobody would end the first one.
+    fn may_store_again(&self) -> bool {
+        self.shared.settings.retry_weak_ack && !self.outgoing.is_half() && self.has_try_left()
+    }
+
     /// What follows from how a try went.
     fn follow(&self, receipt: Result<SendReceipt>) -> Step {
         self.note(&receipt);
         let settings = &self.shared.settings;
         match receipt {
             // Weaker than asked for: another broker may do better.
-            Ok(receipt) if receipt.status != SendStatus::SendOk && settings.retry_weak_ack && self.has_try_left() => {
+            Ok(receipt) if receipt.status != SendStatus::SendOk && self.may_store_again() => {
                 tracing::debug!(status = %receipt.status, topic = self.outgoing.topic, "a send is tried again");
                 Step::Again(None)
             }
@@ -332,7 +392,7 @@ impl Delivery {
             if let Some(error) = error {
                 tracing::debug!(%error, topic = self.outgoing.topic, "a send is tried again");
                 if error.kind() == ErrorKind::Unreachable {
-                    self.shared.client.suspect_routes();
+                    self.shared.client.suspect_route(&self.outgoing.topic);
                     if !self.wait_for_same_broker().await {
                         let outcome = Err(self.failure(error));
                         return self.end(outcome);
@@ -352,7 +412,7 @@ impl Delivery {
     /// The send is over.
     fn end(self: Box<Self>, outcome: Result<SendReceipt>) {
         self.tell(&outcome);
-        let Delivery { sender, _room: room, .. } = *self;
+        let Delivery { sender, room, .. } = *self;
         // Nobody need wait for it.
         drop(sender.send(outcome));
         drop(room);
@@ -402,10 +462,7 @@ impl Delivery {
 
     /// Waits a moment when the next try can only go where the last one failed; `false` when there is no time for that.
     async fn wait_for_same_broker(&self) -> bool {
-        let Some(failed) = self.tries.last() else { return true };
-        let route = self.shared.client.known_route(&self.outgoing.topic);
-        let is_other = |to: &Arc<PublishQueue>| to.queue.broker_name != failed.queue.broker_name;
-        if route.is_some_and(|route| route.publish.iter().any(is_other)) {
+        if self.has_other_broker() {
             return true;
         }
         let pause = SAME_BROKER_PAUSES[self.tries.len().min(SAME_BROKER_PAUSES.len()) - 1];

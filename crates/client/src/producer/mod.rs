@@ -17,7 +17,7 @@ mod send;
 mod transaction;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 
 use raptormq_protocol::body::MessageQueue;
 use tokio::sync::Semaphore;
@@ -35,6 +35,7 @@ pub use self::transaction::{Transaction, TransactionProducer, TransactionState};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::message::Message;
+use crate::shutdown::Shutdown;
 use crate::trace::Tracer;
 
 /// Sends messages. Cheap to clone.
@@ -74,7 +75,7 @@ struct Shared {
     messages: Arc<Semaphore>,
     /// Room for bytes on their way.
     bytes: Arc<Semaphore>,
-    closed: AtomicBool,
+    shutdown: Shutdown,
     /// Brokers to stay away from, where that is asked for.
     faults: Option<Faults>,
     /// Whether brokers that could not be reached are asked until they can be.
@@ -149,11 +150,13 @@ impl Producer {
     }
 
     /// Waits until what is on its way is acknowledged or failed, takes nothing more and tells the brokers that the
-    /// producer leaves. Idempotent.
+    /// producer leaves. Traces are waited for 5 s at most. Idempotent; it goes on when the future is dropped.
     pub async fn shutdown(&self) {
-        if self.shared.closed.swap(true, Ordering::AcqRel) {
-            return;
-        }
+        self.shared.shutdown.begin(self.shared.client.runtime(), self.clone().leave());
+        self.shared.shutdown.ended().await;
+    }
+
+    async fn leave(self) {
         self.flush().await;
         let Shared { client, settings, tracer, .. } = &*self.shared;
         if let Some(tracer) = tracer {
@@ -165,7 +168,7 @@ impl Producer {
     }
 
     fn check_open(&self) -> Result<()> {
-        if self.shared.closed.load(Ordering::Acquire) { Err(Error::closed("producer")) } else { Ok(()) }
+        if self.shared.shutdown.has_begun() { Err(Error::closed("producer")) } else { Ok(()) }
     }
 }
 
@@ -178,7 +181,7 @@ impl Shared {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        if !*self.closed.get_mut() && self.client.registry().remove_producer(&self.settings.group) {
+        if !self.shutdown.has_begun() && self.client.registry().remove_producer(&self.settings.group) {
             let (client, group) = (self.client.clone(), std::mem::take(&mut self.settings.group));
             self.client.runtime().spawn(async move { client.unregister(Some(&group), None).await });
         }

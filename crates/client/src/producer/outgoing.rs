@@ -139,6 +139,11 @@ impl Outgoing {
         })
     }
 
+    /// Whether it is the half of a transaction.
+    pub(super) fn is_half(&self) -> bool {
+        self.sys_flag & sys_flag::TRANSACTION_PREPARED != 0
+    }
+
     /// Bytes of the body as it is sent.
     pub(super) fn body_bytes(&self) -> usize {
         self.body.len()

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::outgoing::Kind;
 use super::{Producer, Send, SendReceipt};
+use crate::clock::TIMEOUT_MAX;
 use crate::error::{Error, ErrorKind, Result};
 use crate::message::{Message, MessageView};
 
@@ -76,6 +77,7 @@ impl Producer {
     ///
     /// [`Client`]: crate::Client
     pub async fn request(&self, message: Message, timeout: Duration) -> Result<MessageView> {
+        let timeout = timeout.min(TIMEOUT_MAX);
         let deadline = Instant::now() + timeout;
         let client = &self.shared.client;
         let topic = message.topic().to_owned();
@@ -87,7 +89,8 @@ impl Producer {
             Error::new(ErrorKind::Timeout, text)
         };
         tokio::time::timeout_at(deadline, route).await.map_err(|_| late())??;
-        tokio::time::timeout_at(deadline, client.greet_new()).await.map_err(|_| late())?;
+        // Most of the time is kept for the request: a broker that is slow here may have no part in it.
+        client.greet_new(deadline.saturating_duration_since(Instant::now()) / 4).await;
         let id = new_correlation_id(client.random_number());
         let message = message
             .system_property(name::CORRELATION_ID, id.as_str())

@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 use super::outgoing::{Kind, Outgoing};
 use super::{Producer, SendReceipt};
+use crate::clock::TIMEOUT_MAX;
 use crate::error::{Error, Result};
 use crate::message::Message;
 
@@ -95,16 +96,16 @@ impl<'a> Send<'a> {
 
     /// Hands over and returns while the message is on its way: see [`Producer::enqueue`].
     pub async fn enqueue(self) -> Result<Ack> {
-        let (producer, timeout) = (self.producer, self.timeout);
+        let (producer, timeout) = (self.producer, self.timeout.min(TIMEOUT_MAX));
         let (outgoing, target) = self.prepare()?;
         producer.dispatch(outgoing, target, timeout).await
     }
 
     /// Sends without waiting for an answer: see [`Producer::send_oneway`].
     pub async fn oneway(self) -> Result<()> {
-        let producer = self.producer;
+        let (producer, timeout) = (self.producer, self.timeout.min(TIMEOUT_MAX));
         let (outgoing, target) = self.prepare()?;
-        producer.dispatch_oneway(outgoing, target).await
+        producer.dispatch_oneway(outgoing, target, timeout).await
     }
 
     /// Checks and encodes.

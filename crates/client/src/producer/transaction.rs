@@ -96,6 +96,9 @@ pub struct TransactionProducer {
 
 impl TransactionProducer {
     /// Stores the half of a message, which nobody gets before [`Transaction::commit`]. The message may not be delayed.
+    ///
+    /// A half that was not flushed or copied as the broker's settings promise is rolled back, and is an error. When the
+    /// [outcome is unknown](Error::outcome_unknown) or the future is dropped, the broker may have the half and ask for it.
     pub async fn begin(&self, message: Message) -> Result<Transaction> {
         if message.is_delayed() {
             return Err(Error::invalid("a message of a transaction cannot be delayed"));
@@ -105,17 +108,28 @@ impl TransactionProducer {
         let topic = shared.client.with_namespace(message.topic()).into_owned();
         let half = message.system_property(name::TRAN_MSG, "true");
         let half = half.system_property(name::PGROUP, shared.settings.group.as_str());
-        let receipt = Send::one(&self.producer, half).kind(Kind::Half).await?;
+        let (receipt, weak) = match Send::one(&self.producer, half).kind(Kind::Half).await {
+            Ok(receipt) if receipt.status == SendStatus::SendOk => (receipt, None),
+            Ok(receipt) => {
+                let error =
+                    Error::new(ErrorKind::ServiceUnavailable, format!("it was stored with {} only", receipt.status));
+                (receipt.clone(), Some(error.with_receipt(receipt)))
+            }
+            Err(error) => match error.receipt().cloned() {
+                Some(receipt) => (receipt, Some(error)),
+                None => return Err(error),
+            },
+        };
         let transaction = Transaction { shared, receipt, topic, tags, keys };
-        // Stored weaker than the broker's settings promise: nothing may come of it.
-        if transaction.receipt.status != SendStatus::SendOk {
-            let status = transaction.receipt.status;
-            let receipt = transaction.receipt.clone();
-            transaction.end(TransactionState::Rollback).await?;
-            let text = format!("the half of the message was stored with {status} only, and is rolled back");
-            return Err(Error::new(ErrorKind::ServiceUnavailable, text).with_receipt(receipt));
-        }
-        Ok(transaction)
+        let Some(weak) = weak else { return Ok(transaction) };
+        Err(match transaction.rollback().await {
+            Ok(()) => weak.during("the half of the message is rolled back"),
+            Err(error) => {
+                let text =
+                    format!("the half could not be rolled back ({}), so the broker will ask for it", error.text());
+                weak.during(text).with_outcome_unknown()
+            }
+        })
     }
 
     /// Stores the half, does the local work and ends the transaction as the work says.
@@ -285,6 +299,10 @@ impl Checks {
             running: Arc::new(Semaphore::new(running)),
             waiting: Arc::new(Semaphore::new(CHECKS_WAITING_MAX)),
         }
+    }
+
+    pub(crate) fn has_producer(&self) -> bool {
+        self.producer.strong_count() > 0
     }
 
     /// Answers a question when its turn comes.

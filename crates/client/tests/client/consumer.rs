@@ -10,15 +10,15 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 
 use crate::support::*;
 
-type Seen = Arc<Mutex<Vec<MessageView>>>;
+pub(crate) type Seen = Arc<Mutex<Vec<MessageView>>>;
 
-async fn builder(cluster: &Cluster) -> ConsumerBuilder {
+pub(crate) async fn builder(cluster: &Cluster) -> ConsumerBuilder {
     let client = Client::connect(cluster.namesrv()).await.unwrap();
     client.consumer("g").subscribe("T", "*").from(ConsumeFrom::First)
 }
 
 /// Starts a consumer that keeps what it gets.
-async fn keeping(builder: ConsumerBuilder, seen: &Seen) -> Consumer {
+pub(crate) async fn keeping(builder: ConsumerBuilder, seen: &Seen) -> Consumer {
     let seen = seen.clone();
     let keep = move |message| {
         seen.lock().push(message);
@@ -31,7 +31,7 @@ fn bodies(seen: &Seen) -> BTreeSet<String> {
     seen.lock().iter().map(|message| text(message.body())).collect()
 }
 
-fn offset(cluster: &Cluster, queue_id: i32) -> Option<i64> {
+pub(crate) fn offset(cluster: &Cluster, queue_id: i32) -> Option<i64> {
     cluster.state.lock().offsets.get(&("g".to_owned(), queue("T", queue_id))).copied()
 }
 
@@ -409,4 +409,20 @@ async fn a_reader_ends_with_what_is_there_and_begins_where_a_group_is() {
     assert_eq!(read(client.reader("T").from_group("g")).await, "bc");
     assert_eq!(read(client.reader("Absent")).await, "");
     assert_eq!(cluster.state.lock().offsets.len(), 1);
+}
+
+#[tokio::test]
+async fn a_group_may_have_255_characters() {
+    let cluster = Cluster::start(1).with_topics(&["T"]);
+    cluster.put("T", 0, &["a"]);
+    let client = Client::connect(cluster.namesrv()).await.unwrap();
+    let builder = |length| client.consumer("g".repeat(length)).subscribe("T", "*").from(ConsumeFrom::First);
+    for length in [121, 248, 255] {
+        let seen = Seen::default();
+        let consumer = keeping(builder(length), &seen).await;
+        eventually("the message", || seen.lock().len() == 1).await;
+        consumer.shutdown().await;
+    }
+    let error = builder(256).start(|_| async { Ok(()) }).await.err().unwrap();
+    assert!(error.to_string().ends_with("max length: 255"), "{error}");
 }

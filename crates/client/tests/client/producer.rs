@@ -103,7 +103,8 @@ async fn the_causes_of_a_missing_route_are_told_apart() {
     let error = send(&Cluster::start(1).with_topics(&["Other"])).await;
     assert_eq!(error.kind(), ErrorKind::TopicNotExist);
     assert!(error.to_string().starts_with("No route info of this topic: New"), "{error}");
-    let error = Client::connect("127.0.0.1:1").await.err().unwrap();
+    let (_socket, closed) = closed_port();
+    let error = Client::connect(closed.to_string()).await.err().unwrap();
     assert_eq!(error.kind(), ErrorKind::Unreachable);
 }
 
@@ -147,17 +148,22 @@ async fn no_more_messages_are_on_their_way_than_allowed() {
     let cluster = Cluster::start(1).with_topics(&["T"]);
     cluster.state.lock().silent.insert(SEND);
     let client = Client::connect(cluster.namesrv()).await.unwrap();
-    let builder = client.producer("p").max_in_flight(2, 1 << 20).timeout(Duration::from_millis(200)).retries(0);
-    let producer = builder.start().await.unwrap();
-    let enqueue = || producer.enqueue(Message::new("T", "x"));
-    let first = enqueue().await.unwrap();
+    let producer = client.producer("p").max_in_flight(2, 1 << 20).timeout(Duration::MAX).start().await.unwrap();
+    let send = || producer.send(Message::new("T", "x"));
+    let first = send().enqueue().await.unwrap();
     // Dropped, but still on its way.
-    drop(enqueue().await.unwrap());
-    assert!(tokio::time::timeout(Duration::from_millis(50), enqueue()).await.is_err());
-    // The time of both is up, so there is room for two, although nobody has looked at the first one's Ack.
-    let _third = enqueue().await.unwrap();
-    let _fourth = enqueue().await.unwrap();
-    assert_eq!(first.await.unwrap_err().kind(), ErrorKind::Timeout);
+    drop(send().enqueue().await.unwrap());
+    eventually("both at the broker", || cluster.count(SEND) == 2).await;
+    // The wait for room counts against the timeout.
+    let error = in_time(send().timeout(Duration::from_millis(50))).await.unwrap_err();
+    assert_eq!((error.kind(), error.outcome_unknown(), cluster.count(SEND)), (ErrorKind::Timeout, false, 2));
+    // Both fail, so there is room for two, although nobody has looked at the first one's Ack.
+    for responder in cluster.state.lock().unanswered.drain(..) {
+        responder.respond(ResponseCode::MESSAGE_ILLEGAL, None);
+    }
+    let _third = in_time(send().enqueue()).await.unwrap();
+    let _fourth = in_time(send().enqueue()).await.unwrap();
+    assert_eq!(first.await.unwrap_err().kind(), ErrorKind::Refused);
 }
 
 #[tokio::test]

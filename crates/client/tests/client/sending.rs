@@ -128,13 +128,16 @@ async fn a_broker_that_failed_is_left_alone_where_that_is_asked_for() {
 #[tokio::test]
 async fn a_broker_that_does_not_answer_gets_messages_again_when_it_answers_the_detector() {
     let cluster = Cluster::start(2).with_topics(&["T"]);
-    let silent = || cluster.state.lock().silent.clone();
-    let builder = builder(&cluster).await.detect_faults().timeout(Duration::from_millis(100)).retries(0);
+    let builder = builder(&cluster).await.detect_faults().timeout(PATIENCE).retries(0);
     let producer = builder.start().await.unwrap();
     cluster.state.lock().silent.extend([SEND, RequestCode::GET_MAX_OFFSET]);
     let queue = producer.queues("T").await.unwrap()[0].clone();
-    producer.send(Message::new("T", "x")).to_queue(queue.clone()).await.unwrap_err();
-    assert!(!silent().is_empty());
+    producer
+        .send(Message::new("T", "x"))
+        .to_queue(queue.clone())
+        .timeout(Duration::from_millis(100))
+        .await
+        .unwrap_err();
     cluster.state.lock().silent.remove(&SEND);
     for _ in 0..8 {
         let receipt = producer.send(Message::new("T", "x")).await.unwrap();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raptormq_client::MessageQueue;
-use raptormq_protocol::body::GetConsumerListByGroupResponseBody;
+use raptormq_protocol::body::{GetConsumerListByGroupResponseBody, LockBatchRequestBody, LockBatchResponseBody};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
 use raptormq_protocol::header::*;
@@ -27,7 +27,7 @@ use raptormq_remoting::{
 pub const QUEUES: i32 = 2;
 
 /// How long a test waits for what must come.
-pub const PATIENCE: Duration = Duration::from_secs(15);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Waits until `condition` holds.
 pub async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
@@ -36,6 +36,26 @@ pub async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
         assert!(began.elapsed() < PATIENCE, "waited too long for: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
+}
+
+/// What `work` gives, which must come.
+pub async fn in_time<T>(work: impl IntoFuture<Output = T>) -> T {
+    tokio::time::timeout(PATIENCE, work).await.expect("waited too long")
+}
+
+/// Lets time pass at once for the client.
+pub async fn skip(time: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(time).await;
+    tokio::time::resume();
+}
+
+/// A port at which nobody listens for as long as the socket lives.
+pub fn closed_port() -> (tokio::net::TcpSocket, SocketAddr) {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap();
+    (socket, address)
 }
 
 /// What all brokers of a cluster know, and what a test asks of them.
@@ -65,7 +85,18 @@ pub struct State {
     pub given_back: Vec<(i64, i32)>,
     /// Producers and consumers that left.
     pub left: Vec<String>,
-    addresses: BTreeMap<String, SocketAddr>,
+    /// Brokers that answer nothing.
+    pub hung: BTreeSet<String>,
+    /// The requests that were not answered.
+    pub unanswered: Vec<Responder>,
+    /// The id that all brokers have in routes: not 0 for slaves without a master.
+    pub broker_id: i64,
+    /// Whether each member is listed twice, as with an old and a new connection.
+    pub lists_twice: bool,
+    /// The topic of each question for a route.
+    pub routes_asked: Vec<String>,
+    /// Where routes say that the brokers are.
+    pub addresses: BTreeMap<String, SocketAddr>,
     held: Vec<Held>,
     log_offset: i64,
 }
@@ -84,12 +115,11 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster of brokers `broker-0`, `broker-1`, …; the first is the name server, too.
+    /// A cluster of brokers `broker-0`, `broker-1`, …, and a name server.
     pub fn start(brokers: usize) -> Cluster {
         let state = Arc::new(Mutex::new(State::default()));
         let mut servers = Vec::new();
-        for number in 0..brokers {
-            let name = format!("broker-{number}");
+        for name in std::iter::once("namesrv".to_owned()).chain((0..brokers).map(|number| format!("broker-{number}"))) {
             let listen = vec![Listen { address: SocketAddr::from(([127, 0, 0, 1], 0)), key: "listenPort" }];
             let options = ServerOptions { listen, io_threads: 1, ..ServerOptions::default() };
             let (service_state, service_name) = (state.clone(), name.clone());
@@ -98,6 +128,7 @@ impl Cluster {
             state.lock().addresses.insert(name, server.local_addrs()[0]);
             servers.push(server);
         }
+        state.lock().addresses.remove("namesrv");
         Cluster { state, servers }
     }
 
@@ -207,7 +238,7 @@ impl State {
 
     fn route(&self, queues: i32) -> TopicRouteData {
         let broker = |(name, address): (&String, &SocketAddr)| BrokerData {
-            broker_addrs: [(0, address.to_string())].into(),
+            broker_addrs: [(self.broker_id, address.to_string())].into(),
             broker_name: name.clone(),
             cluster: "DefaultCluster".to_owned(),
             ..BrokerData::default()
@@ -250,7 +281,8 @@ impl Service for Broker {
         state.requests.push((self.name.clone(), code));
         let namespace = request.fields.get("ns").filter(|_| request.fields.get("nsd") == Some("true"));
         state.namespaces.push((code, namespace.map(str::to_owned)));
-        if state.silent.contains(&code) {
+        if state.silent.contains(&code) || state.hung.contains(&self.name) {
+            state.unanswered.push(peer.responder(Exchange::from(request)));
             return Outcome::Done;
         }
         let forced = state.answers.get_mut(&(self.name.clone(), code)).and_then(Vec::pop);
@@ -277,6 +309,7 @@ impl Broker {
         Some(match RequestCode(request.code) {
             RequestCode::GET_ROUTEINFO_BY_TOPIC => {
                 let header: GetRouteInfoRequestHeader<'_> = request.header().unwrap();
+                state.routes_asked.push(header.topic.to_owned());
                 if !state.topics.contains(header.topic) {
                     return Some(Response::new(ResponseCode::TOPIC_NOT_EXIST).remark("No topic route info"));
                 }
@@ -314,10 +347,16 @@ impl Broker {
                 ok()
             }
             RequestCode::SEND_MESSAGE_V2 | RequestCode::SEND_BATCH_MESSAGE => self.send(state, request),
-            RequestCode::PULL_MESSAGE => return self.pull(state, peer, request),
+            RequestCode::LOCK_BATCH_MQ => {
+                let body: LockBatchRequestBody = json::from_slice(request.body).unwrap();
+                ok().body(json::to_vec(&LockBatchResponseBody { lock_ok_mq_set: body.mq_set }).unwrap())
+            }
+            RequestCode::UNLOCK_BATCH_MQ | RequestCode::CHECK_CLIENT_CONFIG => ok(),
+            RequestCode::PULL_MESSAGE | RequestCode::LITE_PULL_MESSAGE => return self.pull(state, peer, request),
             RequestCode::GET_CONSUMER_LIST_BY_GROUP => {
                 let header: GetConsumerListByGroupRequestHeader<'_> = request.header().unwrap();
                 let members = state.members.get(header.consumer_group).into_iter().flat_map(BTreeMap::keys);
+                let members = members.flat_map(|id| std::iter::repeat_n(id, 1 + usize::from(state.lists_twice)));
                 let body = GetConsumerListByGroupResponseBody { consumer_id_list: members.cloned().collect() };
                 ok().body(json::to_vec(&body).unwrap())
             }

@@ -1,0 +1,95 @@
+//! Committing offsets: to the brokers, or to the file of a broadcasting group.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use raptormq_protocol::body::MessageQueue;
+use tokio::time::Instant;
+
+use super::process_queue::ProcessQueue;
+use super::{Shared, calls};
+use crate::error::{Error, ErrorKind, Result};
+use crate::route::MASTER_ID;
+
+impl Shared {
+    /// Commits the offsets of queues that have moved on, unless commits are manual. What fails is tried again the next
+    /// time.
+    pub(super) async fn auto_commit(&self, queues: &[Arc<ProcessQueue>]) {
+        if !self.settings.auto_commit {
+            return;
+        }
+        for error in self.try_commit(queues).await {
+            tracing::warn!(group = self.settings.group, %error, "an offset was not committed");
+        }
+    }
+
+    /// Commits the offsets of queues that have moved on, and answers with what failed.
+    pub(super) async fn try_commit(&self, queues: &[Arc<ProcessQueue>]) -> Vec<Error> {
+        if let Some(local) = &self.local_offsets {
+            let known = queues.iter().filter_map(|queue| Some((queue.queue.clone(), queue.commit_offset()?)));
+            return local.save(known).err().into_iter().collect();
+        }
+        let mut by_broker: BTreeMap<(&str, &str), Vec<(&ProcessQueue, i64)>> = BTreeMap::new();
+        for queue in queues {
+            if let Some(offset) = queue.uncommitted() {
+                let MessageQueue { topic, broker_name, .. } = &queue.queue;
+                by_broker.entry((topic, broker_name)).or_default().push((queue, offset));
+            }
+        }
+        join_all(by_broker.values().map(|offsets| self.commit_to_broker(offsets))).await.concat()
+    }
+
+    /// Commits offsets of one topic to one broker: one by itself, and the others together once it is there. Java brokers
+    /// make a group's table for a topic with its first offset, and when two come at once, each makes one and one of
+    /// them is lost (`ConsumerOffsetManager.commitOffset`, seen on 5.3.3).
+    async fn commit_to_broker(&self, offsets: &[(&ProcessQueue, i64)]) -> Vec<Error> {
+        let Some(((first, first_offset), others)) = offsets.split_first() else { return Vec::new() };
+        let first = self.commit_one(first, *first_offset).await;
+        let others = join_all(others.iter().map(|(queue, offset)| self.commit_one(queue, *offset))).await;
+        others.into_iter().chain([first]).filter_map(Result::err).collect()
+    }
+
+    async fn commit_one(&self, queue: &ProcessQueue, offset: i64) -> Result<()> {
+        let (broker_id, address) = self.master_or_slave(&queue.queue)?;
+        self.client.call(&address, calls::commit_request(&self.settings.group, &queue.queue, offset)).await?;
+        // What only a slave has is committed again, so that the master gets it when it is back.
+        if broker_id == MASTER_ID {
+            queue.set_committed(offset);
+        }
+        Ok(())
+    }
+
+    /// Commits exactly these offsets; stops at the first that fails.
+    pub(super) async fn commit_offsets(&self, offsets: Vec<(MessageQueue, i64)>) -> Result<()> {
+        if let Some(local) = &self.local_offsets {
+            return local.save(offsets);
+        }
+        for (queue, offset) in offsets {
+            let (_, address) = self.master_or_slave(&queue)?;
+            self.client.call(&address, calls::commit_request(&self.settings.group, &queue, offset)).await?;
+        }
+        Ok(())
+    }
+
+    /// Id and address of the broker that keeps a queue's offsets: its master, or a slave while there is none.
+    pub(super) fn master_or_slave(&self, queue: &MessageQueue) -> Result<(i64, String)> {
+        let nowhere = || Error::new(ErrorKind::NoRoute, format!("no broker serves {queue} now"));
+        let route = self.client.known_route(&queue.topic).ok_or_else(nowhere)?;
+        let (id, address) = route.member(&queue.broker_name, MASTER_ID).ok_or_else(nowhere)?;
+        Ok((id, address.to_owned()))
+    }
+}
+
+/// Commits offsets until the consumer stops.
+pub(super) async fn keep_committed(shared: Arc<Shared>) {
+    loop {
+        tokio::select! {
+            () = shared.stopped() => return,
+            () = tokio::time::sleep(shared.settings.commit_interval) => {}
+        }
+        shared.rates.sample(Instant::now());
+        let queues: Vec<Arc<ProcessQueue>> = shared.queues.lock().values().cloned().collect();
+        shared.auto_commit(&queues).await;
+    }
+}

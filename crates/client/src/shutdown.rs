@@ -1,0 +1,38 @@
+//! A shutdown that runs once and to its end, also when its caller stops waiting.
+
+use std::sync::OnceLock;
+
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+/// The shutdown of one producer or consumer.
+#[derive(Default)]
+pub(crate) struct Shutdown {
+    /// Closed when the task has ended.
+    running: OnceLock<watch::Receiver<()>>,
+}
+
+impl Shutdown {
+    /// Runs `work` in a task of its own, unless the shutdown has begun before.
+    pub(crate) fn begin(&self, runtime: &Handle, work: impl Future<Output = ()> + Send + 'static) {
+        let (alive, running) = watch::channel(());
+        if self.running.set(running).is_ok() {
+            runtime.spawn(async move {
+                work.await;
+                drop(alive);
+            });
+        }
+    }
+
+    pub(crate) fn has_begun(&self) -> bool {
+        self.running.get().is_some()
+    }
+
+    /// Waits for the end of a shutdown that has begun.
+    pub(crate) async fn ended(&self) {
+        if let Some(mut running) = self.running.get().cloned() {
+            // Nothing is ever sent: the error is the signal.
+            let _ = running.changed().await;
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! What is committed, when, and to whom.
+
+use std::time::Duration;
+
+use raptormq_client::{Client, ConsumeFrom, PullConsumer, PullConsumerBuilder};
+
+use crate::consumer::{Seen, builder, keeping, offset};
+use crate::support::*;
+
+async fn polled(cluster: &Cluster) -> PullConsumerBuilder {
+    let client = Client::connect(cluster.namesrv()).await.unwrap();
+    client.pull_consumer("g").subscribe("T", "*").from(ConsumeFrom::First)
+}
+
+/// How many messages the next poll gives.
+async fn poll(consumer: &PullConsumer) -> usize {
+    in_time(consumer.poll(Duration::MAX)).await.unwrap().len()
+}
+
+#[tokio::test]
+async fn with_manual_commits_neither_a_rebalance_nor_a_moved_offset_commits() {
+    let cluster = Cluster::start(1).with_topics(&["T"]);
+    cluster.state.lock().first_offsets.insert(queue("T", 0), 100);
+    cluster.put("T", 0, &["a", "b"]);
+    cluster.put("T", 1, &["c", "d"]);
+    let first = polled(&cluster).await.manual_commit().start().await.unwrap();
+    assert_eq!(poll(&first).await + poll(&first).await, 4);
+    assert!(first.poll(Duration::ZERO).await.unwrap().is_empty());
+    let second = polled(&cluster).await.manual_commit().start().await.unwrap();
+    eventually("one queue each", || (first.assignment().len(), second.assignment().len()) == (1, 1)).await;
+    first.shutdown().await;
+    assert_eq!((offset(&cluster, 0), offset(&cluster, 1)), (None, None));
+    assert_eq!(poll(&second).await + poll(&second).await, 4);
+    second.commit().await.unwrap();
+    assert_eq!((offset(&cluster, 0), offset(&cluster, 1)), (Some(102), Some(2)));
+}
+
+#[tokio::test]
+async fn a_shutdown_commits_the_last_batch_and_an_abort_does_not() {
+    let cluster = Cluster::start(1).with_topics(&["T"]);
+    let first = polled(&cluster).await.start().await.unwrap();
+    for body in ["done", "failed"] {
+        cluster.put("T", 0, &[body]);
+        assert_eq!(poll(&first).await, 1);
+    }
+    first.abort().await;
+    assert_eq!(offset(&cluster, 0), Some(1));
+    let second = polled(&cluster).await.start().await.unwrap();
+    assert_eq!(poll(&second).await, 1);
+    second.shutdown().await;
+    assert_eq!(offset(&cluster, 0), Some(2));
+}
+
+#[tokio::test]
+async fn without_a_master_offsets_go_to_a_slave() {
+    let cluster = Cluster::start(1).with_topics(&["T"]);
+    cluster.state.lock().broker_id = 1;
+    cluster.put("T", 0, &["a", "b"]);
+    let seen = Seen::default();
+    let consumer = keeping(builder(&cluster).await, &seen).await;
+    eventually("both", || seen.lock().len() == 2).await;
+    consumer.shutdown().await;
+    assert_eq!(offset(&cluster, 0), Some(2));
+
+    let consumer = polled(&cluster).await.manual_commit().start().await.unwrap();
+    consumer.commit_offsets([(queue("T", 0), 1)]).await.unwrap();
+    assert_eq!(consumer.committed(&queue("T", 0)).await.unwrap(), Some(1));
+}
