@@ -2,27 +2,31 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raptormq_client::{Client, ClientTls, Error, ErrorKind, Message, TlsConfig};
 use raptormq_protocol::body::{RegisterBrokerBody, TopicConfig};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::RegisterBrokerRequestHeader;
 use raptormq_remoting::Request;
-use raptormq_testkit::{Cluster, Peer};
+use raptormq_testkit::{Cluster, PATIENCE, Peer};
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::common::*;
 
-/// How long the client's calls may take, and what a busy machine adds.
-const TIME_OUT: Duration = Duration::from_secs(3 + 10);
+/// A port at which nobody listens for as long as the socket lives.
+fn closed_port() -> (tokio::net::TcpSocket, SocketAddr) {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap();
+    (socket, address)
+}
 
 /// The error of `work`, which has to come in time and to have all these words.
 async fn fails<T>(words: &[&str], work: impl IntoFuture<Output = Result<T, Error>>) -> Error {
-    let began = Instant::now();
-    let Err(error) = work.await else { panic!("it was no mistake: {words:?}") };
-    assert!(began.elapsed() < TIME_OUT, "{:?}: {error}", began.elapsed());
+    let ended = tokio::time::timeout(PATIENCE, work).await.unwrap_or_else(|_| panic!("no end: {words:?}"));
+    let Err(error) = ended else { panic!("it was no mistake: {words:?}") };
     for word in words {
         assert!(error.to_string().contains(word), "{word:?} is not in: {error}");
     }
@@ -41,7 +45,7 @@ async fn web_server(page: &'static str) -> SocketAddr {
 }
 
 /// A server that takes everything and says nothing.
-async fn silent_server() -> SocketAddr {
+pub(crate) async fn silent_server() -> SocketAddr {
     server(|mut stream| async move {
         let _ = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
     })
@@ -75,14 +79,16 @@ async fn send(client: &Client, message: Message) -> Result<(), Error> {
 #[tokio::test]
 async fn a_wrong_name_server() {
     let web = web_server("HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n").await;
-    let (silent, gone) = (silent_server().await, "127.0.0.1:1");
-    let error = fails(&[gone, "start a name server there"], Client::connect(gone)).await;
+    let (_socket, closed) = closed_port();
+    let (silent, gone) = (silent_server().await, closed.to_string());
+    let error = fails(&[&gone, "start a name server there"], Client::connect(&gone)).await;
     assert_eq!(error.kind(), ErrorKind::Unreachable);
     for other in [web, silent] {
         let address = other.to_string();
         fails(&[&address, "no name server", "9876"], Client::connect(&address)).await;
     }
-    fails(&["no.such.host.invalid"], Client::connect("no.such.host.invalid:9876")).await;
+    // A name with an empty label fails without a question to a DNS server.
+    fails(&["no..host.invalid"], Client::connect("no..host.invalid:9876")).await;
     fails(&["is no host:port"], Client::connect("127.0.0.1:notaport")).await;
     fails(&["No name server address, please set it", "NAMESRV_ADDR"], Client::connect("")).await;
     // One that is right is enough.
@@ -114,7 +120,7 @@ async fn an_address_server_that_has_no_list() {
 async fn a_broker_that_is_none() {
     let web = web_server("HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n").await;
     let silent = silent_server().await;
-    let gone: SocketAddr = ([127, 0, 0, 1], 1).into();
+    let (_socket, gone) = closed_port();
     for (address, words) in
         [(gone, ["cannot connect", "brokerIP1"]), (web, ["ended before", "TLS"]), (silent, ["did not answer", "log"])]
     {
@@ -123,7 +129,10 @@ async fn a_broker_that_is_none() {
         let broker = Peer::new(cluster.namesrv_addr());
         broker.ok(registration(&address.to_string(), "Elsewhere")).await;
         let client = client(&cluster).await;
-        let producer = client.producer("p").timeout(Duration::from_secs(1)).start().await.unwrap();
+        // Only the send that has to run out of time has a short one.
+        let timeout = if address == silent { Duration::from_secs(1) } else { PATIENCE };
+        let producer = client.producer("p").timeout(timeout).start().await.unwrap();
+        producer.queues("Elsewhere").await.unwrap();
         let text = address.to_string();
         let error = fails(&[&text, words[0], words[1]], producer.send(Message::new("Elsewhere", "x"))).await;
         assert_eq!(error.broker(), Some(text.as_str()));

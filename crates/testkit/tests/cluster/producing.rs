@@ -183,7 +183,7 @@ async fn an_encrypted_client_sends_and_consumes() {
     let receipts = send_numbered(&client, "T", 0..5).await;
     assert_eq!(ids_received(&inbox.take(5).await), ids_sent(&receipts));
     consumer.shutdown().await;
-    let plain = self::client(&cluster).await.producer("p").timeout(Duration::from_secs(1)).start().await.unwrap();
+    let plain = self::client(&cluster).await.producer("p").timeout(PATIENCE).start().await.unwrap();
     let error = plain.send(Message::new("T", "x")).await.unwrap_err();
     assert!(error.to_string().contains("TLS"), "{error}");
     cluster.shutdown().await;

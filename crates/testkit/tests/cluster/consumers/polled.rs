@@ -37,7 +37,9 @@ async fn members_share_queues_and_the_next_one_goes_on_where_they_committed() {
     let (one, two) = (start().await, start().await);
     eventually("two queues each", || (one.assignment().len(), two.assignment().len()) == (2, 2)).await;
     let mut all: Vec<String> = Vec::new();
+    let deadline = Instant::now() + PATIENCE;
     while all.iter().collect::<BTreeSet<_>>().len() < 20 {
+        assert!(Instant::now() < deadline, "only {all:?}");
         for consumer in [&one, &two] {
             all.extend(consumer.poll(SOON).await.unwrap().iter().map(text));
         }
