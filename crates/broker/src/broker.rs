@@ -31,6 +31,7 @@ use crate::cluster::ha::{self, GroupRule, SyncRule};
 use crate::cluster::members::Members;
 use crate::cluster::registration::Outer;
 use crate::cluster::routes::Routes;
+use crate::configure::Change;
 use crate::consume::clients::Clients;
 use crate::consume::filter::kept::ConsumerFilters;
 use crate::consume::hold::Holds;
@@ -41,7 +42,7 @@ use crate::deferred::schedule::Schedule;
 use crate::deferred::transaction::Transactions;
 use crate::metadata::groups::Groups;
 use crate::metadata::offsets::Offsets;
-use crate::metadata::persist::{Intervals, Keeper, Table};
+use crate::metadata::persist::{Intervals, Keeper, Owner, Table};
 use crate::metadata::request_modes::RequestModes;
 use crate::metadata::topics::{Topic, Topics, is_batch};
 use crate::request::budget::Budget;
@@ -73,7 +74,7 @@ pub struct Broker {
     pub(crate) transactions: Transactions,
     /// Wakes the thread that stores messages again: the delayed ones, and halves whose producer is asked.
     pub(crate) alarm: Alarm,
-    pub(crate) keeper: Keeper,
+    pub(crate) keeper: Keeper<Change>,
     pub(crate) outer: Outer,
     pub(crate) slaves: Slaves,
     pub(crate) following: Following,
@@ -285,19 +286,6 @@ impl Broker {
         self.outer.topics_changed();
     }
 
-    /// Whether a table that changes all the time did since the last call.
-    pub(crate) fn take_dirty(&self, table: Table) -> bool {
-        match table {
-            Table::Offsets => self.offsets.take_dirty(),
-            Table::DelayOffsets => self.schedule.take_dirty(),
-            Table::Filters => {
-                self.filters.expire(self.now_ms(), self.settings().broker.filter_data_clean_time_span);
-                self.filters.take_dirty()
-            }
-            Table::Topics | Table::Groups | Table::RequestModes => false,
-        }
-    }
-
     /// How far the delay levels are. Once the store is closed everything is on disk.
     pub(crate) fn delay_offsets(&self) -> DelayOffsetSerializeWrapper {
         self.schedule.snapshot(self.store.watermarks().flushed.value())
@@ -446,6 +434,37 @@ impl Broker {
             self.notify_members(&group);
         }
         self.locks.sweep(now_ms);
+    }
+}
+
+impl Owner for Broker {
+    type Change = Change;
+
+    fn write(&self, table: Table) -> Result<(), String> {
+        match table {
+            Table::Topics => self.keeper.replace(table, &self.topics.snapshot()),
+            Table::Groups => self.keeper.replace(table, &self.groups.snapshot()),
+            Table::Offsets => self.keeper.replace_offsets(self.offsets.snapshot()),
+            Table::DelayOffsets => self.keeper.replace(table, &self.delay_offsets()),
+            Table::RequestModes => self.keeper.replace(table, &self.request_modes.snapshot()),
+            Table::Filters => self.keeper.replace(table, &self.filters.snapshot()),
+        }
+    }
+
+    fn take_dirty(&self, table: Table) -> bool {
+        match table {
+            Table::Offsets => self.offsets.take_dirty(),
+            Table::DelayOffsets => self.schedule.take_dirty(),
+            Table::Filters => {
+                self.filters.expire(self.now_ms(), self.settings().broker.filter_data_clean_time_span);
+                self.filters.take_dirty()
+            }
+            Table::Topics | Table::Groups | Table::RequestModes => false,
+        }
+    }
+
+    fn change(&self, change: Change, disk: &dyn Disk) {
+        change.run(self, disk);
     }
 }
 

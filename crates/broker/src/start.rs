@@ -159,7 +159,7 @@ pub fn start_with(
     };
     let keeper = {
         let broker = Arc::clone(&broker);
-        Thread::spawn("broker-keeper", move |_| persist::run(&broker))?
+        Thread::spawn("broker-keeper", move |_| persist::run(&broker.keeper, &*broker))?
     };
     let deliverer = {
         let broker = Arc::clone(&broker);

@@ -48,7 +48,7 @@ pub(crate) fn update(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
     }
     let by = call.peer.peer_addr();
     tracing::info!(keys = changes.entries.len(), %by, "settings shall be changed");
-    broker.keeper.configure(Change { changes, remark: None, responder: call.responder() });
+    broker.keeper.configure(Change { changes, remark: None, responder: call.responder() }, Change::refuse);
     Ok(Reply::Done)
 }
 
@@ -67,6 +67,6 @@ pub(crate) fn set_read_mode(broker: &Broker, call: &mut Call<'_, '_>) -> Result<
     let text = format!("dataReadAheadEnable={reads_ahead}\n");
     let changes = Properties::parse(Path::new("the request"), text.as_bytes()).map_err(Failure::body)?;
     let remark = Some(format!("set commitlog readahead mode success, mode: {}", u8::from(!reads_ahead)));
-    broker.keeper.configure(Change { changes, remark, responder: call.responder() });
+    broker.keeper.configure(Change { changes, remark, responder: call.responder() }, Change::refuse);
     Ok(Reply::Done)
 }

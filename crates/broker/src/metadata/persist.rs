@@ -21,8 +21,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
-use crate::broker::Broker;
-use crate::configure::Change;
 use crate::request::failure::Failure;
 
 /// Longest file that is read: some million topics.
@@ -101,14 +99,29 @@ pub enum KeptError {
     },
 }
 
-/// Where the files are, and what is to be written.
-pub(crate) struct Keeper {
+/// Has the tables that a keeper writes, and the settings that are changed on its thread.
+pub(crate) trait Owner {
+    /// A change of the settings, and who waits for it.
+    type Change;
+
+    /// Hands a table as it is now to [`Keeper::replace`].
+    fn write(&self, table: Table) -> Result<(), String>;
+
+    /// Whether a table that changes all the time did since the last call.
+    fn take_dirty(&self, table: Table) -> bool;
+
+    /// Makes the change and answers.
+    fn change(&self, change: Self::Change, disk: &dyn Disk);
+}
+
+/// Where the files are, and what is to be written. `C` is the [`Owner::Change`].
+pub(crate) struct Keeper<C> {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
     /// Offsets are kept in [`LIGHT_OFFSETS`].
     has_light: bool,
     intervals: Mutex<Intervals>,
-    pending: Mutex<Pending>,
+    pending: Mutex<Pending<C>>,
     wake: Condvar,
     /// How often topics, groups or settings have changed: what a pull was allowed by may be other than it was.
     rules: AtomicU64,
@@ -122,8 +135,7 @@ struct Waiter {
     told: oneshot::Sender<Result<(), String>>,
 }
 
-#[derive(Default)]
-struct Pending {
+struct Pending<C> {
     /// Changed since they were last written, or since their writing began.
     dirty: Vec<Table>,
     /// Wait for what is dirty.
@@ -135,7 +147,7 @@ struct Pending {
     /// Why the last write of a table failed, if it did.
     failures: Failures,
     /// Settings to change.
-    changes: Vec<Change>,
+    changes: Vec<C>,
     is_stopped: bool,
 }
 
@@ -143,23 +155,23 @@ struct Pending {
 type Failures = Vec<(Table, String)>;
 
 /// What the thread takes upon itself.
-struct Work {
+struct Work<C> {
     dirty: Vec<Table>,
     waiting: Vec<Waiter>,
-    changes: Vec<Change>,
+    changes: Vec<C>,
     is_stopped: bool,
 }
 
-impl Keeper {
+impl<C> Keeper<C> {
     /// `store_root` is the store's folder; `has_light` says whether it has light queues (`enableLmq`).
-    pub(crate) fn new(disk: Arc<dyn Disk>, store_root: &Path, has_light: bool, intervals: Intervals) -> Keeper {
+    pub(crate) fn new(disk: Arc<dyn Disk>, store_root: &Path, has_light: bool, intervals: Intervals) -> Self {
         let folder = store_root.join("config");
         Keeper {
             disk,
             folder,
             has_light,
             intervals: Mutex::new(intervals),
-            pending: Mutex::default(),
+            pending: Mutex::new(Pending::new()),
             wake: Condvar::new(),
             rules: AtomicU64::default(),
             backed_up: Mutex::default(),
@@ -182,16 +194,16 @@ impl Keeper {
         Instant::now() + interval.min(INTERVAL_MAX)
     }
 
-    /// Changes settings, and answers who asked for it.
-    pub(crate) fn configure(&self, change: Change) {
+    /// Changes settings, or hands the change back to `refuse`.
+    pub(crate) fn configure(&self, change: C, refuse: impl FnOnce(C, &Failure)) {
         let mut pending = self.pending.lock();
         if pending.is_stopped {
             drop(pending);
-            return change.refuse(&Failure::system("the broker stops"));
+            return refuse(change, &Failure::system("the broker stops"));
         }
         if pending.changes.len() >= CHANGES_MAX {
             drop(pending);
-            return change.refuse(&Failure::overload());
+            return refuse(change, &Failure::overload());
         }
         pending.changes.push(change);
         drop(pending);
@@ -300,7 +312,7 @@ impl Keeper {
     }
 
     /// Waits for changes, or until it is time for the offsets.
-    fn next(&self, until: Instant) -> Work {
+    fn next(&self, until: Instant) -> Work<C> {
         let mut pending = self.pending.lock();
         while pending.dirty.is_empty() && pending.changes.is_empty() && !pending.is_stopped {
             if self.wake.wait_until(&mut pending, until).timed_out() {
@@ -328,18 +340,8 @@ impl Keeper {
         waiting.into_iter().chain(joined).for_each(|waiter| waiter.tell(failures, false));
     }
 
-    fn write(&self, broker: &Broker, table: Table) -> Result<(), String> {
-        match table {
-            Table::Topics => self.replace(table, &broker.topics.snapshot()),
-            Table::Groups => self.replace(table, &broker.groups.snapshot()),
-            Table::Offsets => self.replace_offsets(broker.offsets.snapshot()),
-            Table::DelayOffsets => self.replace(table, &broker.delay_offsets()),
-            Table::RequestModes => self.replace(table, &broker.request_modes.snapshot()),
-            Table::Filters => self.replace(table, &broker.filters.snapshot()),
-        }
-    }
-
-    fn replace_offsets(&self, offsets: ConsumerOffsetSerializeWrapper) -> Result<(), String> {
+    /// As [`Keeper::replace`], in the form that the file of offsets has.
+    pub(crate) fn replace_offsets(&self, offsets: ConsumerOffsetSerializeWrapper) -> Result<(), String> {
         match self.has_light {
             true => self.replace(Table::Offsets, &LmqConsumerOffsetSerializeWrapper::from(offsets)),
             false => self.replace(Table::Offsets, &offsets),
@@ -364,7 +366,7 @@ impl Keeper {
     }
 
     /// The new content takes the place of the old one, which becomes the backup; but that not at every change of many.
-    fn replace(&self, table: Table, value: &impl Serialize) -> Result<(), String> {
+    pub(crate) fn replace(&self, table: Table, value: &impl Serialize) -> Result<(), String> {
         let path = self.path(table);
         let failed = |error: io::Error| format!("cannot write {}: {error}", path.display());
         let text = json::to_pretty(value).map_err(|error| error.to_string())?;
@@ -396,7 +398,19 @@ impl Waiter {
     }
 }
 
-impl Pending {
+impl<C> Pending<C> {
+    fn new() -> Self {
+        Pending {
+            dirty: Vec::new(),
+            waiting: Vec::new(),
+            writing: Vec::new(),
+            joined: Vec::new(),
+            failures: Vec::new(),
+            changes: Vec::new(),
+            is_stopped: false,
+        }
+    }
+
     fn mark(&mut self, table: Table) {
         if !self.dirty.contains(&table) {
             self.dirty.push(table);
@@ -412,15 +426,14 @@ fn backup_of(path: &Path) -> PathBuf {
 
 /// The keeper's thread: writes what changed until the broker stops, and everything once more then. What could not be
 /// written is tried again when the offsets are.
-pub(crate) fn run(broker: &Broker) {
-    let keeper = &broker.keeper;
+pub(crate) fn run<O: Owner>(keeper: &Keeper<O::Change>, owner: &O) {
     let mut paces = Table::PACED.map(|table| Pace { table, due: keeper.due(table) });
     let mut failures = Failures::new();
     loop {
         let until = paces.iter().map(|pace| pace.due).min().unwrap_or_else(Instant::now);
         let mut work = keeper.next(until);
         for change in std::mem::take(&mut work.changes) {
-            change.run(broker, &*keeper.disk);
+            owner.change(change, &*keeper.disk);
             paces.iter_mut().for_each(|pace| pace.due = pace.due.min(keeper.due(pace.table)));
         }
         if work.is_stopped {
@@ -430,7 +443,7 @@ pub(crate) fn run(broker: &Broker) {
             for pace in paces.iter_mut().filter(|pace| now >= pace.due) {
                 pace.due = keeper.due(pace.table);
                 work.dirty.extend(failures.iter().map(|(table, _)| *table));
-                if broker.take_dirty(pace.table) {
+                if owner.take_dirty(pace.table) {
                     work.dirty.push(pace.table);
                 }
             }
@@ -439,7 +452,7 @@ pub(crate) fn run(broker: &Broker) {
         }
         failures.retain(|(table, _)| !work.dirty.contains(table));
         for table in &work.dirty {
-            if let Err(reason) = keeper.write(broker, *table) {
+            if let Err(reason) = owner.write(*table) {
                 tracing::error!(reason, "metadata is not kept; it is tried again");
                 failures.push((*table, reason));
             }
@@ -457,7 +470,7 @@ mod tests {
     use raptormq_protocol::body::{TopicConfig, TopicConfigSerializeWrapper};
     use raptormq_store::disk::real::RealDisk;
 
-    fn keeper(folder: &Path) -> Keeper {
+    fn keeper(folder: &Path) -> Keeper<()> {
         let interval = Duration::from_secs(5);
         Keeper::new(
             Arc::new(RealDisk),
