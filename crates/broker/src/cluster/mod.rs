@@ -1,6 +1,6 @@
 //! The broker among other servers: name servers ([`registration`], [`routes`], [`address_server`], [`dns`]), its master
 //! or its slaves ([`ha`], [`slave`], [`offset_sync`], [`members`]), and brokers of other names ([`escape`]).
-//! May use `Broker`, `metadata`, `consume` and `deferred`; answers no client.
+//! May use `Broker`, `start` and every other folder; of `handle` only `assignment`, whose requests wait for routes.
 
 pub(crate) mod address_server;
 mod dns;

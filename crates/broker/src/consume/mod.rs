@@ -1,6 +1,6 @@
 //! What lives as long as consumers are connected: [`clients`], their queue [`locks`], their long polling ([`hold`]).
 //! [`filter`] says which messages a group wants, [`readers`] fetch them from the disk.
-//! May use `Broker`, `metadata` and `request`, and the handlers whose requests it answers later.
+//! May use `Broker`, `metadata` and `request`, and `handle::pull`, whose requests it answers later.
 
 pub(crate) mod clients;
 pub(crate) mod filter;

@@ -1,5 +1,6 @@
 //! Handlers: one function a request, grouped in families. Each takes the broker, the call and the request's header, and
 //! answers through the call, or refuses.
+//! May use `Broker`, `configure` and every other folder.
 
 pub(crate) mod acl;
 pub(crate) mod admin;

@@ -1,6 +1,6 @@
 //! The way of a request: [`service`] gets it from remoting, [`dispatch`] finds its handler, [`access`] checks its rights.
 //! [`lane`] and [`budget`] bound what waits; a refusal is a [`failure`].
-//! [`service`] and [`dispatch`] may use every other folder; [`failure`], [`lane`] and [`budget`] are used by them.
+//! The first three may use `Broker` and every other folder; the last three use none of them.
 
 pub(crate) mod access;
 pub(crate) mod budget;

@@ -1,4 +1,4 @@
-//! What was served, and how fast.
+//! What was served, and how fast. May use `Broker` and `metadata`.
 //!
 //! The hot path only adds to counters that lie where it is anyway: those of a queue under the lock of the append, those
 //! of a group's progress in a queue, which one connection at a time uses, and a few of the whole broker ([`totals`]).
