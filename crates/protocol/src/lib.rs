@@ -19,3 +19,10 @@ pub mod json;
 mod marks;
 pub mod message;
 pub mod route;
+
+/// Property tests try the same cases in each run, unless `PROPTEST_RNG_SEED` chooses others.
+#[cfg(test)]
+fn fixed_seed() -> proptest::test_runner::Config {
+    use proptest::test_runner::{Config, RngSeed};
+    Config { rng_seed: RngSeed::Fixed(1), ..Config::default() }
+}

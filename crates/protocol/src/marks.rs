@@ -111,6 +111,8 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #![proptest_config(crate::fixed_seed())]
+
         #[test]
         fn what_json_escapes_is_found_wherever_it_stands(
             clean in "[ !#-\\[\\]-~\u{7f}é😀]{0,70}",

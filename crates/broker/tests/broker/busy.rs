@@ -2,7 +2,6 @@
 //! was refused as busy was not done.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use raptormq_config::BrokerSettings;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
@@ -40,9 +39,7 @@ fn narrow(change: impl FnOnce(&mut BrokerSettings)) -> (Rig, MemoryDisk) {
 
 /// Waits until so many requests of a lane wait for a thread.
 async fn waiting(peer: &Peer, key: &str, count: &str) {
-    while peer.runtime().await[key] != count {
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
+    until(key, async || peer.runtime().await[key] == count).await;
 }
 
 /// Asks three times: the first one has the thread, the second one the place, and the third one is refused. `freed` says
@@ -58,9 +55,7 @@ async fn crowd<F: Future<Output = Response>>(
     let watching = async {
         let is_taken = std::cell::Cell::new(false);
         let third = async {
-            while !is_taken.get() {
-                tokio::time::sleep(Duration::from_millis(2)).await;
-            }
+            until("the thread has the first", async || is_taken.get()).await;
             waiting(peer, key, "1").await;
             // Others are served on the same connection.
             let header = GetMaxOffsetRequestHeader { topic: "T", ..GetMaxOffsetRequestHeader::default() };
@@ -222,9 +217,7 @@ async fn a_reply_that_is_refused_is_neither_stored_nor_handed_over() {
     let (first, ()) = tokio::join!(reply("one"), async {
         // The first one waits for the client.
         let end = GetMaxOffsetRequestHeader { topic: "Replies", ..GetMaxOffsetRequestHeader::default() };
-        while offset(&peer.get(RequestCode::GET_MAX_OFFSET, &end).await) < 1 {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+        until("the reply is stored", async || offset(&peer.get(RequestCode::GET_MAX_OFFSET, &end).await) == 1).await;
         assert_refused(&reply("two").await, ResponseCode::SYSTEM_BUSY, OVERLOAD);
         silent.disconnect(&address);
     });

@@ -51,14 +51,14 @@ async fn members_are_told_when_others_come_and_go() {
 
 #[tokio::test]
 async fn a_member_that_says_nothing_for_too_long_is_gone() {
-    let rig = Rig::with(|settings| settings.broker.channel_expired_timeout = 300);
+    let clock = still_clock();
+    let rig = Rig::with_clock(clock.clone(), |settings| settings.broker.channel_expired_timeout = 300);
     let (silent, lively) = (rig.peer(), rig.peer());
     silent.heartbeat("silent", &[("g", &[("T", "*")])]).await;
+    clock.advance(200);
     lively.heartbeat("lively", &[("g", &[("T", "*")])]).await;
-    while ids(&lively.consumer_ids("g").await) != ["lively"] {
-        lively.heartbeat("lively", &[("g", &[("T", "*")])]).await;
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
+    clock.advance(200);
+    until("only the silent one is gone", async || ids(&lively.consumer_ids("g").await) == ["lively"]).await;
     assert_eq!((lively.notice().await, lively.notice().await), ("g".to_owned(), "g".to_owned()));
 }
 

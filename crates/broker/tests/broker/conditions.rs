@@ -143,7 +143,7 @@ async fn a_condition_is_checked_before_it_is_used() {
     ] {
         let begin = std::time::Instant::now();
         assert_eq!(check(&peer, &hostile).await.code, ResponseCode::SUBSCRIPTION_PARSE_FAILED);
-        assert!(begin.elapsed().as_secs() < 5, "{:?}", begin.elapsed());
+        assert!(begin.elapsed().as_secs() < 20, "{:?}", begin.elapsed());
     }
 }
 

@@ -1,6 +1,7 @@
 //! Starting, stopping, keeping, and the name servers.
 
 use std::net::TcpListener;
+use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_broker::StartError;
@@ -10,6 +11,7 @@ use raptormq_protocol::command::{Command, Version};
 use raptormq_protocol::header::*;
 use raptormq_protocol::json;
 use raptormq_remoting::{Connection, Listen, Outcome, Output, Request, Server, ServerOptions, Service};
+use raptormq_store::disk::real::RealDisk;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
@@ -105,9 +107,7 @@ async fn what_cannot_be_kept_is_not_acknowledged_and_is_tried_again() {
     }
     assert_eq!(peer.send("T", "y").await.code, ResponseCode::SUCCESS, "nothing has to be kept for it");
     std::fs::remove_file(&config).unwrap();
-    while !rig.kept("topics.json").contains("\"Made\":{") {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    until("the topic is written", async || rig.kept("topics.json").contains("\"Made\":{")).await;
 }
 
 #[tokio::test]
@@ -145,7 +145,8 @@ async fn topics_that_cannot_be_made_are_refused() {
 
 #[tokio::test]
 async fn tools_see_topics_groups_settings_and_state() {
-    let rig = Rig::new();
+    // No day ends and no rate is measured on a clock that stands still.
+    let rig = Rig::with_clock(still_clock(), |_| ());
     let peer = rig.peer();
     peer.send("T", "x").await;
     let answer = peer.ask(Request::new(RequestCode::GET_ALL_TOPIC_CONFIG)).await;
@@ -250,7 +251,7 @@ async fn a_broker_that_cannot_start_says_why_and_leaves_nothing_behind() {
     assert!(refused.to_string().contains(&format!("cannot listen on 0.0.0.0:{taken}")), "{refused}");
     // The store was given back: with a free port it starts.
     settings.server.listen_port = free_port();
-    raptormq_broker::start(settings).unwrap().shutdown().await;
+    Rig::on(settings, Arc::new(RealDisk)).stop().await;
 
     let root = rig.settings.store.store_path_root_dir.clone();
     let (refused, ..) = error(&|settings| settings.store.store_path_root_dir.clone_from(&root));

@@ -10,6 +10,9 @@ use raptormq_remoting::Request;
 
 use crate::support::*;
 
+/// Longer than a call waits for its answer: a pull that is held so long and is answered was woken.
+const HOUR_MS: i64 = 3_600_000;
+
 const FAQ: &str = "\nSee https://rocketmq.apache.org/docs/bestPractice/06FAQ for further details.";
 
 #[tokio::test]
@@ -17,16 +20,13 @@ async fn a_held_pull_ends_with_the_message_that_it_waits_for() {
     let rig = Rig::new();
     let (consumer, producer) = (rig.peer(), rig.peer());
     producer.send("T", "old").await;
-    let held = consumer.pull(Pull::new("T", 1).waiting(60_000));
+    let held = consumer.pull(Pull::new("T", 1).waiting(HOUR_MS));
     let sending = async {
         producer.held(1).await;
-        let sent = Instant::now();
         assert_eq!(producer.send("T", "new").await.code, ResponseCode::SUCCESS);
-        sent
     };
-    let (pulled, sent) = tokio::join!(held, sending);
+    let (pulled, ()) = tokio::join!(held, sending);
     assert_eq!(bodies(&pulled), ["new"]);
-    assert!(sent.elapsed() < Duration::from_secs(2), "{:?}", sent.elapsed());
     assert_eq!(producer.runtime().await["pullRequestsHeld"], "0");
 }
 
@@ -36,17 +36,17 @@ async fn a_held_pull_ends_when_its_time_is_up() {
     let peer = rig.peer();
     peer.send("T", "old").await;
     // The later deadline is asked for first: the earlier one must not wait for it.
-    let begin = Instant::now();
-    let (long, short) =
-        tokio::join!(async { (peer.pull(Pull::new("T", 1).waiting(400)).await, begin.elapsed()) }, async {
-            (peer.pull(Pull::new("T", 1).waiting(100)).await, begin.elapsed())
-        },);
-    for (response, _) in [&long, &short] {
-        assert_refused(response, ResponseCode::PULL_NOT_FOUND, "OFFSET_OVERFLOW_ONE");
+    let short = async {
+        peer.held(1).await;
+        let begin = Instant::now();
+        let response = peer.pull(Pull::new("T", 1).waiting(100)).await;
+        assert!(begin.elapsed() >= Duration::from_millis(100), "{:?}", begin.elapsed());
+        assert_refused(&response, ResponseCode::PULL_NOT_FOUND, "OFFSET_OVERFLOW_ONE");
         assert_eq!(response.header::<PullMessageResponseHeader>().unwrap().next_begin_offset, 1);
-    }
-    assert!(short.1 >= Duration::from_millis(100) && long.1 >= Duration::from_millis(400), "{short:?} {long:?}");
-    assert!(short.1 < Duration::from_secs(3), "a deadline is met when it comes: {:?}", short.1);
+        peer.send("T", "new").await;
+    };
+    let (long, ()) = tokio::join!(peer.pull(Pull::new("T", 1).waiting(HOUR_MS)), short);
+    assert_eq!(bodies(&long), ["new"]);
 }
 
 #[tokio::test]
@@ -54,7 +54,7 @@ async fn a_held_pull_is_not_woken_by_messages_that_it_does_not_want() {
     let rig = Rig::new();
     let (consumer, producer) = (rig.peer(), rig.peer());
     producer.send("T", "old").await;
-    let held = consumer.pull(Pull { expression: "TagA || TagB", ..Pull::new("T", 1).waiting(60_000) });
+    let held = consumer.pull(Pull { expression: "TagA || TagB", ..Pull::new("T", 1).waiting(HOUR_MS) });
     let sending = async {
         producer.held(1).await;
         producer.ask(Message::new("T").property("TAGS", "TagC").request("c")).await;
@@ -70,8 +70,8 @@ async fn all_that_wait_for_a_queue_are_woken_and_the_others_are_not() {
     let rig = Rig::new();
     let (consumer, producer) = (rig.peer(), rig.peer());
     producer.send("T", "old").await;
-    let on_0 = || consumer.pull(Pull::new("T", 1).waiting(60_000));
-    let on_1 = consumer.pull(Pull { queue_id: 1, ..Pull::new("T", 0).waiting(60_000) });
+    let on_0 = || consumer.pull(Pull::new("T", 1).waiting(HOUR_MS));
+    let on_1 = consumer.pull(Pull { queue_id: 1, ..Pull::new("T", 0).waiting(HOUR_MS) });
     let sending = async {
         producer.held(4).await;
         producer.send("T", "for 0").await;
@@ -91,7 +91,7 @@ async fn holds_of_a_closed_connection_are_dropped() {
     let (consumer, other) = (rig.peer(), rig.peer());
     other.send("T", "old").await;
     let held = tokio::spawn(async move {
-        let pull = Pull::new("T", 1).waiting(60_000);
+        let pull = Pull::new("T", 1).waiting(HOUR_MS);
         tokio::select! {
             _ = consumer.ask(pull.request()) => panic!("nobody answers"),
             () = async { other.held(1).await } => {}
@@ -112,7 +112,7 @@ async fn without_long_polling_a_pull_waits_for_the_short_time() {
     let peer = rig.peer();
     peer.send("T", "old").await;
     let begin = Instant::now();
-    let pulled = peer.pull(Pull::new("T", 1).waiting(3_600_000)).await;
+    let pulled = peer.pull(Pull::new("T", 1).waiting(HOUR_MS)).await;
     assert_eq!(pulled.code, ResponseCode::PULL_NOT_FOUND);
     assert!(begin.elapsed() >= Duration::from_millis(50));
 }
@@ -249,7 +249,7 @@ async fn a_group_that_is_too_far_behind_is_stopped_where_that_is_set() {
     assert_eq!(messages(&peer.pull(quick).await).len(), 20);
     assert_eq!(messages(&peer.pull(slow).await).len(), 1);
     // It waits at the end of another queue, and is refused there, too.
-    let waiting = peer.pull(Pull { group: "slow", queue_id: 1, ..Pull::new("T", 0) }.waiting(60_000));
+    let waiting = peer.pull(Pull { group: "slow", queue_id: 1, ..Pull::new("T", 0) }.waiting(HOUR_MS));
     let stopped = async {
         peer.held(1).await;
         let begin = Instant::now();

@@ -254,8 +254,9 @@ async fn sends_are_refused_before_they_are_stored_while_too_many_answers_wait() 
     assert_eq!(peer.send("T", "first").await.code, ResponseCode::SUCCESS);
     let busy = (ResponseCode::SYSTEM_BUSY, Some("[OVERLOAD]system busy, start flow control for a while".to_owned()));
     let (made, (stored, refused)) = tokio::join!(peer.send("New", "waits"), async {
-        let mut stored = 1;
+        let (mut stored, begun) = (1, std::time::Instant::now());
         loop {
+            assert!(begun.elapsed() < LONG, "no send is refused");
             let answer = peer.send("T", "more").await;
             if answer.code != ResponseCode::SUCCESS {
                 return (stored, (answer.code, answer.remark));

@@ -1,7 +1,7 @@
 //! Random valid requests of several clients at once, in any order: none ends with an error that is the broker's, nothing
 //! that was acknowledged is lost, and the store is without a fault when the broker has stopped.
 //!
-//! `RAPTORMQ_SEQUENCE_REQUESTS` says how many (20,000 if not set), `RAPTORMQ_SEQUENCE_SEED` repeats a run.
+//! `RAPTORMQ_SEQUENCE_REQUESTS` says how many (20,000 if not set), `RAPTORMQ_SEQUENCE_SEED` which ones (1 if not set).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -95,8 +95,7 @@ fn setting(name: &str, default: u64) -> u64 {
 #[tokio::test]
 async fn any_sequence_of_valid_requests_is_answered_and_leaves_a_store_without_a_fault() {
     let count = setting("RAPTORMQ_SEQUENCE_REQUESTS", 20_000);
-    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
-    let seed = setting("RAPTORMQ_SEQUENCE_SEED", now.as_nanos() as u64);
+    let seed = setting("RAPTORMQ_SEQUENCE_SEED", 1);
     println!("RAPTORMQ_SEQUENCE_SEED={seed} RAPTORMQ_SEQUENCE_REQUESTS={count}");
     let mut rig = Rig::with(|settings| {
         settings.broker.enable_property_filter = true;

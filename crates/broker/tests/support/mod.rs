@@ -3,9 +3,8 @@
 #![allow(clippy::unwrap_used)] // tests
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use raptormq_broker::RunningBroker;
 use raptormq_config::{BrokerSettings, Environment};
@@ -20,14 +19,16 @@ use raptormq_protocol::json;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::properties;
 use raptormq_remoting::{Client, ClientOptions, Connection, Inbound, Output, Request, Response};
-use raptormq_store::SystemClock;
+use raptormq_store::clock::ManualClock;
 use raptormq_store::disk::Disk;
 use raptormq_store::disk::real::RealDisk;
+use raptormq_store::{Clock, SystemClock};
+pub use raptormq_testkit::free_broker_port as free_port;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
 /// Longer than anything takes, even on a busy machine.
-pub const LONG: Duration = Duration::from_secs(30);
+pub const LONG: Duration = Duration::from_secs(60);
 /// A pull's flags: it may wait, and brings its own subscription.
 pub const SUSPEND: i32 = 2;
 pub const SUBSCRIPTION: i32 = 4;
@@ -37,6 +38,7 @@ pub struct Rig {
     pub settings: BrokerSettings,
     pub folder: TempDir,
     disk: Arc<dyn Disk>,
+    clock: Arc<dyn Clock>,
 }
 
 impl Rig {
@@ -45,17 +47,23 @@ impl Rig {
     }
 
     pub fn with(change: impl FnOnce(&mut BrokerSettings)) -> Rig {
+        Rig::with_clock(Arc::new(SystemClock), change)
+    }
+
+    /// A broker on a clock of the test's.
+    pub fn with_clock(clock: Arc<dyn Clock>, change: impl FnOnce(&mut BrokerSettings)) -> Rig {
         let folder = TempDir::new().unwrap();
         let mut settings = settings(&folder);
         change(&mut settings);
-        let mut rig = Rig { broker: None, settings, folder, disk: Arc::new(RealDisk) };
+        let mut rig = Rig { broker: None, settings, folder, disk: Arc::new(RealDisk), clock };
         rig.start();
         rig
     }
 
     /// A broker on a disk of the test's.
     pub fn on(settings: BrokerSettings, disk: Arc<dyn Disk>) -> Rig {
-        let mut rig = Rig { broker: None, settings, folder: TempDir::new().unwrap(), disk };
+        let mut rig =
+            Rig { broker: None, settings, folder: TempDir::new().unwrap(), disk, clock: Arc::new(SystemClock) };
         rig.start();
         rig
     }
@@ -64,7 +72,7 @@ impl Rig {
         self.settings.settle().unwrap();
         // Somebody else may take a port between its choice and its use.
         for _ in 0..20 {
-            match raptormq_broker::start_with(self.settings.clone(), self.disk.clone(), Arc::new(SystemClock)) {
+            match raptormq_broker::start_with(self.settings.clone(), self.disk.clone(), self.clock.clone()) {
                 Ok(broker) => return self.broker = Some(broker),
                 Err(raptormq_broker::StartError::Server(_)) => {
                     self.settings.server.listen_port = free_port();
@@ -115,14 +123,17 @@ pub fn settings(folder: &TempDir) -> BrokerSettings {
     settings
 }
 
-/// A port that is free, and so are the VIP port below it and the slaves' port above.
-pub fn free_port() -> u16 {
-    loop {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = listener.local_addr().unwrap().port();
-        if port > 2 && [port - 2, port + 1].into_iter().all(|port| TcpListener::bind(("0.0.0.0", port)).is_ok()) {
-            return port;
-        }
+/// A clock that shows the present until the test moves it.
+pub fn still_clock() -> Arc<ManualClock> {
+    Arc::new(ManualClock::new(SystemClock.now_ms()))
+}
+
+/// Waits until it is so.
+pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
+    let begun = Instant::now();
+    while !is_so().await {
+        assert!(begun.elapsed() < LONG, "not in time: {what}");
+        tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
 
@@ -245,7 +256,9 @@ impl Peer {
 
     /// Waits until so many pulls are held.
     pub async fn held(&self, count: usize) {
+        let begun = Instant::now();
         while self.runtime().await["pullRequestsHeld"] != count.to_string() {
+            assert!(begun.elapsed() < LONG, "not in time: {count} pulls are held");
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }

@@ -135,6 +135,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(crate::fixed_seed())]
+
         #[test]
         fn what_is_encoded_is_decoded(messages in proptest::collection::vec((any::<i32>(), any::<Vec<u8>>(), "[a-z]{0,30}"), 0..6)) {
             let mut batch = Vec::new();

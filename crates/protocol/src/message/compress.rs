@@ -153,6 +153,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(crate::fixed_seed())]
+
         #[test]
         fn what_is_compressed_comes_back(body in any::<Vec<u8>>()) {
             for compression in ALL {

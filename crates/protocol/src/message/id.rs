@@ -202,6 +202,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(crate::fixed_seed())]
+
         #[test]
         fn offset_ids_come_back(ip in any::<IpAddr>(), port in any::<u16>(), log_offset in any::<i64>()) {
             let id = OffsetMessageId { store_host: SocketAddr::new(ip, port), log_offset };

@@ -233,6 +233,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(crate::fixed_seed())]
+
         #[test]
         fn what_is_encoded_is_read_back(pairs in proptest::collection::vec(("[a-zA-Z_#%]{1,20}", "[^\u{1}\u{2}]{1,20}"), 0..10)) {
             // A name and a value of one ASCII character each make three bytes, the shortest piece that counts.

@@ -118,6 +118,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(crate::fixed_seed())]
+
         #[test]
         fn any_text_is_read_as_the_borrowed_form_reads_it(text in "[AB\u{1}\u{2}é]{0,40}") {
             let mut expected: Vec<(&str, &str)> = Vec::new();

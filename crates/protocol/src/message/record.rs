@@ -630,6 +630,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(crate::fixed_seed())]
+
         #[test]
         fn what_is_encoded_is_parsed(
             topic in "[a-zA-Z%_]{1,200}",

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use raptormq_protocol::body::{DataVersion, MessageQueue, RegisterBrokerBody, ResetOffsetBody, TopicConfig};
 use raptormq_protocol::command::{Command, CommandWriter, Head, Language, Version};
 use raptormq_protocol::frame::{self, Serialization};
@@ -73,6 +74,9 @@ fn serialization() -> impl Strategy<Value = Serialization> {
 }
 
 proptest! {
+    // `PROPTEST_RNG_SEED` chooses other cases.
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
     #[test]
     fn json_trees(value in tree()) {
         for text in [json::to_vec(&value), json::to_vec_strict(&value), json::to_pretty(&value)] {

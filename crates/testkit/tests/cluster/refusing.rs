@@ -47,7 +47,9 @@ impl Stage {
         let step = json!({"code": 310, "text": "x", "fields": {
             "a": "p", "b": "Slow", "c": "TBW102", "d": "4", "e": "0", "f": "0", "g": "0", "h": "0", "i": "", "j": "0", "k": "false"}});
         let sending = std::thread::spawn(move || Client::new(&address).ask(&step, &BTreeMap::new()));
+        let begun = Instant::now();
         while self.disk.calls() == calls {
+            assert!(begun.elapsed() < PATIENCE, "the send does not reach the disk");
             std::thread::yield_now();
         }
         std::thread::sleep(LONG_SYNC);

@@ -15,9 +15,6 @@ use serde_json::{Value, json};
 /// Clients of the recorder.
 const CLIENTS: usize = 4;
 
-/// How long word of a group may take.
-const TOLD_MAX: Duration = Duration::from_secs(10);
-
 /// Goes through the parts of a recorded file, each with the steps behind it; `differing` says where a part's answers differ
 /// otherwise than they should.
 pub(super) async fn compare(file: &str, differing: impl AsyncFn(&Value, &[Value]) -> Vec<String>) {
@@ -106,7 +103,7 @@ impl Client {
 
     /// What it was told of, when that should be so many groups.
     fn told(&mut self, count: usize) -> Vec<String> {
-        let deadline = Instant::now() + TOLD_MAX;
+        let deadline = Instant::now() + PATIENCE;
         while self.notices.len() < count && Instant::now() < deadline {
             // A question every now and then, because a read waits for something to come.
             self.ask_nothing();
