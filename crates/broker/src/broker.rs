@@ -179,6 +179,7 @@ impl Broker {
         // Again: a broker that had the store until just now wrote these last of all.
         let offsets = keeper.load_offsets()?;
         let delays: DelayOffsetSerializeWrapper = keeper.load(Table::DelayOffsets)?;
+        keeper.set_damaged_aside(now_ms);
         let schedule = Schedule::new(&settings, &store, delays, now_ms)?;
         let kept_offsets = Offsets::new(offsets, settings.broker.consumer_offset_update_version_step, now_ms);
         if !store.recovered().was_clean

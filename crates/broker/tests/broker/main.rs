@@ -8,6 +8,7 @@ mod busy;
 mod clean;
 mod clients;
 mod conditions;
+mod config_files;
 mod delay;
 mod delay_speed;
 mod delay_times;

@@ -47,6 +47,26 @@ pub enum JsonError {
     Unwritable(String),
 }
 
+impl JsonError {
+    /// What is wrong and in which line of `text`, the text that was refused: for files that people edit.
+    pub fn with_line(&self, text: &[u8]) -> String {
+        let line_at = |offset: usize| 1 + memchr::memchr_iter(b'\n', &text[..offset.min(text.len())]).count();
+        match self {
+            JsonError::Syntax { offset, problem } => format!("line {}: {problem}", line_at(*offset)),
+            JsonError::Parse(error) if error.line() > 0 => {
+                let line = match error.line() {
+                    // A normalized text has one line.
+                    1 => normalize::source_offset(text, error.column()).map_or(1, line_at),
+                    line => line,
+                };
+                let words = error.to_string();
+                format!("line {line}: {}", words.rsplit_once(" at line ").map_or(&*words, |(problem, _)| problem))
+            }
+            _ => self.to_string(),
+        }
+    }
+}
+
 impl serde::ser::Error for JsonError {
     fn custom<T: fmt::Display>(problem: T) -> Self {
         JsonError::Unwritable(problem.to_string())
@@ -206,6 +226,18 @@ mod tests {
             "later":{"unknown":[{}, null, NaN]}, }
         "#;
         assert_eq!(from_slice::<Body>(text).unwrap(), body());
+    }
+
+    #[test]
+    fn an_error_names_its_line_in_the_text_as_it_was_written() {
+        for text in [
+            "{\n\"flag\":true\n\"rate\":1\n}",
+            "{\n\"flag\":true,\n\"rate\":\"many\",\n\"list\":[]}",
+            "{\n\"addresses\":{0:\"a\"},\n\"rate\":\"many\",\n\"list\":[]}",
+        ] {
+            let said = from_slice::<Body>(text.as_bytes()).unwrap_err().with_line(text.as_bytes());
+            assert!(said.starts_with("line 3: ") && !said.contains("column"), "{text}: {said}");
+        }
     }
 
     #[test]

@@ -10,6 +10,16 @@ use super::{DEPTH_MAX, JsonError};
 
 /// Rewrites a text of the dialect as standard JSON.
 pub(super) fn normalize(text: &[u8]) -> Result<Vec<u8>, JsonError> {
+    rewrite(text, usize::MAX).map(|(out, _)| out)
+}
+
+/// The offset in `text` that an offset in its normalized form comes from.
+pub(super) fn source_offset(text: &[u8], normalized: usize) -> Option<usize> {
+    rewrite(text, normalized).ok().map(|(_, at)| at)
+}
+
+/// Rewrites until there are `out_bytes`; also says how far the text was read.
+fn rewrite(text: &[u8], out_bytes: usize) -> Result<(Vec<u8>, usize), JsonError> {
     // Java decodes bytes with replacement characters, so a broken character never breaks the whole text.
     let text: Cow<'_, [u8]> = match String::from_utf8_lossy(text) {
         Cow::Borrowed(_) => Cow::Borrowed(text),
@@ -17,8 +27,8 @@ pub(super) fn normalize(text: &[u8]) -> Result<Vec<u8>, JsonError> {
     };
     let mut pass =
         Pass { text: &text, at: 0, out: Vec::with_capacity(text.len() + 64), stack: Vec::new(), key_depth: None };
-    pass.run()?;
-    Ok(pass.out)
+    pass.run(out_bytes)?;
+    Ok((pass.out, pass.at))
 }
 
 /// An open object or list.
@@ -57,9 +67,9 @@ struct Pass<'a> {
 }
 
 impl Pass<'_> {
-    fn run(&mut self) -> Result<(), JsonError> {
+    fn run(&mut self, out_bytes: usize) -> Result<(), JsonError> {
         let mut expect = Expect::Value;
-        loop {
+        while self.out.len() < out_bytes {
             self.skip_blanks()?;
             let Some(byte) = self.peek() else {
                 return match expect {
@@ -86,6 +96,7 @@ impl Pass<'_> {
                 (Expect::Nothing, _) => return Err(self.error("nothing was expected after the value")),
             };
         }
+        Ok(())
     }
 
     fn value(&mut self, byte: u8) -> Result<Expect, JsonError> {

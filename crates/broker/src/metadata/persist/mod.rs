@@ -4,8 +4,9 @@
 //! waits for [`Keeper::keep`]; changes that come while a file is written are kept together by the next write.
 //! Java: `common/ConfigManager.java`.
 
-use std::io;
-use std::path::{Path, PathBuf};
+mod files;
+
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -15,20 +16,14 @@ use raptormq_protocol::body::{
     ConsumerOffsetSerializeWrapper, DelayOffsetSerializeWrapper, LmqConsumerOffsetSerializeWrapper,
 };
 use raptormq_protocol::json;
-use raptormq_store::Unfit;
 use raptormq_store::disk::Disk;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
+use self::files::Files;
+pub use self::files::KeptError;
 use crate::request::failure::Failure;
-
-/// Longest file that is read: some million topics.
-const FILE_BYTES_MAX: u64 = 1 << 30;
-
-/// How old a backup is before it is written anew. The file itself is replaced at once or not at all; the backup is for
-/// what others do to it.
-const BACKUP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Longest time between two writes of such a table, whatever is set: an end that can be added to any moment.
 const INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -83,22 +78,6 @@ struct Pace {
     due: Instant,
 }
 
-/// Why a kept file cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub enum KeptError {
-    /// The system does not give it.
-    #[error(transparent)]
-    Read(#[from] Unfit),
-    /// Its content is not what the original or we write.
-    #[error("{} is damaged, and so is {}.bak or it is missing ({reason}); restore one of them, or move it away to start without", .path.display(), .path.display())]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong.
-        reason: String,
-    },
-}
-
 /// Has the tables that a keeper writes, and the settings that are changed on its thread.
 pub(crate) trait Owner {
     /// A change of the settings, and who waits for it.
@@ -116,8 +95,7 @@ pub(crate) trait Owner {
 
 /// Where the files are, and what is to be written. `C` is the [`Owner::Change`].
 pub(crate) struct Keeper<C> {
-    disk: Arc<dyn Disk>,
-    folder: PathBuf,
+    files: Files,
     /// Offsets are kept in [`LIGHT_OFFSETS`].
     has_light: bool,
     intervals: Mutex<Intervals>,
@@ -125,8 +103,6 @@ pub(crate) struct Keeper<C> {
     wake: Condvar,
     /// How often topics, groups or settings have changed: what a pull was allowed by may be other than it was.
     rules: AtomicU64,
-    /// When each table's backup was last written.
-    backed_up: Mutex<[Option<Instant>; Table::ALL.len()]>,
 }
 
 /// Waits for a table to be on disk.
@@ -165,16 +141,13 @@ struct Work<C> {
 impl<C> Keeper<C> {
     /// `store_root` is the store's folder; `has_light` says whether it has light queues (`enableLmq`).
     pub(crate) fn new(disk: Arc<dyn Disk>, store_root: &Path, has_light: bool, intervals: Intervals) -> Self {
-        let folder = store_root.join("config");
         Keeper {
-            disk,
-            folder,
+            files: Files::new(disk, store_root.join("config")),
             has_light,
             intervals: Mutex::new(intervals),
             pending: Mutex::new(Pending::new()),
             wake: Condvar::new(),
             rules: AtomicU64::default(),
-            backed_up: Mutex::default(),
         }
     }
 
@@ -211,56 +184,32 @@ impl<C> Keeper<C> {
     }
 
     /// The file of a table.
-    fn path(&self, table: Table) -> PathBuf {
+    fn file_name(&self, table: Table) -> &'static str {
         match table {
-            Table::Offsets if self.has_light => self.folder.join(LIGHT_OFFSETS),
-            table => self.folder.join(table.file_name()),
+            Table::Offsets if self.has_light => LIGHT_OFFSETS,
+            table => table.file_name(),
         }
     }
 
     /// What was kept of a table other than the offsets; the default when nothing was.
     pub(crate) fn load<T: DeserializeOwned + Default>(&self, table: Table) -> Result<T, KeptError> {
-        Ok(self.load_from(self.path(table))?.unwrap_or_default())
+        Ok(self.files.load(self.file_name(table))?.unwrap_or_default())
     }
 
     /// The offsets that were kept. A broker that has light queues for the first time takes those it had without, which the
     /// original forgets.
     pub(crate) fn load_offsets(&self) -> Result<ConsumerOffsetSerializeWrapper, KeptError> {
         if self.has_light
-            && let Some(kept) = self.load_from::<LmqConsumerOffsetSerializeWrapper>(self.folder.join(LIGHT_OFFSETS))?
+            && let Some(kept) = self.files.load::<LmqConsumerOffsetSerializeWrapper>(LIGHT_OFFSETS)?
         {
             return Ok(kept.into());
         }
-        Ok(self.load_from(self.folder.join(Table::Offsets.file_name()))?.unwrap_or_default())
+        Ok(self.files.load(Table::Offsets.file_name())?.unwrap_or_default())
     }
 
-    fn load_from<T: DeserializeOwned>(&self, path: PathBuf) -> Result<Option<T>, KeptError> {
-        let main = self.read::<T>(&path)?;
-        if let Some(Ok(kept)) = main {
-            return Ok(Some(kept));
-        }
-        match (main, self.read::<T>(&backup_of(&path))?) {
-            (_, Some(Ok(kept))) => {
-                tracing::warn!(path = %path.display(), "a file is missing or damaged; its backup is used");
-                Ok(Some(kept))
-            }
-            (None, None) => Ok(None),
-            (Some(Err(reason)), _) | (_, Some(Err(reason))) => Err(KeptError::Damaged { path, reason }),
-            (Some(Ok(kept)), None) => Ok(Some(kept)),
-        }
-    }
-
-    /// The content of a file; `None` when there is none or it is empty.
-    fn read<T: DeserializeOwned>(&self, path: &Path) -> Result<Option<Result<T, String>>, KeptError> {
-        match self.disk.read(path, FILE_BYTES_MAX) {
-            Ok(text) if text.trim_ascii().is_empty() => Ok(None),
-            Ok(text) => Ok(Some(json::from_slice(&text).map_err(|error| error.to_string()))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
-                Err(KeptError::Read(Unfit::Io { path: self.folder.clone(), error }))
-            }
-            Err(error) => Err(KeptError::Read(Unfit::Io { path: path.to_owned(), error })),
-        }
+    /// Says which files were loaded from their backups, and keeps the damaged ones. For when the store is ours.
+    pub(crate) fn set_damaged_aside(&self, now_ms: i64) {
+        self.files.set_damaged_aside(now_ms);
     }
 
     /// A number that becomes another one when topics, groups or settings have changed.
@@ -365,24 +314,10 @@ impl<C> Keeper<C> {
         }
     }
 
-    /// The new content takes the place of the old one, which becomes the backup; but that not at every change of many.
+    /// Writes a table.
     pub(crate) fn replace(&self, table: Table, value: &impl Serialize) -> Result<(), String> {
-        let path = self.path(table);
-        let failed = |error: io::Error| format!("cannot write {}: {error}", path.display());
         let text = json::to_pretty(value).map_err(|error| error.to_string())?;
-        self.disk.create_folder(&self.folder).map_err(failed)?;
-        let last_backup = &mut self.backed_up.lock()[table as usize];
-        if last_backup.is_none_or(|at| at.elapsed() >= BACKUP_INTERVAL) {
-            match self.disk.read(&path, FILE_BYTES_MAX) {
-                Ok(old) if old == text => return Ok(()),
-                Ok(old) if !old.is_empty() => {
-                    self.disk.replace(&backup_of(&path), &old).map_err(failed)?;
-                    *last_backup = Some(Instant::now());
-                }
-                _ => {}
-            }
-        }
-        self.disk.replace(&path, &text).map_err(failed)
+        self.files.replace(self.file_name(table), &text)
     }
 }
 
@@ -418,12 +353,6 @@ impl<C> Pending<C> {
     }
 }
 
-fn backup_of(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".bak");
-    name.into()
-}
-
 /// The keeper's thread: writes what changed until the broker stops, and everything once more then. What could not be
 /// written is tried again when the offsets are.
 pub(crate) fn run<O: Owner>(keeper: &Keeper<O::Change>, owner: &O) {
@@ -433,7 +362,7 @@ pub(crate) fn run<O: Owner>(keeper: &Keeper<O::Change>, owner: &O) {
         let until = paces.iter().map(|pace| pace.due).min().unwrap_or_else(Instant::now);
         let mut work = keeper.next(until);
         for change in std::mem::take(&mut work.changes) {
-            owner.change(change, &*keeper.disk);
+            owner.change(change, &*keeper.files.disk);
             paces.iter_mut().for_each(|pace| pace.due = pace.due.min(keeper.due(pace.table)));
         }
         if work.is_stopped {

@@ -1,0 +1,46 @@
+//! Files of `store/config` that were edited by hand or emptied.
+
+use std::fs;
+
+use raptormq_store::Clock;
+
+use crate::support::*;
+
+const MISTYPED: &str = "{\n\t\"topicConfigTable\":{\n\t\t\"Edited\" {}\n\t}\n}";
+
+#[tokio::test]
+async fn a_damaged_file_is_kept_under_another_name_and_never_becomes_the_backup() {
+    let clock = still_clock();
+    let mut rig = Rig::with_clock(clock.clone(), |_| ());
+    rig.peer().send("T", "x").await;
+    rig.stop().await;
+    let config = rig.folder.path().join("store/config");
+    for damage in [MISTYPED, ""] {
+        fs::rename(config.join("topics.json"), config.join("topics.json.bak")).unwrap();
+        fs::write(config.join("topics.json"), damage).unwrap();
+        clock.advance(1000);
+        rig.start();
+        let aside = config.join(format!("topics.json.damaged-{}", clock.now_ms()));
+        assert_eq!(fs::read_to_string(aside).unwrap(), damage);
+        assert_eq!(bodies(&rig.peer().pull(Pull::new("T", 0)).await), ["x"]);
+        rig.stop().await;
+        assert!(rig.kept("topics.json.bak").contains("\"T\":{"));
+    }
+}
+
+#[test]
+fn without_a_backup_the_start_is_refused_with_what_is_wrong_and_where() {
+    for (name, text, reason) in [
+        ("consumerOffset.json", "", "(the file is empty)"),
+        ("delayOffset.json", "\n", "(the file is empty)"),
+        ("topics.json", MISTYPED, "(line 3: a colon was expected)"),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let config = folder.path().join("store/config");
+        fs::create_dir_all(&config).unwrap();
+        fs::write(config.join(name), text).unwrap();
+        let said = raptormq_broker::start(settings(&folder)).map(drop).unwrap_err().to_string();
+        assert!(said.contains(&format!("{name} is damaged")) && said.contains(reason), "{said}");
+        assert_eq!(fs::read_dir(config).unwrap().count(), 1, "nothing was changed");
+    }
+}
