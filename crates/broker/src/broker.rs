@@ -40,6 +40,7 @@ use crate::consume::readers::Readers;
 use crate::deferred::alarm::Alarm;
 use crate::deferred::schedule::Schedule;
 use crate::deferred::transaction::Transactions;
+use crate::metadata::deleted::DeletedTopics;
 use crate::metadata::groups::Groups;
 use crate::metadata::offsets::Offsets;
 use crate::metadata::persist::{Intervals, Keeper, Owner, Table};
@@ -59,6 +60,7 @@ pub struct Broker {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) store: Store,
     pub(crate) topics: Topics,
+    pub(crate) deleted: DeletedTopics,
     pub(crate) groups: Groups,
     pub(crate) offsets: Offsets,
     pub(crate) clients: Clients,
@@ -171,6 +173,7 @@ impl Broker {
         let groups: SubscriptionGroupWrapper = keeper.load(Table::Groups)?;
         let request_modes: MessageRequestModeSerializeWrapper = keeper.load(Table::RequestModes)?;
         let offsets = keeper.load_offsets()?;
+        let deleted = DeletedTopics::new(keeper.load(Table::DeletedTopics)?);
         keeper.load::<DelayOffsetSerializeWrapper>(Table::DelayOffsets)?;
         let filters = Arc::new(ConsumerFilters::new(&settings.broker, filters, budget.clone(), now_ms));
         options.bit_maps = Some(Arc::clone(&filters) as Arc<dyn BitMaps>);
@@ -194,6 +197,7 @@ impl Broker {
         let transactions = Transactions::new(&store, &kept_offsets)?;
         Ok(Arc::new_cyclic(|broker| Broker {
             topics: Topics::new(&settings, topics, now_ms),
+            deleted,
             groups: Groups::new(&settings, groups, now_ms),
             offsets: kept_offsets,
             clients: Clients::new(budget.clone()),
@@ -443,6 +447,7 @@ impl Owner for Broker {
 
     fn write(&self, table: Table) -> Result<(), String> {
         match table {
+            Table::DeletedTopics => self.keeper.replace(table, &self.deleted.snapshot()),
             Table::Topics => self.keeper.replace(table, &self.topics.snapshot()),
             Table::Groups => self.keeper.replace(table, &self.groups.snapshot()),
             Table::Offsets => self.keeper.replace_offsets(self.offsets.snapshot()),
@@ -454,6 +459,7 @@ impl Owner for Broker {
 
     fn take_dirty(&self, table: Table) -> bool {
         match table {
+            Table::DeletedTopics => self.deleted.expire(self.now_ms()),
             Table::Offsets => self.offsets.take_dirty(),
             Table::DelayOffsets => self.schedule.take_dirty(),
             Table::Filters => {

@@ -165,6 +165,11 @@ impl ConsumerGroup {
         self.members.all()
     }
 
+    /// The member that has this connection.
+    pub(crate) fn member_at(&self, connection: &Connection) -> Option<Arc<Member>> {
+        self.members.0.read().get(&connection.id()).cloned()
+    }
+
     /// What the group subscribes to in the topic.
     pub(crate) fn subscription(&self, topic: &str) -> Option<Arc<Subscription>> {
         self.subscriptions.load().get(topic).cloned()

@@ -16,6 +16,7 @@ use raptormq_protocol::header::{
 };
 
 use crate::broker::Broker;
+use crate::consume::recreated;
 use crate::handle::offset;
 use crate::metadata::names;
 use crate::metadata::topics::{QUEUES_MAX, Topic};
@@ -250,6 +251,9 @@ pub(crate) fn clone_offsets(
     for topic in topics {
         if broker.topics.get(&topic).is_some() && (header.offline || is_consumed(broker, from, &topic)) {
             let is_copied = broker.offsets.copy(&topic, from, to, broker.now_ms());
+            for queue_id in broker.offsets.consumed_of(from, &topic).into_keys() {
+                recreated::note_reset(broker, &topic, to, queue_id);
+            }
             tracing::info!(topic, from, to, is_copied, by = %call.peer.peer_addr(), "offsets are taken over");
         }
     }

@@ -20,6 +20,7 @@ use crate::consume::filter::kept::ConsumerFilter;
 use crate::consume::filter::sql::Expression;
 use crate::consume::filter::{Subscription, TagFilter};
 use crate::consume::hold::NotHeld;
+use crate::consume::recreated;
 use crate::metadata::names;
 use crate::metadata::offsets::{Given, Progress};
 use crate::metadata::persist::Table;
@@ -56,7 +57,7 @@ pub(crate) struct Pull {
     topic_sys_flag: i32,
     pub(crate) group: Arc<SubscriptionGroupConfig>,
     /// How far the group is in the queue.
-    progress: Arc<Progress>,
+    pub(crate) progress: Arc<Progress>,
 }
 
 impl Pull {
@@ -174,6 +175,10 @@ fn run(
     is_lite: bool,
 ) -> Result<Reply, Failure> {
     let pull = allow(broker, call.peer.peer_addr(), header, is_lite)?;
+    if recreated::has_old_offset(broker, &pull, call.peer) {
+        to_start(broker, &pull).write(call.exchange(), call.out);
+        return Ok(Reply::Done);
+    }
     let (is_committing, progress) = (header.sys_flag & pull_flag::COMMIT_OFFSET != 0, &pull.progress);
     if progress.is_reset() {
         // A client that was started after the reset stands where it should already; any other is told, and what it
@@ -232,6 +237,10 @@ pub(crate) fn again(broker: &Broker, mut pull: Pull, responder: Responder, arriv
     if has_other_rules && let Err(failure) = allow_again(broker, &mut pull, responder.connection().peer_addr()) {
         return refuse_waiting(responder, &failure);
     }
+    if has_other_rules && recreated::has_old_offset(broker, &pull, responder.connection()) {
+        let answer = to_start(broker, &pull);
+        return responder.answer(|to, out| answer.write(to, out));
+    }
     let arrived = arrival.filter(|arrival| !has_other_rules && pull.begins_at(arrival));
     let answer = match arrived.and_then(|arrival| broker.store.get_arrived(arrival)) {
         Some(result) => Some(answer(broker, &pull, result, Duration::ZERO)),
@@ -260,6 +269,7 @@ fn allow_again(broker: &Broker, pull: &mut Pull, peer: SocketAddr) -> Result<(),
         (true, false) => {}
         (false, _) => pull.filter = group_filter(broker, &allowed.group, &header)?,
     }
+    pull.progress = broker.offsets.progress_or_new(header.consumer_group, header.topic, header.queue_id);
     pull.topic_sys_flag = allowed.topic.config.topic_sys_flag;
     (pull.group, pull.queue) = (allowed.group, allowed.queue);
     Ok(())
@@ -587,6 +597,14 @@ fn corrects_offsets(broker: &Broker, status: GetStatus) -> bool {
     }
     let store = &broker.settings().store;
     store.broker_role != BrokerRole::Slave || store.offset_check_in_slave
+}
+
+/// The answer to a pull whose offset is of a deleted queue. So is what its group may have committed meanwhile.
+fn to_start(broker: &Broker, pull: &Pull) -> Answer {
+    if pull.progress.consumed().is_some() {
+        broker.offsets.commit_to(&pull.progress, 0, broker.now_ms());
+    }
+    answer(broker, pull, reset_to(broker, &pull.queue, 0), Duration::ZERO)
 }
 
 /// The answer to the first pull after the group's offset was set from outside.

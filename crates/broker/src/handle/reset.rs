@@ -17,7 +17,7 @@ use raptormq_store::Boundary;
 
 use crate::broker::Broker;
 use crate::consume::clients::Member;
-use crate::consume::hold;
+use crate::consume::{hold, recreated};
 use crate::handle::offset;
 use crate::metadata::names;
 use crate::metadata::topics::{QUEUES_MAX, Topic};
@@ -81,6 +81,7 @@ fn on_broker(broker: &Broker, header: &ResetOffsetRequestHeader<'_>) -> Result<B
         return Err(Failure::system("No queues to reset."));
     }
     for (queue_id, offset) in &offsets {
+        recreated::note_reset(broker, name, group, *queue_id);
         broker.offsets.reset(group, name, (*queue_id, *offset));
         if let Some(queue) = offset::find_queue(broker, name, *queue_id) {
             hold::end(broker, &queue, group);
@@ -154,6 +155,7 @@ fn through_clients(
     let told = ResetOffsetRequestHeader { queue_id: -1, offset: None, is_force: false, ..*header };
     let request = Request::new(RequestCode::RESET_CONSUMER_CLIENT_OFFSET).header(&told);
     let request = request.body(body.map_err(Failure::answer)?);
+    offset_table.keys().for_each(|queue| recreated::note_reset(broker, name, group, queue.queue_id));
     for member in members {
         check_version(&member)?;
         if let Err(error) = member.connection.oneway(&request) {

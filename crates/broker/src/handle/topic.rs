@@ -15,6 +15,7 @@ use raptormq_protocol::header::{
 use raptormq_protocol::json;
 
 use crate::broker::Broker;
+use crate::consume::recreated;
 use crate::handle::offset;
 use crate::metadata::attributes::{self, Changes, MESSAGE_TYPE};
 use crate::metadata::names;
@@ -109,9 +110,11 @@ pub(crate) fn delete(
     let name = header.topic;
     check_own(broker, name)?;
     tracing::info!(topic = name, by = %call.peer.peer_addr(), "a topic is deleted");
-    let deleted = broker.topics.remove(name, broker.now_ms(), || broker.store.delete_topic(name));
+    let deleted = broker.topics.remove(name, broker.now_ms(), || {
+        recreated::note_readers(broker, name);
+        broker.store.delete_topic(name).map(|()| broker.offsets.remove_topic(name))
+    });
     deleted.map_err(offset::disk_failure)?;
-    broker.offsets.remove_topic(name);
     broker.outer.topics_changed();
     Ok(call.success_when_kept_and(broker, broker.keeper.keep(Table::Topics), broker.outer.told()))
 }

@@ -1,8 +1,9 @@
-//! What the broker keeps in `store/config`: [`topics`], [`groups`], [`offsets`] and [`request_modes`].
+//! What the broker keeps in `store/config`: [`topics`], [`groups`], [`offsets`], [`request_modes`], [`deleted`] topics.
 //! [`names`] and [`attributes`] say what is allowed in them, [`persist`] reads and writes the files.
 //! Of the rest of the crate it may use only `request::failure`.
 
 pub(crate) mod attributes;
+pub(crate) mod deleted;
 pub(crate) mod groups;
 pub(crate) mod names;
 pub(crate) mod offsets;

@@ -57,6 +57,8 @@ pub(crate) struct Progress {
     pulled: AtomicI64,
     /// An administrator has set `consumed`. The group's next pull is told, and until then its commits do not count.
     is_reset: AtomicBool,
+    /// The group is known to hold no offset of a deleted queue of this name.
+    is_current: AtomicBool,
     /// Bytes of the log behind what the group has read last; noted with `disableConsumeIfConsumerReadSlowly` only.
     behind_bytes: AtomicI64,
     /// What pulls were answered with since the start.
@@ -93,6 +95,7 @@ impl Default for Progress {
             consumed: AtomicI64::new(UNKNOWN),
             pulled: AtomicI64::new(UNKNOWN),
             is_reset: AtomicBool::new(false),
+            is_current: AtomicBool::new(false),
             behind_bytes: AtomicI64::new(0),
             reads: Reads::default(),
             is_given: AtomicBool::new(false),
@@ -109,6 +112,16 @@ impl Progress {
     /// The queue offset that the group's next pull will ask for; what it has consumed when it has not pulled yet.
     pub(crate) fn pulled(&self) -> Option<i64> {
         known(self.pulled.load(Ordering::Relaxed)).or_else(|| self.consumed())
+    }
+
+    /// Whether the group is known to hold no offset of a deleted queue of this name.
+    pub(crate) fn is_current(&self) -> bool {
+        self.is_current.load(Ordering::Relaxed)
+    }
+
+    /// It is, from now on.
+    pub(crate) fn note_current(&self) {
+        self.is_current.store(true, Ordering::Relaxed);
     }
 
     /// A pull was answered: this is where the next one goes on.

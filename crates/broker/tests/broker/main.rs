@@ -18,6 +18,7 @@ mod lifecycle;
 mod names;
 mod pull;
 mod reading;
+mod recreated;
 mod send;
 mod sequences;
 #[path = "../support/mod.rs"]

@@ -37,6 +37,8 @@ const LIGHT_OFFSETS: &str = "lmqConsumerOffset.json";
 /// A file that the broker keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Table {
+    /// First, as tables are written in this order: a topic is gone only when its readers are noted.
+    DeletedTopics,
     Topics,
     Groups,
     Offsets,
@@ -46,14 +48,16 @@ pub(crate) enum Table {
 }
 
 impl Table {
-    const ALL: [Table; 6] =
+    /// Those that are written at a stop, changed or not.
+    const AT_STOP: [Table; 6] =
         [Table::Topics, Table::Groups, Table::Offsets, Table::DelayOffsets, Table::RequestModes, Table::Filters];
 
-    /// Those that change all the time.
-    const PACED: [Table; 3] = [Table::Offsets, Table::DelayOffsets, Table::Filters];
+    /// Those that change all the time, or as it passes.
+    const PACED: [Table; 4] = [Table::DeletedTopics, Table::Offsets, Table::DelayOffsets, Table::Filters];
 
     fn file_name(self) -> &'static str {
         match self {
+            Table::DeletedTopics => "deletedTopics.json",
             Table::Topics => "topics.json",
             Table::Groups => "subscriptionGroup.json",
             Table::Offsets => "consumerOffset.json",
@@ -162,7 +166,7 @@ impl<C> Keeper<C> {
         let interval = match table {
             Table::DelayOffsets => intervals.delay_offsets,
             Table::Filters => intervals.filters,
-            Table::Topics | Table::Groups | Table::Offsets | Table::RequestModes => intervals.offsets,
+            _ => intervals.offsets,
         };
         Instant::now() + interval.min(INTERVAL_MAX)
     }
@@ -366,7 +370,7 @@ pub(crate) fn run<O: Owner>(keeper: &Keeper<O::Change>, owner: &O) {
             paces.iter_mut().for_each(|pace| pace.due = pace.due.min(keeper.due(pace.table)));
         }
         if work.is_stopped {
-            work.dirty = Table::ALL.to_vec();
+            work.dirty.extend(failures.iter().map(|(table, _)| *table).chain(Table::AT_STOP));
         } else {
             let now = Instant::now();
             for pace in paces.iter_mut().filter(|pace| now >= pace.due) {
@@ -376,9 +380,9 @@ pub(crate) fn run<O: Owner>(keeper: &Keeper<O::Change>, owner: &O) {
                     work.dirty.push(pace.table);
                 }
             }
-            work.dirty.sort_unstable();
-            work.dirty.dedup();
         }
+        work.dirty.sort_unstable();
+        work.dirty.dedup();
         failures.retain(|(table, _)| !work.dirty.contains(table));
         for table in &work.dirty {
             if let Err(reason) = owner.write(*table) {

@@ -1,0 +1,127 @@
+//! Consumers that still hold offsets of a deleted topic, kept in `config/deletedTopics.json`.
+//!
+//! A topic that is created again counts from 0, while running consumers go on asking for their old offsets. An offset alone
+//! does not tell that from a restored broker that is behind its groups, so a deletion notes who was reading. They are sent
+//! to the start of each queue until they have asked for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+/// How long a deletion is remembered: as long as messages are kept by default.
+const REMEMBERED_MS: i64 = 72 * 3_600_000;
+/// Most deleted topics that are remembered; the oldest goes first.
+const TOPICS_MAX: usize = 4096;
+
+/// The file's content, by topic.
+pub(crate) type Deletions = BTreeMap<String, Deletion>;
+
+/// Who has not gone back to the start since a topic was deleted.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Deletion {
+    timestamp: i64,
+    /// By group and queue id.
+    groups: BTreeMap<String, BTreeMap<i32, OldQueue>>,
+}
+
+/// A queue of a deleted topic, as one group read it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct OldQueue {
+    /// The members of a broadcasting group, each of which has offsets of its own; empty for other groups.
+    pub(crate) client_ids: BTreeSet<String>,
+    /// Where it ended.
+    pub(crate) max_offset: i64,
+}
+
+/// Who pulls from which queue.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reader<'a> {
+    pub(crate) topic: &'a str,
+    pub(crate) group: &'a str,
+    pub(crate) queue_id: i32,
+}
+
+/// All deletions that are remembered.
+#[derive(Debug)]
+pub(crate) struct DeletedTopics(Mutex<Deletions>);
+
+impl DeletedTopics {
+    /// What was kept.
+    pub(crate) fn new(kept: Deletions) -> DeletedTopics {
+        DeletedTopics(Mutex::new(kept))
+    }
+
+    /// Notes that the reader's queue is deleted now, for the first time or again.
+    pub(crate) fn note(&self, reader: Reader<'_>, old: OldQueue, now_ms: i64) {
+        let mut topics = self.0.lock();
+        if topics.len() >= TOPICS_MAX
+            && !topics.contains_key(reader.topic)
+            && let Some(oldest) =
+                topics.iter().min_by_key(|(_, deletion)| deletion.timestamp).map(|(name, _)| name.clone())
+        {
+            topics.remove(&oldest);
+        }
+        let deletion = topics.entry(reader.topic.to_owned()).or_default();
+        deletion.timestamp = now_ms;
+        let known = deletion.groups.entry(reader.group.to_owned()).or_default().entry(reader.queue_id).or_default();
+        *known = OldQueue { max_offset: known.max_offset.max(old.max_offset), ..old };
+    }
+
+    /// The deleted queue that the reader's offsets may still be of.
+    pub(crate) fn old_queue(&self, reader: Reader<'_>) -> Option<OldQueue> {
+        self.0.lock().get(reader.topic)?.groups.get(reader.group)?.get(&reader.queue_id).cloned()
+    }
+
+    /// One member of a broadcasting group, or without `client_id` the whole group, has an offset of the new queue. Returns
+    /// whether it was waited for.
+    pub(crate) fn forget(&self, reader: Reader<'_>, client_id: Option<&str>) -> bool {
+        let mut topics = self.0.lock();
+        let Some(deletion) = topics.get_mut(reader.topic) else { return false };
+        let Some(queues) = deletion.groups.get_mut(reader.group) else { return false };
+        let Some(old) = queues.get_mut(&reader.queue_id) else { return false };
+        old.client_ids.retain(|other| client_id.is_some_and(|id| id != other));
+        if old.client_ids.is_empty() {
+            queues.remove(&reader.queue_id);
+        }
+        if queues.is_empty() {
+            deletion.groups.remove(reader.group);
+        }
+        if deletion.groups.is_empty() {
+            topics.remove(reader.topic);
+        }
+        true
+    }
+
+    /// Forgets deletions of long ago; returns whether there were any.
+    pub(crate) fn expire(&self, now_ms: i64) -> bool {
+        let mut topics = self.0.lock();
+        let before = topics.len();
+        topics.retain(|_, deletion| now_ms.saturating_sub(deletion.timestamp) < REMEMBERED_MS);
+        topics.len() < before
+    }
+
+    /// The whole table.
+    pub(crate) fn snapshot(&self) -> Deletions {
+        self.0.lock().clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deletions_are_bounded_in_number_and_age() {
+        let deleted = DeletedTopics::new(Deletions::new());
+        for number in 0..=TOPICS_MAX as i64 {
+            deleted.note(Reader { topic: &number.to_string(), group: "g", queue_id: 0 }, OldQueue::default(), number);
+        }
+        let known = || ["0", "1", "2"].map(|topic| deleted.snapshot().contains_key(topic));
+        assert_eq!(known(), [false, true, true]);
+        assert!(!deleted.expire(REMEMBERED_MS) && deleted.expire(REMEMBERED_MS + 1));
+        assert_eq!(known(), [false, false, true]);
+    }
+}
