@@ -270,6 +270,18 @@ impl Broker {
         self.identity.is_slave
     }
 
+    /// Refuses at a slave what its next copy from the master would undo; `change` says what, as in "reset offset".
+    pub(crate) fn require_master(&self, change: &str) -> Result<(), Failure> {
+        if !self.is_slave() {
+            return Ok(());
+        }
+        let name = &self.settings().broker.broker_name;
+        Err(Failure::system(format!(
+            "Can not {change} in slave broker: the next copy from the master would undo it. Send the request to the \
+             master of {name}"
+        )))
+    }
+
     /// Reads the accounts again when their files have changed.
     pub(crate) fn follow_accounts(&self) {
         match self.acl.as_ref().map(|acl| acl.follow(self.now_ms())) {

@@ -79,6 +79,7 @@ fn share(broker: &Broker, question: &QueryAssignmentRequestBody, queues: &[Messa
 
 /// SET_MESSAGE_REQUEST_MODE (401).
 pub(crate) fn set_mode(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+    broker.require_master("set the consume mode")?;
     let mode: SetMessageRequestModeRequestBody = json::from_slice(call.request.body).map_err(Failure::body)?;
     let topic = &mode.topic;
     if names::group_of_retry_topic(topic).is_some() {

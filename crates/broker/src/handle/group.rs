@@ -25,6 +25,7 @@ pub(crate) fn create(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
 
 /// The group as it is to be, when it may be so: `config` with the attributes of the one that there is, changed.
 fn completed(broker: &Broker, mut config: SubscriptionGroupConfig) -> Result<SubscriptionGroupConfig, Failure> {
+    broker.require_master("create or update a subscription group")?;
     names::check_group(&config.group_name)?;
     let known = broker.groups.get(&config.group_name);
     let current = known.as_ref().map(|group| &group.attributes);
@@ -56,6 +57,7 @@ pub(crate) fn forbidden(
 ) -> Result<Reply, Failure> {
     let (group, topic) = (header.group, header.topic);
     if let Some(readable) = header.readable {
+        broker.require_master("change what a group may read")?;
         names::check_group(group)?;
         names::check_topic(topic)?;
         tracing::info!(group, topic, readable, by = %call.peer.peer_addr(), "a group's reading of a topic is changed");

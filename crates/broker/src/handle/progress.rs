@@ -242,6 +242,7 @@ pub(crate) fn clone_offsets(
     call: &mut Call<'_, '_>,
     header: CloneGroupOffsetRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
+    broker.require_master("clone offsets")?;
     let (from, to) = (header.src_group, header.dest_group);
     names::check_group(to)?;
     let topics = match header.topic.filter(|topic| !topic.trim().is_empty()) {

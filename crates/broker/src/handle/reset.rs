@@ -52,6 +52,7 @@ pub(crate) fn reset(
 
 /// Sets the offsets here; clients learn of it with their next pull.
 fn on_broker(broker: &Broker, header: &ResetOffsetRequestHeader<'_>) -> Result<BTreeMap<MessageQueue, i64>, Failure> {
+    broker.require_master("reset offset")?;
     let (name, group) = (header.topic, header.group);
     let topic = broker
         .topics

@@ -58,6 +58,7 @@ pub(crate) fn create_list(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Re
 
 /// The topic as it is to be, when it may be so: `config` with the attributes of the one that there is, changed.
 fn completed(broker: &Broker, mut config: TopicConfig, changes: &Changes) -> Result<TopicConfig, Failure> {
+    broker.require_master("create or update a topic")?;
     check_own(broker, &config.topic_name)?;
     for (number, what) in [(config.read_queue_nums, "readQueueNums"), (config.write_queue_nums, "writeQueueNums")] {
         if !(1..=QUEUES_MAX).contains(&number) {

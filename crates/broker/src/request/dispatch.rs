@@ -306,7 +306,9 @@ fn admit(broker: &Broker, call: &Call<'_, '_>, lane: Lane, need: Need) -> Result
         Lane::Send if broker.lanes.sends.is_full() => Err(Failure::overload()),
         Lane::Reply if broker.lanes.replies.is_full() => Err(Failure::overload()),
         Lane::Admin if broker.lanes.tools.is_full() => Err(Failure::overload()),
-        Lane::Pull if broker.is_slave() && !broker.settings().broker.slave_read_enable => Err(Failure::rejected()),
+        Lane::Pull if broker.is_slave() && !broker.settings().broker.slave_read_enable => {
+            Err(Failure::slave_not_readable())
+        }
         Lane::Pull if call.peer.listener() == VIP_LISTENER => Err(Failure::not_supported(call.request.code)),
         _ => Ok(()),
     }

@@ -120,6 +120,13 @@ impl Failure {
         Failure::new(ResponseCode::SYSTEM_BUSY, "[REJECTREQUEST]system busy, start flow control for a while")
     }
 
+    /// SYSTEM_BUSY (2) of a pull at a slave that serves none: the code is the original's, after which clients ask again.
+    pub(crate) fn slave_not_readable() -> Failure {
+        let remark = "[REJECTREQUEST]this broker is a slave with slaveReadEnable=false; set slaveReadEnable=true on it \
+                      to consume while its master is down";
+        Failure::new(ResponseCode::SYSTEM_BUSY, remark)
+    }
+
     /// SYSTEM_BUSY (2) of a request that would have to wait behind too many.
     pub(crate) fn overload() -> Failure {
         Failure::new(ResponseCode::SYSTEM_BUSY, "[OVERLOAD]system busy, start flow control for a while")

@@ -144,6 +144,36 @@ async fn topics_that_cannot_be_made_are_refused() {
 }
 
 #[tokio::test]
+async fn a_slave_refuses_changes_that_its_master_would_undo() {
+    let rig = Rig::with(|settings| {
+        settings.store.broker_role = raptormq_config::BrokerRole::Slave;
+        settings.broker.broker_id = 1;
+    });
+    let peer = rig.peer();
+    let of_group = |code| Request::new(code).field("topic", "T").field("group", "g");
+    for request in [
+        Request::new(RequestCode::UPDATE_AND_CREATE_TOPIC).header(&create_topic("T")),
+        Request::new(RequestCode::UPDATE_AND_CREATE_TOPIC_LIST).body("{topicConfigList:[{topicName:'T'}]}"),
+        Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).body("{groupName:'g'}"),
+        Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST).body("{groupConfigList:[{groupName:'g'}]}"),
+        Request::new(RequestCode::SET_MESSAGE_REQUEST_MODE).body("{topic:'T',consumerGroup:'g',mode:'PULL'}"),
+        Request::new(RequestCode::CLONE_GROUP_OFFSET).field("srcGroup", "g").field("destGroup", "h"),
+        of_group(RequestCode::UPDATE_AND_GET_GROUP_FORBIDDEN).field("readable", "false"),
+        of_group(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET).field("timestamp", "0").field("isForce", "true"),
+    ] {
+        let (code, refused) = (request.code, peer.ask(request).await);
+        let remark = refused.remark.unwrap_or_default();
+        assert!(
+            refused.code == ResponseCode::SYSTEM_ERROR && remark.ends_with("master of broker-a"),
+            "{code}: {remark}"
+        );
+    }
+    // Tools delete a topic at masters and slaves alike.
+    let deleted = peer.get(RequestCode::DELETE_TOPIC_IN_BROKER, &DeleteTopicRequestHeader { topic: "T" }).await;
+    assert_eq!(deleted.code, ResponseCode::SUCCESS);
+}
+
+#[tokio::test]
 async fn tools_see_topics_groups_settings_and_state() {
     // No day ends and no rate is measured on a clock that stands still.
     let rig = Rig::with_clock(still_clock(), |_| ());

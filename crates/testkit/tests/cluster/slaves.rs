@@ -129,10 +129,11 @@ async fn a_slave_copies_topics_groups_and_offsets_and_takes_no_messages() {
     let header = send_header("producers", "Orders");
     let refused = peer.refused(Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body("two")).await;
     let words = "[REJECTREQUEST]system busy, start flow control for a while".to_owned();
-    assert_eq!(refused, (ResponseCode::SYSTEM_BUSY, words.clone()));
+    assert_eq!(refused, (ResponseCode::SYSTEM_BUSY, words));
     let silent = cluster.slave(4, &[]).await.unwrap();
     let pulled = Peer::new(silent.addr()).pull("Orders", 2, 0).await;
-    assert_eq!((pulled.code, pulled.remark), (ResponseCode::SYSTEM_BUSY, Some(words)));
+    assert_eq!(pulled.code, ResponseCode::SYSTEM_BUSY);
+    assert!(pulled.remark.unwrap().contains("a slave with slaveReadEnable=false"));
     assert_eq!(master.max_offset("Orders", 2).await, 1);
 }
 
