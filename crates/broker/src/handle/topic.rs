@@ -20,7 +20,7 @@ use crate::handle::offset;
 use crate::metadata::attributes::{self, Changes, MESSAGE_TYPE};
 use crate::metadata::names;
 use crate::metadata::persist::Table;
-use crate::metadata::topics::{QUEUES_MAX, Topic};
+use crate::metadata::topics::{QUEUES_MAX, Topic, is_compacted};
 use crate::request::dispatch::{Call, Reply};
 use crate::request::failure::Failure;
 
@@ -72,6 +72,13 @@ fn completed(broker: &Broker, mut config: TopicConfig, changes: &Changes) -> Res
     let known = broker.topics.get(&config.topic_name);
     let current = known.as_ref().map(|topic| &topic.config.attributes);
     config.attributes = attributes::alter(attributes::OF_TOPICS, current, changes)?;
+    // One that an earlier version or RocketMQ made can still be changed.
+    if known.is_none() && is_compacted(&config) {
+        return Err(Failure::system(
+            "cleanup.policy=COMPACTION is not supported by this version of RaptorMQ: the last message of each key would \
+             be deleted with the commit log. Create the topic without this attribute",
+        ));
+    }
     Ok(config)
 }
 

@@ -22,6 +22,8 @@ use crate::metadata::names::{self, SystemTopics};
 
 /// The attribute of a topic that says how its queues are kept.
 const QUEUE_TYPE: &str = "queue.type";
+/// The attribute of a topic whose messages must have keys.
+const CLEANUP_POLICY: &str = "cleanup.policy";
 /// Topics of light queues begin so.
 pub(crate) const LIGHT_PREFIX: &str = "%LMQ%";
 /// Queues of the topic for benchmarks.
@@ -98,6 +100,11 @@ impl Topic {
 /// Whether the queues of a topic are batch queues: its attribute says so. Java: `common/utils/QueueTypeUtils.java`.
 pub(crate) fn is_batch(config: &TopicConfig) -> bool {
     config.attributes.get(QUEUE_TYPE).is_some_and(|queue_type| queue_type == "BatchCQ")
+}
+
+/// Whether a topic asks that the last message of each key be kept.
+pub(crate) fn is_compacted(config: &TopicConfig) -> bool {
+    config.attributes.get(CLEANUP_POLICY).is_some_and(|policy| policy.eq_ignore_ascii_case("COMPACTION"))
 }
 
 /// The topic of a light queue. Java: `topic/LmqTopicConfigManager.java`.

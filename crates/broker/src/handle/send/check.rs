@@ -17,9 +17,6 @@ use crate::request::dispatch::Call;
 use crate::request::failure::Failure;
 use crate::stats::Counters;
 
-/// The attribute of a topic whose messages must have keys.
-const CLEANUP_POLICY: &str = "cleanup.policy";
-
 /// The topic and queue of a send.
 pub(crate) struct Target {
     pub(crate) topic: Arc<Topic>,
@@ -118,11 +115,6 @@ fn is_given_up(broker: &Broker, version: Version, send: &Send<'_>, group: &str) 
 fn dead_letters(broker: &Broker, group: &str) -> Result<Target, Failure> {
     let (topic, is_new) = broker.group_topic(&names::dead_letter_topic(group), 1, 0)?;
     Ok(Target { topic, queue_id: 0, is_new, is_dead: true })
-}
-
-/// Whether only the last message of each key is kept.
-pub(super) fn is_compacted(config: &TopicConfig) -> bool {
-    config.attributes.get(CLEANUP_POLICY).is_some_and(|policy| policy.eq_ignore_ascii_case("COMPACTION"))
 }
 
 /// Refuses a message that names a time for its delivery; a delay level counts more. Java: `HookUtils.handleScheduleMessage`.

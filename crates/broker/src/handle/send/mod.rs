@@ -26,6 +26,7 @@ use self::given::Given;
 use crate::broker::Broker;
 use crate::cluster::ha;
 use crate::deferred::transaction::Transactions;
+use crate::metadata::topics::is_compacted;
 use crate::request::dispatch::{Call, Reply};
 use crate::request::failure::Failure;
 use crate::request::service::Ticket;
@@ -147,7 +148,7 @@ enum Manner {
 
 impl Manner {
     fn of(broker: &Broker, send: &Send<'_>, given: &Given<'_>, target: &Target) -> Result<Manner, Failure> {
-        if given.facts.keys.is_none() && check::is_compacted(&target.topic.config) {
+        if given.facts.keys.is_none() && is_compacted(&target.topic.config) {
             return Err(Failure::new(ResponseCode::MESSAGE_ILLEGAL, "Required message key is missing"));
         }
         // Consumers of old clients send halves back with all their properties, as messages to be delayed.
