@@ -203,7 +203,7 @@ impl Broker {
             clients: Clients::new(budget.clone()),
             changed_groups: Mutex::default(),
             filters,
-            locks: Locks::new(budget.clone()),
+            locks: Locks::new(budget.clone(), settings.system.lock_max_live_time_ms),
             holds: Holds::new(budget),
             readers: Readers::new(broker, &settings.broker),
             lanes: Lanes::new(&settings.broker),

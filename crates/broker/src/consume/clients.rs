@@ -4,6 +4,7 @@
 //! connection, or when it has said nothing for two minutes.
 //! Java: `client/ConsumerManager.java`, `client/ConsumerGroupInfo.java`, `client/ProducerManager.java`.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -101,6 +102,16 @@ impl Members {
         self.0.read().values().cloned().collect()
     }
 
+    /// One member for each client id: a client that has connected again is reached where it was last heard.
+    fn clients(&self) -> Vec<Arc<Member>> {
+        let mut members = self.all();
+        members.sort_by_cached_key(|member| Reverse((member.last_update_ms(), member.connection.id())));
+        members.sort_by(|one, other| one.client_id.cmp(&other.client_id));
+        members.dedup_by(|one, other| one.client_id == other.client_id);
+        members.sort_by_key(|member| member.connection.id());
+        members
+    }
+
     fn is_empty(&self) -> bool {
         self.0.read().is_empty()
     }
@@ -161,6 +172,12 @@ impl ConsumerGroup {
         *self.manner.read()
     }
 
+    /// The members, each client once however many connections it has.
+    pub(crate) fn clients(&self) -> Vec<Arc<Member>> {
+        self.members.clients()
+    }
+
+    /// The members, by connection.
     pub(crate) fn members(&self) -> Vec<Arc<Member>> {
         self.members.all()
     }
@@ -292,8 +309,18 @@ impl Clients {
         self.producers.pin().iter().map(|(group, members)| (group.to_string(), members.all())).collect()
     }
 
-    /// The group's producers, by connection.
+    /// The group's producers, each client once however many connections it has.
     pub(crate) fn producers(&self, group: &str) -> Vec<Arc<Member>> {
+        self.producers.pin().get(group).map(|members| members.clients()).unwrap_or_default()
+    }
+
+    /// Whether the connection is known as a producer of the group.
+    pub(crate) fn is_producer(&self, group: &str, connection_id: u64) -> bool {
+        self.joined.lock().get(&connection_id).is_some_and(|joined| joined.producers.contains(group))
+    }
+
+    /// The group's producers, by connection.
+    pub(crate) fn producer_connections(&self, group: &str) -> Vec<Arc<Member>> {
         self.producers.pin().get(group).map(|members| members.all()).unwrap_or_default()
     }
 

@@ -1,4 +1,4 @@
-//! Which client of a group may consume a queue in order. A lock that is not renewed within a minute is free again.
+//! Which client of a group may consume a queue in order. A lock that is not renewed in time is free again.
 //! Java: `client/rebalance/RebalanceLockManager.java`.
 
 use std::collections::{BTreeSet, HashMap};
@@ -8,21 +8,20 @@ use raptormq_protocol::body::MessageQueue;
 
 use crate::request::budget::{Budget, Share};
 
-/// How long a lock holds without being renewed. Java: `rocketmq.broker.rebalance.lockMaxLiveTime`.
-const LOCK_TTL_MS: i64 = 60_000;
 /// What a lock takes beside its names, in bytes.
 const LOCK_BYTES: usize = 256;
 
 #[derive(Debug)]
 struct Lock {
     client_id: Box<str>,
-    renewed_ms: i64,
+    /// The last moment at which it holds.
+    until_ms: i64,
     _share: Share,
 }
 
 impl Lock {
     fn is_expired(&self, now_ms: i64) -> bool {
-        now_ms - self.renewed_ms > LOCK_TTL_MS
+        now_ms > self.until_ms
     }
 }
 
@@ -30,13 +29,15 @@ impl Lock {
 #[derive(Debug)]
 pub(crate) struct Locks {
     budget: Budget,
+    /// How long a lock holds without being renewed: `rocketmq.broker.rebalance.lockMaxLiveTime`.
+    live_ms: i64,
     table: Mutex<HashMap<Box<str>, HashMap<MessageQueue, Lock>>>,
 }
 
 impl Locks {
     /// No locks; those that come take their bytes from the budget.
-    pub(crate) fn new(budget: Budget) -> Locks {
-        Locks { budget, table: Mutex::default() }
+    pub(crate) fn new(budget: Budget, live_ms: i64) -> Locks {
+        Locks { budget, live_ms, table: Mutex::default() }
     }
 
     /// Locks or renews as many of `wanted` as are free for the client, and as there is room for; those that it has then.
@@ -49,15 +50,16 @@ impl Locks {
     ) -> BTreeSet<MessageQueue> {
         let mut table = self.table.lock();
         let locks = table.entry(group.into()).or_default();
+        let until_ms = now_ms.saturating_add(self.live_ms);
         let mut locked = BTreeSet::new();
         for queue in wanted {
             match locks.get_mut(&queue) {
-                Some(lock) if *lock.client_id == *client_id => lock.renewed_ms = now_ms,
+                Some(lock) if *lock.client_id == *client_id => lock.until_ms = until_ms,
                 Some(lock) if !lock.is_expired(now_ms) => continue,
                 _ => {
                     let names = group.len() + client_id.len() + queue.topic.len() + queue.broker_name.len();
                     let Ok(share) = self.budget.take(LOCK_BYTES + names) else { continue };
-                    let lock = Lock { client_id: client_id.into(), renewed_ms: now_ms, _share: share };
+                    let lock = Lock { client_id: client_id.into(), until_ms, _share: share };
                     locks.insert(queue.clone(), lock);
                 }
             }
@@ -98,13 +100,15 @@ impl Locks {
 mod tests {
     use super::*;
 
+    const LOCK_TTL_MS: i64 = 60_000;
+
     fn queues(ids: &[i32]) -> BTreeSet<MessageQueue> {
         ids.iter().map(|id| MessageQueue { topic: "T".into(), broker_name: "b".into(), queue_id: *id }).collect()
     }
 
     #[test]
     fn a_queue_has_one_owner_until_it_unlocks_or_forgets() {
-        let locks = Locks::new(Budget::new(1 << 20));
+        let locks = Locks::new(Budget::new(1 << 20), LOCK_TTL_MS);
         assert_eq!(locks.lock("g", "one", queues(&[0, 1]), 0), queues(&[0, 1]));
         assert_eq!(locks.lock("g", "two", queues(&[1, 2]), 1), queues(&[2]));
         assert_eq!(locks.lock("other", "two", queues(&[1]), 1), queues(&[1]));
@@ -117,7 +121,7 @@ mod tests {
 
     #[test]
     fn there_are_as_many_locks_as_there_is_room_for() {
-        let locks = Locks::new(Budget::new(3 * (LOCK_BYTES as u64 + 10)));
+        let locks = Locks::new(Budget::new(3 * (LOCK_BYTES as u64 + 10)), LOCK_TTL_MS);
         let all: Vec<i32> = (0..10).collect();
         assert_eq!(locks.lock("g", "one", queues(&all), 0), queues(&[0, 1, 2]));
         assert_eq!(locks.lock("h", "two", queues(&all), 0), queues(&[]));
@@ -129,7 +133,7 @@ mod tests {
 
     #[test]
     fn a_lock_that_is_not_renewed_for_a_minute_is_free() {
-        let locks = Locks::new(Budget::new(1 << 20));
+        let locks = Locks::new(Budget::new(1 << 20), LOCK_TTL_MS);
         locks.lock("g", "one", queues(&[0, 1]), 0);
         locks.lock("g", "one", queues(&[1]), 30_000);
         assert_eq!(locks.lock("g", "two", queues(&[0, 1]), LOCK_TTL_MS), queues(&[]));

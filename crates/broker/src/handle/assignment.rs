@@ -69,7 +69,7 @@ fn assigned(
 }
 
 fn share(broker: &Broker, question: &QueryAssignmentRequestBody, queues: &[MessageQueue]) -> Option<Vec<MessageQueue>> {
-    let members = broker.clients.consumer_group(&question.consumer_group)?.members();
+    let members = broker.clients.consumer_group(&question.consumer_group)?.clients();
     let mut ids: Vec<&str> = members.iter().map(|member| &*member.client_id).collect();
     ids.sort_unstable();
     let is_answerable = !(queues.is_empty() || question.client_id.is_empty());

@@ -49,8 +49,11 @@ pub(crate) fn heartbeat(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Repl
         let change = consume(broker, consumer, with_subscriptions, &caller)?;
         is_wanted |= change.is_other_fingerprint || (change.is_new_member && !with_subscriptions);
     }
-    if broker.settings().broker.enable_register_producer {
-        for producer in &data.producer_data_set {
+    // While transactions are accepted, their producers must be known, to be asked about them.
+    let config = &broker.settings().broker;
+    let takes_new = config.enable_register_producer || !config.reject_transaction_message;
+    for producer in &data.producer_data_set {
+        if takes_new || broker.clients.is_producer(&producer.group_name, call.peer.id()) {
             broker.clients.produce(&producer.group_name, &caller)?;
         }
     }
@@ -124,7 +127,7 @@ pub(crate) fn consumer_list(
     header: GetConsumerListByGroupRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     let group = header.consumer_group;
-    let members = broker.clients.consumer_group(group).map(|group| group.members()).unwrap_or_default();
+    let members = broker.clients.consumer_group(group).map(|group| group.clients()).unwrap_or_default();
     if members.is_empty() {
         return Err(Failure::system(format!("no consumer for this group, {group}")));
     }
@@ -171,7 +174,7 @@ pub(crate) fn producer_connections(
     call: &mut Call<'_, '_>,
     header: GetProducerConnectionListRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
-    let members = broker.clients.producers(header.producer_group);
+    let members = broker.clients.producer_connections(header.producer_group);
     if members.is_empty() {
         return Err(Failure::system(format!("the producer group[{}] not exist", header.producer_group)));
     }

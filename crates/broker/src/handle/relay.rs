@@ -96,7 +96,7 @@ fn copied(call: &Call<'_, '_>, code: RequestCode, own: &[(&str, Option<FieldValu
 }
 
 fn find_member(broker: &Broker, group: &str, client_id: &str) -> Result<Arc<Member>, Failure> {
-    let members = broker.clients.consumer_group(group).map(|group| group.members()).unwrap_or_default();
+    let members = broker.clients.consumer_group(group).map(|group| group.clients()).unwrap_or_default();
     let member = members.into_iter().find(|member| *member.client_id == *client_id);
     let member = member.ok_or_else(|| Failure::system(format!("The Consumer <{group}> <{client_id}> not online")))?;
     if member.version < Version::V3_1_8_SNAPSHOT {

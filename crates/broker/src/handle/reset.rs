@@ -190,7 +190,7 @@ pub(crate) fn status(
     header: GetConsumerStatusRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     let wanted = header.client_addr.filter(|id| !id.trim().is_empty());
-    let mut members = broker.clients.consumer_group(header.group).map(|group| group.members()).unwrap_or_default();
+    let mut members = broker.clients.consumer_group(header.group).map(|group| group.clients()).unwrap_or_default();
     if members.is_empty() {
         let remark = format!("No Any Consumer online in the consumer group: [{}]", header.group);
         return Err(Failure::system(remark));

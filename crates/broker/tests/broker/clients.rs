@@ -63,6 +63,30 @@ async fn a_member_that_says_nothing_for_too_long_is_gone() {
 }
 
 #[tokio::test]
+async fn a_client_that_has_connected_again_is_one_member() {
+    let rig = Rig::new();
+    let peers = [rig.peer(), rig.peer(), rig.peer()];
+    for (peer, id) in peers.iter().zip(["c2", "c1", "c2"]) {
+        peer.heartbeat(id, &[("g", &[("T", "*")])]).await;
+    }
+    assert_eq!(ids(&peers[2].consumer_ids("g").await), ["c1", "c2"]);
+}
+
+#[tokio::test]
+async fn producers_are_left_out_only_where_transactions_are_rejected() {
+    for (rejects, code) in [(false, ResponseCode::SUCCESS), (true, ResponseCode::SYSTEM_ERROR)] {
+        let rig = Rig::with(|settings| {
+            settings.broker.enable_register_producer = false;
+            settings.broker.reject_transaction_message = rejects;
+        });
+        let peer = rig.peer();
+        peer.heartbeat("c1", &[]).await;
+        let header = GetProducerConnectionListRequestHeader { producer_group: "producers" };
+        assert_eq!(peer.get(RequestCode::GET_PRODUCER_CONNECTION_LIST, &header).await.code, code);
+    }
+}
+
+#[tokio::test]
 async fn a_group_that_does_not_want_to_know_is_not_told() {
     let rig = Rig::new();
     let (one, two) = (rig.peer(), rig.peer());
@@ -222,7 +246,8 @@ async fn the_offsets_of_a_queue_are_told() {
 
 #[tokio::test]
 async fn a_queue_is_locked_by_one_client_at_a_time() {
-    let rig = Rig::new();
+    let clock = still_clock();
+    let rig = Rig::with_clock(clock.clone(), |settings| settings.system.lock_max_live_time_ms = 5000);
     let peer = rig.peer();
     let queues = |ids: &[i32]| -> BTreeSet<MessageQueue> {
         let queue = |id: &i32| MessageQueue { topic: "T".into(), broker_name: "broker-a".into(), queue_id: *id };
@@ -249,6 +274,10 @@ async fn a_queue_is_locked_by_one_client_at_a_time() {
     let request = Request::new(RequestCode::UNLOCK_BATCH_MQ).body(json::to_vec(&body).unwrap());
     assert_eq!(peer.ask(request).await.code, ResponseCode::SUCCESS);
     assert_eq!(lock("c2", &[0, 1, 2]).await, queues(&[1, 2]));
+    clock.advance(5000);
+    assert_eq!(lock("c2", &[0]).await, queues(&[]));
+    clock.advance(1);
+    assert_eq!(lock("c2", &[0]).await, queues(&[0]), "lockMaxLiveTime is over");
 }
 
 #[tokio::test]
