@@ -42,10 +42,11 @@ use crate::deferred::schedule::Schedule;
 use crate::deferred::transaction::Transactions;
 use crate::metadata::deleted::DeletedTopics;
 use crate::metadata::groups::Groups;
+use crate::metadata::names;
 use crate::metadata::offsets::Offsets;
 use crate::metadata::persist::{Intervals, Keeper, Owner, Table};
 use crate::metadata::request_modes::RequestModes;
-use crate::metadata::topics::{Topic, Topics, is_batch};
+use crate::metadata::topics::{QUEUES_MAX, Topic, Topics, is_batch};
 use crate::request::budget::Budget;
 use crate::request::failure::Failure;
 use crate::request::lane::Lanes;
@@ -319,11 +320,19 @@ impl Broker {
     }
 
     /// A topic that the broker itself sends to, made if there is none: retries and dead letters of groups and the like.
-    /// Also says whether it is new.
+    /// It has at least so many queues then. Also says whether it is new.
     pub(crate) fn group_topic(&self, name: &str, queues: i32, sys_flag: i32) -> Result<(Arc<Topic>, bool), Failure> {
+        let queues = queues.min(QUEUES_MAX);
         if let Some(topic) = self.topics.get(name) {
-            return Ok((topic, false));
+            if topic.config.read_queue_nums >= queues {
+                return Ok((topic, false));
+            }
+            if let Some(grown) = self.topics.grow(name, queues, self.now_ms()) {
+                self.topics_changed();
+                return Ok((grown, false));
+            }
         }
+        names::check_topic(name)?;
         let topic = self.topics.create_for_group(name, queues, sys_flag, self.now_ms());
         let topic = topic.ok_or_else(|| Failure::system(format!("topic[{name}] not exist")))?;
         self.topics_changed();

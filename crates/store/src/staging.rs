@@ -20,11 +20,11 @@ use crate::options::StoreOptions;
 
 /// What a record may have beyond its body.
 const RECORD_OVERHEAD_MAX: usize = 64 << 10;
-/// Longest topic, but for those of [`RETRY_PREFIX`].
+/// Longest topic, but for those of [`GROUP_PREFIXES`].
 const TOPIC_BYTES_MAX: usize = 127;
-/// Longest topic of a consumer group's retries.
-const RETRY_TOPIC_BYTES_MAX: usize = 255;
-const RETRY_PREFIX: &str = "%RETRY%";
+/// Longest topic of a consumer group's retries or dead letters.
+const GROUP_TOPIC_BYTES_MAX: usize = 255;
+const GROUP_PREFIXES: [&str; 2] = ["%RETRY%", "%DLQ%"];
 /// Buffer that is kept between turns; a turn that needed more gives the rest back.
 const KEPT_BUFFER_BYTES: usize = 1 << 20;
 
@@ -62,7 +62,7 @@ pub struct NewBatch<'a> {
 /// Why a message cannot be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PutError {
-    /// The topic is longer than 127 bytes, or 255 for retries where those are stored.
+    /// The topic is longer than 127 bytes, or 255 for retries and dead letters where those are stored.
     #[error("a topic of {0} bytes is too long")]
     TopicTooLong(usize),
     /// The body is longer than `maxMessageSize`, or the record longer than that and 64 KiB, or than a log file.
@@ -332,9 +332,9 @@ impl Staging {
     }
 
     fn check_topic(&self, queue: &Queue) -> Result<(), PutError> {
-        let is_retry = queue.topic.starts_with(RETRY_PREFIX);
-        let is_wide = is_retry && self.options.stores_long_topics;
-        let max = if is_wide { RETRY_TOPIC_BYTES_MAX } else { TOPIC_BYTES_MAX };
+        let is_of_group = GROUP_PREFIXES.iter().any(|prefix| queue.topic.starts_with(prefix));
+        let is_wide = is_of_group && self.options.stores_long_topics;
+        let max = if is_wide { GROUP_TOPIC_BYTES_MAX } else { TOPIC_BYTES_MAX };
         if queue.topic.len() > max { Err(PutError::TopicTooLong(queue.topic.len())) } else { Ok(()) }
     }
 

@@ -61,7 +61,7 @@ pub(crate) fn send_back(
         log_offset: header.offset,
         delay_level: header.delay_level,
         max_reconsume_times: header.max_reconsume_times.filter(|_| call.request.version >= Version::V3_4_9),
-        queue_id: call.turn.any_below(group.retry_queue_nums as u32) as i32,
+        queue_id: call.turn.any_below(group.retry_queue_nums.min(topic.queue_count()) as u32) as i32,
         group,
         retry_topic: topic_name,
     };

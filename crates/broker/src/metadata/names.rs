@@ -22,8 +22,8 @@ const SYSTEM_GROUP_PREFIX: &str = "CID_RMQ_SYS_";
 pub(crate) const TOPIC_BYTES_MAX: usize = 127;
 /// Longest name of a retry or dead-letter topic, in bytes.
 pub(crate) const LONG_TOPIC_BYTES_MAX: usize = 255;
-/// Longest group name, in bytes.
-pub(crate) const GROUP_BYTES_MAX: usize = 120;
+/// Longest group name, in bytes. Above 248 the name of its retry topic is too long, and it has none.
+pub(crate) const GROUP_BYTES_MAX: usize = 255;
 
 /// The template that unknown topics are made after.
 pub(crate) const AUTO_CREATE_TOPIC: &str = "TBW102";

@@ -262,6 +262,19 @@ impl Topics {
         Some(topic)
     }
 
+    /// Gives a topic at least so many queues; `None` when there is no such topic.
+    pub(crate) fn grow(&self, name: &str, queues: i32, now_ms: i64) -> Option<Arc<Topic>> {
+        let mut version = self.version.lock();
+        let pin = self.table.pin();
+        let mut config = pin.get(name)?.config.clone();
+        config.read_queue_nums = config.read_queue_nums.max(queues);
+        config.write_queue_nums = config.write_queue_nums.max(queues);
+        let topic = Arc::new(Topic::new(config));
+        pin.insert(name.into(), Arc::clone(&topic));
+        version.next(now_ms);
+        Some(topic)
+    }
+
     /// Makes or replaces a topic.
     pub(crate) fn put(&self, config: TopicConfig, now_ms: i64) {
         let mut version = self.version.lock();

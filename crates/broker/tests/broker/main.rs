@@ -19,6 +19,7 @@ mod names;
 mod pull;
 mod reading;
 mod recreated;
+mod retry_topics;
 mod send;
 mod sequences;
 #[path = "../support/mod.rs"]

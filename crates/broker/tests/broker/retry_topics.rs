@@ -1,0 +1,56 @@
+//! What a group gives back can be read again, whatever its name and however many retry queues it has.
+
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::header::*;
+use raptormq_remoting::Request;
+
+use crate::support::*;
+
+/// Gives the log's first message back.
+async fn give_back(peer: &Peer, group: &str, delay_level: i32) -> ResponseCode {
+    let header = ConsumerSendMsgBackRequestHeader { offset: 0, group, delay_level, ..Default::default() };
+    peer.get(RequestCode::CONSUMER_SEND_MSG_BACK, &header).await.code
+}
+
+#[tokio::test]
+async fn groups_with_long_names_get_messages_retries_and_dead_letters() {
+    let mut rig = Rig::new();
+    let peer = rig.peer();
+    peer.send("T", "x").await;
+    for (length, code) in
+        [(121, ResponseCode::SUCCESS), (248, ResponseCode::SUCCESS), (255, ResponseCode::INVALID_PARAMETER)]
+    {
+        let group = &"g".repeat(length);
+        peer.heartbeat("c1", &[(group, &[("T", "*")])]).await;
+        assert_eq!(bodies(&peer.pull(Pull { group, flags: 0, ..Pull::new("T", 0) }).await), ["x"], "{length}");
+        assert_eq!([give_back(&peer, group, 1).await, give_back(&peer, group, -1).await], [code; 2], "{length}");
+    }
+    rig.restart().await;
+    let peer = rig.peer();
+    for prefix in ["%RETRY%", "%DLQ%"] {
+        let topic = format!("{prefix}{}", "g".repeat(248));
+        until(prefix, async || bodies(&peer.pull(Pull::new(&topic, 0)).await) == ["x"]).await;
+    }
+    assert!(!rig.kept("topics.json").contains(&"g".repeat(255)), "no folder could have that name");
+}
+
+#[tokio::test]
+async fn the_retry_topic_grows_with_the_retry_queues_of_its_group() {
+    let rig = Rig::new();
+    let peer = rig.peer();
+    peer.send("T", "x").await;
+    peer.heartbeat("c1", &[("g", &[("T", "*")])]).await;
+    let update = Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP);
+    assert_eq!(peer.ask(update.body("{groupName:'g',retryQueueNums:4}")).await.code, ResponseCode::SUCCESS);
+    for _ in 0..20 {
+        assert_eq!(give_back(&peer, "g", 1).await, ResponseCode::SUCCESS);
+    }
+    until("all retries can be read", async || {
+        let mut count = 0;
+        for queue_id in 0..4 {
+            count += messages(&peer.pull(Pull { queue_id, ..Pull::new("%RETRY%g", 0) }).await).len();
+        }
+        count == 20
+    })
+    .await;
+}
