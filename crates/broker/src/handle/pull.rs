@@ -36,9 +36,6 @@ mod pull_flag {
     pub(super) const SUBSCRIPTION: i32 = 0x4;
 }
 
-/// Bytes of messages that a pull answers when it names no limit. Java: `PullMessageRequestHeader.maxMsgBytes`.
-const BYTES_DEFAULT: usize = 256 << 10;
-
 /// Most bytes of messages that a pull answers, whatever it and the settings say; the first message is answered whole.
 /// Java: `DefaultMessageStore.MAX_PULL_MSG_SIZE`.
 const BYTES_MAX: usize = 128 << 20;
@@ -336,7 +333,7 @@ fn allow(
         filter,
         limits: GetLimits {
             count: usize::try_from(header.max_msg_nums).unwrap_or(0).max(1),
-            bytes: bytes.unwrap_or(BYTES_DEFAULT).min(BYTES_MAX),
+            bytes: bytes.unwrap_or(BYTES_MAX).min(BYTES_MAX),
         },
         is_lite,
         has_own_filter,

@@ -263,3 +263,17 @@ async fn a_group_that_is_too_far_behind_is_stopped_where_that_is_set() {
     assert_refused(&refused, ResponseCode::NO_PERMISSION, "subscription group no permission, slow");
     assert_eq!(messages(&peer.pull(Pull { group: "quick", ..Pull::new("T", 0) }).await).len(), 20);
 }
+
+#[tokio::test]
+async fn a_pull_without_a_limit_gets_as_many_bytes_as_the_setting_allows() {
+    for (bytes, count) in [(256 << 10, 2), (4 << 20, 8)] {
+        let rig = Rig::with(|settings| settings.store.max_transfer_bytes_on_message_in_memory = bytes);
+        let peer = rig.peer();
+        for _ in 0..8 {
+            peer.send("T", &"x".repeat(100_000)).await;
+        }
+        for code in [RequestCode::PULL_MESSAGE, RequestCode::LITE_PULL_MESSAGE] {
+            assert_eq!(messages(&peer.get(code, &Pull::new("T", 0).header()).await).len(), count, "{code}");
+        }
+    }
+}
