@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use raptormq_protocol::message::properties::{self, Properties, name};
-use raptormq_protocol::message::record::{self, EncodeError, RecordParts};
+use raptormq_protocol::message::record::{self, EncodeError, RecordParts, RecordView};
 use raptormq_protocol::message::{batch, sys_flag};
 use smallvec::SmallVec;
 
@@ -264,7 +264,7 @@ impl Staging {
     /// Java: `processor/SendMessageProcessor.java`, `sendBatchMessage`.
     pub fn put_inner_batch(&mut self, queue: &Arc<Queue>, batch: &NewBatch<'_>) -> Result<Slot, PutError> {
         let mut count = 0_i16;
-        for inner in batch::decode(batch.common.body) {
+        for inner in batch::decode_bytes(batch.common.body) {
             inner.map_err(|_| PutError::MessageIllegal)?;
             count = count.checked_add(1).ok_or(PutError::MessageIllegal)?;
         }
@@ -340,16 +340,40 @@ impl Staging {
 
     fn put_inner(&mut self, queue: &Queue, batch: &NewBatch<'_>) -> Result<(), PutError> {
         let mut count = 0;
-        for inner in batch::decode(batch.common.body) {
-            let inner = inner.map_err(|_| PutError::MessageIllegal)?;
-            let mut pieces: SmallVec<[&str; 8]> = SmallVec::new();
-            pieces.push(inner.properties);
-            pieces.extend_from_slice(batch.common.properties);
-            let message = NewMessage { flag: inner.flag, body: inner.body, properties: &pieces, ..batch.common };
-            self.put_record(queue, &message, &Facts::read(message.properties))?;
+        for inner in batch::decode_bytes(batch.common.body) {
+            let (inner, own) = inner.map_err(|_| PutError::MessageIllegal)?;
+            let message = NewMessage { flag: inner.flag, body: inner.body, ..batch.common };
+            match std::str::from_utf8(own) {
+                Ok(own) => {
+                    let properties = &own_first(own, message.properties);
+                    self.put_record(queue, &NewMessage { properties, ..message }, &Facts::read(properties))?;
+                }
+                Err(_) => self.put_not_utf8(queue, &message, own)?,
+            }
             count += 1;
         }
         if count == 0 { Err(PutError::MessageIllegal) } else { Ok(()) }
+    }
+
+    /// Encodes a message of a batch whose own properties are not UTF-8. They are stored as they are, and indexed as readers
+    /// and recovery see them: with replacement characters.
+    #[cold]
+    fn put_not_utf8(&mut self, queue: &Queue, message: &NewMessage<'_>, own: &[u8]) -> Result<(), PutError> {
+        let text = String::from_utf8_lossy(own);
+        let properties = &own_first(&text, message.properties);
+        let facts = Facts::read(properties);
+        if facts.has_crc && self.options.append_property_crc {
+            // The properties are written anew from their text, without the CRC that they bring.
+            return self.put_record(queue, &NewMessage { properties, ..*message }, &facts);
+        }
+        // Text of the same length and with the same separators holds their place.
+        let ascii: String = own.iter().map(|byte| if byte.is_ascii() { char::from(*byte) } else { '?' }).collect();
+        let start = self.buffer.len();
+        self.put_record(queue, &NewMessage { properties: &own_first(&ascii, message.properties), ..*message }, &facts)?;
+        let record = RecordView::parse(&self.buffer[start..]).map_err(|_| PutError::MessageIllegal)?;
+        let at = self.buffer.len() - record.properties_bytes.len();
+        self.buffer[at..at + own.len()].copy_from_slice(own);
+        Ok(())
     }
 
     fn put_record(&mut self, queue: &Queue, message: &NewMessage<'_>, facts: &Facts<'_>) -> Result<(), PutError> {
@@ -480,6 +504,14 @@ impl Staging {
         self.records.truncate(mark.records);
         self.keys.truncate(mark.keys);
     }
+}
+
+/// The properties of a message in a batch: its own, then those of the batch.
+fn own_first<'a>(own: &'a str, common: &[&'a str]) -> SmallVec<[&'a str; 8]> {
+    let mut pieces = SmallVec::new();
+    pieces.push(own);
+    pieces.extend_from_slice(common);
+    pieces
 }
 
 /// What a record is made of.

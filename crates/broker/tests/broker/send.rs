@@ -272,3 +272,33 @@ async fn sends_are_refused_before_they_are_stored_while_too_many_answers_wait() 
     }
     assert!(found.len() <= stored + 1, "nothing that was refused is stored: {found:?}");
 }
+
+/// Go and C++ programs send keys in GBK, or cut within a character.
+#[tokio::test]
+async fn a_batch_whose_properties_are_not_utf8_is_stored_as_it_is() {
+    let mut body = Vec::new();
+    for properties in ["KEYS\u{1}a\u{2}", "TAGS\u{1}B\u{2}KEYS\u{1}??"] {
+        batch::encode(&InnerMessage { flag: 0, body: b"x", properties }, &mut body).unwrap();
+    }
+    *body.last_chunk_mut().unwrap() = [0xc4, 0xe3];
+    let rig = Rig::new();
+    let peer = rig.peer();
+    for (topic, expression) in [("SimpleCQ", "B"), ("BatchCQ", "*")] {
+        let header = CreateTopicRequestHeader {
+            topic,
+            read_queue_nums: 1,
+            write_queue_nums: 1,
+            perm: 6,
+            topic_filter_type: "SINGLE_TAG",
+            attributes: Some(&format!("+queue.type={topic}")),
+            ..CreateTopicRequestHeader::default()
+        };
+        assert_eq!(peer.get(RequestCode::UPDATE_AND_CREATE_TOPIC, &header).await.code, ResponseCode::SUCCESS);
+        let mut request = Message::new(topic).request("").body(body.clone());
+        request.code = RequestCode::SEND_BATCH_MESSAGE;
+        assert_eq!(peer.ask(request).await.code, ResponseCode::SUCCESS, "{topic}");
+        let pulled = peer.pull(Pull { expression, ..Pull::new(topic, 0) }).await;
+        assert!(pulled.body.windows(7).any(|bytes| bytes == b"KEYS\x01\xc4\xe3"), "{topic}");
+        assert_eq!(messages(&pulled)[0].property("UNIQ_KEY"), Some("7F0000010001"), "{topic}");
+    }
+}

@@ -62,6 +62,12 @@ pub fn decode(body: &[u8]) -> Messages<'_> {
     Messages { rest: body, index: 0 }
 }
 
+/// As [`decode`], but properties need not be UTF-8: each message comes without them, and their bytes beside it.
+pub fn decode_bytes(body: &[u8]) -> impl Iterator<Item = Result<(InnerMessage<'_>, &[u8]), BatchError>> {
+    let mut messages = decode(body);
+    std::iter::from_fn(move || messages.next_bytes())
+}
+
 /// Iterator over the messages of a batch: see [`decode`].
 #[derive(Clone, Debug)]
 pub struct Messages<'a> {
@@ -69,24 +75,29 @@ pub struct Messages<'a> {
     index: usize,
 }
 
+impl<'a> Messages<'a> {
+    fn next_bytes(&mut self) -> Option<Result<(InnerMessage<'a>, &'a [u8]), BatchError>> {
+        if self.rest.is_empty() {
+            return None;
+        }
+        let Some((message, properties, rest)) = split_message(std::mem::take(&mut self.rest)) else {
+            return Some(Err(BatchError::Lengths { index: self.index }));
+        };
+        self.rest = rest;
+        self.index += 1;
+        Some(Ok((message, properties)))
+    }
+}
+
 impl<'a> Iterator for Messages<'a> {
     type Item = Result<InnerMessage<'a>, BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.rest.is_empty() {
-            return None;
-        }
         let index = self.index;
-        self.index += 1;
-        let message = match split_message(self.rest) {
-            Some((message, properties, rest)) => {
-                self.rest = rest;
-                std::str::from_utf8(properties)
-                    .map(|properties| InnerMessage { properties, ..message })
-                    .map_err(|_| BatchError::NotUtf8 { index })
-            }
-            None => Err(BatchError::Lengths { index }),
-        };
+        let message = self.next_bytes()?.and_then(|(message, properties)| {
+            let properties = std::str::from_utf8(properties).map_err(|_| BatchError::NotUtf8 { index })?;
+            Ok(InnerMessage { properties, ..message })
+        });
         if message.is_err() {
             self.rest = &[];
         }
