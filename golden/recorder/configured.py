@@ -99,7 +99,7 @@ def slave():
     yield send_short("TopicTest")
     yield send("%RETRY%backs")
     yield ask(END, producerGroup="p", tranStateTableOffset=0, commitLogOffset=0, commitOrRollback=8, fromTransactionCheck="false")
-    yield group("readers")
+    yield {**group("readers"), "differs": "the master would undo it"}
     yield given_back(0, "readers")
     yield reply("TopicTest")
     yield pull("SELF_TEST_TOPIC", group="readers")

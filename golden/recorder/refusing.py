@@ -100,7 +100,7 @@ def slave():
     yield send("TopicTest")
     yield send_short("TopicTest", code=BATCH, inner=["one"], batch="true")
     yield ask(END, producerGroup="p", tranStateTableOffset=0, commitLogOffset=0, commitOrRollback=8, fromTransactionCheck="false")
-    yield group("readers")
+    yield {**group("readers"), "differs": "the master would undo it"}
     yield given_back(0, "readers")
     yield reply("TopicTest")
 

@@ -260,9 +260,9 @@ def kinds():
     yield send("New", properties=properties(UNIQ_KEY="k", TRAN_MSG="false"))
     yield settings(rejectTransactionMessage="false")
     yield send("New", **half)
-    yield topic("Compact", attributes="+cleanup.policy=COMPACTION")
-    yield send("Compact")
-    yield send("Compact", properties=properties(KEYS=""))
+    for step in [topic("Compact", attributes="+cleanup.policy=COMPACTION"), send("Compact"),
+                 send("Compact", properties=properties(KEYS=""))]:
+        yield {**step, "differs": "there is no compaction"}
     yield topic("Plain", attributes="+cleanup.policy=DELETE")
     yield send("Plain")
     for level in [1, 18, 19, 0, -1, "x"]:
@@ -511,8 +511,8 @@ def topics():
     for number, attributes in enumerate(["+message.type=FIFO", "-message.type", "+queue.type=BatchCQ", "+reserve.time=-1",
                                          "+odd.key=1", "message.type=FIFO", "+cleanup.policy=COMPACTION",
                                          "+queue.type=x", "+cleanup.policy=x", "+message.type=x", "+queue.type=SimpleCQ"]):
-        yield topic(f"Fresh{number}", attributes=attributes)
-        yield ask(GET_TOPIC, topic=f"Fresh{number}")
+        for step in [topic(f"Fresh{number}", attributes=attributes), ask(GET_TOPIC, topic=f"Fresh{number}")]:
+            yield {**step, "differs": "there is no compaction"} if "COMPACTION" in attributes else step
     yield topic("Gone")
     yield send("Gone")
     for name in ["Gone", "Gone", "", "TBW102", "SELF_TEST_TOPIC"]:
@@ -526,7 +526,7 @@ def topics():
 def groups():
     yield ask(GET_GROUP, group="NoSuchGroup")
     for name in ["Bad Group!", "", " ", "g" * 121, "g" * 256]:
-        yield {**group(name), "differs": "a group cannot have that name"}
+        yield group(name) if len(name) == 121 else {**group(name), "differs": "a group cannot have that name"}
     yield group("kept", retryMaxTimes=3, retryQueueNums=2, brokerId=1, whichBrokerWhenConsumeSlowly=2,
                 consumeTimeoutMinute=5, groupSysFlag=3, consumeMessageOrderly=True)
     yield ask(GET_GROUP, group="kept")

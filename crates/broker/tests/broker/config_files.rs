@@ -44,3 +44,15 @@ fn without_a_backup_the_start_is_refused_with_what_is_wrong_and_where() {
         assert_eq!(fs::read_dir(config).unwrap().count(), 1, "nothing was changed");
     }
 }
+
+#[tokio::test]
+async fn a_compacted_topic_of_an_earlier_version_still_takes_messages_with_keys() {
+    let mut rig = Rig::new();
+    rig.stop().await;
+    let topics = "{topicConfigTable:{T:{attributes:{'cleanup.policy':'COMPACTION'}}}}";
+    fs::write(rig.folder.path().join("store/config/topics.json"), topics).unwrap();
+    rig.start();
+    let peer = rig.peer();
+    assert_eq!(peer.send("T", "x").await.remark.as_deref(), Some("Required message key is missing"));
+    assert!(peer.ask(Message::new("T").property("KEYS", "k").request("x")).await.is_success());
+}
