@@ -218,7 +218,7 @@ fn decimal<'t>(input: &mut &'t str) -> Result<&'t str, Error> {
 /// Quotes inside a text stand twice. When the last one is missing, the text ends at the last quote that could be its end.
 fn string<'t>(input: &mut &'t str) -> Result<&'t str, Error> {
     let whole: &'t str = input;
-    let rest = preceded('\'', take_while(0.., |_| true)).parse_next(input)?;
+    let rest = preceded('\'', winnow::token::rest).parse_next(input)?;
     let mut at = whole.len() - rest.len();
     let mut end = None;
     while let Some(quote) = whole[at..].find('\'') {
