@@ -104,10 +104,14 @@ impl CommitLog {
         self.flushing.quick.store(quick, Ordering::Relaxed);
     }
 
-    /// Makes durable what the files hold from an offset on, before it is known where the log ends.
+    /// Makes durable what the files hold from an offset on, before it is known where the log ends; and their names,
+    /// which a process that was killed while it made one has not synced.
     pub(crate) fn sync_from(&self, log_offset: i64) -> io::Result<()> {
         let segments = self.segments.read().clone();
-        segments.iter().filter(|segment| segment.end > log_offset).try_for_each(|segment| segment.file.sync())
+        segments.iter().filter(|segment| segment.end > log_offset).try_for_each(|segment| {
+            segment.file.sync()?;
+            segment.path.parent().map_or(Ok(()), |folder| self.disk.sync_folder(folder))
+        })
     }
 
     /// Ends the waiting for a flush that will not come, after the disk failed.

@@ -119,6 +119,10 @@ impl Shared {
         let lost = |(max, queue): &(i64, Arc<Queue>)| (max - queue.max_offset()).max(0) as u64;
         recovered.lost_count = known.iter().map(lost).sum();
         self.index.cut(walked.end, self)?;
+        if found.abort && !self.disk.can_sync_all(&self.options.root) {
+            // Elsewhere the first sync of the queues takes an index file along whose making was cut short.
+            unless_full(self.index.settle())?;
+        }
         self.dispatched.advance(walked.end);
         // What was walked was on disk, and what was changed of it was synced.
         self.log.flushed.advance(walked.end);
