@@ -13,6 +13,7 @@ STORECHECK = CACHE / "tools/storecheck"
 LOADGEN = CACHE / "tools/loadgen"
 PYTHON = CACHE / "python/bin/python"
 GO = CACHE / "go"
+OPENED = ["java.nio", "sun.nio.ch", "java.lang", "java.util", "jdk.internal.ref"]
 
 PRELUDE = """
 thrice() { "$@" || { sleep 5; "$@"; } || { sleep 20; "$@"; }; }
@@ -23,11 +24,13 @@ compile() { javac -J-XX:TieredStopAtLevel=1 -encoding UTF-8 -nowarn -d "$1/class
 # A folder of the cache: its sources below interop/, and the script that fills it ($1). They run in turn, as Maven does not
 # lock its repository.
 RECIPES = {
-    # No JVM here lives long enough to gain by the optimising compiler, which would take half of its CPU.
+    # No JVM here lives long enough to gain by the optimising compiler or a concurrent collector, and most only start.
     "jvm": (
         [],
-        """printf '#!/bin/sh\\nexec %s -XX:TieredStopAtLevel=1 -XX:-UsePerfData "$@"\\n' "$(command -v java)" > "$1/java"
-        printf '#!/bin/sh\\nexec %s -J-XX:TieredStopAtLevel=1 -J-XX:-UsePerfData "$@"\\n' "$(command -v javac)" > "$1/javac"
+        """flags=(-XX:TieredStopAtLevel=1 -XX:+NeverActAsServerClassMachine -XX:+UseTransparentHugePages -XX:-UsePerfData
+          -XX:-PrintWarnings -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote)
+        printf '#!/bin/sh\\nexec %s %s "$@"\\n' "$(command -v java)" "${flags[*]}" > "$1/java"
+        printf '#!/bin/sh\\nexec %s %s "$@"\\n' "$(command -v javac)" "${flags[*]/#/-J}" > "$1/javac"
         chmod +x "$1"/java*""",
     ),
     "java-cluster": (["java-cluster/pom.xml"], 'jars "$1" java-cluster/pom.xml'),
@@ -39,8 +42,10 @@ RECIPES = {
         for version in JAVA_CLIENTS
     },
     "programs": (
-        ["programs/java", "programs/java4", "exchange/Exchange.java", "java-cluster/pom.xml"],
-        """compile "$1" "$1/../java-cluster" programs/java/*.java exchange/Exchange.java
+        ["programs/java", "programs/java4", "exchange/Exchange.java", "java-cluster/pom.xml", "../golden/recorder/src"],
+        """recorder=../golden/recorder/src/main/java
+        compile "$1" "$1/../java-cluster" -sourcepath $recorder $recorder/golden/Stores.java
+        compile "$1" "$1/../java-cluster" programs/java/*.java exchange/Exchange.java
         compile "$1" "$1/../java-4.9.8" programs/java4/*.java""",
     ),
     "go": (
@@ -82,6 +87,6 @@ def install(logs: Path) -> None:
 
 def java(home: Path, jars: str = "java-cluster") -> list[Word]:
     """A JVM that has the programs of interop/ and one release's jars."""
-    opens = [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in ["java.nio", "sun.nio.ch", "java.lang", "java.util"]]
+    opens = [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in OPENED]
     path = f"{CACHE}/programs/classes:{CACHE}/{jars}/classes:{CACHE}/{jars}/lib/*"
-    return ["java", "-Xmx512m", "-XX:+UseSerialGC", f"-Duser.home={home}", f"-Drocketmq.home.dir={home}", *opens, "-cp", path]
+    return ["java", "-Xmx512m", f"-Duser.home={home}", f"-Drocketmq.home.dir={home}", *opens, "-cp", path]

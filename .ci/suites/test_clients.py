@@ -13,7 +13,7 @@ from runner.result import Failure
 pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
 
 
-@pytest.mark.job(cores=0.1, minutes=5)
+@pytest.mark.job(cores=0, minutes=5)
 @pytest.mark.parametrize("kit", clients.CASES)
 def test_kit(job, kit):
     with Cluster(job).up() as cluster:
@@ -28,7 +28,7 @@ def test_resets(job):
         job.count(job.start("Shares", *java(job.folder), "Shares", NAMESRV, BROKER_A))
 
 
-@pytest.mark.job(cores=0.3, minutes=2)
+@pytest.mark.job(cores=0.2, minutes=2)
 @pytest.mark.parametrize("broker", ["ours", "java"])
 def test_mixed(job, broker):
     """Java consumers and ours in one group; messages from our client to the others and back."""

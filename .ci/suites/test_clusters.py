@@ -46,7 +46,7 @@ def test_two_masters(job):
         spread_topics(cluster, [threads.submit(clients.run, cluster, kit, cases[kit]) for kit in cases])
 
 
-@pytest.mark.job(cores=0.3, minutes=3)
+@pytest.mark.job(cores=0.1, minutes=5)
 def test_proxied(job):
     """Java's proxy in front of our broker: clients at its remoting port and over gRPC."""
     home, grpc, remoting = job.folder / "java-proxy", 8081, 8080

@@ -4,19 +4,19 @@ import re
 import shlex
 
 import pytest
-from runner import CACHE, INTEROP
+from runner import CACHE, INTEROP, libtest
 from runner.cluster import BROKER_A, NAMESRV_PORT, OURS, PORT_A, PORT_SLAVE, booted
 from runner.job import by_its_words
-from runner.kits import JARS, LOADGEN, STORECHECK
+from runner.kits import JARS, LOADGEN, STORECHECK, java
 from runner.result import Failure
 
 pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
 KIT = INTEROP / "exchange"
-JAVA = {"JAVA_LIB": JARS, "JAVA_HEAP": "320m"}
+JAVA = {"JAVA_LIB": JARS, "CLIENT_LIB": CACHE / "java-5.3.3/lib", "JAVA_HEAP": "320m"}
 BROKERS = {"ours": shlex.join([*OURS, "{home}/ours", "broker", "-c", "{conf}"]), "java": ""}
 
 
-@pytest.mark.job(cores=0.4, minutes=3)
+@pytest.mark.job(cores=0.3, minutes=4)
 @pytest.mark.parametrize("stop", ["clean", "kill"])
 @pytest.mark.parametrize("first", ["ours", "java"])
 def test_store(job, first, stop):
@@ -26,12 +26,22 @@ def test_store(job, first, stop):
         serve_the_same(job)
 
 
-@pytest.mark.job(cores=0.5, minutes=4)
+@pytest.mark.job(cores=0.4, minutes=4.5)
 @pytest.mark.parametrize("pair", ["java-ours-async", "ours-java-async", "java-ours-sync", "ours-java-sync", "ours-ours-late"])
 def test_replication(job, pair):
     """Master, slave, mode: catching up, following, kills of both under load, reads from the slave, the logs byte for byte."""
     *brokers, mode = pair.split("-")
     play(job, brokers, "java" in brokers, "ha.sh", mode)
+
+
+@pytest.mark.job(cores=0.5, minutes=1, needs=["build", "kits"])
+def test_store_formats(job):
+    """Java's store classes read each kind of store that ours writes, and the other way round."""
+    stores = job.folder / "stores"
+    stores.write_text(f'#!/bin/sh\nexec {shlex.join(java(job.folder))} golden.Stores "$@"\n')
+    stores.chmod(0o755)
+    command = ["cargo", "test", "--workspace", "--test", "store", "--", "--ignored", "java::java_reads"]
+    libtest.count(job, job.start("cargo", *command, RAPTORMQ_JAVA_STORES=stores))
 
 
 def play(job, brokers, is_java_killed, script, *words):

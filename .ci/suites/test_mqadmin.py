@@ -9,7 +9,7 @@ from runner.kits import JARS
 from runner.machine import until
 from runner.result import Failure
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.2, minutes=5, needs=["release", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.1, minutes=5, needs=["release", "kits"])]
 ON_REQUEST = pytest.mark.job(on_request=True)
 # As the recorded brokers, where that shows.
 RECORDED = {

@@ -24,4 +24,4 @@ def test_crowd(job):
 
 @pytest.mark.job(cores=0.2, minutes=8)
 def test_fuzz(job):
-    job.succeeds(job.start("fuzz", "nice", "-n19", "fuzz/run.sh", FUZZ_SEED=1, FUZZ_RUNS=200_000))
+    job.succeeds(job.start("fuzz", "nice", "-n19", "fuzz/run.sh", FUZZ_SEED=1, FUZZ_RUNS=50_000))

@@ -10,7 +10,7 @@ from runner.kits import GO, java
 pytestmark = pytest.mark.interop
 
 
-@pytest.mark.job(cores=0.3, minutes=1.5, needs=["release", "kits"])
+@pytest.mark.job(cores=0.2, minutes=1.5, needs=["release", "kits"])
 @pytest.mark.parametrize("mode", ["disabled", "permissive", "enforcing"])
 def test_secured(job, mode):
     plain = "refuse" if mode == "enforcing" else "serve"

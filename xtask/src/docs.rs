@@ -94,7 +94,7 @@ terminal only, and not where `NO_COLOR` is set.
 
 ## What differs from Java's output, and why
 
-Everything else of the recorded lines is the same: `.ci/interop` compares our `mqadmin` and Java's on RaptorMQ with what
+Everything else of the recorded lines is the same: `.ci/run` compares our `mqadmin` and Java's on RaptorMQ with what
 Java's printed on a Java cluster, `cargo xtask mqadmin` our `mqadmin` on a Java cluster, too. *ours*: our `mqadmin`; *java*:
 Java's `mqadmin` 5.3.3 on RaptorMQ; *java4*: that of 4.9.8; *abroad*: our `mqadmin` on a Java cluster. A line with ~ differs in
 nothing but blanks and the order of what has none.

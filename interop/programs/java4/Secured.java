@@ -46,7 +46,7 @@ public class Secured {
         try {
             for (int at = 0; at < COUNT; at++) {
                 missing.add("body " + at);
-                producer.send(new Message(args[3], "TagA", ("body " + at).getBytes()));
+                send(producer, new Message(args[3], "TagA", ("body " + at).getBytes()));
             }
             consumer.start();
             outcome = left.await(60, TimeUnit.SECONDS) ? "serve" : "lost " + missing;
@@ -59,5 +59,19 @@ public class Secured {
         boolean isRight = isServed ? outcome.equals("serve") : isRefused;
         System.out.println((isRight ? "PASS " : "FAIL ") + outcome.replace('\n', ' '));
         System.exit(isRight ? 0 : 1);
+    }
+
+    /** The client gives a route up after 3 s while its own first call to the name server is still under way. */
+    static void send(DefaultMQProducer producer, Message message) throws Exception {
+        for (long end = System.currentTimeMillis() + 60_000; ; Thread.sleep(100)) {
+            try {
+                producer.send(message);
+                return;
+            } catch (Exception error) {
+                if (!String.valueOf(error.getMessage()).startsWith("No route info") || System.currentTimeMillis() > end) {
+                    throw error;
+                }
+            }
+        }
     }
 }

@@ -260,6 +260,7 @@ mod tests {
         let mut command = Command::new(shell);
         let output = command.args(options).arg(&file).env("HOME", home.path()).stdin(Stdio::null()).output();
         let Ok(output) = output else {
+            assert!(!std::env::var("CI").is_ok_and(|ci| ci == "true"), "nothing is skipped in CI: install {shell}");
             println!("skipped: there is no {shell} here");
             return None;
         };

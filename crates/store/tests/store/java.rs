@@ -232,11 +232,9 @@ fn what_is_written_has_the_bytes_of_java() {
 }
 
 #[test]
+#[ignore = "needs Java: .ci/run --only store_formats"]
 fn java_reads_what_is_written_and_the_other_way_round() {
-    let Ok(java) = std::env::var("RAPTORMQ_JAVA_STORES") else {
-        println!("skipped: RAPTORMQ_JAVA_STORES does not say how to run golden.Stores");
-        return;
-    };
+    let java = std::env::var("RAPTORMQ_JAVA_STORES").expect("RAPTORMQ_JAVA_STORES says how to run golden.Stores");
     let run = |what: &str, kind: &str, folder: &Path| {
         let output = Command::new(&java).args([what, kind]).arg(folder).output().unwrap();
         assert!(output.status.success(), "{what} {kind}: {}", String::from_utf8_lossy(&output.stderr));
