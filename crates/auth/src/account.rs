@@ -46,7 +46,10 @@ impl Account {
         let default = |word: &Option<String>| Permissions::parse(word.as_deref().unwrap_or_default());
         let (topics, mut groups) = (table(&config.topic_perms)?, table(&config.group_perms)?);
         let retries = topics.iter().filter_map(|(topic, owned)| Some((topic.strip_prefix(RETRY_PREFIX)?, *owned)));
-        groups.extend(retries.map(|(group, owned)| (group.to_owned(), owned)));
+        // A right to a retry topic stands for its group, unless the group is listed or the right is only to send.
+        for (group, owned) in retries.filter(|(_, owned)| *owned != Permissions::PUB) {
+            groups.entry(group.to_owned()).or_insert(owned);
+        }
         Ok(Account {
             access_key: access_key.to_owned(),
             secret: Secret::new(secret_key),

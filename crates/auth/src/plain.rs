@@ -165,7 +165,9 @@ impl PlainAcl {
         let (before, mut rules) = (self.rules.load(), Rules::default());
         for (path, ..) in files {
             let earlier = |content: &Content| Content { warnings: vec![EMPTIED.into()], ..content.clone() };
-            let content = Content::read(path)?.or_else(|| before.contents.get(path).map(earlier));
+            // A file of nothing but comments is not being written: its accounts were commented out.
+            let is_blank = |_: &&Content| std::fs::read(path).map_or(true, |text| text.trim_ascii().is_empty());
+            let content = Content::read(path)?.or_else(|| before.contents.get(path).filter(is_blank).map(earlier));
             rules.take(path.clone(), content.clone().unwrap_or_default(), now_ms)?;
             rules.contents.extend(content.map(|content| (path.clone(), content)));
         }

@@ -208,6 +208,8 @@ fn files_count_as_in_rocketmq_also_after_an_edit() {
         (format!("{ACCOUNT}  admin: No\n"), ""),
         (format!("{ACCOUNT}  topicPerms: ['%RETRY%g=PUB|SUB']\n"), "g"),
         (format!("{ACCOUNT}  defaultGroupPerm: SUB\n  topicPerms: ['%RETRY%g=DENY']\n"), ""),
+        (format!("{ACCOUNT}  groupPerms: [g=DENY]\n  topicPerms: ['%RETRY%g=PUB|SUB']\n"), ""),
+        (format!("{ACCOUNT}  defaultGroupPerm: SUB\n  topicPerms: ['%RETRY%g=PUB']\n"), "g"),
         (format!("{}  default_topic_perm: PUB\n  topic-perms: [a=DENY]\n", ACCOUNT.replace("Key", "key")), "b"),
         (format!("{ACCOUNT}  defaultTopicPerm: DENY\n  defaultTopicPerm: PUB\n"), "a b"),
         (format!("\u{feff}{ACCOUNT}  topicPerms: [a=PUB]\ndataVersion:\n").replace('\n', "\r\n"), "a"),
@@ -264,15 +266,19 @@ fn accounts_outlast_a_file_that_is_being_written() {
     let text = format!("{ACCOUNT}  topicPerms: [a=PUB]\n");
     let home = Home::new(&text);
     let acl = home.open();
-    for empty in ["", "# accounts\n"] {
+    for empty in ["", "\n"] {
         home.write(FILE, empty);
         acl.follow(8).unwrap();
         assert_eq!(rights(&acl), "a");
     }
     assert!(acl.set_global_addresses(&[], None, 8).unwrap_err().to_string().contains("the file is empty"));
-    home.write(FILE, "accounts: []\n");
-    acl.follow(9).unwrap();
-    assert_eq!(rights(&acl), "No acl config for RocketMQ");
+    for revoked in ["accounts: []\n", "# accounts:\n"] {
+        home.write(FILE, &text);
+        acl.follow(9).unwrap();
+        home.write(FILE, revoked);
+        acl.follow(9).unwrap();
+        assert_eq!(rights(&acl), "No acl config for RocketMQ");
+    }
     for _ in 0..2 {
         home.write(FILE, &text);
         acl.follow(10).unwrap();
