@@ -173,6 +173,7 @@ impl Link {
     fn send(&mut self, context: &mut Context<'_>) -> Poll<String> {
         while !self.output.is_empty() || self.socket.has_unsent() {
             let waiting = self.output.len();
+            self.silence.asked(Instant::now);
             match self.socket.send(&mut self.output) {
                 Ok(sent) => {
                     self.active = true;
