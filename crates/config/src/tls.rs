@@ -85,6 +85,9 @@ impl TlsConfig {
     pub fn settle(&mut self, given: &Properties) -> Result<Vec<String>, ConfigError> {
         let mut file = self.read_file(given)?;
         let mut warnings = self.ignored_in(&file, given)?;
+        if given.get("tls.config.file").is_some() && file.entries.is_empty() {
+            warnings.push(format!("tls.config.file={} is missing or empty", self.config_file));
+        }
         file.entries.retain(|entry| !NOT_IN_FILE.contains(&entry.key.as_str()));
         self.apply(&file)?;
         self.imply(|key| given.get(key).or(file.get(key)).is_none());
@@ -95,8 +98,9 @@ impl TlsConfig {
     fn read_file(&self, given: &Properties) -> Result<Properties, ConfigError> {
         let (key, default) = ("tls.config.file", TlsConfig::default().config_file);
         let path = Path::new(&self.config_file);
-        let is_named = given.get(key).is_some() || self.config_file != default;
-        if self.config_file.is_empty() || !is_named && !path.is_file() {
+        let is_used = self.server_mode != TlsMode::Disabled || self.enable;
+        let is_needed = is_used && (given.get(key).is_some() || self.config_file != default);
+        if self.config_file.is_empty() || !is_needed && !path.is_file() {
             return Ok(Properties::default());
         }
         Properties::load(path).map_err(|error| match error {
@@ -137,7 +141,7 @@ impl TlsConfig {
 
     /// Keys that nobody has set follow those that would mean nothing without them.
     fn imply(&mut self, is_unset: impl Fn(&str) -> bool) {
-        if is_unset("tls.test.mode.enable") && self.names_certificate() {
+        if is_unset("tls.test.mode.enable") && !self.server_cert_path.is_empty() && !self.server_key_path.is_empty() {
             self.test_mode_enable = false;
         }
         let asks_clients = self.server_need_client_auth != TlsClientAuth::None;
@@ -221,7 +225,8 @@ mod tests {
     #[test]
     fn a_misspelt_switch_is_named_and_turns_no_check_off() {
         let whole = "tls.test.mode.enable=false tls.server.need.client.auth=require tls.server.authClient=true \
-                     tls.client.authServer=true tls.server.certPath=c tls.server.trustCertPath=t tls.client.trustCertPath=t";
+                     tls.client.authServer=true tls.server.certPath=c tls.server.keyPath=k tls.server.trustCertPath=t \
+                     tls.client.trustCertPath=t";
         assert_eq!(settled(ENFORCING, whole).unwrap().1, "");
         for (key, _) in whole.split(' ').take(4).filter_map(|pair| pair.split_once('=')) {
             let (config, warnings) = settled(ENFORCING, &whole.replace(key, &format!("{key}d"))).unwrap();
@@ -238,6 +243,7 @@ mod tests {
             ("tls.test.mode.enable=true tls.server.certPath=c", "tls.test.mode.enable=false"),
             ("tls.server.authClient=true tls.server.need.client.auth=none", "auth=require"),
             ("tls.server.need.client.auth=optional", "tls.server.authClient=true"),
+            ("tls.server.certPath=c", "tls.test.mode.enable=false"),
             ("tls.server.authClient=true", ENFORCING),
             ("tls.client.authServer=false tls.client.trustCertPath=t", "tls.client.authServer=true"),
             ("tls.client.trustCertPath=t", "set tls.enable=true"),
@@ -251,6 +257,7 @@ mod tests {
     #[test]
     fn a_missing_file_and_a_mode_without_effect_are_refused() {
         assert!(settled("tls.config.file=/no/such", "").unwrap_err().contains("tls.config.file=/no/such: expected"));
+        assert!(settled("tls.config.file=/no/such tls.server.mode=disabled", "").unwrap().1.contains("/no/such"));
         assert!(settled("", ENFORCING).unwrap_err().contains("line 1: tls.server.mode: has no effect"));
         assert_eq!(settled(ENFORCING, ENFORCING).unwrap().1, "");
     }

@@ -15,6 +15,7 @@ use crate::{machine, time_zone};
 type Given = BTreeMap<String, String>;
 
 const FRAME_MAX_LENGTH: &str = "com.rocketmq.remoting.frameMaxLength";
+const LOCK_MAX_LIVE_TIME: &str = "rocketmq.broker.rebalance.lockMaxLiveTime";
 
 /// System properties that set the default of a key. Java: `NettySystemConfig`.
 const DEFAULTS: &[(&str, &str)] = &[
@@ -33,9 +34,9 @@ pub(super) fn broker(
     mut given: Given,
     file: Option<&Path>,
 ) -> Result<Vec<String>, ConfigError> {
-    take_frame_length(&mut settings.server, &mut given)?;
+    let mut warnings = drop_bad_numbers(&mut given);
+    take_frame_length(&mut settings.server, &mut given);
     let sources = sources(&mut given, SystemConfig::KEYS, file)?;
-    let mut warnings = Vec::new();
     for source in &sources {
         warnings.extend(settings.load(source)?.lines().map(str::to_owned));
     }
@@ -59,15 +60,27 @@ pub(super) fn namesrv(
     mut given: Given,
     file: Option<&Path>,
 ) -> Result<Vec<String>, ConfigError> {
-    take_frame_length(&mut settings.server, &mut given)?;
+    let mut warnings = drop_bad_numbers(&mut given);
+    take_frame_length(&mut settings.server, &mut given);
     let sources = sources(&mut given, &[], file)?;
-    let mut warnings = Vec::new();
     for source in &sources {
         warnings.extend(settings.load(source)?.lines().map(str::to_owned));
     }
     warnings.extend(settle_tls(&mut settings.tls, &sources)?);
     warnings.extend(unused(&given));
     Ok(warnings)
+}
+
+/// Takes out the numbers that cannot be used, with a warning each. They stop no start: version 0.1.0 ignored them.
+fn drop_bad_numbers(given: &mut Given) -> Vec<String> {
+    let positive = DEFAULTS.iter().map(|(property, _)| *property).chain([LOCK_MAX_LIVE_TIME]);
+    let drop_if_bad = |(name, min): (&str, i32)| {
+        if given.get(name)?.trim().parse().is_ok_and(|number: i32| number >= min) {
+            return None;
+        }
+        Some(format!("-D{name}={} is ignored: expected a number from {min} to {}", given.remove(name)?, i32::MAX))
+    };
+    positive.map(|name| (name, 1)).chain([(FRAME_MAX_LENGTH, 1024)]).filter_map(drop_if_bad).collect()
 }
 
 /// The system properties that stand for keys, those of the role's `own` among them, and then the file.
@@ -87,18 +100,13 @@ fn settle_tls(tls: &mut TlsConfig, sources: &[Properties]) -> Result<Vec<String>
 }
 
 /// Sets `frameBytesMax`, and makes room for such frames in the limits that RocketMQ does not have.
-fn take_frame_length(server: &mut ServerConfig, given: &mut Given) -> Result<(), ConfigError> {
-    let Some(text) = given.remove(FRAME_MAX_LENGTH) else { return Ok(()) };
-    let bytes: u32 = text.trim().parse().ok().filter(|bytes| *bytes >= 1024).ok_or_else(|| ConfigError::Refused {
-        key: format!("-D{FRAME_MAX_LENGTH}={text}"),
-        reason: "expected a number of bytes from 1024 on, as 33554432",
-    })?;
+fn take_frame_length(server: &mut ServerConfig, given: &mut Given) {
+    let Some(bytes) = given.remove(FRAME_MAX_LENGTH).and_then(|text| text.trim().parse::<u32>().ok()) else { return };
     // People write Java's largest number for "no limit".
     server.frame_bytes_max = bytes.min(1 << 30);
     for limit in [&mut server.unfinished_bytes_max, &mut server.outbox_bytes_max] {
         *limit = (*limit).max(4 * u64::from(server.frame_bytes_max));
     }
-    Ok(())
 }
 
 /// Takes what the original reads from system properties: the file of accounts, and the thresholds as parts of the disk from
@@ -156,8 +164,6 @@ mod tests {
         assert_eq!((settings.system.lock_max_live_time_ms, settings.client.connect_timeout_millis), (5000, 7));
         assert!(warnings.is_empty(), "{warnings:?}");
         assert_eq!(loaded(words, "frameBytesMax=4096").unwrap().0.server.frame_bytes_max, 4096);
-        let refusal = loaded("-Dcom.rocketmq.remoting.frameMaxLength=32m", "").unwrap_err().to_string();
-        assert!(refusal.contains("frameMaxLength=32m: expected a number of bytes"), "{refusal}");
     }
 
     #[test]
@@ -166,6 +172,8 @@ mod tests {
             ("-DbrokerIP1=a -Drocketmq.serialize.type=ROCKETMQ", "", "here: -DbrokerIP1, -Drocketmq.serialize.type ("),
             ("-Dtls.server.mod=enforcing", "", "tls.server.mod (did you mean tls.server.mode?"),
             ("-Dtls.client.authServer=false", "tls.client.trustCertPath=ca.pem", "every server is trusted"),
+            ("-Dcom.rocketmq.remoting.frameMaxLength=32m", "", "32m is ignored: expected a number from 1024"),
+            ("-Drocketmq.broker.rebalance.lockMaxLiveTime=0", "", "lockMaxLiveTime=0 is ignored"),
             ("", "brokerId=1", "brokerId=1 with brokerRole=ASYNC_MASTER"),
             ("", "lockInStrictMode=true", "lockInStrictMode (queues are locked at this broker only"),
         ] {

@@ -156,7 +156,7 @@ impl ClientTls {
     /// A file cannot be read or used.
     pub fn new(keys: &TlsConfig) -> Result<ClientTls, TlsError> {
         let client_auth_server = keys.client_auth_server || !keys.client_trust_cert_path.is_empty();
-        let keys = TlsConfig { client_auth_server, test_mode_enable: false, ..keys.clone() };
+        let keys = TlsConfig { client_auth_server, ..keys.clone() };
         Ok(ClientTls { config: Arc::new(client_config(&keys)?) })
     }
 
