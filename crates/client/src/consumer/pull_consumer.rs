@@ -125,8 +125,8 @@ impl PullConsumerBuilder {
     /// Commits only when [`PullConsumer::commit`] is called. Otherwise what was polled is committed every 5 s, once the
     /// next messages were polled.
     ///
-    /// When a queue moves to another member, that one begins at the last commit; before the group's first commit, where
-    /// [`from`](PullConsumerBuilder::from) says.
+    /// When a queue moves to another member, that one begins at the last commit. A new group that begins at the end of
+    /// a queue commits that offset at once, so that nothing behind it is skipped.
     #[doc(alias = "setAutoCommit")]
     pub fn manual_commit(mut self) -> PullConsumerBuilder {
         self.settings.auto_commit = false;

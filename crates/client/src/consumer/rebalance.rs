@@ -246,7 +246,15 @@ impl Shared {
                 let time_ms = time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
                 calls::offset_by_time(&self.client, address, queue, time_ms).await
             }
-            ConsumeFrom::Last | ConsumeFrom::Time(_) => calls::max_offset(&self.client, address, queue).await,
+            ConsumeFrom::Last | ConsumeFrom::Time(_) => {
+                let end = calls::max_offset(&self.client, address, queue).await?;
+                let is_subscribed = matches!(&self.sink, Sink::Ready(ready) if ready.assigned().is_none());
+                // Whoever gets the queue before the first commit would begin at a later end.
+                if !self.settings.auto_commit && is_subscribed && self.local_offsets.is_none() {
+                    self.commit_offsets(vec![(queue.clone(), end)]).await?;
+                }
+                Ok(end)
+            }
         }
     }
 }

@@ -136,8 +136,8 @@ impl ProducerBuilder {
         self
     }
 
-    /// How many messages, and bytes of their bodies, may be on their way at once; further sends wait, within their
-    /// timeout. 1024 messages and 100 MiB unless set.
+    /// How many messages, and bytes of their bodies, may be on their way at once; further sends wait. They fail when
+    /// no message is stored for as long as their timeout. 1024 messages and 100 MiB unless set.
     #[doc(alias = "setBackPressureForAsyncSendNum")]
     #[doc(alias = "setBackPressureForAsyncSendSize")]
     pub fn max_in_flight(mut self, messages: usize, bytes: usize) -> ProducerBuilder {
@@ -265,6 +265,7 @@ impl ProducerBuilder {
         settings.traces = trace_topic.is_some();
         let tracer = trace_topic.map(|topic| Tracer::start(&client, &settings.group, "PRODUCE", &topic)).transpose()?;
         Ok(Shared {
+            stored: AtomicUsize::new(0),
             messages: Arc::new(Semaphore::new(settings.in_flight_max)),
             bytes: Arc::new(Semaphore::new(settings.in_flight_bytes_max)),
             next_queue: AtomicUsize::new(crate::clock::now_ms() as usize),

@@ -274,15 +274,24 @@ impl Delivery {
     }
 
     /// Room for the message, and when it was found. Room that is there at once costs no timer and no look at the clock.
-    async fn wait_for_room(&self) -> Result<(Room, Instant)> {
+    /// While earlier messages are being stored the wait is back pressure, and the timeout begins anew.
+    async fn wait_for_room(&mut self) -> Result<(Room, Instant)> {
         let mut taking = pin!(Room::take(&self.shared, self.outgoing.body_bytes()));
         if let Poll::Ready(room) = poll_fn(|context| Poll::Ready(taking.as_mut().poll(context))).await {
             return Ok((room?, self.began));
         }
-        let room = clock::before(self.deadline, taking).await;
-        let now = Instant::now();
-        if let Some(room) = room.filter(|_| now < self.deadline) {
-            return Ok((room?, now));
+        let mut stored = self.shared.stored.load(Ordering::Relaxed);
+        loop {
+            let room = clock::before(self.deadline, taking.as_mut()).await;
+            let now = Instant::now();
+            if std::mem::replace(&mut stored, self.shared.stored.load(Ordering::Relaxed)) != stored {
+                self.deadline = now + self.timeout;
+            }
+            match room {
+                _ if now >= self.deadline => break,
+                Some(room) => return Ok((room?, now)),
+                None => {}
+            }
         }
         let text = format!(
             "not sent within {} ms: too many earlier messages wait for their answers",
@@ -412,6 +421,7 @@ impl Delivery {
     /// The send is over.
     fn end(self: Box<Self>, outcome: Result<SendReceipt>) {
         self.tell(&outcome);
+        self.shared.stored.fetch_add(usize::from(outcome.is_ok()), Ordering::Relaxed);
         let Delivery { sender, room, .. } = *self;
         // Nobody need wait for it.
         drop(sender.send(outcome));

@@ -71,6 +71,8 @@ struct Shared {
     settings: ProducerSettings,
     /// Turns over the queues of all topics.
     next_queue: AtomicUsize,
+    /// Counts the sends that succeeded, for those that wait for room.
+    stored: AtomicUsize,
     /// Room for messages on their way.
     messages: Arc<Semaphore>,
     /// Room for bytes on their way.

@@ -36,6 +36,18 @@ async fn with_manual_commits_neither_a_rebalance_nor_a_moved_offset_commits() {
 }
 
 #[tokio::test]
+async fn a_queue_that_moves_before_the_first_manual_commit_loses_nothing() {
+    let cluster = Cluster::start(1).with_topics(&["T"]);
+    cluster.put("T", 0, &["old"]);
+    let start = async || polled(&cluster).await.from(ConsumeFrom::Last).manual_commit().start().await.unwrap();
+    let first = start().await;
+    eventually("both queues", || first.assignment().len() == 2).await;
+    cluster.put("T", 0, &["a", "b"]);
+    first.shutdown().await;
+    assert_eq!(poll(&start().await).await, 2);
+}
+
+#[tokio::test]
 async fn a_shutdown_commits_the_last_batch_and_an_abort_does_not() {
     let cluster = Cluster::start(1).with_topics(&["T"]);
     let first = polled(&cluster).await.start().await.unwrap();

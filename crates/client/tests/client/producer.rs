@@ -167,6 +167,20 @@ async fn no_more_messages_are_on_their_way_than_allowed() {
 }
 
 #[tokio::test]
+async fn a_send_waits_beyond_its_timeout_while_earlier_ones_are_stored() {
+    const TIMEOUT: Duration = Duration::from_secs(20);
+    let cluster = Cluster::start(1).with_topics(&["T"]);
+    let client = Client::connect(cluster.namesrv()).await.unwrap();
+    let producer = client.producer("p").max_in_flight(1, 1 << 20).timeout(Duration::MAX).start().await.unwrap();
+    let first = producer.enqueue(Message::new("T", "x")).await.unwrap();
+    let mut second = Box::pin(producer.send(Message::new("T", "x")).timeout(TIMEOUT).into_future());
+    assert!(futures_util::FutureExt::now_or_never(&mut second).is_none());
+    first.await.unwrap();
+    skip(TIMEOUT).await;
+    second.await.unwrap();
+}
+
+#[tokio::test]
 async fn room_comes_with_the_answers_and_not_with_looking_at_them() {
     let cluster = Cluster::start(1).with_topics(&["T"]);
     let client = Client::connect(cluster.namesrv()).await.unwrap();
