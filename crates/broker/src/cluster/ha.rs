@@ -212,7 +212,7 @@ impl Host for Replica {
     }
 
     async fn same_past(&self, _ha_address: &str) -> Result<(), String> {
-        same_past(&self.broker, &self.client).await
+        same_past(&self.broker, &self.client).await.map(drop)
     }
 
     async fn resolve(&self, ha_address: &str) -> std::io::Result<Vec<SocketAddr>> {
@@ -221,11 +221,11 @@ impl Host for Replica {
 }
 
 /// Compares the last record here with what the master has there: it says when and where the message came from, so two
-/// logs that agree in it agree in everything before.
-pub(super) async fn same_past(broker: &Broker, client: &Client) -> Result<(), String> {
+/// logs that agree in it agree in everything before. `false` when they could not be compared.
+pub(super) async fn same_past(broker: &Broker, client: &Client) -> Result<bool, String> {
     let store = &broker.store;
-    let Some(log_offset) = store.last_record_offset() else { return Ok(()) };
-    let Some(master) = broker.outer.log_master_addr() else { return Ok(()) };
+    let Some(log_offset) = store.last_record_offset() else { return Ok(false) };
+    let Some(master) = broker.outer.log_master_addr() else { return Ok(false) };
     let own = loop {
         match store.record(log_offset) {
             Ok(own) => break own,
@@ -233,7 +233,7 @@ pub(super) async fn same_past(broker: &Broker, client: &Client) -> Result<(), St
                 tracing::warn!(log_offset, %error, "the last message cannot be read to compare it with the master's; trying on");
                 tokio::time::sleep(READ_PAUSE).await;
             }
-            Err(ReadError::NotThere(_) | ReadError::Damaged { .. }) => return Ok(()),
+            Err(ReadError::NotThere(_) | ReadError::Damaged { .. }) => return Ok(false),
         }
     };
     let header = ViewMessageRequestHeader { topic: None, offset: log_offset };
@@ -248,11 +248,16 @@ pub(super) async fn same_past(broker: &Broker, client: &Client) -> Result<(), St
         Ok(theirs) if theirs.is_success() && theirs.body != own => {
             Err(format!("at log offset {log_offset} it has another message than this slave"))
         }
+        Ok(theirs) if theirs.is_success() => Ok(true),
+        Ok(theirs) if theirs.remark.as_deref().is_some_and(|remark| remark.contains("AclException")) => {
+            tracing::warn!(%master, "the logs are not compared: this broker's account may not read its last message");
+            Ok(false)
+        }
         Ok(theirs) if theirs.code == ResponseCode::SYSTEM_ERROR => {
-            lacks(client, &master, log_offset..log_offset + own.len() as i64).await
+            lacks(client, &master, log_offset..log_offset + own.len() as i64).await.map(|()| false)
         }
         // It is busy, or of a kind that does not answer.
-        Ok(_) | Err(_) => Ok(()),
+        Ok(_) | Err(_) => Ok(false),
     }
 }
 

@@ -48,7 +48,7 @@ impl OffsetSync {
         let end_of = |topic: &str, id| broker.store.queue(topic, id).map_or(0, |queue| queue.max_offset());
         let commits = self.commits(&own, &theirs.offset_table, end_of);
         // A master that has lost messages has others at their offsets.
-        if !commits.is_empty() && ha::same_past(broker, client).await.is_ok() {
+        if !commits.is_empty() && ha::same_past(broker, client).await == Ok(true) {
             for header in &commits {
                 commit(client, master, header).await?;
             }

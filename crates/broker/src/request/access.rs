@@ -133,7 +133,8 @@ impl Sender {
 
     /// Refuses unless it may consume this message of the log, in its topic or in one of its light message queues.
     pub(crate) fn may_read(&self, broker: &Broker, record: &[u8]) -> Result<(), Failure> {
-        let Some(account) = &self.0 else { return Ok(()) };
+        // A slave compares its last record with the master's.
+        let Some(account) = self.0.as_ref().filter(|account| !is_of_brokers(broker, account)) else { return Ok(()) };
         let view = RecordView::parse(record).map_err(Failure::answer)?;
         let text = view.properties();
         let given = Properties(&text);

@@ -236,6 +236,9 @@ async fn the_account_of_brokers_may_name_a_master_and_only_administrators_see_it
     });
     let peer = rig.peer();
     assert_eq!(ask(&peer, "RocketMQ 12345678 906 masterHaAddress=").await.0, 0);
+    // A slave compares its last record, whatever its topic.
+    stored(&peer, "topicA", "").await;
+    assert_eq!(ask(&peer, "RocketMQ 12345678 33 offset=0").await.0, 0);
     for (account, is_shown) in [("RocketMQ", false), ("rocketmq2", true)] {
         let body = peer.ask(request(&format!("{account} 12345678 26 x=1"))).await.body;
         let has = |part| String::from_utf8_lossy(&body).contains(part);
