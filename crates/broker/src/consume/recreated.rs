@@ -56,12 +56,14 @@ pub(crate) fn has_old_offset(broker: &Broker, pull: &Pull, peer: &Connection) ->
     }
     let member = broker.clients.consumer_group(reader.group).and_then(|group| group.member_at(peer));
     let client_id = member.as_ref().map(|member| &*member.client_id);
-    let was_reading = old.client_ids.is_empty() || client_id.is_some_and(|id| old.client_ids.contains(id));
+    // A member that has connected anew has no name until its heartbeat: it gets messages twice rather than not at all.
+    let is_known = old.client_ids.is_empty() || client_id.is_some();
+    let was_reading = old.client_ids.is_empty() || client_id.is_none_or(|id| old.client_ids.contains(id));
     if !was_reading {
         return false;
     }
     let is_old = (1..=old.max_offset).contains(&pull.queue_offset);
-    if !is_old && broker.deleted.forget(reader, client_id) {
+    if !is_old && is_known && broker.deleted.forget(reader, client_id) {
         broker.keeper.changed(Table::DeletedTopics);
     }
     is_old
