@@ -20,7 +20,7 @@ impl Unopened<'_> {
     /// The log offset before which RaptorMQ has served this store already: `i64::MAX` when no other broker has run since,
     /// `None` when there is no sign that it ever did.
     pub fn served_until(&self) -> Option<i64> {
-        self.shared.tails.served_until(self.found.lock_stamp).or_else(|| self.has_own_abort().then_some(i64::MAX))
+        self.has_own_abort().then_some(i64::MAX).or_else(|| self.shared.tails.served_until(self.found.lock_stamp))
     }
 
     /// With extension files only a clean stop leaves `raptormq.queues`. After a kill `abort` tells: RocketMQ writes it

@@ -152,8 +152,13 @@ impl Takeover<'_> {
 
     /// Visits the records of a queue from an offset on; only the recent ones at a start that cannot be refused.
     fn read(&self, queue: &Queue, from: i64, visit: impl FnMut(&RecordView<'_>)) -> io::Result<()> {
-        let from = if self.accepted_until < i64::MAX { from } else { from.max(queue.max_offset() - RECENT_COUNT) };
-        self.store.read(queue, from, visit)
+        let first = if self.accepted_until < i64::MAX { from } else { from.max(queue.max_offset() - RECENT_COUNT) };
+        let skipped = first - from.max(queue.min_offset());
+        if skipped > 0 {
+            let topic = &queue.topic;
+            tracing::warn!(target: TERMINAL, "{skipped} older records of {topic} are not searched; any that wait are not delivered");
+        }
+        self.store.read(queue, first, visit)
     }
 
     /// The content of a file in `config/`; empty when there is none.

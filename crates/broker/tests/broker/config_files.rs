@@ -28,11 +28,22 @@ async fn a_damaged_file_is_kept_under_another_name_and_never_becomes_the_backup(
     }
 }
 
+#[tokio::test]
+async fn an_empty_file_without_a_backup_is_set_aside() {
+    let clock = still_clock();
+    let mut rig = Rig::with_clock(clock.clone(), |_| ());
+    rig.stop().await;
+    let file = rig.folder.path().join("store/config/consumerOffset.json");
+    fs::write(&file, "").unwrap();
+    fs::write(file.with_added_extension("bak"), "").unwrap();
+    rig.start();
+    assert!(file.with_added_extension(format!("damaged-{}", clock.now_ms())).exists());
+}
+
 #[test]
 fn without_a_backup_the_start_is_refused_with_what_is_wrong_and_where() {
     for (name, text, reason) in [
-        ("consumerOffset.json", "", "(the file is empty)"),
-        ("delayOffset.json", "\n", "(the file is empty)"),
+        ("consumerOffset.json", MISTYPED, "(line 3: a colon was expected)"),
         ("topics.json", MISTYPED, "(line 3: a colon was expected)"),
     ] {
         let folder = tempfile::tempdir().unwrap();

@@ -48,6 +48,8 @@ pub(super) struct Files {
 struct State {
     /// Why the backup was loaded, until that is reported.
     fault: Option<Fault>,
+    /// Neither file has any content, until that is reported.
+    is_lost: bool,
     /// Where the damaged file must be copied before it is written.
     aside: Option<PathBuf>,
     /// When the backup was last written.
@@ -56,6 +58,7 @@ struct State {
 
 enum Fault {
     Missing,
+    Empty,
     Damaged(String),
 }
 
@@ -79,15 +82,20 @@ impl Files {
             }
             (Fault::Missing, Err(Fault::Missing)) => Ok(None),
             (Fault::Damaged(reason), _) => Err(KeptError::Damaged { path, reason }),
-            (Fault::Missing, Err(Fault::Damaged(reason))) => {
-                Err(KeptError::Damaged { path, reason: format!("only the .bak is there: {reason}") })
+            // There is nothing to repair, and version 0.1.0 has run on such stores.
+            (_, Err(Fault::Missing | Fault::Empty)) => {
+                self.states.lock().entry(name).or_default().is_lost = true;
+                Ok(None)
+            }
+            (_, Err(Fault::Damaged(reason))) => {
+                Err(KeptError::Damaged { path, reason: format!("only the .bak has content: {reason}") })
             }
         }
     }
 
     fn read<T: DeserializeOwned>(&self, path: &Path) -> Result<Result<T, Fault>, KeptError> {
         match self.disk.read(path, FILE_BYTES_MAX) {
-            Ok(text) if text.trim_ascii().is_empty() => Ok(Err(Fault::Damaged("the file is empty".to_owned()))),
+            Ok(text) if text.trim_ascii().is_empty() => Ok(Err(Fault::Empty)),
             Ok(text) => Ok(json::from_slice(&text).map_err(|error| Fault::Damaged(error.with_line(&text)))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Err(Fault::Missing)),
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
@@ -100,14 +108,26 @@ impl Files {
     /// Reports each file whose backup was loaded; a damaged one is kept as `NAME.damaged-NOW`.
     pub(super) fn set_damaged_aside(&self, now_ms: i64) {
         for (name, state) in self.states.lock().iter_mut() {
-            let Some(fault) = state.fault.take() else { continue };
             let path = self.folder.join(name);
-            let shown = path.display();
-            let Fault::Damaged(reason) = fault else {
-                tracing::warn!(target: TERMINAL, "{shown} is missing; {name}.bak is used, which may be older");
-                continue;
+            let (shown, aside) = (path.display(), format!("{name}.damaged-{now_ms}"));
+            if std::mem::take(&mut state.is_lost) {
+                tracing::warn!(
+                    target: TERMINAL,
+                    "{shown} is damaged (it and its .bak are empty or missing); the broker starts without what it held. If \
+                     you have a copy, stop the broker and put it there"
+                );
+                // What cannot be moved is reported again at the next start.
+                let _ = self.disk.replace(&self.folder.join(&aside), b"").and_then(|()| self.disk.remove(&path));
+            }
+            let reason = match state.fault.take() {
+                None => continue,
+                Some(Fault::Missing) => {
+                    tracing::warn!(target: TERMINAL, "{shown} is missing; {name}.bak is used, which may be older");
+                    continue;
+                }
+                Some(Fault::Empty) => "the file is empty".to_owned(),
+                Some(Fault::Damaged(reason)) => reason,
             };
-            let aside = format!("{name}.damaged-{now_ms}");
             tracing::warn!(
                 target: TERMINAL,
                 "{shown} is damaged ({reason}); {name}.bak is used, which may be older. The damaged file is kept as \
