@@ -18,6 +18,10 @@ pub(super) struct Changes {
 }
 
 impl Changes {
+    pub(super) fn file_count(&self) -> u64 {
+        self.files.len() as u64
+    }
+
     /// Notes that a file was written.
     pub(super) fn note_written(&mut self, file: PathBuf) {
         self.files.insert(file);

@@ -331,9 +331,10 @@ impl QueueFiles {
         self.unsynced.lock().everything = true;
     }
 
-    /// Bytes that were written since the last sync.
+    /// Bytes that were written since the last sync; the average of a file where each needs a sync of its own.
     pub(crate) fn unsynced_bytes(&self) -> u64 {
-        self.unsynced.lock().bytes
+        let unsynced = self.unsynced.lock();
+        unsynced.bytes / unsynced.changes.file_count().max(1)
     }
 
     /// Makes everything durable that was written before the call. After an error it is all tried again at the next.
