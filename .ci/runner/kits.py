@@ -25,10 +25,11 @@ compile() { javac -J-XX:TieredStopAtLevel=1 -encoding UTF-8 -nowarn -d "$1/class
 # lock its repository.
 RECIPES = {
     # No JVM here lives long enough to gain by the optimising compiler or a concurrent collector, and most only start.
+    # Nobody speaks TLS to a Java server, which would spend a minute on making its keys.
     "jvm": (
         [],
         """flags=(-XX:TieredStopAtLevel=1 -XX:+NeverActAsServerClassMachine -XX:+UseTransparentHugePages -XX:-UsePerfData
-          -XX:-PrintWarnings -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote)
+          -XX:-PrintWarnings -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote -Dtls.server.mode=disabled)
         printf '#!/bin/sh\\nexec %s %s "$@"\\n' "$(command -v java)" "${flags[*]}" > "$1/java"
         printf '#!/bin/sh\\nexec %s %s "$@"\\n' "$(command -v javac)" "${flags[*]/#/-J}" > "$1/javac"
         chmod +x "$1"/java*""",

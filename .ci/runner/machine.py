@@ -73,7 +73,7 @@ class Machine:
         homes = {"CARGO_HOME": Path.home() / ".cargo", "RUSTUP_HOME": Path.home() / ".rustup"}
         self._env: dict[str, Word] = {**homes, **os.environ, "HOME": folder, "TMPDIR": folder / "tmp", "LC_ALL": "C.UTF-8"}
         self._env |= {"PATH": f"{CACHE}/jvm:{os.environ['PATH']}", "JAVA_HOME": "", "RAPTORMQ_BIN": RAPTORMQ}
-        self._env["CARGO_NET_OFFLINE"] = "true"
+        self._env |= {"CARGO_NET_OFFLINE": "true", "RUST_BACKTRACE": 0}
         unshare = ["unshare", "--mount", "--pid", "--net", "--fork", "--kill-child", "--mount-proc", "bash", "-ec", INIT]
         self._unshare = subprocess.Popen(unshare, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         assert self._unshare.stdout and self._unshare.stdout.readline(), "this machine refuses namespaces"

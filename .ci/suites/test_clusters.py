@@ -56,7 +56,12 @@ def test_proxied(job):
     settings |= {"namesrvAddr": NAMESRV, "localServeAddr": "127.0.0.1", "enableTopicMessageTypeCheck": False}
     (home / "conf/rmq-proxy.json").write_text(json.dumps(settings))
     with Cluster(job).up() as cluster:
-        proxy = ["-Drmq.logback.configurationFile=rmq.proxy.logback.xml", "org.apache.rocketmq.proxy.ProxyStartup"]
+        # It makes keys for TLS in any case, which takes minutes without the optimising compiler.
+        proxy = [
+            "-XX:TieredStopAtLevel=4",
+            "-Drmq.logback.configurationFile=rmq.proxy.logback.xml",
+            "org.apache.rocketmq.proxy.ProxyStartup",
+        ]
         booted(job.start("proxy", *java(home), *proxy, "-n", NAMESRV, "-pc", home / "conf/rmq-proxy.json", "-pm", "cluster"))
         job.count(job.start("Proxied", *java(job.folder), "Proxied", NAMESRV, BROKER_A, "127.0.0.1", grpc, remoting))
         # The Go client leaves out a field that Java's proxy needs (bname). Cases that ask for the queues of a topic right after
