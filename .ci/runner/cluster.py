@@ -14,6 +14,8 @@ NAMESRV_PORT, PORT_A, PORT_B, PORT_SLAVE = 29876, 20911, 21911, 22911
 NAMESRV, BROKER_A, BROKER_B = (f"127.0.0.1:{port}" for port in (NAMESRV_PORT, PORT_A, PORT_B))
 # A broker refuses what has waited for 200 ms on a busy machine, and the Go client does not send that again: here none does.
 PATIENT: dict[str, Word] = {"brokerFastFailureEnable": "false", "osPageCacheBusyTimeOutMills": 60_000}
+# Java's broker reads its whole timer wheel at each flush: once a second, that is half a core.
+RARE_TIMER_FLUSH = "timerFlushIntervalMs=60000"
 BROKER: dict[str, Word] = {
     "brokerName": "broker-a",
     "brokerIP1": "127.0.0.1",
@@ -77,7 +79,8 @@ class Cluster:
     def java(self, role: str, name: str = "broker-a", port: int = PORT_A) -> None:
         data = self.job.folder / f"java-{role}"
         env: dict[str, Word] = {"LIB": JARS, "DATA": data, "NS_PORT": NAMESRV_PORT, "BROKER_NAME": name, "BROKER_PORT": port}
-        booted(self.job.start(data.name, INTEROP / "java-cluster/run.sh", role, EXTRA_CONF=properties(PATIENT), **env))
+        env["EXTRA_CONF"] = properties(PATIENT) + RARE_TIMER_FLUSH
+        booted(self.job.start(data.name, INTEROP / "java-cluster/run.sh", role, **env))
 
     def mqadmin(self, *words: Word) -> str:
         call = self.job.run("mqadmin", RAPTORMQ, "mqadmin", *words, "-n", NAMESRV)

@@ -25,7 +25,7 @@ compile() { javac -J-XX:TieredStopAtLevel=1 -encoding UTF-8 -nowarn -d "$1/class
 # lock its repository.
 RECIPES = {
     # No JVM here lives long enough to gain by the optimising compiler or a concurrent collector, and most only start.
-    # Nobody speaks TLS to a Java server, which would spend a minute on making its keys.
+    # Nobody speaks TLS to a Java server, which would spend seconds on making its keys.
     "jvm": (
         [],
         """flags=(-XX:TieredStopAtLevel=1 -XX:+NeverActAsServerClassMachine -XX:+UseTransparentHugePages -XX:-UsePerfData

@@ -56,7 +56,7 @@ def test_proxied(job):
     settings |= {"namesrvAddr": NAMESRV, "localServeAddr": "127.0.0.1", "enableTopicMessageTypeCheck": False}
     (home / "conf/rmq-proxy.json").write_text(json.dumps(settings))
     with Cluster(job).up() as cluster:
-        # It makes keys for TLS in any case, which takes minutes without the optimising compiler.
+        # It makes keys for TLS in any case, which is slow without the optimising compiler.
         proxy = [
             "-XX:TieredStopAtLevel=4",
             "-Drmq.logback.configurationFile=rmq.proxy.logback.xml",

@@ -5,7 +5,7 @@ import shlex
 
 import pytest
 from runner import CACHE, INTEROP, libtest
-from runner.cluster import BROKER_A, NAMESRV_PORT, OURS, PORT_A, PORT_SLAVE, booted
+from runner.cluster import BROKER_A, NAMESRV_PORT, OURS, PORT_A, PORT_SLAVE, RARE_TIMER_FLUSH, booted
 from runner.job import by_its_words
 from runner.kits import JARS, LOADGEN, STORECHECK, java
 from runner.result import Failure
@@ -56,6 +56,7 @@ def play(job, brokers, is_java_killed, script, *words):
     env = {"X_BROKER": BROKERS[brokers[0]], "Y_BROKER": BROKERS[brokers[1]], "TIMER": 0, "KEEP": 1, "WORK": job.folder}
     env |= {"NS_PORT": NAMESRV_PORT, "PORT": PORT_A, "SLAVE_PORT": PORT_SLAVE, "CLASSES": CACHE / "programs/classes"}
     env |= {"LOADGEN": LOADGEN, "STORECHECK": STORECHECK, "JAVA_KILLED": "1" * is_java_killed}
+    env |= dict.fromkeys(["EXTRA_CONF", "X_EXTRA_CONF", "Y_EXTRA_CONF"], RARE_TIMER_FLUSH)
     exchange = job.start("exchange", KIT / script, *words, **JAVA, **env)
     job.count(exchange, judge)
 
