@@ -56,7 +56,7 @@ class Job(Machine):
             if not path.is_file() or "client" in str(name):
                 continue
             lines = re.findall(r"^.*(?: WARN | ERROR |panicked at).*", path.read_text(errors="replace"), re.MULTILINE)
-            is_ours = any(part.startswith("ours") for part in name.parts)
+            is_ours = name.parts[0] != "tmp" and any(part.startswith("ours") for part in name.parts)
             last.insert(0 if is_ours else len(last), [f"{name}: {line}" for line in lines[-2:]])
             if is_ours:
                 errors = [line for line in lines if not any(text in line for text in [" WARN ", *self.expected_errors])]

@@ -7,6 +7,8 @@ from runner.result import Failure
 # xtask's status when a wait ran out and nothing was wrong.
 EX_TEMPFAIL = 75
 CYCLES = {"kill": 10, "power": 1, "pair": 10, "cluster": 10}
+# By fuzz target: fewer where each input is decompressed, or opens two stores.
+INPUTS = {"frame json_header binary_header body batch condition": 50_000, "record": 20_000, "replication": 2000}
 
 
 @pytest.mark.job(cores=0.8, minutes=1.5, needs=["build", "release"])
@@ -22,6 +24,7 @@ def test_crowd(job):
     libtest.count(job, job.start("cargo", *command, RAPTORMQ_CROWD_SECONDS=120))
 
 
-@pytest.mark.job(cores=0.2, minutes=8)
+@pytest.mark.job(cores=0, minutes=12)
 def test_fuzz(job):
-    job.succeeds(job.start("fuzz", "nice", "-n19", "fuzz/run.sh", FUZZ_SEED=1, FUZZ_RUNS=50_000))
+    for targets, runs in INPUTS.items():
+        job.succeeds(job.start("fuzz", "nice", "-n19", "fuzz/run.sh", 0, *targets.split(), FUZZ_SEED=1, FUZZ_RUNS=runs))

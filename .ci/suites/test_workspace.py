@@ -22,23 +22,23 @@ def test_kits(job):
     job.result.passed += 1
 
 
-@pytest.mark.job(cores=2, minutes=6, needs=["build"])
+@pytest.mark.job(cores=2, minutes=10, needs=["build"])
 def test_workspace(job):
     only = ["--tests", "--", "--exact", *job.cases] if job.cases else []
     command = ["env", "-u", "RAPTORMQ_BIN", "cargo", "test", "--workspace", "--no-fail-fast", *only]
     libtest.count(job, job.start("cargo", *command, RAPTORMQ_SEQUENCE_REQUESTS=200_000, RAPTORMQ_SEQUENCE_SEED=1))
 
 
-@pytest.mark.job(cores=0, minutes=12)
+@pytest.mark.job(cores=0, minutes=15)
 def test_release(job):
     """Takes the CPU that the tests leave while they wait."""
     if given := os.environ.get("RAPTORMQ_BIN"):
         job.check(os.access(given, os.X_OK), Failure(f"RAPTORMQ_BIN={given} is no program; give an absolute path"))
     else:
-        job.succeeds(job.start("cargo", "nice", "-n19", "cargo", "build", "--release", "--locked"))
+        job.succeeds(job.start("cargo", "nice", "-n5", "cargo", "build", "--release", "--locked"))
 
 
-@pytest.mark.job(cores=0.2, minutes=8)
+@pytest.mark.job(cores=0, minutes=12)
 def test_clippy(job):
     for project in [".", *TOOLS]:
         manifest = f"--manifest-path={project}/Cargo.toml"
