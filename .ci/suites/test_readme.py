@@ -7,6 +7,7 @@ from runner import ROOT
 
 # Where the README sleeps behind servers that start, a reader of a slower machine would wait for their two boot lines.
 PRELUDE = """set -eu
+unset RAPTORMQ_BIN
 trap 'echo "failed: $BASH_COMMAND"' ERR
 boots() { grep -c 'boot success' "$HOME"/*-readme.out || true; }
 sleep() {
