@@ -215,9 +215,11 @@ async fn other_io_threads_do_not_wait_for_one_whose_sync_hangs() {
 /// What was written before a sync that failed may be gone whatever later ones say.
 #[tokio::test]
 async fn after_a_failed_sync_senders_and_tools_are_told_and_reads_go_on_until_the_next_start() {
-    let (mut rig, disk, memory) = hanging();
+    // After a restart, so short a log file is not filled ahead: a sync of that would take the sender's failure.
+    let (mut rig, disk, memory) = hanging_with(|settings| settings.store.mapped_file_size_commit_log = 8 << 20);
+    assert_eq!(rig.peer().send("T", "old").await.code, ResponseCode::SUCCESS);
+    rig.restart().await;
     let peer = rig.peer();
-    assert_eq!(peer.send("T", "old").await.code, ResponseCode::SUCCESS);
     assert!(!peer.runtime().await.contains_key("storeFailure"));
     rested(&disk).await;
     memory.fail_next(Fault::Sync);
