@@ -7,7 +7,7 @@ from pathlib import Path
 
 # Only a failure that says that time ran out or a port was taken is tried again, so words that nobody foresaw excuse nothing.
 SLOW = re.compile(
-    r"time(d|s)?[ -]?out|not in time|not within|no answer within|waited too long|not seen:|elapsed|deadline|WouldBlock"
+    r"time(d|s)?[ -]?out|not in time|not within|answer .*within|waited too long|not seen:|elapsed|deadline|WouldBlock"
     r"|have not settled|address already in use|another process listens",
     re.IGNORECASE,
 )

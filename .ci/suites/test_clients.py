@@ -42,7 +42,7 @@ def test_mixed(job, broker):
 @pytest.mark.job(cores=0.3, minutes=3, needs=["build", "release", "kits"])
 def test_our_client(job):
     with Cluster(job).up(broker="java"):
-        job.count(job.start("cases", TARGET / "debug/examples/cases", NAMESRV, *job.cases))
+        job.count(job.start("cases", TARGET / "debug/examples/cases", NAMESRV))
 
 
 def cross(job, other, program):

@@ -50,7 +50,7 @@ async fn run(addresses: &str, cases: &[String]) -> raptormq_client::Result<usize
     let client = Client::connect(addresses).await?;
     // Names that no run before had, so that a cluster can be used again.
     let run = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    let producer = client.producer(format!("rust_producer_{run}")).start().await?;
+    let producer = client.producer(format!("rust_producer_{run}")).timeout(PATIENCE).start().await?;
     let mut failed = 0;
     let is_wanted = |case: &&str| cases.is_empty() || cases.iter().any(|wanted| wanted == case);
     for case in CASES.into_iter().chain(producers::CASES).filter(is_wanted) {
