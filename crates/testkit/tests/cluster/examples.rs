@@ -47,7 +47,10 @@ fn build() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
     let words = ["build", "--quiet", "--workspace", "--examples"];
-    let built = Command::new(cargo).args(words).current_dir(&root).status().unwrap();
+    // Cargo sets these for a test, and the build script of ring watches them: all above it would be compiled again.
+    let is_of_test = |key: &str| key.starts_with("CARGO_PKG_") || key.starts_with("CARGO_MANIFEST_");
+    let environment = std::env::vars_os().filter(|(key, _)| !key.to_str().is_some_and(is_of_test));
+    let built = Command::new(cargo).env_clear().envs(environment).args(words).current_dir(&root).status().unwrap();
     assert!(built.success());
     // This test lies in deps, beside which the examples are.
     std::env::current_exe().unwrap().parent().unwrap().parent().unwrap().join("examples")
