@@ -27,4 +27,4 @@ def test_crowd(job):
 @pytest.mark.job(cores=0, minutes=12)
 def test_fuzz(job):
     for targets, runs in INPUTS.items():
-        job.succeeds(job.start("fuzz", "nice", "-n19", "fuzz/run.sh", 0, *targets.split(), FUZZ_SEED=1, FUZZ_RUNS=runs))
+        job.succeeds(job.start("fuzz", "nice", "-n5", "fuzz/run.sh", 0, *targets.split(), FUZZ_SEED=1, FUZZ_RUNS=runs))

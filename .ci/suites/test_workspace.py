@@ -45,7 +45,7 @@ def test_clippy(job):
         job.succeeds(job.start("fmt", "cargo", "fmt", manifest, "--all", "--check"))
         # A folder of its own: cargo locks it, and other jobs would wait.
         options = ["--workspace", "--all-targets", "--keep-going", "--message-format=short", f"--target-dir={TARGET}/clippy"]
-        job.succeeds(job.start("clippy", "nice", "-n19", "cargo", "clippy", "-q", manifest, *options, "--", "-D", "warnings"))
+        job.succeeds(job.start("clippy", "nice", "-n5", "cargo", "clippy", "-q", manifest, *options, "--", "-D", "warnings"))
 
 
 @pytest.mark.job(cores=0.1, minutes=0.1, needs=["build"])
