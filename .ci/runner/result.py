@@ -12,7 +12,8 @@ SLOW = re.compile(
     re.IGNORECASE,
 )
 WRONG = re.compile(
-    r"\blost\b|missing|acknowledged|differ|held by|violation|storecheck|panicked|left == right|CODE: ", re.IGNORECASE
+    r"\blost\b|missing|acknowledged|differ|held by|violation|storecheck|panicked|left == right|CODE: \d|ResponseCode",
+    re.IGNORECASE,
 )
 
 

@@ -19,6 +19,7 @@ def job(tmp_path):
 def test_only_time_is_an_excuse():
     assert is_slow("RemotingTimeoutException: wait response")
     assert is_slow("127.0.0.1:20911 did not answer request SEND_MESSAGE_V2 (310) within 3000 ms")
+    assert is_slow("Timeout { code: RequestCode(11), timeout: 60s }")
     for reason in ["message 3 differs", "timeout: 2 acknowledged are missing", "CODE: 10 DESC: flush timeout", "new words"]:
         assert not is_slow(reason)
 
