@@ -36,11 +36,13 @@ class Stalls:
 
     def _make(self) -> None:
         while not self._ended.wait(random.uniform(5, 30)):
-            # What the job itself has stopped stays so. Parents stop first and go on last, so none sees a stopped child.
+            # What the job itself has stopped stays so.
             stopped = {one.pid for one in psutil.process_iter(["status"]) if one.info["status"] == psutil.STATUS_STOPPED}
             processes = [one for one in psutil.Process().children(recursive=True) if one.pid not in stopped]
             seconds = random.uniform(0.5, 3)
-            send(processes, signal.SIGSTOP)
+            # nsenter stops itself when its child stops; stopped from here too, it might do that after the stall.
+            nsenters = psutil.Process().children()
+            send((one for one in processes if one not in nsenters), signal.SIGSTOP)
             time.sleep(seconds)
             send(reversed(processes), signal.SIGCONT)
             self._longest_s = max(self._longest_s, seconds)
