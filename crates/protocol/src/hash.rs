@@ -1,10 +1,48 @@
 //! Hashes that are part of the wire and disk formats.
 
+use wide::{i16x16, u8x16};
+
 /// Java's `String.hashCode`: over UTF-16 units, `31 * hash + unit`, wrapping.
 ///
 /// Tags codes in consume queues, `codeSet` of a subscription and the slots of index files are made of it.
 pub fn java_hash(text: &str) -> i32 {
-    text.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
+    extend(0, text)
+}
+
+/// The [`java_hash`] of the text whose hash is `hash`, followed by `text`. The index hashes `topic#key`, and the topic's part is
+/// the same for every key.
+pub fn extend(mut hash: i32, text: &str) -> i32 {
+    let mut rest = text.as_bytes();
+    while let Some((lane, behind)) = rest.split_first_chunk()
+        && let Some(added) = of_ascii(u8x16::new(*lane))
+    {
+        (hash, rest) = (hash.wrapping_mul(const { 31_i32.wrapping_pow(16) }).wrapping_add(added), behind);
+    }
+    let step = |hash: i32, unit: u16| hash.wrapping_mul(31).wrapping_add(unit.into());
+    while let [byte, behind @ ..] = rest {
+        if !byte.is_ascii() {
+            return text[text.len() - rest.len()..].encode_utf16().fold(hash, step);
+        }
+        (hash, rest) = (step(hash, (*byte).into()), behind);
+    }
+    hash
+}
+
+/// The hash of 16 characters, if they are ASCII.
+fn of_ascii(lane: u8x16) -> Option<i32> {
+    /// Each place's power of 31 as `low + (high << 16)`, for the CPU multiplies numbers of 16 bits side by side.
+    const POWERS: (i16x16, i16x16) = {
+        let (mut low, mut high, mut place) = ([0; 16], [0; 16], 0);
+        while place < 16 {
+            let power = 31_i32.wrapping_pow(15 - place as u32);
+            low[place] = power as i16;
+            high[place] = (power.wrapping_sub(low[place] as i32) >> 16) as i16;
+            place += 1;
+        }
+        (i16x16::new(low), i16x16::new(high))
+    };
+    let characters = i16x16::from(lane);
+    (lane.to_bitmask() == 0).then(|| (characters.dot(POWERS.0) + (characters.dot(POWERS.1) << 16_u32)).reduce_add())
 }
 
 /// Sorts names as Java's `HashMap` and `HashSet` hand them out when they hold these alone: who compares what two
@@ -41,5 +79,17 @@ mod tests {
         assert_eq!(java_hash("polygenelubricants"), i32::MIN);
         // One code point, two units: 0xD83D * 31 + 0xDE00.
         assert_eq!(java_hash("\u{1F600}"), 0xD83D * 31 + 0xDE00);
+    }
+
+    #[test]
+    fn any_character_at_any_place_counts_as_in_java() {
+        for character in ('\0'..='\u{100}').chain(['\u{1F600}']) {
+            for (before, behind) in (0..34).flat_map(|before| [0, 3, 17].map(|behind| (before, behind))) {
+                let text = format!("{}{character}{}", "\x7F".repeat(before), "z".repeat(behind));
+                let units = "ä#".encode_utf16().chain(text.encode_utf16());
+                let expected = units.fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
+                assert_eq!(extend(java_hash("ä#"), &text), expected, "{text:?}");
+            }
+        }
     }
 }

@@ -11,6 +11,7 @@ pub mod allocate;
 pub mod body;
 pub mod code;
 pub mod command;
+mod digits;
 pub mod frame;
 pub mod hash;
 pub mod header;

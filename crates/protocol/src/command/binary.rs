@@ -7,7 +7,7 @@
 
 use simdutf8::compat::from_utf8;
 
-use super::{Command, CommandError, Language, Version};
+use super::{Command, CommandError, Fields, Language, Version};
 
 /// Reads `header` into a command that has no entries yet.
 pub(super) fn read<'a>(command: &mut Command<'a>, header: &'a [u8]) -> Result<(), CommandError> {
@@ -21,17 +21,28 @@ pub(super) fn read<'a>(command: &mut Command<'a>, header: &'a [u8]) -> Result<()
     let block = reader.sized("fields")?;
     let mut reader = Reader::new(block, header.len());
     while !reader.rest.is_empty() {
-        let length = reader.i16("field's key")?;
-        let key = reader.text(length.into(), "field's key")?;
-        let length = reader.i32("field's value")?;
-        let value = reader.text(length, "field's value")?;
-        // Java writes no entry without key or value and reads an empty one as missing.
-        if !key.is_empty() && !value.is_empty() {
-            command.fields.push(key, value)?;
+        reader.short_fields(&mut command.fields)?;
+        if !reader.rest.is_empty() {
+            add(&mut command.fields, reader.field()?)?;
         }
     }
     command.remark = (!remark.is_empty()).then(|| utf8(remark, "remark", header.len())).transpose()?;
     Ok(())
+}
+
+/// Java writes no entry without key or value and reads an empty one as missing.
+#[inline(always)]
+fn add<'a>(fields: &mut Fields<'a>, (key, value): (&'a str, &'a str)) -> Result<(), CommandError> {
+    if key.is_empty() || value.is_empty() { Ok(()) } else { fields.push(key, value) }
+}
+
+/// The text behind a length of `N` bytes, and what follows it.
+#[inline(always)]
+fn sized_text<const N: usize>(text: &str) -> Option<(&str, &str)> {
+    let mut length = [0; 4];
+    length[4 - N..].copy_from_slice(text.as_bytes().first_chunk::<N>()?);
+    let is_negative = length[4 - N] >= 0x80;
+    text.split_at_checked(N)?.1.split_at_checked(u32::from_be_bytes(length) as usize).filter(|_| !is_negative)
 }
 
 fn utf8<'a>(text: &'a [u8], part: &'static str, bytes: usize) -> Result<&'a str, CommandError> {
@@ -42,10 +53,6 @@ struct Reader<'a> {
     rest: &'a [u8],
     /// Length of the whole header, for messages.
     bytes: usize,
-    /// What was last found to be UTF-8. Lengths below 128 are that too, so one check covers many fields.
-    valid: &'a str,
-    /// Bytes that were left where `valid` begins.
-    valid_left: usize,
 }
 
 /// As much of the bytes as is UTF-8.
@@ -55,7 +62,7 @@ fn valid_front(bytes: &[u8]) -> &str {
 
 impl<'a> Reader<'a> {
     fn new(rest: &'a [u8], bytes: usize) -> Reader<'a> {
-        Reader { rest, bytes, valid: "", valid_left: rest.len() }
+        Reader { rest, bytes }
     }
 
     #[inline(always)]
@@ -86,16 +93,30 @@ impl<'a> Reader<'a> {
         self.take(length, part)
     }
 
-    #[inline(always)]
     fn text(&mut self, length: i32, part: &'static str) -> Result<&'a str, CommandError> {
         let length = usize::try_from(length).map_err(|_| self.misfit(part))?;
-        let (rest, at) = (self.rest, self.valid_left - self.rest.len());
-        self.take(length, part)?;
-        if let Some(text) = self.valid.get(at..at + length) {
-            return Ok(text);
+        utf8(self.take(length, part)?, part, self.bytes)
+    }
+
+    fn field(&mut self) -> Result<(&'a str, &'a str), CommandError> {
+        let length = self.i16("field's key")?;
+        let key = self.text(length.into(), "field's key")?;
+        let length = self.i32("field's value")?;
+        Ok((key, self.text(length, "field's value")?))
+    }
+
+    /// Reads fields as far as the bytes are UTF-8. Lengths below 128 are that too, so one check covers many fields.
+    fn short_fields(&mut self, fields: &mut Fields<'a>) -> Result<(), CommandError> {
+        let valid = valid_front(self.rest);
+        let mut rest = valid;
+        while let Some((key, behind)) = sized_text::<2>(rest)
+            && let Some((value, behind)) = sized_text::<4>(behind)
+        {
+            add(fields, (key, value))?;
+            rest = behind;
         }
-        (self.valid, self.valid_left) = (valid_front(rest), rest.len());
-        self.valid.get(..length).ok_or_else(|| self.misfit(part))
+        self.rest = &self.rest[valid.len() - rest.len()..];
+        Ok(())
     }
 }
 
@@ -148,22 +169,40 @@ mod tests {
         assert!(decode(&with(&[0, 0, 0, 0, 0, 0, 0, 7, 0xff, 0xff, b'a', b'a', b'a', b'a', b'a'])).is_err());
     }
 
+    /// A header with this block has the fields that are read from it one by one, or the same error.
+    fn compare(block: &[u8]) {
+        let header = [&[0; 17][..], &(block.len() as u32).to_be_bytes(), block].concat();
+        let mut reader = Reader::new(block, header.len());
+        let alone = std::iter::from_fn(|| (!reader.rest.is_empty()).then(|| reader.field()));
+        let alone: Result<Vec<_>, _> = alone.filter(|field| !matches!(field, Ok(("", _) | (_, "")))).collect();
+        assert_eq!(decode(&header).map(|command| command.fields.iter().collect()), alone);
+    }
+
+    #[test]
+    fn lengths_whose_bytes_are_a_character_are_still_lengths() {
+        let text = vec![b'a'; 0xC280];
+        compare(&[&[0xC2, 0x80], &text[..], &[0, 0, 0, 1, b'v']].concat());
+        compare(&[&[0, 1, b'k', 0, 0, 0xC2, 0x80], &text[..]].concat());
+        compare(&[&[0, 1, b'k', 0, 0, 0, 0xC2, 0x80], &text[..0xC1]].concat());
+    }
+
     proptest! {
         #![proptest_config(crate::fixed_seed())]
 
         #[test]
-        fn texts_checked_together_are_those_checked_one_by_one(
-            text in "([a-z]{1,40}|é|😀){1,40}",
+        fn fields_read_together_are_those_read_one_by_one(
+            pairs in prop::collection::vec(("[aé]{0,3}", "([a-z]{1,150}|é|😀){0,4}"), 1..8),
             (place, byte) in any::<(prop::sample::Index, u8)>(),
-            lengths in prop::collection::vec(0..70_u8, 20),
         ) {
-            let mut bytes = text.into_bytes();
-            *place.get_mut(&mut bytes) = byte;
-            let mut reader = Reader::new(&bytes, 0);
-            for length in lengths {
-                let alone = reader.rest.get(..length.into()).and_then(|text| std::str::from_utf8(text).ok());
-                prop_assert_eq!(reader.text(length.into(), "text").ok(), alone);
+            let mut block = Vec::new();
+            for (key, value) in pairs {
+                block.extend((key.len() as u16).to_be_bytes().into_iter().chain(key.bytes()));
+                block.extend((value.len() as u32).to_be_bytes().into_iter().chain(value.bytes()));
             }
+            compare(&block);
+            compare(&block[..place.index(block.len())]);
+            *place.get_mut(&mut block) = byte;
+            compare(&block);
         }
     }
 }

@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 use super::{Command, CommandError, FIELDS_MAX, Fields, Language, Version};
 use crate::json::{self, JsonError};
-use crate::marks;
+use crate::{digits, marks};
 
 /// Reads `header` into a command that has no entries yet.
 pub(super) fn read<'a>(
@@ -243,9 +243,9 @@ impl<'a> Cursor<'a> {
     /// Whether the text ends here; if so, goes past its quote.
     #[inline(always)]
     pub(super) fn closes(&mut self) -> bool {
-        let rest = self.0.strip_prefix("\"");
-        self.0 = rest.unwrap_or(self.0);
-        rest.is_some()
+        let Some(rest) = self.0.strip_prefix("\"") else { return false };
+        self.0 = rest;
+        true
     }
 
     /// A text in double quotes without escapes.
@@ -283,12 +283,16 @@ impl<'a> Cursor<'a> {
     }
 
     /// A number in the usual form: digits, and a minus in front. It ends with the first byte that is none of them.
-    #[inline]
+    #[inline(always)]
     pub(super) fn integer(&mut self) -> Option<i32> {
         let is_negative = self.peek()? == b'-';
-        let digits = if is_negative { &self.0[1..] } else { self.0 };
-        let (mut number, mut count) = (0_i64, 0);
-        while let Some(digit @ b'0'..=b'9') = digits.as_bytes().get(count) {
+        let text = if is_negative { &self.0[1..] } else { self.0 };
+        let (mut number, mut count) = (0, 0);
+        if let Some(eight) = text.as_bytes().first_chunk() {
+            count = digits::count(eight);
+            number = digits::number(eight, count);
+        }
+        while let Some(digit @ b'0'..=b'9') = text.as_bytes().get(count) {
             number = number * 10 + i64::from(digit - b'0');
             count += 1;
             if count > INTEGER_DIGITS_MAX {
@@ -298,7 +302,7 @@ impl<'a> Cursor<'a> {
         if count == 0 {
             return None;
         }
-        self.0 = &digits[count..];
+        self.0 = &text[count..];
         i32::try_from(if is_negative { -number } else { number }).ok()
     }
 }
@@ -312,7 +316,7 @@ fn past_space(text: &str) -> &str {
 /// What stands before the next quote or backslash, and what follows with that.
 #[inline(always)]
 fn until_mark(text: &str) -> Option<(&str, &str)> {
-    text.split_at_checked(marks::next::<b'"', b'\\'>(text.as_bytes())?)
+    text.split_at_checked(marks::next::<b'"', b'\\'>(text.as_bytes(), 0)?)
 }
 
 /// The value of the four hexadecimal digits behind `\u`, if `text` begins with such an escape.
@@ -444,6 +448,21 @@ mod tests {
             assert_eq!(command.fields.get("i"), Some("KEYS\u{1}k\u{2}é😀"));
             assert_eq!(command.body, b"body");
         });
+    }
+
+    #[test]
+    fn integers_of_any_length_are_read_as_the_standard_library_does() {
+        for digits in ["2147483647", "2147483648", "0000000019", "9999999999"] {
+            for (length, sign) in (0..=digits.len()).flat_map(|length| [(length, ""), (length, "-")]) {
+                for behind in ["", "}", ",\"version\":479}", "é12345678"] {
+                    let number = format!("{sign}{}", &digits[..length]);
+                    let text = format!("{number}{behind}");
+                    let mut cursor = Cursor(&text);
+                    let read = cursor.integer().map(|read| (read, cursor.0));
+                    assert_eq!(read, number.parse().ok().zip(Some(behind)), "{text}");
+                }
+            }
+        }
     }
 
     #[test]

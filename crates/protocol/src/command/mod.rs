@@ -5,6 +5,7 @@
 //! unusual way take a slower path through the tolerant JSON reader. Java: `RemotingCommand`, `RocketMQSerializable`.
 
 mod binary;
+mod found;
 mod json;
 mod reader;
 mod sent;
@@ -13,6 +14,7 @@ mod writer;
 use smallvec::SmallVec;
 use thiserror::Error;
 
+pub use self::found::write_found;
 pub use self::reader::CommandReader;
 pub use self::sent::{ReadySent, SentIds};
 pub use self::writer::{CommandWriter, Head, ReadyFields};

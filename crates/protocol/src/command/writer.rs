@@ -254,7 +254,15 @@ pub(super) fn push_integer(out: &mut Vec<u8>, number: i64) {
 
 /// Escapes text for a JSON string the way fastjson does: short forms where JSON has one, `\u00XX` for the other control
 /// characters, everything else as it is.
+#[inline(always)]
 pub(super) fn push_escaped(out: &mut Vec<u8>, text: &str) {
+    match first_escape(text.as_bytes()) {
+        None => out.extend_from_slice(text.as_bytes()),
+        Some(_) => push_with_escapes(out, text),
+    }
+}
+
+fn push_with_escapes(out: &mut Vec<u8>, text: &str) {
     const HEX: &[u8; 16] = b"0123456789ABCDEF";
     let mut rest = text.as_bytes();
     while let Some(at) = first_escape(rest) {

@@ -19,6 +19,7 @@ pub use self::message::*;
 pub use self::namesrv::*;
 pub use self::offset::*;
 pub use self::pop::*;
+use crate::digits;
 
 /// A value of a header field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,10 +91,7 @@ impl<'a> Field<'a> for &'a str {
     }
 }
 
-/// Digits that surely make no more than 64 bits.
-const SHORT_DIGITS_MAX: usize = 18;
-
-/// The number that a text is. Short ones without a sign, which is nearly all of them, are read in a quick way.
+/// The number that a text is. Single digits and timestamps are read in a quick way.
 #[inline]
 fn integer(text: &str) -> Option<i64> {
     match text.as_bytes() {
@@ -103,33 +101,12 @@ fn integer(text: &str) -> Option<i64> {
 }
 
 fn longer_integer(text: &str) -> Option<i64> {
-    if !(1..=SHORT_DIGITS_MAX).contains(&text.len()) {
-        return text.parse().ok();
-    }
-    let (mut number, mut rest) = (0, text.as_bytes());
-    while let Some((four, behind)) = rest.split_first_chunk()
-        && let Some(value) = four_digits(*four)
-    {
-        (number, rest) = (number * 10_000 + i64::from(value), behind);
-    }
-    for byte in rest {
-        let digit = byte.wrapping_sub(b'0');
-        if digit > 9 {
-            return text.parse().ok();
+    match (text.as_bytes().first_chunk(), text.as_bytes().last_chunk()) {
+        (Some(first), Some(last)) if text.len() <= 16 && digits::count(first) == 8 && digits::count(last) == 8 => {
+            Some(digits::number(first, text.len() - 8) * 100_000_000 + digits::number(last, 8))
         }
-        number = number * 10 + i64::from(digit);
+        _ => text.parse().ok(),
     }
-    Some(number)
-}
-
-/// Their value if they are digits, worked out side by side in one number.
-fn four_digits(text: [u8; 4]) -> Option<u32> {
-    let digits = u32::from_le_bytes(text) ^ 0x3030_3030;
-    if (digits | digits.wrapping_add(0x0606_0606)) & 0xF0F0_F0F0 != 0 {
-        return None;
-    }
-    let pairs = digits * 10 + (digits >> 8);
-    Some((pairs & 0xFF) * 100 + (pairs >> 16 & 0xFF))
 }
 
 impl Field<'_> for i32 {

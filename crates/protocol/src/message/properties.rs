@@ -4,7 +4,7 @@
 //! characters, has no 0x01 or an empty value is skipped, as Java's `MessageDecoder.string2messageProperties` does.
 //! When a name comes twice (the messages of a batch carry their own properties and the batch's), the last one counts.
 
-use crate::marks::Marks;
+use crate::marks;
 
 /// Between a name and its value.
 pub const NAME_VALUE_SEPARATOR: char = '\u{1}';
@@ -100,7 +100,7 @@ impl<'a> Properties<'a> {
     /// The properties in the order of the text, repeated names included.
     #[inline]
     pub fn iter(self) -> Iter<'a> {
-        Iter { text: self.0, at: 0, marks: Marks::new(self.0.as_bytes()) }
+        Iter { text: self.0, at: 0 }
     }
 
     /// The value of `name`: the last one when the name comes twice.
@@ -114,30 +114,26 @@ pub struct Iter<'a> {
     text: &'a str,
     /// Where the next piece begins; behind the text's length when there is none.
     at: usize,
-    marks: Marks<'a, { NAME_VALUE_SEPARATOR as u8 }, { PROPERTY_SEPARATOR as u8 }>,
 }
 
 impl<'a> Iterator for Iter<'a> {
     type Item = (&'a str, &'a str);
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<(&'a str, &'a str)> {
-        while self.at < self.text.len() {
+        const NAME_END: u8 = NAME_VALUE_SEPARATOR as u8;
+        const END: u8 = PROPERTY_SEPARATOR as u8;
+        let bytes = self.text.as_bytes();
+        while self.at < bytes.len() {
             let start = self.at;
-            let mut name_end = None;
-            let end = loop {
-                match self.marks.next() {
-                    None => break self.text.len(),
-                    Some(mark) if self.text.as_bytes()[mark] == PROPERTY_SEPARATOR as u8 => break mark,
-                    // A second one belongs to the value.
-                    Some(mark) => name_end = name_end.or(Some(mark)),
-                }
-            };
+            let name_end = marks::next::<NAME_END, END>(bytes, start)?;
+            self.at = name_end + 1;
+            if bytes[name_end] == END {
+                continue;
+            }
+            let end = marks::next::<END, END>(bytes, name_end + 1).unwrap_or(bytes.len());
             self.at = end + 1;
-            if let Some(name_end) = name_end
-                && end - start >= 3
-                && name_end + 1 < end
-            {
+            if end - start >= 3 && name_end + 1 < end {
                 return Some((&self.text[start..name_end], &self.text[name_end + 1..end]));
             }
         }

@@ -15,6 +15,7 @@
 
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::LazyLock;
 
 use super::properties::{self, PROPERTY_SEPARATOR};
 use super::sys_flag;
@@ -85,6 +86,7 @@ pub enum EncodeError {
 
 /// Appends the record of `parts` to `out` and returns its size. Queue offset, log offset and store timestamp are 0 until
 /// [`patch`] sets them. After an error `out` is as before.
+#[inline]
 pub fn encode(parts: &RecordParts<'_>, out: &mut Vec<u8>) -> Result<usize, EncodeError> {
     let mut flags = parts.sys_flag & !(sys_flag::BORN_HOST_V6 | sys_flag::STORE_HOST_V6);
     if parts.born_host.is_ipv6() {
@@ -188,8 +190,13 @@ pub fn resize_properties(record: &mut [u8], grown: isize) {
 }
 
 /// CRC-32 of a stored body without its sign bit, as the record's third field holds it.
+#[inline]
 pub fn body_crc(body: &[u8]) -> i32 {
-    (crc32fast::hash(body) & 0x7FFF_FFFF) as i32
+    // A new one would ask for the features of the CPU each time.
+    static BEGUN: LazyLock<crc32fast::Hasher> = LazyLock::new(crc32fast::Hasher::new);
+    let mut hasher = BEGUN.clone();
+    hasher.update(body);
+    (hasher.finalize() & 0x7FFF_FFFF) as i32
 }
 
 /// The last property of records that have a CRC of all of it, before [`seal`]: its name, ten digits, its end.
@@ -332,7 +339,13 @@ pub enum RecordError {
 impl<'a> RecordView<'a> {
     /// Reads the record at the start of `bytes`, which may go on behind it. Every length is checked; the CRC is not: see
     /// [`RecordView::crc_matches`].
+    #[inline]
     pub fn parse(bytes: &'a [u8]) -> Result<RecordView<'a>, RecordError> {
+        RecordView::parse_after(bytes, "")
+    }
+
+    /// As [`RecordView::parse`], and cheaper if the record has the same topic as the one before: that is UTF-8 already.
+    pub fn parse_after(bytes: &'a [u8], last_topic: &'a str) -> Result<RecordView<'a>, RecordError> {
         let size = match RecordHead::read(bytes) {
             RecordHead::Record(size) => size,
             _ => {
@@ -365,7 +378,8 @@ impl<'a> RecordView<'a> {
         if !reader.rest.is_empty() {
             return Err(RecordError::Lengths { size, part: "end" });
         }
-        let topic = std::str::from_utf8(topic).ok().filter(|topic| !topic.is_empty()).ok_or(RecordError::Topic)?;
+        let topic = if topic == last_topic.as_bytes() { Ok(last_topic) } else { std::str::from_utf8(topic) };
+        let topic = topic.ok().filter(|topic| !topic.is_empty()).ok_or(RecordError::Topic)?;
         Ok(RecordView {
             size,
             magic,
@@ -388,6 +402,7 @@ impl<'a> RecordView<'a> {
     }
 
     /// Whether the body is the one that was stored.
+    #[inline]
     pub fn crc_matches(&self) -> bool {
         body_crc(self.body) == self.body_crc
     }
@@ -473,6 +488,7 @@ fn is_open(text: &str) -> bool {
 }
 
 /// Length of the pieces joined by [`put_joined`].
+#[inline]
 fn joined_len(pieces: &[&str]) -> usize {
     let mut len = 0;
     let mut open = false;
@@ -483,6 +499,7 @@ fn joined_len(pieces: &[&str]) -> usize {
     len
 }
 
+#[inline]
 fn put_joined(out: &mut Vec<u8>, pieces: &[&str]) {
     let mut open = false;
     for piece in pieces.iter().filter(|piece| !piece.is_empty()) {
@@ -601,6 +618,18 @@ mod tests {
         }
         let longer = [record.as_slice(), b"the next one"].concat();
         assert_eq!(RecordView::parse(&longer).unwrap().size, record.len());
+    }
+
+    #[test]
+    fn the_last_topic_changes_nothing_of_what_is_read() {
+        let good = encoded(&parts());
+        for (at, byte) in (0..good.len()).flat_map(|at| [0, b't', 0xFF].map(|byte| (at, byte))) {
+            let mut record = good.clone();
+            record[at] = byte;
+            for last_topic in ["TopicTest", "TopicTes", "topicTest"] {
+                assert_eq!(RecordView::parse_after(&record, last_topic), RecordView::parse(&record));
+            }
+        }
     }
 
     #[test]
