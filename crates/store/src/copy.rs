@@ -13,12 +13,12 @@ use raptormq_protocol::message::record::{RecordHead, RecordView};
 
 use crate::ReadError;
 use crate::commit_log::copy::CopiedRun;
-use crate::commit_log::{BLANK_BYTES_MIN, check_record};
+use crate::commit_log::{BLANK_BYTES_MIN, check_parsed};
 use crate::consume_queue::load::Replayed;
 use crate::consume_queue::{NewUnit, Queue};
 use crate::epoch::Term;
 use crate::open::{Dispatch, Shared, Store};
-use crate::staging::Arrival;
+use crate::staging::{Arrival, Facts};
 use crate::stored::RecentQueues;
 
 /// Largest record that is taken: what is kept in memory until the rest of it has come. The original's default limit of a
@@ -274,6 +274,7 @@ impl Shared {
     fn scan<'a>(&self, start: i64, bytes: &'a [u8]) -> Result<Run<'a>, CopyError> {
         let mut run = Run { records: Vec::new(), len: 0, ends_file: false };
         let file_end = self.log.next_segment_start(start);
+        let mut last_topic = "";
         loop {
             let (at, rest) = (start + run.len as i64, &bytes[run.len..]);
             let left = file_end - at;
@@ -287,7 +288,9 @@ impl Shared {
                 }
                 RecordHead::Record(size) if size > rest.len() => return Ok(run),
                 RecordHead::Record(size) => {
-                    let record = check_record(&rest[..size], at).map_err(|error| refused(error.to_string()))?;
+                    // A view is large, so it is checked by reference and copied once.
+                    let parsed = RecordView::parse_after(&rest[..size], last_topic);
+                    let record = check_parsed(&parsed, at).map_err(|error| refused(error.to_string()))?;
                     if !record.crc_matches() {
                         return Err(refused("the CRC of the body is another one".to_owned()));
                     }
@@ -295,8 +298,9 @@ impl Shared {
                         // Those that follow are often as long.
                         run.records.reserve(rest.len() / size);
                     }
-                    run.records.push(record);
+                    run.records.extend_from_slice(std::slice::from_ref(record));
                     run.len += size;
+                    last_topic = record.topic;
                 }
                 RecordHead::Blank(len) if len as i64 == left => {
                     run.len += BLANK_BYTES_MIN as usize;
@@ -358,7 +362,9 @@ impl Shared {
         dispatch.store_timestamp_ms = record.store_timestamp_ms;
         dispatch.last_record = record.log_offset;
         let properties = record.properties();
-        let Some(stored) = self.stored(record, &properties, recent) else { return };
+        let mut facts = Facts::default();
+        facts.note_all(&properties);
+        let Some(stored) = self.stored(record, &properties, &facts, recent) else { return };
         self.indexed_keys(&stored, |key| self.index.writer().put(&[key], record.log_offset, record.store_timestamp_ms));
         dispatch.note_put(&stored.queue, 1, record.size);
         self.units_of(stored, &mut Vec::new(), |queue, new| {

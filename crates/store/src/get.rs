@@ -18,8 +18,8 @@ use crate::staging::Arrival;
 /// Units that are copied out of a queue at once.
 const CHUNK_UNITS: usize = 64;
 
-/// Bytes of the log that are looked at together: about what an answer of 32 messages of a queue among four spans.
-const WINDOW_BYTES: usize = 128 << 10;
+/// Bytes of the log that are looked at together: an answer of 32 messages of 1 KiB, from a queue among four, lies within.
+const WINDOW_BYTES: usize = 256 << 10;
 
 /// Bytes at the end of the log that this process wrote so recently that they are taken to be in memory.
 const FRESH_BYTES: u64 = 16 << 20;
@@ -353,13 +353,13 @@ struct Window {
 }
 
 impl Window {
-    /// Where the unit's message lies in the window, if all of it is in that part.
+    /// Where the unit's message lies in the window, if all of it does.
     #[inline]
-    fn position_within(&self, unit: &Unit, part: &Range<usize>) -> Option<Range<usize>> {
+    fn position_of(&self, unit: &Unit) -> Option<Range<usize>> {
         // Offsets before the window become larger than any.
         let start = usize::try_from(unit.log_offset.wrapping_sub(self.start).cast_unsigned()).ok()?;
         let end = start.wrapping_add(unit.size as usize);
-        (part.start <= start && start < end && end <= part.end).then_some(start..end)
+        (start < end && end <= self.bytes.len()).then_some(start..end)
     }
 }
 
@@ -392,7 +392,7 @@ impl<'a> Read<'a> {
     }
 
     #[inline]
-    fn run_cached(mut self, mut filter: Filter<'_>) -> Option<GetResult> {
+    fn run_cached(&mut self, mut filter: Filter<'_>) -> Option<GetResult> {
         self.run(&mut filter);
         (!self.needs_disk || self.result.count > 0).then(|| self.finish())
     }
@@ -459,19 +459,34 @@ impl<'a> Read<'a> {
         {
             return 0;
         }
-        let (room, first) = (self.room(is_near), self.result.next_offset);
+        let (room, first, queue_id) = (self.room(is_near), self.result.next_offset, self.queue.queue_id);
+        let joined_max = if self.joins { JOINED_BYTES_MAX } else { 0 };
+        // Another handle, so that the records can be looked at while the read changes.
+        let window = self.window.bytes.clone();
+        let (start, bytes) = (start + loaded.start as i64, &window[loaded.clone()]);
+        let mut last_end = self.run.end.wrapping_sub(loaded.start);
         for unit in units.iter().map(Unit::decode) {
-            let Some(position) = self.window.position_within(&unit, &loaded) else { break };
-            let is_full = self.result.count >= room.count || self.result.bytes + unit.size as usize > room.bytes;
+            // Offsets before the window and negative sizes become larger than any.
+            let Ok(at) = usize::try_from(unit.log_offset.wrapping_sub(start).cast_unsigned()) else { break };
+            let size = unit.size.cast_unsigned() as usize;
+            let Some(record) = bytes.get(at..).and_then(|rest| rest.get(..size)) else { break };
+            let is_full = self.result.count >= room.count || self.result.bytes + size > room.bytes;
             if is_full || address_of(unit.tags_code).is_some() {
                 break;
             }
             self.last_log_offset = unit.log_offset;
             if (filter.by_tags)(unit.tags_code) {
-                let record = &self.window.bytes[position.clone()];
-                match is_record_of(record, self.queue.queue_id, self.result.next_offset, unit.log_offset) {
-                    true => self.add(&unit, 1, position),
-                    false => self.pass_over(&another_message(unit.log_offset)),
+                if is_record_of(record, queue_id, self.result.next_offset, unit.log_offset) {
+                    self.result.count += 1;
+                    self.result.bytes += size;
+                    // A record that does not follow the last one is unlikely to be followed by the next.
+                    let is_apart = std::mem::replace(&mut last_end, at + size) != at;
+                    match is_apart && size <= joined_max {
+                        true => self.join(record),
+                        false => self.add(loaded.start + at..loaded.start + at + size),
+                    }
+                } else {
+                    self.pass_over(&another_message(unit.log_offset));
                 }
             }
             self.result.next_offset += 1;
@@ -572,7 +587,10 @@ impl<'a> Read<'a> {
                     None => true,
                 };
                 if is_wanted {
-                    self.add(unit, messages.1, position);
+                    self.result.count += messages.1;
+                    self.result.bytes += position.len();
+                    self.result.status = GetStatus::Found;
+                    self.add(position);
                 }
             }
             Err(ReadError::NotThere(_)) => {
@@ -635,7 +653,7 @@ impl<'a> Read<'a> {
         if unit.size <= 0 || unit.log_offset < 0 {
             return Err(damaged("a queue unit that no message has"));
         }
-        let position = match self.window.position_within(unit, &(0..self.window.bytes.len())) {
+        let position = match self.window.position_of(unit) {
             Some(position) => position,
             None => {
                 self.close_run();
@@ -681,31 +699,49 @@ impl<'a> Read<'a> {
         Ok(())
     }
 
+    /// Answers a record of the window.
     #[inline(always)]
-    fn add(&mut self, unit: &Unit, messages: usize, position: Range<usize>) {
+    fn add(&mut self, position: Range<usize>) {
         if self.run.end == position.start && !self.run.is_empty() {
             self.run.end = position.end;
         } else {
             self.close_run();
             self.run = position;
         }
-        self.result.count += messages;
-        self.result.bytes += unit.size as usize;
-        self.result.status = GetStatus::Found;
+    }
+
+    /// Answers a short record by a copy.
+    #[inline(always)]
+    fn join(&mut self, record: &[u8]) {
+        self.close_run();
+        self.reserve_joined(record.len());
+        self.joined.extend_from_slice(record);
     }
 
     #[inline(always)]
     fn close_run(&mut self) {
-        let run = std::mem::take(&mut self.run);
+        if !self.run.is_empty() {
+            let run = std::mem::take(&mut self.run);
+            self.push_run(run);
+        }
+    }
+
+    #[inline(never)]
+    fn push_run(&mut self, run: Range<usize>) {
         if !self.joins || run.len() > JOINED_BYTES_MAX {
             return self.push_slice(run);
         }
-        if self.joined.capacity() == 0 {
-            // Those that follow are often as long.
-            let left = usize::try_from(self.end - self.result.next_offset).unwrap_or(0);
-            self.joined.reserve(run.len() * self.limits.count.min(left + 1).min(CHUNK_UNITS));
-        }
+        self.reserve_joined(run.len());
         self.joined.extend_from_slice(&self.window.bytes[run]);
+    }
+
+    /// Makes room for so many bytes, and for the records that follow, which are often as long.
+    #[inline(always)]
+    fn reserve_joined(&mut self, bytes: usize) {
+        if self.joined.capacity() - self.joined.len() < bytes {
+            let left = usize::try_from(self.end - self.result.next_offset).unwrap_or(0);
+            self.joined.reserve(bytes * self.limits.count.min(left + 1).min(CHUNK_UNITS));
+        }
     }
 
     /// Makes slices of what was joined, and of a part of the window.
@@ -730,13 +766,13 @@ impl<'a> Read<'a> {
         }
     }
 
-    fn finish(mut self) -> GetResult {
+    fn finish(&mut self) -> GetResult {
         if !self.joined.is_empty() {
             self.close_run();
         }
         self.push_slice(self.run.clone());
         self.result.behind_bytes = self.log_end - self.last_log_offset;
         self.result.suggest_slave = self.result.behind_bytes > self.store.shared.limits.in_memory_bytes.get() as i64;
-        self.result
+        std::mem::replace(&mut self.result, GetResult::no_queue())
     }
 }

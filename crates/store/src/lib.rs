@@ -22,7 +22,6 @@ mod dledger;
 mod epoch;
 mod figures;
 mod get;
-mod hash;
 mod index;
 mod late;
 mod limits;

@@ -4,9 +4,9 @@ use std::io;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use raptormq_protocol::hash;
 
 use crate::commit_log::ReadError;
-use crate::hash;
 use crate::index::Wanted;
 use crate::open::Store;
 

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use raptormq_protocol::hash;
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::record::{self, EncodeError, RecordParts, RecordView};
 use raptormq_protocol::message::{batch, sys_flag};
@@ -15,7 +16,6 @@ use crate::commit_log::BLANK_BYTES_MIN;
 use crate::consume_queue::table::QueueTable;
 use crate::consume_queue::{Queue, QueueType, light};
 use crate::epoch::Term;
-use crate::hash;
 use crate::late::{Late, Light};
 use crate::limits::Limits;
 use crate::options::StoreOptions;
@@ -670,14 +670,19 @@ pub struct Facts<'a> {
 
 impl<'a> Facts<'a> {
     /// Looks through the pieces once; the last property of a name counts.
+    #[inline]
     pub(crate) fn read(pieces: &[&'a str]) -> Facts<'a> {
         let mut facts = Facts::default();
-        for piece in pieces {
-            for (name, value) in Properties(piece).iter() {
-                facts.note(name, value);
-            }
-        }
+        pieces.iter().for_each(|piece| facts.note_all(piece));
         facts
+    }
+
+    /// Notes the properties of a text. Not inlined, so that they are written where they stay.
+    #[inline(never)]
+    pub(crate) fn note_all(&mut self, text: &'a str) {
+        for (name, value) in Properties(text).iter() {
+            self.note(name, value);
+        }
     }
 
     /// Notes a property. The last one of a name counts.
@@ -710,7 +715,7 @@ impl<'a> Facts<'a> {
     }
 
     /// The hashes of `topic#unique key` and of `topic#key` for each key; `topic_hash` is that of `topic#`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn key_hashes(&self, topic_hash: i32, mut each: impl FnMut(i32)) {
         if let Some(key) = self.unique_key {
             each(hash::extend(topic_hash, key));

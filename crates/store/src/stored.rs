@@ -16,7 +16,7 @@ use crate::staging::{Facts, is_indexed};
 pub(crate) struct Stored<'a> {
     record: &'a RecordView<'a>,
     properties: &'a str,
-    facts: Facts<'a>,
+    facts: &'a Facts<'a>,
     pub(crate) queue: Arc<Queue>,
 }
 
@@ -39,16 +39,16 @@ impl RecentQueues {
 }
 
 impl Shared {
-    /// Finds the queue of a record, or makes it; `properties` are the record's.
-    #[inline]
+    /// Finds the queue of a record, or makes it; `properties` and `facts` are the record's.
+    #[inline(always)]
     pub(crate) fn stored<'a>(
         &self,
         record: &'a RecordView<'a>,
         properties: &'a str,
+        facts: &'a Facts<'a>,
         recent: &mut RecentQueues,
     ) -> Option<Stored<'a>> {
-        let facts = Facts::read(&[properties]);
-        let Some(queue) = recent.queue_of(&self.queues, record, &facts) else {
+        let Some(queue) = recent.queue_of(&self.queues, record, facts) else {
             tracing::error!(log_offset = record.log_offset, topic = record.topic, "a record of no possible queue");
             return None;
         };
@@ -78,7 +78,7 @@ impl Shared {
         if !sys_flag::is_queued(record.sys_flag) {
             return;
         }
-        let Some((queue_offset, count)) = place(&queue, record, &facts) else {
+        let Some((queue_offset, count)) = place(&queue, record, facts) else {
             queue.pass_over(record.queue_offset);
             return;
         };
@@ -113,6 +113,7 @@ pub(crate) fn queue_of(queues: &QueueTable, record: &RecordView<'_>, facts: &Fac
 
 /// Offset and number of the messages of a record in its queue; `None` when its batch queue does not have it, because the
 /// original wrote a message there that is no batch.
+#[inline(always)]
 pub(crate) fn place(queue: &Queue, record: &RecordView<'_>, facts: &Facts<'_>) -> Option<(i64, i16)> {
     match queue.queue_type {
         QueueType::Simple => Some((record.queue_offset, 1)),

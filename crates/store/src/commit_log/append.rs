@@ -240,6 +240,7 @@ fn pending_bytes(staging: &Staging, run: &Range<usize>) -> i64 {
 }
 
 /// Writes their place into the records of an entry that comes `pending` bytes behind the end of the log.
+#[inline(always)]
 fn assign(tail: &Tail, staging: &mut Staging, position: usize, pending: i64) {
     let entry = &mut staging.entries[position];
     let mut log_offset = tail.offset + pending;

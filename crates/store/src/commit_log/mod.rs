@@ -27,7 +27,7 @@ pub(crate) mod recover;
 mod truncate;
 
 pub use read::ReadError;
-pub(crate) use read::{check_record, is_record_of};
+pub(crate) use read::{check_parsed, check_record, is_record_of};
 
 /// Bytes of the blank record's two fields: so many are left in a file behind its last record, at least.
 pub(crate) const BLANK_BYTES_MIN: i64 = 8;

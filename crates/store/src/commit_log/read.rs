@@ -5,12 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use raptormq_protocol::message::record::{RecordError, RecordHead, RecordView};
+use raptormq_protocol::message::record::{MAGIC_V1, MAGIC_V2, RECORD_BYTES_MIN, RecordError, RecordHead, RecordView};
 
 use super::{CommitLog, Segment};
-
-/// Bytes of a record up to and with its log offset: what is compared before a record is given away.
-const HEAD_BYTES: usize = 36;
 
 /// Why there is no record at an offset.
 #[derive(Debug, thiserror::Error)]
@@ -144,7 +141,16 @@ impl CommitLog {
 /// Parses a record and compares its offset with where it lies.
 #[inline]
 pub(crate) fn check_record(bytes: &[u8], log_offset: i64) -> Result<RecordView<'_>, ReadError> {
-    let view = RecordView::parse(bytes).map_err(|error: RecordError| ReadError::damaged(log_offset, error))?;
+    check_parsed(&RecordView::parse(bytes), log_offset).copied()
+}
+
+/// The same for a record that is parsed already.
+#[inline]
+pub(crate) fn check_parsed<'p, 'a>(
+    parsed: &'p Result<RecordView<'a>, RecordError>,
+    log_offset: i64,
+) -> Result<&'p RecordView<'a>, ReadError> {
+    let view = parsed.as_ref().map_err(|error| ReadError::damaged(log_offset, error))?;
     if view.log_offset != log_offset {
         return Err(ReadError::damaged(log_offset, format!("a record of log offset {}", view.log_offset)));
     }
@@ -155,8 +161,9 @@ pub(crate) fn check_record(bytes: &[u8], log_offset: i64) -> Result<RecordView<'
 /// what is about to be sent, and keeps a damaged queue from delivering something else.
 #[inline]
 pub(crate) fn is_record_of(record: &[u8], queue_id: i32, queue_offset: i64, log_offset: i64) -> bool {
-    let Some(head) = record.first_chunk::<HEAD_BYTES>() else { return false };
-    RecordHead::read(head) == RecordHead::Record(record.len())
+    let Some(head) = record.first_chunk::<RECORD_BYTES_MIN>() else { return false };
+    head[..4] == (record.len() as i32).to_be_bytes()
+        && (head[4..8] == MAGIC_V1.to_be_bytes() || head[4..8] == MAGIC_V2.to_be_bytes())
         && head[12..16] == queue_id.to_be_bytes()
         && head[20..28] == queue_offset.to_be_bytes()
         && head[28..36] == log_offset.to_be_bytes()

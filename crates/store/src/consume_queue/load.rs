@@ -244,6 +244,7 @@ impl Queue {
     }
 
     /// The last unit, if the queue has one that is no blank.
+    #[inline(always)]
     pub(crate) fn last_unit(&self, files: &QueueFiles) -> io::Result<Option<Unit>> {
         let last = match self.kept_last_unit() {
             Some(unit) => Some(unit),

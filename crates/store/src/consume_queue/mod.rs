@@ -319,6 +319,7 @@ impl Queue {
     }
 
     /// The last unit, if it is known without reading it.
+    #[inline(always)]
     pub(crate) fn kept_last_unit(&self) -> Option<Unit> {
         self.tail.lock().last_unit(self.queue_type)
     }

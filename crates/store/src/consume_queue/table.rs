@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering}
 
 use foldhash::quality::RandomState;
 use parking_lot::{Mutex, RwLock};
+use raptormq_protocol::hash;
 use smol_str::SmolStr;
 
 use super::ext::QueueExt;
 use super::unit::Unit;
 use super::{Puts, Queue, QueueType, Tail, WrittenTail, light};
-use crate::hash;
 
 /// Topic whose messages wait for their delay level.
 const SCHEDULE_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";

@@ -338,7 +338,7 @@ impl IndexWriter<'_> {
 
     /// Puts the keys of a record in, given by Java's hash of `topic#key`. A key that cannot be put in is logged: the
     /// message is in the log and cannot be refused any more.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn put(&mut self, java_hashes: &[i32], log_offset: i64, store_timestamp_ms: i64) {
         for java_hash in java_hashes {
             if self.state.files.last().is_none_or(IndexFile::is_full) {
@@ -346,7 +346,7 @@ impl IndexWriter<'_> {
             }
             let Some(file) = self.state.files.last_mut() else { return };
             if let Err(error) = file.put(index_hash(*java_hash), log_offset, store_timestamp_ms) {
-                tracing::error!(path = %file.path.display(), log_offset, %error, "a key could not be indexed");
+                not_indexed(file, log_offset, &error);
             }
         }
     }
@@ -372,11 +372,17 @@ impl IndexWriter<'_> {
     }
 
     /// Begins a file. It is made on disk when its first entries are written.
+    #[cold]
     fn begin_file(&mut self, now_ms: i64) {
         let last = self.state.files.last().and_then(|file| file.path.file_name()).and_then(|name| name.to_str());
         let name = load::file_name(now_ms, last);
         self.state.files.push(IndexFile::new(self.index.folder().join(name), self.index.layout));
     }
+}
+
+#[cold]
+fn not_indexed(file: &IndexFile, log_offset: i64, error: &io::Error) {
+    tracing::error!(path = %file.path.display(), log_offset, %error, "a key could not be indexed");
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use raptormq_protocol::hash;
 use raptormq_protocol::message::record::RecordView;
 use smallvec::SmallVec;
 
@@ -18,7 +19,6 @@ use crate::consume_queue::tails::LogEnds;
 use crate::consume_queue::unit::Unit;
 use crate::consume_queue::{NewUnit, Queue, QueueType};
 use crate::disk::{Space, is_full};
-use crate::hash;
 use crate::index::{Keys, Records};
 use crate::open::{Dispatch, Found, Shared};
 use crate::staging::{Facts, is_indexed};
@@ -403,7 +403,8 @@ impl Shared {
     /// Gives a record to the index and to its queue. Stops the walk at a gap if it may start earlier.
     fn replay(&self, record: &RecordView<'_>, manner: Manner, progress: &Progress) -> io::Result<Step> {
         let properties = record.properties();
-        let Some(stored) = self.stored(record, &properties, &mut RecentQueues::default()) else {
+        let facts = Facts::read(&[&properties]);
+        let Some(stored) = self.stored(record, &properties, &facts, &mut RecentQueues::default()) else {
             return Ok(Step::Next);
         };
         let mut keys = SmallVec::<[_; 8]>::new();

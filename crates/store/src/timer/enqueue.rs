@@ -2,10 +2,12 @@
 
 use std::io;
 
+use raptormq_protocol::hash::java_hash;
+
 use super::format::TimerUnit;
 use super::records::{Records, Timed};
 use super::{Timer, TimerOptions, UNWRITTEN_BYTES_MAX};
-use crate::{Store, Unit, hash};
+use crate::{Store, Unit};
 
 /// Records that one step enqueues.
 const STEP_COUNT_MAX: i64 = 1024;
@@ -80,7 +82,7 @@ impl TimerOptions {
             slot_ms: roll_slots.map_or(timed.out_ms, |slots| enqueue_ms + slots * self.precision_ms),
             log_offset: entry.log_offset,
             size: entry.size,
-            topic_hash: hash::extend(0, timed.topic),
+            topic_hash: java_hash(timed.topic),
         }
     }
 }

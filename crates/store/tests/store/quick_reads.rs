@@ -1,5 +1,7 @@
 //! A read by tags alone takes a shorter way than one that looks into records, and finds the same.
 
+use std::path::PathBuf;
+
 use proptest::prelude::*;
 use raptormq_store::disk::memory::MemoryDisk;
 use raptormq_store::{Filter, GetLimits, GetResult, StoreOptions, TransferLimits};
@@ -20,6 +22,7 @@ proptest! {
         reads in prop::collection::vec((0..150_i64, 1..100_usize, 1..150_000_usize, any::<bool>()), 20),
         in_memory_bytes in 0..300_000_i64,
         is_reopened in any::<bool>(),
+        flips in prop::collection::vec(any::<(prop::sample::Index, prop::sample::Index, u8)>(), 0..20),
     ) {
         let on_disk = TransferLimits { bytes: 9000, count: 8 };
         let options = || StoreOptions { segment_bytes: 160 << 10, in_memory_bytes, on_disk, ..small_options() };
@@ -30,7 +33,13 @@ proptest! {
         }
         if is_reopened {
             store.close().unwrap();
-            store = open_with(options(), &disk.after_kill(), &clock());
+            let disk = disk.after_kill();
+            store = open_with(options(), &disk, &clock());
+            // Both ways pass over the same damaged units.
+            let files: Vec<_> = disk.files().into_keys().filter(|path| path.starts_with("/store/consumequeue")).collect();
+            for (file, place, bit) in flips {
+                disk.damage(file.get::<PathBuf>(&files), |bytes| *place.get_mut(bytes) ^= 1 << (bit % 8));
+            }
         }
         let queue = store.queue_or_create("T", 0).unwrap();
         for (from, count, bytes, wants_tagged) in reads {
