@@ -32,6 +32,7 @@ impl Inbox {
     }
 
     /// Hands every whole frame in what is held and in `data` behind it to `take`, until it says stop.
+    #[inline]
     pub(crate) fn drain(
         &mut self,
         mut data: &[u8],
@@ -73,7 +74,9 @@ impl Inbox {
                 return Ok(Flow::Stop);
             }
         }
-        self.keep(data);
+        if !data.is_empty() {
+            self.keep(data);
+        }
         Ok(Flow::Continue)
     }
 
@@ -104,6 +107,7 @@ impl Inbox {
     }
 
     /// Drops what is handled; with nothing left, the memory too.
+    #[inline]
     fn compact(&mut self) {
         if self.handled == self.held.len() {
             self.held = Vec::new();

@@ -124,6 +124,7 @@ impl Output {
     }
 
     /// Gives the buffer's memory away, to be used by another. What is not sent is forgotten.
+    #[inline]
     pub(crate) fn take_buffer(&mut self) -> Vec<u8> {
         self.reset();
         std::mem::take(&mut self.buffer)
@@ -138,6 +139,7 @@ impl Output {
     }
 
     /// Takes `buffer`, which is empty, to write into, if there is none yet.
+    #[inline(always)]
     pub(crate) fn lend_buffer(&mut self, buffer: impl FnOnce() -> Vec<u8>) {
         if self.buffer.capacity() == 0 {
             self.buffer = buffer();
@@ -150,6 +152,7 @@ impl Output {
     }
 
     /// Hands everything to `write` (one system call each) until all is taken, or it takes no more for now (`false`).
+    #[inline]
     pub(crate) fn send(&mut self, mut write: impl FnMut(&[IoSlice<'_>]) -> io::Result<usize>) -> io::Result<bool> {
         while !self.is_empty() {
             let taken = if self.slices.is_empty() {
@@ -159,6 +162,7 @@ impl Output {
             };
             match taken {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(count) if count == self.len() => break,
                 Ok(count) => self.advance(count),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(false),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -209,11 +213,14 @@ impl Output {
         }
     }
 
+    #[inline]
     fn reset(&mut self) {
         self.buffer.clear();
         self.sent = 0;
-        self.slices.clear();
         self.slice_bytes = 0;
+        if !self.slices.is_empty() {
+            self.slices.clear();
+        }
     }
 }
 
@@ -262,6 +269,15 @@ mod tests {
             prop_assert_eq!(got, expected);
             prop_assert_eq!(first.len(), 0);
         }
+    }
+
+    #[test]
+    fn an_output_is_empty_when_its_slices_were_moved() {
+        let (mut first, mut second) = (Output::default(), Output::default());
+        first.buffer().push(1);
+        second.attach(vec![2; COPIED_BYTES_MAX + 1].into());
+        first.append(&mut second);
+        assert_eq!((first.len(), second.len()), (COPIED_BYTES_MAX + 2, 0));
     }
 
     #[test]

@@ -72,7 +72,10 @@ impl Socket {
     #[inline]
     pub(crate) fn poll_read(&mut self, context: &mut Context<'_>, room: &mut [u8]) -> Poll<io::Result<usize>> {
         match self {
-            Socket::Tcp(tcp) => tcp.poll_read(context, room),
+            Socket::Tcp(tcp) => match tcp.bare() {
+                Some(stream) => poll_stream(stream, context, room),
+                None => tcp.poll_read(context, room),
+            },
             Socket::Pipe(pipe) => pipe.poll_read(context, room),
         }
     }
@@ -87,6 +90,7 @@ impl Socket {
     }
 
     /// Sends what it can; `true` when nothing is left.
+    #[inline]
     pub(crate) fn send(&mut self, output: &mut Output) -> io::Result<bool> {
         match self {
             Socket::Tcp(Tcp { stream, layer: Layer::Tls(session), .. }) => session.send(stream, output),
@@ -153,6 +157,7 @@ impl Tcp {
     }
 
     /// The socket, if its next bytes are the next plain ones.
+    #[inline]
     pub(crate) fn bare(&mut self) -> Option<&mut TcpStream> {
         (matches!(self.layer, Layer::Plain) && self.unread.is_empty()).then_some(&mut self.stream)
     }
@@ -264,6 +269,7 @@ pub(crate) fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))
 }
 
+#[inline]
 fn poll_stream(stream: &mut TcpStream, context: &mut Context<'_>, room: &mut [u8]) -> Poll<io::Result<usize>> {
     let mut room = ReadBuf::new(room);
     Pin::new(stream).poll_read(context, &mut room).map_ok(|()| room.filled().len())

@@ -145,6 +145,7 @@ impl<S: Service> Conn<S> {
     }
 
     /// Answers what waited for the end of the turn, and sends everything with one write.
+    #[inline(always)]
     pub(super) fn finish_turn(&self, thread: &Thread<S>) {
         self.in_turn.set(false);
         let mut state = self.state.borrow_mut();
@@ -155,7 +156,9 @@ impl<S: Service> Conn<S> {
         for ticket in state.tickets.drain(..) {
             thread.service.finish(&self.public, ticket, &mut state.output);
         }
-        self.collect(thread, state);
+        if self.public.is_rung() {
+            self.collect(thread, state);
+        }
         let sent = self.send(thread, state);
         let running = state.end.is_none() && thread.phase.get() == Phase::Running;
         if !sent || state.behind || !running || self.public.is_rung() {
@@ -232,10 +235,8 @@ impl<S: Service> Conn<S> {
                     self.note_broken(thread, &error);
                     state.end = Some(End::Broken);
                 }
-                Poll::Pending => {
-                    self.note_session(thread, state);
-                    return;
-                }
+                Poll::Pending if state.socket.tls().is_none() => return,
+                Poll::Pending => return self.note_session(thread, state),
             }
         }
         self.note_session(thread, state);
@@ -270,7 +271,9 @@ impl<S: Service> Conn<S> {
         if completed {
             *reservation = Reservation::None;
         }
-        self.account(thread, held_bytes, completed);
+        if held_bytes > 0 || self.booked.get() > 0 {
+            self.account(thread, held_bytes, completed);
+        }
         let reason = match (found, bad) {
             (Ok(flow), None) => return flow,
             (Ok(_), Some(error)) => error.to_string(),
@@ -362,6 +365,7 @@ impl<S: Service> Conn<S> {
     }
 
     /// Sends what there is; `true` when nothing is left to send.
+    #[inline(always)]
     fn send(&self, thread: &Thread<S>, state: &mut State<S::Ticket>) -> bool {
         let has_unsent = state.socket.has_unsent();
         if state.output.is_bare() && !has_unsent {

@@ -249,6 +249,7 @@ impl<S: Service> Thread<S> {
     }
 
     /// Takes an empty buffer back.
+    #[inline(always)]
     pub(super) fn give_back(&self, buffer: Vec<u8>) {
         let mut spare = self.spare.borrow_mut();
         if spare.len() < SPARE_BUFFERS_MAX && (1..=SPARE_BUFFER_BYTES_MAX).contains(&buffer.capacity()) {
