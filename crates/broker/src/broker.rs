@@ -114,7 +114,7 @@ pub(crate) struct Identity {
     /// What the offset message ids of this broker begin with.
     pub(crate) message_id_prefix: String,
     /// What messages and answers say of this broker.
-    pub(crate) texts: ArcSwap<Texts>,
+    pub(crate) texts: Arc<ArcSwap<Texts>>,
     /// Sends are accepted from then on.
     pub(crate) accepts_from_ms: AtomicI64,
     /// Makes the ids of messages that come without.
@@ -574,7 +574,7 @@ impl Identity {
         Ok(Identity {
             store_host,
             message_id_prefix: id,
-            texts: ArcSwap::from_pointee(Texts::new(settings, store_host)),
+            texts: Arc::new(ArcSwap::from_pointee(Texts::new(settings, store_host))),
             accepts_from_ms: AtomicI64::new(settings.broker.start_accept_send_request_time_stamp),
             unique_ids: UniqueIdGenerator::new(store_host.ip(), std::process::id(), process_number, month_of),
             is_sync_flush: settings.store.flush_disk_type == FlushDiskType::SyncFlush,

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use raptormq_protocol::body::{PERM_READ, SubscriptionGroupConfig};
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::command::write_found;
+use raptormq_protocol::frame::Serialization;
 use raptormq_protocol::header::{PullMessageRequestHeader, PullMessageResponseHeader};
 use raptormq_protocol::heartbeat::{EXPRESSION_SQL92, EXPRESSION_TAG, MessageModel, SubscriptionData};
 use raptormq_protocol::message::properties::{Properties, name};
@@ -23,7 +25,7 @@ use crate::consume::recreated;
 use crate::metadata::names;
 use crate::metadata::offsets::{Given, Progress};
 use crate::metadata::persist::Table;
-use crate::metadata::topics::Topic;
+use crate::metadata::topics::{LastTopic, Topic};
 use crate::request::dispatch::{Call, Reply, refuse_waiting};
 use crate::request::failure::{Failure, Forbidden};
 use crate::stats::Counters;
@@ -178,7 +180,7 @@ fn run(
     header: &PullMessageRequestHeader<'_>,
     is_lite: bool,
 ) -> Result<Reply, Failure> {
-    let pull = allow(broker, call.peer.peer_addr(), header, is_lite)?;
+    let pull = allow(broker, call, header, is_lite)?;
     if recreated::has_old_offset(broker, &pull, call.peer) {
         to_start(broker, &pull).write(call.exchange(), call.out);
         return Ok(Reply::Done);
@@ -267,7 +269,7 @@ fn allow_again(broker: &Broker, pull: &mut Pull, peer: SocketAddr) -> Result<(),
         queue_id: before.queue_id,
         ..PullMessageRequestHeader::default()
     };
-    let allowed = check(broker, peer, &header, pull.is_lite)?;
+    let allowed = check(broker, peer, &header, pull.is_lite, &LastTopic::default())?;
     match (pull.has_own_filter, pull.filter.needs_record()) {
         (true, true) => check_expression_type(broker, EXPRESSION_SQL92)?,
         (true, false) => {}
@@ -292,10 +294,12 @@ fn check(
     peer: SocketAddr,
     header: &PullMessageRequestHeader<'_>,
     is_lite: bool,
+    last_topic: &LastTopic,
 ) -> Result<Allowed, Failure> {
     check_broker(broker, is_lite)?;
     let group = find_group(broker, header.consumer_group)?;
-    let topic = broker.topics.get(header.topic).ok_or_else(|| Failure::no_topic_to_pull(header.topic))?;
+    let topic = broker.topics.get_again(header.topic, last_topic);
+    let topic = topic.ok_or_else(|| Failure::no_topic_to_pull(header.topic))?;
     if !topic.is_readable() {
         let remark = format!("the topic[{}] pulling message is forbidden", header.topic);
         return Err(Failure::pull_forbidden(Forbidden::Topic, remark));
@@ -321,13 +325,13 @@ fn check_broker(broker: &Broker, is_lite: bool) -> Result<(), Failure> {
 /// Checks a pull.
 fn allow(
     broker: &Broker,
-    peer: SocketAddr,
+    call: &Call<'_, '_>,
     header: &PullMessageRequestHeader<'_>,
     is_lite: bool,
 ) -> Result<Pull, Failure> {
     // What changes while it is checked is seen when it runs again.
     let rules = broker.keeper.rules();
-    let Allowed { group, topic, queue } = check(broker, peer, header, is_lite)?;
+    let Allowed { group, topic, queue } = check(broker, call.peer.peer_addr(), header, is_lite, &call.turn.last_topic)?;
     let has_own_filter = header.sys_flag & pull_flag::SUBSCRIPTION != 0;
     let filter = match has_own_filter {
         true => own_filter(broker, header)?,
@@ -632,9 +636,13 @@ impl Answer {
             }
             _ => self.result.status.name(),
         };
-        let Some(writer) = out.answer(to, self.code, Some(remark)) else { return };
         let bytes = self.result.slices.iter().map(|slice| slice.len()).sum();
-        writer.header(&self.header).finish_detached(bytes);
+        if self.code == ResponseCode::SUCCESS && !to.oneway && out.serialization() == Serialization::Json {
+            write_found(out.buffer(), to.opaque, &self.header, bytes);
+        } else {
+            let Some(writer) = out.answer(to, self.code, Some(remark)) else { return };
+            writer.header(&self.header).finish_detached(bytes);
+        }
         for slice in self.result.slices {
             out.attach(slice);
         }

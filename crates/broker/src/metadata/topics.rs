@@ -4,6 +4,7 @@
 //! place of the old one. An entry remembers the store's queues, so that a message costs one look-up.
 //! Java: `topic/TopicConfigManager.java`.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -46,6 +47,8 @@ pub(crate) struct Topic {
     pub(crate) config: TopicConfig,
     /// Its name is one that any client may send to: what is asked for every message.
     pub(crate) takes_sends: bool,
+    /// It is the entry that the table has for its name.
+    is_current: AtomicBool,
     /// The store's queues by queue id, as far as somebody asked for them. Most topics have them next to the rest, where the
     /// processor finds them at once.
     queues: SmallVec<[OnceLock<Arc<Queue>>; 4]>,
@@ -57,7 +60,7 @@ impl Topic {
         let queues = (0..count).map(|_| OnceLock::new()).collect();
         let takes_sends =
             names::check_topic_to_send(&config.topic_name).is_ok() && config.topic_name != names::TIMER_TOPIC;
-        Topic { config, takes_sends, queues }
+        Topic { config, takes_sends, is_current: AtomicBool::new(false), queues }
     }
 
     /// Queue ids that exist for reading or for writing: 0 to this, exclusive.
@@ -73,15 +76,17 @@ impl Topic {
 
     /// The store's queue, made if there was none; `None` when the topic has no queue of that id, or a name that the
     /// store cannot have.
+    #[inline]
     pub(crate) fn queue(&self, store: &Store, queue_id: i32) -> Option<&Arc<Queue>> {
         let slot = self.queues.get(names::queue_index(queue_id)?)?;
-        if let Some(queue) = slot.get() {
-            return Some(queue);
-        }
+        slot.get().or_else(|| self.open_queue(store, queue_id).map(|queue| slot.get_or_init(|| queue)))
+    }
+
+    #[cold]
+    fn open_queue(&self, store: &Store, queue_id: i32) -> Option<Arc<Queue>> {
         let name = &self.config.topic_name;
         store.set_queue_type(name, if self.is_batch() { QueueType::Batch } else { QueueType::Simple });
-        let queue = store.queue_or_create(name, queue_id).ok()?;
-        Some(slot.get_or_init(|| queue))
+        store.queue_or_create(name, queue_id).ok()
     }
 
     /// Whether its queues are batch queues.
@@ -142,6 +147,10 @@ pub(crate) struct Topics {
     has_light: bool,
 }
 
+/// The topic that an I/O thread has looked up last: see [`Topics::get_again`].
+#[derive(Default)]
+pub(crate) struct LastTopic(RefCell<Option<Arc<Topic>>>);
+
 impl Topics {
     /// What was kept, and the topics that every broker has.
     pub(crate) fn new(settings: &BrokerSettings, kept: TopicConfigSerializeWrapper, now_ms: i64) -> Topics {
@@ -161,11 +170,9 @@ impl Topics {
         for (name, config) in kept.topic_config_table {
             configs.insert(name.clone(), TopicConfig { topic_name: name, ..config });
         }
-        let pin = topics.table.pin();
         for config in configs.into_values() {
-            pin.insert(config.topic_name.as_str().into(), Arc::new(Topic::new(config)));
+            topics.insert(config);
         }
-        drop(pin);
         let mut version = topics.version.lock();
         if version.timestamp == 0 {
             version.timestamp = now_ms;
@@ -196,6 +203,38 @@ impl Topics {
     pub(crate) fn get(&self, name: &str) -> Option<Arc<Topic>> {
         let known = self.table.pin().get(name).cloned();
         known.or_else(|| (self.has_light && name.starts_with(LIGHT_PREFIX)).then(|| Arc::new(light_topic(name))))
+    }
+
+    /// As [`Topics::get`], without a look into the table when it is the thread's last topic again.
+    #[inline]
+    pub(crate) fn get_again(&self, name: &str, last: &LastTopic) -> Option<Arc<Topic>> {
+        let mut last = last.0.borrow_mut();
+        let is_same = |topic: &Arc<Topic>| topic.config.topic_name == name && topic.is_current.load(Ordering::Acquire);
+        if !last.as_ref().is_some_and(is_same) {
+            *last = self.get(name);
+        }
+        last.clone()
+    }
+
+    /// Puts a new entry into the table. The caller holds the version.
+    fn insert(&self, config: TopicConfig) -> Arc<Topic> {
+        self.outdate(&config.topic_name);
+        let topic = Arc::new(Topic { is_current: AtomicBool::new(true), ..Topic::new(config) });
+        self.table.pin().insert(topic.config.topic_name.as_str().into(), Arc::clone(&topic));
+        topic
+    }
+
+    /// Returns whether the table had the topic. The caller holds the version.
+    fn take_out(&self, name: &str) -> bool {
+        self.outdate(name);
+        self.table.pin().remove(name).is_some()
+    }
+
+    /// Sends those who remember the entry to the table. This comes first, so that nobody gets it once others see the change.
+    fn outdate(&self, name: &str) {
+        if let Some(topic) = self.table.pin().get(name) {
+            topic.is_current.store(false, Ordering::Release);
+        }
     }
 
     pub(crate) fn version(&self) -> DataVersion {
@@ -261,8 +300,7 @@ impl Topics {
         if pin.len() >= TOPICS_MAX {
             return None;
         }
-        let topic = Arc::new(Topic::new(config));
-        pin.insert(topic.config.topic_name.as_str().into(), Arc::clone(&topic));
+        let topic = self.insert(config);
         version.next(now_ms);
         Some(topic)
     }
@@ -274,8 +312,7 @@ impl Topics {
         let mut config = pin.get(name)?.config.clone();
         config.read_queue_nums = config.read_queue_nums.max(queues);
         config.write_queue_nums = config.write_queue_nums.max(queues);
-        let topic = Arc::new(Topic::new(config));
-        pin.insert(name.into(), Arc::clone(&topic));
+        let topic = self.insert(config);
         version.next(now_ms);
         Some(topic)
     }
@@ -283,7 +320,7 @@ impl Topics {
     /// Makes or replaces a topic.
     pub(crate) fn put(&self, config: TopicConfig, now_ms: i64) {
         let mut version = self.version.lock();
-        self.table.pin().insert(config.topic_name.as_str().into(), Arc::new(Topic::new(config)));
+        self.insert(config);
         version.next(now_ms);
     }
 
@@ -299,12 +336,12 @@ impl Topics {
     fn fill(&self, table: BTreeMap<String, TopicConfig>) {
         let pin = self.table.pin();
         for name in pin.keys().filter(|name| !table.contains_key(&***name)).cloned().collect::<Vec<_>>() {
-            pin.remove(&name);
+            self.take_out(&name);
         }
         for (name, config) in table.into_iter().take(TOPICS_MAX) {
             let config = TopicConfig { topic_name: name, ..config };
             if pin.get(config.topic_name.as_str()).is_none_or(|known| known.config != config) {
-                pin.insert(config.topic_name.as_str().into(), Arc::new(Topic::new(config)));
+                self.insert(config);
             }
         }
     }
@@ -328,7 +365,7 @@ impl Topics {
     /// would take over queues that are about to go, and with them what is sent to it.
     pub(crate) fn remove<T>(&self, name: &str, now_ms: i64, delete: impl FnOnce() -> T) -> T {
         let mut version = self.version.lock();
-        if self.table.pin().remove(name).is_some() {
+        if self.take_out(name) {
             version.next(now_ms);
         }
         delete()
@@ -422,6 +459,36 @@ mod tests {
         assert_eq!(topics.create_like(more, 9).unwrap().config.write_queue_nums, 8);
         assert!(topics.create_like(Wanted { queue_count: 0, ..wanted("None") }, 9).is_none());
         assert!(topics.create_like(Wanted { template: "Orders", ..wanted("Other") }, 9).is_none());
+    }
+
+    #[test]
+    fn a_thread_sees_every_change_of_its_last_topic() {
+        let topics =
+            topics(|settings| (settings.store.enable_lmq, settings.store.enable_multi_dispatch) = (true, true));
+        let last = LastTopic::default();
+        let config = |name: &str, queues| TopicConfig {
+            topic_name: name.into(),
+            read_queue_nums: queues,
+            write_queue_nums: queues,
+            ..TopicConfig::default()
+        };
+        let queues = |name| topics.get_again(name, &last).map(|topic| topic.queue_count());
+        assert_eq!(queues("T"), None);
+        topics.create_like(wanted("T"), 1).unwrap();
+        assert_eq!([queues("T"), queues("TBW102"), queues("U"), queues("T")], [Some(4), Some(8), None, Some(4)]);
+        topics.grow("T", 5, 1).unwrap();
+        assert_eq!(queues("T"), Some(5));
+        topics.put(config("T", 6), 1);
+        assert_eq!(queues("T"), Some(6));
+        topics.take_from_master([("T".into(), config("T", 7))].into(), DataVersion::default());
+        assert_eq!(queues("T"), Some(7));
+        topics.remove("T", 1, || assert_eq!(queues("T"), None));
+        topics.put(config("T", 2), 1);
+        assert_eq!(queues("T"), Some(2));
+        topics.take_from_master(BTreeMap::new(), DataVersion::default());
+        assert_eq!((queues("T"), queues("%LMQ%a")), (None, Some(1)));
+        topics.put(config("%LMQ%a", 3), 1);
+        assert_eq!(queues("%LMQ%a"), Some(3));
     }
 
     #[test]

@@ -30,7 +30,8 @@ pub(crate) struct Receipt {
 impl Receipt {
     /// Reads a receipt handle; also returns the name of its broker.
     pub(crate) fn parse(handle: &str) -> Option<(Receipt, &str)> {
-        let mut fields = handle.split(' ');
+        // A list of characters is compared one by one, which costs less than a search when fields are this short.
+        let mut fields = handle.split([' ']);
         let receipt = Receipt {
             start_offset: fields.next()?.parse().ok()?,
             pop_time_ms: fields.next()?.parse().ok()?,

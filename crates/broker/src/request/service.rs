@@ -5,11 +5,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use arc_swap::{ArcSwap, Cache};
 use raptormq_protocol::command::Command;
 use raptormq_remoting::{Connection, IoThread, Outcome, Output, Service};
 use raptormq_store::Staging;
 
-use crate::broker::Broker;
+use crate::broker::{Broker, Texts};
 use crate::cluster::dledger::forward;
 use crate::consume::hold;
 use crate::deferred::transaction::End;
@@ -18,6 +19,7 @@ use crate::handle::reply::{self, ReplyTicket};
 use crate::handle::send::answer::{self, SendTicket, Sent};
 use crate::handle::send::later::Held;
 use crate::handle::send_back::{self, SendBackTicket};
+use crate::metadata::topics::LastTopic;
 use crate::request::dispatch::{self, Call, Reply};
 
 /// The broker on one I/O thread.
@@ -34,6 +36,9 @@ pub(crate) struct Turn {
     keys: RefCell<String>,
     /// Room to put texts together in.
     pub(crate) text: RefCell<String>,
+    /// The broker's, loaded anew only when they have changed.
+    pub(crate) texts: RefCell<Cache<Arc<ArcSwap<Texts>>, Arc<Texts>>>,
+    pub(crate) last_topic: LastTopic,
     /// The turn's messages are appended; what is staged next belongs to a new turn.
     is_over: Cell<bool>,
     /// The answer to one of the messages waits until it is on disk.
@@ -70,18 +75,20 @@ impl Ticket {
 }
 
 impl Turn {
-    fn new(staging: Staging, ops: Staging, seed: usize) -> Turn {
+    fn new(broker: &Broker, seed: usize) -> Turn {
         Turn {
-            staging: RefCell::new(staging),
+            staging: RefCell::new(broker.store.staging()),
             keys: RefCell::default(),
             text: RefCell::default(),
+            texts: RefCell::new(Cache::new(broker.identity.texts.clone())),
+            last_topic: LastTopic::default(),
             is_over: Cell::new(false),
             waits_for_flush: Cell::new(false),
             is_flushed_late: Cell::new(false),
             staged: Cell::new(0),
             held: Held::default(),
             ends: RefCell::default(),
-            ops: RefCell::new(ops),
+            ops: RefCell::new(broker.store.staging()),
             // Any odd number will do; threads should differ.
             random: Cell::new((seed as u32).wrapping_mul(0x9E37_79B9) | 1),
             delayed_until_ms: Cell::new(i64::MAX),
@@ -139,7 +146,7 @@ impl Turn {
 
 impl BrokerService {
     pub(crate) fn new(broker: Arc<Broker>, thread: IoThread) -> BrokerService {
-        let turn = Turn::new(broker.store.staging(), broker.store.staging(), thread.index + 1);
+        let turn = Turn::new(&broker, thread.index + 1);
         BrokerService { broker, thread, turn }
     }
 }
@@ -175,6 +182,7 @@ impl BrokerService {
 impl Service for BrokerService {
     type Ticket = Ticket;
 
+    #[inline]
     fn handle(&self, peer: &Connection, request: &Command<'_>, out: &mut Output) -> Outcome<Ticket> {
         let mut call = Call { request, peer, out, turn: &self.turn };
         match dispatch::handle(&self.broker, &mut call) {
@@ -226,7 +234,9 @@ impl Service for BrokerService {
                 let key = keys.get(ticket.key.clone()).unwrap_or_default();
                 let is_flushed_late = self.turn.is_flushed_late.get();
                 let held = &self.turn.held;
-                let sent = Sent { ticket, key, staging: &staging, is_flushed_late, text: &mut text, held };
+                let mut texts = self.turn.texts.borrow_mut();
+                let ready = &texts.load().sent;
+                let sent = Sent { ticket, key, staging: &staging, is_flushed_late, text: &mut text, ready, held };
                 answer::finish(&self.broker, peer, sent, out);
             }
             Ticket::End(ticket) => {

@@ -41,6 +41,21 @@ async fn a_message_for_an_unknown_topic_makes_it_and_comes_back() {
 }
 
 #[tokio::test]
+async fn a_changed_region_is_in_the_next_answer_and_message() {
+    let rig = Rig::new();
+    let peer = rig.peer();
+    let regions = ["DefaultRegion", "north", "south"];
+    for region in regions {
+        let update = Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(format!("regionId={region}"));
+        assert!(peer.ask(update).await.is_success());
+        let sent = peer.ask(Message::new("Orders").request("hello")).await;
+        assert_eq!(sent.fields.get("MSG_REGION"), Some(region));
+    }
+    let stored = messages(&peer.pull(Pull::new("Orders", 0)).await);
+    assert_eq!(stored.iter().map(|message| message.property("MSG_REGION")).collect::<Vec<_>>(), regions.map(Some));
+}
+
+#[tokio::test]
 async fn messages_are_found_by_their_keys() {
     let rig = Rig::new();
     let peer = rig.peer();

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::command::{CommandWriter, SentIds};
+use raptormq_protocol::command::{CommandWriter, ReadySent, SentIds};
 use raptormq_protocol::frame::Serialization;
 use raptormq_protocol::header::SendMessageResponseHeader;
 use raptormq_remoting::{Connection, Exchange, Output};
@@ -58,13 +58,15 @@ pub(crate) struct Sent<'a> {
     pub(crate) is_flushed_late: bool,
     /// Room to put the message ids together in.
     pub(crate) text: &'a mut String,
+    pub(crate) ready: &'a ReadySent,
     /// The sends of the turn that are answered later.
     pub(crate) held: &'a Held,
 }
 
 /// Answers a send whose message is appended: now, or when what it waits for has happened.
+#[inline(always)]
 pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: Sent<'_>, out: &mut Output) {
-    let Sent { ticket, key, staging, is_flushed_late, text, held } = sent;
+    let Sent { ticket, key, staging, is_flushed_late, text, ready, held } = sent;
     let placed = *staging.placed(ticket.slot);
     if let Err(failure) = put_outcome(broker, placed.status) {
         Counters::add(&broker.counters.sends_failed, 1);
@@ -121,7 +123,7 @@ pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: Sent<'_>, ou
     if is_usual && out.serialization() == Serialization::Json {
         let Placed { log_offset, queue_offset, .. } = placed;
         let ids = SentIds { opaque: ticket.to.opaque, log_offset, queue_id: ticket.queue_id, queue_offset, key };
-        return broker.identity.texts.load().sent.write(out.buffer(), &ids);
+        return ready.write(out.buffer(), &ids);
     }
     let header = SendMessageResponseHeader {
         msg_id: message_ids(broker, staging, &ticket, text),

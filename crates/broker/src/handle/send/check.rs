@@ -28,20 +28,24 @@ pub(crate) struct Target {
 }
 
 /// Refuses sends before the time from which on they are accepted.
+#[inline]
 pub(crate) fn time(broker: &Broker) -> Result<(), Failure> {
     let from_ms = broker.identity.accepts_from_ms.load(Ordering::Relaxed);
-    if from_ms == 0 || broker.now_ms() >= from_ms {
-        return Ok(());
-    }
+    if from_ms == 0 || broker.now_ms() >= from_ms { Ok(()) } else { Err(too_early(from_ms)) }
+}
+
+#[cold]
+fn too_early(from_ms: i64) -> Failure {
     let text = jiff::Timestamp::from_millisecond(from_ms)
         .map(|time| time.to_zoned(jiff::tz::TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S,%3f").to_string())
         .unwrap_or_else(|_| from_ms.to_string());
-    Err(Failure::system(format!("broker unable to service, until {text}")))
+    Failure::system(format!("broker unable to service, until {text}"))
 }
 
 /// The topic and queue that the message goes to; the topic is made when it may be.
+#[inline(always)]
 pub(crate) fn target(broker: &Broker, call: &Call<'_, '_>, send: &Send<'_>) -> Result<Target, Failure> {
-    let known = broker.topics.get(send.topic);
+    let known = broker.topics.get_again(send.topic, &call.turn.last_topic);
     let is_writable = || broker.settings().broker.broker_permission & PERM_WRITE as u32 != 0;
     if known.as_ref().is_some_and(|topic| topic.config.order) && !is_writable() {
         let ip = &broker.settings().broker.broker_ip1;
@@ -85,6 +89,7 @@ pub(crate) fn target(broker: &Broker, call: &Call<'_, '_>, send: &Send<'_>) -> R
     Ok(Target { topic, queue_id, is_new, is_dead: false })
 }
 
+#[cold]
 fn create_topic(broker: &Broker, send: &Send<'_>) -> Result<Arc<Topic>, Failure> {
     let is_retry = names::group_of_retry_topic(send.topic).is_some();
     let sys_flag = match (send.is_unit, is_retry) {

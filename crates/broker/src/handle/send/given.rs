@@ -26,6 +26,7 @@ pub(super) struct Given<'a> {
 }
 
 impl<'a> Given<'a> {
+    #[inline(always)]
     pub(super) fn read(text: &'a str) -> Given<'a> {
         let mut given = Given { waits: true, ..Given::default() };
         for (name, value) in Properties(text).iter() {
@@ -50,6 +51,7 @@ impl<'a> Given<'a> {
     }
 
     /// The properties as they are stored: without what only this way of the message is about.
+    #[inline(always)]
     pub(super) fn stored(&self, text: &'a str, is_dead: bool) -> Cow<'a, str> {
         // A level counts more than a time.
         let without_times = self.is_timed && (is_dead || self.delay_level > 0);

@@ -186,7 +186,8 @@ fn stage(
     (target, manner): (&Target, Manner),
 ) -> Result<Ticket, Failure> {
     let identity = &broker.identity;
-    let texts = identity.texts.load();
+    let mut texts = call.turn.texts.borrow_mut();
+    let texts = texts.load();
     let own_properties = given.stored(send.properties, target.is_dead);
     let mut made_key = String::new();
     if given.facts.unique_key.is_none() && !send.is_batch {
