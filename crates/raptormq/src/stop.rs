@@ -19,7 +19,7 @@ pub(crate) struct Stop {
 const EXIT_HURRIED: i32 = 130;
 
 /// How long a start goes on after a signal.
-const START_GRACE: std::time::Duration = std::time::Duration::from_millis(500);
+pub(crate) const START_GRACE: std::time::Duration = std::time::Duration::from_millis(500);
 
 impl Stop {
     /// Begins to catch the signals.

@@ -294,8 +294,10 @@ impl Call<'_> {
             let client = builder.connect().await?;
             let session = Session::new(client.admin().giving_up(), &self.program(), output, streams.reborrow());
             let ending = tokio::select! {
-                ending = self.rounds(&session) => ending,
+                // First, so that the signals are caught before anything is printed.
+                biased;
                 signal = signal(self.catches_signals) => Ending::Stopped(signal),
+                ending = self.rounds(&session) => ending,
             };
             session.end_progress();
             client.shutdown().await;

@@ -24,6 +24,7 @@ mod printer;
 pub(crate) mod quickstart;
 pub(crate) mod recv;
 pub(crate) mod send;
+mod signals;
 pub(crate) mod store;
 
 use std::process::ExitCode;
@@ -64,18 +65,6 @@ fn run_to_end(program: &str, work: impl Future<Output = anyhow::Result<ExitCode>
         Err(error) => Err(error.into()),
     };
     outcome.unwrap_or_else(|error| fail(program, &error))
-}
-
-/// Waits until this program is told to end: by Ctrl-C, a termination signal, or its terminal being closed.
-async fn until_told() -> anyhow::Result<()> {
-    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
-    let mut hangup = crate::stop::UnlessIgnored::catch(tokio::signal::unix::SignalKind::hangup())?;
-    tokio::select! {
-        () = hangup.wait() => {}
-        interrupted = tokio::signal::ctrl_c() => interrupted?,
-        _ = terminate.recv() => {}
-    }
-    Ok(())
 }
 
 /// What `say!` does.

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 
 use super::embedded::{self, Embedded};
 use super::printer::Printer;
+use super::signals::Signals;
 use crate::argv::Invocation;
 use crate::logging::{self, Destination};
 
@@ -113,9 +114,10 @@ async fn producer(invocation: &Invocation, namesrv: Option<&str>) -> anyhow::Res
 async fn consumer(invocation: &Invocation, namesrv: Option<&str>) -> anyhow::Result<ExitCode> {
     let client = super::connect(namesrv, invocation).await?;
     let printer = Arc::new(Printer::start()?);
-    let consumer = consume(&client, &printer, Arc::new(Seen::new(&[]))).await?;
+    let mut signals = Signals::catch()?;
+    let consumer = signals.starting(consume(&client, &printer, Arc::new(Seen::new(&[])))).await?;
     printer.line("Consumer Started.".into());
-    super::until_told().await?;
+    signals.wait().await;
     consumer.shutdown().await;
     client.shutdown().await;
     Ok(ExitCode::SUCCESS)

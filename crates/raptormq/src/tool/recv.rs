@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::cluster::{self, TopicName};
 use super::printer::Printer;
+use super::signals::Signals;
 use crate::argv::Invocation;
 
 /// Prints the messages of a topic, new ones as they come.
@@ -82,10 +83,9 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
 }
 
 async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<ExitCode> {
-    let told = super::until_told();
-    tokio::pin!(told);
     let client = super::connect(options.namesrv.as_deref(), invocation).await?;
     let name = cluster::look_up(&client, &options.topic).await;
+    let mut signals = Signals::catch()?;
     if name != TopicName::Known {
         eprintln!("topic {} does not exist yet{}; waiting for it", options.topic, name.guess());
     }
@@ -93,28 +93,20 @@ async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<E
         Some(_) if options.no_follow && !options.no_commit => {
             anyhow::bail!("a member of a group follows its topic: add --no-commit to --no-follow, or -c to stop")
         }
-        Some(group) if !options.no_commit => Source::member(&client, group, options).await?,
-        _ => Source::reader(&client, options).await?,
+        Some(group) if !options.no_commit => signals.starting(Source::member(&client, group, options)).await?,
+        _ => signals.starting(Source::reader(&client, options)).await?,
     };
     let printer = Printer::start()?;
     let mut left = options.count.unwrap_or(u64::MAX);
     let mut unread = None;
     while left > 0 {
-        tokio::select! {
-            message = messages.next() => {
-                let Some(message) = message else { break };
-                if !message.print(&printer, options.format).await {
-                    unread = Some(message);
-                    break;
-                }
-                message.done();
-                left -= 1;
-            }
-            told = &mut told => {
-                told?;
-                break;
-            }
+        let Some(message) = signals.interrupting(messages.next()).await.flatten() else { break };
+        if !message.print(&printer, options.format).await {
+            unread = Some(message);
+            break;
         }
+        message.done();
+        left -= 1;
     }
     messages.end(unread).await;
     client.shutdown().await;

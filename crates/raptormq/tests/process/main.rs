@@ -18,5 +18,6 @@ mod replicas;
 mod roles;
 mod scripts;
 mod shipped;
+mod signals;
 mod surroundings;
 mod tools;

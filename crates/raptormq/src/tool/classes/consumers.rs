@@ -11,6 +11,7 @@ use raptormq_client::{Client, ConsumeFrom, Consumer, ConsumerBuilder, MessageVie
 use super::{Class, SetUp, in_namespace, options, plain, run_with, with_client, with_word};
 use crate::argv::Invocation;
 use crate::tool::printer::Printer;
+use crate::tool::signals::Signals;
 use crate::tool::{self, quickstart};
 
 /// Handlers that run at once; the lines name their threads.
@@ -190,11 +191,12 @@ enum Show {
 fn push(invocation: &Invocation, sample: &Sample) -> ExitCode {
     with_client(invocation, sample.set_up, |client| async move {
         let printer = Arc::new(Printer::start()?);
-        let consumer = start(&client, sample, &printer).await?;
+        let mut signals = Signals::catch()?;
+        let consumer = signals.starting(start(&client, sample, &printer)).await?;
         if !sample.started.is_empty() {
             printer.line(sample.started.to_owned());
         }
-        tool::until_told().await?;
+        signals.wait().await;
         consumer.shutdown().await;
         Ok(ExitCode::SUCCESS)
     })
@@ -271,7 +273,8 @@ pub(super) async fn start_signed(
 async fn reply(client: Client) -> anyhow::Result<ExitCode> {
     const ANSWERS: Sample = Sample { group: FILTER_GROUP, topic: "RequestTopic", ..SAMPLE };
     let printer = Arc::new(Printer::start()?);
-    let replies = client.producer(ANSWERS.group).start().await?;
+    let mut signals = Signals::catch()?;
+    let replies = signals.starting(client.producer(ANSWERS.group).start()).await?;
     let (replier, lines, turns) = (replies.clone(), printer.clone(), AtomicUsize::new(0));
     let handle = move |message: MessageView| {
         lines.line(ANSWERS.line(turns.fetch_add(1, Ordering::Relaxed) + 1, &message));
@@ -289,10 +292,10 @@ async fn reply(client: Client) -> anyhow::Result<ExitCode> {
             Ok(())
         }
     };
-    let consumer =
-        client.consumer(ANSWERS.group).subscribe(ANSWERS.topic, "*").concurrency(THREADS).start(handle).await?;
+    let builder = client.consumer(ANSWERS.group).subscribe(ANSWERS.topic, "*").concurrency(THREADS);
+    let consumer = signals.starting(builder.start(handle)).await?;
     printer.line(ANSWERS.started.to_owned());
-    tool::until_told().await?;
+    signals.wait().await;
     consumer.shutdown().await;
     replies.shutdown().await;
     Ok(ExitCode::SUCCESS)
@@ -309,15 +312,10 @@ enum Polled {
 
 fn poll(invocation: &Invocation, sample: Polled) -> ExitCode {
     with_client(invocation, plain, |client| async move {
-        let consumer = start_polling(&client, sample).await?;
+        let mut signals = Signals::catch()?;
+        let consumer = signals.starting(start_polling(&client, sample)).await?;
         let printer = Printer::start()?;
-        let told = tool::until_told();
-        tokio::pin!(told);
-        loop {
-            let messages = tokio::select! {
-                told = &mut told => break told?,
-                messages = consumer.poll(POLL_TIMEOUT) => messages?,
-            };
+        while let Some(messages) = signals.interrupting(consumer.poll(POLL_TIMEOUT)).await.transpose()? {
             match sample {
                 Polled::Subscribed => printer.line(list(&messages)),
                 Polled::HalfOfQueues | Polled::Tagged => {
@@ -390,9 +388,10 @@ fn operation(invocation: Invocation) -> ExitCode {
             lines.line(format!("{turn:<8} [{message}]"));
             async move { if fails && turn % 2 == 0 { Err(Retry::Default) } else { Ok(()) } }
         };
-        let consumer = client.consumer(group).subscribe(topic, tags).start(handle).await?;
+        let mut signals = Signals::catch()?;
+        let consumer = signals.starting(client.consumer(group).subscribe(topic, tags).start(handle)).await?;
         printer.line("Consumer Started.".to_owned());
-        tool::until_told().await?;
+        signals.wait().await;
         consumer.shutdown().await;
         Ok(ExitCode::SUCCESS)
     })

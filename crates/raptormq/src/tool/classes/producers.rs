@@ -12,6 +12,7 @@ use raptormq_client::{Client, Message, MessageQueue, SendReceipt, TransactionSta
 use super::options::{self, needed};
 use super::{Class, SetUp, in_namespace, plain, run_with, with_client, with_word};
 use crate::argv::Invocation;
+use crate::tool::signals::Signals;
 use crate::tool::{self, quickstart};
 
 /// See the module's documentation.
@@ -312,12 +313,7 @@ fn transactions(invocation: &Invocation) -> ExitCode {
             }
             std::future::pending::<()>().await;
         };
-        tokio::select! {
-            // First, so that a signal is heard from the beginning.
-            biased;
-            told = tool::until_told() => told?,
-            () = work => {}
-        }
+        Signals::catch()?.interrupting(work).await;
         producer.shutdown().await;
         Ok(ExitCode::SUCCESS)
     })

@@ -8,7 +8,8 @@ use std::time::Duration;
 use raptormq_client::{Client, ClientBuilder, MessageExt, MessageQueue, PullFrom, PullStatus, Pulled};
 
 use super::{Class, consumers, in_namespace, plain, producers, with_client};
-use crate::tool::{self, printer::Printer};
+use crate::tool::printer::Printer;
+use crate::tool::signals::Signals;
 
 /// See the module's documentation.
 pub(super) const CLASSES: &[Class] = &[
@@ -89,8 +90,9 @@ async fn pull_to_end(
 async fn pull_on_schedule(client: Client) -> anyhow::Result<ExitCode> {
     const TOPIC: &str = "TopicTest";
     const GROUP: &str = "GroupName1";
+    let mut signals = Signals::catch()?;
     // A member of the group, for its share of the queues; what it pulls ahead by itself is left where it is.
-    let consumer = client.pull_consumer(GROUP).subscribe(TOPIC, "*").manual_commit().start().await?;
+    let consumer = signals.starting(client.pull_consumer(GROUP).subscribe(TOPIC, "*").manual_commit().start()).await?;
     let printer = Printer::start()?;
     let mut addresses = BTreeMap::new();
     let round = async |addresses: &mut BTreeMap<MessageQueue, String>| {
@@ -107,15 +109,12 @@ async fn pull_on_schedule(client: Client) -> anyhow::Result<ExitCode> {
         }
         anyhow::Ok(())
     };
-    let told = tool::until_told();
-    tokio::pin!(told);
     loop {
         if let Err(error) = round(&mut addresses).await {
             eprintln!("{error}");
         }
-        tokio::select! {
-            told = &mut told => break told?,
-            () = tokio::time::sleep(ROUND) => {}
+        if signals.interrupting(tokio::time::sleep(ROUND)).await.is_none() {
+            break;
         }
     }
     consumer.shutdown().await;
@@ -129,13 +128,18 @@ fn body_line(message: &MessageExt) -> String {
 
 async fn send_consume_and_pull(client: Client) -> anyhow::Result<ExitCode> {
     producers::send(&client, &producers::SIMPLE).await?;
-    let consumer = consumers::start_signed(&client, |message| body_line(message.ext())).await?;
+    let mut signals = Signals::catch()?;
+    let consumer = signals.starting(consumers::start_signed(&client, |message| body_line(message.ext()))).await?;
     say!("Consumer Started.");
-    for (queue, address) in client.admin().subscribe_queues("TopicTest").await? {
-        say!("Consume from the queue: {queue}");
-        pull_to_end(&client, "please_rename_unique_group_name_6", (&queue, &address), body_line).await?;
-    }
-    tool::until_told().await?;
+    let pull_all = async {
+        for (queue, address) in client.admin().subscribe_queues("TopicTest").await? {
+            say!("Consume from the queue: {queue}");
+            pull_to_end(&client, "please_rename_unique_group_name_6", (&queue, &address), body_line).await?;
+        }
+        anyhow::Ok(())
+    };
+    signals.interrupting(pull_all).await.transpose()?;
+    signals.wait().await;
     consumer.shutdown().await;
     Ok(ExitCode::SUCCESS)
 }

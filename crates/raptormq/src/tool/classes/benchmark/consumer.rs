@@ -12,9 +12,10 @@ use anyhow::Context as _;
 use jiff::Timestamp;
 use raptormq_client::{Client, Consumer, MessageView, Retry};
 
-use super::{COMMON, Found, Row, client, now, read, until_signal, watch};
+use super::{COMMON, Found, Row, client, now, read, watch};
 use crate::argv::Invocation;
 use crate::tool::classes::run_with;
+use crate::tool::signals::Signals;
 
 const OPTIONS: &[Row] = &[
     ("w", "threadCount", "Thread count, Default: 20"),
@@ -155,12 +156,13 @@ impl Stats {
 }
 
 async fn measure(client: &Client, found: &Found) -> anyhow::Result<ExitCode> {
+    let mut signals = Signals::catch()?;
     let plan = Plan::read(found)?;
     let stats = Arc::<Stats>::default();
-    let consumer = start(client, &plan, &stats).await?;
+    let consumer = signals.starting(start(client, &plan, &stats)).await?;
     say!("Consumer Started.");
     let line = |begin, end| stats.report(begin, end);
-    watch(plan.report_interval, || stats.snapshot(), line, until_signal(std::future::pending())).await;
+    watch(plan.report_interval, || stats.snapshot(), line, signals.wait()).await;
     consumer.shutdown().await;
     Ok(ExitCode::SUCCESS)
 }

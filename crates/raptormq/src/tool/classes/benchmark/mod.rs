@@ -193,7 +193,7 @@ async fn watch<S: Copy>(
     interval: Duration,
     take: impl Fn() -> S,
     line: impl Fn(S, S) -> String,
-    work: impl Future<Output = ()>,
+    work: impl Future,
 ) -> VecDeque<S> {
     let mut snapshots = VecDeque::with_capacity(SNAPSHOTS + 1);
     let mut seconds = tokio::time::interval_at(tokio::time::Instant::now() + SECOND, SECOND);
@@ -202,7 +202,7 @@ async fn watch<S: Copy>(
     loop {
         tokio::select! {
             biased;
-            () = &mut work => return snapshots,
+            _ = &mut work => return snapshots,
             _ = seconds.tick() => {
                 snapshots.push_back(take());
                 if snapshots.len() > SNAPSHOTS {
@@ -217,14 +217,6 @@ async fn watch<S: Copy>(
                 }
             }
         }
-    }
-}
-
-/// Ends with `work` or with a signal.
-async fn until_signal(work: impl Future<Output = ()>) {
-    tokio::select! {
-        () = work => {}
-        _ = tool::until_told() => {}
     }
 }
 

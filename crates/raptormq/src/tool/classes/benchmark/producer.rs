@@ -10,9 +10,10 @@ use futures_util::future::join_all;
 use raptormq_client::{Client, Compression, Message, Producer};
 use tokio::task::JoinSet;
 
-use super::{COMMON, Counters, FAILURE_PAUSE, Found, Random, Row, Snapshot, client, now, read, until_signal, watch};
+use super::{COMMON, Counters, FAILURE_PAUSE, Found, Random, Row, Snapshot, client, now, read, watch};
 use crate::argv::Invocation;
 use crate::tool::classes::run_with;
+use crate::tool::signals::Signals;
 
 /// Messages on their way with asyncEnable (Java: `MAX_LENGTH_ASYNC_QUEUE`).
 const ASYNC_MAX: usize = 10_000;
@@ -134,6 +135,7 @@ pub(super) fn single(invocation: Invocation) -> ExitCode {
 }
 
 async fn produce(client: &Client, found: &Found) -> anyhow::Result<ExitCode> {
+    let mut signals = Signals::catch()?;
     let content = Content::of(found, 128)?;
     let is_async = found.is_true("y");
     let threads: usize = if is_async { 1 } else { found.number("w", 64)? };
@@ -155,7 +157,7 @@ async fn produce(client: &Client, found: &Found) -> anyhow::Result<ExitCode> {
         found.is_true("c"),
         interval.as_millis(),
     );
-    let producer = start(found, client, "benchmark_producer").await?;
+    let producer = signals.starting(start(found, client, "benchmark_producer")).await?;
     let counters = Arc::new(Counters::default());
     let left = Arc::new(AtomicI64::new(i64::try_from(quantity).unwrap_or(i64::MAX)));
     let takes_one = move || quantity == 0 || left.fetch_sub(1, Ordering::Relaxed) > 0;
@@ -167,7 +169,7 @@ async fn produce(client: &Client, found: &Found) -> anyhow::Result<ExitCode> {
         }
     };
     let line = |begin: Snapshot, end: Snapshot| format!("Current Time: {} | {}", now(), rates(&counters, &begin, &end));
-    let snapshots = watch(interval, || counters.snapshot(), line, until_signal(sending)).await;
+    let snapshots = watch(interval, || counters.snapshot(), line, signals.interrupting(sending)).await;
     producer.flush().await;
     let end = counters.snapshot();
     let total = end.requests + end.failed;
@@ -246,6 +248,7 @@ pub(super) fn batch(invocation: Invocation) -> ExitCode {
 }
 
 async fn produce_batches(client: &Client, found: &Found) -> anyhow::Result<ExitCode> {
+    let mut signals = Signals::catch()?;
     let content = Content::of(found, 128)?;
     let (threads, batch): (usize, usize) = (found.number("w", 64)?, found.number("b", 16)?);
     let interval = super::report_interval(found)?;
@@ -262,7 +265,7 @@ async fn produce_batches(client: &Client, found: &Found) -> anyhow::Result<ExitC
         found.is_true("c"),
         interval.as_millis(),
     );
-    let producer = start(found, client, "benchmark_batch_producer").await?;
+    let producer = signals.starting(start(found, client, "benchmark_batch_producer")).await?;
     let counters = Counters::default();
     let one = || async {
         loop {
@@ -291,7 +294,7 @@ async fn produce_batches(client: &Client, found: &Found) -> anyhow::Result<ExitC
             end.messages_failed
         )
     };
-    watch(interval, || counters.snapshot(), line, until_signal(sending)).await;
+    watch(interval, || counters.snapshot(), line, signals.interrupting(sending)).await;
     producer.shutdown().await;
     Ok(ExitCode::SUCCESS)
 }

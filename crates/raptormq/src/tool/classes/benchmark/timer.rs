@@ -12,11 +12,10 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use raptormq_client::{Client, Message, MessageView, Producer};
 
-use super::{
-    Counters, FAILURE_PAUSE, Found, Random, Row, SECOND, SNAPSHOTS, Snapshot, client, read, until_signal, watch,
-};
+use super::{Counters, FAILURE_PAUSE, Found, Random, Row, SECOND, SNAPSHOTS, Snapshot, client, read, watch};
 use crate::argv::Invocation;
 use crate::tool::classes::run_with;
+use crate::tool::signals::Signals;
 
 const TOPIC: &[Row] = &[("t", "topic", "Send messages to which topic, default: BenchmarkTest")];
 /// The texts are the original's; three of them tell other defaults than it has, which are these: 16, 1024 and 5000.
@@ -45,6 +44,7 @@ pub(super) fn produce(invocation: Invocation) -> ExitCode {
 }
 
 async fn send(client: &Client, found: &Found) -> anyhow::Result<ExitCode> {
+    let mut signals = Signals::catch()?;
     let topic = super::topic(found);
     let (threads, size): (usize, usize) = (found.number("tc", 16)?, found.number("ms", 1024)?);
     let (precision, distance): (i64, i64) = (found.number("p", 1000)?, found.number("sd", 1000)?);
@@ -55,7 +55,9 @@ async fn send(client: &Client, found: &Found) -> anyhow::Result<ExitCode> {
         "namesrvAddr: {namesrv}, topic: {topic}, threadCount: {threads}, messageSize: {size}, precisionMs: {precision}, \
          slotsTotal: {slots}, msgsTotalPerSlotThread: {per_slot}, slotDis: {distance}"
     );
-    let producer = client.producer("benchmark_producer").accept_weak_ack().compress_from(usize::MAX).start().await?;
+    let producer = signals
+        .starting(client.producer("benchmark_producer").accept_weak_ack().compress_from(usize::MAX).start())
+        .await?;
     say!("Start sending messages");
     let first = Timestamp::now().as_millisecond() / precision * precision + FIRST_DUE_MS;
     let message = Message::new(topic, vec![b'a'; size]);
@@ -78,7 +80,7 @@ async fn send(client: &Client, found: &Found) -> anyhow::Result<ExitCode> {
             end.response_failed
         )
     };
-    watch(INTERVAL, || counters.snapshot(), line, until_signal(sending)).await;
+    watch(INTERVAL, || counters.snapshot(), line, signals.interrupting(sending)).await;
     producer.shutdown().await;
     Ok(ExitCode::SUCCESS)
 }
@@ -170,6 +172,7 @@ impl Late {
 }
 
 async fn receive(client: &Client, found: &Found) -> anyhow::Result<ExitCode> {
+    let mut signals = Signals::catch()?;
     let topic = super::topic(found);
     say!("namesrvAddr: {}, topic: {topic}", client.admin().name_servers().join(";"));
     let late = Arc::new(Late::new()?);
@@ -178,10 +181,10 @@ async fn receive(client: &Client, found: &Found) -> anyhow::Result<ExitCode> {
         counted.count(&message);
         async { Ok(()) }
     };
-    let consumer = client.consumer("benchmark_consumer").subscribe(topic, "*").start(handle).await?;
+    let consumer = signals.starting(client.consumer("benchmark_consumer").subscribe(topic, "*").start(handle)).await?;
     say!("Start receiving messages");
     let line = |begin, end| late.line(begin, end);
-    watch(INTERVAL, || late.seen(), line, until_signal(std::future::pending())).await;
+    watch(INTERVAL, || late.seen(), line, signals.wait()).await;
     consumer.shutdown().await;
     Ok(ExitCode::SUCCESS)
 }

@@ -13,9 +13,10 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use raptormq_client::{Client, Message, MessageView, TransactionProducer, TransactionState};
 
-use super::{COMMON, Counters, FAILURE_PAUSE, Found, Random, Row, Snapshot, client, now, read, until_signal, watch};
+use super::{COMMON, Counters, FAILURE_PAUSE, Found, Random, Row, Snapshot, client, now, read, watch};
 use crate::argv::Invocation;
 use crate::tool::classes::run_with;
+use crate::tool::signals::Signals;
 
 const OPTIONS: &[Row] = &[
     ("w", "threadCount", "Thread count, Default: 32"),
@@ -80,6 +81,7 @@ impl Rates {
 }
 
 async fn produce(client: &Client, found: &Found) -> anyhow::Result<ExitCode> {
+    let mut signals = Signals::catch()?;
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as u64;
     let rates = Rates {
         batch_id: found.number("b", now_ms)?,
@@ -93,12 +95,11 @@ async fn produce(client: &Client, found: &Found) -> anyhow::Result<ExitCode> {
     let checks = Arc::new(CheckLog { counters: counters.clone(), batch_id: rates.batch_id, seen: Mutex::default() });
     let builder = client.producer("benchmark_transaction_producer").accept_weak_ack().default_topic_queues(1000);
     let builder = if found.is_true("m") { builder.trace() } else { builder };
-    let producer = builder
-        .start_transactional(move |message| {
-            let state = checks.check(&message);
-            async move { state }
-        })
-        .await?;
+    let start = builder.start_transactional(move |message| {
+        let state = checks.check(&message);
+        async move { state }
+    });
+    let producer = signals.starting(start).await?;
     let next = AtomicU64::new(now_ms << 32);
     let one = || transaction_loop(&producer, &topic, &rates, (&counters, &next, pause_ms));
     let sending = async { drop(join_all((0..threads).map(|_| one())).await) };
@@ -117,7 +118,7 @@ async fn produce(client: &Client, found: &Found) -> anyhow::Result<ExitCode> {
             since(|snapshot| snapshot.checks[2])
         )
     };
-    watch(interval, || counters.snapshot(), line, until_signal(sending)).await;
+    watch(interval, || counters.snapshot(), line, signals.interrupting(sending)).await;
     producer.shutdown().await;
     Ok(ExitCode::SUCCESS)
 }
