@@ -32,7 +32,7 @@ impl Store {
         stored_ms: RangeInclusive<i64>,
     ) -> io::Result<QueryResult> {
         let shared = &*self.shared;
-        let java_hash = hash::extend(hash::extend(hash::extend(0, topic), "#"), key);
+        let java_hash = hash::extend(hash::extend(hash::java_hash(topic), "#"), key);
         let count_max = count_max.min(shared.limits.query_count_max.get());
         let (begin_ms, end_ms) = stored_ms.into_inner();
         let mut found = shared.index.query(&Wanted { java_hash, begin_ms, end_ms, count_max })?;

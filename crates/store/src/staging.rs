@@ -711,7 +711,7 @@ impl<'a> Facts<'a> {
                 return Tags::DelayMs(*delay_ms);
             }
         }
-        Tags::Hash(self.tags.map_or(0, |tags| hash::extend(0, tags)))
+        Tags::Hash(self.tags.map_or(0, hash::java_hash))
     }
 
     /// The hashes of `topic#unique key` and of `topic#key` for each key; `topic_hash` is that of `topic#`.

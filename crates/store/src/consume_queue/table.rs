@@ -249,7 +249,7 @@ fn new_queue(topic: &SmolStr, queue_type: QueueType, queue_id: i32, serial: u64)
         holds: AtomicUsize::new(0),
         puts: Puts::default(),
         serial,
-        key_hash: hash::extend(hash::extend(0, topic), "#"),
+        key_hash: hash::extend(hash::java_hash(topic), "#"),
         is_schedule: &**topic == SCHEDULE_TOPIC,
         topic: topic.clone(),
         next_offset: AtomicI64::new(0),

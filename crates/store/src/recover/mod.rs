@@ -585,7 +585,7 @@ impl Records for Shared {
 
 /// Java's hashes of `topic#key` for each key of a record.
 pub(crate) fn key_hashes(record: &RecordView<'_>) -> Vec<i32> {
-    let topic_hash = hash::extend(hash::extend(0, record.topic), "#");
+    let topic_hash = hash::extend(hash::java_hash(record.topic), "#");
     let mut hashes = Vec::new();
     Facts::read(&[&record.properties()]).key_hashes(topic_hash, |hash| hashes.push(hash));
     hashes
