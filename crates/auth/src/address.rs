@@ -116,6 +116,7 @@ fn range(part: &str, radix: u32, max: u16) -> Option<RangeInclusive<u16>> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     #[test]
     fn each_form_takes_what_it_says() {
@@ -170,6 +171,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
         #[test]
         fn no_text_is_too_strange(text in "[0-9a-f.:*,{}\\- ]{0,40}") {
             drop(AddressRule::parse(&text));

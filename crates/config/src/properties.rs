@@ -283,6 +283,7 @@ fn escape_into(line: &mut String, text: &str, is_key: bool) {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     fn parse(text: &str) -> Properties {
         Properties::parse(Path::new("broker.conf"), text.as_bytes()).unwrap()
@@ -337,6 +338,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
         #[test]
         fn what_edit_writes_parse_reads(key in "\\PC{1,20}", value in "[\\PC\\n\\r\\t\\x0c]{0,40}") {
             let changes = BTreeMap::from([(key.clone(), value.clone())]);

@@ -122,6 +122,7 @@ impl Inbox {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     const MAX: usize = 1 << 20;
 
@@ -133,6 +134,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
         #[test]
         fn frames_come_out_whole_however_they_are_cut(
             sizes in prop::collection::vec(0usize..3000, 1..20),

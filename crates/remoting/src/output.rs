@@ -228,8 +228,11 @@ impl Output {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
         /// Whatever is put together, and however little the socket takes at once, the bytes come out in order.
         #[test]
         fn bytes_leave_in_the_order_they_were_put(

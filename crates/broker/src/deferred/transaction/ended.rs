@@ -54,9 +54,12 @@ impl Ended {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
     use std::collections::BTreeSet;
 
     proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
         #[test]
         fn it_is_a_set_of_what_is_not_done(from in 0_i64..200, steps in proptest::collection::vec((0_i64..600, any::<bool>()), 0..80)) {
             let mut ended = Ended::new(from);
