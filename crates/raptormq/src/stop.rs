@@ -26,7 +26,7 @@ impl Stop {
     pub(crate) fn catch() -> std::io::Result<Stop> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let guard = runtime.enter();
-        let (signals, socket) = (Signals::catch()?, readiness::Socket::open());
+        let (signals, socket) = (Signals::catch_with_quit()?, readiness::Socket::open());
         drop(guard);
         Ok(Stop { runtime, signals, socket, early: None })
     }
@@ -91,7 +91,8 @@ impl Stop {
     }
 }
 
-struct Signals {
+/// The signals that stop a server or a tool.
+pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
     hangup: UnlessIgnored,
@@ -100,17 +101,22 @@ struct Signals {
 }
 
 impl Signals {
-    fn catch() -> std::io::Result<Signals> {
+    /// Begins to catch all but SIGQUIT.
+    pub(crate) fn catch() -> std::io::Result<Signals> {
         Ok(Signals {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
             hangup: UnlessIgnored::catch(SignalKind::hangup())?,
-            quit: UnlessIgnored::catch(SignalKind::quit())?,
+            quit: UnlessIgnored(None),
         })
     }
 
+    fn catch_with_quit() -> std::io::Result<Signals> {
+        Ok(Signals { quit: UnlessIgnored::catch(SignalKind::quit())?, ..Signals::catch()? })
+    }
+
     /// Waits for a signal, and names it.
-    async fn next(&mut self) -> &'static str {
+    pub(crate) async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",
             _ = self.interrupt.recv() => "Ctrl-C",
@@ -121,11 +127,11 @@ impl Signals {
 }
 
 /// A signal, unless the process was started to ignore it (`nohup`).
-pub(crate) struct UnlessIgnored(Option<Signal>);
+struct UnlessIgnored(Option<Signal>);
 
 impl UnlessIgnored {
     /// Begins to catch it. That would undo `nohup`, so it is left alone unless the system says that it is not ignored.
-    pub(crate) fn catch(kind: SignalKind) -> std::io::Result<UnlessIgnored> {
+    fn catch(kind: SignalKind) -> std::io::Result<UnlessIgnored> {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let mask = status.lines().find_map(|line| u128::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
         // The lowest bit is that of signal 1.
@@ -134,7 +140,7 @@ impl UnlessIgnored {
     }
 
     /// Waits for it; for ever when it is not caught.
-    pub(crate) async fn wait(&mut self) {
+    async fn wait(&mut self) {
         let Some(signal) = &mut self.0 else { return std::future::pending().await };
         signal.recv().await;
     }

@@ -1,36 +1,23 @@
 //! The signals that end a tool which runs until it is told to: Ctrl-C, SIGTERM, and SIGHUP of a terminal that is closed.
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
-
-use crate::stop::{START_GRACE, UnlessIgnored};
+use crate::stop::{self, START_GRACE};
 
 /// Catches the signals from its making on. A tool makes it before it prints or consumes anything: a script that has read
 /// `Consumer Started.` may send a signal at once, and the consumer must still save its offsets and leave its group.
 pub(super) struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-    hangup: UnlessIgnored,
+    caught: stop::Signals,
     has_come: bool,
 }
 
 impl Signals {
     pub(super) fn catch() -> std::io::Result<Signals> {
-        Ok(Signals {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-            hangup: UnlessIgnored::catch(SignalKind::hangup())?,
-            has_come: false,
-        })
+        Ok(Signals { caught: stop::Signals::catch()?, has_come: false })
     }
 
     /// Waits for a signal, unless one has come already.
     pub(super) async fn wait(&mut self) {
         if !self.has_come {
-            tokio::select! {
-                _ = self.interrupt.recv() => {}
-                _ = self.terminate.recv() => {}
-                () = self.hangup.wait() => {}
-            }
+            self.caught.next().await;
             self.has_come = true;
         }
     }
