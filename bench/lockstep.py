@@ -147,11 +147,18 @@ class Clients:
         return len(self.round(self.receipts))
 
 
-class Master:
-    """Gives a slave the records of a commit log, in frames as long as those of a master under load."""
+def slave_settings(listener: socket.socket) -> str:
+    """What makes a broker the slave of the `Master` on this listener."""
+    return f"brokerId=1\nbrokerRole=SLAVE\nhaMasterAddress=127.0.0.1:{listener.getsockname()[1]}\n"
 
-    def __init__(self, listener: socket.socket, slave: Server, log: bytes) -> None:
-        self.listener, self.slave, self.log = listener, slave, log
+
+class Master:
+    """Gives a slave the first records of a store's commit log, in frames as long as those of a master under load."""
+
+    def __init__(self, listener: socket.socket, slave: Server, store: str) -> None:
+        self.listener, self.slave = listener, slave
+        with open(f"{store}/commitlog/{0:020}", "rb") as log:
+            self.log = log.read(32 << 20)
         self.stream = socket.socket()
         self.end = 0
 

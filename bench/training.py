@@ -4,7 +4,7 @@ import os
 import socket
 
 from common import Bench, Server
-from lockstep import Clients, Master
+from lockstep import Clients, Master, slave_settings
 
 SETTINGS = "namesrvAddr=\nbindAddress=127.0.0.1\nmappedFileSizeCommitLog=134217728\n"
 ROUNDS = 8
@@ -27,9 +27,8 @@ def main() -> None:
             clients.held_pulls("LoadTest")
             clients.pop("LoadTest")
             clients.acks()
-        with socket.create_server(("127.0.0.1", 0)) as listener, open(f"{bench.work}/master/commitlog/{0:020}", "rb") as log:
-            role = f"brokerId=1\nbrokerRole=SLAVE\nhaMasterAddress=127.0.0.1:{listener.getsockname()[1]}\n"
-            master = Master(listener, start(bench, "slave", role), log.read(32 << 20))
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            master = Master(listener, start(bench, "slave", slave_settings(listener)), f"{bench.work}/master")
             master.connect()
             for _ in range(ROUNDS // 2):
                 master.copies()
