@@ -25,9 +25,9 @@ config! {
         /// Request codes and gRPC message names that need no signature if they need no rights, separated by commas.
         pub authentication_whitelist: String = "authenticationWhitelist" => "", fixed, hidden;
         /// A super user that is made at the start if it is missing: `{"username":"…","password":"…"}`.
-        pub init_authentication_user: String = "initAuthenticationUser" => "", fixed, hidden;
+        pub init_authentication_user: Secret = "initAuthenticationUser" => "", fixed, hidden;
         /// Credentials of the broker's own requests, as JSON.
-        pub inner_client_authentication_credentials: String = "innerClientAuthenticationCredentials" => "", hidden;
+        pub inner_client_authentication_credentials: Secret = "innerClientAuthenticationCredentials" => "", hidden;
         /// Check the rights of every request.
         pub authorization_enabled: bool = "authorizationEnabled" => false, fixed, hidden;
         /// Java class that checks rights.

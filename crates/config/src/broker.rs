@@ -334,7 +334,7 @@ config! {
         /// The OTLP collector, as http://host:port or https://host:port; https without a scheme.
         pub metrics_grpc_exporter_target: String = "metricsGrpcExporterTarget" => "";
         /// Headers for the collector, as name:value separated by commas. Kept secret.
-        pub metrics_grpc_exporter_header: String = "metricsGrpcExporterHeader" => "";
+        pub metrics_grpc_exporter_header: Secret = "metricsGrpcExporterHeader" => "";
         /// Milliseconds that sending metrics may take.
         pub metric_grpc_exporter_time_out_in_mills: u64 = "metricGrpcExporterTimeOutInMills" => 3000;
         /// Milliseconds between two sendings of metrics.
@@ -446,6 +446,8 @@ config! {
         pub rmq_address_server_sub_group: String = "rmqAddressServerSubGroup" (env) => env.address_server_sub_group.clone(), fixed, later, address;
         /// Answer /healthz and /readyz on metricsPromExporterPort also without metricsExporterType=PROM.
         pub health_check_enable: bool = "healthCheckEnable" => false, own;
+        /// Milliseconds without progress after which /readyz fails: of a write, an I/O thread, or a slave's copy of its master's tables.
+        pub health_stall_timeout_millis: u64 = "healthStallTimeoutMillis" [1000..=2147483647] => 30_000, dynamic, own;
         /// Bytes that clients may make the broker remember together: members and subscriptions of groups, locks on queues, held pulls. Beyond it heartbeats are refused, queues are not locked, and pulls are answered at once.
         pub client_bytes_max: u64 = "clientBytesMax" [1048576..=1099511627776] => 256 * 1024 * 1024, own;
     }

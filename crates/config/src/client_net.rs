@@ -34,7 +34,7 @@ config! {
         /// Connect by TLS; also set by tls.enable and tls.server.mode=enforcing.
         pub use_tls: bool = "useTLS" => false;
         /// SOCKS proxies as JSON: network to proxy.
-        pub socks_proxy_config: String = "socksProxyConfig" => "{}", no_effect;
+        pub socks_proxy_config: Secret = "socksProxyConfig" => "{}", no_effect;
         /// Unsent bytes above which Netty calls a connection not writable.
         pub write_buffer_high_water_mark: u32 = "writeBufferHighWaterMark" => 0, no_effect;
         /// Unsent bytes below which Netty calls it writable again.

@@ -23,12 +23,8 @@ pub struct Key {
 
 impl Key {
     /// Whether it holds a password or a secret, in which every character counts.
-    pub(crate) fn is_secret(&self) -> bool {
-        let is_text = self.kind == <String as crate::Value>::TYPE;
-        is_text
-            && ["Password", "Secret", "secretKey", "Credentials", "AuthenticationUser", "ExporterHeader"]
-                .iter()
-                .any(|end| self.name.ends_with(end))
+    pub fn is_secret(&self) -> bool {
+        self.kind == crate::secret::KIND
     }
 
     /// Whether it names files or folders.

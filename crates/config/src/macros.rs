@@ -17,7 +17,7 @@ use crate::value::{Value, expected_between};
 /// ```
 ///
 /// The range and the name for the [`Environment`](crate::Environment) are optional, and so are the flags, which are
-/// the builders of [`Flags`](crate::Flags). Out of it come the struct with public fields, `new`, `Default`, `KEYS`,
+/// the builders of [`Flags`](crate::Flags). The type `Secret` declares a `String` that is never shown. Out of it come the struct with public fields, `new`, `Default`, `KEYS`,
 /// `set`, `get` and the implementation of [`Family`](crate::Family).
 macro_rules! config {
     (
@@ -37,7 +37,7 @@ macro_rules! config {
             $(
                 #[doc = $first_line]
                 $(#[doc = $more_lines])*
-                pub $field: $type,
+                pub $field: config!(@field $type),
             )+
         }
 
@@ -47,7 +47,7 @@ macro_rules! config {
             const KEYS: &'static [$crate::Key] = &[$($crate::Key {
                 name: $key,
                 field: stringify!($field),
-                kind: <$type as $crate::Value>::TYPE,
+                kind: config!(@kind $type),
                 doc: concat!($first_line $(, $more_lines)*),
                 default_from: config!(@from $(($environment))? $default),
                 flags: $crate::Flags::NONE $(.$flag())*,
@@ -85,6 +85,11 @@ macro_rules! config {
         config!(@typed $type, $default)
     }};
     (@default $given:ident $type:ident, $default:expr) => { config!(@typed $type, $default) };
+    (@field Secret) => { String };
+    (@field $type:ident) => { $type };
+    (@kind Secret) => { $crate::secret::KIND };
+    (@kind $type:ident) => { <$type as $crate::Value>::TYPE };
+    (@typed Secret, $default:expr) => { String::from($default) };
     (@typed String, $default:expr) => { String::from($default) };
     (@typed $type:ident, $default:expr) => { $default };
     (@from ($environment:ident) $default:expr) => { stringify!($default) };

@@ -57,5 +57,7 @@ config! {
         pub topics_max: u32 = "topicsMax" [1..=2147483647] => 2_000_000, dynamic, own;
         /// Keys that the KV configuration may hold; more are refused.
         pub kv_config_entries_max: u32 = "kvConfigEntriesMax" [1..=2147483647] => 100_000, dynamic, own;
+        /// Who may register brokers and change routes, KV and settings: `{"accessKey":"…","secretKey":"…"}`, or a JSON array of those. Empty allows everybody.
+        pub namesrv_write_credentials: Secret = "namesrvWriteCredentials" => "", hidden, fixed, own;
     }
 }

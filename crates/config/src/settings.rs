@@ -534,7 +534,8 @@ fn print(families: &[&dyn AnyFamily], only_important: bool) -> Vec<(&'static str
     for family in families {
         let keys = family.keys().iter().filter(|key| !key.flags.is_hidden && !key.flags.is_later);
         let keys = keys.filter(|key| key.flags.is_important || !only_important);
-        let shown = |key: &Key, text: String| if key.is_secret() && !text.is_empty() { "******".into() } else { text };
+        let shown =
+            |key: &Key, text: String| if crate::reveals_secret(key.name, &text) { "******".into() } else { text };
         lines.extend(keys.filter_map(|key| Some((key.name, shown(key, family.text_of(key.name)?)))));
     }
     lines

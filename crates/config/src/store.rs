@@ -3,6 +3,7 @@
 //! Java: `store/…/store/config/MessageStoreConfig.java`.
 
 use crate::macros::config;
+use crate::tls::TlsMode;
 
 crate::value::words! {
     /// What this broker is in its group.
@@ -416,7 +417,9 @@ config! {
         /// Connections that haListenPort takes at a time; of more, those that said nothing yet are closed, else the new one.
         pub ha_connections_max: u32 = "haConnectionsMax" [1..=1000] => 32, own;
         /// What a slave must know to get the log at haListenPort, and its master too; the same at all brokers of a group. Empty for nothing, which Java's brokers need.
-        pub ha_shared_secret: String = "haSharedSecret" => "", hidden, fixed, own;
+        pub ha_shared_secret: Secret = "haSharedSecret" => "", hidden, fixed, own;
+        /// TLS for replication and elections, with the certificates of the tls.* keys. `permissive` uses it with every peer that supports it, `enforcing` rejects the others.
+        pub ha_tls_mode: TlsMode = "haTlsMode" => TlsMode::Disabled, hidden, fixed, own;
         /// Milliseconds for which a DLedger master that is stopped forwards sends to its successor, while producers use it. Clients ask for their routes each 30 s.
         pub forward_sends_on_stop_millis: u64 = "forwardSendsOnStopMillis" [0..=600000] => 35_000, dynamic, own;
     }

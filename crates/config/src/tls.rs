@@ -55,7 +55,7 @@ config! {
         /// File of the server's private key (PEM).
         pub server_key_path: String = "tls.server.keyPath" => "", fixed, hidden;
         /// Password of the server's private key; empty when it is not encrypted.
-        pub server_key_password: String = "tls.server.keyPassword" => "", fixed, hidden;
+        pub server_key_password: Secret = "tls.server.keyPassword" => "", fixed, hidden;
         /// File of the server's certificate and those that sign it (PEM).
         pub server_cert_path: String = "tls.server.certPath" => "", fixed, hidden;
         /// Check the certificates of clients. On unless set, once they are asked for and tls.server.trustCertPath is set.
@@ -67,13 +67,15 @@ config! {
         /// File of the private key for connections to others (PEM).
         pub client_key_path: String = "tls.client.keyPath" => "", fixed, hidden;
         /// Password of that key; empty when it is not encrypted.
-        pub client_key_password: String = "tls.client.keyPassword" => "", fixed, hidden;
+        pub client_key_password: Secret = "tls.client.keyPassword" => "", fixed, hidden;
         /// File of the certificate for connections to others and those that sign it (PEM).
         pub client_cert_path: String = "tls.client.certPath" => "", fixed, hidden;
-        /// Check the certificates of servers. Their names are not compared, as in the original. On unless set, once tls.client.trustCertPath is.
+        /// Check the certificates of servers. As in RocketMQ, their names are not compared, except with tls.client.verifyHostname. On unless set, once tls.client.trustCertPath is.
         pub client_auth_server: bool = "tls.client.authServer" => false, fixed, hidden;
         /// File of the certificates that servers' certificates must be signed by (PEM).
         pub client_trust_cert_path: String = "tls.client.trustCertPath" => "", fixed, hidden;
+        /// Require that a server's certificate names the host or IP address that was connected to. Needs tls.client.authServer.
+        pub client_verify_hostname: bool = "tls.client.verifyHostname" => false, fixed, hidden, own;
     }
 }
 

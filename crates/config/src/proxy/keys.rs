@@ -65,7 +65,7 @@ config! {
         /// File of its private key (PEM).
         pub tls_key_path: String = "tlsKeyPath" (env) => format!("{}/conf/tls/rocketmq.key", env.rocketmq_home);
         /// Password of that key; empty when it is not encrypted.
-        pub tls_key_password: String = "tlsKeyPassword" => "", hidden;
+        pub tls_key_password: Secret = "tlsKeyPassword" => "", hidden;
         /// Check clients against the proxy's own conf/plain_acl.yml, beside what the brokers ask for.
         pub enable_acl: bool = "enableACL" => false;
         /// Sign requests to brokers with conf/tools.yml, unless innerClientAuthenticationCredentials is set.
@@ -189,7 +189,7 @@ config! {
         /// Address of the collector.
         pub metrics_grpc_exporter_target: String = "metricsGrpcExporterTarget" => "";
         /// Headers for the collector.
-        pub metrics_grpc_exporter_header: String = "metricsGrpcExporterHeader" => "", hidden;
+        pub metrics_grpc_exporter_header: Secret = "metricsGrpcExporterHeader" => "", hidden;
         /// Milliseconds that sending metrics may take.
         pub metric_grpc_exporter_time_out_in_mills: u64 = "metricGrpcExporterTimeOutInMills" => 3000;
         /// Milliseconds between two sendings of metrics.
