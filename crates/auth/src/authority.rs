@@ -5,10 +5,11 @@ use std::sync::Arc;
 use raptormq_config::AuthConfig;
 use raptormq_protocol::command::Command;
 
+use crate::binding::{BOUND, Receiver};
 use crate::error::Refused;
 use crate::principal::{Origin, Principal, Who};
 use crate::rules::Rules;
-use crate::signature::{ACCESS_KEY, GrpcSignature, SIGNATURE};
+use crate::signature::{ACCESS_KEY, GrpcSignature, Invalid, SIGNATURE};
 use crate::users::Users;
 
 /// Header fields by which a proxy or a broker says whose request it passes on: the name, and the addresses `peer,client`.
@@ -52,13 +53,20 @@ impl Checking {
 }
 
 impl Authority {
-    /// Who has signed a remoting request.
+    /// Who has signed a remoting request, whichever receiver the signature is bound to. A server uses [`Authority::signer_at`].
     ///
     /// # Errors
     /// Nobody who is let in.
     pub fn signer(&self, request: &Command<'_>, from: Origin) -> Result<Principal, Refused> {
-        let signature = request.fields.get(SIGNATURE).unwrap_or_default();
-        self.named_by(request, from)?.proven(|secret| secret.has_signed(signature, request.fields.iter(), request.body))
+        self.named_by(request, from)?.proven(|secret| secret.verify(request, None).map(drop))
+    }
+
+    /// Who has signed a remoting request that arrives at `receiver`.
+    ///
+    /// # Errors
+    /// Nobody who is let in, or the signature is bound to another request or receiver.
+    pub fn signer_at(&self, request: &Command<'_>, from: Origin, receiver: Receiver<'_>) -> Result<Principal, Refused> {
+        self.named_by(request, from)?.proven(|secret| secret.verify(request, Some(receiver)).map(drop))
     }
 
     /// The same for a request that has passed [`Authority::signer`]. The signature is not checked again.
@@ -85,7 +93,7 @@ impl Authority {
         }
         let signature = GrpcSignature::parse(authorization, date_time)?;
         let named = self.named(signature.name, from, |listed| listed.strip_prefix(GRPC_PACKAGE) == Some(message))?;
-        named.proven(|secret| secret.has_signed_call(&signature))
+        named.proven(|secret| secret.has_signed_call(&signature).then_some(()).ok_or(Invalid::Signature))
     }
 
     /// Whose rights count for a request of `signer`: those of the client that an administrator names by
@@ -152,7 +160,13 @@ impl Origin {
     }
 }
 
+/// Whether a request is passed on for a client that has no name. `field` returns the value of a key.
+pub fn is_for_anonymous_client<'f>(field: impl Fn(&str) -> Option<&'f str>) -> bool {
+    field(ON_BEHALF_OF).is_none() && field(ON_BEHALF_FROM).is_some()
+}
+
 /// Whether a header field says who sends a request. Whoever signs a client's request anew leaves these out.
+/// They include all keys that would sort before the binding of a signature.
 pub fn is_identity_field(key: &str) -> bool {
-    matches!(key, ACCESS_KEY | SIGNATURE | "SecurityToken" | ON_BEHALF_OF | ON_BEHALF_FROM)
+    key <= BOUND || matches!(key, ACCESS_KEY | SIGNATURE | "SecurityToken" | ON_BEHALF_OF | ON_BEHALF_FROM)
 }

@@ -4,10 +4,14 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use raptormq_config::AuthConfig;
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::command::Command;
 
 use crate::authority::{Authority, Checking};
+use crate::binding::{BOUND, Receiver};
 use crate::plain::PlainAcl;
-use crate::signature::Credentials;
+use crate::seal::{self, Seal};
+use crate::signature::{ACCESS_KEY, Credentials, Verified};
 use crate::users::Users;
 
 /// A broker's accounts or users, and whether requests are checked against them.
@@ -40,6 +44,23 @@ impl AccessControl {
             (None, Some(plain)) => Authority::Accounts(Arc::clone(&plain.rules())),
             (None, None) => Authority::Open,
         }
+    }
+
+    /// How to send the response to a request that arrives at `receiver`. Users, policies and settings are sealed if the request has
+    /// a bound signature that this broker can verify, even if it requires none.
+    pub fn seal(&self, request: &Command<'_>, receiver: Receiver<'_>) -> Seal {
+        let (Some(name), Some(binding)) = (request.fields.get(ACCESS_KEY), request.fields.get(BOUND)) else {
+            return Seal::default();
+        };
+        if !seal::applies_to(RequestCode(request.code)) {
+            return Seal::default();
+        }
+        let user = self.users().and_then(|users| Some(users.enabled(name).ok()?.password.secret.clone()));
+        let account = self.plain.as_ref().and_then(|plain| Some(plain.rules().account(name).ok()?.secret.clone()));
+        let inner = self.inner.as_ref().filter(|inner| inner.access_key() == name).map(|inner| inner.secret().clone());
+        let mut secrets = [user, account, inner].into_iter().flatten();
+        let secret = secrets.find(|secret| matches!(secret.verify(request, Some(receiver)), Ok(Verified::Bound)));
+        secret.map_or_else(Seal::default, |secret| Seal::new(&secret, binding))
     }
 
     /// The users, if the broker keeps any.

@@ -6,13 +6,15 @@
 //!
 //! [`AccessControl`] holds what a broker has of both, and gives the [`Authority`] that is in force. That finds the
 //! [`Principal`] of a remoting request or a gRPC call by its signature, who is then asked for each [`Want`].
-//! [`Credentials`] signs. Nothing here knows a connection.
+//! [`Credentials`] signs, for one [`Receiver`] or as RocketMQ does. Nothing here knows a connection.
 
 #![forbid(unsafe_code)]
 
 mod account;
 mod address;
 mod authority;
+mod binding;
+mod broker_names;
 mod control;
 mod error;
 mod file;
@@ -21,6 +23,7 @@ mod plain;
 mod principal;
 mod requests;
 mod rules;
+mod seal;
 mod signature;
 mod spelling;
 mod users;
@@ -29,7 +32,9 @@ mod yaml;
 
 pub use self::account::Account;
 pub use self::address::AddressRule;
-pub use self::authority::{Authority, Checking, is_identity_field};
+pub use self::authority::{Authority, Checking, is_for_anonymous_client, is_identity_field};
+pub use self::binding::Receiver;
+pub use self::broker_names::BrokerNames;
 pub use self::control::AccessControl;
 pub use self::error::{AclError, Denied, Refused};
 pub use self::file::{AccountConfig, Version};
@@ -37,6 +42,7 @@ pub use self::permission::Permissions;
 pub use self::plain::PlainAcl;
 pub use self::principal::{Origin, Principal};
 pub use self::rules::Rules;
+pub use self::seal::Seal;
 pub use self::signature::Credentials;
 pub use self::users::{AclInfo, PolicyEntryInfo, PolicyInfo, UserError, UserInfo, Users};
 pub use self::want::Want;

@@ -9,7 +9,7 @@ use crate::account::Account;
 use crate::error::{Denied, Refused};
 use crate::permission::Permissions;
 use crate::requests;
-use crate::signature::Secret;
+use crate::signature::{Invalid, Secret};
 use crate::users::User;
 use crate::want::{Action, Kind, Want};
 
@@ -101,16 +101,19 @@ impl Principal {
     }
 
     /// Itself, if it needs no signature or its secret has made the one that is there.
-    pub(crate) fn proven(self, has_signed: impl Fn(&Secret) -> bool) -> Result<Principal, Refused> {
+    pub(crate) fn proven(self, verify: impl Fn(&Secret) -> Result<(), Invalid>) -> Result<Principal, Refused> {
         match &self.0 {
-            Who::Account(account) if !has_signed(&account.secret) => {
-                Err(Denied::Signature(account.access_key().to_owned()).into())
-            }
-            Who::User(user, _) if !has_signed(&user.password.secret) => {
-                Err(Refused::Unauthenticated("check signature failed.".to_owned()))
-            }
-            _ => Ok(self),
+            Who::Account(account) => verify(&account.secret).map_err(|invalid| match invalid {
+                Invalid::Signature => Denied::Signature(account.access_key().to_owned()).into(),
+                Invalid::Binding(reason) => Refused::Unauthenticated(reason),
+            })?,
+            Who::User(user, _) => verify(&user.password.secret).map_err(|invalid| match invalid {
+                Invalid::Signature => Refused::Unauthenticated("check signature failed.".to_owned()),
+                Invalid::Binding(reason) => Refused::Unauthenticated(reason),
+            })?,
+            Who::Trusted | Who::Anybody => {}
         }
+        Ok(self)
     }
 }
 

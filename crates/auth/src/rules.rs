@@ -11,7 +11,7 @@ use crate::account::Account;
 use crate::address::AddressRule;
 use crate::error::{AclError, Denied};
 use crate::file::{AccountConfig, Content, Version};
-use crate::signature::{ACCESS_KEY, SIGNATURE};
+use crate::signature::ACCESS_KEY;
 
 /// Accounts and addresses of all files.
 #[derive(Debug, Default)]
@@ -99,10 +99,9 @@ impl Rules {
     /// It is not signed by an account that is known.
     pub fn authenticate(&self, request: &Command<'_>, address: IpAddr) -> Result<Option<&Account>, Denied> {
         let Some(account) = self.named_by(request, address)? else { return Ok(None) };
-        let signature = request.fields.get(SIGNATURE).unwrap_or_default();
-        match account.secret.has_signed(signature, request.fields.iter(), request.body) {
-            true => Ok(Some(account)),
-            false => Err(Denied::Signature(account.access_key().to_owned())),
+        match account.secret.verify(request, None) {
+            Ok(_) => Ok(Some(account)),
+            Err(_) => Err(Denied::Signature(account.access_key().to_owned())),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Signatures: Base64 of the HMAC-SHA1 of all header values in the order of their keys, then the body. A gRPC call
 //! has the same of its date alone, in hex.
+//! [`binding`] ties a signature to one request code and one receiver.
 //! Java: `acl/common/AclSigner.java`, `AclUtils.java`.
 
 use std::fmt;
@@ -7,12 +8,18 @@ use std::fmt;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use raptormq_config::AuthConfig;
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::command::Command;
 use raptormq_protocol::json;
 use ring::hmac::{Context, HMAC_SHA1_FOR_LEGACY_USE_ONLY, Key, Tag};
 use smallvec::SmallVec;
 use subtle::ConstantTimeEq as _;
 
+use crate::binding::{self, BOUND, Receiver};
 use crate::error::Refused;
+use crate::rules::Rules;
+use crate::seal::{self, Seal};
+use crate::users::Users;
 
 /// The header field that names the account.
 pub(crate) const ACCESS_KEY: &str = "AccessKey";
@@ -20,6 +27,25 @@ pub(crate) const ACCESS_KEY: &str = "AccessKey";
 pub(crate) const SIGNATURE: &str = "Signature";
 /// A header field that clients up to 4.9.3 add when they have signed; later ones sign it. Java: `MixAll.UNIQUE_MSG_QUERY_FLAG`.
 const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
+
+/// A header field's key and value.
+pub(crate) type Field<'f> = (&'f str, &'f str);
+
+/// The kind of a valid signature.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verified {
+    /// RocketMQ's own, which is valid for any request code at any server.
+    Unbound,
+    Bound,
+}
+
+/// Why a signature is not valid.
+pub(crate) enum Invalid {
+    /// The secret has not made it.
+    Signature,
+    /// The secret has made it for another request, as this text explains.
+    Binding(String),
+}
 
 /// The key that signatures of a secret are made with.
 #[derive(Clone)]
@@ -32,32 +58,28 @@ impl Secret {
         Secret { key: Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret_key.as_bytes()) }
     }
 
-    fn tag<'f>(&self, fields: impl Iterator<Item = (&'f str, &'f str)>, body: &[u8]) -> Tag {
-        let mut fields: SmallVec<[(&str, &str); 24]> = fields.filter(|(key, _)| *key != SIGNATURE).collect();
-        // Stable, so that of a key that stands twice the last one stays the last: it counts, as in Java's map.
-        fields.sort_by_key(|(key, _)| *key);
+    pub(crate) fn mac<'c>(&self, content: impl Iterator<Item = &'c [u8]>) -> Tag {
         let mut context = Context::with_key(&self.key);
-        for (at, (key, value)) in fields.iter().enumerate() {
-            if fields.get(at + 1).is_none_or(|(next, _)| next != key) {
-                context.update(value.as_bytes());
-            }
-        }
-        context.update(body);
+        content.for_each(|piece| context.update(piece));
         context.sign()
     }
 
-    /// Whether `signature` is what this secret makes of fields and body. Takes as long for a wrong one as for the right.
-    pub(crate) fn has_signed<'f>(
-        &self,
-        signature: &str,
-        fields: impl Iterator<Item = (&'f str, &'f str)>,
-        body: &[u8],
-    ) -> bool {
-        let Ok(given) = STANDARD.decode(signature) else { return false };
-        let is_given = |tag: Tag| bool::from(tag.as_ref().ct_eq(&given));
-        let all: SmallVec<[(&str, &str); 24]> = fields.collect();
-        is_given(self.tag(all.iter().copied().filter(is_always_signed), body))
-            || (!all.iter().all(is_always_signed) && is_given(self.tag(all.iter().copied(), body)))
+    /// Verifies the signature of a remoting request, and its binding if it has one. Without `at`, any receiver is accepted.
+    /// Takes as long for a wrong signature as for the right one.
+    pub(crate) fn verify(&self, request: &Command<'_>, at: Option<Receiver<'_>>) -> Result<Verified, Invalid> {
+        let field = |key| request.fields.get(key).unwrap_or_default();
+        let given = STANDARD.decode(field(SIGNATURE)).map_err(|_| Invalid::Signature)?;
+        let (fields, body) = (sorted(request.fields.iter()), request.body);
+        let is_given = |signs_all| bool::from(self.mac(content(&fields, signs_all, body)).as_ref().ct_eq(&given));
+        let signs_all = !is_given(false);
+        if signs_all && (fields.iter().all(is_always_signed) || !is_given(true)) {
+            return Err(Invalid::Signature);
+        }
+        let name = field(ACCESS_KEY);
+        if !binding::begins(name, content(&fields, signs_all, body)) {
+            return Ok(Verified::Unbound);
+        }
+        binding::verify(name, request.code, at, &fields, body).map(|()| Verified::Bound).map_err(Invalid::Binding)
     }
 
     /// Whether it has signed a gRPC call. The date is not compared with a clock: most clients write their local time.
@@ -68,8 +90,44 @@ impl Secret {
     }
 }
 
-fn is_always_signed((key, _): &(&str, &str)) -> bool {
+pub(crate) fn is_always_signed((key, _): &Field<'_>) -> bool {
     *key != UNIQUE_KEY_QUERY
+}
+
+/// The fields in the order in which they are signed. Of a key that appears twice the last value counts, as in Java's map.
+fn sorted<'f>(fields: impl Iterator<Item = Field<'f>>) -> SmallVec<[Field<'f>; 24]> {
+    let mut fields: SmallVec<[Field<'f>; 24]> = fields.filter(|(key, _)| *key != SIGNATURE).collect();
+    fields.sort_by_key(|(key, _)| *key);
+    fields.dedup_by(|later, kept| {
+        let is_duplicate = later.0 == kept.0;
+        if is_duplicate {
+            kept.1 = later.1;
+        }
+        is_duplicate
+    });
+    fields
+}
+
+/// What is signed, in pieces. `signs_all` includes [`UNIQUE_KEY_QUERY`].
+fn content<'c>(fields: &'c [Field<'c>], signs_all: bool, body: &'c [u8]) -> impl Iterator<Item = &'c [u8]> {
+    let signed = fields.iter().filter(move |field| signs_all || is_always_signed(field));
+    signed.map(|(_, value)| value.as_bytes()).chain([body])
+}
+
+/// Whether a text has the form `20260801T101500Z` or that of RFC 3339, which the Rust client writes. Any other text could be the
+/// content of a remoting request, whose signature would then pass for every gRPC call.
+fn is_date_time(text: &str) -> bool {
+    /// The rest of `text` after a pattern in which `0` stands for a digit.
+    fn after<'t>(text: &'t str, pattern: &str) -> Option<&'t str> {
+        let (start, rest) = text.split_at_checked(pattern.len())?;
+        let fits = |(byte, wanted): (u8, u8)| if wanted == b'0' { byte.is_ascii_digit() } else { byte == wanted };
+        start.bytes().zip(pattern.bytes()).all(fits).then_some(rest)
+    }
+    let Some(rest) = after(text, "00000000T000000").or_else(|| after(text, "0000-00-00T00:00:00")) else {
+        return false;
+    };
+    let zone = after(rest, ".0").map_or(rest, |rest| rest.trim_start_matches(|digit: char| digit.is_ascii_digit()));
+    ["Z", "", "+00:00", "-00:00", "+0000", "-0000"].iter().any(|pattern| after(zone, pattern) == Some(""))
 }
 
 /// What the headers `authorization` and `x-mq-date-time` of a gRPC call say.
@@ -86,6 +144,9 @@ impl<'h> GrpcSignature<'h> {
         let bad = |text: &str| Refused::Unauthenticated(text.to_owned());
         let Some(header) = authorization.filter(|header| !header.is_empty()) else { return Ok(Self::default()) };
         let date_time = date_time.filter(|date| !date.is_empty()).ok_or_else(|| bad("datetime is null."))?;
+        if !is_date_time(date_time) {
+            return Err(bad("x-mq-date-time must be a date such as 20260801T101500Z or 2026-08-01T10:15:00Z."));
+        }
         let (_algorithm, pairs) = header.split_once(' ').ok_or_else(|| bad("authentication header is incorrect."))?;
         let mut signature = GrpcSignature { date_time, ..Self::default() };
         for pair in pairs.split(',') {
@@ -106,12 +167,16 @@ pub(crate) fn login(setting: &str, keys: [&str; 2]) -> Result<Option<[String; 2]
         return Ok(None);
     }
     let object: serde_json::Value = json::from_slice(setting.trim().as_bytes()).map_err(|_| "it is no JSON")?;
+    login_of(&object, keys).map(Some)
+}
+
+fn login_of(object: &serde_json::Value, keys: [&str; 2]) -> Result<[String; 2], String> {
     let [name, secret] = keys.map(|key| match &object[key] {
         serde_json::Value::String(text) if !text.is_empty() => Ok(text.clone()),
         serde_json::Value::Number(number) => Ok(number.to_string()),
         _ => Err(format!("{key} is missing or empty")),
     });
-    Ok(Some([name?, secret?]))
+    Ok([name?, secret?])
 }
 
 /// The keys of `innerClientAuthenticationCredentials`. Java: `acl/common/SessionCredentials.java`.
@@ -139,20 +204,95 @@ impl Credentials {
         Ok(login.map(|[name, secret]| Credentials::new(name, &secret)))
     }
 
+    /// Parses a setting that is `{"accessKey":"…","secretKey":"…"}` or an array of such objects. A blank setting has none.
+    ///
+    /// # Errors
+    /// What is wrong with the setting, without quoting it. An empty array is an error.
+    pub fn parse_list(setting: &str) -> Result<Vec<Credentials>, String> {
+        const EXPECTED: &str = r#"expected {"accessKey":"…","secretKey":"…"} or an array of such objects"#;
+        if setting.trim().is_empty() {
+            return Ok(Vec::new());
+        }
+        let parse = |object| login_of(object, INNER_KEYS).map(|[name, secret]| Credentials::new(name, &secret));
+        match &json::from_slice(setting.trim().as_bytes()) {
+            Ok(object @ serde_json::Value::Object(_)) => Ok(vec![parse(object)?]),
+            Ok(serde_json::Value::Array(list)) if !list.is_empty() => (list.iter().zip(1..))
+                .map(|(object, number)| parse(object).map_err(|reason| format!("entry {number}: {reason}")))
+                .collect(),
+            _ => Err(EXPECTED.to_owned()),
+        }
+    }
+
     /// The account's name.
     pub fn access_key(&self) -> &str {
         &self.access_key
     }
 
-    /// The fields that a request must have beside `fields` so that a broker knows its sender.
+    /// The fields that a request must have beside `fields` so that a broker knows its sender. This is RocketMQ's signature, which
+    /// is valid for any request code at any server; see [`Credentials::sign_bound`].
     pub fn sign<'f>(
         &'f self,
         fields: impl Iterator<Item = (&'f str, &'f str)>,
         body: &[u8],
     ) -> [(&'static str, String); 2] {
-        let fields = fields.filter(is_always_signed).chain(std::iter::once((ACCESS_KEY, self.access_key.as_str())));
-        let signature = STANDARD.encode(self.secret.tag(fields, body));
+        let fields = sorted(fields.chain([(ACCESS_KEY, self.access_key.as_str())]));
+        let signature = STANDARD.encode(self.secret.mac(content(&fields, false, body)));
         [(ACCESS_KEY, self.access_key.clone()), (SIGNATURE, signature)]
+    }
+
+    /// As [`Credentials::sign`], for a signature that RaptorMQ accepts only for this request code at this receiver. RocketMQ
+    /// accepts it as any other. It is invalid if `fields` has a key that sorts before `!Bound`.
+    pub fn sign_bound<'f>(
+        &'f self,
+        code: RequestCode,
+        receiver: Receiver<'_>,
+        fields: impl Iterator<Item = (&'f str, &'f str)>,
+        body: &[u8],
+    ) -> [(&'static str, String); 3] {
+        let fields = sorted(fields.filter(|(key, _)| *key != BOUND).chain([(ACCESS_KEY, self.access_key.as_str())]));
+        let binding = binding::new(&self.access_key, code, receiver, &fields, body);
+        let tag = self.secret.mac([binding.as_bytes()].into_iter().chain(content(&fields, false, body)));
+        [(BOUND, binding), (ACCESS_KEY, self.access_key.clone()), (SIGNATURE, STANDARD.encode(tag))]
+    }
+
+    /// Whether this account has signed a request that arrives at `receiver`, with or without a binding.
+    pub fn has_signed(&self, request: &Command<'_>, receiver: Receiver<'_>) -> bool {
+        request.fields.get(ACCESS_KEY) == Some(&self.access_key) && self.secret.verify(request, Some(receiver)).is_ok()
+    }
+
+    /// The plain body of a sealed response to a request of [`Credentials::sign_bound`], whose values `field` returns. `None` if
+    /// the body was not sealed for this request by a server that knows the secret.
+    pub fn unseal<'f>(
+        &self,
+        code: RequestCode,
+        field: impl Fn(&str) -> Option<&'f str>,
+        body: &[u8],
+    ) -> Option<Vec<u8>> {
+        let binding = seal::applies_to(code).then(|| field(BOUND)).flatten()?;
+        Seal::new(&self.secret, binding).open(body)
+    }
+
+    /// Whether this is the account with that name and secret.
+    pub fn matches(&self, access_key: &str, secret_key: &str) -> bool {
+        let fingerprint = |secret: &Secret| secret.mac(std::iter::empty());
+        let (own, other) = (fingerprint(&self.secret), fingerprint(&Secret::new(secret_key)));
+        access_key == self.access_key && bool::from(own.as_ref().ct_eq(other.as_ref()))
+    }
+
+    /// Whether a table of users has this one with this password, which proves that it comes from a server of the same cluster.
+    pub fn is_user_of(&self, users: &Users) -> bool {
+        let password = users.user(&self.access_key).and_then(|user| user.password);
+        password.is_some_and(|password| self.matches(&self.access_key, &password))
+    }
+
+    /// The same for the accounts of access control 1.0.
+    pub fn is_account_of(&self, rules: &Rules) -> bool {
+        let mut accounts = rules.configs.iter().filter(|account| account.access_key.as_ref() == Some(&self.access_key));
+        accounts.any(|account| account.secret_key.as_ref().is_some_and(|key| self.matches(&self.access_key, key)))
+    }
+
+    pub(crate) fn secret(&self) -> &Secret {
+        &self.secret
     }
 }
 
@@ -173,18 +313,21 @@ mod tests {
         let [(_, access_key), (_, signature)] =
             Credentials::new("RocketMQ", "12345678").sign(fields.into_iter(), b"body");
         assert_eq!((access_key.as_str(), signature.as_str()), ("RocketMQ", "ovtiERlqVsqHPObqitk6NVqn23k="));
-        let signed = fields.into_iter().chain([(ACCESS_KEY, "RocketMQ")]);
-        let secret = Secret::new("12345678");
-        assert!(secret.has_signed(&signature, signed.clone(), b"body"));
-        assert!(!secret.has_signed(&signature, signed.clone(), b"bodz"));
-        assert!(!secret.has_signed(&signature[1..], signed.clone(), b"body"));
-        assert!(!Secret::new("12345679").has_signed(&signature, signed, b"body"));
     }
 
     #[test]
     fn of_a_key_that_stands_twice_the_last_counts() {
-        let secret = Secret::new("12345678");
-        let twice = secret.tag([("a", "1"), ("a", "2")].into_iter(), b"");
-        assert_eq!(twice.as_ref(), secret.tag([("a", "2")].into_iter(), b"").as_ref());
+        assert_eq!(*sorted([("b", "0"), ("a", "1"), ("a", "2"), ("a", "3")].into_iter()), [("a", "3"), ("b", "0")]);
+    }
+
+    #[test]
+    fn the_dates_of_all_official_clients_are_dates_and_nothing_longer_is() {
+        for date in ["20260801T101500Z", "2026-08-01T10:15:00Z", "2026-08-01T10:15:00.123456789+08:00"] {
+            assert!(is_date_time(date), "{date}");
+            assert!(!is_date_time(&format!("{date}admin")) && !is_date_time(&format!("admin{date}")), "{date}");
+        }
+        for other in ["admin", "20260801", "20260801T10150€", "2026-08-01T10:15:00.Z"] {
+            assert!(!is_date_time(other), "{other}");
+        }
     }
 }
