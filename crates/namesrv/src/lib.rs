@@ -9,6 +9,7 @@
 
 #![forbid(unsafe_code)]
 
+mod access;
 mod file;
 mod handle;
 mod keeper;
@@ -17,6 +18,7 @@ mod name_server;
 mod routes;
 mod server;
 
+pub use self::access::check_settings;
 pub use self::kv_config::KvConfigError;
 pub use self::name_server::Clock;
 pub use self::server::{RunningNamesrv, StartError, start};

@@ -7,6 +7,7 @@ use parking_lot::RwLock;
 use raptormq_config::NamesrvSettings;
 use tokio::sync::mpsc;
 
+use crate::access::WriteAccess;
 use crate::kv_config::{KvConfig, KvConfigError};
 use crate::routes::{ConnectionId, MinBrokerIdChanged, Routes};
 
@@ -23,6 +24,7 @@ pub(crate) struct NameServer {
     started_ms: i64,
     /// Replaced as a whole, so that a request sees one configuration from its begin to its end.
     settings: RwLock<Arc<NamesrvSettings>>,
+    pub(crate) write_access: WriteAccess,
     pub(crate) routes: RwLock<Routes>,
     /// Changed by the keeper alone.
     pub(crate) kv_config: RwLock<KvConfig>,
@@ -40,6 +42,7 @@ impl NameServer {
         let namesrv = NameServer {
             started_ms: clock(),
             clock,
+            write_access: WriteAccess::new(&settings),
             settings: RwLock::new(Arc::new(settings)),
             routes: RwLock::default(),
             kv_config: RwLock::new(kv_config),

@@ -162,7 +162,8 @@ impl Service for Requests {
         if request.code == RequestCode::REGISTER_BROKER.0 {
             self.brokers.keep(peer);
         }
-        match handle::dispatch(&self.namesrv, &Call { request, connection: peer.id() }) {
+        let from = (peer.peer_addr().ip(), peer.client_addr().ip());
+        match handle::dispatch(&self.namesrv, &Call { request, connection: peer.id(), from }) {
             Reply::Now(response) => out.respond_with(request, &response),
             Reply::Keep(change) => self.keeper.put(change, peer.responder(request)),
         }

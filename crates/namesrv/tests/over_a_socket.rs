@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use raptormq_auth::{Credentials, Receiver};
 use raptormq_config::{Environment, NamesrvSettings};
-use raptormq_namesrv::{RunningNamesrv, StartError, start};
+use raptormq_namesrv::{RunningNamesrv, StartError, check_settings, start};
 use raptormq_protocol::body::{RegisterBrokerBody, TopicConfig, TopicList};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
@@ -303,4 +304,80 @@ async fn what_keeps_it_from_starting_is_said_and_nothing_is_left() {
     std::fs::write(&path, "{").unwrap();
     let refusal = start(settings(folder.path()), Arc::new(|| 0)).err().unwrap().to_string();
     assert!(refusal.contains("kvConfig.json is damaged"), "{refusal}");
+}
+
+const WRITERS: &str =
+    r#"[{"accessKey":"servers","secretKey":"s3cret-1"},{"accessKey":"admin","secretKey":"s3cret-2"}]"#;
+
+/// Signed as RocketMQ does, or bound to a code and a receiver.
+fn signed(request: Request, credentials: &Credentials, binding: Option<(RequestCode, Receiver<'_>)>) -> Request {
+    let fields: Vec<_> = match binding {
+        Some((code, receiver)) => credentials.sign_bound(code, receiver, request.fields.iter(), &request.body).into(),
+        None => credentials.sign(request.fields.iter(), &request.body).into(),
+    };
+    fields.iter().fold(request, |request, (key, value)| request.field(key, value))
+}
+
+#[tokio::test]
+async fn writes_need_listed_credentials_and_reads_need_none() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut settings = settings(folder.path());
+    settings.namesrv.namesrv_write_credentials = WRITERS.to_owned();
+    let namesrv = run(settings);
+    let (broker, client) = (Peer::new(&namesrv), Peer::new(&namesrv));
+    let (servers, admin) = (Credentials::new("servers", "s3cret-1"), Credentials::new("admin", "s3cret-2"));
+    broker.ok(signed(registration(0, "127.0.0.1:1"), &servers, None)).await;
+    let route = client.route("A").await.unwrap();
+
+    let about_broker = |code| Request { code, ..registration(0, "127.0.0.1:1") }.body(Vec::new());
+    let writes = [
+        registration(1, "127.0.0.1:2"),
+        about_broker(RequestCode::BROKER_HEARTBEAT),
+        about_broker(RequestCode::QUERY_DATA_VERSION),
+        about_broker(RequestCode::WIPE_WRITE_PERM_OF_BROKER),
+        about_broker(RequestCode::ADD_WRITE_PERM_OF_BROKER),
+        Request::new(RequestCode::REGISTER_TOPIC_IN_NAMESRV).field("topic", "C").body(json::to_vec(&route).unwrap()),
+        Request::new(RequestCode::DELETE_TOPIC_IN_NAMESRV).field("topic", "A"),
+        about_broker(RequestCode::UNREGISTER_BROKER),
+        kv(RequestCode::PUT_KV_CONFIG, "k").field("value", "v"),
+        kv(RequestCode::DELETE_KV_CONFIG, "k"),
+        Request::new(RequestCode::UPDATE_NAMESRV_CONFIG).body("orderMessageEnable=true"),
+    ];
+    for write in &writes {
+        for request in [
+            write.clone(),
+            signed(write.clone(), &Credentials::new("admin", "s3cret-1"), None),
+            signed(write.clone(), &Credentials::new("other", "s3cret-2"), None),
+            signed(write.clone(), &admin, Some((RequestCode::GET_KV_CONFIG, Receiver::NameServer))),
+            signed(write.clone(), &admin, Some((write.code, Receiver::AnyBroker))),
+        ] {
+            let response = client.ask(request).await;
+            assert_eq!(response.code, ResponseCode::NO_PERMISSION, "{}", write.code);
+            assert!(response.remark.unwrap().contains("namesrvWriteCredentials"));
+        }
+    }
+    assert_eq!(client.route("A").await, Some(route));
+    for write in writes {
+        let binding = Some((write.code, Receiver::NameServer));
+        client.ok(signed(write, &admin, binding)).await;
+    }
+    assert_eq!(client.route("A").await, None);
+
+    let shown = client.ok(Request::new(RequestCode::GET_NAMESRV_CONFIG)).await.body;
+    assert!(!String::from_utf8_lossy(&shown).contains("s3cret"));
+    let open = Request::new(RequestCode::UPDATE_NAMESRV_CONFIG).body("namesrvWriteCredentials=");
+    assert_eq!(client.ask(signed(open, &admin, None)).await.code, ResponseCode::INVALID_PARAMETER);
+}
+
+#[tokio::test]
+async fn invalid_credentials_are_an_error_and_allow_nobody() {
+    let folder = tempfile::tempdir().unwrap();
+    for invalid in ["servers:s3cret", "[]", r#"[{"accessKey":"servers","password":"s3cret"}]"#] {
+        let mut settings = settings(folder.path());
+        settings.namesrv.namesrv_write_credentials = invalid.to_owned();
+        let error = check_settings(&settings).unwrap_err().to_string();
+        assert!(error.contains("namesrvWriteCredentials") && !error.contains("s3cret"), "{error}");
+        let response = Peer::new(&run(settings)).ask(registration(0, "127.0.0.1:1")).await;
+        assert_eq!(response.code, ResponseCode::NO_PERMISSION);
+    }
 }

@@ -9,6 +9,8 @@ mod kv;
 mod route;
 mod topics;
 
+use std::net::IpAddr;
+
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
 use raptormq_protocol::header::HeaderError;
@@ -16,6 +18,7 @@ use raptormq_protocol::json::{self, JsonError};
 use raptormq_remoting::Response;
 use serde::Serialize;
 
+use self::Access::{Read, Write};
 use crate::keeper::Change;
 use crate::name_server::NameServer;
 use crate::routes::ConnectionId;
@@ -24,6 +27,8 @@ use crate::routes::ConnectionId;
 pub(crate) struct Call<'c, 'a> {
     pub(crate) request: &'c Command<'a>,
     pub(crate) connection: ConnectionId,
+    /// The peer's address, and that of the client that a PROXY header names.
+    pub(crate) from: (IpAddr, IpAddr),
 }
 
 /// What a handler has to say.
@@ -44,38 +49,47 @@ pub(crate) struct Failure {
 
 type Handler = fn(&NameServer, &Call<'_, '_>) -> Result<Reply, Failure>;
 
+/// Whether a request changes anything. One that keeps a broker registered does.
+enum Access {
+    Read,
+    Write,
+}
+
 /// Every request that is answered.
-const REQUESTS: &[(RequestCode, Handler)] = &[
-    (RequestCode::GET_ROUTEINFO_BY_TOPIC, route::route),
-    (RequestCode::BROKER_HEARTBEAT, broker::heartbeat),
-    (RequestCode::QUERY_DATA_VERSION, broker::query_data_version),
-    (RequestCode::REGISTER_BROKER, broker::register),
-    (RequestCode::UNREGISTER_BROKER, broker::unregister),
-    (RequestCode::GET_BROKER_CLUSTER_INFO, route::cluster_info),
-    (RequestCode::GET_BROKER_MEMBER_GROUP, broker::member_group),
-    (RequestCode::WIPE_WRITE_PERM_OF_BROKER, broker::wipe_write_permission),
-    (RequestCode::ADD_WRITE_PERM_OF_BROKER, broker::add_write_permission),
-    (RequestCode::GET_ALL_TOPIC_LIST_FROM_NAMESERVER, topics::all),
-    (RequestCode::GET_TOPICS_BY_CLUSTER, topics::of_cluster),
-    (RequestCode::GET_SYSTEM_TOPIC_LIST_FROM_NS, topics::system),
-    (RequestCode::GET_UNIT_TOPIC_LIST, topics::unit),
-    (RequestCode::GET_HAS_UNIT_SUB_TOPIC_LIST, topics::unit_sub),
-    (RequestCode::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST, topics::unit_sub_without_unit),
-    (RequestCode::DELETE_TOPIC_IN_NAMESRV, topics::delete),
-    (RequestCode::REGISTER_TOPIC_IN_NAMESRV, topics::register),
-    (RequestCode::PUT_KV_CONFIG, kv::put),
-    (RequestCode::GET_KV_CONFIG, kv::get),
-    (RequestCode::DELETE_KV_CONFIG, kv::delete),
-    (RequestCode::GET_KVLIST_BY_NAMESPACE, kv::list),
-    (RequestCode::GET_NAMESRV_CONFIG, config::get),
-    (RequestCode::UPDATE_NAMESRV_CONFIG, config::update),
+const REQUESTS: &[(RequestCode, Access, Handler)] = &[
+    (RequestCode::GET_ROUTEINFO_BY_TOPIC, Read, route::route),
+    (RequestCode::BROKER_HEARTBEAT, Write, broker::heartbeat),
+    (RequestCode::QUERY_DATA_VERSION, Write, broker::query_data_version),
+    (RequestCode::REGISTER_BROKER, Write, broker::register),
+    (RequestCode::UNREGISTER_BROKER, Write, broker::unregister),
+    (RequestCode::GET_BROKER_CLUSTER_INFO, Read, route::cluster_info),
+    (RequestCode::GET_BROKER_MEMBER_GROUP, Read, broker::member_group),
+    (RequestCode::WIPE_WRITE_PERM_OF_BROKER, Write, broker::wipe_write_permission),
+    (RequestCode::ADD_WRITE_PERM_OF_BROKER, Write, broker::add_write_permission),
+    (RequestCode::GET_ALL_TOPIC_LIST_FROM_NAMESERVER, Read, topics::all),
+    (RequestCode::GET_TOPICS_BY_CLUSTER, Read, topics::of_cluster),
+    (RequestCode::GET_SYSTEM_TOPIC_LIST_FROM_NS, Read, topics::system),
+    (RequestCode::GET_UNIT_TOPIC_LIST, Read, topics::unit),
+    (RequestCode::GET_HAS_UNIT_SUB_TOPIC_LIST, Read, topics::unit_sub),
+    (RequestCode::GET_HAS_UNIT_SUB_UNUNIT_TOPIC_LIST, Read, topics::unit_sub_without_unit),
+    (RequestCode::DELETE_TOPIC_IN_NAMESRV, Write, topics::delete),
+    (RequestCode::REGISTER_TOPIC_IN_NAMESRV, Write, topics::register),
+    (RequestCode::PUT_KV_CONFIG, Write, kv::put),
+    (RequestCode::GET_KV_CONFIG, Read, kv::get),
+    (RequestCode::DELETE_KV_CONFIG, Write, kv::delete),
+    (RequestCode::GET_KVLIST_BY_NAMESPACE, Read, kv::list),
+    (RequestCode::GET_NAMESRV_CONFIG, Read, config::get),
+    (RequestCode::UPDATE_NAMESRV_CONFIG, Write, config::update),
 ];
 
 /// Answers a request, or says what must be changed first.
 pub(crate) fn dispatch(namesrv: &NameServer, call: &Call<'_, '_>) -> Reply {
-    let handler = REQUESTS.iter().find(|(code, _)| code.0 == call.request.code).map(|(_, handler)| handler);
-    let result = match handler {
-        Some(handler) => handler(namesrv, call),
+    let result = match REQUESTS.iter().find(|(code, ..)| code.0 == call.request.code) {
+        Some((_, Read, handler)) => handler(namesrv, call),
+        Some((_, Write, handler)) => match namesrv.write_access.check(call.request, call.from) {
+            Ok(()) => handler(namesrv, call),
+            Err(remark) => Err(Failure { code: ResponseCode::NO_PERMISSION, remark }),
+        },
         None => Err(Failure {
             code: ResponseCode::REQUEST_CODE_NOT_SUPPORTED,
             remark: format!(" request type {} not supported", call.request.code),
@@ -147,7 +161,8 @@ mod testing {
         let frame = frame::split(&bytes, FRAME_BYTES_MAX).unwrap().unwrap();
         let mut scratch = Vec::new();
         let request = Command::decode(&bytes, &frame, &mut scratch).unwrap();
-        match dispatch(namesrv, &Call { request: &request, connection: 1 }) {
+        let loopback = IpAddr::from([127, 0, 0, 1]);
+        match dispatch(namesrv, &Call { request: &request, connection: 1, from: (loopback, loopback) }) {
             Reply::Now(response) => response,
             Reply::Keep(change) => match crate::keeper::make(namesrv, change) {
                 Ok(_) => Response::new(ResponseCode::SUCCESS),
@@ -184,6 +199,8 @@ mod testing {
 
 #[cfg(test)]
 mod tests {
+    use raptormq_auth::Receiver;
+
     use super::testing::{ask, verdict};
     use super::*;
     use crate::name_server::testing::Fixture;
@@ -197,8 +214,15 @@ mod tests {
 
     #[test]
     fn no_code_stands_twice_in_the_table() {
-        for (at, (code, _)) in REQUESTS.iter().enumerate() {
-            assert!(REQUESTS[..at].iter().all(|(other, _)| other != code), "{code}");
+        for (at, (code, ..)) in REQUESTS.iter().enumerate() {
+            assert!(REQUESTS[..at].iter().all(|(other, ..)| other != code), "{code}");
+        }
+    }
+
+    #[test]
+    fn clients_bind_every_request_of_the_table_to_a_name_server() {
+        for (code, ..) in REQUESTS {
+            assert_eq!(Receiver::of_code(*code), Some(Receiver::NameServer), "{code}");
         }
     }
 }

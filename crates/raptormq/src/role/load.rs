@@ -87,6 +87,7 @@ pub(super) fn namesrv(
     for source in &sources {
         warnings.extend(settings.load(source)?.lines().map(str::to_owned));
     }
+    raptormq_namesrv::check_settings(settings)?;
     let environment = settings.environment().clone();
     warnings.extend(settle_tls(&mut settings.tls, &sources, &environment)?);
     warnings.extend(unused(&given));

@@ -1,0 +1,60 @@
+//! Who may change what the name server knows: `namesrvWriteCredentials`.
+
+use std::net::IpAddr;
+
+use raptormq_auth::{Credentials, Receiver};
+use raptormq_config::{BadValue, ConfigError, NamesrvSettings, TERMINAL};
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::command::Command;
+use raptormq_remoting::RejectionLog;
+
+const KEY: &str = "namesrvWriteCredentials";
+
+/// Checks the signatures of write requests.
+pub(crate) struct WriteAccess {
+    /// `None` allows everybody.
+    writers: Option<Vec<Credentials>>,
+    rejections: RejectionLog,
+}
+
+/// Checks the settings that loading them does not. A name server that is started with invalid credentials rejects all writes.
+///
+/// # Errors
+/// `namesrvWriteCredentials` cannot be parsed.
+pub fn check_settings(settings: &NamesrvSettings) -> Result<(), ConfigError> {
+    writers(settings).map(drop)
+}
+
+fn writers(settings: &NamesrvSettings) -> Result<Option<Vec<Credentials>>, ConfigError> {
+    match Credentials::parse_list(&settings.namesrv.namesrv_write_credentials) {
+        Ok(writers) => Ok(Some(writers).filter(|writers| !writers.is_empty())),
+        Err(reason) => {
+            let expected = format!("credentials in JSON ({reason})");
+            let value = BadValue { key: KEY.to_owned(), value: "******".to_owned(), expected };
+            Err(ConfigError::Value { origin: "name server".to_owned(), value, default: "(no check)".to_owned() })
+        }
+    }
+}
+
+impl WriteAccess {
+    pub(crate) fn new(settings: &NamesrvSettings) -> WriteAccess {
+        let writers = writers(settings).unwrap_or_else(|error| {
+            tracing::error!(target: TERMINAL, "rejecting all writes: {error}");
+            Some(Vec::new())
+        });
+        WriteAccess { writers, rejections: RejectionLog::default() }
+    }
+
+    /// Logs a rejection, and returns its reason. `from` is the peer's address and the client's.
+    pub(crate) fn check(&self, request: &Command<'_>, from: (IpAddr, IpAddr)) -> Result<(), String> {
+        let Some(writers) = &self.writers else { return Ok(()) };
+        if writers.iter().any(|writer| writer.has_signed(request, Receiver::NameServer)) {
+            return Ok(());
+        }
+        let user = request.fields.get("AccessKey");
+        let problem = if user.is_some() { "unknown access key or invalid signature" } else { "no signature" };
+        let reason = format!("permission denied: {problem}; sign with credentials from the name server's {KEY}");
+        self.rejections.record(from, user, RequestCode(request.code), &reason);
+        Err(reason)
+    }
+}
