@@ -152,6 +152,9 @@ impl BrokerSettings {
         }
         self.refuse_what_must_not_be_ignored()?;
         self.auth.check()?;
+        if self.ignored_acl_warning().is_some() {
+            self.broker.acl_enable = false;
+        }
         match self.store.broker_role {
             // No id until the group has a master, as in RocketMQ.
             _ if self.store.enable_dleger_commit_log => self.broker.broker_id = -1,
@@ -169,6 +172,22 @@ impl BrokerSettings {
         Ok(())
     }
 
+    /// The warning for `aclEnable=true` beside `authenticationEnabled=true`. RocketMQ 5.3.3 checks only the users of access
+    /// control 2.0 then, so [`BrokerSettings::settle`] turns `aclEnable` off; call this first.
+    pub fn ignored_acl_warning(&self) -> Option<String> {
+        let permissions = match self.auth.authorization_enabled {
+            true => "",
+            false => " Without authorizationEnabled=true, every user has all permissions.",
+        };
+        (self.broker.acl_enable && self.auth.authentication_enabled).then(|| {
+            format!(
+                "aclEnable=true is ignored beside authenticationEnabled=true, as in RocketMQ 5.3.3: requests are checked \
+                 against the users of access control 2.0, and the accounts, permissions and white addresses of \
+                 plain_acl.yml do not apply.{permissions} Remove aclEnable; migrateAuthFromV1Enabled=true imports the accounts"
+            )
+        })
+    }
+
     /// Settings whose user counts on them: a broker that ignored them would be open, alone, or elsewhere than told.
     fn refuse_what_must_not_be_ignored(&self) -> Result<(), ConfigError> {
         let settings = [
@@ -177,11 +196,6 @@ impl BrokerSettings {
                 self.store.enable_dleger_commit_log && self.broker.enable_slave_acting_master,
                 "enableSlaveActingMaster=true",
                 "has no acting master in DLedger mode, where a new master is elected",
-            ),
-            (
-                self.broker.acl_enable && self.auth.authentication_enabled,
-                "aclEnable=true",
-                "has no access control 1.0 beside authenticationEnabled=true (migrateAuthFromV1Enabled=true takes its accounts over)",
             ),
             (self.store.store_type != "default", "storeType", "has only the store type `default`"),
         ];
@@ -661,10 +675,8 @@ mod tests {
         );
         assert_eq!(refusal("brokerRole=SLAVE\nbrokerId=0"), "Slave's brokerId must be > 0");
         assert!(refusal("enableControllerMode=true\nenableDLegerCommitLog=true").contains("cannot both be true."));
-        for ignored in ["enableControllerMode", "aclEnable"] {
-            let refusal = refusal(&format!("{ignored}=true\nauthenticationEnabled=true"));
-            assert!(refusal.starts_with(&format!("{ignored}=true: this version of RaptorMQ has no ")), "{refusal}");
-        }
+        let unsupported = refusal("enableControllerMode=true");
+        assert!(unsupported.starts_with("enableControllerMode=true: this version of RaptorMQ has no "));
         assert!(load_broker("namesrvAddr=a:1;[::1]:2;").is_ok());
     }
 

@@ -12,7 +12,7 @@ use raptormq_config::{
 use crate::{machine, time_zone};
 
 /// System properties that nothing has taken yet.
-pub(super) type Given = BTreeMap<String, String>;
+pub(crate) type Given = BTreeMap<String, String>;
 
 const FRAME_MAX_LENGTH: &str = "com.rocketmq.remoting.frameMaxLength";
 const SERIALIZE_TYPE: &str = "rocketmq.serialize.type";
@@ -60,6 +60,7 @@ pub(crate) fn broker(
     warnings.extend(settle_tls(&mut settings.tls, &sources, &environment)?);
     take_overrides(settings, &mut given)?;
     warnings.extend(unused(&given));
+    warnings.extend(settings.ignored_acl_warning());
     let (id, name) = (settings.broker.broker_id, &settings.broker.broker_name);
     if id > 0 && settings.store.broker_role != BrokerRole::Slave {
         let role = settings.store.get("brokerRole").unwrap_or_default();
