@@ -109,8 +109,8 @@ pub use raptormq_protocol::message::compress::Compression;
 pub use raptormq_remoting::{ClientTls, TlsError};
 
 pub use self::admin::{
-    AclConfig, AclInfo, Admin, Found, KeyQuery, PolicyEntryInfo, PolicyInfo, PullFrom, PullStatus, Pulled, QueueRange,
-    QueueReset, TraceKind, TraceRecord, Track, TrackType, UserInfo,
+    AclConfig, AclInfo, Admin, Found, HealthCheck, KeyQuery, PolicyEntryInfo, PolicyInfo, PullFrom, PullStatus, Pulled,
+    QueueRange, QueueReset, TraceKind, TraceRecord, Track, TrackType, UserInfo,
 };
 pub use self::client::{Client, ClientBuilder};
 pub use self::consumer::allocate::Allocation;

@@ -7,6 +7,12 @@ pub(crate) fn total_diff(stats: &ConsumeStats) -> i64 {
     stats.offset_table.values().map(diff).sum()
 }
 
+/// A group that has committed an offset beyond the end of a queue has no lag there, and hides none in other queues.
 pub(crate) fn diff(offset: &OffsetWrapper) -> i64 {
-    offset.broker_offset - offset.consumer_offset
+    (offset.broker_offset - offset.consumer_offset).max(0)
+}
+
+/// The part of the lag that has been delivered.
+pub(crate) fn in_flight(offset: &OffsetWrapper) -> i64 {
+    (offset.pull_offset - offset.consumer_offset).clamp(0, diff(offset))
 }

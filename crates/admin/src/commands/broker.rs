@@ -261,7 +261,7 @@ async fn consume_stats(session: &Session<'_>, arguments: &Arguments) -> Result<(
     let level: i64 = arguments.number("l")?.unwrap_or(0);
     let timeout = Duration::from_millis(arguments.number("t")?.unwrap_or(50_000));
     let admin = session.admin.with_timeout(timeout);
-    let stats = admin.all_consume_stats(address, arguments.truth("o").unwrap_or(false)).await?;
+    let stats = admin.counting_unacked().all_consume_stats(address, arguments.truth("o").unwrap_or(false)).await?;
     line!(
         session,
         "{:<64}  {:<64}  {:<32}  {:<4}  {:<20}  {:<20}  {:<20}  #LastTime",

@@ -41,11 +41,11 @@ async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
 async fn one_group(session: &Session<'_>, arguments: &Arguments, group: &str) -> Result<()> {
     let stats = match arguments.get("t") {
         Some(topic) => match targets::route(session, topic, arguments.get("c")).await {
-            Ok(route) => session.admin.topic_progress(group, topic, &route).await?,
+            Ok(route) => session.admin.counting_unacked().topic_progress(group, topic, &route).await?,
             // The group has nothing in a topic that does not exist.
             Err(failure) => session.or_nothing(Err(failure)),
         },
-        None => session.admin.group_progress(group).await?,
+        None => session.admin.counting_unacked().group_progress(group).await?,
     };
     if stats.offset_table.is_empty() && arguments.get("t").is_none() {
         // Nothing is known of its offsets: who broadcasts keeps them to themselves.
@@ -71,7 +71,7 @@ async fn one_group(session: &Session<'_>, arguments: &Arguments, group: &str) ->
     );
     let (mut diff_total, mut inflight_total) = (0, 0);
     for (queue, offset) in &stats.offset_table {
-        let (diff, inflight) = (lag::diff(offset), offset.pull_offset - offset.consumer_offset);
+        let (diff, inflight) = (lag::diff(offset), lag::in_flight(offset));
         (diff_total, inflight_total) = (diff_total + diff, inflight_total + inflight);
         let last_time = match offset.last_timestamp {
             0 => "N/A".to_owned(),
@@ -164,8 +164,8 @@ async fn all_groups(session: &Session<'_>, arguments: &Arguments) -> Result<()> 
         session.progress(|| format!("group {} of {}: {group}", at + 1, groups.len()));
         async move {
             let stats = match route {
-                Some((topic, route)) => session.admin.topic_progress(group, topic, route).await,
-                None => session.admin.group_progress(group).await,
+                Some((topic, route)) => session.admin.counting_unacked().topic_progress(group, topic, route).await,
+                None => session.admin.counting_unacked().group_progress(group).await,
             };
             // Not how far each queue is: there may be many.
             let stats = stats.map(|stats| (stats.consume_tps, Some(lag::total_diff(&stats)))).map_err(Failure::from);

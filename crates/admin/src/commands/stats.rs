@@ -133,8 +133,13 @@ async fn line_of<'t>(session: &Session<'_>, part: Result<Part<'t>>) -> Result<Li
         Some(number) => {
             let group = &topic.groups[number];
             let got = flow(session, &topic.route, GET_NUMS, &format!("{}@{group}", topic.name)).await;
-            let stats = session.admin.topic_progress(group, topic.name, &topic.route).await.map_err(Failure::from);
-            let lag = stats.map(|stats| lag::total_diff(&stats).max(0));
+            let stats = session
+                .admin
+                .counting_unacked()
+                .topic_progress(group, topic.name, &topic.route)
+                .await
+                .map_err(Failure::from);
+            let lag = stats.map(|stats| lag::total_diff(&stats));
             Some(Consumed { group: number, got, lag })
         }
         None => None,
@@ -237,7 +242,8 @@ async fn round(session: &Session<'_>) -> Result<()> {
         if consumers::members(session, &address, group).await.is_err() {
             continue;
         }
-        let stats = session.or_nothing(session.admin.group_progress(group).await.map_err(Failure::from));
+        let stats =
+            session.or_nothing(session.admin.counting_unacked().group_progress(group).await.map_err(Failure::from));
         let mut topics: BTreeMap<&str, Vec<(&MessageQueue, &OffsetWrapper)>> = BTreeMap::new();
         for (queue, offset) in &stats.offset_table {
             topics.entry(&queue.topic).or_default().push((queue, offset));
@@ -258,7 +264,7 @@ async fn report_lag(
 ) -> Result<()> {
     let (mut total, mut most, mut delay_ms) = (0, 0, 0);
     for (queue, offset) in queues {
-        let diff = (offset.broker_offset - offset.consumer_offset).max(0);
+        let diff = lag::diff(offset);
         (total, most) = (total + diff, most.max(diff));
         if diff > 0 && offset.last_timestamp > 0 {
             let newest_ms = newest(session, queue, offset.broker_offset).await.unwrap_or(offset.last_timestamp);

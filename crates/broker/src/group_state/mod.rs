@@ -8,10 +8,11 @@
 //! | pop retries | `%RETRY%group_topic` and `%RETRY%group+topic` |
 //! | checkpoints and FIFO locks | the cursors of [`Pops`](crate::pop::Pops), and the log |
 //!
-//! Handlers change a group's state through [`reset`], [`delete`] and [`start`], and read its lag through [`position`]. Only
+//! Handlers change a group's state through [`reset`], [`delete`] and [`start`], and read it through [`lag`]. Only
 //! a consumer's own pulls, pops and acks bypass them. When in doubt, a message is delivered twice rather than never.
 
 pub(crate) mod delete;
+pub(crate) mod lag;
 pub(crate) mod reset;
 pub(crate) mod start;
 pub(crate) mod start_log;
@@ -22,31 +23,7 @@ use raptormq_store::Queue;
 
 use crate::broker::Broker;
 use crate::metadata::names;
-use crate::metadata::offsets::Progress;
 use crate::pop::retry;
-
-/// Where a group is in one queue.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Position {
-    /// The offset that clients and tools are told.
-    pub(crate) offset: i64,
-    /// `offset`, less the number of popped messages that wait for their ack.
-    pub(crate) consumed: i64,
-    /// The first offset that was not delivered.
-    pub(crate) delivered: i64,
-}
-
-/// Where the group is, whether it pulls, pops or has changed between the two; `None` without an offset.
-pub(crate) fn position(broker: &Broker, progress: &Progress) -> Option<Position> {
-    let offset = broker.pops.offset(progress)?.max(0);
-    let in_flight = broker.pops.in_flight(progress).unwrap_or_default();
-    let pulled = progress.pulled().unwrap_or(offset);
-    Some(Position {
-        offset,
-        consumed: (offset - in_flight.before_offset as i64).max(0),
-        delivered: pulled.max(offset.saturating_add(in_flight.from_offset as i64)),
-    })
-}
 
 /// Whether a topic counts for the group's lag. A group that is connected has only what it subscribes to, its pop retries of
 /// that, and pull retries that earlier members have left.

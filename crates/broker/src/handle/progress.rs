@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raptormq_protocol::body::{
     ConsumeStats, ConsumeStatsList, GroupList, OffsetWrapper, QueryConsumeTimeSpanBody, QueryCorrectionOffsetBody,
-    QuerySubscriptionResponseBody, QueueTimeSpan, TopicConfig, TopicList,
+    QuerySubscriptionResponseBody, QueueTimeSpan, TopicList,
 };
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{
@@ -16,12 +16,29 @@ use raptormq_protocol::header::{
 };
 
 use crate::broker::Broker;
+use crate::group_state::lag::{self, QueueLag};
 use crate::group_state::{self, is_consumed};
 use crate::handle::offset;
 use crate::metadata::names;
-use crate::metadata::topics::{QUEUES_MAX, Topic};
+use crate::metadata::topics::Topic;
 use crate::request::dispatch::{Call, Reply};
 use crate::request::failure::Failure;
+
+/// Which offset a response gives for a group that pops.
+#[derive(Clone, Copy)]
+enum PopOffset {
+    /// The next offset to pop, as in RocketMQ. Tools copy it to other groups and compare it with the offsets of messages.
+    Next,
+    /// That offset less the unacknowledged messages, so that they count as lag and as in flight.
+    Consumed,
+}
+
+impl PopOffset {
+    /// `countUnacked` is our own field.
+    fn of(call: &Call<'_, '_>) -> PopOffset {
+        if call.request.fields.get("countUnacked") == Some("true") { PopOffset::Consumed } else { PopOffset::Next }
+    }
+}
 
 /// GET_CONSUME_STATS (208): of one topic, of those named, or of all that the group has offsets of.
 pub(crate) fn consume_stats(
@@ -43,44 +60,48 @@ pub(crate) fn consume_stats(
         topics.retain(|topic| is_consumed(broker, group, topic));
         topics
     };
-    let group = group.to_owned();
+    let (group, pop_offset) = (group.to_owned(), PopOffset::of(call));
     Ok(call.json_later(&broker.readers.tools, move |broker| {
         let mut stats = ConsumeStats::default();
         for topic in topics {
             if let Some(known) = broker.topics.get(&topic) {
-                add_progress(broker, &group, (&known.config, known.config.read_queue_nums), &mut stats)?;
+                add_progress(broker, &group, (&known, known.config.read_queue_nums), pop_offset, &mut stats)?;
             }
         }
         Ok(stats)
     }))
 }
 
-/// Adds how far the group is in so many queues of the topic.
+/// The first `listed_count` queues, which RocketMQ lists for the request, and the topic's other queues if they have lag.
+fn listed_queues(broker: &Broker, group: &str, topic: &Topic, listed_count: i32) -> Result<Vec<QueueLag>, Failure> {
+    let mut queues: Vec<_> =
+        lag::of_topic(broker, group, topic).collect::<Result<_, _>>().map_err(offset::disk_failure)?;
+    queues.retain(|lag| lag.queue_id < listed_count || lag.messages() > 0);
+    Ok(queues)
+}
+
+/// Adds how far the group is in the [listed queues](listed_queues) of the topic.
 fn add_progress(
     broker: &Broker,
     group: &str,
-    (topic, queue_count): (&TopicConfig, i32),
+    (topic, listed_count): (&Topic, i32),
+    pop_offset: PopOffset,
     stats: &mut ConsumeStats,
 ) -> Result<(), Failure> {
     let broker_name = &broker.settings().broker.broker_name;
-    let name = &topic.topic_name;
-    for queue_id in 0..queue_count.clamp(0, QUEUES_MAX) {
-        let queue = offset::find_queue(broker, name, queue_id);
-        let progress = broker.offsets.progress(group, name, queue_id);
-        let position = progress.as_deref().and_then(|progress| group_state::position(broker, progress));
-        let consumer_offset = position.map_or(0, |position| position.offset);
-        let pulled = position.map(|position| position.delivered).or_else(|| progress?.pulled()).unwrap_or(0);
-        let mut wrapper = OffsetWrapper {
-            broker_offset: queue.as_deref().map_or(Ok(0), |queue| offset::end_of(broker, queue))?.max(0),
-            consumer_offset,
-            pull_offset: pulled.max(consumer_offset),
-            last_timestamp: 0,
+    let name = &topic.config.topic_name;
+    for lag in listed_queues(broker, group, topic, listed_count)? {
+        let consumer_offset = match pop_offset {
+            PopOffset::Next => lag.offset,
+            PopOffset::Consumed => lag.consumed,
         };
-        if let Some(queue) = queue.filter(|_| consumer_offset > 0) {
+        let mut wrapper =
+            OffsetWrapper { broker_offset: lag.end, consumer_offset, pull_offset: lag.delivered, last_timestamp: 0 };
+        if let Some(queue) = lag.queue.filter(|_| consumer_offset > 0) {
             let last = broker.store.timestamp_at(&queue, consumer_offset - 1).map_err(offset::disk_failure)?;
             wrapper.last_timestamp = last.max(0);
         }
-        stats.offset_table.insert(names::message_queue(name, broker_name, queue_id), wrapper);
+        stats.offset_table.insert(names::message_queue(name, broker_name, lag.queue_id), wrapper);
     }
     stats.consume_tps += broker.stats.group_get_tps(group, name);
     Ok(())
@@ -89,12 +110,12 @@ fn add_progress(
 /// GET_BROKER_CONSUME_STATS (317): of every group and topic.
 pub(crate) fn all_consume_stats(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let header: GetConsumeStatsInBrokerHeader = call.request.header()?;
-    let is_order = header.is_order;
-    Ok(call.json_later(&broker.readers.tools, move |broker| all_progress(broker, is_order)))
+    let (is_order, pop_offset) = (header.is_order, PopOffset::of(call));
+    Ok(call.json_later(&broker.readers.tools, move |broker| all_progress(broker, is_order, pop_offset)))
 }
 
 /// How far every group is, in all topics or in the ordered ones only.
-fn all_progress(broker: &Broker, is_order: bool) -> Result<ConsumeStatsList, Failure> {
+fn all_progress(broker: &Broker, is_order: bool, pop_offset: PopOffset) -> Result<ConsumeStatsList, Failure> {
     let mut list = ConsumeStatsList { broker_addr: Some(broker.outer.broker_addr()), ..ConsumeStatsList::default() };
     let mut topics: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     broker.offsets.for_each(|group, topic, _, progress| {
@@ -110,7 +131,7 @@ fn all_progress(broker: &Broker, is_order: bool) -> Result<ConsumeStatsList, Fai
                 continue;
             }
             let mut stats = ConsumeStats::default();
-            add_progress(broker, &group, (&known.config, known.config.write_queue_nums), &mut stats)?;
+            add_progress(broker, &group, (&known, known.config.write_queue_nums), pop_offset, &mut stats)?;
             for offsets in stats.offset_table.values() {
                 list.total_diff += offsets.broker_offset - offsets.consumer_offset;
                 list.total_inflight_diff += offsets.pull_offset - offsets.consumer_offset;
@@ -174,8 +195,8 @@ pub(crate) fn time_span(
 fn time_spans(broker: &Broker, group: &str, topic: &Topic) -> Result<QueryConsumeTimeSpanBody, Failure> {
     let name = &topic.config.topic_name;
     let mut body = QueryConsumeTimeSpanBody::default();
-    for queue_id in 0..topic.config.write_queue_nums.clamp(0, QUEUES_MAX) {
-        let message_queue = names::message_queue(name, &broker.settings().broker.broker_name, queue_id);
+    for lag in listed_queues(broker, group, topic, topic.config.write_queue_nums)? {
+        let message_queue = names::message_queue(name, &broker.settings().broker.broker_name, lag.queue_id);
         let mut span = QueueTimeSpan {
             consume_time_stamp: -1,
             delay_time: 0,
@@ -183,18 +204,17 @@ fn time_spans(broker: &Broker, group: &str, topic: &Topic) -> Result<QueryConsum
             message_queue: Some(message_queue),
             min_time_stamp: -1,
         };
-        if let Some(queue) = offset::find_queue(broker, name, queue_id) {
+        if let Some(queue) = lag.queue {
             let stored_at = |offset: i64| match offset {
                 0.. => broker.store.timestamp_at(&queue, offset).map_err(offset::disk_failure),
                 _ => Ok(-1),
             };
-            let max = offset::end_of(broker, &queue)?;
-            let consumed = broker.offsets.get(group, name, queue_id).unwrap_or(-1);
+            let (max, consumed) = (lag.end, lag.offset);
             span.min_time_stamp = broker.store.earliest_time(&queue).map_err(offset::disk_failure)?;
             span.max_time_stamp = stored_at(max - 1)?;
             span.consume_time_stamp = if consumed > 0 { stored_at(consumed - 1)? } else { span.min_time_stamp };
             // What a group has not begun with waits since the first message came.
-            let next = consumed.max(queue.min_offset());
+            let next = lag.oldest.max(queue.min_offset());
             if next < max {
                 span.delay_time = (broker.now_ms() - stored_at(next)?).max(0);
             }

@@ -10,6 +10,7 @@ use raptormq_protocol::message::properties::{Properties, name};
 use super::traffic::Copied;
 use super::{STORAGE, flag, group_labels};
 use crate::broker::Broker;
+use crate::pop::retry;
 
 const CREATE_BOUNDS: &[f64] = &[10., 100., 1000., 3000., 5000.];
 const TOPIC_CREATE: Metric =
@@ -114,7 +115,8 @@ impl Events {
         let Some(tally) = &self.dead_letters else { return };
         let first_topic =
             Properties(properties).get(name::RETRY_TOPIC).filter(|first| broker.topics.get(first).is_some());
-        tally.add(DEAD_LETTERS, &group_labels(broker, group, first_topic.unwrap_or(topic)), 1.0);
+        let origin = retry::origin(first_topic.unwrap_or(topic), group);
+        tally.add(DEAD_LETTERS, &group_labels(broker, group, origin), 1.0);
     }
 
     pub(crate) fn committed(&self, broker: &Broker, topic: &str, born_ms: i64) {

@@ -1,15 +1,13 @@
 //! How far groups are behind, also those whose consumers are gone.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raptormq_metrics::{Metric, Snapshot};
-use raptormq_store::Queue;
 
 use super::{age_ms, flag, group_labels};
 use crate::broker::Broker;
 use crate::deferred::transaction;
-use crate::group_state::{self, Position};
+use crate::group_state::{self, lag::QueueLag};
 use crate::metadata::names;
 use crate::metadata::topics::LIGHT_PREFIX;
 use crate::pop::{retry, revive};
@@ -51,14 +49,16 @@ pub(super) fn collect(broker: &Broker, out: &mut Snapshot) {
 /// Calls `each` with group, topic and lag wherever a group has pulled, popped or committed.
 pub(super) fn for_each(broker: &Broker, mut each: impl FnMut(&str, &str, &Lag)) {
     let deadline = Instant::now() + READ_TIME_MAX;
-    broker.offsets.for_each_topic(|group, topic, queues| {
+    broker.offsets.for_each_topic(|group, topic, _| {
         let Some(known) = broker.topics.get(topic).filter(|_| is_consumed(broker, group, topic)) else { return };
         let mut lag = Lag { ages_ms: Some([0; 2]), ..Lag::default() };
         // Without any offset there is no lag: a broadcasting group keeps its own. With one, the group lags in every queue.
-        let queue_count = if broker.offsets.has_any(group, topic) { known.readable_count() as i32 } else { 0 };
-        for queue in (0..queue_count).filter_map(|queue_id| broker.store.queue(topic, queue_id)) {
-            let position = queues.get(&queue.queue_id).and_then(|progress| group_state::position(broker, progress));
-            lag.add(broker, &queue, position.unwrap_or_default(), deadline);
+        if broker.offsets.has_any(group, topic) {
+            for queue in group_state::lag::of_topic(broker, group, &known) {
+                // A missing series is better than one that is too low.
+                let Ok(queue) = queue else { return };
+                lag.add(broker, &queue, deadline);
+            }
         }
         each(group, topic, &lag);
     });
@@ -77,17 +77,16 @@ impl Lag {
         self.in_flight + self.ready
     }
 
-    fn add(&mut self, broker: &Broker, queue: &Arc<Queue>, position: Position, deadline: Instant) {
-        let end = queue.max_offset();
-        let [offset, consumed, delivered] =
-            [position.offset, position.consumed, position.delivered].map(|at| at.min(end));
-        *self.offset_sum.get_or_insert(0) += offset;
-        self.in_flight += delivered - consumed;
-        self.ready += end - delivered;
-        if consumed < end {
+    fn add(&mut self, broker: &Broker, lag: &QueueLag, deadline: Instant) {
+        let Some(queue) = &lag.queue else { return };
+        *self.offset_sum.get_or_insert(0) += lag.offset.min(lag.end);
+        self.in_flight += lag.in_flight();
+        self.ready += lag.ready();
+        if lag.messages() > 0 {
             self.ages_ms = self.ages_ms.filter(|_| Instant::now() < deadline).and_then(|[lag_ms, ready_ms]| {
-                let oldest_ms = age_ms(broker, queue, consumed)?;
-                let next_ms = if delivered == consumed { oldest_ms } else { age_ms(broker, queue, delivered)? };
+                let oldest_ms = age_ms(broker, queue, lag.oldest)?;
+                let next_ms =
+                    if lag.delivered == lag.oldest { oldest_ms } else { age_ms(broker, queue, lag.delivered)? };
                 Some([lag_ms.max(oldest_ms), ready_ms.max(next_ms)])
             });
         }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
+use super::PopPosition;
 use super::order::OrderInfo;
 use super::pull_retries::Search;
 use super::record::{PopId, Receipt, Record};
@@ -283,6 +284,28 @@ impl State {
     pub(super) fn first_due(&self) -> Option<(Receipt, Vec<i64>)> {
         let first = self.checkpoints.values().min_by_key(|checkpoint| checkpoint.receipt.due_ms())?;
         Some((first.receipt, first.offsets.clone()))
+    }
+
+    /// Messages before `skipped` were given up by a reset.
+    pub(super) fn position(&self, skipped: i64) -> PopPosition {
+        let next = self.next.unwrap_or(0);
+        let buffered = self.checkpoints.values().flat_map(|checkpoint| checkpoint.offsets.iter().copied());
+        let unacked =
+            || buffered.clone().chain(self.written.unacked()).filter(|offset| (skipped..next).contains(offset));
+        PopPosition {
+            next: self.next,
+            // Either can be too low: the offsets are limited in number, and a repeated ack lowers the counter twice.
+            unacked_count: unacked().count().max(self.in_flight),
+            oldest_unacked: unacked().min(),
+            fifo_count: self.order.as_ref().map_or(0, |info| info.open(next).count()),
+        }
+    }
+
+    /// A message of a written checkpoint moves to its retry topic, and is no longer in flight here.
+    pub(super) fn revive(&mut self, id: &PopId, offset: i64) {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        let receipt = Receipt { start_offset: id.start_offset, pop_time_ms: id.pop_time_ms, ..Receipt::default() };
+        self.written.ack(receipt, offset);
     }
 
     /// Whether a checkpoint in memory still has that message.

@@ -64,13 +64,17 @@ pub(crate) struct Pops {
     worker: Mutex<Worker>,
 }
 
-/// Popped messages of one queue that wait for their ack.
+/// Where a group pops in one queue, and its messages that wait for their ack.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct InFlight {
-    /// Those that the group's [offset](Pops::offset) has passed.
-    pub(crate) before_offset: usize,
-    /// Those of an order pop, for which it waits.
-    pub(crate) from_offset: usize,
+pub(crate) struct PopPosition {
+    /// The group's [offset](Pops::offset).
+    pub(crate) next: Option<i64>,
+    /// Unacknowledged messages before `next`.
+    pub(crate) unacked_count: usize,
+    /// The smallest offset of those, if it is known.
+    pub(crate) oldest_unacked: Option<i64>,
+    /// Unacknowledged messages of a FIFO pop, from `next` on.
+    pub(crate) fifo_count: usize,
 }
 
 impl Pops {
@@ -138,13 +142,15 @@ impl Pops {
         }
     }
 
-    /// Popped messages that wait for their ack; `None` if the group does not pop from that queue.
-    pub(crate) fn in_flight(&self, progress: &Progress) -> Option<InFlight> {
+    /// `None` if the group does not pop from that queue.
+    pub(crate) fn position(&self, progress: &Progress) -> Option<PopPosition> {
         let cursors = self.cursors.pin();
-        Some(cursors.get(&address_of(progress))?.with(|state| InFlight {
-            before_offset: state.in_flight,
-            from_offset: state.order.as_ref().map_or(0, |info| info.open(state.next.unwrap_or(0)).count()),
-        }))
+        Some(cursors.get(&address_of(progress))?.with(|state| state.position(progress.skipped())))
+    }
+
+    /// Messages that were popped and not acknowledged or revived; `None` if the group does not pop from that queue.
+    pub(crate) fn in_flight(&self, progress: &Progress) -> Option<usize> {
+        Some(self.cursors.pin().get(&address_of(progress))?.with(|state| state.in_flight))
     }
 
     /// Checkpoints and acks in memory.

@@ -217,7 +217,7 @@ fn stage_retry(broker: &Broker, staging: &mut Staging, id: &PopId, offset: i64) 
     if offset < cursor.progress.skipped() {
         return Ok(None);
     }
-    cursor.with(|state| state.in_flight = state.in_flight.saturating_sub(1));
+    cursor.with(|state| state.revive(id, offset));
     let units = broker.store.units(&queue, offset, 1);
     let found = units.and_then(|units| units.first().map_or(Ok(None), |unit| record_of(broker, unit)));
     let Some(bytes) = found.map_err(|error| error.to_string())? else {

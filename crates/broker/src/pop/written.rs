@@ -1,7 +1,8 @@
 //! Which messages of a cursor's written checkpoints still have no ack. With that, the broker can tell that a receipt is
 //! acknowledged, and opens no new checkpoint when its invisible time is changed.
 //!
-//! This only prevents duplicates. It is in memory, and says "not known" for pops before this cursor's first or beyond its limit.
+//! This only prevents duplicates and tells the lag. It is in memory, and says "not known" for pops before this cursor's first or
+//! beyond its limit.
 
 use std::collections::BTreeMap;
 
@@ -56,6 +57,10 @@ impl Written {
             Some(open) => !open.offsets.contains(&offset),
             None => self.known_from.is_some_and(|(time_ms, first)| receipt.pop_time_ms >= time_ms && offset >= first),
         }
+    }
+
+    pub(super) fn unacked(&self) -> impl Iterator<Item = i64> {
+        self.open.values().flat_map(|open| open.offsets.iter().copied())
     }
 
     pub(super) fn expire(&mut self, now_ms: i64) {

@@ -12,6 +12,18 @@ use raptormq_remoting::Request;
 use super::{Admin, read_settings, settings_text};
 use crate::error::Result;
 
+/// One of the checks of a broker's `/readyz`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HealthCheck {
+    /// What was checked, such as `disk`.
+    pub name: String,
+    /// Whether the check passes.
+    pub is_ok: bool,
+    /// What was found.
+    pub detail: String,
+}
+
 impl Admin {
     /// What a broker says of itself, by name.
     #[doc(alias = "fetchBrokerRuntimeStats")]
@@ -19,6 +31,17 @@ impl Admin {
         let request = Request::new(RequestCode::GET_BROKER_RUNTIME_INFO);
         let table: KVTable = self.ask(address, request, "a table of figures").await?;
         Ok(table.table)
+    }
+
+    /// A broker's health checks, by name. RocketMQ and earlier versions of RaptorMQ report none.
+    pub async fn health_checks(&self, address: &str) -> Result<Vec<HealthCheck>> {
+        let request = Request::new(RequestCode::GET_BROKER_RUNTIME_INFO).field("healthChecks", "true");
+        let status: KVTable = self.ask(address, request, "a status table").await?;
+        let check = |(key, value): (&String, &String)| {
+            let (name, (status, detail)) = (key.strip_prefix("health.")?, value.split_once(' ')?);
+            Some(HealthCheck { name: name.to_owned(), is_ok: status == "OK", detail: detail.to_owned() })
+        };
+        Ok(status.table.iter().filter_map(check).collect())
     }
 
     /// A broker's settings.
@@ -53,7 +76,7 @@ impl Admin {
     pub async fn all_consume_stats(&self, address: &str, is_order: bool) -> Result<ConsumeStatsList> {
         let header = GetConsumeStatsInBrokerHeader { is_order };
         let request = Request::new(RequestCode::GET_BROKER_CONSUME_STATS).header(&header);
-        self.ask(address, request, "a list of offsets").await
+        self.ask(address, self.consume_stats_request(request), "a list of offsets").await
     }
 
     /// Has a broker delete what its queues hold of messages that are gone.

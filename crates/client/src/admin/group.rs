@@ -72,7 +72,8 @@ impl Admin {
     #[doc(alias = "examineConsumeStats")]
     pub async fn consume_stats(&self, address: &str, group: &str, topic: Option<&str>) -> Result<ConsumeStats> {
         let header = GetConsumeStatsRequestHeader { consumer_group: group, topic, topic_list: None };
-        self.ask_patiently(address, Request::new(RequestCode::GET_CONSUME_STATS).header(&header), "offsets").await
+        let request = Request::new(RequestCode::GET_CONSUME_STATS).header(&header);
+        self.ask_patiently(address, self.consume_stats_request(request), "offsets").await
     }
 
     /// The members of a consumer group that a broker knows.

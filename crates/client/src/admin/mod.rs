@@ -30,6 +30,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::name_server::read_body;
 
 pub use self::acl::{AclConfig, AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
+pub use self::broker::HealthCheck;
 pub use self::find::{Found, KeyQuery};
 pub use self::message::{PullFrom, PullStatus, Pulled, QueueRange};
 pub use self::progress::QueueReset;
@@ -53,11 +54,12 @@ pub struct Admin {
     /// Addresses that were not reached or did not answer in time, with the error, where they are not to be asked again.
     /// Bounded by the brokers of a cluster.
     silent: Option<Arc<Mutex<BTreeMap<String, Error>>>>,
+    counts_unacked: bool,
 }
 
 impl Admin {
     pub(crate) fn new(client: Client) -> Admin {
-        Admin { client, timeout: TIMEOUT, silent: None }
+        Admin { client, timeout: TIMEOUT, silent: None, counts_unacked: false }
     }
 
     /// The same, but who was not reached or did not answer in time is not asked again, and gives the same error: what goes over
@@ -83,6 +85,16 @@ impl Admin {
     /// The same with another limit for the time that a request may take.
     pub fn with_timeout(&self, timeout: Duration) -> Admin {
         Admin { timeout, ..self.clone() }
+    }
+
+    /// The same, but consume statistics count popped messages without an ack as lag and as in flight: the consumer offset of a
+    /// group that pops is lower by their number, so it is no position to reset or copy. RocketMQ brokers ignore this.
+    pub fn counting_unacked(&self) -> Admin {
+        Admin { counts_unacked: true, ..self.clone() }
+    }
+
+    fn consume_stats_request(&self, request: Request) -> Request {
+        if self.counts_unacked { request.field("countUnacked", "true") } else { request }
     }
 
     /// The client that this asks through.

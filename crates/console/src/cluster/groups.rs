@@ -115,7 +115,7 @@ pub(crate) async fn inspect(
     group: &str,
     topic: Option<&str>,
 ) -> Inspection {
-    let (admin, mut seen) = (cluster.impatient(), Inspection::default());
+    let (admin, mut seen) = (cluster.impatient().counting_unacked(), Inspection::default());
     let ways;
     (seen.members, ways) = members(cluster, proxy.map_or(servers, std::slice::from_ref), group, &mut seen.errors).await;
     let answers = cluster.ask(servers, &mut seen.errors, |address| admin.consume_stats(address, group, topic)).await;

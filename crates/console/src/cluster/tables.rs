@@ -78,7 +78,7 @@ impl Tables {
         self.topics = admin.all_topics(address).await?.topic_config_table;
         let groups = admin.all_groups(address).await?.subscription_group_table;
         self.groups = groups.into_iter().map(|(name, config)| (name, Arc::new(config))).collect();
-        let all = admin.all_consume_stats(address, false).await?.consume_stats_list;
+        let all = admin.counting_unacked().all_consume_stats(address, false).await?.consume_stats_list;
         let mut before = std::mem::take(&mut self.progress);
         for (group, stats) in all.into_iter().flatten() {
             let progress = Progress::new(stats, before.remove(&group), Instant::now());

@@ -2,6 +2,7 @@
 
 mod crashes;
 mod group_state;
+mod lag;
 mod life;
 mod recorded;
 mod revival;

@@ -1,0 +1,71 @@
+//! The definition of consumer lag. Requests 208, 303 and 317 and both metrics pages report what [`of_queue`] computes.
+
+use std::io;
+use std::sync::Arc;
+
+use raptormq_store::Queue;
+
+use crate::broker::Broker;
+use crate::metadata::topics::Topic;
+
+/// The position of a group in one queue. A group without a committed offset in the queue is at offset 0.
+pub(crate) struct QueueLag {
+    pub(crate) queue_id: i32,
+    /// `None` if the queue has never had a message.
+    pub(crate) queue: Option<Arc<Queue>>,
+    /// The offset after the last message that consumers can read.
+    pub(crate) end: i64,
+    /// The offset that clients are given. For a group that pops, it has passed the unacknowledged messages.
+    pub(crate) offset: i64,
+    /// `offset`, less the number of those messages.
+    pub(crate) consumed: i64,
+    /// The first offset that was not delivered.
+    pub(crate) delivered: i64,
+    /// The offset of the oldest message that is not consumed.
+    pub(crate) oldest: i64,
+}
+
+impl QueueLag {
+    /// The lag: messages that are in flight or ready.
+    pub(crate) fn messages(&self) -> i64 {
+        (self.end - self.consumed).max(0)
+    }
+
+    /// Messages that were not delivered.
+    pub(crate) fn ready(&self) -> i64 {
+        (self.end - self.delivered).max(0)
+    }
+
+    /// Messages that were pulled and not committed, or popped and not acknowledged.
+    pub(crate) fn in_flight(&self) -> i64 {
+        self.messages() - self.ready()
+    }
+}
+
+/// The lag in each queue that can be read or written. Messages in a queue that can only be written are not delivered until
+/// `readQueueNums` is raised, so they count too.
+pub(crate) fn of_topic(broker: &Broker, group: &str, topic: &Topic) -> impl Iterator<Item = io::Result<QueueLag>> {
+    (0..topic.queue_count()).map(move |queue_id| of_queue(broker, group, &topic.config.topic_name, queue_id))
+}
+
+/// The lag in one queue, whether the group pulls, pops or has changed between the two. May wait for the disk.
+pub(crate) fn of_queue(broker: &Broker, group: &str, topic: &str, queue_id: i32) -> io::Result<QueueLag> {
+    let progress = broker.offsets.progress(group, topic, queue_id);
+    let progress = progress.as_deref();
+    let popped = progress.and_then(|progress| broker.pops.position(progress)).unwrap_or_default();
+    let offset = popped.next.or_else(|| progress?.consumed()).unwrap_or(0).max(0);
+    let pulled = progress.and_then(|progress| progress.pulled()).unwrap_or(0);
+    let consumed = (offset - popped.unacked_count as i64).max(0);
+    // Read last, so that a message that is consumed meanwhile is not beyond the end.
+    let queue = broker.store.queue(topic, queue_id);
+    let end = queue.as_deref().map_or(Ok(0), |queue| broker.store.visible_end(queue))?.max(0);
+    Ok(QueueLag {
+        queue_id,
+        queue,
+        end,
+        offset,
+        consumed,
+        delivered: pulled.max(offset.saturating_add(popped.fifo_count as i64)),
+        oldest: popped.oldest_unacked.map_or(consumed, |oldest| oldest.min(consumed)),
+    })
+}
