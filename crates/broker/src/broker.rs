@@ -10,10 +10,7 @@ use arc_swap::{ArcSwap, Guard};
 use parking_lot::Mutex;
 use raptormq_config::{BrokerConfig, BrokerSettings, FlushDiskType};
 use raptormq_controller::{Bound, PeerPort};
-use raptormq_protocol::body::{
-    ConsumerFilterTable, DataVersion, DelayOffsetSerializeWrapper, MessageRequestModeSerializeWrapper,
-    SubscriptionGroupConfig, SubscriptionGroupWrapper, TopicConfig, TopicConfigSerializeWrapper,
-};
+use raptormq_protocol::body::{DataVersion, DelayOffsetSerializeWrapper, SubscriptionGroupConfig, TopicConfig};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::{ReadyFields, ReadySent};
 use raptormq_protocol::hash;
@@ -28,7 +25,7 @@ use raptormq_store::{BitMaps, Clock, NewMessage, Queue, Store, StoreOptions};
 
 use crate::StartError;
 use crate::cluster::behind::Behind;
-use crate::cluster::dledger::{self, Dledger};
+use crate::cluster::dledger::Dledger;
 use crate::cluster::ha;
 use crate::cluster::members::Members;
 use crate::cluster::registration::Outer;
@@ -52,15 +49,14 @@ use crate::metadata::names;
 use crate::metadata::offsets::Offsets;
 use crate::metadata::persist::{Intervals, Keeper, Owner, Table};
 use crate::metadata::request_modes::RequestModes;
-use crate::metadata::topics::{QUEUES_MAX, Topic, Topics, is_batch};
+use crate::metadata::topics::{QUEUES_MAX, Topic, Topics};
 use crate::metrics::events::Events;
-use crate::pop::order::OrderTable;
 use crate::pop::{Pops, revive};
+use crate::preflight::{self, LateError, State};
 use crate::request::access::Access;
 use crate::request::budget::Budget;
 use crate::request::failure::Failure;
 use crate::request::lane::Lanes;
-use crate::start;
 use crate::stats::{Counters, History, Stats, Totals};
 
 /// One broker. Handlers borrow it; nothing in it is wired later.
@@ -159,46 +155,31 @@ impl Broker {
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Broker>, StartError> {
-        Broker::open(settings, disk, clock).map(|(broker, _)| broker)
+        let state = State::load(&settings, &disk, clock.now_ms())?;
+        Ok(Broker::open(settings, state, disk, clock)?.0)
     }
 
-    /// The same, with the port for the other members in DLedger mode.
+    /// The same after the preflight, with the port for the other members in DLedger mode.
     pub(crate) fn open(
         settings: BrokerSettings,
+        state: State,
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,
-    ) -> Result<(Arc<Broker>, Option<Bound>), StartError> {
-        let identity = Identity::new(&settings)?;
-        let group = dledger::group(&settings)?;
+    ) -> Result<(Arc<Broker>, Option<Bound>), LateError> {
+        let State { identity, group, access, keeper, store_options, topics, filters, groups, request_modes, deleted } =
+            state;
         let early_port = group.as_ref().and_then(PeerPort::try_open);
-        let access = Access::open(&settings, Arc::clone(&disk), clock.now_ms())?;
-        let root = settings.store.store_path_root_dir.as_ref();
-        let keeper = Keeper::new(Arc::clone(&disk), root, settings.store.enable_lmq, intervals(&settings));
-        let topics: TopicConfigSerializeWrapper = keeper.load(Table::Topics)?;
-        let mut options = start::store_options(&settings.store)?;
-        let batch_topics = topics.topic_config_table.iter().filter(|(_, config)| is_batch(config));
-        options.batch_topics = batch_topics.map(|(name, _)| name.clone()).collect();
-        let now_ms = clock.now_ms();
         let budget = Budget::new(settings.broker.client_bytes_max);
-        // All of it is read before the store is opened, which changes it: where a file cannot be used nothing changes.
-        let filters: ConsumerFilterTable = keeper.load(Table::Filters)?;
-        let groups: SubscriptionGroupWrapper = keeper.load(Table::Groups)?;
-        let request_modes: MessageRequestModeSerializeWrapper = keeper.load(Table::RequestModes)?;
-        keeper.load_offsets()?;
-        let deleted = DeletedTopics::new(keeper.load(Table::DeletedTopics)?);
-        keeper.load::<DelayOffsetSerializeWrapper>(Table::DelayOffsets)?;
-        keeper.load::<OrderTable>(Table::OrderInfo)?;
-        let filters = Arc::new(ConsumerFilters::new(&settings.broker, filters, budget.clone(), now_ms));
-        options.bit_maps = Some(Arc::clone(&filters) as Arc<dyn BitMaps>);
+        let filters = Arc::new(ConsumerFilters::new(&settings.broker, filters, budget.clone(), clock.now_ms()));
+        let options = StoreOptions { bit_maps: Some(Arc::clone(&filters) as Arc<dyn BitMaps>), ..store_options };
         let store = crate::takeover::open_store(&settings, options, disk, Arc::clone(&clock))?;
         let now_ms = clock.now_ms();
         // Again: a broker that had the store until just now wrote these last of all.
         let offsets = keeper.load_offsets()?;
         let delays: DelayOffsetSerializeWrapper = keeper.load(Table::DelayOffsets)?;
         let order = keeper.load(Table::OrderInfo)?;
-        keeper.set_damaged_aside(now_ms);
-        access.settle(&settings);
-        let schedule = Schedule::new(&settings, &store, delays, now_ms)?;
+        preflight::take_ownership(&settings, &keeper, &access, now_ms);
+        let schedule = Schedule::new(&settings, &store, delays, now_ms).map_err(LateError::already_checked)?;
         let kept_offsets = Offsets::new(offsets, settings.broker.consumer_offset_update_version_step, now_ms);
         if !store.recovered().was_clean
             && kept_offsets.cut_to(|topic, id| store.queue(topic, id).map_or(0, |queue| queue.max_offset()))
@@ -213,7 +194,8 @@ impl Broker {
         let transactions = Transactions::new(&store, &kept_offsets)?;
         let outer = Outer::new(&settings);
         let member = group.map(|group| Dledger::open(&settings, group, early_port, &store, outer.broker_addr()));
-        let (dledger, peer_port) = member.transpose().inspect_err(|_| drop(store.close()))?.unzip();
+        let member = member.transpose().map_err(LateError::already_checked);
+        let (dledger, peer_port) = member.inspect_err(|_| drop(store.close()))?.unzip();
         let broker = Arc::new_cyclic(|broker| Broker {
             topics: Topics::new(&settings, topics, now_ms),
             deleted,
@@ -568,7 +550,7 @@ impl Owner for Broker {
 }
 
 impl Identity {
-    fn new(settings: &BrokerSettings) -> Result<Identity, StartError> {
+    pub(crate) fn new(settings: &BrokerSettings) -> Result<Identity, StartError> {
         let ip = &settings.broker.broker_ip1;
         let port = settings.server.listen_port;
         let store_host = raptormq_remoting::resolve_host(ip, port)
@@ -595,7 +577,7 @@ impl Identity {
 const FILTERS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How often tables are written that change all the time.
-fn intervals(settings: &BrokerSettings) -> Intervals {
+pub(crate) fn intervals(settings: &BrokerSettings) -> Intervals {
     Intervals {
         offsets: Duration::from_millis(settings.broker.flush_consumer_offset_interval),
         delay_offsets: Duration::from_millis(settings.store.flush_delay_offset_interval),

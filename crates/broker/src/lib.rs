@@ -7,8 +7,8 @@
 //! [`metadata`] is what the broker keeps beside the messages, [`consume`] what it knows of its consumers, [`deferred`]
 //! what it delivers later, [`pop`] what it has handed out for a time, [`group_state`] all that one consumer group has,
 //! [`cluster`] its part among other servers. [`stats`] counts, [`configure`] changes settings
-//! while the broker runs, [`start`] puts it all together and takes it apart again. [`takeover`] refuses a store of
-//! RocketMQ 5 of which something would be lost. [`metrics`] tells monitoring and probes how it goes.
+//! while the broker runs, [`start`] puts it all together after the [`preflight`] and takes it apart again. [`takeover`] refuses a
+//! store of RocketMQ 5 of which something would be lost. [`metrics`] tells monitoring and probes how it goes.
 #![forbid(unsafe_code)]
 
 mod broker;
@@ -21,6 +21,7 @@ mod handle;
 mod metadata;
 mod metrics;
 mod pop;
+mod preflight;
 mod request;
 mod start;
 mod stats;
@@ -29,5 +30,6 @@ mod takeover;
 pub use broker::Broker;
 pub use consume::filter::sql;
 pub use metadata::persist::KeptError;
+pub use preflight::dry_run::{DryRun, PortCheck, dry_run};
 pub use raptormq_metrics::Health;
 pub use start::{RunningBroker, StartError, check, start, start_with};

@@ -25,6 +25,7 @@ use crate::metadata::persist;
 use crate::metadata::persist::KeptError;
 use crate::metrics::{self, Monitor};
 use crate::pop;
+use crate::preflight::{LateError, Network, Preflight};
 use crate::request::dispatch::VIP_LISTENER;
 use crate::request::service::BrokerService;
 use crate::stats::SAMPLE_INTERVAL;
@@ -141,28 +142,36 @@ pub fn start(settings: BrokerSettings) -> Result<RunningBroker, StartError> {
 
 /// Starts a broker on that disk and clock.
 pub fn start_with(
-    mut settings: BrokerSettings,
+    settings: BrokerSettings,
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
 ) -> Result<RunningBroker, StartError> {
-    let options = server_options(&settings)?;
-    // Each belongs to the thread that uses it.
-    let client = registration::client(&settings)?;
-    let master_client = registration::client(&settings)?;
-    let ha_places = ha::places(&settings, options.listen[0].address.ip())?;
+    let preflight = Preflight::run(&settings, &disk, clock.now_ms())?;
+    Ok(launch(settings, preflight, disk, clock)?)
+}
+
+/// The steps with effects. Checks of settings belong in the [preflight](crate::preflight), where `doctor` runs them too.
+fn launch(
+    mut settings: BrokerSettings,
+    Preflight { network, state }: Preflight,
+    disk: Arc<dyn Disk>,
+    clock: Arc<dyn Clock>,
+) -> Result<RunningBroker, LateError> {
+    let Network { server: options, ha_addresses, housekeeping_client: client, replication_client: master_client } =
+        network;
     let ha_port = settings.store.ha_listen_port;
     // A port that the system chooses must be known before name servers are told of it.
     let chosen = match ha_port {
         // The log goes through the port of `dLegerPeers`.
         _ if settings.store.enable_dleger_commit_log => Some(Vec::new()),
-        0 => Some(listen_for_slaves(&ha_places, ha_port)?),
+        0 => Some(listen_for_slaves(&ha_addresses, ha_port)?),
         _ => None,
     };
     if let Some(address) = chosen.as_ref().and_then(|listeners| listeners.first()?.local_addr().ok()) {
         settings.store.ha_listen_port = address.port();
     }
     let (exporter, monitor) = metrics::start(&settings);
-    let (broker, peer_port) = Broker::open(settings, disk, clock)?;
+    let (broker, peer_port) = Broker::open(settings, state, disk, clock)?;
     let server = {
         let broker = Arc::clone(&broker);
         Server::start(options, move |thread| BrokerService::new(Arc::clone(&broker), thread))
@@ -170,7 +179,7 @@ pub fn start_with(
     let server = server.inspect_err(|_| close_store(&broker))?;
     let slaves = match chosen {
         Some(listeners) => listeners,
-        None => listen_for_slaves(&ha_places, ha_port).inspect_err(|_| close_store(&broker))?,
+        None => listen_for_slaves(&ha_addresses, ha_port).inspect_err(|_| close_store(&broker))?,
     };
     let replication = {
         let broker = Arc::clone(&broker);
@@ -208,10 +217,9 @@ pub fn start_with(
 }
 
 /// Makes those checks of a start that need neither the store nor a port; returns what the store would be opened with.
+/// [`dry_run`](crate::dry_run) makes all of them.
 pub fn check(settings: &BrokerSettings) -> Result<StoreOptions, StartError> {
-    ha::places(settings, server_options(settings)?.listen[0].address.ip())?;
-    raptormq_remoting::Acceptor::new(&settings.tls)?;
-    registration::client(settings)?;
+    Network::new(settings)?;
     crate::cluster::dledger::group(settings)?;
     let broker = &settings.broker;
     if broker.acl_enable {
@@ -298,7 +306,7 @@ impl RunningBroker {
 }
 
 /// Opens the port that slaves connect to, at each of these addresses; 0 for one that the system chooses.
-fn listen_for_slaves(places: &[IpAddr], mut port: u16) -> Result<Vec<std::net::TcpListener>, StartError> {
+fn listen_for_slaves(places: &[IpAddr], mut port: u16) -> Result<Vec<std::net::TcpListener>, LateError> {
     let mut listeners = Vec::new();
     for ip in places {
         let address = SocketAddr::new(*ip, port);
@@ -335,12 +343,12 @@ impl Thread {
     fn spawn(
         name: &'static str,
         body: impl FnOnce(oneshot::Receiver<()>) + Send + 'static,
-    ) -> Result<Thread, StartError> {
+    ) -> Result<Thread, LateError> {
         let (stop, stopped) = oneshot::channel();
         let handle = std::thread::Builder::new()
             .name(name.to_owned())
             .spawn(move || body(stopped))
-            .map_err(|source| StartError::Thread { name, source })?;
+            .map_err(|source| LateError::thread(name, source))?;
         Ok(Thread { handle: Mutex::new(Some(handle)), stop: Mutex::new(Some(stop)) })
     }
 
@@ -413,7 +421,7 @@ pub(crate) fn parse_address(key: &'static str, text: &str) -> Result<IpAddr, Sta
     text.trim_matches(['[', ']']).parse().map_err(|_| StartError::BindAddress { key, text: text.to_owned() })
 }
 
-fn server_options(settings: &BrokerSettings) -> Result<ServerOptions, StartError> {
+pub(crate) fn server_options(settings: &BrokerSettings) -> Result<ServerOptions, StartError> {
     let server = &settings.server;
     let text = server.bind_address.trim();
     let ip: IpAddr = match text {

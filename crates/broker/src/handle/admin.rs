@@ -14,9 +14,13 @@ use crate::request::dispatch::{Call, Reply};
 use crate::request::failure::Failure;
 use crate::stats::Totals;
 
-/// GET_BROKER_RUNTIME_INFO (28).
+/// GET_BROKER_RUNTIME_INFO (28). With our own field `healthChecks=true`, the response includes the checks of `/readyz`.
 pub(crate) fn runtime_info(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
-    call.success_json(&KVTable { table: runtime_table(broker) })
+    let mut table = runtime_table(broker);
+    if call.request.fields.get("healthChecks") == Some("true") {
+        table.extend(crate::metrics::status::health_entries(broker));
+    }
+    call.success_json(&KVTable { table })
 }
 
 /// The lines of `mqadmin brokerStatus`.

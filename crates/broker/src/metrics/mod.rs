@@ -11,6 +11,7 @@ mod health;
 mod lag;
 mod legacy;
 mod server;
+pub(crate) mod status;
 mod traffic;
 
 use std::io::ErrorKind;

@@ -31,10 +31,18 @@ pub(crate) fn open_store(
     clock: Arc<dyn Clock>,
 ) -> Result<Store, OpenError> {
     let root = options.root.clone();
-    Store::open_if(options, Arc::clone(&disk), clock, |store| {
-        let is_accepted = settings.system.ignore_unsupported_store_data || store.served_until().is_some();
-        Takeover { store, disk: &*disk, root: &root, is_accepted }.judge()
-    })
+    Store::open_if(options, Arc::clone(&disk), clock, |store| check(settings, store, &*disk, &root))
+}
+
+/// Rejects a store of which something would be lost. Changes nothing.
+pub(crate) fn check(
+    settings: &BrokerSettings,
+    store: &Unopened<'_>,
+    disk: &dyn Disk,
+    root: &Path,
+) -> Result<(), Unfit> {
+    let is_accepted = settings.system.ignore_unsupported_store_data || store.served_until().is_some();
+    Takeover { store, disk, root, is_accepted }.judge()
 }
 
 impl Takeover<'_> {

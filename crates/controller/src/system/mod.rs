@@ -1,5 +1,6 @@
 //! A member on a real machine: its port, its file and its threads.
 
+mod check;
 mod file;
 mod tcp;
 

@@ -71,6 +71,21 @@ pub(crate) fn start(destination: &Destination, default_level: &str) -> anyhow::R
             }
         },
     };
+    let subscriber = tracing_subscriber::fmt()
+        .with_env_filter(filter(default_level)?)
+        .with_ansi(false)
+        .event_format(RocketmqLine { is_on_stderr: matches!(destination, Destination::Stderr) })
+        .with_writer(Lines(writer))
+        .finish();
+    tracing::subscriber::set_global_default(subscriber)?;
+    Ok(Logging { _worker: worker })
+}
+
+/// Which lines are logged.
+///
+/// # Errors
+/// The level in the environment is invalid.
+pub(crate) fn filter(default_level: &str) -> anyhow::Result<EnvFilter> {
     let level = std::env::var("ROCKETMQ_LOG_LEVEL").or_else(|_| std::env::var("RUST_LOG"));
     let level = level.unwrap_or_else(|_| default_level.into());
     let filter = EnvFilter::builder().parse(&level).map_err(|reason| {
@@ -78,14 +93,7 @@ pub(crate) fn start(destination: &Destination, default_level: &str) -> anyhow::R
     })?;
     // Raft logs an error for each call to a member that is down. The group says what an operator needs to know.
     let filter = if level.contains("openraft") { filter } else { filter.add_directive("openraft=off".parse()?) };
-    let subscriber = tracing_subscriber::fmt()
-        .with_env_filter(filter.add_directive(format!("{TERMINAL}=warn").parse()?))
-        .with_ansi(false)
-        .event_format(RocketmqLine { is_on_stderr: matches!(destination, Destination::Stderr) })
-        .with_writer(Lines(writer))
-        .finish();
-    tracing::subscriber::set_global_default(subscriber)?;
-    Ok(Logging { _worker: worker })
+    Ok(filter.add_directive(format!("{TERMINAL}=warn").parse()?))
 }
 
 fn builder() -> NonBlockingBuilder {

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use raptormq_broker::RunningBroker;
 use raptormq_config::{BrokerConfig, BrokerSettings, ConfigError, SerializeType, Value as _};
+use raptormq_proxy::RunningProxy;
 
 use super::{home, load, start};
 use crate::argv::Invocation;
@@ -61,7 +62,7 @@ pub(crate) fn run(mut invocation: Invocation) -> ExitCode {
 }
 
 /// Reads and settles the settings; returns the warnings.
-pub(super) fn load(
+pub(crate) fn load(
     settings: &mut BrokerSettings,
     given: load::Given,
     file: Option<&Path>,
@@ -97,6 +98,11 @@ pub(super) fn announce(settings: &BrokerSettings, running: &RunningBroker) {
 pub(super) fn obstacle(running: &RunningBroker) -> Option<String> {
     let failed = running.health().checks.into_iter().filter(|check| check.status != raptormq_metrics::Status::Ok);
     failed.map(|check| format!("{}: {}", check.name, check.detail)).reduce(|line, next| format!("{line}; {next}"))
+}
+
+/// The same for a broker with a proxy in its process.
+pub(super) fn obstacle_with_proxy(running: &RunningBroker, proxy: &RunningProxy) -> Option<String> {
+    obstacle(running).or_else(|| Some(format!("proxy: {}", proxy.obstacle()?)))
 }
 
 fn serve(settings: BrokerSettings) -> anyhow::Result<()> {

@@ -191,7 +191,7 @@ fn serve(Settings { proxy, broker }: Settings) -> anyhow::Result<()> {
         broker.exporter().add(proxy.metrics());
         broker::announce(&settings, &broker);
         announce(&proxy);
-        let signal = stop.wait_checking(|| broker::obstacle(&broker));
+        let signal = stop.wait_checking(|| broker::obstacle_with_proxy(&broker, &proxy));
         tracing::info!(signal, "stopping");
         proxy.stop();
     });

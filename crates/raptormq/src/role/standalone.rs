@@ -276,7 +276,7 @@ fn serve(console: raptormq_console::Options, proxy: ProxySetup, settings: Standa
         running.namesrv_addr(),
         running.boot_lines().join("\n"),
     ));
-    let signal = stop.wait_checking(|| super::broker::obstacle(&running.broker));
+    let signal = stop.wait_checking(|| super::broker::obstacle_with_proxy(&running.broker, &proxy));
     let begun = std::time::Instant::now();
     drop(console);
     proxy.stop();

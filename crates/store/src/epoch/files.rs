@@ -10,6 +10,11 @@ use bytes::{Buf as _, BufMut as _};
 use super::EpochEntry;
 use crate::disk::{Disk, LogFile};
 use crate::unfit::Unfit;
+use crate::unopened::Unopened;
+
+const ENTRIES_FILE: &str = "epochFileCheckpoint";
+const FENCE_FILE: &str = "raptormq.fence";
+const DAMAGE_FILE: &str = "raptormq.damage";
 
 /// Longest file that is read: some million epochs.
 const FILE_BYTES_MAX: u64 = 128 << 20;
@@ -39,14 +44,10 @@ impl EpochFiles {
         root: &Path,
         log_end: i64,
     ) -> Result<(EpochFiles, Fence, Vec<EpochEntry>), Unfit> {
-        let (entries_path, fence_path) = (root.join("epochFileCheckpoint"), root.join("raptormq.fence"));
-        let missing = |path| Unfit::wrong(path, "this file in a store with epochs".into(), "none".into(), ADVICE);
-        let found = (read(&*disk, &fence_path, Fence::decode)?, read(&*disk, &entries_path, decode_entries)?);
-        let (fence, entries) = match found {
-            (Some(fence), Some(entries)) => (fence, entries),
-            (Some(_), None) => return Err(missing(&entries_path)),
-            (None, Some(entries)) if !entries.is_empty() => return Err(missing(&fence_path)),
-            (None, _) => {
+        let (entries_path, fence_path) = (root.join(ENTRIES_FILE), root.join(FENCE_FILE));
+        let (fence, entries) = match read_both(&*disk, root)? {
+            Some(both) => both,
+            None => {
                 let fence = Fence { epoch: 0, confirmed: log_end, is_filling: true };
                 disk.replace(&entries_path, encode_entries(&[]).as_bytes()).map_err(Unfit::io(&entries_path))?;
                 disk.replace(&fence_path, &fence.encode()).map_err(Unfit::io(&fence_path))?;
@@ -56,7 +57,7 @@ impl EpochFiles {
         // A process that was killed may have left either unsynced.
         let file = disk.open(&fence_path).map_err(Unfit::io(&fence_path))?;
         file.sync().and_then(|()| disk.sync_folder(root)).map_err(Unfit::io(&fence_path))?;
-        Ok((EpochFiles { disk, entries_path, damage_path: root.join("raptormq.damage"), fence: file }, fence, entries))
+        Ok((EpochFiles { disk, entries_path, damage_path: root.join(DAMAGE_FILE), fence: file }, fence, entries))
     }
 
     pub(super) fn write_entries(&self, entries: &[EpochEntry]) -> io::Result<()> {
@@ -75,8 +76,7 @@ impl EpochFiles {
     /// Where the last damaged range ends that an earlier recovery skipped; 0 when there is none. Later recoveries do not
     /// read that part of the log again.
     pub(super) fn read_damage(&self) -> Result<i64, Unfit> {
-        let decode = |bytes: &[u8]| std::str::from_utf8(bytes).ok()?.trim_end().parse().ok();
-        Ok(read(&*self.disk, &self.damage_path, decode)?.unwrap_or(0))
+        Ok(read(&*self.disk, &self.damage_path, decode_damage)?.unwrap_or(0))
     }
 
     pub(super) fn write_damage(&self, damaged_until: i64) -> io::Result<()> {
@@ -90,6 +90,31 @@ impl EpochFiles {
             removed => removed,
         }
     }
+}
+
+impl Unopened<'_> {
+    /// Reads the files that [`Store::enable_epochs`](crate::Store::enable_epochs) needs, and changes nothing.
+    pub fn check_epochs(&self) -> Result<(), Unfit> {
+        let (disk, root) = (&*self.shared.disk, &self.shared.options.root);
+        read_both(disk, root)?;
+        read(disk, &root.join(DAMAGE_FILE), decode_damage).map(drop)
+    }
+}
+
+/// `None` for a log that has had no epochs.
+fn read_both(disk: &dyn Disk, root: &Path) -> Result<Option<(Fence, Vec<EpochEntry>)>, Unfit> {
+    let (entries_path, fence_path) = (root.join(ENTRIES_FILE), root.join(FENCE_FILE));
+    let missing = |path| Unfit::wrong(path, "this file in a store with epochs".into(), "none".into(), ADVICE);
+    match (read(disk, &fence_path, Fence::decode)?, read(disk, &entries_path, decode_entries)?) {
+        (Some(fence), Some(entries)) => Ok(Some((fence, entries))),
+        (Some(_), None) => Err(missing(&entries_path)),
+        (None, Some(entries)) if !entries.is_empty() => Err(missing(&fence_path)),
+        (None, _) => Ok(None),
+    }
+}
+
+fn decode_damage(bytes: &[u8]) -> Option<i64> {
+    std::str::from_utf8(bytes).ok()?.trim_end().parse().ok()
 }
 
 /// `None` when there is no such file.

@@ -1,10 +1,13 @@
 //! `raptormq doctor`: what would keep a broker on this machine from serving, each finding with the command that mends it.
 //!
-//! It reads the settings as `mqbroker` does, looks at the [`host`] and asks the [`network`]. It changes nothing.
+//! It reads the settings and runs the [`preflight`] as `mqbroker` does, looks at the [`host`], and queries the [`running`]
+//! broker and the [`network`]. It changes nothing.
 
 mod host;
 mod network;
+mod preflight;
 mod report;
+mod running;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -12,11 +15,12 @@ use std::process::ExitCode;
 use raptormq_config::{BrokerSettings, ConfigError};
 
 use self::report::{Finding, Report, quoted};
+use self::running::Running;
 use crate::argv::Invocation;
 use crate::machine;
-use crate::role::{home, load, start};
+use crate::role::{broker, home};
 
-/// Checks a broker's configuration, address, name servers, clock, disk and limits; the status is 1 if a check fails.
+/// Checks a broker's configuration, store, ports, health, name servers, clock and limits; the status is 1 if a check fails.
 /// Run it as the broker's user, before the start or while the broker runs.
 #[derive(clap::Parser)]
 struct Options {
@@ -78,28 +82,18 @@ async fn examine(report: &mut Report, options: &Options, invocation: &Invocation
     for warning in warnings {
         report.add("configuration", Finding::Warning(warning, patient.edit()));
     }
-    match raptormq_broker::check(settings) {
-        Ok(store) => {
-            report.add("configuration", Finding::Ok("a broker accepts it".to_owned()));
-            host::disks(report, &store);
-        }
-        Err(refusal) => {
-            let text = format!("{}; disks are not checked until this is mended", start::with_origin(settings, refusal));
-            report.add("configuration", Finding::Failure(text, patient.edit()));
-        }
-    }
+    let running = Running::find(settings, invocation).await;
+    preflight::examine(report, &patient, running.as_ref().map(|running| &running.settings));
+    running.iter().for_each(|running| running.report(report, &patient));
     host::limits(report, settings);
     report.add("clock", host::clock(settings));
-    network::examine(report, &patient, invocation).await;
+    network::examine(report, &patient, invocation, running.is_some()).await;
 }
 
 /// Returns the warnings that a start would give.
 fn read(settings: &mut BrokerSettings, options: &Options, invocation: &Invocation) -> Result<Vec<String>, ConfigError> {
-    let mut warnings = load::broker(settings, invocation.system_properties.clone(), options.config_file.as_deref())?;
-    if let Some(namesrv_addr) = &options.namesrv_addr {
-        settings.broker.namesrv_addr.clone_from(namesrv_addr);
-    }
-    settings.settle()?;
+    let (file, namesrv_addr) = (options.config_file.as_deref(), options.namesrv_addr.as_deref());
+    let mut warnings = broker::load(settings, invocation.system_properties.clone(), file, namesrv_addr)?;
     warnings.extend(home::STORE.left_behind(
         invocation,
         &settings.environment().home,

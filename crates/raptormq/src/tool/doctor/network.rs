@@ -1,13 +1,12 @@
 //! The way of a client: to each name server, and on to the address of each broker.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr};
 use std::ops::RangeInclusive;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
-use raptormq_client::{Admin, Client, ClientTls};
+use raptormq_client::{Admin, Client, ClientBuilder, ClientTls};
 use raptormq_config::{BrokerRole, BrokerSettings};
 use raptormq_protocol::route::ClusterInfo;
 
@@ -18,15 +17,16 @@ use crate::argv::Invocation;
 use crate::role::start;
 
 const BROKERS_AT_ONCE: usize = 32;
+pub(super) const EDIT_ACCOUNT: &str =
+    "${EDITOR:-vi} \"$ROCKETMQ_HOME/conf/tools.yml\"  # accessKey and secretKey of an administrator";
 
-pub(super) async fn examine(report: &mut Report, patient: &Patient, invocation: &Invocation) {
+pub(super) async fn examine(report: &mut Report, patient: &Patient, invocation: &Invocation, runs: bool) {
     report.add("address", address(patient));
     let client = match client(&patient.settings, invocation).await {
         Ok(client) => client,
         Err(error) => return report.add("name server", Finding::Failure(error.to_string(), patient.edit())),
     };
     let admin = client.admin();
-    let runs = ports(report, &patient.settings, &admin).await;
     let name_servers = admin.name_servers();
     if name_servers.is_empty() {
         let text = "none is named, so no client will find this broker".to_owned();
@@ -51,17 +51,22 @@ pub(super) async fn examine(report: &mut Report, patient: &Patient, invocation: 
     client.shutdown().await;
 }
 
-/// With the broker's name servers and TLS, and the account of `mqadmin`.
 async fn client(settings: &BrokerSettings, invocation: &Invocation) -> anyhow::Result<Client> {
-    let mut builder = match settings.address_server() {
-        Some(url) => Client::builder().address_server(url),
-        None => Client::builder().namesrv(settings.broker.namesrv_addr.as_str()),
-    };
+    let mut builder = client_builder(settings, invocation)?;
+    if let Some(url) = settings.address_server() {
+        builder = builder.address_server(url);
+    }
+    Ok(builder.connect().await?)
+}
+
+/// With the broker's name servers and TLS, and the account of `mqadmin`.
+pub(super) fn client_builder(settings: &BrokerSettings, invocation: &Invocation) -> anyhow::Result<ClientBuilder> {
+    let mut builder = Client::builder().namesrv(settings.broker.namesrv_addr.as_str());
     if let Some(tls) = ClientTls::of(&settings.client, &settings.tls)? {
         builder = builder.tls(tls);
     }
     let builder = raptormq_admin::signing(builder, &invocation.system_properties).map_err(anyhow::Error::msg)?;
-    Ok(builder.lazy().connect().await?)
+    Ok(builder.lazy())
 }
 
 fn address(patient: &Patient) -> Finding {
@@ -84,39 +89,8 @@ fn address(patient: &Patient) -> Finding {
     }
 }
 
-fn bound_ip(settings: &BrokerSettings) -> IpAddr {
+pub(super) fn bound_ip(settings: &BrokerSettings) -> IpAddr {
     settings.server.bind_address.trim_matches(['[', ']', ' ']).parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into())
-}
-
-/// The ports must be free unless the broker runs; returns whether it does.
-async fn ports(report: &mut Report, settings: &BrokerSettings, admin: &Admin) -> bool {
-    let (ip, port) = (bound_ip(settings), settings.server.listen_port);
-    let listen = |port| raptormq_remoting::listen(SocketAddr::new(ip, port)).map(drop);
-    if listen(port).is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
-        let here = SocketAddr::new(if ip.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { ip }, port);
-        let is_this_broker = match admin.broker_config(&here.to_string()).await {
-            Ok(config) => config.get("brokerName") == Some(&settings.broker.broker_name),
-            // Access control keeps it from saying which broker it is.
-            Err(error) => error.code().is_some(),
-        };
-        if is_this_broker {
-            report.add("port", Finding::Ok(format!("the broker runs and answers at {port}")));
-            return true;
-        }
-    }
-    let ha_port = if settings.store.enable_dleger_commit_log { 0 } else { settings.store.ha_listen_port };
-    let wanted = [("listenPort", port), ("listenPort - 2", port.saturating_sub(2)), ("haListenPort", ha_port)];
-    for (key, port) in wanted.into_iter().filter(|(_, port)| *port > 0) {
-        let finding = match listen(port) {
-            Ok(()) => Finding::Ok(format!("{port} ({key}) is free")),
-            Err(error) => Finding::Failure(
-                format!("{port} ({key}) on {ip}: {error}"),
-                format!("sudo ss -ltnp sport = :{port}  # stop that process, or change the port or bindAddress"),
-            ),
-        };
-        report.add("port", finding);
-    }
-    false
 }
 
 fn addresses(cluster: &ClusterInfo) -> impl Iterator<Item = &String> {
@@ -154,7 +128,7 @@ async fn broker(admin: &Admin, address: &str) -> Finding {
         Ok(status) => judge(address, &status, asked_ms..=now_ms()),
         Err(error) if error.code().is_some() => Finding::Warning(
             format!("{address} answers, but does not tell its clock and state: {}", error.text()),
-            "${EDITOR:-vi} \"$ROCKETMQ_HOME/conf/tools.yml\"  # accessKey and secretKey of an administrator".to_owned(),
+            EDIT_ACCOUNT.to_owned(),
         ),
         Err(error) => Finding::Failure(
             format!("{address} is given to clients and cannot be reached from here: {}", error.text()),

@@ -1,0 +1,146 @@
+//! The checks that the start and `raptormq doctor` share. They change nothing.
+//!
+//! [`Preflight::run`] turns the settings and the files in `config/` into the values that the start continues with. The rest of
+//! the start can fail only with a [`LateError`], and [`dry_run`](dry_run::dry_run) tests for each of those. To add a start-up
+//! check or warning, put it here; `doctor` prints all warnings with the target `TERMINAL`.
+
+mod disk;
+pub(crate) mod dry_run;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use raptormq_config::BrokerSettings;
+use raptormq_controller::Group;
+use raptormq_protocol::body::{
+    ConsumerFilterTable, DelayOffsetSerializeWrapper, MessageRequestModeSerializeWrapper, SubscriptionGroupWrapper,
+    TopicConfigSerializeWrapper,
+};
+use raptormq_remoting::{Acceptor, Client, ServerOptions};
+use raptormq_store::disk::Disk;
+use raptormq_store::{OpenError, QueueNameError, StoreOptions};
+
+use crate::broker::{self, Identity};
+use crate::cluster::{dledger, ha, registration};
+use crate::configure::Change;
+use crate::metadata::deleted::DeletedTopics;
+use crate::metadata::persist::{Keeper, KeptError, Table};
+use crate::metadata::topics::is_batch;
+use crate::pop::order::OrderTable;
+use crate::request::access::Access;
+use crate::start::{self, StartError};
+
+/// The result of all checks that need no lock and no port.
+pub(crate) struct Preflight {
+    pub(crate) network: Network,
+    pub(crate) state: State,
+}
+
+/// Where the broker listens, and how it connects to other servers.
+pub(crate) struct Network {
+    pub(crate) server: ServerOptions,
+    /// The addresses of the replication port.
+    pub(crate) ha_addresses: Vec<IpAddr>,
+    /// Each client belongs to the thread that uses it.
+    pub(crate) housekeeping_client: Client,
+    pub(crate) replication_client: Client,
+}
+
+/// What a [`Broker`](crate::Broker) is built from, apart from the store's contents.
+pub(crate) struct State {
+    pub(crate) identity: Identity,
+    /// `None` outside DLedger mode.
+    pub(crate) group: Option<Group>,
+    pub(crate) access: Access,
+    pub(crate) keeper: Keeper<Change>,
+    pub(crate) store_options: StoreOptions,
+    pub(crate) topics: TopicConfigSerializeWrapper,
+    pub(crate) filters: ConsumerFilterTable,
+    pub(crate) groups: SubscriptionGroupWrapper,
+    pub(crate) request_modes: MessageRequestModeSerializeWrapper,
+    pub(crate) deleted: DeletedTopics,
+}
+
+/// A failure after the preflight: of the store, a port or a thread.
+///
+/// It deliberately has no `From<StartError>`, so a check of a setting does not compile where `doctor` would miss it.
+pub(crate) struct LateError(StartError);
+
+impl Preflight {
+    pub(crate) fn run(settings: &BrokerSettings, disk: &Arc<dyn Disk>, now_ms: i64) -> Result<Preflight, StartError> {
+        Ok(Preflight { network: Network::new(settings)?, state: State::load(settings, disk, now_ms)? })
+    }
+}
+
+impl Network {
+    pub(crate) fn new(settings: &BrokerSettings) -> Result<Network, StartError> {
+        let server = start::server_options(settings)?;
+        // Reads the server's certificate and key.
+        Acceptor::new(&settings.tls)?;
+        Ok(Network {
+            housekeeping_client: registration::client(settings)?,
+            replication_client: registration::client(settings)?,
+            ha_addresses: ha::places(settings, server.listen[0].address.ip())?,
+            server,
+        })
+    }
+}
+
+impl State {
+    /// Reads every file in `config/` before the store is opened, so that a start that rejects one has changed nothing.
+    pub(crate) fn load(settings: &BrokerSettings, disk: &Arc<dyn Disk>, now_ms: i64) -> Result<State, StartError> {
+        let identity = Identity::new(settings)?;
+        let group = dledger::group(settings)?;
+        let access = Access::open(settings, Arc::clone(disk), now_ms)?;
+        let root = settings.store.store_path_root_dir.as_ref();
+        let keeper = Keeper::new(Arc::clone(disk), root, settings.store.enable_lmq, broker::intervals(settings));
+        let topics: TopicConfigSerializeWrapper = keeper.load(Table::Topics)?;
+        let mut store_options = start::store_options(&settings.store)?;
+        let batch_topics = topics.topic_config_table.iter().filter(|(_, config)| is_batch(config));
+        store_options.batch_topics = batch_topics.map(|(name, _)| name.clone()).collect();
+        let filters = keeper.load(Table::Filters)?;
+        let groups = keeper.load(Table::Groups)?;
+        let request_modes = keeper.load(Table::RequestModes)?;
+        let deleted = DeletedTopics::new(keeper.load(Table::DeletedTopics)?);
+        // These three are read again once the store is locked.
+        keeper.load_offsets()?;
+        keeper.load::<DelayOffsetSerializeWrapper>(Table::DelayOffsets)?;
+        keeper.load::<OrderTable>(Table::OrderInfo)?;
+        Ok(State { identity, group, access, keeper, store_options, topics, filters, groups, request_modes, deleted })
+    }
+}
+
+/// Repairs and completes the files in `config/` once the store is locked, and warns about them.
+pub(crate) fn take_ownership(settings: &BrokerSettings, keeper: &Keeper<Change>, access: &Access, now_ms: i64) {
+    keeper.set_damaged_aside(now_ms);
+    access.settle(settings);
+}
+
+impl LateError {
+    /// For a step whose failures the preflight or the dry run already tests for.
+    pub(crate) fn already_checked(error: StartError) -> LateError {
+        LateError(error)
+    }
+
+    pub(crate) fn thread(name: &'static str, source: std::io::Error) -> LateError {
+        LateError(StartError::Thread { name, source })
+    }
+}
+
+macro_rules! late_errors {
+    ($($error:ty),*) => {$(
+        impl From<$error> for LateError {
+            fn from(error: $error) -> LateError {
+                LateError(error.into())
+            }
+        }
+    )*};
+}
+
+late_errors!(OpenError, KeptError, QueueNameError, raptormq_remoting::StartError);
+
+impl From<LateError> for StartError {
+    fn from(error: LateError) -> StartError {
+        error.0
+    }
+}

@@ -1,0 +1,118 @@
+//! The examined broker while it runs: what it occupies, and its health checks.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddr};
+
+use raptormq_client::{Admin, HealthCheck};
+use raptormq_config::{BrokerSettings, Properties};
+
+use super::Patient;
+use super::network::{self, bound_ip};
+use super::report::{Finding, Report, quoted};
+use crate::argv::Invocation;
+
+/// The keys that decide which ports and which store a broker occupies. The file may have changed since the start.
+const RESOURCE_KEYS: [&str; 8] = [
+    "storePathRootDir",
+    "haListenPort",
+    "enableDLegerCommitLog",
+    "dLegerPeers",
+    "dLegerSelfId",
+    "healthCheckEnable",
+    "metricsExporterType",
+    "metricsPromExporterPort",
+];
+
+pub(super) struct Running {
+    /// The examined settings, with the [`RESOURCE_KEYS`] that the broker reports.
+    pub(super) settings: BrokerSettings,
+    health: raptormq_client::Result<Vec<HealthCheck>>,
+}
+
+impl Running {
+    /// `None` unless a broker of this name listens on the configured port.
+    pub(super) async fn find(settings: &BrokerSettings, invocation: &Invocation) -> Option<Running> {
+        let (ip, port) = (bound_ip(settings), settings.server.listen_port);
+        raptormq_remoting::listen(SocketAddr::new(ip, port))
+            .err()
+            .filter(|error| error.kind() == ErrorKind::AddrInUse)?;
+        let address = SocketAddr::new(if ip.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { ip }, port);
+        // The certificate names the address that clients use, which need not be this one.
+        let mut local = settings.clone();
+        local.tls.client_verify_hostname = false;
+        // If no client can be built, the network checks report why.
+        let builder = || network::client_builder(&local, invocation).ok();
+        let with_inner_account =
+            inner_account(settings).and_then(|(name, key)| Some(builder()?.credentials(name, &key)));
+        let mut found = None;
+        for builder in builder().into_iter().chain(with_inner_account) {
+            let client = builder.connect().await.ok()?;
+            found = Running::query(settings, &client.admin(), &address.to_string()).await;
+            client.shutdown().await;
+            if found.as_ref().is_none_or(|running| running.health.is_ok()) {
+                break;
+            }
+        }
+        found
+    }
+
+    async fn query(settings: &BrokerSettings, admin: &Admin, address: &str) -> Option<Running> {
+        let settings = match admin.broker_config(address).await {
+            Ok(config) if config.get("brokerName") == Some(&settings.broker.broker_name) => reported(settings, &config),
+            // Access control keeps it from saying which broker it is.
+            Err(error) if error.code().is_some() => settings.clone(),
+            _ => return None,
+        };
+        Some(Running { settings, health: admin.health_checks(address).await })
+    }
+
+    pub(super) fn report(&self, report: &mut Report, patient: &Patient) {
+        let (port, store) = (self.settings.server.listen_port, &self.settings.store.store_path_root_dir);
+        let text = format!("the broker runs and answers at {port}");
+        let finding = match *store == patient.settings.store.store_path_root_dir {
+            true => Finding::Ok(text),
+            false => Finding::Warning(
+                format!("{text}, but with the store {store}; a second broker needs another listenPort"),
+                patient.edit(),
+            ),
+        };
+        report.add("port", finding);
+        match &self.health {
+            Ok(checks) => checks.iter().for_each(|check| report.add("health", self.finding(check))),
+            Err(error) => {
+                let text =
+                    format!("the server at {port} reports neither its name nor its health checks: {}", error.text());
+                report.add("health", Finding::Warning(text, network::EDIT_ACCOUNT.to_owned()));
+            }
+        }
+    }
+
+    fn finding(&self, check: &HealthCheck) -> Finding {
+        let text = format!("{}: {}", check.name, check.detail);
+        if check.is_ok {
+            return Finding::Ok(text);
+        }
+        let log = quoted(format!("{}/logs/rocketmqlogs/broker.log", self.settings.environment().home));
+        let hint = match check.name.as_str() {
+            "replication" => "  # master and slave need the same haSharedSecret and haTlsMode",
+            _ => "",
+        };
+        Finding::Failure(text, format!("grep -E ' (WARN|ERROR) ' {log} | tail{hint}"))
+    }
+}
+
+fn reported(settings: &BrokerSettings, config: &BTreeMap<String, String>) -> BrokerSettings {
+    let pairs = RESOURCE_KEYS.into_iter().filter_map(|key| Some((key, config.get(key)?)));
+    let mut settings = settings.clone();
+    // Nothing changes if another version reports a value that this one cannot read.
+    let _ = settings.load(&Properties::from_pairs("-D", pairs));
+    settings
+}
+
+/// The account in the broker's own file. It is used only for requests to that broker.
+fn inner_account(settings: &BrokerSettings) -> Option<(String, String)> {
+    let account: serde_json::Value =
+        serde_json::from_str(&settings.auth.inner_client_authentication_credentials).ok()?;
+    Some((account["accessKey"].as_str()?.to_owned(), account["secretKey"].as_str()?.to_owned()))
+}
