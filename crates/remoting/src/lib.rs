@@ -37,6 +37,7 @@ pub use self::message::{Exchange, OwnedFields, Request, Response};
 pub use self::output::Output;
 pub use self::rejections::RejectionLog;
 pub use self::resolve::{resolve, resolve_host};
+pub use self::server::{ConnectionUsage, ServerProbe};
 pub use self::server::{InProcess, IoThread, Listen, Outcome, Server, ServerOptions, Service, listen};
 pub use self::tls::{ClientTls, TlsError};
 pub use self::warnings::Warnings;

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::net::TcpListener;
@@ -24,8 +24,8 @@ const REST: Duration = Duration::from_millis(200);
 /// Deals connections to the threads that have the fewest.
 #[derive(Clone)]
 pub(super) struct Dealer {
-    common: Arc<Common>,
-    threads: Arc<[Place]>,
+    pub(super) common: Arc<Common>,
+    pub(super) threads: Arc<[Place]>,
 }
 
 /// A thread that connections are dealt to.
@@ -35,11 +35,19 @@ pub(super) struct Place {
     load: Arc<AtomicUsize>,
     absence: Absence,
     is_spare: bool,
+    /// A ping waits among its orders.
+    is_pinged: Arc<AtomicBool>,
 }
 
 impl Place {
     pub(super) fn new(control: mpsc::UnboundedSender<Control>, absence: Absence, is_spare: bool) -> Place {
-        Place { control, load: Arc::default(), absence, is_spare }
+        Place { control, load: Arc::default(), absence, is_spare, is_pinged: Arc::default() }
+    }
+
+    /// Pings the thread if it has handled the previous ping, and returns whether it has.
+    pub(super) fn ping(&self) -> bool {
+        !self.is_pinged.swap(true, Ordering::Relaxed)
+            && self.control.send(Control::Ping(self.is_pinged.clone())).is_ok()
     }
 }
 
@@ -116,6 +124,7 @@ impl Dealer {
     fn deal(&self, stream: tokio::net::TcpStream, address: SocketAddr, listener: usize) {
         let max = self.common.options.connections_max;
         if self.common.connections.load(Ordering::Relaxed) >= max {
+            self.common.connections_rejected.fetch_add(1, Ordering::Relaxed);
             if let Some(suppressed) = self.common.warnings.allow() {
                 tracing::warn!(peer = %address, connections_max = max, suppressed, "connection refused: too many");
             }

@@ -2,11 +2,12 @@
 //!
 //! [`accept`] takes connections and deals them to the threads. [`thread`] owns a thread's connections and ends its
 //! turns. [`serve`] is one connection: reading, handing over, writing. [`watch`] reads certificates again, [`absence`] knows
-//! which threads are waiting for something.
+//! which threads are waiting for something, and [`probe`] shows whether they still run.
 
 mod absence;
 mod accept;
 mod listen;
+mod probe;
 mod serve;
 mod thread;
 mod unfinished;
@@ -29,6 +30,7 @@ pub use self::absence::IoThread;
 pub use self::accept::InProcess;
 use self::accept::{Dealer, Place};
 pub use self::listen::listen;
+pub use self::probe::{ConnectionUsage, ServerProbe};
 use self::thread::Control;
 pub(crate) use self::watch::Watch;
 use crate::connection::Settings;
@@ -165,6 +167,7 @@ struct Common {
     options: ServerOptions,
     /// Open connections of all threads.
     connections: AtomicUsize,
+    connections_rejected: AtomicU64,
     next_id: AtomicU64,
     /// A permit for each byte that outboxes may hold beyond their limits.
     overflow: Arc<Semaphore>,
@@ -214,6 +217,7 @@ impl Server {
             overflow: Arc::new(Semaphore::new(overflow_bytes)),
             options,
             connections: AtomicUsize::new(0),
+            connections_rejected: AtomicU64::new(0),
             next_id: AtomicU64::new(1),
             warnings: Warnings::new(),
             tls,
@@ -256,6 +260,11 @@ impl Server {
     /// The way to this server without a socket.
     pub fn in_process(&self) -> InProcess {
         InProcess(self.dealer.clone())
+    }
+
+    /// A view of this server for health checks.
+    pub fn probe(&self) -> ServerProbe {
+        ServerProbe(self.dealer.clone())
     }
 
     /// Serves a connection that came in elsewhere. The caller sees to [`ServerOptions::connections_max`].

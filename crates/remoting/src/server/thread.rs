@@ -8,6 +8,7 @@ use std::net::TcpListener;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -32,6 +33,8 @@ pub(super) enum Control {
     Accept(Vec<TcpListener>, Dealer),
     /// Take this connection.
     Serve(Dealt),
+    /// Clear this flag, to show that the event loop runs.
+    Ping(Arc<AtomicBool>),
     /// End in order and say when.
     Shutdown(oneshot::Sender<()>),
     /// End now.
@@ -154,6 +157,7 @@ impl<S: Service> Thread<S> {
                     }
                 }
                 Control::Serve(dealt) => self.admit(dealt),
+                Control::Ping(is_pinged) => is_pinged.store(false, Ordering::Relaxed),
                 Control::Shutdown(done) => {
                     acceptors.iter().for_each(|acceptor| acceptor.abort());
                     self.shutdown(&mut orders).await;

@@ -298,6 +298,8 @@ async fn connections_beyond_the_limit_are_closed_at_once() {
     let mut second = Raw::served(&server).await;
     assert_eq!(Raw::connect(&server).await.read().await, None);
     assert_eq!(server.connections(), 2);
+    let usage = server.probe().connections();
+    assert_eq!((usage.open, usage.max, usage.rejected), (2, 2, 1));
     first.round_trip().await;
     second.round_trip().await;
     second.stream.shutdown().await.unwrap();

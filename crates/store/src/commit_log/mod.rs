@@ -17,6 +17,7 @@ use crate::disk::{Disk, LogFile};
 use crate::options::StoreOptions;
 use crate::watermark::Watermark;
 
+mod activity;
 mod append;
 mod clean;
 pub(crate) mod copy;

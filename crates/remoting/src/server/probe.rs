@@ -1,0 +1,39 @@
+//! A server's state as another thread sees it. Requests pay nothing for it.
+
+use std::sync::atomic::Ordering;
+
+use super::accept::Dealer;
+
+/// Observes a [`Server`](super::Server) without waiting for its threads. Does not keep the server running.
+#[derive(Clone)]
+pub struct ServerProbe(pub(super) Dealer);
+
+/// The connections of a server, against its limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConnectionUsage {
+    /// Connections that are open now.
+    pub open: usize,
+    /// [`ServerOptions::connections_max`](super::ServerOptions::connections_max).
+    pub max: usize,
+    /// Connections that were closed because of the limit, since the start.
+    pub rejected: u64,
+}
+
+impl ServerProbe {
+    /// Pings each I/O thread, and returns for each whether it has handled the previous ping. A thread handles it between
+    /// two turns, so one that is blocked or has ended does not.
+    pub fn ping(&self) -> Vec<bool> {
+        self.0.threads.iter().map(|thread| thread.ping()).collect()
+    }
+
+    /// The connections now.
+    pub fn connections(&self) -> ConnectionUsage {
+        let common = &self.0.common;
+        ConnectionUsage {
+            open: common.connections.load(Ordering::Relaxed),
+            max: common.options.connections_max,
+            rejected: common.connections_rejected.load(Ordering::Relaxed),
+        }
+    }
+}
