@@ -4,11 +4,13 @@ import json
 import re
 import shutil
 import time
+from pathlib import Path
 from urllib.parse import urlencode
 
+import psutil
 import pytest
-from runner import CACHE, INTEROP, ROOT
-from runner.cluster import BROKER_A, PORT_B, PORT_SLAVE, Cluster
+from runner import CACHE, INTEROP, RAPTORMQ, ROOT
+from runner.cluster import BROKER_A, NAMESRV, PORT_B, PORT_SLAVE, Cluster
 from runner.machine import PATIENCE_S, until
 from runner.result import Failure
 
@@ -17,7 +19,9 @@ pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.2, minutes=1, needs=[
 JAVA_PAGE = (ROOT / "golden/vectors/metrics.txt").read_text()
 MONITORING = ROOT / "distribution/monitoring"
 PROMETHEUS, PROMTOOL = CACHE / "prometheus/usr/bin/prometheus", CACHE / "prometheus/usr/bin/promtool"
-MASTER, SLAVE, MEMBER, API = (f"127.0.0.1:{port}" for port in (5557, 5558, 5559, 9090))
+MASTER, SLAVE, MEMBER, PROXY, API = (f"127.0.0.1:{port}" for port in (5557, 5558, 5559, 5560, 9090))
+PROM = {"metricsExporterType": "PROM", "brokerIP2": "127.0.0.1"}
+PROXY_PROM = {"metricsExporterType": "PROM", "metricsPromExporterPort": 5560}
 # As at the recording.
 RECORDED = {"metricsLabel": "zone:a", "transactionTimeOut": 3_600_000}
 # Series of Java's page that ours need not have; docs/metrics.md says why.
@@ -97,12 +101,14 @@ def board_queries():
         yield from (re.sub(rf"\$({names})\b", ".*", query) for query in queries)
 
 
-def start_prometheus(job):
+def start_prometheus(job, *targets):
     """With the shipped files, but for the targets and the pace."""
     folder = shutil.copytree(MONITORING, job.folder / "prometheus")
     config = folder / "prometheus.yml"
     job.succeeds(job.start("promtool", PROMTOOL, "check", "config", config))
-    config.write_text(config.read_text().replace("15s", "2s").replace(f'["{MASTER}"]', json.dumps([MASTER, SLAVE, MEMBER])))
+    config.write_text(config.read_text().replace("15s", "2s").replace(f'["{MASTER}"]', json.dumps(targets)))
+    rules = folder / "alerts.yml"
+    rules.write_text(re.sub(r"for: \d+m", "for: 2s", rules.read_text()))
     job.start("prometheus", PROMETHEUS, f"--config.file={config}", f"--storage.tsdb.path={folder}", f"--web.listen-address={API}")
     until("Prometheus is ready", lambda: "is Ready" in get(job, f"{API}/-/ready"))
 
@@ -141,33 +147,97 @@ def check_queries(job):
     eventually(job, "queries without a result", empty)
 
 
-def check_slave_lag(job, cluster):
-    def readiness_says(words):
-        eventually(job, words, lambda: None if re.search(words, text := get(job, f"{SLAVE}/readyz")) else repr(text))
+def readiness_says(job, server, words):
+    eventually(job, words, lambda: None if re.search(words, text := get(job, f"{server}/readyz")) else repr(text))
 
+
+def check_slave_lag(job, cluster):
     cluster.mqadmin("updateBrokerConfig", "-b", BROKER_A, "-k", "haFlowControlEnable", "-v", "true")
     # Flow control lets 512 KiB a second pass at least, so this is a backlog for two minutes.
     sends = f"from serving import *\nfor _ in range(20): Client('{BROKER_A}').ask(send('Fifo', bytes=3_000_000), {{}})"
     job.succeeds(job.start("send", "python3", "-Bc", sends, PYTHONPATH="golden/recorder"))
-    readiness_says(r"\[not ready\] replication: \d+ bytes behind")
+    readiness_says(job, SLAVE, r"\[not ready\] replication: \d+ bytes behind")
     cluster.mqadmin("updateBrokerConfig", "-b", BROKER_A, "-k", "haFlowControlEnable", "-v", "false")
-    readiness_says(r"\A(\[ok\] .*\n)+\[ok\] replication: 0 bytes behind.*\n\[ok\] namesrv: registered with 1 of 1")
+    readiness_says(job, SLAVE, r"\A(\[ok\] .*\n)+\[ok\] replication: 0 bytes behind.*\n\[ok\] namesrv: registered with 1 of 1")
 
 
 def test_metrics(job):
     with Cluster(job) as cluster:
-        prom = {"metricsExporterType": "PROM", "brokerIP2": "127.0.0.1"}
         cluster.namesrv()
-        cluster.broker("a", **prom, **RECORDED, maxHaTransferByteInSecond=10)
+        cluster.broker("a", **PROM, **RECORDED, maxHaTransferByteInSecond=10)
         slave = {"listenPort": PORT_SLAVE, "brokerId": 1, "brokerRole": "SLAVE", "haMaxGapNotInSync": 1000}
-        cluster.broker("slave", **prom, **slave, metricsPromExporterPort=5558, metricsLabel=r'odd:a"}\n\\b')
+        cluster.broker("slave", **PROM, **slave, metricsPromExporterPort=5558, metricsLabel=r'odd:a"}\n\\b')
         group = {"enableDLegerCommitLog": "true", "dLegerGroup": "b", "dLegerPeers": "n0-127.0.0.1:20011", "dLegerSelfId": "n0"}
-        cluster.broker("b", **prom, **group, brokerName="broker-b", listenPort=PORT_B, metricsPromExporterPort=5559)
-        start_prometheus(job)
+        cluster.broker("b", **PROM, **group, brokerName="broker-b", listenPort=PORT_B, metricsPromExporterPort=5559)
+        cluster.proxy("proxy", **PROXY_PROM)
+        start_prometheus(job, MASTER, SLAVE, MEMBER, PROXY)
         play(job)
         check_pages(job)
         check_queries(job)
         check_slave_lag(job, cluster)
+
+
+def alerts_become(job, *expected):
+    """Waits until exactly these alerts of health checks fire, each at its instance."""
+
+    def wrong():
+        firing = api(job, "query", query="ALERTS{alertstate='firing', check!=''}")["result"]
+        return {(each["metric"]["alertname"], each["metric"]["instance"]) for each in firing} ^ set(expected)
+
+    eventually(job, "missing or unexpected alerts", wrong)
+
+
+def admin(job, password, *words):
+    (job.folder / "conf").mkdir(exist_ok=True)
+    (job.folder / "conf/tools.yml").write_text(f"accessKey: brokers\nsecretKey: {password}\n")
+    return job.start("mqadmin", RAPTORMQ, "admin", *words, "-n", NAMESRV, ROCKETMQ_HOME=job.folder)
+
+
+def hang_writes(job, name):
+    """Until the result is stopped, each pwrite of that server hangs."""
+    server = next(process for process in job.processes if process.log.stem.endswith(f"ours-{name}"))
+    status = Path(f"/proc/{psutil.Process(server.nsenter.pid).children()[0].pid}/status").read_text()
+    pid = re.search(r"NSpid:.*\s(\d+)\n", status)[1]
+    strace = job.start("strace", "strace", "-f", "-p", pid, "-e", "trace=pwrite64", "-e", "inject=pwrite64:delay_enter=900s")
+    until("strace is attached", lambda: "attached" in strace.output)
+    return strace
+
+
+@pytest.mark.job(cores=0.2, minutes=2, needs=["release", "kits"])
+def test_health(job):
+    """Three outages in which the process runs: each fails /readyz with its reason, and fires a shipped alert."""
+    inner = {"innerClientAuthenticationCredentials": json.dumps({"accessKey": "brokers", "secretKey": "first-secret"})}
+    keys = {**PROM, **inner, "authenticationEnabled": "true", "healthStallTimeoutMillis": 3000}
+
+    def all_are_ready():
+        for server in [MASTER, SLAVE, PROXY]:
+            readiness_says(job, server, r"\A(\[ok\] .*\n)+\Z")
+        alerts_become(job)
+
+    with Cluster(job) as cluster:
+        cluster.namesrv()
+        cluster.broker("a", **keys, ioThreads=1)
+        cluster.broker("slave", **keys, listenPort=PORT_SLAVE, brokerId=1, brokerRole="SLAVE", metricsPromExporterPort=5558)
+        cluster.proxy("proxy", **PROXY_PROM, **inner)
+        start_prometheus(job, MASTER, SLAVE, PROXY)
+        all_are_ready()
+        job.succeeds(admin(job, "first-secret", "updateTopic", "-b", BROKER_A, "-t", "Orders"))
+
+        job.succeeds(admin(job, "first-secret", "updateUser", "-b", BROKER_A, "-u", "brokers", "-p", "second-secret"))
+        readiness_says(job, SLAVE, r"\[not ready\] tables: .* not been copied from the master .*NO_PERMISSION")
+        readiness_says(job, PROXY, r"\[not ready\] proxy: .*innerClientAuthenticationCredentials")
+        alerts_become(job, ("RaptorMQSlaveTablesStale", SLAVE), ("RaptorMQProxyNotReady", PROXY))
+        job.succeeds(admin(job, "second-secret", "updateUser", "-b", BROKER_A, "-u", "brokers", "-p", "first-secret"))
+        all_are_ready()
+
+        strace = hang_writes(job, "a")
+        admin(job, "first-secret", "sendMessage", "-t", "Orders", "-p", "x")
+        readiness_says(job, MASTER, r"(?s)\[not ready\] disk: a write .* hangs.*\[not ready\] io: 1 of 1")
+        stalled = [("RaptorMQBrokerStalled", MASTER), ("RaptorMQBrokerNotReady", MASTER)]
+        alerts_become(job, *stalled, ("RaptorMQSlaveTablesStale", SLAVE), ("RaptorMQProxyNotReady", PROXY))
+        strace.stop()
+        all_are_ready()
+    job.succeeds(job.start("promtool", PROMTOOL, "test", "rules", ROOT / ".ci/suites/alert_cases.yml"))
 
 
 def exports(collector, token):
@@ -175,6 +245,10 @@ def exports(collector, token):
     lines = [json.loads(line) for line in re.findall(r"^\{.*\}\n", collector.output, re.MULTILINE)]
     scopes = [line["resourceMetrics"][0]["scopeMetrics"][0] for line in lines if line["headers"]["authorization"] == token]
     return [{metric["name"]: metric for metric in scope["metrics"]} for scope in scopes]
+
+
+def instance_ids(collector):
+    return re.findall(r'"key": "service.instance.id", "value": (\{.*?\})', collector.output)
 
 
 def otlp_declared(metric):
@@ -218,6 +292,7 @@ def test_otlp(job):
         play(job)
         eventually(job, "names, types or units differ from Java's", unlike_declared)
         job.check(stored("a") == [("CUMULATIVE", "10")], Failure(f"10 messages were sent, not {stored('a')}"))
+        job.check('{"stringValue": "127.0.0.1:20911"}' in instance_ids(collector), Failure("no service.instance.id"))
         until("the log tells of the silence", lambda: re.search("(?s)did not answer.*exported again", log("a")))
 
         job.env["SSL_CERT_FILE"] = certificate

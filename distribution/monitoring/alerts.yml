@@ -10,11 +10,39 @@ groups:
           summary: "{{ $labels.instance }} does not answer scrapes"
 
       - alert: RaptorMQBrokerNotReady
-        expr: raptormq_health_check == 0
+        expr: raptormq_health_check{node_type="broker", check!~"io|tables"} == 0
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.node_id }} at {{ $labels.instance }} fails the check {{ $labels.check }}; /readyz says why"
+
+      # These two checks fail only after healthStallTimeoutMillis, so they need no long wait here.
+      - alert: RaptorMQBrokerStalled
+        expr: raptormq_health_check{check="io"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node_id }} at {{ $labels.instance }} does not respond to requests; check its disk"
+
+      - alert: RaptorMQSlaveTablesStale
+        expr: raptormq_health_check{check="tables"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node_id }} at {{ $labels.instance }} cannot copy users or other tables from its master; /readyz says why"
+
+      - alert: RaptorMQProxyNotReady
+        expr: raptormq_health_check{node_type="proxy"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The proxy {{ $labels.node_id }} at {{ $labels.instance }} cannot serve clients; /readyz says why"
+
+      - alert: RaptorMQConnectionsRejected
+        expr: increase(raptormq_connections_rejected_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node_id }} at {{ $labels.instance }} has reached connectionsMax and rejects connections"
 
       - alert: RaptorMQNoMaster
         expr: max by (cluster, node_id) (raptormq_master) == 0
@@ -49,6 +77,14 @@ groups:
         annotations:
           summary: "The store of {{ $labels.node_id }} at {{ $labels.instance }} refuses messages"
 
+      # A single timeout does not fire it.
+      - alert: RaptorMQSendsUnconfirmed
+        expr: increase(raptormq_unconfirmed_sends_total[2m]) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "Sends to {{ $labels.node_id }} at {{ $labels.instance }} keep ending with {{ $labels.reason }}"
+
       - alert: RaptorMQFlushBehind
         expr: rocketmq_storage_flush_behind_bytes > 1e9
         for: 5m
@@ -62,6 +98,19 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.consumer_group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"
+
+      # The oldest unacknowledged message is much older than the next one to deliver, so a backlog alone does not fire it.
+      # A FIFO message that holds up its whole queue shows as RaptorMQConsumerLag.
+      - alert: RaptorMQMessagesStuckInFlight
+        expr: >-
+          max by (cluster, consumer_group, topic) (
+            rocketmq_consumer_lag_latency_milliseconds{is_system="false"} - rocketmq_consumer_queueing_latency_milliseconds
+            and rocketmq_consumer_inflight_messages > 0
+          ) / 1000 > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumer_group }} has received messages of {{ $labels.topic }} and does not acknowledge them"
 
       # The series begins with the first dead letter, which increase() does not see.
       - alert: RaptorMQDeadLetters

@@ -1,4 +1,5 @@
-# Scrapes brokers that have metricsExporterType=PROM. List every master and slave, each by its brokerIP1.
+# Scrapes servers that have metricsExporterType=PROM. List every master and slave, each by its brokerIP1, and every proxy in
+# cluster mode.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -25,6 +25,7 @@ use raptormq_store::{BitMaps, Clock, NewMessage, Queue, Store, StoreOptions};
 
 use crate::StartError;
 use crate::cluster::behind::Behind;
+use crate::cluster::copies::Copies;
 use crate::cluster::dledger::Dledger;
 use crate::cluster::ha;
 use crate::cluster::members::Members;
@@ -51,6 +52,7 @@ use crate::metadata::persist::{Intervals, Keeper, Owner, Table};
 use crate::metadata::request_modes::RequestModes;
 use crate::metadata::topics::{QUEUES_MAX, Topic, Topics};
 use crate::metrics::events::Events;
+use crate::metrics::watchdog::Sample;
 use crate::pop::{Pops, revive};
 use crate::preflight::{self, LateError, State};
 use crate::request::access::Access;
@@ -94,6 +96,7 @@ pub struct Broker {
     pub(crate) slaves: Slaves,
     pub(crate) following: Following,
     pub(crate) behind: Mutex<Behind>,
+    pub(crate) copies: Copies,
     pub(crate) members: Members,
     pub(crate) routes: Routes,
     pub(crate) request_modes: RequestModes,
@@ -101,6 +104,7 @@ pub struct Broker {
     pub(crate) history: History,
     pub(crate) stats: Stats,
     pub(crate) events: Events,
+    pub(crate) watchdog_sample: ArcSwap<Sample>,
     pub(crate) identity: Identity,
     pub(crate) access: Access,
 }
@@ -216,6 +220,7 @@ impl Broker {
             slaves: Slaves::new(ha::options(&settings)),
             following: ha::following(&settings),
             behind: Mutex::default(),
+            copies: Copies::default(),
             members: Members::new(&settings),
             routes: Routes::default(),
             request_modes: RequestModes::new(request_modes),
@@ -223,6 +228,7 @@ impl Broker {
             history: History::default(),
             stats: Stats::default(),
             events: Events::new(&settings.broker),
+            watchdog_sample: ArcSwap::default(),
             schedule,
             timer: Timer::new(&settings.store),
             transactions,

@@ -201,7 +201,7 @@ fn launch(
         let broker = Arc::clone(&broker);
         Thread::spawn("broker-housekeeping", move |stop| keep_house(broker, client, stop))?
     };
-    monitor.serving(&broker);
+    monitor.serving(&broker, server.probe());
     Ok(RunningBroker {
         broker_addr: broker.outer.broker_addr(),
         broker,

@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+/// A detail may quote a peer's response.
+const DETAIL_CHARS_MAX: usize = 1000;
+
 /// The outcome of one check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
@@ -34,7 +37,9 @@ pub struct Health {
 impl Health {
     /// Adds a check.
     pub fn note(&mut self, name: &'static str, status: Status, detail: impl Into<String>) {
-        self.checks.push(Check { name, status, detail: detail.into().replace(char::is_control, " ") });
+        let detail = detail.into();
+        let detail = detail.chars().take(DETAIL_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect();
+        self.checks.push(Check { name, status, detail });
     }
 
     /// What `/healthz` says: nothing has failed.

@@ -48,6 +48,10 @@ impl Metric {
         if self.name.contains(unit) { self.name.to_owned() } else { format!("{}_{unit}", self.name) }
     }
 
+    pub(crate) fn is_cumulative(&self) -> bool {
+        matches!(self.kind, Kind::Counter | Kind::Histogram(_))
+    }
+
     /// Lines that one series takes on the page.
     pub(crate) fn line_count(&self) -> usize {
         match self.kind {

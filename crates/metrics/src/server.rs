@@ -122,7 +122,12 @@ impl Server {
             page::write(&snapshot, scope, &wanted, &mut BufWriter::new(&mut encoder))?;
             encoder.finish()
         };
-        let Ok(Ok(bytes)) = self.sources.collect(names, print).await else {
+        let printed = tokio::select! {
+            biased;
+            printed = self.sources.collect(names, print.clone()) => printed,
+            checks = self.sources.checks_when_stalled(), if matches!(names, Names::Current) => Ok(print(checks)),
+        };
+        let Ok(Ok(bytes)) = printed else {
             return text(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "the metrics could not be collected; see the server's log\n",

@@ -39,6 +39,15 @@ pub(crate) struct Value {
     pub(crate) number: f64,
     /// Of a histogram, the count of each bucket without those before it.
     pub(crate) buckets: Box<[u64]>,
+    /// Since when a series counts that began or restarted after the first export.
+    pub(crate) start_ns: Option<u64>,
+}
+
+impl Value {
+    /// Whether a counter or histogram has not restarted since it had that value.
+    fn continues(&self, before: &Value) -> bool {
+        before.number <= self.number && before.buckets.iter().sum::<u64>() <= self.buckets.iter().sum()
+    }
 }
 
 impl Snapshot {
@@ -69,7 +78,7 @@ impl Snapshot {
     /// Adds all that another one has, under the present node.
     pub(crate) fn merge(&mut self, other: Snapshot) {
         for Family { metric, series } in other.families.into_values() {
-            for (labels, Value { number, buckets }) in series {
+            for (labels, Value { number, buckets, .. }) in series {
                 let value = self.add_number(metric, labels.own, number);
                 value.buckets.iter_mut().zip(buckets).for_each(|(count, more)| *count += more);
             }
@@ -83,8 +92,11 @@ impl Snapshot {
             labels.own = owned(&[OVERFLOW]);
         }
         let bucket_count = if let Kind::Histogram(bounds) = metric.kind { bounds.len() + 1 } else { 0 };
-        let value =
-            series.entry(labels).or_insert_with(|| Value { number: 0.0, buckets: vec![0; bucket_count].into() });
+        let value = series.entry(labels).or_insert_with(|| Value {
+            number: 0.0,
+            buckets: vec![0; bucket_count].into(),
+            start_ns: None,
+        });
         value.number = if let Kind::Age = metric.kind { value.number.max(number) } else { value.number + number };
         value
     }
@@ -92,10 +104,9 @@ impl Snapshot {
     /// Turns counters and histograms into what they have gained. One that has begun anew stays whole.
     pub(crate) fn subtract(&mut self, earlier: &Snapshot) {
         for (name, family) in &mut self.families {
-            let is_cumulative = matches!(family.metric.kind, Kind::Counter | Kind::Histogram(_));
-            let Some(earlier) = earlier.families.get(name).filter(|_| is_cumulative) else { continue };
+            let Some(earlier) = earlier.families.get(name).filter(|_| family.metric.is_cumulative()) else { continue };
             for (labels, value) in &mut family.series {
-                if let Some(before) = earlier.series.get(labels).filter(|before| before.number <= value.number) {
+                if let Some(before) = earlier.series.get(labels).filter(|before| value.continues(before)) {
                     value.number -= before.number;
                     value
                         .buckets
@@ -103,6 +114,19 @@ impl Snapshot {
                         .zip(&before.buckets)
                         .for_each(|(now, then)| *now = now.saturating_sub(*then));
                 }
+            }
+        }
+    }
+
+    /// Gives counters and histograms their start times. One that is new or has restarted, as after its topic's deletion,
+    /// counts from `earlier_ns`, the time of the earlier snapshot.
+    pub(crate) fn set_start_times(&mut self, earlier: &Snapshot, earlier_ns: u64) {
+        for (name, family) in self.families.iter_mut().filter(|(_, family)| family.metric.is_cumulative()) {
+            let earlier = earlier.families.get(name);
+            for (labels, value) in &mut family.series {
+                let before = earlier.and_then(|earlier| earlier.series.get(labels));
+                let before = before.filter(|before| value.continues(before));
+                value.start_ns = before.map_or(Some(earlier_ns), |before| before.start_ns);
             }
         }
     }

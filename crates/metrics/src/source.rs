@@ -1,11 +1,17 @@
 //! Where values come from, and the thread on which they are collected.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::task::JoinError;
 
-use crate::{Health, Snapshot, Status};
+use crate::{Health, Metric, Node, Snapshot, Status};
+
+const CHECK: Metric = Metric::gauge("raptormq_health_check", "1 while this check of /readyz passes.");
+
+/// How long a collection is waited for while a source is stalled.
+const STALLED_COLLECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A server that has metrics and a health.
 pub trait Source: Send + Sync {
@@ -18,6 +24,16 @@ pub trait Source: Send + Sync {
 
     /// Adds its checks. Must not block: probes are answered while a disk hangs.
     fn check(&self, health: &mut Health);
+
+    /// Its identity. The labels are set before its checks are published and [`Source::collect`] is called.
+    fn node(&self) -> Option<&Node> {
+        None
+    }
+
+    /// Whether it is stuck, so that [`Source::collect`] may hang. Then the checks are published alone. Must not block.
+    fn is_stalled(&self) -> bool {
+        false
+    }
 }
 
 /// Which names are asked for.
@@ -55,6 +71,24 @@ impl Sources {
         health
     }
 
+    /// OTLP's `service.instance.id`. A proxy in local mode has that of its broker, which is the first source.
+    pub(crate) fn instance(&self) -> Option<String> {
+        self.list.lock().iter().find_map(|source| Some(source.node()?.instance.clone()))
+    }
+
+    /// The substitute for a collection that hangs, to be polled beside it: only the checks. Waits until a source is stalled.
+    pub(crate) async fn checks_when_stalled(&self) -> Snapshot {
+        loop {
+            tokio::time::sleep(STALLED_COLLECTION_TIMEOUT).await;
+            let list = self.list.lock().clone();
+            if list.iter().any(|source| source.is_stalled()) {
+                let mut snapshot = self.empty.clone();
+                list.iter().for_each(|source| publish_checks(&**source, &mut snapshot));
+                return snapshot;
+            }
+        }
+    }
+
     /// Collects, and runs `then` on the same thread. Fails if a source panics.
     #[expect(clippy::disallowed_methods, reason = "this runtime's pool is the one thread metrics-collect")]
     pub(crate) async fn collect<T: Send + 'static>(
@@ -68,12 +102,27 @@ impl Sources {
             let _turn = turn;
             for source in list {
                 match names {
-                    Names::Current => source.collect(&mut snapshot),
+                    Names::Current => {
+                        publish_checks(&*source, &mut snapshot);
+                        source.collect(&mut snapshot);
+                    }
                     Names::Legacy => source.collect_legacy(&mut snapshot),
                 }
             }
             then(snapshot)
         };
         tokio::task::spawn_blocking(work).await
+    }
+}
+
+/// Sets the source's labels, and adds a series for each of its checks.
+fn publish_checks(source: &dyn Source, snapshot: &mut Snapshot) {
+    if let Some(node) = source.node() {
+        snapshot.set_node(&node.labels());
+    }
+    let mut health = Health::default();
+    source.check(&mut health);
+    for check in health.checks {
+        snapshot.add(CHECK, &[("check", check.name)], f64::from(check.status == Status::Ok));
     }
 }

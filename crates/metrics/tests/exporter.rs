@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 
-use raptormq_metrics::{Exporter, Health, Metric, Options, Snapshot, Source, Status};
+use raptormq_metrics::{Exporter, Health, Metric, Node, Options, Snapshot, Source, Status};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const SENT: Metric = Metric::counter("sent_total", "Sent.");
@@ -64,6 +64,10 @@ fn labels_stay_text_and_buckets_add_up() {
         snapshot.add(SENT, &[("topic", "\"} 1\nx\\")], 2.0);
         [1.0, 2.0, 11.0].into_iter().for_each(|ms| snapshot.add(TOOK, &[("topic", "T")], ms));
     });
+    let checks = r#"# HELP raptormq_health_check 1 while this check of /readyz passes.
+# TYPE raptormq_health_check gauge
+raptormq_health_check{otel_scope_name="s",a_b="c:d",check="fake",topic="hidden"} 1
+"#;
     let expected = r#"# HELP sent_total Sent.
 # TYPE sent_total counter
 sent_total{otel_scope_name="s",a_b="c:d",topic="\"} 1\nx\\"} 2
@@ -75,7 +79,7 @@ took_milliseconds_bucket{otel_scope_name="s",a_b="c:d",topic="T",le="+Inf"} 3
 took_milliseconds_sum{otel_scope_name="s",a_b="c:d",topic="T"} 14
 took_milliseconds_count{otel_scope_name="s",a_b="c:d",topic="T"} 3
 "#;
-    assert_eq!(body(&exporter, "GET /metrics"), expected);
+    assert_eq!(body(&exporter, "GET /metrics"), [checks, expected].concat());
     assert_eq!(body(&exporter, "GET /?name%5B%5D=sent_total"), expected.split("# HELP took").next().unwrap());
     assert_eq!(body(&exporter, "HEAD /metrics"), "");
     assert_eq!(["POST /metrics", "GET /other", "\u{1}"].map(|request| ask(&exporter, request).0), [405, 404, 400]);
@@ -91,7 +95,7 @@ fn fifty_thousand_topics_give_a_bounded_page_with_the_right_totals() {
         }
     });
     let page = body(&exporter, "GET /metrics");
-    assert_eq!(page.lines().filter(|line| !line.starts_with('#')).count(), 101 + 101 + 105);
+    assert_eq!(page.lines().filter(|line| !line.starts_with('#')).count(), 1 + 101 + 101 + 105);
     for (name, rest) in [("sent_total", 49_900), ("age_milliseconds", 1), ("took_milliseconds_count", 49_980)] {
         assert!(
             page.contains(&format!("{name}{{otel_scope_name=\"s\",otel_metric_overflow=\"true\"}} {rest}\n")),
@@ -128,6 +132,43 @@ fn silent_connections_and_a_hanging_collection_hold_up_neither_probes_nor_the_st
     assert_eq!(scraper.read(&mut [0]).unwrap(), 0, "the oldest connection has made room");
     drop(exporter);
     barrier.wait();
+}
+
+/// Its collection hangs until the barrier is reached.
+struct Stalled(Node, Barrier);
+
+impl Source for Stalled {
+    fn collect(&self, _: &mut Snapshot) {
+        self.1.wait();
+    }
+
+    fn check(&self, health: &mut Health) {
+        health.note("io", Status::NotReady, "stalled");
+    }
+
+    fn node(&self) -> Option<&Node> {
+        Some(&self.0)
+    }
+
+    fn is_stalled(&self) -> bool {
+        true
+    }
+}
+
+#[test]
+fn the_checks_of_all_sources_are_published_while_a_stalled_one_blocks_the_collection() {
+    let exporter = start(prom(), |snapshot| snapshot.add(SENT, &[], 1.0));
+    let stalled = Arc::new(Stalled(Node::new("c", "broker", "b", "host:1".into()), Barrier::new(2)));
+    exporter.add(stalled.clone());
+    let expected = [
+        r#"raptormq_health_check{otel_scope_name="s",check="fake"} 1"#,
+        r#"raptormq_health_check{otel_scope_name="s",check="io",cluster="c",node_id="b",node_type="broker"} 0"#,
+    ];
+    // The first scrape begins the collection, and the second finds it running.
+    for _ in 0..2 {
+        assert_eq!(body(&exporter, "GET /metrics").lines().skip(2).collect::<Vec<_>>(), expected);
+    }
+    stalled.1.wait();
 }
 
 #[test]

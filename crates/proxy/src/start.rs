@@ -13,6 +13,7 @@ use raptormq_remoting::{Acceptor, ClientOptions, ClientTls, Inbound, Warnings};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use tonic_health::server::HealthReporter;
 
 use crate::access::{Access, Checks};
 use crate::brokers::ask::OwnCluster;
@@ -183,17 +184,19 @@ impl Serving {
             local.is_none().then(|| Exporter::start(health::exporter_options(&settings.proxy))).transpose()?;
         let (inbound, from_brokers) = session::inbound();
         let proxy = Arc::new(context(settings, local, inbound)?);
-        let readiness = Arc::new(Readiness::new(proxy.clone()).await);
+        let reporter = HealthReporter::new();
         let lanes = Arc::new(Lanes::new(settings));
         let ports = Arc::new(Ports {
             proxy: proxy.clone(),
             acceptor: acceptor(settings)?,
-            services: Services::new(proxy.clone(), settings, readiness.reporter.clone()),
+            services: Services::new(proxy.clone(), settings, reporter.clone()),
             remoting: remoting::server(proxy.clone(), lanes.clone(), &settings.server)?,
             connections_max: settings.server.connections_max as usize,
+            connections_rejected: 0.into(),
             stopping: watch::Sender::new(false),
             warnings: Warnings::default(),
         });
+        let readiness = Arc::new(Readiness::new(&ports, reporter, settings).await);
         if let Some(url) = settings.address_server() {
             tokio::spawn(follow_address_server(proxy.brokers.clone(), url));
         }

@@ -264,6 +264,11 @@ impl Slave {
         PathBuf::from(&self.settings.store.store_path_root_dir)
     }
 
+    /// The slave itself; `None` while it is stopped.
+    pub fn broker(&self) -> Option<&RunningBroker> {
+        self.broker.as_ref()
+    }
+
     /// Stops it in order, if it runs.
     pub async fn stop(&mut self) {
         if let Some(broker) = self.broker.take() {

@@ -1,10 +1,11 @@
 //! The broker among other servers: name servers ([`registration`], [`routes`], [`address_server`], [`dns`]), its master
-//! or its slaves ([`role`], [`ha`], [`slave`], [`offset_sync`], [`behind`], [`members`]), a group that elects its master
+//! or its slaves ([`role`], [`ha`], [`slave`], [`offset_sync`], [`behind`], [`copies`], [`members`]), a group that elects its master
 //! ([`dledger`]), and brokers of other names ([`escape`]).
 //! May use `Broker`, `start` and every other folder; of `handle` only `assignment`, whose requests wait for routes.
 
 pub(crate) mod address_server;
 pub(crate) mod behind;
+pub(crate) mod copies;
 pub(crate) mod dledger;
 mod dns;
 pub(crate) mod escape;

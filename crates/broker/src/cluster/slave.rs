@@ -25,7 +25,7 @@ use crate::group_state::delete::QueueEnds;
 use crate::metadata::persist::Table;
 
 /// Between two copies.
-pub(super) const INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(10);
 /// After the start, and after a copy that failed.
 pub(super) const INTERVAL_SHORT: Duration = Duration::from_secs(1);
 /// How long the master may take to answer. Java: `getAllTopicConfig`.
@@ -58,6 +58,7 @@ pub(crate) async fn run(broker: Arc<Broker>, client: Client) {
             true => Err("no name server has told of a master yet".to_owned()),
             false => copy(&broker, &client, &master, &mut offsets, &mut last).await,
         };
+        broker.copies.tables.record(&copied);
         match copied {
             Ok(()) => {
                 said.clear();

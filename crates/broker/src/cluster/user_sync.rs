@@ -29,6 +29,7 @@ pub(crate) async fn run(broker: Arc<Broker>, client: Client) {
         if let Some(reason) = copied.as_ref().err().filter(|reason| said.as_ref() != Some(*reason)) {
             tracing::warn!(master, reason, "users and policies of the master are not copied; trying on");
         }
+        broker.copies.users.record(&copied);
         said = copied.err();
         tokio::time::sleep(INTERVAL).await;
     }

@@ -24,7 +24,6 @@ use crate::request::access::Sender;
 use crate::request::dispatch::{self, Call, Reply, refuse_waiting};
 use crate::request::failure::Failure;
 use crate::request::service::Ticket;
-use crate::stats::Counters;
 
 /// An end of a transaction that is staged.
 #[derive(Clone, Copy, Debug)]
@@ -236,7 +235,7 @@ pub(crate) fn finish(broker: &Broker, responder: Responder, slot: Option<Slot>, 
         PutStatus::UnknownError | PutStatus::Staged => Failure::system("UNKNOWN_ERROR"),
         PutStatus::QueueDeleted => Failure::topic_deleted(),
     };
-    Counters::add(&broker.counters.sends_failed, 1);
+    broker.counters.count_failed_append(&broker.store, status);
     refuse_waiting(responder, &failure);
 }
 

@@ -23,7 +23,7 @@ use crate::request::access::Sender;
 use crate::request::dispatch::{self, Call, Reply};
 use crate::request::failure::Failure;
 use crate::request::service::Ticket;
-use crate::stats::{Counters, Event};
+use crate::stats::Event;
 
 /// The level of a message's first retry.
 const FIRST_LEVEL: i32 = 3;
@@ -231,7 +231,7 @@ pub(crate) fn finish(broker: &Broker, responder: Responder, staged: Staged, stag
         PutStatus::ServiceNotAvailable if broker.dledger.is_some() => answer::not_available(broker),
         status => Failure::system(status.name()),
     };
-    Counters::add(&broker.counters.sends_failed, 1);
+    broker.counters.count_failed_append(&broker.store, staging.placed(staged.slot).status);
     staged.answer(responder, Err(failure));
 }
 

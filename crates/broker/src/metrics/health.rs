@@ -1,25 +1,29 @@
-//! The checks of `/healthz` and `/readyz`. None waits for a disk or a peer.
+//! The checks of `/healthz` and `/readyz`. None waits for a disk or a peer, or takes a lock that is held during such a wait.
 
 use std::time::Duration;
 
+use raptormq_auth::Authority;
 use raptormq_metrics::Health;
 use raptormq_metrics::Status::{self, Failed, NotReady};
 
+use super::watchdog::Sample;
 use crate::broker::Broker;
 use crate::cluster::behind::Behind;
-
-/// A disk whose sync takes longer is taken to hang.
-const SYNC_TIME_MAX: Duration = Duration::from_secs(30);
+use crate::cluster::copies::CopyStatus;
 
 type Finding = (Status, String);
 
 pub(super) fn check(broker: &Broker, health: &mut Health) {
+    let sample = &*broker.watchdog_sample.load_full();
     for (name, (status, detail)) in [
         ("store", store(broker)),
-        ("disk", disk(broker)),
+        ("disk", disk(broker, sample)),
         ("role", role(broker)),
         ("replication", if broker.is_slave() { following(broker) } else { slaves(broker) }),
         ("namesrv", registration(broker)),
+        ("io", io_threads(sample)),
+        ("tables", tables(broker, sample)),
+        ("connections", connections(sample)),
     ] {
         health.note(name, status, detail);
     }
@@ -33,12 +37,21 @@ fn store(broker: &Broker) -> Finding {
     }
 }
 
-fn disk(broker: &Broker) -> Finding {
-    match broker.store.long_sync().filter(|(_, took)| *took > SYNC_TIME_MAX) {
-        Some((_, took)) => (NotReady, format!("a sync hangs for {} s", took.as_secs())),
-        None if broker.store.is_writeable() => (Status::Ok, "writable".into()),
-        None => (NotReady, "full or not writable; see diskSpaceWarningLevelRatio and the broker's log".into()),
+fn disk(broker: &Broker, sample: &Sample) -> Finding {
+    match (sample.write, sample.sync) {
+        (Some(took), _) => (NotReady, format!("a write of the commit log hangs for {} s", took.as_secs())),
+        (_, Some(took)) => (NotReady, format!("a sync hangs for {} s", took.as_secs())),
+        _ if broker.store.is_writeable() => (Status::Ok, "writable".into()),
+        _ => (NotReady, "full or not writable; see diskSpaceWarningLevelRatio and the broker's log".into()),
     }
+}
+
+/// One stalled thread is enough: its clients get no response.
+fn io_threads(sample: &Sample) -> Finding {
+    let stalled = sample.io_threads.iter().flatten();
+    let Some(longest) = stalled.clone().max() else { return (Status::Ok, "all I/O threads respond".into()) };
+    let (count, all, seconds) = (stalled.count(), sample.io_threads.len(), longest.as_secs());
+    (NotReady, format!("{count} of {all} I/O threads have not responded for {seconds} s; check the disk"))
 }
 
 fn role(broker: &Broker) -> Finding {
@@ -73,10 +86,42 @@ fn following(broker: &Broker) -> Finding {
     }
 }
 
+/// Without a master there is nothing to copy, and `replication` reports that.
+fn tables(broker: &Broker, sample: &Sample) -> Finding {
+    if !broker.is_slave() || !broker.following.status().is_connected {
+        return (Status::Ok, "no master to copy from".into());
+    }
+    // A slave that authenticates nobody does not depend on users. In DLedger mode they are among the other tables.
+    let needs_users = broker.dledger.is_none() && matches!(broker.access.control.authority(), Authority::Users(..));
+    let users = || copy_failure("users and policies", &broker.copies.users, sample.users).filter(|_| needs_users);
+    match copy_failure("topics, groups and offsets", &broker.copies.tables, sample.tables).or_else(users) {
+        Some(reason) => (NotReady, reason),
+        None => (Status::Ok, "copied from the master".into()),
+    }
+}
+
+/// The first copy has no grace period, so that a rolling restart stops at a slave with the wrong credentials.
+fn copy_failure(tables: &str, status: &CopyStatus, stall: Option<Duration>) -> Option<String> {
+    let since = match stall {
+        _ if status.success_count() == 0 => "yet".to_owned(),
+        stall => format!("for {} s", stall?.as_secs()),
+    };
+    let cause = status.failure().map(|failure| format!(": {failure}")).unwrap_or_default();
+    Some(format!("{tables} have not been copied from the master {since}{cause}"))
+}
+
 fn registration(broker: &Broker) -> Finding {
     match (broker.outer.registered_count(), broker.outer.names().len()) {
         (_, 0) if !broker.outer.waits_for_names() => (Status::Ok, "none is set".into()),
         (0, _) => (NotReady, "not registered; see namesrvAddr and the broker's log".into()),
         (registered, all) => (Status::Ok, format!("registered with {registered} of {all}")),
+    }
+}
+
+fn connections(sample: &Sample) -> Finding {
+    match sample.connections.map(|connections| connections.check()) {
+        Some(Err(reason)) => (NotReady, reason),
+        Some(Ok(detail)) => (Status::Ok, detail),
+        None => (Status::Ok, "not counted yet".into()),
     }
 }

@@ -1,4 +1,5 @@
-//! The broker's metrics and [`health`]. May use `Broker` and every other folder; those use only [`events`].
+//! The broker's metrics and [`health`]. May use `Broker` and every other folder; those use only [`events`],
+//! and `Broker` holds the last sample of the [`watchdog`].
 //!
 //! Values are read, when somebody asks, from what the broker keeps anyway: sends and pulls know nothing of this folder.
 //! Each file declares the metrics that it fills. Names that begin with `rocketmq_` are RocketMQ's, with its units and
@@ -13,30 +14,33 @@ mod legacy;
 mod server;
 pub(crate) mod status;
 mod traffic;
+pub(crate) mod watchdog;
 
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use raptormq_config::{BrokerConfig, BrokerSettings};
-use raptormq_metrics::{Exporter, Health, Metric, Options, Snapshot, Source, StartError, Status};
+use raptormq_metrics::{Exporter, Health, Node, Options, Snapshot, Source, StartError, Status};
+use raptormq_remoting::ServerProbe;
 use raptormq_store::Queue;
 
+use self::watchdog::Watchdog;
 use crate::broker::Broker;
 use crate::metadata::names;
-
-const CHECK: Metric = Metric::gauge("raptormq_health_check", "1 while this check of /readyz passes.");
 
 /// The labels of all that is about the store.
 const STORAGE: [(&str, &str); 2] = [("storage_type", "local"), ("storage_medium", "disk")];
 
 /// The broker as a source of metrics. It is there first, so that probes are answered while the store recovers.
 pub(crate) struct Monitor {
-    cluster: String,
-    name: String,
+    node: Node,
     started: Instant,
     broker: OnceLock<Weak<Broker>>,
+    /// `None` unless the broker serves.
+    watchdog: Mutex<Option<Watchdog>>,
     is_stopping: AtomicBool,
     survey: legacy::Survey,
 }
@@ -51,11 +55,12 @@ pub(crate) fn start(settings: &BrokerSettings) -> (Exporter, Arc<Monitor>) {
     if let Some(address) = exporter.local_addr() {
         tracing::info!(%address, "metrics and health checks are served there");
     }
+    let address = format!("{}:{}", config.broker_ip1, settings.server.listen_port);
     let monitor = Arc::new(Monitor {
-        cluster: config.broker_cluster_name.clone(),
-        name: config.broker_name.clone(),
+        node: Node::new(&config.broker_cluster_name, "broker", &config.broker_name, address),
         started: Instant::now(),
         broker: OnceLock::new(),
+        watchdog: Mutex::default(),
         is_stopping: AtomicBool::new(false),
         survey: legacy::Survey::default(),
     });
@@ -101,12 +106,18 @@ fn options(config: &BrokerConfig) -> Options {
 
 impl Monitor {
     /// The store is open and the ports are.
-    pub(crate) fn serving(&self, broker: &Arc<Broker>) {
+    pub(crate) fn serving(&self, broker: &Arc<Broker>, server: ServerProbe) {
+        match Watchdog::start(Arc::downgrade(broker), server) {
+            Ok(watchdog) => *self.watchdog.lock() = Some(watchdog),
+            Err(error) => tracing::warn!(%error, "cannot start the thread that finds stalls; see ulimit -u"),
+        }
         self.broker.get_or_init(|| Arc::downgrade(broker));
     }
 
     pub(crate) fn stopping(&self) {
         self.is_stopping.store(true, Ordering::Release);
+        let watchdog = self.watchdog.lock().take();
+        drop(watchdog);
     }
 
     pub(crate) fn health(&self) -> Health {
@@ -124,16 +135,13 @@ impl Source for Monitor {
     fn collect(&self, out: &mut Snapshot) {
         type Collect = fn(&Broker, &mut Snapshot);
 
-        out.set_node(&[("cluster", &self.cluster), ("node_type", "broker"), ("node_id", &self.name)]);
-        for check in self.health().checks {
-            out.add(CHECK, &[("check", check.name)], f64::from(check.status == Status::Ok));
-        }
         let Some(broker) = self.broker() else { return };
         let config = &broker.settings().broker;
         // What a slave has copied would count twice in every sum.
         let is_master = !broker.is_slave();
         let parts: [(bool, Collect); _] = [
             (true, server::replication),
+            (true, server::connections),
             (config.enable_stats_metrics, server::tables_and_lanes),
             (config.enable_message_store_metrics, server::store),
             (config.enable_message_store_metrics && is_master, deferred::timer),
@@ -141,6 +149,7 @@ impl Source for Monitor {
             (config.enable_pop_metrics && is_master, deferred::pops),
             (config.enable_request_metrics && is_master, traffic::incoming),
             (config.enable_request_metrics, traffic::outgoing),
+            (config.enable_request_metrics, traffic::failures),
             (config.enable_connection_metrics, clients::connections),
             (config.enable_lag_and_dlq_metrics && is_master, lag::collect),
         ];
@@ -164,6 +173,14 @@ impl Source for Monitor {
                 health.note("store", Status::NotReady, format!("opening or recovering for {seconds} s"));
             }
         }
+    }
+
+    fn node(&self) -> Option<&Node> {
+        Some(&self.node)
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.broker().is_some_and(|broker| broker.watchdog_sample.load().blocks_requests())
     }
 }
 

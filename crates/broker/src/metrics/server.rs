@@ -33,6 +33,10 @@ pub(super) fn tables_and_lanes(broker: &Broker, out: &mut Snapshot) {
     }
 }
 
+pub(super) fn connections(broker: &Broker, out: &mut Snapshot) {
+    broker.watchdog_sample.load().connections.iter().for_each(|connections| connections.collect(out));
+}
+
 const USED: Metric = Metric::gauge("rocketmq_storage_size", "Used space of the store's file system.").unit("bytes");
 const UNFLUSHED: Metric = Metric::gauge("rocketmq_storage_flush_behind_bytes", "Written and not synced.").unit("bytes");
 const UNDISPATCHED: Metric =
@@ -64,7 +68,9 @@ const BEHIND: Metric =
     Metric::gauge("raptormq_slave_behind", "What this slave lacks of its master's log.").unit("bytes");
 
 pub(super) fn replication(broker: &Broker, out: &mut Snapshot) {
-    out.add(MASTER, &[], broker.role.is_writable().into());
+    let is_stalled = broker.watchdog_sample.load().blocks_requests();
+    let takes_messages = broker.role.is_writable() && broker.store.is_writeable() && !is_stalled;
+    out.add(MASTER, &[], takes_messages.into());
     if broker.dledger.is_some() {
         out.add(EPOCH, &[], broker.store.position().epoch.into());
     }

@@ -20,7 +20,11 @@ const BYTES_IN: Metric = Metric::counter("rocketmq_throughput_in_total", "Bytes 
 const SIZE: Metric = Metric::histogram("rocketmq_message_size", "Bytes of stored messages: sum and count only.", &[]);
 const MESSAGES_OUT: Metric = Metric::counter("rocketmq_messages_out_total", "Messages that consumers got.");
 const BYTES_OUT: Metric = Metric::counter("rocketmq_throughput_out_total", "Bytes that consumers got.");
-const FAILED: Metric = Metric::counter("raptormq_put_failures_total", "Messages that the store did not take.");
+const FAILED: Metric = Metric::counter("raptormq_put_failures_total", "Valid messages that the store could not take.");
+const INVALID: Metric =
+    Metric::counter("raptormq_invalid_messages_total", "Messages that were too large or malformed.");
+const UNCONFIRMED: Metric =
+    Metric::counter("raptormq_unconfirmed_sends_total", "Sends that the disk or enough replicas did not confirm.");
 const PUT_P99: Metric =
     Metric::gauge("raptormq_put_latency_p99", "99th percentile of the last whole minute's appends.").unit("seconds");
 
@@ -70,8 +74,15 @@ pub(super) fn incoming(broker: &Broker, out: &mut Snapshot) {
         out.add(BYTES_IN, &labels, bytes as f64);
         out.add_many(SIZE, &labels, messages, bytes as f64);
     }
-    out.add(FAILED, &[], broker.counters.sends_failed.load(Relaxed) as f64);
     out.add(PUT_P99, &[], broker.stats.put_times.percentile(0.99) / 1000.0);
+}
+
+/// In either role: these counters do not restart at a change of role, so their series must not end.
+pub(super) fn failures(broker: &Broker, out: &mut Snapshot) {
+    let failures = &broker.counters.failures;
+    out.add(FAILED, &[], failures.store_errors.load(Relaxed) as f64);
+    out.add(INVALID, &[], failures.invalid.load(Relaxed) as f64);
+    failures.unconfirmed().for_each(|(reason, count)| out.add(UNCONFIRMED, &[("reason", reason)], count as f64));
 }
 
 pub(super) fn outgoing(broker: &Broker, out: &mut Snapshot) {

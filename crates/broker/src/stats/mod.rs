@@ -6,6 +6,7 @@
 //! and day come when somebody asks. [`put_times`] says how long appends took.
 //! Java: `store/stats/BrokerStatsManager.java`.
 
+mod failures;
 mod put_times;
 mod samples;
 mod series;
@@ -22,6 +23,7 @@ use raptormq_store::{Puts, Queue};
 use crate::broker::Broker;
 use crate::metadata::offsets::Reads;
 
+pub(crate) use failures::Unconfirmed;
 pub(crate) use put_times::PutTimes;
 use samples::Samples;
 use series::{Count, Of};

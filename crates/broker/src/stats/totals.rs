@@ -6,13 +6,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::failures::SendFailures;
+
 /// Spans of the rates, in samples: ten seconds, a minute, ten minutes.
 const SPANS: [usize; 3] = [1, 6, 60];
 
 /// What was served since the start.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
+    /// All messages that were not stored, whatever the cause: RocketMQ's `putMessageFailedTimes`.
     pub(crate) sends_failed: AtomicU64,
+    pub(crate) failures: SendFailures,
     pub(crate) pulls_found: AtomicU64,
     pub(crate) pulls_missed: AtomicU64,
     pub(crate) messages_out: AtomicU64,

@@ -16,6 +16,7 @@ mod dledger;
 mod dledger_stops;
 mod filters;
 mod formats;
+mod health;
 mod lifecycle;
 mod metrics;
 mod names;

@@ -5,8 +5,8 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raptormq_config::{BrokerSettings, FlushDiskType};
-use raptormq_protocol::code::RequestCode;
+use raptormq_config::{BrokerRole, BrokerSettings, FlushDiskType};
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::Request;
 use raptormq_store::disk::Usage;
 use raptormq_store::disk::faulty::FaultyDisk;
@@ -38,7 +38,7 @@ pub(crate) async fn probe(rig: &Rig, path: &str, status: u16, words: &str) {
     until(words, async || matches!(get(rig, path), (got, text) if got == status && text.contains(words))).await;
 }
 
-fn values(rig: &Rig, name: &str) -> Vec<i64> {
+pub(crate) fn values(rig: &Rig, name: &str) -> Vec<i64> {
     let page = get(rig, &format!("/metrics?name[]={name}")).1;
     let lines = page.lines().filter(|line| line.starts_with(name));
     lines.map(|line| line.rsplit(' ').next().unwrap().parse().unwrap()).collect()
@@ -79,6 +79,10 @@ async fn a_full_disk_is_not_ready_and_a_broken_one_not_alive() {
         disk.set_usage(rig.settings.store.store_path_root_dir.as_ref(), usage);
         probe(&rig, "/readyz", status, words).await;
         assert_eq!(get(&rig, "/healthz").0, 200);
+        let is_full = status == 503;
+        assert_eq!(rig.peer().send("T", "x").await.is_success(), !is_full);
+        assert_eq!(values(&rig, "raptormq_master"), [i64::from(!is_full)]);
+        assert_eq!(values(&rig, "raptormq_put_failures_total"), [1]);
     }
     // The fault may strike a file of the metadata instead.
     until("the store fails", async || {
@@ -88,6 +92,43 @@ async fn a_full_disk_is_not_ready_and_a_broken_one_not_alive() {
     })
     .await;
     probe(&rig, "/healthz", 503, "[failed] store").await;
+}
+
+#[tokio::test]
+async fn an_oversized_message_is_no_failure_of_the_store() {
+    let rig = Rig::with(|settings| {
+        serve(settings);
+        settings.store.max_message_size = 1024;
+    });
+    assert_eq!(rig.peer().send("T", &"x".repeat(1025)).await.code, ResponseCode::MESSAGE_ILLEGAL);
+    assert_eq!(values(&rig, "raptormq_put_failures_total"), [0]);
+    assert_eq!(values(&rig, "raptormq_invalid_messages_total"), [1]);
+    assert_eq!(rig.peer().runtime().await["putMessageFailedTimes"], "1");
+}
+
+#[tokio::test]
+async fn sends_that_no_slave_confirms_are_counted_by_reason() {
+    for (replicas, may_act, code, reason) in [
+        (None, false, ResponseCode::SLAVE_NOT_AVAILABLE, "slave_not_available"),
+        (Some(3), false, ResponseCode::FLUSH_SLAVE_TIMEOUT, "flush_slave_timeout"),
+        (Some(2), true, ResponseCode::SYSTEM_ERROR, "in_sync_replicas_not_enough"),
+    ] {
+        let rig = Rig::with(|settings| {
+            serve(settings);
+            (settings.store.broker_role, settings.store.slave_timeout) = (BrokerRole::SyncMaster, 10);
+            settings.is_in_sync_replicas_set = replicas.is_some();
+            settings.store.in_sync_replicas = replicas.unwrap_or(1);
+            settings.broker.enable_slave_acting_master = may_act;
+            settings.broker.skip_pre_online = true;
+        });
+        // The first response also waits for the new topic.
+        for _ in 0..2 {
+            assert_eq!(rig.peer().send("T", "x").await.code, code);
+        }
+        let page = get(&rig, "/metrics").1;
+        assert!(page.contains(&format!("reason=\"{reason}\"}} 2\n")), "{page}");
+        assert_eq!(values(&rig, "raptormq_unconfirmed_sends_total").iter().sum::<i64>(), 2);
+    }
 }
 
 #[tokio::test]

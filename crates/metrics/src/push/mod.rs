@@ -23,10 +23,16 @@ pub(crate) struct Push {
     /// `None` for the log.
     collector: Option<Collector>,
     interval: Duration,
+    timeline: Timeline,
+}
+
+/// What relates an export to the previous ones.
+struct Timeline {
     in_delta: bool,
-    /// Since when the next export counts, and with `in_delta` the values of then.
+    /// Since when the next export counts.
     start_ns: u64,
-    last: Option<Snapshot>,
+    /// The last whole collection, and its time.
+    last: Option<(Snapshot, u64)>,
 }
 
 /// What is sent at one time.
@@ -51,7 +57,8 @@ impl Push {
                 duration("metricGrpcExporterIntervalInMills", options.grpc_interval_ms)?,
             ),
         };
-        Ok(Some(Push { collector, interval, in_delta: options.in_delta, start_ns: now_ns(), last: None }))
+        let timeline = Timeline { in_delta: options.in_delta, start_ns: now_ns(), last: None };
+        Ok(Some(Push { collector, interval, timeline }))
     }
 
     /// Exports for as long as this is polled. Nothing is queued: after a failure the next export has newer values.
@@ -77,26 +84,52 @@ impl Push {
             Some(collector) => Some(collector.connect().await?),
             None => None,
         };
-        let mut snapshot = sources.collect(Names::Current, |snapshot| snapshot).await?;
-        let time_ns = now_ns();
-        // The clock may have been set back.
-        let start_ns = self.start_ns.min(time_ns);
-        self.start_ns = if self.in_delta { time_ns } else { start_ns };
-        if self.in_delta
-            && let Some(last) = self.last.replace(snapshot.clone())
-        {
-            snapshot.subtract(&last);
-        }
-        let export = Export { snapshot, in_delta: self.in_delta, start_ns, time_ns };
+        let export = tokio::select! {
+            biased;
+            snapshot = sources.collect(Names::Current, |snapshot| snapshot) => self.timeline.advance(snapshot?, now_ns()),
+            checks = sources.checks_when_stalled() => self.timeline.at(checks, now_ns()),
+        };
         for batch in batches(&export.snapshot) {
             match &mut connection {
-                Some(connection) => connection.send(otlp::request(&export, sources.scope, &batch)).await?,
+                Some(connection) => connection.send(otlp::request(&export, sources, &batch)).await?,
                 None => batch.iter().for_each(|part| tracing::info!("{}", log::line(&export, part))),
             }
             // Probes are answered on this thread.
             tokio::task::yield_now().await;
         }
         Ok(())
+    }
+}
+
+impl Timeline {
+    /// Relates a whole collection to the previous one.
+    fn advance(&mut self, mut snapshot: Snapshot, time_ns: u64) -> Export {
+        let last = self.last.take();
+        if !self.in_delta
+            && let Some((last, last_ns)) = &last
+        {
+            snapshot.set_start_times(last, *last_ns);
+        }
+        self.last = Some((snapshot.clone(), time_ns));
+        if self.in_delta
+            && let Some((last, _)) = &last
+        {
+            snapshot.subtract(last);
+        }
+        let export = self.at(snapshot, time_ns);
+        self.start_ns = if self.in_delta { time_ns } else { export.start_ns };
+        export
+    }
+
+    fn at(&self, snapshot: Snapshot, time_ns: u64) -> Export {
+        // The clock may have been set back.
+        Export { snapshot, in_delta: self.in_delta, start_ns: self.start_ns.min(time_ns), time_ns }
+    }
+}
+
+impl Export {
+    fn start_ns_of(&self, value: &Value) -> u64 {
+        value.start_ns.map_or(self.start_ns, |start_ns| start_ns.min(self.time_ns))
     }
 }
 
@@ -137,6 +170,21 @@ fn now_ns() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_counter_that_restarts_gets_a_new_start_time() {
+        let mut timeline = Timeline { in_delta: false, start_ns: 1, last: None };
+        let steps = [(10, Some(5.0)), (20, Some(6.0)), (30, Some(2.0)), (40, Some(2.0)), (50, None), (60, Some(9.0))];
+        let starts = steps.map(|(time_ns, number)| {
+            let mut snapshot = Snapshot::new(Default::default(), 10);
+            snapshot.add(Metric::counter("a_steady", ""), &[], time_ns as f64);
+            number.into_iter().for_each(|number| snapshot.add(Metric::counter("b_deleted", ""), &[], number));
+            let export = timeline.advance(snapshot, time_ns);
+            let values = export.snapshot.families.values().flat_map(|family| family.series.values());
+            values.map(|value| export.start_ns_of(value)).collect::<Vec<_>>()
+        });
+        assert_eq!(starts, [&[1, 1][..], &[1, 1], &[1, 20], &[1, 20], &[1], &[1, 50]]);
+    }
 
     #[test]
     fn small_metrics_share_a_batch_and_large_ones_are_split() {

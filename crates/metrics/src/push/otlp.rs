@@ -8,17 +8,25 @@ use opentelemetry_proto::tonic::metrics::v1::{
     AggregationTemporality, Gauge, Histogram, HistogramDataPoint, Metric, NumberDataPoint, ResourceMetrics,
     ScopeMetrics, Sum,
 };
+use opentelemetry_proto::tonic::resource::v1::Resource;
 
 use super::{Export, Part};
 use crate::metric::Kind;
 use crate::snapshot::{Labels, Value};
+use crate::source::Sources;
 
-pub(super) fn request(export: &Export, scope: &str, batch: &[Part<'_>]) -> ExportMetricsServiceRequest {
-    let scope = Some(InstrumentationScope { name: scope.to_owned(), ..Default::default() });
+/// Back ends turn it into the label `job`, and the shipped `prometheus.yml` has this job name.
+const SERVICE_NAME: &str = "rocketmq";
+
+pub(super) fn request(export: &Export, sources: &Sources, batch: &[Part<'_>]) -> ExportMetricsServiceRequest {
+    let scope = Some(InstrumentationScope { name: sources.scope.to_owned(), ..Default::default() });
     let metrics = batch.iter().map(|part| metric(export, part)).collect();
     let scope_metrics = vec![ScopeMetrics { scope, metrics, ..Default::default() }];
-    // RocketMQ's resource has no attributes either.
-    let of_resource = ResourceMetrics { resource: Some(Default::default()), scope_metrics, ..Default::default() };
+    // A series may have only one writer, and a master has the same labels as its slaves.
+    let instance = sources.instance();
+    let identity = instance.iter().flat_map(|id| [("service.name", SERVICE_NAME), ("service.instance.id", id)]);
+    let resource = Resource { attributes: identity.map(attribute).collect(), ..Default::default() };
+    let of_resource = ResourceMetrics { resource: Some(resource), scope_metrics, ..Default::default() };
     ExportMetricsServiceRequest { resource_metrics: vec![of_resource] }
 }
 
@@ -29,7 +37,7 @@ fn metric(export: &Export, (metric, series): &Part<'_>) -> Metric {
     let is_fraction = matches!(metric.unit, "ratio" | "seconds");
     let number = |(labels, value): &(&Labels, &Value)| NumberDataPoint {
         attributes: attributes(export, labels),
-        start_time_unix_nano: export.start_ns,
+        start_time_unix_nano: export.start_ns_of(value),
         time_unix_nano: export.time_ns,
         value: Some(if is_fraction { AsDouble(value.number) } else { AsInt(value.number as i64) }),
         ..Default::default()
@@ -41,7 +49,7 @@ fn metric(export: &Export, (metric, series): &Part<'_>) -> Metric {
         Kind::Histogram(bounds) => {
             let points = series.iter().map(|(labels, value)| HistogramDataPoint {
                 attributes: attributes(export, labels),
-                start_time_unix_nano: export.start_ns,
+                start_time_unix_nano: export.start_ns_of(value),
                 time_unix_nano: export.time_ns,
                 count: value.buckets.iter().sum(),
                 sum: Some(value.number),
@@ -57,11 +65,12 @@ fn metric(export: &Export, (metric, series): &Part<'_>) -> Metric {
 }
 
 fn attributes(export: &Export, labels: &Labels) -> Vec<KeyValue> {
-    let attribute = |(key, text): (&str, &str)| {
-        // RocketMQ's `is_system` and `is_retry` are booleans.
-        let flag = text.parse().ok().filter(|_| key.starts_with("is_"));
-        let value = flag.map_or_else(|| any_value::Value::StringValue(text.to_owned()), any_value::Value::BoolValue);
-        KeyValue { key: key.to_owned(), value: Some(AnyValue { value: Some(value) }), ..Default::default() }
-    };
     export.snapshot.labels(labels).into_iter().map(attribute).collect()
+}
+
+fn attribute((key, text): (&str, &str)) -> KeyValue {
+    // RocketMQ's `is_system` and `is_retry` are booleans.
+    let flag = text.parse().ok().filter(|_| key.starts_with("is_"));
+    let value = flag.map_or_else(|| any_value::Value::StringValue(text.to_owned()), any_value::Value::BoolValue);
+    KeyValue { key: key.to_owned(), value: Some(AnyValue { value: Some(value) }), ..Default::default() }
 }

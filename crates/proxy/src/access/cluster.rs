@@ -80,6 +80,11 @@ impl Cluster {
         }
     }
 
+    /// Why the last fetch failed; empty if it succeeded. Waits for a fetch that is in progress.
+    pub(super) async fn failure(&self) -> String {
+        self.fetches.lock().await.failure.clone()
+    }
+
     /// Fetches periodically from now on, until it is dropped.
     pub(super) fn follow(self: &Arc<Self>) {
         self.following.call_once(|| {

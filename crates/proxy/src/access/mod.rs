@@ -4,6 +4,7 @@
 //! those that [`cluster`] fetches. Its own settings can add checks, and take none away.
 
 mod cluster;
+mod readiness;
 
 use std::fmt;
 use std::sync::Arc;

@@ -8,9 +8,11 @@ mod unfinished;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use raptormq_config::ProxySettings;
+use raptormq_metrics::Connections;
 use raptormq_remoting::{Accepted, Acceptor, Server, Warnings};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -63,6 +65,7 @@ pub(crate) struct Ports {
     pub(crate) services: Services,
     pub(crate) remoting: Server,
     pub(crate) connections_max: usize,
+    pub(crate) connections_rejected: AtomicU64,
     /// Has a receiver for each connection that is not the remoting server's.
     pub(crate) stopping: watch::Sender<bool>,
     pub(crate) warnings: Warnings,
@@ -74,6 +77,7 @@ impl Ports {
         loop {
             match listener.accept().await {
                 Ok((_, peer)) if self.connections() >= self.connections_max => {
+                    self.connections_rejected.fetch_add(1, Ordering::Relaxed);
                     self.note_closed(peer, "there are too many; connectionsMax sets the limit");
                 }
                 Ok((stream, peer)) => {
@@ -95,6 +99,11 @@ impl Ports {
     pub(crate) async fn drain(&self) {
         self.stopping.send_replace(true);
         self.stopping.closed().await;
+    }
+
+    /// The connections of both ports, against their limit.
+    pub(crate) fn usage(&self) -> Connections {
+        Connections::new(self.connections(), self.connections_max, self.connections_rejected.load(Ordering::Relaxed))
     }
 
     fn connections(&self) -> usize {

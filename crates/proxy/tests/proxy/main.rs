@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod failover;
+mod health;
 mod ports;
 mod receiving;
 mod remoting;

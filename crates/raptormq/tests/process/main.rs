@@ -21,5 +21,6 @@ mod roles;
 mod scripts;
 mod shipped;
 mod signals;
+mod stalls;
 mod surroundings;
 mod tools;

@@ -38,7 +38,15 @@ fn mqproxy_starts_before_its_name_server_and_is_not_ready() {
     let get = |path| minreq::get(format!("http://127.0.0.1:{metrics}/{path}")).with_timeout(60).send().unwrap();
     assert_eq!((get("healthz").status_code, get("readyz").status_code), (200, 503));
     assert!(get("metrics").as_str().unwrap().contains(r#"proxy_mode="cluster""#));
-    assert_eq!(serving.stop("TERM").status, Some(0));
+    let checks = get("metrics?name[]=raptormq_health_check");
+    assert!(checks.as_str().unwrap().ends_with("node_type=\"proxy\"} 0\n"), "{checks:?}");
+    let deadline = std::time::Instant::now() + PATIENCE;
+    while !get("readyz").as_str().unwrap().contains("no name server responds") {
+        assert!(std::time::Instant::now() < deadline, "/readyz does not give the reason");
+    }
+    let ended = serving.stop("TERM");
+    assert_eq!(ended.status, Some(0));
+    assert!(ended.stderr.contains("the proxy is not ready: no name server responds"), "{}", ended.stderr);
 }
 
 #[test]

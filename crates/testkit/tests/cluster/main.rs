@@ -11,6 +11,7 @@ mod consuming;
 mod crowd;
 mod examples;
 mod failover;
+mod health;
 mod limits;
 mod members;
 mod producing;

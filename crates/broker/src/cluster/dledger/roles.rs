@@ -155,6 +155,7 @@ async fn follow_metadata(context: &Context) {
             Ok(true) => context.dledger.deletions.repeat(&context.broker),
             other => other.map(drop),
         };
+        context.broker.copies.tables.record(&taken);
         if let Err(error) = taken {
             tracing::warn!(%error, "topics, groups and offsets of the master cannot be read; trying on");
             sleep(FAILURE_PAUSE).await;

@@ -17,7 +17,6 @@ use crate::cluster::ha::{self, SyncRule};
 use crate::handle::recall;
 use crate::request::dispatch;
 use crate::request::failure::Failure;
-use crate::stats::Counters;
 
 /// A send whose message is staged.
 #[derive(Clone, Debug)]
@@ -69,7 +68,7 @@ pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: Sent<'_>, ou
     let Sent { ticket, key, staging, is_flushed_late, text, ready, held } = sent;
     let placed = *staging.placed(ticket.slot);
     if let Err(failure) = put_outcome(broker, placed.status) {
-        Counters::add(&broker.counters.sends_failed, 1);
+        broker.counters.count_failed_append(&broker.store, placed.status);
         let failure = if ticket.kind == SendKind::Recall { recall::not_stored() } else { failure };
         return dispatch::refuse(out, ticket.to, &failure);
     }
@@ -124,6 +123,9 @@ pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: Sent<'_>, ou
         let Placed { log_offset, queue_offset, .. } = placed;
         let ids = SentIds { opaque: ticket.to.opaque, log_offset, queue_id: ticket.queue_id, queue_offset, key };
         return ready.write(out.buffer(), &ids);
+    }
+    if code != ResponseCode::SUCCESS {
+        broker.counters.count_response(code);
     }
     let header = SendMessageResponseHeader {
         msg_id: message_ids(broker, staging, &ticket, text),

@@ -15,7 +15,6 @@ use crate::metadata::topics::{Topic, UNIT, UNIT_SUB, Wanted};
 use crate::request::access::Sender;
 use crate::request::dispatch::Call;
 use crate::request::failure::Failure;
-use crate::stats::Counters;
 
 /// The topic and queue of a send.
 pub(crate) struct Target {
@@ -153,7 +152,7 @@ pub(crate) fn illegal(broker: &Broker) -> Failure {
 
 /// Why a message is not even staged.
 pub(crate) fn put_failure(broker: &Broker, error: PutError) -> Failure {
-    Counters::add(&broker.counters.sends_failed, 1);
+    broker.counters.count_rejected(&error);
     match error {
         PutError::TopicTooLong(_)
         | PutError::MessageSizeExceeded(_)

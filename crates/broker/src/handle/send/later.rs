@@ -24,6 +24,7 @@ use crate::handle::recall;
 use crate::metadata::persist::Table;
 use crate::request::dispatch::refuse_waiting;
 use crate::request::lane::Place;
+use crate::stats::Unconfirmed;
 
 /// A send that is answered after its turn.
 pub(super) struct Later {
@@ -118,6 +119,7 @@ impl Later {
         if let Some(term) = &self.term {
             let needed = (self.log_end, patience.rules);
             if let Err(failure) = majority::has_message(broker, term, needed, patience.replicated).await {
+                broker.counters.count_unconfirmed(Unconfirmed::NoMajority);
                 return refuse_waiting(self.responder, &failure);
             }
             // Under SYNC_FLUSH the majority has it on disk.
@@ -127,7 +129,8 @@ impl Later {
         let replicated = self.replicated(broker, patience.replicated);
         let (flushed, replicated) = tokio::join!(flushed, replicated);
         // When both failed, the original tells of the slaves.
-        let code = replicated.and(flushed).err().unwrap_or(ResponseCode::SUCCESS);
+        let confirmed = replicated.and(flushed).inspect_err(|code| broker.counters.count_response(*code));
+        let code = confirmed.err().unwrap_or(ResponseCode::SUCCESS);
         if self.is_recall {
             return recall::answer(broker, self.responder, code, &self.key);
         }

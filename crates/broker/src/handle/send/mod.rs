@@ -33,6 +33,7 @@ use crate::metadata::topics::is_compacted;
 use crate::request::dispatch::{Call, Reply};
 use crate::request::failure::Failure;
 use crate::request::service::Ticket;
+use crate::stats::Unconfirmed;
 
 /// A send in the form that all its codes have in common.
 #[derive(Clone, Copy, Debug)]
@@ -228,7 +229,9 @@ fn stage(
         ),
         (false, _) => staging.put(&queue, &message),
     };
-    let rule = if broker.role.is_sync() && given.waits { ha::rule_of_send(broker)? } else { None };
+    let count_rejection = |_: &Failure| broker.counters.count_unconfirmed(Unconfirmed::InSyncReplicasNotEnough);
+    let is_sync = broker.role.is_sync() && given.waits;
+    let rule = if is_sync { ha::rule_of_send(broker).inspect_err(count_rejection)? } else { None };
     let (slot, key) = call.turn.stage(key, put).map_err(|error| check::put_failure(broker, error))?;
     Ok(Ticket::Send(SendTicket {
         to: call.exchange(),

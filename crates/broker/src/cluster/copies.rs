@@ -1,0 +1,39 @@
+//! How a slave's copying of its master's tables is going, for the health check.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use arc_swap::ArcSwapOption;
+
+/// The two kinds of tables, which are copied independently.
+#[derive(Default)]
+pub(crate) struct Copies {
+    /// Topics, groups, offsets and request modes. In DLedger mode also users.
+    pub(crate) tables: CopyStatus,
+    /// Users and policies.
+    pub(crate) users: CopyStatus,
+}
+
+/// The results of repeated attempts. Reading never blocks.
+#[derive(Default)]
+pub(crate) struct CopyStatus {
+    success_count: AtomicU64,
+    failure: ArcSwapOption<String>,
+}
+
+impl CopyStatus {
+    /// Records the result of an attempt. The error is shown without authentication, so it must contain no secret.
+    pub(crate) fn record<T, E: ToString>(&self, result: &Result<T, E>) {
+        self.failure.store(result.as_ref().err().map(|error| Arc::new(error.to_string())));
+        self.success_count.fetch_add(result.is_ok().into(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn success_count(&self) -> u64 {
+        self.success_count.load(Ordering::Relaxed)
+    }
+
+    /// Why the last attempt failed, if it did.
+    pub(crate) fn failure(&self) -> Option<Arc<String>> {
+        self.failure.load_full()
+    }
+}

@@ -1,0 +1,39 @@
+//! The metrics and the check of `connectionsMax`, which broker and proxy share.
+
+use crate::{Metric, Snapshot};
+
+const OPEN: Metric = Metric::gauge("raptormq_connections", "Open connections of clients and other servers.");
+const LIMIT: Metric = Metric::gauge("raptormq_connections_max", "connectionsMax.");
+const REJECTED: Metric =
+    Metric::counter("raptormq_connections_rejected_total", "Connections that were closed because of connectionsMax.");
+
+/// A server's connections, against its limit.
+#[derive(Clone, Copy, Debug)]
+pub struct Connections {
+    open: usize,
+    max: usize,
+    rejected: u64,
+}
+
+impl Connections {
+    /// So many are open now, may be open, and were rejected since the start.
+    pub fn new(open: usize, max: usize, rejected: u64) -> Connections {
+        Connections { open, max, rejected }
+    }
+
+    /// Writes the metrics.
+    pub fn collect(&self, snapshot: &mut Snapshot) {
+        snapshot.add(OPEN, &[], self.open as f64);
+        snapshot.add(LIMIT, &[], self.max as f64);
+        snapshot.add(REJECTED, &[], self.rejected as f64);
+    }
+
+    /// A line about them: an error if the next connection would be rejected.
+    pub fn check(&self) -> Result<String, String> {
+        let Connections { open, max, .. } = self;
+        if open < max {
+            return Ok(format!("{open} of {max}"));
+        }
+        Err(format!("new connections are rejected: {open} are open, and connectionsMax is {max}"))
+    }
+}

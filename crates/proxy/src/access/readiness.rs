@@ -1,0 +1,25 @@
+//! Whether access control can admit anybody.
+
+use raptormq_auth::Authority;
+
+use super::{Access, Source};
+
+impl Access {
+    /// Why every client is rejected, if so. Does not wait for brokers.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        match self.0.as_ref()?.authority() {
+            Err(rejection) => Some(rejection.to_string()),
+            Ok((Authority::Users(users, _), _)) if users.users().next().is_none() => Some(
+                "authentication is enabled, but there is no user; set initAuthenticationUser in broker.conf".into(),
+            ),
+            Ok(_) => None,
+        }
+    }
+
+    /// Fetches the brokers' access control again, and returns why that failed. `None` in local mode.
+    pub(crate) async fn retry(&self) -> Option<String> {
+        let Source::Cluster(cluster) = &self.0.as_ref()?.source else { return None };
+        cluster.refresh().await;
+        Some(cluster.failure().await).filter(|failure| !failure.is_empty())
+    }
+}

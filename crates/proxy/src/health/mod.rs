@@ -1,0 +1,150 @@
+//! Whether the proxy can serve, for gRPC's health service, `/readyz` and the metrics. [`probes`] finds out.
+
+mod probes;
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raptormq_config::{ProxyConfig, ProxySettings, Value as _};
+use raptormq_grpc::messaging_service_server::SERVICE_NAME;
+use raptormq_metrics::{Connections, Health, Metric, Node, Options, Snapshot, Source, Status};
+use tonic_health::ServingStatus;
+use tonic_health::server::HealthReporter;
+
+use crate::Proxy;
+use crate::ports::Ports;
+
+const UP: Metric = Metric::gauge("rocketmq_proxy_up", "1 while the proxy runs.");
+const HELD: Metric = Metric::gauge(
+    "raptormq_proxy_unacked_messages",
+    "Messages that push consumers have received and not acknowledged.",
+);
+const HELD_AGE: Metric =
+    Metric::gauge("raptormq_proxy_unacked_age_seconds", "For how long push consumers have held the oldest of them.");
+
+/// Between two rounds of probes.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// A ready proxy stays so until this many rounds in a row have reached no name server or no master. An election or a restart
+/// must not take all proxies out of their load balancer. Rounds are counted instead of time, as the process may have been paused.
+const FAILED_ROUNDS_MAX: u32 = 4;
+
+/// The proxy is ready while it can serve a new client.
+pub(crate) struct Readiness {
+    proxy: Arc<Proxy>,
+    /// Weak, because an exporter may outlive the proxy.
+    ports: Weak<Ports>,
+    node: Node,
+    /// Says SERVING for the empty name until the stop, and for the messaging service while the proxy is ready.
+    reporter: HealthReporter,
+    obstacle: Mutex<Option<String>>,
+}
+
+impl Readiness {
+    pub(crate) async fn new(ports: &Arc<Ports>, reporter: HealthReporter, settings: &ProxySettings) -> Readiness {
+        let (proxy, config) = (ports.proxy.clone(), &settings.proxy);
+        let address = format!("{}:{}", settings.environment().ip, config.grpc_server_port);
+        let node = Node::new(&config.proxy_cluster_name, "proxy", &config.proxy_name, address);
+        // A broker in this process is known to run.
+        let is_ready = proxy.brokers.local().is_some() && proxy.access.obstacle().is_none();
+        let obstacle = Mutex::new((!is_ready).then(|| "starting".to_owned()));
+        let readiness = Readiness { proxy, ports: Arc::downgrade(ports), node, reporter, obstacle };
+        readiness.report(is_ready).await;
+        readiness
+    }
+
+    /// Why it is not ready.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        self.obstacle.lock().clone()
+    }
+
+    /// Probes repeatedly, until its task is dropped.
+    pub(crate) async fn follow(self: Arc<Self>) {
+        let Proxy { config, brokers, access, .. } = &*self.proxy;
+        let mut failed_rounds: u32 = 0;
+        loop {
+            let masters = probes::masters(brokers, &config.rocketmq_cluster_name);
+            let (name_servers, masters) = tokio::join!(probes::name_servers(brokers), masters);
+            let outage = name_servers.or(masters);
+            failed_rounds = if outage.is_some() { failed_rounds.saturating_add(1) } else { 0 };
+            let obstacle = match outage.filter(|_| failed_rounds >= FAILED_ROUNDS_MAX || self.obstacle().is_some()) {
+                Some(outage) => Some(outage),
+                None => probes::access(access).await.or_else(|| self.connections()?.check().err()),
+            };
+            self.set(obstacle).await;
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    /// Says NOT_SERVING, and ends the calls that watch.
+    pub(crate) async fn stop(&self) {
+        *self.obstacle.lock() = Some("stopping".to_owned());
+        for name in ["", SERVICE_NAME] {
+            self.reporter.set_service_status(name, ServingStatus::NotServing).await;
+            self.reporter.clone().clear_service_status(name).await;
+        }
+    }
+
+    fn connections(&self) -> Option<Connections> {
+        self.ports.upgrade().map(|ports| ports.usage())
+    }
+
+    async fn set(&self, obstacle: Option<String>) {
+        let before = std::mem::replace(&mut *self.obstacle.lock(), obstacle.clone());
+        match &obstacle {
+            _ if obstacle == before => {}
+            Some(reason) => tracing::warn!(target: raptormq_config::TERMINAL, "the proxy is not ready: {reason}"),
+            None => tracing::info!("the proxy is ready"),
+        }
+        if obstacle.is_none() != before.is_none() {
+            self.report(obstacle.is_none()).await;
+        }
+    }
+
+    async fn report(&self, is_ready: bool) {
+        let status = if is_ready { ServingStatus::Serving } else { ServingStatus::NotServing };
+        self.reporter.set_service_status(SERVICE_NAME, status).await;
+    }
+}
+
+impl Source for Readiness {
+    fn collect(&self, snapshot: &mut Snapshot) {
+        let config = &self.proxy.config;
+        // For a source that wraps this one and does not pass `node` on.
+        snapshot.set_node(&self.node.labels());
+        snapshot.add(UP, &[("proxy_mode", config.proxy_mode.print().to_lowercase().as_str())], 1.0);
+        let (count, age) = self.proxy.consumers.renewed.statistics();
+        snapshot.add(HELD, &[], count as f64);
+        snapshot.add(HELD_AGE, &[], age.as_secs_f64());
+        self.connections().iter().for_each(|connections| connections.collect(snapshot));
+    }
+
+    fn check(&self, health: &mut Health) {
+        match self.obstacle() {
+            Some(reason) => health.note("proxy", Status::NotReady, reason.as_str()),
+            None => health.note("proxy", Status::Ok, "serving"),
+        }
+    }
+
+    fn node(&self) -> Option<&Node> {
+        Some(&self.node)
+    }
+}
+
+/// The exporter of a proxy without a broker in its process.
+pub(crate) fn exporter_options(config: &ProxyConfig) -> Options {
+    Options {
+        exporter_type: config.metrics_exporter_type.clone(),
+        host: config.metrics_prom_exporter_host.clone(),
+        port: config.metrics_prom_exporter_port,
+        serves_health: config.health_check_enable,
+        grpc_target: config.metrics_grpc_exporter_target.clone(),
+        grpc_headers: config.metrics_grpc_exporter_header.clone(),
+        grpc_timeout_ms: config.metric_grpc_exporter_time_out_in_mills,
+        grpc_interval_ms: config.metric_grpc_exporter_interval_in_mills,
+        log_interval_ms: config.metric_logging_exporter_interval_in_mills,
+        labels: config.metrics_label.clone(),
+        in_delta: config.metrics_in_delta,
+        ..Options::default()
+    }
+}

@@ -1,0 +1,71 @@
+//! The requests by which a proxy finds out whether it can serve. Each returns the reason if it cannot.
+
+use futures_util::future::join_all;
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::header::GetRouteInfoRequestHeader;
+use raptormq_remoting::Request;
+use tokio::time::timeout;
+
+use crate::access::Access;
+use crate::brokers::{BrokerError, Brokers, TIMEOUT, success};
+
+/// It names no group, so brokers remember nothing of it.
+const HEARTBEAT: &str = r#"{"clientID":"rmq-proxy-health-check"}"#;
+const CREDENTIALS_ADVICE: &str =
+    "if brokers have access control, innerClientAuthenticationCredentials must name a Super user or an admin account";
+
+/// Some name server must respond: without one, only cached routes work. A broker in this process has its own check.
+pub(super) async fn name_servers(brokers: &Brokers) -> Option<String> {
+    if brokers.local().is_some() {
+        return None;
+    }
+    // Whether the topic exists does not matter.
+    let header = GetRouteInfoRequestHeader { topic: "TBW102", accept_standard_json_only: None };
+    let error =
+        brokers.ask_name_server(Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).header(&header)).await.err()?;
+    Some(format!("no name server responds: {error}"))
+}
+
+/// Some master must accept a request with the proxy's credentials. Name servers list a dead one for two minutes.
+pub(super) async fn masters(brokers: &Brokers, cluster_name: &str) -> Option<String> {
+    let addresses = master_addresses(brokers, cluster_name).await;
+    let results = join_all(addresses.iter().map(|address| master(brokers, address))).await;
+    if results.iter().any(Result::is_ok) {
+        return None;
+    }
+    let first = results.into_iter().find_map(Result::err);
+    Some(first.unwrap_or_else(|| "no master is registered with the name servers".to_owned()))
+}
+
+/// The proxy must know whom to admit.
+pub(super) async fn access(access: &Access) -> Option<String> {
+    access.obstacle()?;
+    let failure = timeout(TIMEOUT, access.retry()).await.ok().flatten();
+    let obstacle = access.obstacle()?;
+    Some(failure.map_or(obstacle, |failure| {
+        format!("all clients are rejected, as no broker provides its access control: {failure} ({CREDENTIALS_ADVICE})")
+    }))
+}
+
+/// The masters of the proxy's cluster, or all if none has that name; and the broker in this process unless it has a master.
+async fn master_addresses(brokers: &Brokers, cluster_name: &str) -> Vec<String> {
+    let cluster = brokers.cluster().await.unwrap_or_default();
+    let master_of = |name: &String| cluster.broker_addr_table.get(name)?.broker_addrs.get(&0);
+    let local = brokers.local().filter(|local| master_of(&local.name).is_none()).map(|local| &local.address);
+    let own = cluster.cluster_addr_table.get(cluster_name);
+    let names = cluster.broker_addr_table.keys().filter(|name| own.is_none_or(|own| own.contains(*name)));
+    names.filter_map(master_of).chain(local).cloned().collect()
+}
+
+async fn master(brokers: &Brokers, address: &str) -> Result<(), String> {
+    let call = brokers.call_at(address, Request::new(RequestCode::HEART_BEAT).body(HEARTBEAT), TIMEOUT);
+    // `connectTimeoutMillis` may extend the call's own timeout to minutes.
+    match timeout(TIMEOUT, call).await.map(|response| response.and_then(success)) {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(error @ BrokerError::Refused { .. })) => Err(format!(
+            "no master accepts the proxy's requests; {address} responds with {error} ({CREDENTIALS_ADVICE})"
+        )),
+        Ok(Err(error)) => Err(format!("no master responds: {error}")),
+        Err(_) => Err(format!("no master responds: {address} is silent for {} s", TIMEOUT.as_secs())),
+    }
+}

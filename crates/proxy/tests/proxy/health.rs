@@ -1,0 +1,92 @@
+//! A proxy that would reject every client is not ready, and says why.
+
+use std::net::{TcpListener, TcpStream};
+
+use raptormq_protocol::code::RequestCode;
+use raptormq_proxy::RunningProxy;
+use raptormq_remoting::Request;
+use raptormq_testkit::Cluster;
+
+use crate::support::{Mode, Rig, proxy, until};
+
+const INNER: &str = "innerClientAuthenticationCredentials";
+const OPERATOR: (&str, &str) = (INNER, r#"{"accessKey":"operator","secretKey":"12345678"}"#);
+const CHECKING: [(&str, &str); 2] = [("authenticationEnabled", "true"), OPERATOR];
+
+async fn is_ready(proxy: &RunningProxy) {
+    until("readiness", async || proxy.obstacle().is_none()).await;
+}
+
+async fn is_not_ready(proxy: &RunningProxy, reason: &str) {
+    until(reason, async || proxy.obstacle().is_some_and(|obstacle| obstacle.contains(reason))).await;
+}
+
+#[tokio::test]
+async fn wrong_missing_insufficient_and_changed_credentials_are_named() {
+    let rig = Rig::with(Mode::Cluster, &CHECKING, &[OPERATOR]).await;
+    is_ready(&rig.proxy).await;
+    let user = |code, name| Request::new(code).field("username", name).body(r#"{"password":"other"}"#);
+    assert!(rig.admin(user(RequestCode::AUTH_CREATE_USER, "normal")).await.is_success());
+    for (credentials, reason) in [
+        ("", "no master accepts"),
+        (r#"{"accessKey":"operator","secretKey":"wrong"}"#, "no master accepts"),
+        (r#"{"accessKey":"normal","secretKey":"other"}"#, "no broker provides its access control"),
+    ] {
+        let other = proxy(&rig.cluster, Mode::Cluster, &[(INNER, credentials)]);
+        is_not_ready(&other, reason).await;
+        is_not_ready(&other, INNER).await;
+    }
+    assert!(rig.admin(user(RequestCode::AUTH_UPDATE_USER, "operator")).await.is_success());
+    is_not_ready(&rig.proxy, "no master accepts").await;
+}
+
+#[tokio::test]
+async fn cached_routes_do_not_hide_dead_name_servers() {
+    let mut rig = Rig::with(Mode::Cluster, &[], &[]).await;
+    is_ready(&rig.proxy).await;
+    rig.cluster.stop_name_server().await;
+    is_not_ready(&rig.proxy, "no name server responds").await;
+    rig.cluster.start_name_server().await.unwrap();
+    rig.cluster.restart_broker().await.unwrap();
+    is_ready(&rig.proxy).await;
+}
+
+#[tokio::test]
+async fn a_master_that_is_registered_but_silent_does_not_count() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut cluster = Cluster::start().await.unwrap();
+    cluster.stop_broker().await;
+    let registration = [
+        ("brokerName", "silent"),
+        ("brokerAddr", &silent.local_addr().unwrap().to_string()),
+        ("clusterName", "DefaultCluster"),
+        ("haServerAddr", ""),
+        ("brokerId", "0"),
+        ("compressed", "false"),
+    ]
+    .iter()
+    .fold(Request::new(RequestCode::REGISTER_BROKER), |request, (key, value)| request.field(key, value));
+    let registrar = raptormq_testkit::Peer::new(cluster.namesrv_addr());
+    registrar.ok(registration).await;
+    is_not_ready(&proxy(&cluster, Mode::Cluster, &[]), "no master responds").await;
+}
+
+#[tokio::test]
+async fn a_local_proxy_is_not_ready_without_users_or_without_its_broker() {
+    let mut rig = Rig::with(Mode::Local, &[], &[]).await;
+    is_ready(&rig.proxy).await;
+    is_not_ready(&proxy(&rig.cluster, Mode::Local, &CHECKING[..1]), "its broker keeps no users").await;
+    let empty = Cluster::builder().set("authenticationEnabled", "true").start().await.unwrap();
+    is_not_ready(&proxy(&empty, Mode::Local, &[]), "there is no user").await;
+    rig.cluster.stop_broker().await;
+    is_not_ready(&rig.proxy, "no master responds").await;
+}
+
+#[tokio::test]
+async fn a_proxy_at_its_connection_limit_is_not_ready() {
+    let rig = Rig::with(Mode::Local, &[], &[("connectionsMax", "1")]).await;
+    let connection = TcpStream::connect(rig.proxy.grpc_address().unwrap()).unwrap();
+    is_not_ready(&rig.proxy, "connectionsMax is 1").await;
+    drop(connection);
+    is_ready(&rig.proxy).await;
+}

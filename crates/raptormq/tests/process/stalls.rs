@@ -1,0 +1,31 @@
+//! What a broker's watchdog must not take for a stall.
+
+use std::time::Duration;
+
+use raptormq_testkit::{free_broker_port, signal};
+
+use crate::common::{Serving, raptormq};
+
+#[test]
+fn a_broker_that_resumes_after_a_pause_is_ready() {
+    let (home, port, metrics) = (tempfile::tempdir().unwrap(), free_broker_port(), free_broker_port());
+    let keys = format!(
+        "brokerIP1=127.0.0.1\nlistenPort={port}\nhealthCheckEnable=true\nmetricsPromExporterPort={metrics}\n\
+         healthStallTimeoutMillis=3000"
+    );
+    std::fs::write(home.path().join("b.conf"), keys).unwrap();
+    let mut command = raptormq(home.path());
+    command.args(["broker", "-c", "b.conf"]);
+    let broker = Serving::start(command);
+    signal(broker.id(), "STOP").unwrap();
+    // The pause is the fault under test, and must outlast the timeout.
+    std::thread::sleep(Duration::from_secs(4));
+    signal(broker.id(), "CONT").unwrap();
+    for _ in 0..20 {
+        let response = minreq::get(format!("http://127.0.0.1:{metrics}/readyz")).with_timeout(60).send().unwrap();
+        assert_eq!(response.status_code, 200, "{}", response.as_str().unwrap());
+    }
+    assert_eq!(broker.stop("TERM").status, Some(0));
+    let log = std::fs::read_to_string(home.path().join("logs/rocketmqlogs/broker.log")).unwrap();
+    assert!(!log.contains("is stalled"), "{log}");
+}
