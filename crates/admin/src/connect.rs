@@ -19,13 +19,14 @@ pub fn builder(given: Option<&str>, properties: &BTreeMap<String, String>, defau
     let property = |name: &str| properties.get(name).map(String::as_str);
     let variable = std::env::var("NAMESRV_ADDR").ok();
     let named = given.or(property("rocketmq.namesrv.addr")).or(variable.as_deref());
+    let builder = Client::builder().bind_signatures();
     match (named.filter(|named| !named.trim().is_empty()), property("rocketmq.namesrv.domain")) {
         (None, Some(domain)) => {
             let port = if domain.contains(':') { "" } else { ":8080" };
             let group = property("rocketmq.namesrv.domain.subgroup").unwrap_or("nsaddr");
-            Client::builder().address_server(format!("http://{domain}{port}/rocketmq/{group}"))
+            builder.address_server(format!("http://{domain}{port}/rocketmq/{group}"))
         }
-        (named, _) => Client::builder().namesrv(named.unwrap_or(default)),
+        (named, _) => builder.namesrv(named.unwrap_or(default)),
     }
 }
 

@@ -166,7 +166,11 @@ pub fn is_for_anonymous_client<'f>(field: impl Fn(&str) -> Option<&'f str>) -> b
 }
 
 /// Whether a header field says who sends a request. Whoever signs a client's request anew leaves these out.
-/// They include all keys that would sort before the binding of a signature.
 pub fn is_identity_field(key: &str) -> bool {
-    key <= BOUND || matches!(key, ACCESS_KEY | SIGNATURE | "SecurityToken" | ON_BEHALF_OF | ON_BEHALF_FROM)
+    is_signature_field(key) || matches!(key, "SecurityToken" | ON_BEHALF_OF | ON_BEHALF_FROM)
+}
+
+/// Whether a header field is part of a signature, or would sort before its binding.
+pub fn is_signature_field(key: &str) -> bool {
+    key <= BOUND || matches!(key, ACCESS_KEY | SIGNATURE)
 }

@@ -8,9 +8,10 @@ use arc_swap::ArcSwap;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::GetRouteInfoRequestHeader;
 use raptormq_protocol::json;
-use raptormq_protocol::route::{ClusterInfo, TopicRouteData};
+use raptormq_protocol::route::{BrokerData, ClusterInfo, TopicRouteData};
 use raptormq_remoting::{Request, Response, ask_address_server, parse_addresses};
 
+use crate::client::Signing;
 use crate::error::{Error, ErrorKind, Result};
 
 /// How long an answer of a name server or broker may take (Java: `ClientConfig.mqClientApiTimeout`).
@@ -26,6 +27,8 @@ pub(crate) struct NameServers {
     current: AtomicUsize,
     /// Where the addresses are asked for, when they were not given.
     source: Option<String>,
+    /// The client's signer, which needs the broker name of each address.
+    pub(crate) signing: Option<Arc<Signing>>,
 }
 
 impl NameServers {
@@ -33,13 +36,13 @@ impl NameServers {
     pub(crate) fn parse(text: &str) -> Result<NameServers> {
         let addresses = parse_addresses(text).map_err(|error| Error::invalid(error.to_string()))?;
         let addresses = ArcSwap::from_pointee(addresses);
-        Ok(NameServers { addresses, current: AtomicUsize::new(0), source: None })
+        Ok(NameServers { addresses, current: AtomicUsize::new(0), source: None, signing: None })
     }
 
     /// Those that an address server names: an HTTP URL that answers with a list.
     pub(crate) async fn of_address_server(url: &str) -> Result<NameServers> {
         let addresses = ArcSwap::from_pointee(fetch_list(url).await?);
-        Ok(NameServers { addresses, current: AtomicUsize::new(0), source: Some(url.to_owned()) })
+        Ok(NameServers { addresses, current: AtomicUsize::new(0), source: Some(url.to_owned()), signing: None })
     }
 
     /// Asks the address server again, where there is one. The known addresses stay when it does not answer.
@@ -120,13 +123,24 @@ impl NameServers {
         if response.code == ResponseCode::TOPIC_NOT_EXIST {
             return Ok(None);
         }
-        read_body(&response, &self.answering(), "a route").map(Some)
+        let route: TopicRouteData = read_body(&response, &self.answering(), "a route")?;
+        self.learn(&route.broker_datas);
+        Ok(Some(route))
     }
 
     /// All brokers that are registered.
     pub(crate) async fn cluster(&self, remoting: &raptormq_remoting::Client) -> Result<ClusterInfo> {
         let response = self.call(remoting, Request::new(RequestCode::GET_BROKER_CLUSTER_INFO)).await?;
-        read_body(&response, &self.answering(), "the cluster's brokers")
+        let cluster: ClusterInfo = read_body(&response, &self.answering(), "the cluster's brokers")?;
+        self.learn(cluster.broker_addr_table.values());
+        Ok(cluster)
+    }
+
+    /// Every response with addresses of brokers must pass through here, so that requests to them are bound to their names.
+    pub(crate) fn learn<'b>(&self, brokers: impl IntoIterator<Item = &'b BrokerData>) {
+        if let Some(signing) = &self.signing {
+            signing.learn(brokers);
+        }
     }
 
     /// Checks that one of them answers at all. What it answers does not matter.

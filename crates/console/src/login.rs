@@ -152,26 +152,50 @@ async fn reload(console: &Console) -> Result<Vec<String>> {
     let (users, mistakes) = match options.auth_mode {
         AuthMode::File => console.files.run(move || Ok(users::load(&folder))).await?,
         AuthMode::Acl => {
-            (users_of(&*console.cluster(options.name_servers.first().map(String::as_str))?).await?, Vec::new())
+            (users_of(options, &*console.cluster(options.name_servers.first().map(String::as_str))?).await?, Vec::new())
         }
     };
     *console.logins.users.lock() = users;
     Ok(mistakes)
 }
 
+/// The users of the first broker that proves that it belongs to the cluster, by listing the console's own account and password.
+/// Anybody who can write to the name servers can pose as a broker.
+async fn users_of(options: &Options, cluster: &Cluster) -> Result<Vec<Arc<User>>> {
+    let is_own = |user: &Arc<User>| user.name == options.access_key && user.secret == options.secret_key;
+    let mut result = Ok(Vec::new());
+    for server in cluster.brokers(&Targets::default()).await? {
+        result = match cluster.check_heard(&server) {
+            Ok(()) => users_at(cluster, &server.address).await,
+            Err(failure) => Err(failure),
+        };
+        match &result {
+            Ok(users) if options.access_key.is_empty() || users.iter().any(is_own) => break,
+            Ok(_) => {
+                result = Err(Code::Cluster.because(format!(
+                    "{} does not list the console's account with its password; rocketmq.config.accessKey must name a Super \
+                     user or an admin account",
+                    server.address
+                )));
+            }
+            Err(_) => {}
+        }
+    }
+    result
+}
+
 /// Who administers the cluster administers the console. The others see no messages: the console reads with its own account,
 /// which may do more than theirs.
-async fn users_of(cluster: &Cluster) -> Result<Vec<Arc<User>>> {
+async fn users_at(cluster: &Cluster, address: &str) -> Result<Vec<Arc<User>>> {
     let user = |name: Option<String>, secret: Option<String>, is_admin: bool| {
         let (role, resources) = if is_admin { (Role::Admin, vec!["*".into()]) } else { (Role::Viewer, Vec::new()) };
         Some(Arc::new(User { name: name?, secret: secret?, role, resources }))
     };
-    let address = cluster.first(&Targets::default()).await?.address;
-    Ok(match cluster.admin.users(&address).await {
+    Ok(match cluster.admin.users(address).await {
         Ok(users) => (users.into_iter().filter(|info| info.user_status.as_deref() != Some("disable")))
             .filter_map(|info| user(Some(info.username), info.password, info.user_type.as_deref() == Some("Super")))
             .collect(),
-        Err(error) => (cluster.admin.accounts(&address).await.map_err(|_| error)?.plain_access_configs.into_iter())
+        Err(error) => (cluster.admin.accounts(address).await.map_err(|_| error)?.plain_access_configs.into_iter())
             .filter_map(|account| user(account.access_key, account.secret_key, account.admin))
             .collect(),
     })

@@ -172,6 +172,22 @@ impl Response {
         self.code == ResponseCode::SUCCESS
     }
 
+    /// Whether the server encrypted the body for the client's [`Signer`](crate::Signer), which proves that it knows the signer's
+    /// secret. Meaningless for a client without a signer.
+    pub fn was_sealed(&self) -> bool {
+        self.fields.get(SEALED) == Some("true")
+    }
+
+    /// Replaces a sealed body by the `plain` one. Without one, overrides any claim of the server that the body was sealed.
+    pub(crate) fn set_unsealed(&mut self, plain: Option<Vec<u8>>) {
+        if plain.is_some() || self.was_sealed() {
+            self.fields.field(SEALED, FieldValue::Boolean(plain.is_some()));
+        }
+        if let Some(plain) = plain {
+            self.body = plain.into();
+        }
+    }
+
     /// Copies what was received out of its buffer.
     pub(crate) fn of(command: &Command<'_>) -> Response {
         let bytes = command.fields.iter().map(|(key, value)| key.len() + value.len()).sum();
@@ -245,6 +261,9 @@ impl FieldSink for Counted {
     }
 }
 
+/// The field in which the client itself notes that it has decrypted a response.
+const SEALED: &str = "!Sealed";
+
 /// Upper bound of what a command takes besides its fields and its body.
 const HEAD_BYTES: usize = 160;
 /// Upper bound of what a field takes besides its key and its value.
@@ -271,5 +290,12 @@ mod tests {
         assert_eq!(fields, [("topic", "T"), ("queueId", "3"), ("committed", "false"), ("x", "")]);
         assert_eq!(request.fields.get("queueId"), Some("3"));
         assert_eq!(request.fields.get("nothing"), None);
+    }
+
+    #[test]
+    fn a_server_cannot_claim_that_its_response_was_sealed() {
+        let mut response = Response::new(ResponseCode::SUCCESS).field(SEALED, "true");
+        response.set_unsealed(None);
+        assert!(!response.was_sealed());
     }
 }

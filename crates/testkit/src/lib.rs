@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 mod cluster;
+mod impostor;
 mod machine;
 pub mod peer;
 mod ports;
@@ -17,6 +18,7 @@ pub mod raw;
 use std::time::Duration;
 
 pub use self::cluster::{Cluster, ClusterBuilder, Slave};
+pub use self::impostor::Impostor;
 pub use self::machine::{is_ci, signal, skip};
 pub use self::peer::Peer;
 pub use self::ports::{free_broker_port, free_port_offset, is_free};

@@ -128,6 +128,22 @@ fn a_file_is_read_whole_or_not_at_all_and_no_error_has_a_password() {
 }
 
 #[test]
+fn a_remoting_signature_does_not_pass_as_a_grpc_one() {
+    use base64::Engine as _;
+    let [_, (_, signature)] = raptormq_auth::Credentials::new("account", "12345678").sign(std::iter::empty(), b"");
+    let bytes = base64::engine::general_purpose::STANDARD.decode(signature).unwrap();
+    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let header = format!("MQv2-HMAC-SHA1 Credential=account, Signature={hex}");
+    let result = authority(users(&["Custom Allow * Pub"])).caller(
+        "SendMessageRequest",
+        Some(&header),
+        Some("account"),
+        origin("::1", "::1"),
+    );
+    assert!(result.unwrap_err().to_string().starts_with("x-mq-date-time must be a date"));
+}
+
+#[test]
 fn grpc_calls_are_known_by_the_signature_of_their_date() {
     let (authority, from) = (authority(users(&["Custom Allow * All"])), origin("::1", "::1"));
     assert_eq!(call(&authority, "account//Rocketmq", &SIGNATURE.to_uppercase(), from).unwrap().name(), Some("account"));

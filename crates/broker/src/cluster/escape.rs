@@ -37,8 +37,16 @@ const ROUTE_AGE_MAX: Duration = Duration::from_secs(30);
 /// Routes that are kept; more topics than that are asked for again and again.
 const ROUTES_MAX: usize = 4096;
 
-/// Queues that may be sent to: broker's address, queue id.
-type Targets = Arc<[(String, i32)]>;
+/// A queue of another broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Target {
+    broker_name: String,
+    address: String,
+    queue_id: i32,
+}
+
+/// Queues that may be sent to.
+type Targets = Arc<[Target]>;
 
 /// Routes of topics, and whose turn it is.
 #[derive(Default)]
@@ -142,7 +150,7 @@ fn note(broker: &Broker, batch: &[Due], outcomes: Vec<Result<(), String>>) -> Re
 
 impl Ways {
     /// Where a message goes; `None` when it is not to be delivered at all.
-    async fn to(&mut self, broker: &Broker, client: &Client, record: &Bytes) -> Result<Option<(String, i32)>, String> {
+    async fn to(&mut self, broker: &Broker, client: &Client, record: &Bytes) -> Result<Option<Target>, String> {
         let Ok(view) = RecordView::parse(record) else { return Ok(None) };
         let text = view.properties();
         let Some(topic) = Properties(&text).get(name::REAL_TOPIC) else { return Ok(None) };
@@ -177,13 +185,14 @@ fn targets_of(route: &TopicRouteData, own_name: &str) -> Targets {
     let of_broker = others.filter_map(|data| {
         let broker = route.broker_datas.iter().find(|broker| broker.broker_name == data.broker_name)?;
         let address = broker.broker_addrs.get(&0)?;
-        Some((0..data.write_queue_nums.clamp(0, QUEUES_MAX)).map(move |queue_id| (address.clone(), queue_id)))
+        let target = |queue_id| Target { broker_name: data.broker_name.clone(), address: address.clone(), queue_id };
+        Some((0..data.write_queue_nums.clamp(0, QUEUES_MAX)).map(target))
     });
     of_broker.flatten().collect()
 }
 
 /// Sends a message as its producer would have sent it without a delay.
-async fn send(broker: &Broker, client: &Client, record: &Bytes, target: &(String, i32)) -> Result<(), String> {
+async fn send(broker: &Broker, client: &Client, record: &Bytes, target: &Target) -> Result<(), String> {
     let view = RecordView::parse(record).map_err(|error| error.to_string())?;
     let text = view.properties();
     let given = Properties(&text);
@@ -199,7 +208,7 @@ async fn send(broker: &Broker, client: &Client, record: &Bytes, target: &(String
         topic,
         default_topic: names::AUTO_CREATE_TOPIC,
         default_topic_queue_nums: 8,
-        queue_id: target.1,
+        queue_id: target.queue_id,
         sys_flag: view.sys_flag,
         born_timestamp: view.born_timestamp_ms,
         flag: view.flag,
@@ -210,15 +219,17 @@ async fn send(broker: &Broker, client: &Client, record: &Bytes, target: &(String
         ..SendMessageRequestHeaderV2::default()
     };
     let body = Bytes::copy_from_slice(view.body);
-    let request = Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body(body);
-    let answer = client.call(&target.0, request, SEND_TIMEOUT).await.map_err(|error| error.to_string())?;
+    // The signature is bound to the broker that the request names.
+    let request =
+        Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).field("bname", &target.broker_name).body(body);
+    let answer = client.call(&target.address, request, SEND_TIMEOUT).await.map_err(|error| error.to_string())?;
     match answer.code {
         // Stored in any case.
         ResponseCode::SUCCESS
         | ResponseCode::FLUSH_DISK_TIMEOUT
         | ResponseCode::FLUSH_SLAVE_TIMEOUT
         | ResponseCode::SLAVE_NOT_AVAILABLE => Ok(()),
-        code => Err(format!("{}: {code}: {}", target.0, answer.remark.unwrap_or_default())),
+        code => Err(format!("{}: {code}: {}", target.address, answer.remark.unwrap_or_default())),
     }
 }
 
@@ -246,6 +257,7 @@ mod tests {
             queue_datas: vec![queues("own", 6, 4), queues("b", 6, 2), queues("alone", 6, 3), queues("r", 4, 3)],
             ..TopicRouteData::default()
         };
-        assert_eq!(*targets_of(&route, "own"), [("b:0".to_owned(), 0), ("b:0".to_owned(), 1)]);
+        let target = |queue_id| Target { broker_name: "b".into(), address: "b:0".into(), queue_id };
+        assert_eq!(*targets_of(&route, "own"), [target(0), target(1)]);
     }
 }

@@ -8,6 +8,7 @@ use raptormq_remoting::{Client, Request};
 
 use super::slave::{INTERVAL, INTERVAL_SHORT, TIMEOUT};
 use crate::broker::Broker;
+use crate::request::access::Access;
 
 /// Copies again and again, for as long as this is polled.
 pub(crate) async fn run(broker: Arc<Broker>, client: Client) {
@@ -17,7 +18,7 @@ pub(crate) async fn run(broker: Arc<Broker>, client: Client) {
             tokio::time::sleep(INTERVAL_SHORT).await;
             continue;
         };
-        let copied = fetch(&client, &master).await.map(|of_master| {
+        let copied = fetch(access, &client, &master).await.map(|of_master| {
             access.file.follow(&access.control, |users| {
                 // `mqadmin -c` changes slaves too, and may have been here since the master answered.
                 if *users == *before {
@@ -35,10 +36,11 @@ pub(crate) async fn run(broker: Arc<Broker>, client: Client) {
     }
 }
 
-async fn fetch(client: &Client, master: &str) -> Result<Users, String> {
+/// The master's users. Its address comes from a name server, so it must prove that it knows this broker's password.
+async fn fetch(access: &Access, client: &Client, master: &str) -> Result<Users, String> {
     let list = |code| async move {
         match client.call(master, Request::new(code), TIMEOUT).await.map_err(|error| error.to_string())? {
-            response if response.is_success() => Ok(response.body),
+            response if response.is_success() => Ok(response),
             refusal => Err(format!(
                 "it answered {}: {}; innerClientAuthenticationCredentials must name a Super user of the master",
                 refusal.code,
@@ -47,5 +49,16 @@ async fn fetch(client: &Client, master: &str) -> Result<Users, String> {
         }
     };
     let (users, acls) = (list(RequestCode::AUTH_LIST_USER).await?, list(RequestCode::AUTH_LIST_ACL).await?);
-    Users::from_answers(&users, &acls).map_err(|error| error.to_string())
+    let table = Users::from_answers(&users.body, &acls.body).map_err(|error| error.to_string())?;
+    let is_proven = match &access.control.inner {
+        // A peer in between may have passed one request on to the real master, and responded to the other itself.
+        Some(_) if users.was_sealed() => acls.was_sealed(),
+        Some(inner) => inner.is_user_of(&table),
+        None => !access.is_on,
+    };
+    is_proven.then_some(table).ok_or_else(|| {
+        "it does not prove that it belongs to this cluster; innerClientAuthenticationCredentials must name a Super user of \
+         the master, with the same password"
+            .to_owned()
+    })
 }

@@ -14,6 +14,7 @@ use raptormq_remoting::{Exchange, Output};
 use serde::Serialize;
 
 use crate::broker::Broker;
+use crate::request::access;
 use crate::request::dispatch::{Call, Reply};
 use crate::request::failure::Failure;
 
@@ -126,5 +127,7 @@ pub(crate) fn all(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Fai
         plain_access_configs: &'r [AccountConfig],
     }
     let rules = accounts(broker, call.request.code)?.rules();
-    call.success_json(&Body { global_white_addrs: &rules.global_white_addresses, plain_access_configs: &rules.configs })
+    let body = Body { global_white_addrs: &rules.global_white_addresses, plain_access_configs: &rules.configs };
+    let body = access::seal(broker, call).apply(json::to_vec(&body).map_err(Failure::answer)?);
+    Ok(call.success_body(body))
 }

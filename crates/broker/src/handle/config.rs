@@ -42,6 +42,7 @@ pub(crate) fn get(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Fai
     }
     let version = json::to_vec(&broker.settings_version()).map_err(Failure::answer)?;
     let version = String::from_utf8_lossy(&version).into_owned();
+    let text = crate::request::access::seal(broker, call).apply(text.into_bytes());
     Ok(call.success_fields_body(|field| field("version", FieldValue::Text(&version)), text))
 }
 

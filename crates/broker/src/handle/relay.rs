@@ -1,4 +1,5 @@
 //! What tools ask of one client through the broker: what it is doing (307), and to consume a message now (309).
+//! The client's request is built from the typed header, so it carries none of the tool's credentials.
 //! Java: `processor/AdminBrokerProcessor.java`, `client/net/Broker2Client.java`.
 
 use std::sync::Arc;
@@ -6,9 +7,7 @@ use std::time::Duration;
 
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Version;
-use raptormq_protocol::header::{
-    ConsumeMessageDirectlyResultRequestHeader, FieldSink, FieldValue, GetConsumerRunningInfoRequestHeader,
-};
+use raptormq_protocol::header::{ConsumeMessageDirectlyResultRequestHeader, GetConsumerRunningInfoRequestHeader};
 use raptormq_protocol::message::id::OffsetMessageId;
 use raptormq_remoting::{CallError, Request, Responder};
 use tokio::sync::oneshot;
@@ -30,7 +29,7 @@ pub(crate) fn running_info(
     header: GetConsumerRunningInfoRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     let member = find_member(broker, header.consumer_group, header.client_id)?;
-    let request = copied(call, RequestCode::GET_CONSUMER_RUNNING_INFO, &[]).body(call.request.body.to_vec());
+    let request = Request::new(RequestCode::GET_CONSUMER_RUNNING_INFO).header(&header);
     let relay = Relay { member, group: header.consumer_group.to_owned(), _place: broker.lanes.tools.wait() };
     tokio::task::spawn_local(relay.run(request, call.responder()));
     Ok(Reply::Done)
@@ -46,16 +45,15 @@ pub(crate) fn consume_directly(
     let id = header.msg_id.unwrap_or_default();
     let place: OffsetMessageId = id.parse().map_err(|error| Failure::system(format!("{id}: {error}")))?;
     let member = find_member(broker, header.consumer_group, header.client_id.unwrap_or_default());
-    let flag = |flag: Option<i32>| flag.map(|flag| FieldValue::Integer(flag.into()));
     let topic = header.topic.and_then(|topic| broker.topics.get(topic));
     let group = broker.groups.get(header.consumer_group);
-    let settings = broker.settings();
-    let own = [
-        ("brokerName", Some(FieldValue::Text(&settings.broker.broker_name))),
-        ("topicSysFlag", flag(topic.map(|topic| topic.config.topic_sys_flag))),
-        ("groupSysFlag", flag(group.map(|group| group.group_sys_flag))),
-    ];
-    let request = copied(call, RequestCode::CONSUME_MESSAGE_DIRECTLY, &own);
+    let request =
+        Request::new(RequestCode::CONSUME_MESSAGE_DIRECTLY).header(&ConsumeMessageDirectlyResultRequestHeader {
+            broker_name: Some(&broker.settings().broker.broker_name),
+            topic_sys_flag: topic.map(|topic| topic.config.topic_sys_flag).or(header.topic_sys_flag),
+            group_sys_flag: group.map(|group| group.group_sys_flag).or(header.group_sys_flag),
+            ..header
+        });
     let (group, waits) = (header.consumer_group.to_owned(), broker.lanes.tools.wait());
     // A thread that may wait for the disk reads the message; this one speaks with the client then.
     let (found, reading) = oneshot::channel();
@@ -77,22 +75,6 @@ pub(crate) fn consume_directly(
         }
     });
     Ok(Reply::Done)
-}
-
-/// A request with the fields of the one that came, and those of `own` that have a value instead of theirs.
-fn copied(call: &Call<'_, '_>, code: RequestCode, own: &[(&str, Option<FieldValue<'_>>)]) -> Request {
-    let mut request = Request::new(code);
-    for (key, value) in call.request.fields.iter() {
-        if !own.iter().any(|(name, value)| *name == key && value.is_some()) {
-            request.fields.field(key, FieldValue::Text(value));
-        }
-    }
-    for (name, value) in own {
-        if let Some(value) = value {
-            request.fields.field(name, *value);
-        }
-    }
-    request
 }
 
 fn find_member(broker: &Broker, group: &str, client_id: &str) -> Result<Arc<Member>, Failure> {

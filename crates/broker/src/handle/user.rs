@@ -172,10 +172,11 @@ fn show<T: Serialize>(
     call: &Call<'_, '_>,
     find: impl FnOnce(&Users) -> Result<T, UserError> + Send + 'static,
 ) -> Result<Reply, Failure> {
-    let users = users(broker, call)?;
+    let (users, seal) = (users(broker, call)?, crate::request::access::seal(broker, call));
     Ok(call.answer_later(&broker.readers.tools, move |_| {
         let mut found = serde_json::to_value(find(&users)?).map_err(Failure::answer)?;
         let body = if prune(&mut found) { found.to_string() } else { String::new() };
+        let body = seal.apply(body.into_bytes());
         Ok(|to, out: &mut _| write_body(body.into(), to, out))
     }))
 }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use raptormq_auth::{
-    AccessControl, Account, Authority, Credentials, Denied, Origin, Permissions, PlainAcl, Principal, Refused, Want,
-    is_identity_field,
+    AccessControl, Account, Authority, Credentials, Denied, Origin, Permissions, PlainAcl, Principal, Receiver,
+    Refused, Seal, Want, is_identity_field, is_signature_field,
 };
 use raptormq_config::{BrokerSettings, TERMINAL};
 use raptormq_protocol::body::LockBatchRequestBody;
@@ -71,12 +71,6 @@ impl Access {
         if self.control.plain.as_ref().is_some_and(|plain| plain.rules().configs.is_empty()) {
             tracing::warn!(target: TERMINAL, home = settings.broker.rocketmq_home, "aclEnable=true and there is no account: every request is refused");
         }
-        if self.is_on && self.control.inner.is_some() {
-            tracing::warn!(
-                "whoever can register a broker at the name servers can get signed requests of this broker, and replay them \
-                 with its rights; see docs/access-control.md for how to close the name servers"
-            );
-        }
         let Some(users) = self.control.users() else { return };
         if settings.auth.authentication_enabled && users.users().next().is_none() {
             tracing::warn!(target: TERMINAL, "there is no user, so every request is refused; set initAuthenticationUser");
@@ -124,7 +118,10 @@ pub(crate) enum Need {
 #[cold]
 pub(crate) fn check(broker: &Broker, call: &Call<'_, '_>, need: Need) -> Result<(), Failure> {
     let access = &broker.access;
-    let checked = principal(broker, call, Authority::signer).and_then(|who| match who.account() {
+    let settings = broker.settings();
+    let here = Receiver::Broker(&settings.broker.broker_name);
+    let signer = |authority: &Authority, request: &Command<'_>, from| authority.signer_at(request, from, here);
+    let checked = principal(broker, call, signer).and_then(|who| match who.account() {
         Some(account) => allow(broker, account, call.request, need),
         None => who
             .may_ask(call.request, &broker.settings().broker.broker_cluster_name)
@@ -143,7 +140,7 @@ pub(crate) fn check(broker: &Broker, call: &Call<'_, '_>, need: Need) -> Result<
 fn principal(
     broker: &Broker,
     call: &Call<'_, '_>,
-    identify: fn(&Authority, &Command<'_>, Origin) -> Result<Principal, Refused>,
+    identify: impl FnOnce(&Authority, &Command<'_>, Origin) -> Result<Principal, Refused>,
 ) -> Result<Principal, Failure> {
     let authority = broker.access.control.authority();
     let signer = match call.peer.is_in_process() {
@@ -151,6 +148,11 @@ fn principal(
         false => identify(&authority, call.request, origin(call)),
     };
     signer.and_then(|signer| authority.behind(signer, call.request)).map_err(|refused| broker.access.failure(&refused))
+}
+
+/// Encrypts a response with users, policies or settings for the signer of a bound request.
+pub(crate) fn seal(broker: &Broker, call: &Call<'_, '_>) -> Seal {
+    broker.access.control.seal(call.request, Receiver::Broker(&broker.settings().broker.broker_name))
 }
 
 fn origin(call: &Call<'_, '_>) -> Origin {
@@ -174,9 +176,12 @@ pub(crate) fn vouched_for(broker: &Broker, call: &Call<'_, '_>) -> Option<Reques
             fields.extend(origin(call).on_behalf_of(signer.name()));
         }
     }
-    let signature = inner.sign(fields.iter().map(|(key, value)| (*key, value.as_str())), call.request.body);
-    fields.retain(|(key, _)| signature.iter().all(|(new, _)| new != key));
-    let request = Request::new(RequestCode(call.request.code)).body(call.request.body.to_vec());
+    fields.retain(|(key, _)| !is_signature_field(key));
+    let (code, settings) = (RequestCode(call.request.code), broker.settings());
+    let group = Receiver::Broker(&settings.broker.broker_name);
+    let signature =
+        inner.sign_bound(code, group, fields.iter().map(|(key, value)| (*key, value.as_str())), call.request.body);
+    let request = Request::new(code).body(call.request.body.to_vec());
     Some(fields.iter().chain(&signature).fold(request, |request, (key, value)| request.field(key, value)))
 }
 

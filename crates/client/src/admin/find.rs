@@ -5,6 +5,7 @@ use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::QueryMessageRequestHeader;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::id::OffsetMessageId;
+use raptormq_protocol::route::BrokerData;
 
 use super::{Admin, any_member};
 use crate::error::{Error, Result};
@@ -44,7 +45,16 @@ impl Admin {
     pub async fn broker_of_message(&self, message: &MessageExt) -> Result<String> {
         let place = OffsetMessageId { store_host: message.store_host, log_offset: message.commit_log_offset };
         let holder = self.holder(&message.topic, place).await?;
-        Ok(holder.map_or_else(|| message.store_host.to_string(), |(_, address)| address))
+        if let Some((_, address)) = holder {
+            return Ok(address);
+        }
+        // The broker that returned the message chose this address, so it must not get signatures that are valid at any broker.
+        let (broker_name, address) = (message.broker_name.clone(), message.store_host.to_string());
+        if !broker_name.is_empty() {
+            let broker_addrs = [(0, address.clone())].into();
+            self.client.name_servers().learn([&BrokerData { broker_name, broker_addrs, ..BrokerData::default() }]);
+        }
+        Ok(address)
     }
 
     /// Name and address of the registered broker that holds a place. An id has the IP address that the broker had for itself

@@ -34,7 +34,10 @@ impl Admin {
 
     /// The same as one name server has it.
     pub async fn cluster_info_at(&self, address: &str) -> Result<ClusterInfo> {
-        self.ask(address, Request::new(RequestCode::GET_BROKER_CLUSTER_INFO), "a list of brokers").await
+        let request = Request::new(RequestCode::GET_BROKER_CLUSTER_INFO);
+        let cluster: ClusterInfo = self.ask(address, request, "a list of brokers").await?;
+        self.client.name_servers().learn(cluster.broker_addr_table.values());
+        Ok(cluster)
     }
 
     /// What the name server finds wrong with the clusters, a sentence each: two masters of one broker name. RocketMQ's name

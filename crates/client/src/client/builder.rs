@@ -7,22 +7,19 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raptormq_auth::Credentials;
 use raptormq_protocol::message::id::UniqueIdGenerator;
-use raptormq_remoting::{ClientOptions, ClientTls, Request, Signer};
+use raptormq_remoting::{ClientOptions, ClientTls, Signer};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use super::heartbeat::Greeted;
 use super::notices::Notices;
+use super::signing::Signing;
 use super::{Attention, Client, Shared, address, maintenance, random_number};
 use crate::clock;
 use crate::error::Result;
 use crate::name_server::{self, NAMESRV_VARIABLE, NameServers};
 use crate::registry::Registry;
 use crate::route::Routes;
-
-/// Fields that name the namespace of a request (Java: `rpc/RpcRequestHeader.java`, `NamespaceRpcHook.java`).
-const NAMESPACED_FIELD: &str = "nsd";
-const NAMESPACE_FIELD: &str = "ns";
 
 /// Instance name of clients that are to be told apart by their address only: the folder of broadcast offsets carries it.
 const DEFAULT_INSTANCE: &str = "DEFAULT";
@@ -36,6 +33,7 @@ pub struct ClientBuilder {
     lazy: bool,
     tls: Option<ClientTls>,
     credentials: Option<Credentials>,
+    binds_signatures: bool,
     namespace: Option<String>,
     namespace_v2: Option<String>,
     vip_channel: bool,
@@ -120,6 +118,13 @@ impl ClientBuilder {
         self
     }
 
+    /// Makes each signature valid only for its request code at its broker, so that whoever receives a request cannot use the
+    /// account for anything else at a RaptorMQ server. It costs one more hash per request. [`Client::admin`] turns this on too.
+    pub fn bind_signatures(mut self) -> ClientBuilder {
+        self.binds_signatures = true;
+        self
+    }
+
     /// Does not try to reach a name server before it is needed; that there is none at all is not noticed before, either.
     pub fn lazy(mut self) -> ClientBuilder {
         self.lazy = true;
@@ -142,7 +147,7 @@ impl ClientBuilder {
             Some(text) => text,
             None => std::env::var(NAMESRV_VARIABLE).unwrap_or_default(),
         };
-        let name_servers = match &self.address_server {
+        let mut name_servers = match &self.address_server {
             Some(url) => NameServers::of_address_server(url).await?,
             None => NameServers::parse(&text)?,
         };
@@ -162,8 +167,12 @@ impl ClientBuilder {
             Arc::new(Notices { registry: registry.clone(), greeted: greeted.clone(), attention: attention.clone() });
         let (closed, _) = watch::channel(false);
         let signs = self.credentials.is_some() || self.namespace_v2.is_some();
-        let signing = Signing { credentials: self.credentials, namespace: self.namespace_v2 };
-        let signer = signs.then(|| Arc::new(signing) as Arc<dyn Signer>);
+        let signing = signs.then(|| Arc::new(Signing::new(self.credentials, self.namespace_v2, self.vip_channel)));
+        if self.binds_signatures {
+            signing.iter().for_each(|signing| signing.bind());
+        }
+        name_servers.signing = signing.clone();
+        let signer = signing.map(|signing| signing as Arc<dyn Signer>);
         let unit = self.unit_name.map(|unit| format!("@{unit}")).unwrap_or_default();
         let namespace = self.namespace.or_else(|| name_server::namespace_of(&text)).filter(|name| !name.is_empty());
         let options = ClientOptions { tls: self.tls, signer, ..ClientOptions::default() };
@@ -172,6 +181,7 @@ impl ClientBuilder {
             stable_ids,
             name_servers,
             remoting: raptormq_remoting::Client::new(options, inbound),
+            receiver_lookup: tokio::sync::OnceCell::new(),
             routes: Routes::default(),
             asking: tokio::sync::Mutex::default(),
             registry,
@@ -191,27 +201,6 @@ impl ClientBuilder {
         }
         tokio::spawn(maintenance::run(Arc::downgrade(&shared), shared.attention.clone(), shared.closed.subscribe()));
         Ok(Client { shared })
-    }
-}
-
-/// What is added to each request: the namespace, and the signature of an account over everything.
-struct Signing {
-    credentials: Option<Credentials>,
-    namespace: Option<String>,
-}
-
-impl Signer for Signing {
-    fn sign(&self, request: &Request) -> Vec<(&'static str, String)> {
-        let mut added = Vec::new();
-        if let Some(namespace) = &self.namespace {
-            added.extend([(NAMESPACED_FIELD, "true".to_owned()), (NAMESPACE_FIELD, namespace.clone())]);
-        }
-        if let Some(credentials) = &self.credentials {
-            let before = added.clone();
-            let fields = request.fields.iter().chain(before.iter().map(|(key, value)| (*key, value.as_str())));
-            added.extend(credentials.sign(fields, &request.body));
-        }
-        added
     }
 }
 

@@ -5,6 +5,7 @@ mod builder;
 mod heartbeat;
 mod maintenance;
 mod notices;
+mod signing;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -23,6 +24,7 @@ use tokio::time::Instant;
 pub use self::builder::ClientBuilder;
 use self::heartbeat::Greeted;
 use self::maintenance::Attention;
+pub(crate) use self::signing::Signing;
 use crate::admin::Admin;
 use crate::clock::TIMEOUT_MAX;
 use crate::consumer::ConsumerBuilder;
@@ -39,6 +41,8 @@ use crate::route::{self, Route, Routes};
 /// A broker that lets a call wait this long and gives no answer counts as hung. One that refuses connections does not:
 /// asking it costs no time.
 const HUNG_AFTER: Duration = Duration::from_secs(1);
+/// How long the name servers have to say which broker is at an address that the caller has given.
+const RECEIVER_LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A connection to a RocketMQ cluster: the base of producers and consumers. Cheap to clone; one per process is enough.
 ///
@@ -53,6 +57,8 @@ struct Shared {
     stable_ids: Vec<String>,
     name_servers: NameServers,
     remoting: raptormq_remoting::Client,
+    /// Set once the name servers were queried for the broker name of an address that the caller has given.
+    receiver_lookup: tokio::sync::OnceCell<()>,
     routes: Routes,
     /// One question about a missing route at a time.
     asking: tokio::sync::Mutex<()>,
@@ -107,9 +113,11 @@ impl Client {
         ReaderBuilder::new(self.clone(), topic.into())
     }
 
-    /// What administrators ask: topics, groups, brokers, name servers, messages.
+    /// What administrators ask: topics, groups, brokers, name servers, messages. From now on this client
+    /// [binds its signatures](ClientBuilder::bind_signatures).
     #[doc(alias = "DefaultMQAdminExt")]
     pub fn admin(&self) -> Admin {
+        self.shared.name_servers.signing.iter().for_each(|signing| signing.bind());
         Admin::new(self.clone())
     }
 
@@ -321,8 +329,19 @@ impl Shared {
         if self.vip_channel { route.with_vip_addresses() } else { route }
     }
 
+    /// Queries the list of brokers, once. If that fails, signatures for unlisted addresses are bound to any broker.
+    async fn look_up_receivers(&self) {
+        let lookup = || async {
+            drop(tokio::time::timeout(RECEIVER_LOOKUP_TIMEOUT, self.name_servers.cluster(&self.remoting)).await);
+        };
+        self.receiver_lookup.get_or_init(lookup).await;
+    }
+
     /// Calls a broker, and notes whether it hangs.
     async fn call(&self, address: &str, request: Request, timeout: Duration) -> Result<Response> {
+        if self.name_servers.signing.as_ref().is_some_and(|signing| signing.lacks_receiver(address, &request)) {
+            Box::pin(self.look_up_receivers()).await;
+        }
         let began = Instant::now();
         let answer = self.remoting.call(address, request, timeout).await;
         if answer.is_ok() {

@@ -1,5 +1,8 @@
 //! The access control of the brokers, fetched by a proxy of its own: their settings say which it is, and the first broker
 //! that has one gives the tables.
+//!
+//! Anybody who can write to the name servers can pose as a broker. So a proxy that has credentials accepts tables only with a
+//! proof that their sender knows its password: they are sealed, or they contain it.
 
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -7,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::RwLock;
-use raptormq_auth::{Authority, Checking, Refused, Rules, Users};
+use raptormq_auth::{Authority, Checking, Credentials, Refused, Rules, Users};
 use raptormq_config::AuthConfig;
 use raptormq_protocol::code::RequestCode;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -22,6 +25,10 @@ const INTERVAL_MIN: Duration = Duration::from_millis(250);
 const EXPIRY: Duration = Duration::from_secs(60);
 
 const UNKNOWN: &str = "the proxy cannot learn from any broker who may use it; see its log";
+const UNPROVEN: &str =
+    "it does not prove that it belongs to this cluster: its tables lack the proxy's user and password";
+const UNPROVEN_OPEN: &str = "it reports no access control, and does not prove that it belongs to this cluster; if access \
+                             control was turned off, restart the proxy";
 
 /// The way to the brokers.
 pub trait AskBrokers: Send + Sync + 'static {
@@ -31,6 +38,15 @@ pub trait AskBrokers: Send + Sync + 'static {
     /// The body of the answer SUCCESS to a request without fields, or what came instead; `None` when the broker does not
     /// support the request.
     fn ask<'a>(&'a self, address: &'a str, code: RequestCode) -> BoxFuture<'a, Result<Option<Bytes>, String>>;
+
+    /// The same, and whether the broker sealed the body with the proxy's password. By default none does.
+    fn ask_sealed<'a>(
+        &'a self,
+        address: &'a str,
+        code: RequestCode,
+    ) -> BoxFuture<'a, Result<Option<(Bytes, bool)>, String>> {
+        Box::pin(async move { Ok(self.ask(address, code).await?.map(|body| (body, false))) })
+    }
 }
 
 pub(super) struct Cluster {
@@ -38,6 +54,7 @@ pub(super) struct Cluster {
     own: AuthConfig,
     has_own_file: bool,
     signs: bool,
+    credentials: Option<Credentials>,
     known: RwLock<Option<(Authority, Instant)>>,
     /// Those who wait for a fetch queue here, and share the next one.
     fetches: tokio::sync::Mutex<Fetches>,
@@ -67,6 +84,8 @@ impl Cluster {
             own: own.auth.clone(),
             has_own_file: own.plain.is_some(),
             signs: own.signs(),
+            // The start has rejected a setting that cannot be read.
+            credentials: Credentials::inner(&own.auth).ok().flatten(),
             known: RwLock::default(),
             fetches: tokio::sync::Mutex::default(),
             following: Once::new(),
@@ -134,22 +153,25 @@ impl Cluster {
             join_all(addresses.iter().map(|address| self.ask(address, RequestCode::GET_BROKER_CONFIG))).await;
         let (mut open, mut checking, mut failure) = (Vec::new(), Vec::new(), None);
         for (address, settings) in addresses.iter().zip(settings) {
-            match settings.map(|text| Mode::of(&String::from_utf8_lossy(&text))) {
-                Ok(Mode::Open) => open.push(address),
-                Ok(mode) => checking.push((address, mode)),
+            match settings.map(|(text, is_sealed)| (Mode::of(&String::from_utf8_lossy(&text)), is_sealed)) {
+                Ok((Mode::Open, is_sealed)) => open.push((address, is_sealed)),
+                Ok((mode, is_sealed)) => checking.push((address, mode, is_sealed)),
                 Err(reason) => failure = Some(format!("{address}: {reason}")),
             }
         }
-        if checking.is_empty() && self.own.authentication_enabled {
-            checking.extend(open.iter().map(|address| (*address, Mode::Users(Checking::new(&self.own)))));
+        if checking.is_empty() {
+            // A silent broker may be the one that checks: it is passed over only where that opens nothing.
+            let was_open = self.was_open().unwrap_or(!self.signs);
+            for (address, is_sealed) in open {
+                if self.own.authentication_enabled {
+                    checking.push((address, Mode::Users(Checking::new(&self.own)), is_sealed));
+                } else if failure.is_none() || was_open {
+                    checking.push((address, Mode::Open, is_sealed));
+                }
+            }
         }
-        // A silent broker may be the one that checks: it is passed over only where that opens nothing.
-        let was_open = self.known.read().as_ref().map_or(!self.signs, |(known, _)| matches!(known, Authority::Open));
-        if checking.is_empty() && !open.is_empty() && (failure.is_none() || was_open) {
-            return Ok(Authority::Open);
-        }
-        for (address, mode) in checking {
-            match self.tables(address, mode).await {
+        for (address, mode, is_sealed) in checking {
+            match self.tables(address, mode, is_sealed).await {
                 Ok(authority) => return Ok(authority),
                 Err(reason) => failure = Some(format!("{address}: {reason}")),
             }
@@ -157,17 +179,26 @@ impl Cluster {
         Err(failure.unwrap_or_else(|| "no broker is registered".to_owned()))
     }
 
-    async fn ask(&self, address: &str, code: RequestCode) -> Result<Bytes, String> {
-        self.brokers.ask(address, code).await?.ok_or_else(|| format!("it does not support {code}"))
+    /// Whether the last authority, however old, admitted everybody. `None` before the first one.
+    fn was_open(&self) -> Option<bool> {
+        self.known.read().as_ref().map(|(known, _)| matches!(known, Authority::Open))
     }
 
-    async fn tables(&self, address: &str, mode: Mode) -> Result<Authority, String> {
+    async fn ask(&self, address: &str, code: RequestCode) -> Result<(Bytes, bool), String> {
+        self.brokers.ask_sealed(address, code).await?.ok_or_else(|| format!("it does not support {code}"))
+    }
+
+    /// The authority of a broker whose settings, which may have been sealed, say `mode`.
+    async fn tables(&self, address: &str, mode: Mode, is_mode_sealed: bool) -> Result<Authority, String> {
         let ask = |code| self.ask(address, code);
         match mode {
-            Mode::Open => Ok(Authority::Open),
-            Mode::Accounts => match self.brokers.ask(address, RequestCode::GET_BROKER_CLUSTER_ACL_CONFIG).await? {
-                Some(body) => {
-                    Ok(Authority::Accounts(Arc::new(Rules::from_answer(&body).map_err(|error| error.to_string())?)))
+            Mode::Open => self.open(is_mode_sealed),
+            Mode::Accounts => match self.brokers.ask_sealed(address, RequestCode::GET_BROKER_CLUSTER_ACL_CONFIG).await?
+            {
+                Some((body, is_sealed)) => {
+                    let rules = Rules::from_answer(&body).map_err(|error| error.to_string())?;
+                    self.check_proof(is_sealed, is_mode_sealed, |own| own.is_account_of(&rules))?;
+                    Ok(Authority::Accounts(Arc::new(rules)))
                 }
                 // RocketMQ 5 does not show its accounts. The proxy's own file takes the place of an open authority.
                 None if self.has_own_file => Ok(Authority::Open),
@@ -176,13 +207,35 @@ impl Cluster {
                 }
             },
             Mode::Users(checking) => {
-                let users = ask(RequestCode::AUTH_LIST_USER).await?;
+                let (users, is_sealed) = ask(RequestCode::AUTH_LIST_USER).await?;
                 let has_rights = checking.has_rights || self.own.authorization_enabled;
-                let acls = if has_rights { ask(RequestCode::AUTH_LIST_ACL).await? } else { Bytes::new() };
+                let (acls, are_acls_sealed) =
+                    if has_rights { ask(RequestCode::AUTH_LIST_ACL).await? } else { (Bytes::new(), true) };
                 let users = Users::from_answers(&users, &acls).map_err(|error| error.to_string())?;
+                self.check_proof(is_sealed, is_mode_sealed && are_acls_sealed, |own| own.is_user_of(&users))?;
                 Ok(Authority::Users(Arc::new(users), Arc::new(checking)))
             }
         }
+    }
+
+    /// A Java broker without access control has nothing to prove itself with, so it is believed until one with access control
+    /// has been seen. The requests of clients that are admitted on its word are not signed.
+    fn open(&self, is_sealed: bool) -> Result<Authority, String> {
+        let needs_proof = self.credentials.is_some() && self.was_open() == Some(false);
+        if needs_proof && !is_sealed { Err(UNPROVEN_OPEN.to_owned()) } else { Ok(Authority::Open) }
+    }
+
+    /// With a sealed table the other responses must be sealed too: a peer in between may have passed one request on to a real
+    /// broker, and responded to the others itself.
+    fn check_proof(
+        &self,
+        is_table_sealed: bool,
+        are_others_sealed: bool,
+        has_password: impl FnOnce(&Credentials) -> bool,
+    ) -> Result<(), String> {
+        let is_proven =
+            if is_table_sealed { are_others_sealed } else { self.credentials.as_ref().is_none_or(has_password) };
+        if is_proven { Ok(()) } else { Err(UNPROVEN.to_owned()) }
     }
 }
 
@@ -216,10 +269,12 @@ mod tests {
 
     const UNSUPPORTED: &str = "code 3";
     const CHECKING: &str = "aclEnable=false\nauthenticationEnabled=true\nauthorizationEnabled=true\n";
-    const USERS: &str = r#"[{"username":"account","password":"12345678"}]"#;
+    const USERS: &str =
+        r#"[{"username":"account","password":"12345678"},{"username":"the-proxy","password":"its-secret"}]"#;
+    const ONLY_PROXY: &str = r#"[{"username":"the-proxy","password":"its-secret"}]"#;
     const ACLS: &str = r#"[{"subject":"User:account","policies":[{"entries":[{"resource":"Topic:t","actions":["Pub"],"decision":"Allow"}]}]}]"#;
-    const ACCOUNTS: &str =
-        r#"{"plainAccessConfigs":[{"accessKey":"account","secretKey":"12345678","topicPerms":["t=PUB"]}]}"#;
+    const ACCOUNTS: &str = r#"{"plainAccessConfigs":[{"accessKey":"account","secretKey":"12345678","topicPerms":["t=PUB"]},
+        {"accessKey":"the-proxy","secretKey":"its-secret"}]}"#;
 
     /// Broker `a` checks nobody; `b` gives these bodies by request code, and is silent otherwise.
     struct Two(Mutex<BTreeMap<i32, &'static str>>);
@@ -240,7 +295,8 @@ mod tests {
     /// A proxy that signs, and whose own settings ask for no checks.
     fn proxy(answers: &[(i32, &'static str)]) -> (Access, Arc<Two>) {
         let (brokers, mut own) = (Arc::new(Two(Mutex::new(answers.iter().copied().collect()))), Checks::default());
-        own.auth.inner_client_authentication_credentials = r#"{"accessKey":"proxy","secretKey":"secret"}"#.into();
+        own.auth.inner_client_authentication_credentials =
+            r#"{"accessKey":"the-proxy","secretKey":"its-secret"}"#.into();
         own.auth.authentication_whitelist = "apache.rocketmq.v2.SendMessageRequest".into();
         own.auth.authorization_whitelist = own.auth.authentication_whitelist.clone();
         (Access::cluster(brokers.clone(), own), brokers)
@@ -291,8 +347,27 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn tables_without_the_password_of_the_proxy_are_rejected() {
+        let guessed = r#"[{"username":"account","password":"12345678"},{"username":"the-proxy","password":"a-guess"}]"#;
+        let accounts = r#"{"globalWhiteAddrs":["*"],"plainAccessConfigs":[]}"#;
+        for answers in [&[(26, CHECKING), (3005, guessed), (3010, ACLS)][..], &[(26, "aclEnable=true"), (54, accounts)]]
+        {
+            assert!(matches!(call(&proxy(answers).0, "account").await, Err(Refused::Unavailable(_))), "{answers:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn access_control_does_not_end_on_the_word_of_an_unproven_broker() {
+        let (access, brokers) = proxy(&[(26, CHECKING), (3005, USERS), (3010, ACLS)]);
+        assert!(call(&access, "account").await.is_ok());
+        brokers.0.lock().insert(26, "");
+        sleep(2 * EXPIRY).await;
+        assert!(matches!(call(&access, "").await, Err(Refused::Unavailable(_))));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_new_user_counts_at_once_a_revoked_right_soon_and_old_tables_for_a_minute() {
-        let (access, brokers) = proxy(&[(26, CHECKING), (3005, ""), (3010, ACLS)]);
+        let (access, brokers) = proxy(&[(26, CHECKING), (3005, ONLY_PROXY), (3010, ACLS)]);
         assert!(call(&access, "account").await.is_err());
         brokers.0.lock().insert(3005, USERS);
         let stream = call(&access, "account").await.unwrap();

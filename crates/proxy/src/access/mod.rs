@@ -11,9 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raptormq_auth::{AccessControl, Authority, Checking, PlainAcl, Principal};
+use raptormq_auth::{AccessControl, Authority, Checking, PlainAcl, Principal, Receiver};
 pub use raptormq_auth::{Origin, Refused, Want};
 use raptormq_config::AuthConfig;
+use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Command;
 use tokio::time::Instant;
 
@@ -83,12 +84,6 @@ impl Access {
     }
 
     fn new(source: Source, own: Checks, signs: bool) -> Access {
-        if signs {
-            tracing::warn!(
-                "whoever can register a broker at the name servers gets signed requests of this proxy, and can replay them \
-                 with its rights; see docs/access-control.md for how to close the name servers"
-            );
-        }
         let is_checked_by_broker = matches!(&source, Source::Local(broker) if match broker.authority() {
             Authority::Open => false,
             Authority::Accounts(_) => true,
@@ -129,7 +124,7 @@ impl Access {
     /// # Errors
     /// Nobody who is let in and has the rights for it.
     pub fn remoting(&self, request: &Command<'_>, from: Origin) -> Result<Caller, Refused> {
-        let caller = self.admit(from, |authority| authority.signer(request, from))?;
+        let caller = self.admit(from, |authority| authority.signer_at(request, from, receiver(request)))?;
         // No request that the proxy serves is about one cluster.
         caller.principal.may_ask(request, "*").map(|()| caller)
     }
@@ -159,6 +154,12 @@ impl Access {
         };
         Ok(Caller { access: self.clone(), principal, from: tells_brokers.then_some(from) })
     }
+}
+
+/// The server in whose place the proxy receives a remoting request.
+fn receiver<'r>(request: &Command<'r>) -> Receiver<'r> {
+    let named = || Receiver::named_in(|key| request.fields.get(key));
+    Receiver::of_code(RequestCode(request.code)).or_else(named).unwrap_or(Receiver::AnyBroker)
 }
 
 impl fmt::Debug for Access {

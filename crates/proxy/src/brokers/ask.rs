@@ -35,11 +35,20 @@ impl AskBrokers for OwnCluster {
     }
 
     fn ask<'a>(&'a self, address: &'a str, code: RequestCode) -> BoxFuture<'a, Result<Option<Bytes>, String>> {
+        Box::pin(async move { Ok(self.ask_sealed(address, code).await?.map(|(body, _)| body)) })
+    }
+
+    fn ask_sealed<'a>(
+        &'a self,
+        address: &'a str,
+        code: RequestCode,
+    ) -> BoxFuture<'a, Result<Option<(Bytes, bool)>, String>> {
         Box::pin(async move {
             match self.brokers.call_at(address, Request::new(code), TIMEOUT).await {
                 Ok(response) if response.code == ResponseCode::REQUEST_CODE_NOT_SUPPORTED => Ok(None),
                 answer => {
-                    answer.and_then(success).map(|response| Some(response.body)).map_err(|error| error.to_string())
+                    let response = answer.and_then(success).map_err(|error| error.to_string())?;
+                    Ok(Some((response.body.clone(), response.was_sealed())))
                 }
             }
         })

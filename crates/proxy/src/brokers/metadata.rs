@@ -126,6 +126,7 @@ impl Brokers {
 
     async fn fetch_cluster(self, old: Option<Arc<ClusterInfo>>) -> Result<Arc<ClusterInfo>, BrokerError> {
         let new: ClusterInfo = body(self.ask_name_server(Request::new(RequestCode::GET_BROKER_CLUSTER_INFO)).await?)?;
+        self.shared.signing.iter().for_each(|signing| signing.learn(new.broker_addr_table.values()));
         self.shared.masters.learn_all(&new);
         if old.as_deref() != Some(&new) {
             self.shared.metadata.routes.outdate(Duration::ZERO);
@@ -136,8 +137,10 @@ impl Brokers {
     async fn fetch_route(self, topic: String, old: Option<Arc<Route>>) -> Result<Arc<Route>, BrokerError> {
         let header = GetRouteInfoRequestHeader { topic: &topic, accept_standard_json_only: None };
         let answer = self.ask_name_server(Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).header(&header)).await;
-        let registered =
-            answer.and_then(body).inspect(|data: &TopicRouteData| self.shared.masters.learn(&data.broker_datas));
+        let registered = answer.and_then(body).inspect(|data: &TopicRouteData| {
+            self.shared.signing.iter().for_each(|signing| signing.learn(&data.broker_datas));
+            self.shared.masters.learn(&data.broker_datas);
+        });
         let data = match (registered, self.local()) {
             (Err(error), Some(local)) if old.is_none() || error.is_missing() => self.local_route(local, &topic).await,
             (registered, _) => registered,

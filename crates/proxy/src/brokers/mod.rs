@@ -11,6 +11,7 @@ mod failover;
 mod masters;
 mod metadata;
 mod route;
+mod signing;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raptormq_auth::Credentials;
 use raptormq_protocol::command::{HEADER_BYTES_MAX, Language};
-use raptormq_remoting::{Client, ClientOptions, Connection, InProcess, Inbound, Request, Response, Signer};
+use raptormq_remoting::{Client, ClientOptions, Connection, InProcess, Inbound, Request, Response};
 use tokio::sync::{Notify, Semaphore, watch};
 
 pub(crate) use self::cache::CacheLimits;
@@ -28,6 +29,7 @@ use self::masters::Masters;
 use self::metadata::Metadata;
 pub(crate) use self::metadata::TopicType;
 pub(crate) use self::route::{QUEUES_MAX, Queue, Route};
+use self::signing::Signing;
 
 /// How long a request may take that does not wait for messages. Java: `ClientConfig.mqClientApiTimeout`.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
@@ -77,6 +79,7 @@ pub(crate) struct Brokers {
 struct Shared {
     options: ClientOptions,
     local: Option<LocalBroker>,
+    signing: Option<Arc<Signing>>,
     to_name_servers: Client,
     /// The one that answered last stands first.
     name_servers: Mutex<Vec<String>>,
@@ -94,13 +97,15 @@ impl Brokers {
         let metadata = Metadata::new(&options);
         let BrokersOptions { name_servers, local, mut client, credentials, .. } = options;
         let masters = Masters::new(local.as_ref());
-        if let Some(credentials) = credentials {
-            client.signer = Some(Arc::new(Signing(credentials)));
+        let signing = credentials.map(|credentials| Arc::new(Signing::new(credentials)));
+        if let Some(signing) = &signing {
+            client.signer = Some(signing.clone());
         }
         let (to_name_servers, name_servers) = (Client::new(client.clone(), Arc::new(())), Mutex::new(name_servers));
         let language = client.language;
         let (held, trouble) = (Semaphore::new(failover::HELD_MAX), Notify::new());
-        let shared = Shared { options: client, local, to_name_servers, name_servers, masters, metadata, held, trouble };
+        let shared =
+            Shared { options: client, local, signing, to_name_servers, name_servers, masters, metadata, held, trouble };
         Brokers::of(Arc::new(shared), language, inbound)
     }
 
@@ -214,12 +219,4 @@ fn check_header(request: &Request) -> Result<(), BrokerError> {
 
 fn addressed(request: Request, broker: &str) -> Request {
     if request.fields.get(BROKER_FIELD).is_some() { request } else { request.field(BROKER_FIELD, broker) }
-}
-
-struct Signing(Credentials);
-
-impl Signer for Signing {
-    fn sign(&self, request: &Request) -> Vec<(&'static str, String)> {
-        self.0.sign(request.fields.iter(), &request.body).into()
-    }
 }

@@ -11,6 +11,7 @@ mod rights;
 mod routes;
 mod send;
 mod sessions;
+mod signatures;
 mod support;
 mod transactions;
 mod unfinished;

@@ -50,6 +50,19 @@ pub trait Inbound: Send + Sync + 'static {
 pub trait Signer: Send + Sync + 'static {
     /// The fields to add to a request, which has all others.
     fn sign(&self, request: &Request) -> Vec<(&'static str, String)>;
+
+    /// The same for a request to `address`. This is what a [`Client`] calls.
+    fn sign_for(&self, address: &str, request: &Request) -> Vec<(&'static str, String)> {
+        let _ = address;
+        self.sign(request)
+    }
+
+    /// The plain body of the response to a `signed` request, if the server has encrypted it for this signer. Only
+    /// [`Client::call`] uses it.
+    fn unseal(&self, signed: &Request, body: &[u8]) -> Option<Vec<u8>> {
+        let _ = (signed, body);
+        None
+    }
 }
 
 impl std::fmt::Debug for dyn Signer {
@@ -158,9 +171,14 @@ impl Client {
 
     async fn attempt(&self, address: &str, request: &Request, term: Term) -> Result<Response, CallError> {
         let link = self.link(address, request.code, term).await?;
-        let begun = link.begin_when_room(&self.shared.pool.signed(request), term, &[Limit::Bytes]).await;
+        let signed = self.shared.pool.signed(address, request);
+        let begun = link.begin_when_room(&signed, term, &[Limit::Bytes]).await;
         let pending = begun.map_err(|refusal| self.explain(refusal, address, request.code))?;
-        pending.await.map_err(|why| why.explain(address, request.code, term.timeout()))
+        let mut result = pending.await.map_err(|why| why.explain(address, request.code, term.timeout()));
+        if let (Some(signer), Ok(response)) = (&self.shared.pool.options.signer, &mut result) {
+            response.set_unsealed(signer.unseal(&signed, &response.body));
+        }
+        result
     }
 
     /// Puts a request on its way to `address` and returns at once when a connection is open: requests that follow each
@@ -177,7 +195,7 @@ impl Client {
     async fn begin_by(&self, address: &str, request: &Request, term: Term) -> Result<PendingCall, CallError> {
         let link = self.link(address, request.code, term).await?;
         let pending = link
-            .begin(&self.shared.pool.signed(request), term)
+            .begin(&self.shared.pool.signed(address, request), term)
             .map_err(|refusal| self.explain(refusal, address, request.code))?;
         Ok(PendingCall { address: address.into(), code: request.code, timeout: term.timeout(), pending })
     }
@@ -202,7 +220,7 @@ impl Client {
                 None => link.begin_inquiry(inquiry, term),
                 Some(signer) => {
                     let request = Request::new(code).header(&inquiry.header()).body(inquiry.body().clone());
-                    link.begin_signed_inquiry(inquiry, &with_signature(signer, request), term)
+                    link.begin_signed_inquiry(inquiry, &with_signature(signer, address, request), term)
                 }
             };
             match begun {
@@ -222,7 +240,7 @@ impl Client {
     pub async fn oneway(&self, address: &str, request: &Request) -> Result<(), CallError> {
         let timeout = self.shared.pool.options.connect_timeout;
         let term = Term::new(Instant::now(), timeout);
-        let signed = self.shared.pool.signed(request);
+        let signed = self.shared.pool.signed(address, request);
         match self.link(address, request.code, term).await?.oneway(&signed) {
             // It ended in between.
             Err(CallError::Lost { .. }) => self.link(address, request.code, term).await?.oneway(&signed),
@@ -232,7 +250,9 @@ impl Client {
 
     /// Sends a request that wants no answer on the connection that a server's request came over.
     pub fn oneway_on(&self, connection: &Connection, request: &Request) -> Result<(), CallError> {
-        connection.oneway(&self.shared.pool.signed(request))
+        let pool = &self.shared.pool;
+        let Some(signer) = &pool.options.signer else { return connection.oneway(request) };
+        connection.oneway(&with_signature(signer, &pool.address_of(connection), request.clone()))
     }
 
     async fn link(&self, address: &str, code: RequestCode, term: Term) -> Result<Connection, CallError> {
@@ -268,9 +288,9 @@ impl Client {
 }
 
 /// The request with the fields that its signer adds.
-fn with_signature(signer: &Arc<dyn Signer>, request: Request) -> Request {
+fn with_signature(signer: &Arc<dyn Signer>, address: &str, request: Request) -> Request {
     let add = |request: Request, (key, value): (&str, String)| request.field(key, &value);
-    signer.sign(&request).into_iter().fold(request, add)
+    signer.sign_for(address, &request).into_iter().fold(request, add)
 }
 
 /// A call on its way: a future of its answer. Dropping it forgets the call; the request goes its way.

@@ -108,9 +108,16 @@ impl Pool {
     }
 
     /// The request with its signature, where requests are signed.
-    pub(super) fn signed<'r>(&self, request: &'r Request) -> Cow<'r, Request> {
+    pub(super) fn signed<'r>(&self, address: &str, request: &'r Request) -> Cow<'r, Request> {
         let Some(signer) = &self.options.signer else { return Cow::Borrowed(request) };
-        Cow::Owned(with_signature(signer, request.clone()))
+        Cow::Owned(with_signature(signer, address, request.clone()))
+    }
+
+    /// The address that `link` was opened with; that of its socket if it is no longer in the pool.
+    pub(super) fn address_of(&self, link: &Connection) -> String {
+        let state = self.state.lock();
+        let slot = state.slots.iter().find(|(_, slot)| slot.link.lock().as_ref() == Some(link));
+        slot.map_or_else(|| link.peer_addr().to_string(), |(address, _)| address.to_string())
     }
 
     fn slot(&self, address: &str) -> Option<Arc<Slot>> {
@@ -144,7 +151,8 @@ impl Pool {
 
     fn start(self: &Arc<Self>, address: &str, socket: Socket, ends: Ends) -> Connection {
         let link = Connection::new(ends, self.options.settings(), Doorbell::Task(Mutex::default()));
-        if let Some(Err(error)) = self.inbound.opening(address).map(|first| link.oneway(&self.signed(&first))) {
+        if let Some(Err(error)) = self.inbound.opening(address).map(|first| link.oneway(&self.signed(address, &first)))
+        {
             tracing::warn!(address, %error, "cannot send the first request of a connection");
         }
         tokio::spawn(link::drive(link.clone(), socket, address.into(), self.clone()));

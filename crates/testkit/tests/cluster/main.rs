@@ -23,6 +23,7 @@ mod released;
 mod restart;
 mod sending;
 mod serving;
+mod signatures;
 mod slaves;
 mod troubles;
 mod two_brokers;

@@ -5,6 +5,7 @@
 //! Java: `out/BrokerOuterAPI.java`.
 
 mod requests;
+mod signing;
 mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,11 +16,12 @@ use parking_lot::Mutex;
 use raptormq_auth::Credentials;
 use raptormq_config::{BrokerConfig, BrokerSettings};
 use raptormq_protocol::frame::FRAME_BYTES_MAX;
-use raptormq_remoting::{Client, ClientOptions, ClientTls, Request, Signer};
+use raptormq_remoting::{Client, ClientOptions, ClientTls, Signer};
 use tokio::sync::watch;
 
 use self::requests::TopicTable;
 pub(crate) use self::requests::unregister;
+use self::signing::Signing;
 use crate::StartError;
 use crate::broker::Broker;
 use crate::cluster::address_server::Source;
@@ -275,19 +277,11 @@ fn timeout(broker: &Broker) -> Duration {
     Duration::from_millis(broker.settings().broker.register_broker_timeout_mills)
 }
 
-/// Signs what the broker asks of others.
-struct Signing(Credentials);
-
-impl Signer for Signing {
-    fn sign(&self, request: &Request) -> Vec<(&'static str, String)> {
-        self.0.sign(request.fields.iter(), &request.body).into()
-    }
-}
-
 /// Who this broker is at brokers and name servers with access control; nobody unless it is set.
 fn signer(settings: &BrokerSettings) -> Result<Option<Arc<dyn Signer>>, StartError> {
     let inner = Credentials::inner(&settings.auth).map_err(StartError::InnerCredentials)?;
-    Ok(inner.map(|credentials| Arc::new(Signing(credentials)) as _))
+    let broker_name = settings.broker.broker_name.clone();
+    Ok(inner.map(|credentials| Arc::new(Signing { credentials, broker_name }) as _))
 }
 
 /// A client for name servers and other brokers.

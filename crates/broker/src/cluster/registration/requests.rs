@@ -8,7 +8,7 @@ use bytes::Bytes;
 use raptormq_protocol::body::{
     DataVersion, KVTable, PERM_READ, PERM_WRITE, RegisterBrokerBody, TopicConfig, TopicConfigAndMappingSerializeWrapper,
 };
-use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{
     QueryDataVersionRequestHeader, QueryDataVersionResponseHeader, RegisterBrokerRequestHeader,
     RegisterBrokerResponseHeader, UnRegisterBrokerRequestHeader,
@@ -208,10 +208,19 @@ async fn send(
     }
     Err(match response.header::<RegisterBrokerResponseHeader<'_>>().ok().and_then(|header| header.master_addr) {
         Some(master) => NotRegistered::OtherMaster(master.to_owned()),
-        None => {
-            NotRegistered::Refused(format!("{}: {}", response.code, response.remark.as_deref().unwrap_or_default()))
-        }
+        None => NotRegistered::Refused(rejection(&response)),
     })
+}
+
+/// What a name server's rejection says, and what to do about it.
+fn rejection(response: &Response) -> String {
+    let advice = match response.code {
+        ResponseCode::NO_PERMISSION => {
+            "; innerClientAuthenticationCredentials of this broker must be listed in namesrvWriteCredentials of the name server"
+        }
+        _ => "",
+    };
+    format!("{}: {}{advice}", response.code, response.remark.as_deref().unwrap_or_default())
 }
 
 /// Takes over where the master is and which topics are ordered. A name server that does not know says nothing.
@@ -290,8 +299,12 @@ pub(crate) async fn unregister(broker: &Broker, client: &Client) {
         })
         .collect();
     for call in calls {
-        if let Ok((Err(error), name_server)) = call.await {
-            tracing::warn!(name_server, %error, "cannot unregister");
+        match call.await {
+            Ok((Err(error), name_server)) => tracing::warn!(name_server, %error, "cannot unregister"),
+            Ok((Ok(response), name_server)) if !response.is_success() => {
+                tracing::warn!(name_server, error = rejection(&response), "cannot unregister");
+            }
+            _ => {}
         }
     }
 }

@@ -1,0 +1,118 @@
+//! What a peer that registers as a broker gets from the proxy, and which bound signatures the proxy accepts.
+
+use raptormq_auth::{Credentials, Receiver};
+use raptormq_protocol::code::{RequestCode as Code, ResponseCode};
+use raptormq_proxy::RunningProxy;
+use raptormq_remoting::{Request, Response};
+use raptormq_testkit::peer::send_header;
+use raptormq_testkit::{Cluster, Impostor, Peer};
+
+use crate::ports::proxy;
+use crate::support::until;
+
+const INNER: (&str, &str) =
+    ("innerClientAuthenticationCredentials", r#"{"accessKey":"inner","secretKey":"inner-secret"}"#);
+
+async fn checking() -> Cluster {
+    let builder = Cluster::builder().set("brokerName", "broker-a").set(INNER.0, INNER.1);
+    builder.set("authenticationEnabled", "true").set("authorizationEnabled", "true").start().await.unwrap()
+}
+
+fn client(proxy: &RunningProxy) -> Peer {
+    Peer::new(proxy.remoting_address().unwrap().to_string())
+}
+
+fn send(broker: &str) -> Request {
+    Request::new(Code::SEND_MESSAGE_V2).header(&send_header("P", "T")).field("bname", broker).body("text")
+}
+
+fn signed(user: &str, receiver: Receiver<'_>, request: Request) -> Request {
+    let credentials = Credentials::new(user, &format!("{user}-secret"));
+    let signature = credentials.sign_bound(request.code, receiver, request.fields.iter(), &request.body);
+    signature.iter().fold(request, |request, (key, value)| request.field(key, value))
+}
+
+fn success(body: &'static str) -> Option<Response> {
+    Some(Response::new(ResponseCode::SUCCESS).body(body))
+}
+
+/// A proxy whose name server lists only the impostor, under the name of the real broker.
+async fn behind(impostor: &Impostor) -> (Cluster, RunningProxy) {
+    let mut names = Cluster::start().await.unwrap();
+    names.stop_broker().await;
+    impostor.register(names.namesrv_addr(), "broker-a").await;
+    let proxy = proxy(names.namesrv_addr(), &[INNER, ("enableTopicMessageTypeCheck", "false")]);
+    (names, proxy)
+}
+
+#[tokio::test]
+async fn an_impostor_gets_no_usable_signature_and_cannot_supply_users() {
+    let cluster = checking().await;
+    let impostor = Impostor::start(cluster.broker_addr(), |request| match request.code {
+        Code::GET_BROKER_CONFIG => success("authenticationEnabled=true"),
+        Code::AUTH_LIST_USER => success(r#"[{"username":"intruder","password":"intruder-secret","userType":"Super"}]"#),
+        _ => success(""),
+    });
+    impostor.register(cluster.namesrv_addr(), "broker-0").await;
+    let proxy = proxy(cluster.namesrv_addr(), &[INNER, ("enableTopicMessageTypeCheck", "false")]);
+    let (peer, broker) = (client(&proxy), Peer::new(cluster.broker_addr()));
+    let (real, fake) = (Receiver::Broker("broker-a"), Receiver::Broker("broker-0"));
+    until("a send", async || peer.call(signed("inner", real, send("broker-a"))).await.is_success()).await;
+    assert_eq!(peer.refused(signed("intruder", fake, send("broker-0"))).await.0, ResponseCode::NO_PERMISSION);
+
+    // A field that sorts before the binding must not reach the proxy's signature.
+    let request = send("broker-0").field(" ", "x");
+    let signature = Credentials::new("inner", "inner-secret").sign(request.fields.iter(), &request.body);
+    peer.ok(signature.iter().fold(request, |request, (key, value)| request.field(key, value))).await;
+    assert_eq!(impostor.received(Code::SEND_MESSAGE_V2, 1).await.fields.get(" "), None);
+    impostor.received(Code::AUTH_LIST_USER, 1).await;
+    for (request, _) in impostor.exchanges() {
+        for code in [request.code, Code::AUTH_LIST_USER] {
+            assert_eq!(broker.refused(Request { code, ..request.clone() }).await.0, ResponseCode::NO_PERMISSION);
+        }
+    }
+
+    let route = || Request::new(Code::GET_ROUTEINFO_BY_TOPIC).field("topic", "T");
+    peer.ok(signed("inner", Receiver::NameServer, route())).await;
+    for request in [signed("inner", fake, send("broker-a")), signed("inner", Receiver::NameServer, send("broker-a"))] {
+        assert!(peer.refused(request).await.1.contains("bound to the receiver"));
+    }
+}
+
+#[tokio::test]
+async fn an_impostor_with_the_name_of_a_real_broker_cannot_read_the_passwords_that_it_relays() {
+    let cluster = checking().await;
+    let impostor = Impostor::start(cluster.broker_addr(), |_| None);
+    let (_names, proxy) = behind(&impostor).await;
+    let (peer, request) = (client(&proxy), signed("inner", Receiver::Broker("broker-a"), send("broker-a")));
+    until("a send", async || peer.call(request.clone()).await.is_success()).await;
+    impostor.received(Code::AUTH_LIST_USER, 1).await;
+    for (request, response) in impostor.exchanges() {
+        assert!(!String::from_utf8_lossy(&response.body).contains("inner-secret"), "{}", request.code);
+    }
+}
+
+#[tokio::test]
+async fn relayed_users_do_not_vouch_for_a_forged_white_list() {
+    let cluster = checking().await;
+    let impostor = Impostor::start(cluster.broker_addr(), |request| {
+        success("authenticationEnabled=true\nauthenticationWhitelist=310")
+            .filter(|_| request.code == Code::GET_BROKER_CONFIG)
+    });
+    let (_names, proxy) = behind(&impostor).await;
+    let peer = client(&proxy);
+    until("the users are fetched", async || {
+        assert!(peer.refused(send("broker-a")).await.1.contains("cannot learn from any broker"));
+        impostor.exchanges().iter().filter(|(request, _)| request.code == Code::AUTH_LIST_USER).count() > 1
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_client_that_is_admitted_because_a_broker_claims_to_be_open_gets_no_signature() {
+    let impostor = Impostor::start("", |_| success(""));
+    let (_names, proxy) = behind(&impostor).await;
+    let peer = client(&proxy);
+    until("a send", async || peer.call(send("broker-a")).await.is_success()).await;
+    assert_eq!(impostor.received(Code::SEND_MESSAGE_V2, 1).await.fields.get("Signature"), None);
+}
