@@ -183,7 +183,8 @@ fn read(path: &Path, warnings: &mut Vec<String>) -> Result<Value, AclError> {
 
 fn write(path: &Path, value: &Value) -> Result<(), AclError> {
     let text = serde_yaml_ng::to_string(value).map_err(|error| content(path, &error))?;
-    raptormq_config::file::rewrite(path, text.as_bytes()).map_err(|source| AclError::File { path: path.into(), source })
+    raptormq_config::file::rewrite_secret(path, text.as_bytes())
+        .map_err(|source| AclError::File { path: path.into(), source })
 }
 
 fn content(path: &Path, reason: &dyn fmt::Display) -> AclError {

@@ -5,7 +5,7 @@ use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, Read as _, Seek as _, Write as _};
 use std::path::Path;
 
-use crate::{Key, Properties};
+use crate::{Key, Properties, may_reveal_secret};
 
 /// Longest configuration file; one with all keys has 20 KiB.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -40,7 +40,12 @@ fn edit(path: &Path, changes: &Properties) -> io::Result<()> {
         old => old?,
     };
     let pairs: BTreeMap<_, _> = changes.entries.iter().map(|entry| (entry.key.clone(), entry.value.clone())).collect();
-    rewrite(path, &Properties::edit(&old, &pairs))
+    let new = Properties::edit(&old, &pairs);
+    let has_secret = |file: &Properties| file.entries.iter().any(|one| may_reveal_secret(&one.key, &one.value));
+    match Properties::parse_saved(path, &new).map_or(true, |file| has_secret(&file)) {
+        true => rewrite_secret(path, &new),
+        false => rewrite(path, &new),
+    }
 }
 
 /// The bytes of a configuration file.
@@ -58,17 +63,37 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
 /// # Errors
 /// The disk or the rights allow neither.
 pub fn rewrite(path: &Path, content: &[u8]) -> io::Result<()> {
+    rewrite_with_mode(path, content, 0o666)
+}
+
+/// As [`rewrite`], for content with a secret: users outside the file's owner and group lose access to it. Only the owner can
+/// take that away, so a file of another user keeps its mode.
+///
+/// # Errors
+/// As for [`rewrite`].
+pub fn rewrite_secret(path: &Path, content: &[u8]) -> io::Result<()> {
+    #[cfg(unix)]
+    if let Some(old) = fs::metadata(path).ok().filter(Metadata::is_file) {
+        use std::os::unix::fs::PermissionsExt as _;
+        // Where this fails for a reason other than ownership, the write fails too and reports it.
+        let _ = fs::set_permissions(path, fs::Permissions::from_mode(old.permissions().mode() & !0o007));
+    }
+    rewrite_with_mode(path, content, 0o660)
+}
+
+/// `new_mode` is for a file that does not exist yet, before the umask.
+fn rewrite_with_mode(path: &Path, content: &[u8], new_mode: u32) -> io::Result<()> {
     use ErrorKind::{CrossesDevices, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, ResourceBusy, StorageFull};
     let old = match fs::metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            return replace(&std::path::absolute(path)?, content, None);
+            return replace(&std::path::absolute(path)?, content, |aside| create_new(aside, new_mode));
         }
         old => old?,
     };
     if !old.is_file() {
         return Err(io::Error::new(ErrorKind::InvalidInput, "it is no regular file"));
     }
-    replace(&path.canonicalize()?, content, Some(&old)).or_else(|error| match error.kind() {
+    replace(&path.canonicalize()?, content, |aside| create_like(aside, &old)).or_else(|error| match error.kind() {
         CrossesDevices | PermissionDenied | QuotaExceeded | ReadOnlyFilesystem | ResourceBusy | StorageFull => {
             overwrite(path, content)
         }
@@ -77,13 +102,13 @@ pub fn rewrite(path: &Path, content: &[u8]) -> io::Result<()> {
 }
 
 /// Writes beside the file and renames.
-fn replace(path: &Path, content: &[u8], old: Option<&Metadata>) -> io::Result<()> {
+fn replace(path: &Path, content: &[u8], create: impl FnOnce(&Path) -> io::Result<File>) -> io::Result<()> {
     let (folder, aside) = (path.parent().unwrap_or(path), path.with_added_extension("tmp"));
     fs::create_dir_all(folder)?;
     // There is one only after a crash; if it stays, the next step says so.
     let _ = fs::remove_file(&aside);
     let write = || {
-        let mut file = old.map_or_else(|| File::create_new(&aside), |old| create_like(&aside, old))?;
+        let mut file = create(&aside)?;
         file.write_all(content)?;
         file.sync_all()?;
         fs::rename(&aside, path)
@@ -96,11 +121,22 @@ fn replace(path: &Path, content: &[u8], old: Option<&Metadata>) -> io::Result<()
     }
 }
 
+#[cfg(unix)]
+fn create_new(path: &Path, mode: u32) -> io::Result<File> {
+    use std::os::unix::fs::OpenOptionsExt as _;
+    OpenOptions::new().write(true).create_new(true).mode(mode).open(path)
+}
+
+#[cfg(not(unix))]
+fn create_new(path: &Path, _: u32) -> io::Result<File> {
+    File::create_new(path)
+}
+
 /// A file that can take the place of `old` without anybody noticing.
 #[cfg(unix)]
 fn create_like(path: &Path, old: &Metadata) -> io::Result<File> {
-    use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    use std::os::unix::fs::{MetadataExt as _, fchown};
+    let file = create_new(path, 0o600)?;
     let is_alike = old.nlink() == 1
         && fchown(&file, Some(old.uid()), Some(old.gid())).is_ok()
         && file.set_permissions(old.permissions()).is_ok();

@@ -8,6 +8,9 @@ use crate::{
 /// The [`Key::kind`] of a secret.
 pub(crate) const KIND: &str = "secret";
 
+/// Parts of names that suggest a secret, for names that nobody has declared.
+const SUSPICIOUS_WORDS: [&str; 5] = ["password", "secret", "credential", "token", "signature"];
+
 const FAMILIES: [&[Key]; 9] = [
     AuthConfig::KEYS,
     BrokerConfig::KEYS,
@@ -20,14 +23,37 @@ const FAMILIES: [&[Key]; 9] = [
     TlsConfig::KEYS,
 ];
 
+/// The names of the keys that hold a secret, for any kind of server.
+pub fn secret_keys() -> impl Iterator<Item = &'static str> {
+    FAMILIES.into_iter().flatten().filter(|key| key.is_secret()).map(|key| key.name)
+}
+
 /// Whether the key of that name holds a secret, for any kind of server.
 pub fn is_secret(key: &str) -> bool {
-    FAMILIES.into_iter().flatten().any(|known| known.is_secret() && known.name == key)
+    secret_keys().any(|name| name == key)
+}
+
+/// As [`is_secret`], for a name that may be a key of RocketMQ, of a client or of a later release. A name that is not declared
+/// is judged by its words.
+pub fn may_be_secret(name: &str) -> bool {
+    let lower = name.to_ascii_lowercase();
+    let is_declared = || FAMILIES.into_iter().flatten().any(|key| key.name == name);
+    secret_keys().any(|key| key.eq_ignore_ascii_case(name))
+        || SUSPICIOUS_WORDS.iter().any(|word| lower.contains(word)) && !is_declared()
 }
 
 /// Whether showing this setting would reveal a secret. An empty value or an empty JSON object reveals nothing.
 pub fn reveals_secret(key: &str, value: &str) -> bool {
-    !matches!(value, "" | "{}") && is_secret(key)
+    is_set(value) && is_secret(key)
+}
+
+/// As [`reveals_secret`], for any name that [`may_be_secret`].
+pub fn may_reveal_secret(name: &str, value: &str) -> bool {
+    is_set(value) && may_be_secret(name)
+}
+
+fn is_set(value: &str) -> bool {
+    !matches!(value, "" | "{}")
 }
 
 #[cfg(test)]
@@ -36,10 +62,15 @@ mod tests {
 
     #[test]
     fn every_text_key_that_is_named_like_a_secret_is_declared_as_one() {
-        let words = ["password", "secret", "credential", "token"];
         for key in FAMILIES.into_iter().flatten().filter(|key| key.kind == "text") {
-            assert!(!words.iter().any(|word| key.name.to_lowercase().contains(word)), "{}", key.name);
+            assert!(!SUSPICIOUS_WORDS.iter().any(|word| key.name.to_lowercase().contains(word)), "{}", key.name);
         }
+    }
+
+    #[test]
+    fn an_undeclared_name_is_judged_by_its_words() {
+        assert!(["socksProxyConfig", "objectStoreSecretKey", "password"].into_iter().all(may_be_secret));
+        assert!(!["brokerName", "objectStoreBucket"].into_iter().any(may_be_secret));
     }
 
     #[test]

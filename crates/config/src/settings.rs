@@ -491,7 +491,10 @@ fn describe_unknown(unknown: &[&Entry], families: &[&mut dyn AnyFamily], propert
         if entry.line > 0 {
             let _ = write!(text, " in line {}", entry.line);
         }
-        let in_force = |key: &str| families.iter().find_map(|family| family.text_of(key)).unwrap_or_default();
+        let in_force = |key: &str| match families.iter().find_map(|family| family.text_of(key)).unwrap_or_default() {
+            value if crate::reveals_secret(key, &value) => "******".to_owned(),
+            value => value,
+        };
         if let Some((_, name)) = IN_ROOT.iter().find(|(key, _)| *key == entry.key) {
             let _ = write!(text, " (always {name} in storePathRootDir, which is {})", in_force("storePathRootDir"));
         } else if let Some((_, why)) = WITHOUT_MEANING.iter().find(|(key, _)| *key == entry.key) {
@@ -621,6 +624,12 @@ mod tests {
             load_broker("useEpollNativeSelector=true\ntransferMsgByHeap=true\nuseABSLock=true\n").unwrap();
         assert_eq!(remarks.no_effect, "broker.conf: accepted, has no effect here: useEpollNativeSelector, useABSLock");
         assert_eq!(remarks.lines().count(), 1);
+    }
+
+    #[test]
+    fn the_hint_for_a_misspelt_key_shows_no_secret() {
+        let (_, remarks) = load_broker("haSharedSecret=hush\nhaSharedSecrets=other\n").unwrap();
+        assert!(remarks.unknown.contains("did you mean haSharedSecret? It is ******"), "{}", remarks.unknown);
     }
 
     #[test]

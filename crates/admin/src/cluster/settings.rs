@@ -3,16 +3,22 @@
 use std::collections::BTreeMap;
 
 use raptormq_client::ResponseCode;
+use raptormq_config::{is_secret, may_reveal_secret};
 
 use crate::failure::{Failure, Result};
 
-/// Refuses keys that a server does not have.
+/// A value as it may be printed.
+pub(crate) fn shown<'v>(key: &str, value: &'v str) -> &'v str {
+    if may_reveal_secret(key, value) { "******" } else { value }
+}
+
+/// Refuses keys that a server does not have. It may not list a secret that it has.
 pub(crate) fn check_keys(
     address: &str,
     known: &BTreeMap<String, String>,
     wanted: &BTreeMap<String, String>,
 ) -> Result<()> {
-    match wanted.keys().find(|key| !known.contains_key(*key)) {
+    match wanted.keys().find(|key| !known.contains_key(*key) && !is_secret(key)) {
         Some(key) => {
             Err(Failure::argument(format!("{address} has no setting {key}; see getBrokerConfig, getNamesrvConfig")))
         }
@@ -33,7 +39,7 @@ pub(crate) fn naming_key(failure: Failure, address: &str, settings: &BTreeMap<St
     }
 }
 
-/// Says which values a server did not take.
+/// Says which values a server did not take. Secrets cannot be read back.
 pub(crate) fn check_values(
     address: &str,
     known: &BTreeMap<String, String>,
@@ -44,9 +50,10 @@ pub(crate) fn check_values(
     let is_same = |one: &str, other: &str| {
         items(one) == items(other) || one.parse::<f64>().is_ok_and(|number| other.parse() == Ok(number))
     };
-    for (key, value) in wanted {
+    for (key, value) in wanted.iter().filter(|(key, _)| !is_secret(key)) {
         let now = known.get(key).map_or("", String::as_str);
         if !is_same(now, value) {
+            let (value, now) = (shown(key, value), shown(key, now));
             return Err(Failure::argument(format!("{address} did not take {key}={value}: it still is {now}")));
         }
     }

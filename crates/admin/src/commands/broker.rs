@@ -166,7 +166,7 @@ async fn update_config(session: &Session<'_>, arguments: &Arguments) -> Result<(
 /// says that it is done.
 async fn change(session: &Session<'_>, address: &str, settings: &BTreeMap<String, String>) -> Result<()> {
     settings::check_keys(address, &session.admin.broker_config(address).await?, settings)?;
-    let wanted: Vec<_> = settings.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let wanted: Vec<_> = settings.iter().map(|(key, value)| format!("{key}={}", settings::shown(key, value))).collect();
     let update = session.admin.configure_broker(address, settings);
     let outcome = session.change(format_args!("set {} on broker {address}", wanted.join(", ")), update).await;
     if let Some(remark) = outcome.map_err(|failure| settings::naming_key(failure, address, settings))? {

@@ -1,7 +1,6 @@
 //! Commands that ask consumers themselves, through their broker.
 
 use std::fmt::Write as _;
-use std::path::Path;
 
 use raptormq_protocol::body::{ConsumerRunningInfo, ProcessQueueInfo};
 use raptormq_protocol::hash::sort_as_java_map;
@@ -9,6 +8,7 @@ use raptormq_protocol::hash::sort_as_java_map;
 use crate::cluster::consumers;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
+use crate::output::file;
 use crate::output::text::{self, front};
 use crate::session::{Session, line, print, record};
 
@@ -107,9 +107,8 @@ fn in_json(info: &ConsumerRunningInfo) -> serde_json::Value {
 fn write(folder: &str, client: &str, text: &str) -> Result<String> {
     let name = client.replace(['/', '\\'], "_");
     let path = format!("{folder}/{name}");
-    let failed = |error| Failure::File { path: path.clone(), error };
-    std::fs::create_dir_all(folder).map_err(failed)?;
-    std::fs::write(Path::new(folder).join(&name), text).map_err(failed)?;
+    // A client's settings may hold a password, as in `socksProxyConfig`.
+    file::write_private(&path, text.as_bytes())?;
     Ok(path)
 }
 

@@ -138,6 +138,7 @@ async fn get_config(session: &Session<'_>) -> Result<()> {
 async fn update_config(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let (key, value) = (arguments.require("k")?, arguments.require("v")?);
     let settings = BTreeMap::from([(key.to_owned(), value.to_owned())]);
+    let value = settings::shown(key, value);
     let servers = servers(session)?;
     for server in &servers {
         settings::check_keys(server, &session.admin.name_server_config(server).await?, &settings)?;

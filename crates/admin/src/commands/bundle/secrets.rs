@@ -2,24 +2,19 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
-use serde_json::{Map, Value};
+use raptormq_config::{may_be_secret, may_reveal_secret, secret_keys};
+use serde_json::Value;
 
 const HIDDEN: &str = "(hidden)";
 
-/// A key with one of these has a secret value, and in a line of a log a secret may follow.
-const MARKS: [&str; 10] = [
-    "password",
-    "secret",
-    "credential",
-    "token",
-    "signature",
-    "authenticationuser",
-    "exporterheader",
-    "authorization=",
-    "authorization:",
-    "bearer ",
-];
+/// In text that nobody has declared, a secret may follow one of these, as it may follow the name of a secret key.
+const MARKS: [&str; 8] =
+    ["password", "secret", "credential", "token", "signature", "authorization=", "authorization:", "bearer "];
+
+/// The names of the secret keys, in lower case.
+static SECRET_KEYS: LazyLock<Vec<String>> = LazyLock::new(|| secret_keys().map(str::to_ascii_lowercase).collect());
 
 /// A shorter value is not searched for: the words that it hid would give it away.
 const SEARCHED_BYTES_MIN: usize = 6;
@@ -32,7 +27,7 @@ impl Secrets {
     /// Hides secret values, and remembers them. That one is empty stays visible.
     pub(super) fn take_from(&mut self, settings: &mut BTreeMap<String, String>) {
         for (key, value) in settings.iter_mut().filter(|(_, value)| !value.is_empty()) {
-            if secret_from(key).is_some() {
+            if may_reveal_secret(key, value) {
                 self.remember(&std::mem::replace(value, HIDDEN.to_owned()));
             } else {
                 *value = cut(value);
@@ -47,13 +42,27 @@ impl Secrets {
         self.0.iter().fold(log, |log, (_, secret)| log.replace(secret, HIDDEN))
     }
 
-    /// A value is a secret, an account in JSON, or headers as `name:value,name:value`.
+    /// A value is a secret, accounts in JSON, or headers as `name:value,name:value`.
     fn remember(&mut self, value: &str) {
-        let account = serde_json::from_str::<Map<String, Value>>(value).unwrap_or_default();
-        let fields = account.iter().filter_map(|(key, value)| secret_from(key).and(value.as_str()));
+        let accounts = serde_json::from_str(value).unwrap_or_default();
+        let fields = secret_fields(&accounts).into_iter();
         let headers = value.split(',').filter_map(|header| header.rsplit([':', ' ']).next());
         let all = fields.chain(headers).chain([value]).filter(|secret| secret.len() >= SEARCHED_BYTES_MIN);
         self.0.extend(all.map(|secret| (Reverse(secret.len()), secret.to_owned())));
+    }
+}
+
+/// The parser bounds the depth.
+fn secret_fields(json: &Value) -> Vec<&str> {
+    match json {
+        Value::Array(items) => items.iter().flat_map(secret_fields).collect(),
+        Value::Object(fields) => (fields.iter())
+            .flat_map(|(key, field)| match field.as_str() {
+                Some(text) if may_be_secret(key) => vec![text],
+                _ => secret_fields(field),
+            })
+            .collect(),
+        _ => Vec::new(),
     }
 }
 
@@ -66,5 +75,21 @@ fn secret_from(text: &str) -> Option<usize> {
     let lower = text.to_ascii_lowercase();
     let behind = |mark: &str| lower.find(mark).map(|at| at + mark.len());
     let user = behind("://").filter(|at| text[*at..].contains('@'));
-    MARKS.into_iter().filter_map(behind).chain(user).min()
+    MARKS.into_iter().chain(SECRET_KEYS.iter().map(String::as_str)).filter_map(behind).chain(user).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_inside_a_declared_secret_is_hidden_in_settings_and_logs() {
+        let socks = r#"{"0.0.0.0/0":{"addr":"10.0.0.1:1080","password":"hush-hush"}}"#;
+        let mut settings = BTreeMap::from([("socksProxyConfig".to_owned(), socks.to_owned())]);
+        let mut secrets = Secrets::default();
+        secrets.take_from(&mut settings);
+        assert_eq!(settings["socksProxyConfig"], HIDDEN);
+        let log = secrets.hide_in("socksProxyConfig=other\nsaid hush-hush");
+        assert_eq!(log, "socksProxyConfig (hidden)\nsaid (hidden)\n");
+    }
 }
