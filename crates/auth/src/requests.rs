@@ -74,7 +74,8 @@ fn needs(code: Code) -> &'static [Need] {
         | Code::CHECK_ROCKSDB_CQ_WRITE_PROGRESS => &[Field(Topic, TOPIC, &[Get])],
         Code::GET_CONSUMER_CONNECTION_LIST | Code::GET_CONSUMER_RUNNING_INFO => &[Field(Group, CONSUMERS, &[Get])],
         Code::QUERY_TOPICS_BY_CONSUMER | Code::GET_SUBSCRIPTIONGROUP_CONFIG => &[Field(Group, GROUP, &[Get])],
-        Code::GET_CONSUME_STATS | Code::POLLING_INFO => &[Field(Group, CONSUMERS, &[Get]), FieldIfGiven(Topic, TOPIC, &[Get])],
+        Code::GET_CONSUME_STATS => &[Field(Group, CONSUMERS, &[Get]), FieldIfGiven(Topic, TOPIC, &[Get]), Found(topic_list)],
+        Code::POLLING_INFO => &[Field(Group, CONSUMERS, &[Get]), FieldIfGiven(Topic, TOPIC, &[Get])],
         Code::INVOKE_BROKER_TO_GET_CONSUMER_STATUS | Code::QUERY_CONSUME_TIME_SPAN | Code::QUERY_SUBSCRIPTION_BY_CONSUMER
             => &[Field(Topic, TOPIC, &[Get]), Field(Group, GROUP, &[Get])],
         Code::QUERY_CORRECTION_OFFSET => &[Field(Group, "compareGroup", &[Get]), Field(Topic, TOPIC, &[Get])],
@@ -130,6 +131,11 @@ fn consume<'t>(who: &Principal, group: &str, topics: impl IntoIterator<Item = &'
 fn end_transaction(who: &Principal, request: &Command<'_>) -> Checked {
     let topic = request.fields.get(TOPIC).filter(|topic| !matches!(*topic, "" | HALF_TOPIC));
     topic.map_or(Ok(()), |topic| who.may(Want::publish(topic)))
+}
+
+fn topic_list(who: &Principal, request: &Command<'_>) -> Checked {
+    let topics = request.fields.get("topicList").unwrap_or_default().split(';').map(str::trim);
+    topics.filter(|topic| !topic.is_empty()).try_for_each(|topic| who.may(Want::new(Topic, topic, &[Get])))
 }
 
 fn ack(who: &Principal, request: &Command<'_>) -> Checked {

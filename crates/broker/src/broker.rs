@@ -176,7 +176,8 @@ impl Broker {
         let budget = Budget::new(settings.broker.client_bytes_max);
         let filters = Arc::new(ConsumerFilters::new(&settings.broker, filters, budget.clone(), clock.now_ms()));
         let options = StoreOptions { bit_maps: Some(Arc::clone(&filters) as Arc<dyn BitMaps>), ..store_options };
-        let store = crate::takeover::open_store(&settings, options, disk, Arc::clone(&clock))?;
+        let store = crate::takeover::open_store(&settings, options.clone(), Arc::clone(&disk), Arc::clone(&clock))?;
+        crate::metadata::file_modes::restrict(&settings, &*disk, &store, &options);
         let now_ms = clock.now_ms();
         // Again: a broker that had the store until just now wrote these last of all.
         let offsets = keeper.load_offsets()?;

@@ -14,6 +14,7 @@ pub mod peer;
 mod ports;
 mod random;
 pub mod raw;
+mod rejections;
 
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ pub use self::peer::Peer;
 pub use self::ports::{free_broker_port, free_port_offset, is_free};
 pub use self::random::Random;
 pub use self::raw::Raw;
+pub use self::rejections::rejections;
 
 /// How long a test waits for something that takes milliseconds, on a machine that does much else.
 pub const PATIENCE: Duration = Duration::from_secs(60);

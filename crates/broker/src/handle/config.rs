@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use raptormq_config::Properties;
+use raptormq_config::{Properties, reveals_secret};
 use raptormq_protocol::header::FieldValue;
 use raptormq_protocol::json;
 
@@ -13,6 +13,7 @@ use crate::configure::Change;
 use crate::request::access::Sender;
 use crate::request::dispatch::{Call, Reply};
 use crate::request::failure::Failure;
+use crate::request::rejection;
 
 /// GET_BROKER_CONFIG (26): every key and value, as lines of a properties file. Secrets need an administrator's account of
 /// access control 1.0; the passwords of 2.0 are never shown.
@@ -27,11 +28,7 @@ pub(crate) fn get(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Fai
     }
     let control = &broker.access.control;
     if control.plain.is_none() || settings.auth.keeps_users() || !Sender::of(broker, call)?.is_admin() {
-        pairs.retain(|key, _| {
-            !matches!(*key, "haSharedSecret" | "initAuthenticationUser" | "innerClientAuthenticationCredentials")
-        });
-        // RocketMQ always lists this key.
-        pairs.retain(|key, value| *key != "metricsGrpcExporterHeader" || value.is_empty());
+        pairs.retain(|key, value| !reveals_secret(key, value));
     }
     let mut text = String::new();
     for (key, value) in &pairs {
@@ -59,7 +56,9 @@ pub(crate) fn update(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
     }
     // The next start would make a Super user of them.
     if changes.get("innerClientAuthenticationCredentials").is_some() && !Sender::of(broker, call)?.is_admin() {
-        return Err(Failure::forbidden("innerClientAuthenticationCredentials can only be changed by a Super user"));
+        let failure = Failure::forbidden("innerClientAuthenticationCredentials can only be changed by a Super user");
+        rejection::log(broker, call, &failure);
+        return Err(failure);
     }
     let by = call.peer.peer_addr();
     tracing::info!(keys = changes.entries.len(), %by, "settings shall be changed");

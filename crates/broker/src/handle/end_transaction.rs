@@ -263,9 +263,7 @@ fn take_up(broker: &Broker, sender: &Sender, log_offset: i64) -> Result<(), Fail
     if view.topic != names::TRANS_CHECK_MAX_TIME_TOPIC {
         return Err(not_resumed());
     }
-    if !sender.is_admin() {
-        sender.may_read(broker, &record)?;
-    }
+    sender.may_read(broker, &record)?;
     let text = properties::changed(&view.properties(), &[(name::TRANSACTION_CHECK_TIMES, Some("0"))]);
     let mut staging = broker.store.staging();
     let put = staging.put(&broker.transactions.half, &NewMessage::again(&view, &[&text]));

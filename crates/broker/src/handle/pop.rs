@@ -16,6 +16,7 @@ use crate::pop::polling::Poll;
 use crate::pop::request::{Kind, Pop, Request, Target};
 use crate::pop::take::{Batch, Popped};
 use crate::pop::{retry, withdrawal};
+use crate::request::access::Sender;
 use crate::request::dispatch::{self, Call, Reply, refuse_waiting};
 use crate::request::failure::Failure;
 
@@ -122,11 +123,12 @@ fn run(broker: &Broker, call: &mut Call<'_, '_>, pop: Pop, left_ms: i64) -> Resu
             }
         }
         _ => {
+            let sender = broker.access.is_on.then(|| Sender::of(broker, call)).transpose()?;
             let broker = broker.pops.broker.upgrade().ok_or_else(|| Failure::system("the broker stops"))?;
             let (responder, key) = (call.responder(), poll_key(call));
             let withdrawn = key.map(|key| broker.pops.withdrawals.watch(key)).unwrap_or_default();
             tokio::task::spawn_local(async move {
-                answer_later(&broker, pop, responder, timeout, &withdrawn).await;
+                answer_later(&broker, (pop, sender), responder, timeout, &withdrawn).await;
                 if let Some(key) = key {
                     broker.pops.withdrawals.end(key);
                 }
@@ -139,7 +141,7 @@ fn run(broker: &Broker, call: &mut Call<'_, '_>, pop: Pop, left_ms: i64) -> Resu
 /// Answers a request that waits for the disk or for messages. Nothing is taken for a client that has gone.
 async fn answer_later(
     broker: &Broker,
-    mut pop: Pop,
+    (mut pop, sender): (Pop, Option<Sender>),
     mut responder: Responder,
     timeout: Option<Duration>,
     withdrawn: &Notify,
@@ -168,6 +170,10 @@ async fn answer_later(
             () = withdrawn.notified() => return responder.respond(ResponseCode::POLLING_TIMEOUT, Some("withdrawn")),
             () = waiting.wait(&pop, &popped) => {}
             () = closed(responder.connection()) => {}
+        }
+        let Target { topic, group, .. } = &pop.request.target;
+        if let Some(Err(failure)) = sender.as_ref().map(|sender| sender.may_still_consume(broker, topic, group)) {
+            return refuse_waiting(responder, &failure);
         }
     }
 }

@@ -27,6 +27,7 @@ use crate::metadata::names;
 use crate::metadata::offsets::{Given, Progress};
 use crate::metadata::persist::Table;
 use crate::metadata::topics::{LastTopic, Topic};
+use crate::request::access::Sender;
 use crate::request::dispatch::{Call, Reply, refuse_waiting};
 use crate::request::failure::{Failure, Forbidden};
 use crate::stats::Counters;
@@ -57,6 +58,8 @@ pub(crate) struct Pull {
     pub(crate) group: Arc<SubscriptionGroupConfig>,
     /// How far the group is in the queue.
     pub(crate) progress: Arc<Progress>,
+    /// Under access control, who waits for it: the permission may be revoked before a message comes.
+    sender: Option<Box<Sender>>,
 }
 
 impl Pull {
@@ -181,7 +184,7 @@ fn run(
     header: &PullMessageRequestHeader<'_>,
     is_lite: bool,
 ) -> Result<Reply, Failure> {
-    let pull = allow(broker, call, header, is_lite)?;
+    let mut pull = allow(broker, call, header, is_lite)?;
     if recreated::has_old_offset(broker, &pull, call.peer) {
         to_start(broker, &pull).write(call.exchange(), call.out);
         return Ok(Reply::Done);
@@ -203,6 +206,9 @@ fn run(
         }
     }
     let wait_ms = (header.sys_flag & pull_flag::SUSPEND != 0).then_some(header.suspend_timeout_millis);
+    if broker.access.is_on && wait_ms.is_some() {
+        pull.sender = Some(Box::new(Sender::of(broker, call)?));
+    }
     match (read_cached(broker, &pull), wait_ms) {
         (Some(answer), Some(wait_ms)) if answer.code == ResponseCode::PULL_NOT_FOUND => {
             hold(broker, pull, call.responder(), wait_ms);
@@ -244,6 +250,11 @@ fn hold(broker: &Broker, pull: Pull, responder: Responder, asked_ms: i64) {
 pub(crate) fn again(broker: &Broker, mut pull: Pull, responder: Responder, arrival: Option<&Arrival<'_>>) {
     if responder.connection().is_closed() {
         return;
+    }
+    if let Some(sender) = &pull.sender
+        && let Err(failure) = sender.may_still_consume(broker, &pull.queue.topic, &pull.group.group_name)
+    {
+        return refuse_waiting(responder, &failure);
     }
     let has_other_rules = pull.rules != broker.keeper.rules();
     if has_other_rules && let Err(failure) = allow_again(broker, &mut pull, responder.connection().peer_addr()) {
@@ -354,6 +365,7 @@ fn allow(
         },
         is_lite,
         has_own_filter,
+        sender: None,
         rules,
         topic_sys_flag: topic.config.topic_sys_flag,
         progress: broker.offsets.progress_or_new(header.consumer_group, header.topic, header.queue_id),

@@ -25,6 +25,7 @@ use crate::handle::offset;
 use crate::request::access::Sender;
 use crate::request::dispatch::{self, Call, Reply};
 use crate::request::failure::Failure;
+use crate::request::{record_access, rejection};
 
 /// Most units that one answer has.
 const UNITS_MAX: usize = 1 << 15;
@@ -39,9 +40,12 @@ pub(crate) fn view_message(
     header: ViewMessageRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     let (log_offset, sender) = (header.offset, Sender::of(broker, call)?);
+    let is_slave = sender.is_comparing_slave(broker, call);
     Ok(call.answer_later(&broker.readers.queries, move |broker| match broker.store.record_at(log_offset) {
         Some(record) => {
-            sender.may_read(broker, &record)?;
+            if !is_slave {
+                sender.may_read(broker, &record)?;
+            }
             Ok(move |to, out: &mut Output| dispatch::write_body(record, to, out))
         }
         None => Err(Failure::system(format!("can not find message by the offset, {log_offset}"))),
@@ -54,6 +58,7 @@ pub(crate) fn query_message(
     call: &mut Call<'_, '_>,
     header: QueryMessageRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
+    check_topic(broker, call, header.topic)?;
     let count_max = match call.request.fields.get(UNIQUE_KEY_QUERY) {
         Some("true") => broker.settings().store.default_query_max_num as usize,
         _ => usize::try_from(header.max_num).unwrap_or(0),
@@ -83,6 +88,7 @@ pub(crate) fn query_consume_queue(
     header: QueryConsumeQueueRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     let (topic, queue_id, from) = (header.topic.unwrap_or_default(), header.queue_id.unwrap_or(0), header.index);
+    check_topic(broker, call, topic)?;
     let from = from.unwrap_or(0);
     let queue = broker.store.queue(topic, queue_id);
     let Some(queue) = queue.filter(|queue| (queue.min_offset()..queue.max_offset()).contains(&from)) else {
@@ -115,6 +121,10 @@ pub(crate) fn query_consume_queue(
         body.queue_data = Some(units.iter().map(of_unit).collect());
         Ok(body)
     }))
+}
+
+fn check_topic(broker: &Broker, call: &Call<'_, '_>, topic: &str) -> Result<(), Failure> {
+    record_access::check_topic(topic).inspect_err(|failure| rejection::log(broker, call, failure))
 }
 
 /// What a group asks for in a topic: its subscription, and its condition if it has one.

@@ -4,6 +4,7 @@
 
 pub(crate) mod attributes;
 pub(crate) mod deleted;
+pub(crate) mod file_modes;
 pub(crate) mod groups;
 pub(crate) mod names;
 pub(crate) mod offsets;

@@ -38,6 +38,8 @@ pub(crate) const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
 pub(crate) const TIMER_TOPIC: &str = raptormq_store::timer::TOPIC;
 /// Where a master in DLedger mode writes its topics, groups and offsets for the others.
 pub(crate) const METADATA_TOPIC: &str = "rmq_sys_GROUP_METADATA";
+/// Its queue with the journal of a DLedger group, which includes the users' passwords.
+pub(crate) const JOURNAL_QUEUE_ID: i32 = 0;
 
 /// System topics that are always ones, whether this broker has them or not.
 const SYSTEM_TOPICS: [&str; 10] = [

@@ -57,6 +57,8 @@ pub(crate) struct Topic {
 impl Topic {
     fn new(config: TopicConfig) -> Topic {
         let count = config.read_queue_nums.max(config.write_queue_nums).clamp(0, QUEUES_MAX);
+        // No request creates that topic, but `topics.json` or a master may list it.
+        let count = if config.topic_name == names::METADATA_TOPIC { 0 } else { count };
         let queues = (0..count).map(|_| OnceLock::new()).collect();
         let takes_sends =
             names::check_topic_to_send(&config.topic_name).is_ok() && config.topic_name != names::TIMER_TOPIC;

@@ -22,6 +22,7 @@ use self::acked::Acked;
 use super::record::{CHECKPOINT_LEAD_MS, CHECKPOINT_TAG, PopId, Record};
 use super::{retry, worker};
 use crate::broker::Broker;
+use crate::metadata::names::METADATA_TOPIC;
 use crate::metadata::offsets::Offsets;
 
 /// Its offset in a revive queue is that of the last record that is settled.
@@ -207,7 +208,7 @@ fn stage_retry(broker: &Broker, staging: &mut Staging, id: &PopId, offset: i64) 
     // A group that was deleted without its offsets goes on behind this message when it is created again.
     let is_wanted =
         broker.groups.get(&id.group).is_some() || broker.offsets.get(&id.group, &id.topic, id.queue_id).is_some();
-    let queue = broker.store.queue(&id.topic, id.queue_id).filter(|_| is_wanted);
+    let queue = broker.store.queue(&id.topic, id.queue_id).filter(|_| is_wanted && id.topic != METADATA_TOPIC);
     let Some(queue) = queue else { return Ok(None) };
     if offset >= queue.max_offset() {
         // The topic was deleted and created again.

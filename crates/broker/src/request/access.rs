@@ -6,7 +6,6 @@
 //! names a message by its place in the log is checked by its handler, through [`Sender`], when the message has been read.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 
 use raptormq_auth::{
     AccessControl, Account, Authority, Credentials, Denied, Origin, Permissions, PlainAcl, Principal, Receiver,
@@ -20,7 +19,7 @@ use raptormq_protocol::heartbeat::HeartbeatData;
 use raptormq_protocol::json;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
-use raptormq_remoting::Request;
+use raptormq_remoting::{RejectionLog, Request};
 use raptormq_store::disk::Disk;
 
 use crate::StartError;
@@ -30,6 +29,8 @@ use crate::metadata::users::UserFile;
 use crate::pop::retry;
 use crate::request::dispatch::Call;
 use crate::request::failure::Failure;
+use crate::request::record_access;
+use crate::request::rejection::{self, Attempt};
 
 /// Topics in which messages wait for the topic that their property REAL_TOPIC names.
 const WAITING_TOPICS: [&str; 4] =
@@ -44,8 +45,7 @@ pub(crate) struct Access {
     pub(crate) is_on: bool,
     pub(crate) control: Arc<AccessControl>,
     pub(crate) file: UserFile,
-    /// The second in which a refusal was last logged: strangers must not be able to fill the log.
-    logged_s: AtomicI64,
+    pub(crate) rejections: RejectionLog,
 }
 
 impl Access {
@@ -61,7 +61,7 @@ impl Access {
             is_on: broker.acl_enable || auth.authentication_enabled,
             control,
             file,
-            logged_s: AtomicI64::new(0),
+            rejections: RejectionLog::default(),
         })
     }
 
@@ -127,13 +127,7 @@ pub(crate) fn check(broker: &Broker, call: &Call<'_, '_>, need: Need) -> Result<
             .may_ask(call.request, &broker.settings().broker.broker_cluster_name)
             .map_err(|refused| access.failure(&refused)),
     });
-    checked.inspect_err(|failure| {
-        let now_s = broker.now_ms() / 1000;
-        if access.logged_s.swap(now_s, Ordering::Relaxed) != now_s {
-            let (request, reason) = (RequestCode(call.request.code), format!("{:.500}", failure.remark));
-            tracing::info!(%request, from = %call.peer.client_addr(), reason, "access control has refused a request");
-        }
-    })
+    checked.inspect_err(|failure| rejection::log(broker, call, failure))
 }
 
 /// Whose rights count. A proxy in this process needs no signature, and has checked its client.
@@ -226,15 +220,15 @@ fn is_of_brokers(broker: &Broker, account: &Account) -> bool {
     broker.access.control.inner.as_ref().is_some_and(|inner| inner.access_key() == account.access_key())
 }
 
-/// The sender of a request that was let in.
+/// The sender of a request that was let in and, with access control on, what to log if a later check rejects it.
 #[derive(Debug)]
-pub(crate) struct Sender(Principal);
+pub(crate) struct Sender(Principal, Option<Attempt>);
 
 impl Sender {
     pub(crate) fn of(broker: &Broker, call: &Call<'_, '_>) -> Result<Sender, Failure> {
         match broker.access.is_on {
-            true => principal(broker, call, Authority::named_by).map(Sender),
-            false => Ok(Sender(Principal::default())),
+            true => principal(broker, call, Authority::named_by).map(|who| Sender(who, Some(Attempt::of(call)))),
+            false => Ok(Sender(Principal::default(), None)),
         }
     }
 
@@ -247,15 +241,21 @@ impl Sender {
         self.0.is_admin()
     }
 
+    /// Whether its VIEW_MESSAGE_BY_ID is that of a slave, which may have any record.
+    pub(crate) fn is_comparing_slave(&self, broker: &Broker, call: &Call<'_, '_>) -> bool {
+        record_access::is_slave_comparison(broker, call, &self.0)
+    }
+
     /// Refuses unless it may see this message of the log.
     pub(crate) fn may_read(&self, broker: &Broker, record: &[u8]) -> Result<(), Failure> {
-        self.may_have(broker, record, |topic| self.may(broker, Want::read(topic)))
+        self.logged(broker, self.may_have(broker, record, |topic| self.may(broker, Want::read(topic))))
     }
 
     /// Refuses unless it may have consumed this message of the log in the group.
     pub(crate) fn may_give_back(&self, broker: &Broker, record: &[u8], group: &str) -> Result<(), Failure> {
         let may = |topic: &str| self.may(broker, Want::subscribe(topic));
-        self.may_have(broker, record, |topic| may(topic).or_else(|_| may(retry::origin(topic, group))))
+        let may_either = |topic: &str| may(topic).or_else(|_| may(retry::origin(topic, group)));
+        self.logged(broker, self.may_have(broker, record, may_either))
     }
 
     /// Refuses unless `may` passes the message's topic or one of its light message queues.
@@ -265,15 +265,11 @@ impl Sender {
         record: &[u8],
         may: impl Fn(&str) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        // A slave compares its last record with the master's.
+        let view = RecordView::parse(record).map_err(Failure::answer)?;
+        record_access::check(broker, &self.0, &view)?;
         if self.0.account().map_or(self.is_admin(), |account| is_of_brokers(broker, account)) {
             return Ok(());
         }
-        let view = RecordView::parse(record).map_err(Failure::answer)?;
-        if view.topic == names::METADATA_TOPIC && !self.is_admin() {
-            return Err(Failure::forbidden("the metadata of a DLedger group needs an admin account"));
-        }
-        self.may_name(broker, &view)?;
         let text = view.properties();
         let given = Properties(&text);
         let light = given.get(name::INNER_MULTI_DISPATCH).filter(|_| broker.settings().store.enable_lmq);
@@ -288,30 +284,36 @@ impl Sender {
         if !self.0.is_restricted() {
             return Ok(());
         }
-        self.may(broker, Want::subscribe(topic))?;
-        self.may(broker, Want::group(group))
+        let checked = self.may(broker, Want::subscribe(topic)).and_then(|()| self.may(broker, Want::group(group)));
+        self.logged(broker, checked)
     }
 
     /// Refuses unless it may send to the topic that a half message is for.
     pub(crate) fn may_end(&self, broker: &Broker, half: &RecordView<'_>) -> Result<(), Failure> {
-        self.may_name(broker, half)?;
+        self.logged(broker, record_access::check(broker, &self.0, half))?;
         if !self.0.is_restricted() {
             return Ok(());
         }
-        self.may(broker, Want::publish(Properties(&half.properties()).get(name::REAL_TOPIC).unwrap_or_default()))
+        let text = half.properties();
+        let topic = Properties(&text).get(name::REAL_TOPIC).unwrap_or_default();
+        self.logged(broker, self.may(broker, Want::publish(topic)))
     }
 
-    /// Refuses a record that its queue does not point at. A body can look like a record of any topic, and by its lengths
-    /// reach into the messages behind it. This reads one unit, which is in memory when the record is recent.
-    fn may_name(&self, broker: &Broker, record: &RecordView<'_>) -> Result<(), Failure> {
-        if self.is_admin() {
-            return Ok(());
+    /// Rejects a long poll whose sender has lost the permission for it, or was disabled, since it began.
+    #[cold]
+    pub(crate) fn may_still_consume(&self, broker: &Broker, topic: &str, group: &str) -> Result<(), Failure> {
+        let checked = broker.access.control.authority().renew(&self.0).and_then(|now| {
+            now.may(Want::subscribe(topic))?;
+            now.may(Want::group(group))
+        });
+        self.logged(broker, checked.map_err(|refused| broker.access.failure(&refused)))
+    }
+
+    fn logged(&self, broker: &Broker, result: Result<(), Failure>) -> Result<(), Failure> {
+        if let (Err(failure), Some(attempt)) = (&result, self.1) {
+            attempt.log(broker, self.name(), failure);
         }
-        let queue = broker.store.queue(record.topic, record.queue_id);
-        match queue.and_then(|queue| broker.store.units(&queue, record.queue_offset, 1).ok()?.pop()) {
-            Some(unit) if unit.log_offset == record.log_offset => Ok(()),
-            _ => Err(Failure::system(format!("no queue has a message at the offset {}", record.log_offset))),
-        }
+        result
     }
 
     fn may(&self, broker: &Broker, want: Want<'_>) -> Result<(), Failure> {

@@ -324,7 +324,7 @@ async fn a_retry_of_the_go_client_is_answered_only_if_it_is_safe() {
 }
 
 #[tokio::test]
-async fn with_accounts_every_member_checks_rights_and_metadata_is_for_administrators() {
+async fn with_accounts_every_member_checks_rights_and_nobody_reads_the_metadata() {
     let home = tempfile::tempdir().unwrap();
     std::fs::create_dir(home.path().join("conf")).unwrap();
     let accounts = include_str!("../golden/plain_acl.yml").replace("defaultTopicPerm: DENY", "defaultTopicPerm: SUB");
@@ -342,10 +342,11 @@ async fn with_accounts_every_member_checks_rights_and_metadata_is_for_administra
     for next_to_stop in 0..2 {
         for peer in group.running().map(|(_, rig)| rig.peer()) {
             until("a signed send is taken", async || peer.ask(send("topicB")).await.is_success()).await;
-            until("the metadata is read", async || peer.ask(first_record("rocketmq2")).await.is_success()).await;
+            let is_internal = |response: Response| response.remark.is_some_and(|remark| remark.contains("is internal"));
+            until("the metadata is there", async || is_internal(peer.ask(first_record("rocketmq2")).await)).await;
             for request in [send("topicA"), Message::new("topicB").request("unsigned"), first_record("RocketMQ")] {
                 let remark = peer.ask(request).await.remark.unwrap_or_default();
-                assert!(remark.contains("AclException") || remark.contains("needs an admin account"), "{remark}");
+                assert!(remark.contains("AclException") || remark.contains("is internal"), "{remark}");
             }
         }
         group.rigs[next_to_stop].stop().await;

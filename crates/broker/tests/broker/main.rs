@@ -25,6 +25,7 @@ mod pull;
 mod reading;
 mod recreated;
 mod retry_topics;
+mod secrets;
 mod send;
 mod sequences;
 mod settings;

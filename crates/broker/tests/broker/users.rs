@@ -31,19 +31,19 @@ pub(crate) fn allow(resource: &str, action: &str, source: &str) -> String {
     format!(r#"3006 subject=User:app body={{"policies":[{{"entries":[{entry}]}}]}}"#)
 }
 
-async fn ok(peer: &Peer, login: &str, text: &str) -> String {
+pub(crate) async fn ok(peer: &Peer, login: &str, text: &str) -> String {
     let response = peer.ask(request(&format!("{login} {text}"))).await;
     assert!(response.is_success(), "{text}: {:?}", response.remark);
     String::from_utf8_lossy(&response.body).into_owned()
 }
 
-async fn refused(peer: &Peer, login: &str, text: &str, reason: &str) {
+pub(crate) async fn refused(peer: &Peer, login: &str, text: &str, reason: &str) {
     let (code, remark) = ask(peer, &format!("{login} {text}")).await;
     assert!(code != 0 && remark.contains(reason), "{text}: {code} {remark}");
 }
 
 /// A broker with the user `app`, who has these rights.
-async fn rig(rights: &[(&str, &str)]) -> (Rig, Peer) {
+pub(crate) async fn rig(rights: &[(&str, &str)]) -> (Rig, Peer) {
     let rig = Rig::with(checking);
     let peer = rig.peer();
     ok(&peer, ROOT, CREATE_APP).await;

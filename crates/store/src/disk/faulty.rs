@@ -185,6 +185,10 @@ impl Disk for FaultyDisk {
         self.write("replace", path, || self.disk.replace(path, content))
     }
 
+    fn restrict(&self, path: &Path) -> io::Result<()> {
+        self.disk.restrict(path)
+    }
+
     fn list(&self, folder: &Path) -> io::Result<Vec<Entry>> {
         FaultyDisk::read(self, "list", folder, || self.disk.list(folder))
     }

@@ -96,6 +96,10 @@ impl Disk for FusedDisk {
         self.disk.replace_private(path, content)
     }
 
+    fn restrict(&self, path: &Path) -> io::Result<()> {
+        self.disk.restrict(path)
+    }
+
     fn list(&self, folder: &Path) -> io::Result<Vec<Entry>> {
         self.disk.list(folder)
     }

@@ -52,6 +52,12 @@ pub trait Disk: Send + Sync + 'static {
         self.replace(path, content)
     }
 
+    /// Takes all access to a file, or to a directory and its files, from users outside their owner and group. Files that
+    /// [`Disk::create`] makes in that directory later are the same.
+    fn restrict(&self, _path: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
     /// What is in a folder, by name; nothing when there is no such folder.
     fn list(&self, folder: &Path) -> io::Result<Vec<Entry>>;
 

@@ -30,6 +30,10 @@ impl<D: Disk> Disk for ReadOnlyDisk<D> {
         refused()
     }
 
+    fn restrict(&self, _path: &Path) -> io::Result<()> {
+        refused()
+    }
+
     fn list(&self, folder: &Path) -> io::Result<Vec<Entry>> {
         self.0.list(folder)
     }

@@ -4,7 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSliceMut, Read, Write};
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -19,6 +19,9 @@ use crate::machine::{self, TMPFS_MAGIC};
 
 /// What the file `lock` holds.
 const LOCK: &[u8; 4] = b"lock";
+
+/// The permission bits of users outside a file's owner and group.
+const OTHERS_MODE: u32 = 0o007;
 
 /// What `stat(2)` counts blocks in.
 const STAT_BLOCK_BYTES: u64 = 512;
@@ -55,7 +58,10 @@ impl Disk for RealDisk {
     fn create(&self, path: &Path, len: u64, space: Space) -> io::Result<Arc<dyn LogFile>> {
         let make = || {
             path.parent().map_or(Ok(()), fs::create_dir_all)?;
-            OpenOptions::new().read(true).write(true).create_new(true).open(path)
+            let directory = path.parent().and_then(|directory| fs::metadata(directory).ok());
+            let is_restricted = directory.is_some_and(|directory| directory.mode() & OTHERS_MODE == 0);
+            let mode = if is_restricted { 0o666 & !OTHERS_MODE } else { 0o666 };
+            OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(path)
         };
         let file = make().map_err(|error| at(path, error))?;
         let sized = match space {
@@ -95,6 +101,22 @@ impl Disk for RealDisk {
 
     fn replace_private(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         self.replace_with_mode(path, content, 0o600)
+    }
+
+    fn restrict(&self, path: &Path) -> io::Result<()> {
+        let metadata = fs::metadata(path).map_err(|error| at(path, error))?;
+        let mut result = match metadata.mode() & OTHERS_MODE {
+            0 => Ok(()),
+            _ => fs::set_permissions(path, fs::Permissions::from_mode(metadata.mode() & !OTHERS_MODE))
+                .map_err(|error| at(path, error)),
+        };
+        // What belongs to another user cannot be changed, which is no reason to leave the rest open.
+        for file in if metadata.is_dir() { self.list(path)? } else { Vec::new() } {
+            if !file.is_folder {
+                result = result.and(self.restrict(&path.join(file.name)));
+            }
+        }
+        result
     }
 
     fn list(&self, folder: &Path) -> io::Result<Vec<Entry>> {

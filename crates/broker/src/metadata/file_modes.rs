@@ -1,0 +1,35 @@
+//! Keeps the files that hold passwords from the other users of the machine.
+//!
+//! The group keeps its access: a container may come back with another user id in the same group.
+
+use std::io::ErrorKind;
+
+use raptormq_config::{BrokerSettings, TERMINAL};
+use raptormq_store::disk::Disk;
+use raptormq_store::{Store, StoreOptions};
+
+use crate::metadata::names::{JOURNAL_QUEUE_ID, METADATA_TOPIC};
+
+/// Restricts the files of users, which may have been copied into the store, and the directories of the commit log if it has or
+/// can get the journal of a DLedger group. A slave that keeps users can get one from a master that has left such a group.
+pub(crate) fn restrict(settings: &BrokerSettings, disk: &dyn Disk, store: &Store, options: &StoreOptions) {
+    let may_have_journal = settings.store.enable_dleger_commit_log
+        || settings.auth.keeps_users()
+        || store.queue(METADATA_TOPIC, JOURNAL_QUEUE_ID).is_some();
+    let read_only = &options.read_only_log_folders;
+    let directories = options.commit_log_folders.iter().chain(read_only).filter(|_| may_have_journal);
+    let of_log = directories.map(|directory| {
+        if !read_only.contains(directory) {
+            disk.create_folder(directory)?;
+        }
+        disk.restrict(directory)
+    });
+    let config = options.root.join("config");
+    let of_users = ["auth.json", "auth.json.replaced"].map(|name| disk.restrict(&config.join(name)));
+    for error in of_log.chain(of_users).filter_map(Result::err).filter(|error| error.kind() != ErrorKind::NotFound) {
+        tracing::warn!(
+            target: TERMINAL,
+            "other users of this machine may be able to read passwords: {error}; run `chmod -R o-rwx` on it as its owner"
+        );
+    }
+}

@@ -1,0 +1,50 @@
+//! Which records of the commit log a request may reach by their offset, whatever its sender's permissions.
+//!
+//! The records of the metadata topic hold the passwords of a DLedger group. Other ways of reading need a topic, which
+//! [`Topic::queue`](crate::metadata::topics::Topic::queue) never opens for that name.
+
+use raptormq_auth::Principal;
+use raptormq_protocol::message::record::RecordView;
+
+use crate::broker::Broker;
+use crate::metadata::names::{self, METADATA_TOPIC};
+use crate::request::dispatch::Call;
+use crate::request::failure::Failure;
+
+/// Rejects the metadata topic.
+pub(crate) fn check_topic(topic: &str) -> Result<(), Failure> {
+    match topic {
+        METADATA_TOPIC => Err(Failure::forbidden(format!("the topic {topic} is internal and cannot be read"))),
+        _ => Ok(()),
+    }
+}
+
+/// Rejects a record of the metadata topic, and one that its consume queue does not point at: a body can look like a record of
+/// any topic, and by its lengths reach into the records after it.
+///
+/// An administrator may still have a message whose queue was deleted, unless this log has passwords to reach into.
+pub(crate) fn check(broker: &Broker, who: &Principal, record: &RecordView<'_>) -> Result<(), Failure> {
+    check_topic(record.topic)?;
+    if who.is_admin() && !(broker.settings().auth.keeps_users() && has_journal(broker)) {
+        return Ok(());
+    }
+    // This reads one entry, which is in memory when the record is recent.
+    let queue = broker.store.queue(record.topic, record.queue_id);
+    match queue.and_then(|queue| broker.store.units(&queue, record.queue_offset, 1).ok()?.pop()) {
+        Some(unit) if unit.log_offset == record.log_offset => Ok(()),
+        _ => Err(Failure::system(format!("no queue has a message at the offset {}", record.log_offset))),
+    }
+}
+
+fn has_journal(broker: &Broker) -> bool {
+    broker.store.queue(METADATA_TOPIC, names::JOURNAL_QUEUE_ID).is_some()
+}
+
+/// Whether a VIEW_MESSAGE_BY_ID is that of a slave, which compares its last record with its master's, whatever the topic.
+/// Unlike consoles and proxies it names no topic. The members of a DLedger group compare epochs instead.
+pub(crate) fn is_slave_comparison(broker: &Broker, call: &Call<'_, '_>, who: &Principal) -> bool {
+    let is_inner = |name| broker.access.control.inner.as_ref().is_some_and(|inner| inner.access_key() == name);
+    broker.dledger.is_none()
+        && call.request.fields.get("topic").is_none()
+        && who.name().map_or(who.is_admin(), is_inner)
+}

@@ -1,0 +1,33 @@
+//! What the broker logs about a request that access control rejects.
+
+use raptormq_auth::Origin;
+use raptormq_protocol::code::RequestCode;
+
+use crate::broker::Broker;
+use crate::request::dispatch::Call;
+use crate::request::failure::Failure;
+
+/// The type and origin of a request, kept for checks that run after its [`Call`] has ended.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Attempt {
+    code: RequestCode,
+    from: Origin,
+}
+
+impl Attempt {
+    pub(crate) fn of(call: &Call<'_, '_>) -> Attempt {
+        let from = Origin { peer: call.peer.peer_addr().ip(), client: call.peer.client_addr().ip() };
+        Attempt { code: RequestCode(call.request.code), from }
+    }
+
+    pub(crate) fn log(self, broker: &Broker, user: Option<&str>, failure: &Failure) {
+        broker.access.rejections.record((self.from.peer, self.from.client), user, self.code, &failure.remark);
+    }
+}
+
+/// Logs a rejection under the name that the request claims. For a proxy's client that is `proxy for client`.
+#[cold]
+pub(crate) fn log(broker: &Broker, call: &Call<'_, '_>, failure: &Failure) {
+    let names = ["AccessKey", "OnBehalfOf"].into_iter().filter_map(|key| call.request.fields.get(key));
+    Attempt::of(call).log(broker, Some(&Vec::from_iter(names).join(" for ")), failure);
+}

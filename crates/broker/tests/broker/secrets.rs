@@ -1,0 +1,214 @@
+//! Passwords reach no reader of messages and no other user of the machine, and rejected requests reach the log.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use raptormq_auth::Credentials;
+use raptormq_protocol::code::ResponseCode;
+use raptormq_testkit::rejections;
+
+use crate::acl::{ask, request};
+use crate::dledger::Group;
+use crate::support::{Rig, until};
+use crate::users::{APP, CREATE_APP, ROOT, SEND, allow, checking, ok, refused, rig};
+
+const METADATA: &str = "rmq_sys_GROUP_METADATA";
+const INNER: &str = "inner inner-secret";
+const PULL: &str = "11 consumerGroup=g queueId=0 queueOffset=0 maxMsgNums=9 commitOffset=0 subVersion=0 subscription=*";
+const POP: &str = "consumerGroup=g queueId=-1 maxMsgNums=9 invisibleTime=60000 bornTime=0 initMode=0";
+
+/// A DLedger group of one member with users. Its log begins with the journal.
+async fn member() -> Rig {
+    let rig = Group::new(1, |settings| {
+        checking(settings);
+        settings.store.mapped_file_size_commit_log = 64 << 10;
+    });
+    let rig = rig.rigs.into_iter().next().unwrap();
+    until("a master", async || ask(&rig.peer(), &format!("{ROOT} {CREATE_APP}")).await.0 == 0).await;
+    rig
+}
+
+fn mode(path: &Path) -> u32 {
+    fs::metadata(path).unwrap().permissions().mode() & 0o777
+}
+
+fn with_files(directory: &Path) -> Vec<PathBuf> {
+    fs::read_dir(directory).unwrap().map(|file| file.unwrap().path()).chain([directory.to_owned()]).collect()
+}
+
+#[tokio::test]
+async fn no_request_of_any_user_reads_the_metadata_topic() {
+    let rig = member().await;
+    let peer = rig.peer();
+    ok(&peer, ROOT, &allow("*", "All", "127.0.0.1")).await;
+    let id = format!("7F000001{:08X}{:016X}", rig.settings.server.listen_port, 0);
+    let queue = format!("topic={METADATA} queueId=0");
+    for login in [APP, ROOT, INNER] {
+        for (text, reason) in [
+            ("33 offset=0".to_owned(), "is internal"),
+            ("33 topic=t offset=0".to_owned(), "is internal"),
+            ("36 group=g offset=0 delayLevel=0".to_owned(), "is internal"),
+            ("36 group=g offset=0 delayLevel=-1".to_owned(), "is internal"),
+            (format!("309 consumerGroup=g clientId=c msgId={id}"), "is internal"),
+            (format!("12 topic={METADATA} key=k maxNum=9 beginTimestamp=0 endTimestamp=9"), "is internal"),
+            (format!("321 {queue} index=0 count=9"), "is internal"),
+            (
+                "37 producerGroup=p tranStateTableOffset=0 commitLogOffset=0 commitOrRollback=8 msgId=id".to_owned(),
+                "Find prepared transaction message failed",
+            ),
+            (format!("{PULL} topic={METADATA} sysFlag=4 suspendTimeoutMillis=0"), "not exist"),
+            (format!("200050 {POP} topic={METADATA} pollTime=0"), "not exist"),
+            (format!("200052 {POP} topic={METADATA} pollTime=0"), "not exist"),
+        ] {
+            refused(&peer, login, &text, reason).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn outside_a_group_only_a_slave_gets_the_record_even_if_topics_json_lists_the_topic() {
+    let mut rig = member().await;
+    rig.stop().await;
+    let topics = format!("{{topicConfigTable:{{{METADATA}:{{readQueueNums:2,writeQueueNums:2,perm:6}}}}}}");
+    fs::write(rig.folder.path().join("store/config/topics.json"), topics).unwrap();
+    rig.settings.store.enable_dleger_commit_log = false;
+    rig.start();
+    let peer = rig.peer();
+    ok(&peer, INNER, "33 offset=0").await;
+    refused(&peer, INNER, "33 topic=t offset=0", "is internal").await;
+    refused(&peer, ROOT, "33 offset=0", "is internal").await;
+    refused(&peer, ROOT, &format!("{PULL} topic={METADATA} sysFlag=4 suspendTimeoutMillis=0"), "queueId").await;
+    for code in [200_050, 200_052] {
+        let response = peer.ask(request(&format!("{ROOT} {code} {POP} topic={METADATA} pollTime=0"))).await;
+        assert!(!response.is_success() && response.body.is_empty(), "{code}: {response:?}");
+    }
+}
+
+#[tokio::test]
+async fn in_a_log_with_passwords_a_body_that_looks_like_a_record_is_no_message_for_a_super_user_either() {
+    /// Where a record has its own log offset, and its body.
+    const OFFSET_AT: usize = 28;
+    const BODY_AT: usize = 88;
+    let rig = member().await;
+    let peer = rig.peer();
+    let send = async |body: Vec<u8>| {
+        let send = request(&format!("- - {SEND} b=t")).body(body);
+        let signature = Credentials::new("root", "root-secret").sign(send.fields.iter(), &send.body);
+        let sent = peer.ask(signature.into_iter().fold(send, |send, (key, value)| send.field(key, &value))).await;
+        usize::from_str_radix(&sent.fields.get("msgId").unwrap()[16..], 16).unwrap()
+    };
+    let first = send(b"x".to_vec()).await;
+    let mut record = peer.ask(request(&format!("{ROOT} 33 offset={first}"))).await.body.to_vec();
+    // A record must name its own offset, which is known only if no journal entry comes between two sends.
+    let mut last = send(record.clone()).await;
+    let size = peer.ask(request(&format!("{ROOT} 33 offset={last}"))).await.body.len();
+    until("a body that names its offset", async || {
+        let expected = last + size;
+        record[OFFSET_AT..][..8].copy_from_slice(&((expected + BODY_AT) as u64).to_be_bytes());
+        last = send(record.clone()).await;
+        last == expected
+    })
+    .await;
+    for text in ["33 topic=t", "36 group=g delayLevel=-1"] {
+        refused(&peer, ROOT, &format!("{text} offset={}", last + BODY_AT), "no queue has a message").await;
+    }
+}
+
+#[tokio::test]
+async fn a_start_closes_the_log_and_the_users_to_others_and_leaves_the_group_its_access() {
+    let mut rig = member().await;
+    let (log, users) = (rig.folder.path().join("store/commitlog"), rig.folder.path().join("store/config/auth.json"));
+    assert!(with_files(&log).iter().all(|path| mode(path) & 0o007 == 0));
+    rig.stop().await;
+    let before = with_files(&log);
+    for path in before.iter().chain([&users]) {
+        fs::set_permissions(path, Permissions::from_mode(0o775)).unwrap();
+    }
+    // The passwords stay in the log when the broker has neither a group nor users any more.
+    rig.settings.store.enable_dleger_commit_log = false;
+    rig.settings.auth = Rig::new().settings.auth.clone();
+    rig.start();
+    assert!(before.iter().chain([&users]).all(|path| mode(path) == 0o770));
+    until("another file", async || {
+        assert!(rig.peer().send("t", &"x".repeat(1000)).await.is_success());
+        with_files(&log).len() > before.len()
+    })
+    .await;
+    assert!(with_files(&log).iter().all(|path| mode(path) & 0o007 == 0));
+}
+
+#[tokio::test]
+async fn a_secret_that_is_set_by_request_is_not_listed_and_closes_the_file_to_others() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("broker.conf");
+    fs::write(&file, "").unwrap();
+    fs::set_permissions(&file, Permissions::from_mode(0o664)).unwrap();
+    let rig = Rig::with(|settings| settings.broker.broker_config_path = file.to_str().unwrap().into());
+    let peer = rig.peer();
+    ok(&peer, "- -", "25 body=maxMessageSize=5000").await;
+    assert_eq!(mode(&file), 0o664);
+    assert!(ok(&peer, "- -", "26").await.contains("socksProxyConfig={}\n"));
+    ok(&peer, "- -", r#"25 body=socksProxyConfig={"0.0.0.0/0":{"password":"hush"}}"#).await;
+    assert!(fs::read_to_string(&file).unwrap().contains("hush"));
+    assert_eq!(mode(&file), 0o660);
+    assert!(!ok(&peer, "- -", "26").await.contains("hush"));
+}
+
+#[tokio::test]
+async fn each_topic_in_the_list_of_consume_stats_needs_its_permission() {
+    let (_rig, peer) = rig(&[("Topic:mine", "Get"), ("Group:g", "Get")]).await;
+    ok(&peer, APP, "208 consumerGroup=g topicList=mine;").await;
+    refused(&peer, APP, "208 consumerGroup=g topic=mine topicList=mine;theirs", "Topic:theirs").await;
+}
+
+#[tokio::test]
+async fn a_long_poll_delivers_nothing_after_its_user_has_lost_the_permission() {
+    let disable = r#"3002 username=app body={"userStatus":"disable"}"#;
+    for revocation in [Some(disable), Some("3008 subject=User:app resource=Topic:t"), None] {
+        let (rig, peer) = rig(&[("Topic:t", "Sub"), ("Group:g", "Sub")]).await;
+        ok(&peer, ROOT, "17 topic=t defaultTopic=TBW102 readQueueNums=1 writeQueueNums=1 perm=6 topicFilterType=SINGLE_TAG order=false").await;
+        let (puller, popper) = (rig.peer(), rig.peer());
+        let pull = puller.ask(request(&format!("{APP} {PULL} topic=t sysFlag=6 suspendTimeoutMillis=60000")));
+        let pop = popper.ask(request(&format!("{APP} 200050 {POP} topic=t pollTime=60000")));
+        let revoke_and_send = async {
+            until("both wait", async || {
+                let pops = peer.ask(request(&format!("{ROOT} 200055 consumerGroup=g topic=t queueId=-1"))).await;
+                pops.fields.get("pollingNum") == Some("1")
+                    && ok(&peer, ROOT, "28").await.contains(r#""pullRequestsHeld":"1""#)
+            })
+            .await;
+            if let Some(revocation) = revocation {
+                ok(&peer, ROOT, revocation).await;
+            }
+            ok(&peer, ROOT, &format!("{SEND} b=t")).await;
+        };
+        let (pulled, popped, ()) = tokio::join!(pull, pop, revoke_and_send);
+        let expected = if revocation.is_some() { ResponseCode::NO_PERMISSION } else { ResponseCode::SUCCESS };
+        assert_eq!([pulled.code, popped.code], [expected; 2], "{revocation:?}");
+    }
+}
+
+#[tokio::test]
+async fn rejections_are_logged_with_user_request_and_reason_and_a_flood_hides_nobody() {
+    assert_eq!(rejections("noisy"), [""; 0]);
+    let (_rig, peer) = rig(&[]).await;
+    let name = format!("noisy\nWARN{}", "x".repeat(10_000));
+    for _ in 0..200 {
+        refused(&peer, &format!("{name} wrong"), "28", "noisy").await;
+    }
+    let flood = rejections("noisy");
+    assert!(flood.len() < 20 && flood[0].contains(r#"user="noisy\nWARNxx"#) && flood[0].len() < 1000, "{flood:?}");
+
+    // This one is rejected after its message has been read.
+    ok(&peer, ROOT, r#"3001 username=quiet body={"password":"hush"}"#).await;
+    ok(&peer, ROOT, &format!("{SEND} b=theirs")).await;
+    refused(&peer, "quiet hush", "33 offset=0", "Topic:theirs").await;
+    let [line] = &rejections(r#"user="quiet""#)[..] else { panic!("{:?}", rejections("quiet")) };
+    assert!(
+        ["client=127.0.0.1", "VIEW_MESSAGE_BY_ID", "Topic:theirs"].iter().all(|part| line.contains(part)),
+        "{line}"
+    );
+    let suppressed = |line: &String| line.rsplit_once("suppressed=").unwrap().1.parse::<usize>().unwrap();
+    assert_eq!(flood.len() + flood.iter().chain([line]).map(suppressed).sum::<usize>(), 200);
+}
