@@ -52,8 +52,12 @@ impl Call {
         let peer = *extensions.get::<Peer>().expect("the listener names the peer of every request");
         let connection = extensions.get::<Arc<Connection>>().expect("the listener names the connection too").clone();
         let from = Origin { peer: peer.socket.ip(), client: peer.client.ip() };
-        let caller =
-            proxy.access.grpc(message_name::<T>(), header("authorization"), header("x-mq-date-time"), from).await?;
+        let (name, authorization) = (message_name::<T>(), header("authorization"));
+        let caller = (proxy.access.grpc(name, authorization, header("x-mq-date-time"), from).await)
+            .inspect_err(|refused| {
+                proxy.access.log_rejection(from, authorization.and_then(claimed_user), name, refused)
+            })?
+            .in_call(from, name);
 
         let client_id = header("x-mq-client-id").unwrap_or_default().trim();
         require!(!client_id.is_empty(), Code::ClientIdRequired, "client id cannot be empty");
@@ -87,6 +91,11 @@ impl Call {
 /// The bare name of a message type, also inside `Streaming<…>`.
 fn message_name<T>() -> &'static str {
     std::any::type_name::<T>().trim_end_matches('>').rsplit(':').next().unwrap_or_default()
+}
+
+/// The name in an `authorization` header, without the signature.
+fn claimed_user(authorization: &str) -> Option<&str> {
+    authorization.split_once("Credential=")?.1.split([',', '/', ' ']).next()
 }
 
 /// Reads `grpc-timeout`: a number and a letter for its unit.

@@ -6,7 +6,7 @@
 mod cluster;
 mod readiness;
 
-use std::fmt;
+use std::fmt::{self, Display};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ pub use raptormq_auth::{Origin, Refused, Want};
 use raptormq_config::AuthConfig;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Command;
+use raptormq_remoting::RejectionLog;
 use tokio::time::Instant;
 
 pub use self::cluster::AskBrokers;
@@ -47,6 +48,7 @@ struct Checker {
     /// Whether the proxy signs its requests, and so has rights that its clients lack.
     signs: bool,
     file_seen: Mutex<Instant>,
+    rejections: RejectionLog,
 }
 
 enum Source {
@@ -61,6 +63,8 @@ pub struct Caller {
     principal: Principal,
     /// Where it comes from, if brokers are to be told.
     from: Option<Origin>,
+    /// The origin and name of its gRPC call, to log if a permission is missing.
+    call: Option<(Origin, &'static str)>,
 }
 
 impl Access {
@@ -95,7 +99,8 @@ impl Access {
                  letters; set authorizationEnabled or aclEnable in broker.conf"
             );
         }
-        Access(Some(Arc::new(Checker { source, own, signs, file_seen: Mutex::new(Instant::now()) })))
+        let (file_seen, rejections) = (Mutex::new(Instant::now()), RejectionLog::default());
+        Access(Some(Arc::new(Checker { source, own, signs, file_seen, rejections })))
     }
 
     /// Who makes a gRPC call with this message, such as `SendMessageRequest`, by the headers `authorization` and
@@ -137,6 +142,13 @@ impl Access {
         }
     }
 
+    /// Logs a final rejection, under the name that the request claims.
+    pub(crate) fn log_rejection(&self, from: Origin, user: Option<&str>, request: impl Display, reason: impl Display) {
+        if let Some(checker) = &self.0 {
+            checker.rejections.record((from.peer, from.client), user, request, reason);
+        }
+    }
+
     fn admit(
         &self,
         from: Origin,
@@ -152,7 +164,7 @@ impl Access {
             // A white address may do everything at a broker too.
             Authority::Accounts(_) => !is_own_file && principal.name().is_some(),
         };
-        Ok(Caller { access: self.clone(), principal, from: tells_brokers.then_some(from) })
+        Ok(Caller { access: self.clone(), principal, from: tells_brokers.then_some(from), call: None })
     }
 }
 
@@ -215,11 +227,29 @@ impl Checker {
 }
 
 impl Caller {
+    /// The same caller, whose missing permissions are logged as rejections of this gRPC call.
+    pub(crate) fn in_call(self, from: Origin, name: &'static str) -> Caller {
+        Caller { call: Some((from, name)), ..self }
+    }
+
     /// Whether it has a right now: a stream loses what was revoked since it began.
     ///
     /// # Errors
     /// It has not.
     pub fn may(&self, want: Want<'_>) -> Result<(), Refused> {
+        self.check(want).inspect_err(|refused| {
+            if let Some((from, call)) = self.call {
+                self.access.log_rejection(from, self.name(), call, refused);
+            }
+        })
+    }
+
+    /// As [`Caller::may`], for a choice among clients that rejects no request.
+    pub(crate) fn has(&self, want: Want<'_>) -> bool {
+        self.check(want).is_ok()
+    }
+
+    fn check(&self, want: Want<'_>) -> Result<(), Refused> {
         match &self.access.0 {
             Some(checker) if self.name().is_some() => checker.authority()?.0.renew(&self.principal)?.may(want),
             _ => Ok(()),

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::{Command, CommandWriter, Head, Language};
 use raptormq_protocol::frame;
 use raptormq_protocol::header::{FieldSink as _, FieldValue};
@@ -54,7 +55,13 @@ impl Client {
             .ok()
             .flatten()
             .ok_or_else(|| Failure::system("the header is too long"))?;
-        self.admit(&Command::decode(&bytes, &frame, &mut Vec::new()).map_err(Failure::system)?)
+        let mut buffer = Vec::new();
+        let command = Command::decode(&bytes, &frame, &mut buffer).map_err(Failure::system)?;
+        self.admit(&command).inspect_err(|failure| {
+            let from = Origin { peer: self.connection.peer_addr().ip(), client: self.connection.client_addr().ip() };
+            let (user, request) = (command.fields.get("AccessKey"), RequestCode(command.code));
+            self.proxy.access.log_rejection(from, user, request, &failure.remark);
+        })
     }
 
     pub(super) fn leave(&self) {

@@ -111,7 +111,7 @@ fn check(proxy: &Proxy, request: &Request, from: &Connection, random: &mut fastr
     });
     let mut producers = proxy.sessions.producers(half.topic);
     random.shuffle(&mut producers);
-    match producers.iter().any(|one| one.caller.may(Want::publish(half.topic)).is_ok() && one.send(command.clone())) {
+    match producers.iter().any(|one| one.caller.has(Want::publish(half.topic)) && one.send(command.clone())) {
         true => Ok(()),
         false => Err(format!("no producer of {} has a Telemetry stream", half.topic).into()),
     }
@@ -159,7 +159,7 @@ async fn consume_directly(proxy: &Proxy, request: &Request) -> Result<Vec<u8>, F
     let header = ConsumeMessageDirectlyResultRequestHeader::decode(request.fields.iter())?;
     let (client, mut streams) =
         header.client_id.and_then(|id| proxy.sessions.find(id)).ok_or("the client has left the proxy")?;
-    streams.retain(|stream| stream.caller.may(Want::group(header.consumer_group)).is_ok());
+    streams.retain(|stream| stream.caller.has(Want::group(header.consumer_group)));
     let message = Some(message::to_client(proxy, &RecordView::parse(&request.body)?, &request.body));
     let began = Instant::now();
     let command = |nonce| Command::VerifyMessageCommand(pb::VerifyMessageCommand { nonce, message });

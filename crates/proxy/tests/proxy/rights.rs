@@ -4,6 +4,7 @@ use raptormq_grpc as pb;
 use raptormq_grpc::telemetry_command::Command;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
+use raptormq_testkit::{Peer, rejections};
 
 use crate::receiving::{receive, wish};
 use crate::support::{Client, Mode, Rig, call, code, consumer, plain, producer, until};
@@ -131,5 +132,28 @@ async fn with_users_and_policies() {
     for mode in [Mode::Local, Mode::Cluster] {
         every_call_is_checked(mode, &["authenticationEnabled", "authorizationEnabled", "migrateAuthFromV1Enabled"])
             .await;
+    }
+}
+
+#[tokio::test]
+async fn rejections_at_both_ports_are_logged_without_the_signature() {
+    assert_eq!(rejections("audited"), [""; 0]);
+    let home = tempfile::tempdir().unwrap();
+    std::fs::create_dir(home.path().join("conf")).unwrap();
+    std::fs::write(home.path().join("conf/plain_acl.yml"), ACCOUNTS.replace("stranger", "audited")).unwrap();
+    let rig =
+        Rig::with(Mode::Local, &[("rocketmqHome", home.path().to_str().unwrap()), ("aclEnable", "true")], &[]).await;
+    let client = rig.client("client");
+    assert_eq!(signed(&client, "audited", &"0".repeat(40)).heartbeat().await, 40100);
+    assert_eq!(code(signed(&client, "audited", SIGNATURE).send([plain("T", "id")]).await.status), 40100);
+    let route = Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).field("topic", "T").field("AccessKey", "audited");
+    Peer::new(rig.proxy.remoting_address().unwrap().to_string()).refused(route).await;
+
+    let lines = rejections(r#"user="audited" client=127.0.0.1"#);
+    let expected =
+        [["HeartbeatRequest", "signature"], ["SendMessageRequest", "topic:T"], ["GET_ROUTEINFO_BY_TOPIC", "signature"]];
+    assert_eq!(lines.len(), expected.len(), "{lines:?}");
+    for (line, parts) in lines.iter().zip(expected) {
+        assert!(parts.iter().all(|part| line.contains(part)) && !line.contains("Signature="), "{line}");
     }
 }
