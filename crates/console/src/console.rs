@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use parking_lot::Mutex;
+use raptormq_remoting::RejectionLog;
 use tokio::sync::Semaphore;
 
 use crate::cluster::{Cluster, sampler};
@@ -23,6 +24,7 @@ const CHANGES_MAX: u32 = 64;
 pub(crate) struct Console {
     pub(crate) options: Options,
     pub(crate) logins: Logins,
+    pub(crate) rejections: RejectionLog,
     pub(crate) files: Worker,
     /// For what takes the processor long.
     pub(crate) work: Worker,
@@ -48,6 +50,7 @@ impl Console {
         let settings = Settings::load(&options)?;
         let console = Arc::new(Console {
             logins: Logins::new(&options)?,
+            rejections: RejectionLog::default(),
             files: Worker::start("console-files")?,
             work: Worker::start("console-work")?,
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::http::HeaderMap;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use parking_lot::Mutex;
 
@@ -12,6 +13,7 @@ use crate::cluster::{Cluster, Targets};
 use crate::console::Console;
 use crate::failure::{Code, Result};
 use crate::files::users::{self, Role, User};
+use crate::http::forwarded;
 use crate::options::{AuthMode, Options};
 
 /// How long a session lasts without a request, and with them.
@@ -112,7 +114,13 @@ impl Logins {
 }
 
 /// The user with this name and password.
-pub(crate) async fn verify(console: &Console, peer: IpAddr, name: &str, password: &str) -> Result<Arc<User>> {
+pub(crate) async fn verify(
+    console: &Console,
+    (peer, headers): (IpAddr, &HeaderMap),
+    name: &str,
+    password: &str,
+) -> Result<Arc<User>> {
+    let peer = forwarded::client(&console.options.trusted_proxies, headers, peer);
     let logins = &console.logins;
     let counted = &name[..name.floor_char_boundary(256)];
     logins.admit(peer, counted)?;

@@ -45,6 +45,8 @@ pub struct Options {
     pub insecure: bool,
     /// Host names that it may be called by without a login, besides `localhost`.
     pub allowed_hosts: Vec<String>,
+    /// Reverse proxies whose `X-Forwarded-For` names the client: each an address, and how many of its leading bits must match.
+    pub trusted_proxies: Vec<(IpAddr, u32)>,
     /// The folder of users, settings, audit log and history.
     pub data_dir: PathBuf,
     /// A folder with pages to serve in place of the embedded ones.
@@ -82,6 +84,7 @@ impl Default for Options {
             auth_mode: AuthMode::File,
             insecure: false,
             allowed_hosts: Vec::new(),
+            trusted_proxies: Vec::new(),
             data_dir: "raptormq-data/console".into(),
             ui_dir: None,
             collects: true,
@@ -138,6 +141,12 @@ impl Options {
             "rocketmqconfigsecretkey" => self.secret_key = value.into(),
             "rocketmqconfiginsecure" => self.insecure = truth()?,
             "rocketmqconfigallowedhosts" => list(&mut self.allowed_hosts),
+            "rocketmqconfigtrustedproxies" => {
+                let expected = || format!("{key}={value}: expected IP addresses or networks, as 127.0.0.1,10.0.0.0/8");
+                let networks: Option<Vec<_>> = value.split(',').map(|text| network(text.trim())).collect();
+                self.trusted_proxies.retain(|_| appends);
+                self.trusted_proxies.extend(networks.with_context(expected)?);
+            }
             "serverport" => self.port = read(key, value, "a port, 0 to 65535")?,
             "serveraddress" => {
                 self.address = Some(read(key, &value.replace("localhost", "127.0.0.1"), "an IP address")?)
@@ -157,6 +166,13 @@ impl Options {
         }
         Ok(true)
     }
+}
+
+fn network(text: &str) -> Option<(IpAddr, u32)> {
+    let (address, bits) = text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
+    let address: IpAddr = address.parse().ok()?;
+    let bits_max = if address.is_ipv4() { 32 } else { 128 };
+    Some((address, bits.map_or(Some(bits_max), |bits| bits.parse().ok().filter(|bits| *bits <= bits_max))?))
 }
 
 fn read<T: FromStr>(key: &str, value: &str, expected: &str) -> anyhow::Result<T> {

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use raptormq_config::{BrokerSettings, ConfigError, Environment, Properties};
+use raptormq_config::{BrokerSettings, ConfigError, Environment, Properties, may_reveal_secret};
 use serde_json::{Value, json};
 
 use crate::cluster::node::Node;
 use crate::cluster::{Cluster, Server};
-use crate::failure::{Errors, Result};
-use crate::files::audit::is_secret;
+use crate::failure::{Code, Errors, Result};
 use crate::http::call::Call;
 use crate::http::reply::Reply;
 
@@ -26,11 +25,22 @@ pub(super) async fn list(call: &Call) -> Result<Value> {
 pub(crate) async fn config(cluster: &Cluster, server: &Server) -> Result<BTreeMap<String, String>> {
     cluster.check_heard(server)?;
     let mut config = cluster.admin.broker_config(&server.address).await?;
-    config
-        .iter_mut()
-        .filter(|(key, value)| is_secret(key) && !value.is_empty())
-        .for_each(|(_, value)| *value = HIDDEN.into());
+    hide_secrets(&mut config);
     Ok(config)
+}
+
+/// Masks the secrets among the settings of a broker or a client.
+pub(crate) fn hide_secrets(settings: &mut BTreeMap<String, String>) {
+    let secrets = settings.iter_mut().filter(|(key, value)| may_reveal_secret(key, value));
+    secrets.for_each(|(_, value)| *value = HIDDEN.into());
+}
+
+/// Rejects a user who sees lists and charts only.
+pub(crate) fn permit_config(call: &Call) -> Result<()> {
+    match call.user.as_ref().is_some_and(|user| !user.resources.is_empty()) {
+        true => Ok(()),
+        false => Err(Code::Forbidden.because("a broker's configuration needs an administrator of the cluster")),
+    }
 }
 
 pub(super) async fn show(call: &Call) -> Result<Value> {
@@ -44,6 +54,7 @@ pub(super) async fn show(call: &Call) -> Result<Value> {
         Ok(_) => (replication(&call.cluster, &node.server.address).await, Errors::default()),
         Err(failure) => (None, Errors(vec![node.server.unknown(failure.clone())])),
     };
+    let config = config.and_then(|config| permit_config(call).map(|()| config));
     let entry_bytes = snapshot.messages.get(&node.server.name).copied().flatten().map(|count| count * ENTRY_BYTES);
     let disk = json!({
         "totalBytes": node.bytes("commitLogDirCapacity", "Total :"), "freeBytes": node.bytes("commitLogDirCapacity", "Free :"),

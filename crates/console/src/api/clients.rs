@@ -59,7 +59,9 @@ pub(super) fn subscriptions<'s>(all: impl IntoIterator<Item = &'s SubscriptionDa
 pub(super) async fn show(call: &Call) -> Result<Value> {
     let (group, given) = (call.resource("group")?, &call.arguments);
     let servers = call.cluster.snapshot().await.group(group)?.servers();
-    let report = groups::report(&call.cluster, &servers, group, given.text("clientId")?, given.flag("stack")?).await?;
+    let mut report =
+        groups::report(&call.cluster, &servers, group, given.text("clientId")?, given.flag("stack")?).await?;
+    super::brokers::hide_secrets(&mut report.properties);
     let queues = report.mq_table.iter().map(|(queue, held)| {
         json!({
             "topic": queue.topic, "broker": queue.broker_name, "queueId": queue.queue_id, "commitOffset": held.commit_offset,

@@ -40,9 +40,8 @@ pub(crate) async fn begin(call: &Call, argument: &str) -> Result<Session> {
     if !call.console.options.login_required {
         return Err(Code::Invalid.because("this console has no login; --login gives it one"));
     }
-    let user =
-        login::verify(&call.console, call.peer, call.arguments.text(argument)?, call.arguments.text("password")?)
-            .await?;
+    let (name, password) = (call.arguments.text(argument)?, call.arguments.text("password")?);
+    let user = login::verify(&call.console, (call.peer, &call.headers), name, password).await?;
     end(call);
     Ok(call.console.logins.begin(user))
 }

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use raptormq_config::{may_be_secret, may_reveal_secret};
 use serde_json::Value;
 
 const FILE: &str = "audit.log";
@@ -55,12 +56,24 @@ fn end_of(file: &File, bytes_max: u64) -> io::Result<Vec<u8>> {
     Ok(end)
 }
 
-/// Whether the value of an argument or of a broker's key is shown to nobody.
-pub(crate) fn is_secret(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    ["password", "secret", "credential", "initauthenticationuser", "exporterheader"]
-        .iter()
-        .any(|part| name.contains(part))
+/// A failure's text without the secrets among these arguments. Brokers repeat a secret key that they reject.
+pub(crate) fn without_secrets_of(arguments: &Value, text: String) -> String {
+    match arguments {
+        Value::Array(items) => items.iter().fold(text, |text, item| without_secrets_of(item, text)),
+        Value::Object(fields) => fields.iter().fold(text, |text, (name, field)| match field {
+            Value::String(secret) if may_reveal_secret(name, secret) => hide(&text, secret),
+            Value::Number(secret) if may_be_secret(name) => hide(&text, &secret.to_string()),
+            _ => without_secrets_of(field, text),
+        }),
+        _ => text,
+    }
+}
+
+/// Truncates as well, so that many short secrets cannot make the text grow without bound.
+fn hide(text: &str, secret: &str) -> String {
+    let mut text = text.replace(secret, "***");
+    text.truncate(text.floor_char_boundary(8 * TEXT_BYTES_MAX));
+    text
 }
 
 /// Arguments without secrets and without what messages say.
@@ -82,7 +95,7 @@ fn redact(value: &Value, room: &mut std::ops::Range<usize>) -> Value {
         Value::Array(items) => items.iter().map_while(|item| room.next().map(|_| redact(item, room))).collect(),
         Value::Object(fields) => (fields.iter())
             .map_while(|(name, field)| {
-                let is_hidden = is_secret(name) || matches!(name.as_str(), "body" | "messageBody" | "properties");
+                let is_hidden = may_be_secret(name) || matches!(name.as_str(), "body" | "messageBody" | "properties");
                 room.next().map(|_| (cut(name), if is_hidden { "***".into() } else { redact(field, room) }))
             })
             .collect(),

@@ -25,8 +25,8 @@ fn read(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Gives a file other content, whole or not at all.
+/// Gives a file other content, whole or not at all. Users outside its owner and group lose access to it.
 fn replace(path: &Path, content: &[u8]) -> anyhow::Result<()> {
-    let replaced = open(path).and_then(|_| raptormq_config::file::rewrite(path, content));
+    let replaced = open(path).and_then(|_| raptormq_config::file::rewrite_secret(path, content));
     replaced.map_err(|error| anyhow::anyhow!("cannot write {}: {error}", path.display()))
 }

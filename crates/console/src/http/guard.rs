@@ -75,12 +75,16 @@ pub(super) async fn identify(
     if let Some(session) = session {
         return Ok((Some(session.user.clone()), Some(session)));
     }
-    let basic =
-        header(headers, "authorization").and_then(|value| BASE64_STANDARD.decode(value.strip_prefix("Basic ")?).ok());
-    match String::from_utf8_lossy(&basic.unwrap_or_default()).split_once(':') {
-        Some((name, password)) => Ok((Some(login::verify(console, peer, name, password).await?), None)),
+    match basic_credentials(headers) {
+        Some((name, password)) => Ok((Some(login::verify(console, (peer, headers), &name, &password).await?), None)),
         None => Ok((None, None)),
     }
+}
+
+/// The name and password of basic authentication.
+pub(super) fn basic_credentials(headers: &HeaderMap) -> Option<(String, String)> {
+    let bytes = BASE64_STANDARD.decode(header(headers, "authorization")?.strip_prefix("Basic ")?).ok()?;
+    String::from_utf8_lossy(&bytes).split_once(':').map(|(name, password)| (name.to_owned(), password.to_owned()))
 }
 
 /// Browsers share cookies among the ports of a host.

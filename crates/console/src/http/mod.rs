@@ -3,15 +3,18 @@
 mod assets;
 pub(crate) mod call;
 pub(crate) mod endpoint;
+pub(crate) mod forwarded;
 pub(crate) mod guard;
 pub(crate) mod listen;
 pub(crate) mod reply;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::HeaderValue;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{Redirect, Response};
 use axum::routing::{MethodFilter, get, on};
@@ -22,7 +25,7 @@ use self::call::{Arguments, Call};
 use self::endpoint::{Access, Dialect, Effect, Endpoint};
 use self::reply::{Reply, Written};
 use crate::console::Console;
-use crate::failure::{Code, Result};
+use crate::failure::{Code, Failure, Result};
 use crate::files::audit;
 use crate::{api, legacy};
 
@@ -46,9 +49,13 @@ pub(crate) fn router(console: &Arc<Console>) -> Router {
             let handler = move |State(console): State<Arc<Console>>,
                                 Extension(peer): Extension<SocketAddr>,
                                 request: Request| async move {
-                answer(console, (dialect, endpoint), peer, request)
-                    .await
-                    .unwrap_or_else(|failure| dialect.refuse(&failure))
+                let (head, body) = request.into_parts();
+                let mut user = None;
+                let result = answer(console.clone(), (dialect, endpoint), peer, (&head, body), &mut user).await;
+                result.unwrap_or_else(|failure| {
+                    log_rejection(&console, (peer.ip(), &head), user.as_deref(), &failure);
+                    dialect.refuse(&failure)
+                })
             };
             let methods = match (endpoint.method, dialect) {
                 ("GET", Dialect::V1) => MethodFilter::GET,
@@ -67,10 +74,18 @@ pub(crate) fn router(console: &Arc<Console>) -> Router {
     router.fallback(assets::serve).layer(from_fn_with_state(console.clone(), protect)).with_state(console.clone())
 }
 
-async fn protect(State(console): State<Arc<Console>>, request: Request, next: Next) -> Response {
+async fn protect(
+    State(console): State<Arc<Console>>,
+    Extension(peer): Extension<SocketAddr>,
+    request: Request,
+    next: Next,
+) -> Response {
     let mut response = match guard::check_host(&console.options, request.headers()) {
         Ok(()) => next.run(request).await,
-        Err(failure) => Dialect::V1.refuse(&failure),
+        Err(failure) => {
+            log_rejection(&console, (peer.ip(), &request.into_parts().0), None, &failure);
+            Dialect::V1.refuse(&failure)
+        }
     };
     for (name, value) in POLICY {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
@@ -79,28 +94,55 @@ async fn protect(State(console): State<Arc<Console>>, request: Request, next: Ne
     response
 }
 
+/// Logs a failure that is about who the caller is. The query is left out: it may hold a password.
+fn log_rejection(console: &Console, (peer, head): (IpAddr, &Parts), user: Option<&str>, failure: &Failure) {
+    if matches!(failure.code, Code::Login | Code::Forbidden | Code::Csrf | Code::Busy) {
+        let client = forwarded::client(&console.options.trusted_proxies, &head.headers, peer);
+        console.rejections.record((peer, client), user, format_args!("{} {}", head.method, head.uri.path()), failure);
+    }
+}
+
+/// Sets `name` to the user that the caller is, or claims to be, as soon as that is known.
 async fn answer(
     console: Arc<Console>,
     (dialect, endpoint): (Dialect, &'static Endpoint),
     peer: SocketAddr,
-    request: Request,
+    (head, body): (&Parts, Body),
+    name: &mut Option<String>,
 ) -> Result<Response> {
-    let (head, body) = request.into_parts();
-    let (user, session) = guard::identify(&console, &head.headers, peer.ip()).await?;
+    let (user, session) = match guard::identify(&console, &head.headers, peer.ip()).await {
+        Ok(identified) => identified,
+        Err(failure) => {
+            *name = guard::basic_credentials(&head.headers).map(|(name, _)| name);
+            // The limit on failed logins bounds these lines.
+            if failure.code == Code::Login {
+                let who = (name.as_deref().unwrap_or_default(), peer.ip(), &head.headers);
+                let line = audit_line(who, &console.settings().current, endpoint, Some(failure.message.clone()));
+                append(&console, line).await;
+            }
+            return Err(failure);
+        }
+    };
+    *name = user.as_ref().map(|user| user.name.clone());
     if user.is_none() && endpoint.access != Access::Anybody {
         return Err(Code::Login.because("log in first"));
     }
     if !head.method.is_safe() {
         guard::check_origin(&head.headers, dialect, session.as_ref().filter(|_| endpoint.access != Access::Anybody))?;
     }
-    let arguments = Arguments::read(&head, body, user.is_some()).await?;
+    let arguments = Arguments::read(head, body, user.is_some()).await?;
+    if endpoint.access == Access::Anybody
+        && let Some(claimed) = login_name(&arguments.0)
+    {
+        *name = Some(claimed.to_owned());
+    }
     if dialect == Dialect::V1 {
         endpoint.check_names(&arguments)?;
     }
     // A link to a cluster that is gone must still lead to the login.
     let cluster = console.cluster(arguments.text_if("ns")?.filter(|_| endpoint.access != Access::Anybody))?;
     let takes_gzip = reply::takes_gzip(&head.headers);
-    let call = Call { console, cluster, user, session, peer: peer.ip(), headers: head.headers, arguments };
+    let call = Call { console, cluster, user, session, peer: peer.ip(), headers: head.headers.clone(), arguments };
     let reply = match endpoint.effect {
         Effect::Shared => Reply::Written(shared(&call, dialect, endpoint).await?),
         Effect::Changes if dialect == Dialect::Legacy || !call.arguments.flag("dryRun")? => {
@@ -144,22 +186,43 @@ async fn change(call: Call, endpoint: &'static Endpoint) -> Result<Reply> {
     task.await.map_err(|error| Code::Internal.because(error))?
 }
 
+/// The user that a login form names, in either API.
+fn login_name(arguments: &Value) -> Option<&str> {
+    arguments["user"].as_str().or(arguments["username"].as_str())
+}
+
 async fn record(call: &Call, endpoint: &Endpoint, failure: Option<String>) {
     let given = &call.arguments.0;
     let (user, arguments) = match (endpoint.access, &call.user) {
-        (Access::Anybody, _) | (_, None) => {
-            (given["user"].as_str().or(given["username"].as_str()).unwrap_or(""), json!({}))
-        }
+        (Access::Anybody, _) | (_, None) => (login_name(given).unwrap_or_default(), json!({})),
         (_, Some(user)) => (user.name.as_str(), audit::redacted(given)),
     };
-    let mut line: Value = audit::redacted(&json!({
-        "time": crate::now_ms(), "user": user, "address": guard::origin(&call.headers, call.peer),
-        "nameServer": call.cluster.name_servers, "action": endpoint.path,
-        "ok": failure.is_none(), "detail": failure.unwrap_or_default(),
-    }));
+    // The failure of a login repeats no argument, and a gap in its fixed text would give the password away.
+    let failure = match endpoint.access {
+        Access::Anybody => failure,
+        _ => failure.map(|text| audit::without_secrets_of(given, text)),
+    };
+    let mut line = audit_line((user, call.peer, &call.headers), &call.cluster.name_servers, endpoint, failure);
     line["arguments"] = arguments;
-    let (folder, text) = (call.console.options.data_dir.clone(), line.to_string());
-    if let Err(failure) = call.console.files.run(move || Ok(audit::append(&folder, &text)?)).await {
+    append(&call.console, line).await;
+}
+
+fn audit_line(
+    (user, peer, headers): (&str, IpAddr, &HeaderMap),
+    name_servers: &str,
+    endpoint: &Endpoint,
+    failure: Option<String>,
+) -> Value {
+    audit::redacted(&json!({
+        "time": crate::now_ms(), "user": user, "address": guard::origin(headers, peer),
+        "nameServer": name_servers, "action": endpoint.path,
+        "ok": failure.is_none(), "detail": failure.unwrap_or_default(), "arguments": {},
+    }))
+}
+
+async fn append(console: &Console, line: Value) {
+    let (folder, text) = (console.options.data_dir.clone(), line.to_string());
+    if let Err(failure) = console.files.run(move || Ok(audit::append(&folder, &text)?)).await {
         tracing::error!("the audit log cannot be written ({failure}): {line}");
     }
 }

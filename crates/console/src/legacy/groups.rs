@@ -184,8 +184,9 @@ pub(super) async fn producers(call: &Call) -> Result<Value> {
 
 pub(super) async fn report(call: &Call) -> Result<Value> {
     let (given, servers) = (&call.arguments, servers(call).await?);
-    let report =
+    let mut report =
         groups::report(&call.cluster, &servers, name(call)?, given.text("clientId")?, given.flag("jstack")?).await?;
+    crate::api::brokers::hide_secrets(&mut report.properties);
     Ok(json!({
         "properties": report.properties, "subscriptionSet": subscriptions(json!(report.subscription_set)),
         "mqTable": by_queue(&report.mq_table), "mqPopTable": by_queue(&report.mq_pop_table),

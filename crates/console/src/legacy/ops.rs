@@ -148,6 +148,7 @@ pub(super) async fn brokers(call: &Call) -> Result<Value> {
 }
 
 pub(super) async fn broker_config(call: &Call) -> Result<Value> {
+    api::brokers::permit_config(call)?;
     let snapshot = call.cluster.snapshot().await;
     let config =
         api::brokers::config(&call.cluster, &snapshot.node(call.arguments.text("brokerAddr")?)?.server).await?;

@@ -2,6 +2,7 @@
 //! broker has for tools, and commits nothing.
 
 pub(crate) mod export;
+mod offset_id;
 pub(crate) mod ranges;
 pub(crate) mod scan;
 pub(crate) mod send;
@@ -61,9 +62,8 @@ pub(crate) async fn by_key(cluster: &Cluster, topic: &str, key: &str, span: (i64
 /// The messages with an id of either kind, oldest first.
 pub(crate) async fn all_by_id(call: &Call, topic: &str, id: &str) -> Result<Found> {
     call.permit(topic)?;
-    match call.cluster.impatient().message_by_offset_id(topic, id).await? {
-        // A place in the log can be of any topic.
-        Some(message) => call.permit(&message.topic).map(|()| Found { messages: vec![message], failures: Vec::new() }),
+    match offset_id::message(call, topic, id).await? {
+        Some(message) => Ok(Found { messages: vec![message], failures: Vec::new() }),
         None => by_key(&call.cluster, topic, id, ALWAYS, true).await,
     }
 }

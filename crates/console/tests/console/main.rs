@@ -7,4 +7,5 @@ mod messages;
 mod outages;
 mod page;
 mod safety;
+mod secrets;
 mod support;

@@ -19,7 +19,7 @@ async fn guarded() -> (Cluster, Site) {
     (cluster, site)
 }
 
-fn basic(site: &Site, credentials: &str) -> Caller {
+pub(crate) fn basic(site: &Site, credentials: &str) -> Caller {
     site.caller().with("authorization", &format!("Basic {}", BASE64_STANDARD.encode(credentials)))
 }
 
@@ -183,6 +183,22 @@ async fn accounts_of_the_cluster_are_edited_and_log_in() {
     assert!(!all.to_string().contains("hush"));
     let session = basic(&site, "shopper:hush-hush").get("session").await;
     assert_eq!((&session["role"], &session["resources"]), (&json!("viewer"), &json!([])));
+
+    let shopper = basic(&site, "shopper:hush-hush");
+    let address = cluster.broker_addr();
+    let (broker, legacy) =
+        (format!("broker?address={address}"), format!("/cluster/brokerConfig.query?brokerAddr={address}"));
+    root.until(&broker, |shown| shown["config"].is_object()).await;
+    let shown = shopper.get(&broker).await;
+    assert!(shown["broker"].is_object() && shown["config"].is_null(), "{shown}");
+    assert_eq!([&root.get(&legacy).await["status"], &shopper.get(&legacy).await["status"]], [0, -1]);
+
+    // The broker's error repeats the secret.
+    root.post("acl/account/save", json!({ "accessKey": "short", "secretKey": "hush-hush" })).await;
+    let audit = root.get("audit").await.to_string();
+    assert!(audit.contains("accessKey=short") && !audit.contains("hush"), "{audit}");
+    let file = std::fs::metadata(home.path().join("conf/plain_acl.yml")).unwrap();
+    assert_eq!(std::os::unix::fs::MetadataExt::mode(&file) & 0o007, 0);
 }
 
 #[tokio::test]

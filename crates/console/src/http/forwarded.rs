@@ -1,0 +1,56 @@
+//! The address of a client behind reverse proxies.
+
+use std::net::{IpAddr, SocketAddr};
+
+use axum::http::HeaderMap;
+
+/// Each proxy appends its peer to `X-Forwarded-For`, so the last address that is not a trusted proxy is the client's. What
+/// precedes it may be the client's invention.
+pub(crate) fn client(trusted: &[(IpAddr, u32)], headers: &HeaderMap, peer: IpAddr) -> IpAddr {
+    let lines = headers.get_all("x-forwarded-for").iter().rev();
+    let mut hops = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b',')).map_while(address);
+    let mut client = peer;
+    while trusted.iter().any(|network| contains(*network, client))
+        && let Some(hop) = hops.next()
+    {
+        client = hop;
+    }
+    client
+}
+
+/// Some proxies add the port.
+fn address(hop: &[u8]) -> Option<IpAddr> {
+    let text = str::from_utf8(hop).ok()?.trim();
+    text.parse().ok().or_else(|| Some(text.parse::<SocketAddr>().ok()?.ip()))
+}
+
+fn contains((network, bits): (IpAddr, u32), address: IpAddr) -> bool {
+    match (network, address.to_canonical()) {
+        (IpAddr::V4(network), IpAddr::V4(address)) => (network.to_bits() ^ address.to_bits()).leading_zeros() >= bits,
+        (IpAddr::V6(network), IpAddr::V6(address)) => (network.to_bits() ^ address.to_bits()).leading_zeros() >= bits,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Options;
+
+    #[test]
+    fn only_what_trusted_proxies_have_appended_counts() {
+        let mut options = Options::default();
+        options.set("rocketmq.config.trustedProxies", "10.0.0.0/8, ::1").unwrap();
+        for (peer, header, expected) in [
+            ("192.0.2.1", "192.0.2.9", "192.0.2.1"),
+            ("10.1.1.1", "192.0.2.9, 192.0.2.1, 10.2.2.2", "192.0.2.1"),
+            ("::ffff:10.1.1.1", "192.0.2.1:4000", "192.0.2.1"),
+            ("::1", "192.0.2.9, unknown", "::1"),
+        ] {
+            let headers = HeaderMap::from_iter([("x-forwarded-for".parse().unwrap(), header.parse().unwrap())]);
+            assert_eq!(client(&options.trusted_proxies, &headers, peer.parse().unwrap()).to_string(), expected);
+        }
+        let error = options.set("rocketmq.config.trustedProxies", "10.0.0.0/33").unwrap_err();
+        assert!(error.to_string().contains("expected IP addresses or networks"));
+    }
+}

@@ -1,0 +1,37 @@
+//! A message by its offset id. The console reads with its own account, to which RocketMQ and earlier releases give whatever
+//! parses as a record at that offset. So it checks the result itself.
+
+use raptormq_client::{ErrorKind, MessageExt, QueueRange};
+use raptormq_protocol::message::id::OffsetMessageId;
+
+use crate::failure::{Code, Result};
+use crate::http::call::Call;
+
+/// Where a DLedger group of RaptorMQ replicates its metadata, with the users' passwords.
+const METADATA_TOPIC: &str = "rmq_sys_GROUP_METADATA";
+
+/// `None` if the id is not an offset id of a broker of this cluster.
+pub(super) async fn message(call: &Call, topic: &str, id: &str) -> Result<Option<MessageExt>> {
+    let admin = call.cluster.impatient();
+    let Ok(place) = id.parse::<OffsetMessageId>() else { return Ok(None) };
+    let Some(message) = admin.message_by_offset_id(topic, id).await? else { return Ok(None) };
+    // The record can be of any topic.
+    if message.topic == METADATA_TOPIC {
+        return Err(Code::Forbidden.because(format!("the topic {METADATA_TOPIC} is internal and cannot be read")));
+    }
+    call.permit(&message.topic)?;
+    // A body can look like a record of the user's topic, and by its lengths reach into the records after it. No consume
+    // queue points at such a record. The broker is found by the id, since the record's own fields may be forged.
+    let located = MessageExt { store_host: place.store_host, commit_log_offset: place.log_offset, ..message.clone() };
+    let address = admin.broker_of_message(&located).await?;
+    let range = QueueRange { topic: &message.topic, queue_id: message.queue_id, index: message.queue_offset, count: 1 };
+    let entries = match admin.queue_units(&address, range, None).await {
+        Ok(body) => body.queue_data.unwrap_or_default(),
+        Err(error) if error.kind() == ErrorKind::InvalidArgument => Vec::new(),
+        Err(error) => return Err(error.into()),
+    };
+    match entries.first().is_some_and(|entry| entry.physic_offset == place.log_offset) {
+        true => Ok(Some(message)),
+        false => Err(Code::NotFound.because(format!("no queue has a message with the id {id}"))),
+    }
+}
