@@ -87,7 +87,10 @@ impl Disk for DryRunDisk {
 fn test_lock(root: &Path) -> io::Result<()> {
     // The directory comes first: closing the file would release the lock of a broker in this process.
     File::open(root)?.try_lock_shared()?;
-    let file = File::options().read(true).write(true).open(root.join("lock"))?;
+    let path = root.join("lock");
+    // Rejects what is not a regular file.
+    RealDisk.open_to_read(&path)?;
+    let file = File::options().read(true).write(true).open(path)?;
     match fcntl_getlk(&file, &Flock::from(FlockType::WriteLock))? {
         Some(_) => Err(ErrorKind::WouldBlock.into()),
         None => Ok(()),

@@ -19,6 +19,8 @@ use crate::{metrics, takeover};
 
 /// A running broker creates and deletes files while they are read, so an error counts only if it repeats.
 const LIVE_STORE_ATTEMPTS: usize = 3;
+/// Files in the store's root that recovery opens for writing.
+const WRITTEN_IN_PLACE: [&str; 2] = ["checkpoint", "raptormq.queues"];
 /// Longer than the exporter of a dry run lives.
 const EXPORT_INTERVAL_MS: u64 = 3_600_000;
 
@@ -75,8 +77,10 @@ fn check_store(settings: &BrokerSettings, state: &State, disk: &Arc<dyn Disk>) -
     let root = &state.store_options.root;
     let accept = |store: &Unopened<'_>| {
         takeover::check(settings, store, &**disk, root)?;
-        let path = root.join("checkpoint");
-        ignore_missing(disk.open(&path).map(drop)).map_err(|error| Unfit::Io { path, error })?;
+        let fence = state.group.is_some().then_some("raptormq.fence");
+        for path in WRITTEN_IN_PLACE.into_iter().chain(fence).map(|name| root.join(name)) {
+            ignore_missing(disk.open(&path).map(drop)).map_err(|error| Unfit::Io { path, error })?;
+        }
         if state.group.is_some() { store.check_epochs() } else { Ok(()) }
     };
     let mut verdict = None;

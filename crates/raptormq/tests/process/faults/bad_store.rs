@@ -195,8 +195,8 @@ fn run_as(prefix: &[&str], home: &Path, words: &[&str]) -> Ended {
     ended(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
 }
 
-/// A broker refuses each of them in one line that names the path, and `store check` and `store dump` come to an end;
-/// nothing changes the folder.
+/// A broker refuses each of them in one line that names the path, and so does `doctor`. `store check` and `store dump`
+/// come to an end; nothing changes the folder.
 async fn all_are_refused(cases: &[Case], prefix: &[&str]) {
     let home = Home::new().await;
     let store = home.store();
@@ -214,6 +214,11 @@ async fn all_are_refused(cases: &[Case], prefix: &[&str]) {
         parts.iter().for_each(|part| said(&refusal.stderr, part));
         said(&refusal.stderr, path.strip_prefix(home.path()).unwrap().to_str().unwrap());
         assert!(contents(&store) == before, "{name}: the broker changed something");
+
+        let examined = run_as(prefix, home.path(), &["doctor", "-c", "broker.conf"]).stdout;
+        let failure = examined.lines().find(|line| line.starts_with("FAIL  configuration")).unwrap_or(&examined);
+        said(failure, "FAIL  configuration");
+        said(failure, path.strip_prefix(home.path()).unwrap().to_str().unwrap());
 
         let checked = run_as(prefix, home.path(), &["store", "check", "store", "--index-slots", "100"]);
         let text = format!("{}{}", checked.stdout, checked.stderr);
@@ -263,7 +268,25 @@ async fn what_may_not_be_read_is_refused() {
         skip("this is root, and setpriv cannot take its capabilities away");
         return;
     }
-    all_are_refused(FORBIDDEN, if is_root { &without } else { &[] }).await;
+    let prefix: &[&str] = if is_root { &without } else { &[] };
+    all_are_refused(FORBIDDEN, prefix).await;
+    read_only_files_are_rejected(prefix);
+}
+
+/// Loading only reads these files, and recovery writes them.
+fn read_only_files_are_rejected(prefix: &[&str]) {
+    let home = tempfile::tempdir().unwrap();
+    let peers = format!("dLegerPeers=n0-127.0.0.1:{}", free_broker_port());
+    let member = format!("{SETTINGS}enableDLegerCommitLog=true\ndLegerGroup=g\ndLegerSelfId=n0\n{peers}");
+    assert_eq!(start_on(home.path(), "broker", free_broker_port(), &member).stop("TERM").status, Some(0));
+    in_shell(home.path(), "cp -a store whole");
+    for name in ["checkpoint", "raptormq.queues", "raptormq.fence"] {
+        in_shell(home.path(), &format!("rm -rf store; cp -a whole store; chmod 444 store/{name}"));
+        let examined = run_as(prefix, home.path(), &["doctor", "-c", "broker.conf"]).stdout;
+        assert!(examined.lines().any(|line| line.starts_with("FAIL") && line.contains(name)), "{name}: {examined}");
+        let start = run_as(prefix, home.path(), &["broker", "-c", "broker.conf"]);
+        assert!(start.stderr.contains("Permission denied"), "{name}: {start:?}");
+    }
 }
 
 fn user_id() -> u32 {
