@@ -39,13 +39,14 @@ const TOPIC: &str = "topic";
 const GROUP: &str = "group";
 const CONSUMERS: &str = "consumerGroup";
 const HALF_TOPIC: &str = "RMQ_SYS_TRANS_HALF_TOPIC";
+const TEMPLATE_TOPIC: &str = "TBW102";
 
 #[rustfmt::skip]
 fn needs(code: Code) -> &'static [Need] {
     match code {
         Code::SEND_MESSAGE | Code::SEND_REPLY_MESSAGE | Code::RECALL_MESSAGE => &[Field(Topic, TOPIC, &[Pub])],
         Code::SEND_MESSAGE_V2 | Code::SEND_BATCH_MESSAGE | Code::SEND_REPLY_MESSAGE_V2 => &[Field(Topic, "b", &[Pub])],
-        Code::GET_ROUTEINFO_BY_TOPIC => &[Field(Topic, TOPIC, &[Pub, Sub, Get])],
+        Code::GET_ROUTEINFO_BY_TOPIC => &[Found(route)],
 
         // These name a log offset. The broker also checks the topic of the message that it finds there.
         Code::END_TRANSACTION => &[Found(end_transaction)],
@@ -124,6 +125,14 @@ fn body<T: DeserializeOwned>(request: &Command<'_>) -> Result<T, Refused> {
 fn consume<'t>(who: &Principal, group: &str, topics: impl IntoIterator<Item = &'t str>) -> Checked {
     who.may(Want::group(group))?;
     topics.into_iter().try_for_each(|topic| who.may(Want::subscribe(topic)))
+}
+
+/// Clients query the route of the template for new topics on their own, whatever they are allowed to do.
+fn route(who: &Principal, request: &Command<'_>) -> Checked {
+    match request.fields.get(TOPIC).filter(|topic| !topic.is_empty()) {
+        Some(TEMPLATE_TOPIC) => Ok(()),
+        topic => who.may(Want::new(Topic, topic.unwrap_or("*"), &[Pub, Sub, Get])),
+    }
 }
 
 /// A transaction check names the half topic, and Java clients copy that into their response. Such a request is treated like
