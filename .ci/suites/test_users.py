@@ -68,6 +68,8 @@ def compare_ours(job):
         login, kind, *words = line.split()
         if kind == "mqadmin":
             said += (given := mqadmin(job, login, *words))
+            # Ours adds a line on standard error when a deletion finds nothing.
+            given = re.sub(r"(?m)^.*: nothing to delete: .*\n", "", given)
             is_same = recorded.split(" ", 2)[2].rstrip(".\n") in given if recorded.startswith("! ") else given == recorded
             job.check(is_same, differs(line, recorded, given, not is_slow(said)))
 

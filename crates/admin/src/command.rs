@@ -102,12 +102,13 @@ pub(crate) struct Opt {
     value: &'static str,
     need: Need,
     about: &'static str,
+    is_extension: bool,
 }
 
 impl Opt {
     /// An option with a value.
     pub(crate) const fn value(short: &'static str, long: &'static str, about: &'static str) -> Opt {
-        Opt { short, long, value: "VALUE", need: Need::Optional, about }
+        Opt { short, long, value: "VALUE", need: Need::Optional, about, is_extension: false }
     }
 
     /// An option with a whole number: see [`Arguments::number`].
@@ -145,6 +146,11 @@ impl Opt {
         Opt { need: Need::OneOf(1), ..self }
     }
 
+    /// The same, in a RocketMQ command that lacks this option. The usage text omits it, to stay as RocketMQ prints it.
+    pub(crate) const fn extension(self) -> Opt {
+        Opt { is_extension: true, ..self }
+    }
+
     fn known(&self) -> Known {
         Known {
             short: self.short.to_owned(),
@@ -158,7 +164,7 @@ impl Opt {
 }
 
 /// Options of every command.
-const COMMON: [Opt; 2] = [
+static COMMON: [Opt; 2] = [
     Opt::flag("h", "help", "Show this text"),
     Opt::value("n", "namesrvAddr", "Name servers to ask, host:port, with ; between; else those of NAMESRV_ADDR"),
 ];
@@ -166,8 +172,17 @@ const COMMON: [Opt; 2] = [
 impl Command {
     /// All options, as the parser wants them.
     pub(crate) fn known(&self) -> Vec<Known> {
+        self.all_options().map(Opt::known).collect()
+    }
+
+    /// The options that the usage text shows.
+    pub(crate) fn in_usage(&self) -> Vec<Known> {
+        self.all_options().filter(|option| !option.is_extension).map(Opt::known).collect()
+    }
+
+    fn all_options(&self) -> impl Iterator<Item = &Opt> {
         let is_own = |common: &&Opt| self.options.iter().any(|option| option.short == common.short);
-        COMMON.iter().filter(|common| !is_own(common)).chain(self.options).map(Opt::known).collect()
+        COMMON.iter().filter(move |common| !is_own(common)).chain(self.options)
     }
 }
 
@@ -198,6 +213,12 @@ impl Arguments {
     /// The value of an option that must be there.
     pub(crate) fn require(&self, key: &str) -> Result<&str> {
         self.get(key).ok_or_else(|| Failure::argument(format!("option -{key} is missing")))
+    }
+
+    /// The comma-separated values of an option; none if it is not there.
+    pub(crate) fn list(&self, key: &str) -> Vec<String> {
+        let parts = self.get(key).unwrap_or_default().split(',').filter(|part| !part.is_empty());
+        parts.map(|part| part.trim().to_owned()).collect()
     }
 
     /// Whether an option is there.

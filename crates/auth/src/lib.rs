@@ -44,5 +44,7 @@ pub use self::principal::{Origin, Principal};
 pub use self::rules::Rules;
 pub use self::seal::Seal;
 pub use self::signature::Credentials;
-pub use self::users::{AclInfo, PolicyEntryInfo, PolicyInfo, UserError, UserInfo, Users};
+pub use self::users::{
+    AclInfo, ClientRole, PolicyEntryInfo, PolicyInfo, RoleChange, RolePlan, UserError, UserInfo, Users,
+};
 pub use self::want::Want;

@@ -112,6 +112,7 @@ pub use self::admin::{
     AclConfig, AclInfo, Admin, Found, HealthCheck, KeyQuery, PolicyEntryInfo, PolicyInfo, PullFrom, PullStatus, Pulled,
     QueueRange, QueueReset, TraceKind, TraceRecord, Track, TrackType, UserInfo,
 };
+pub use self::admin::{ClientRole, RoleChange, RolePlan, UserError};
 pub use self::client::{Client, ClientBuilder};
 pub use self::consumer::allocate::Allocation;
 pub use self::consumer::idempotence::{Claim, KeyStore, KeyStoreError, Once, RecentKeys};

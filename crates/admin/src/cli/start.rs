@@ -362,7 +362,7 @@ fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
 }
 
 fn usage(command: &Command) -> String {
-    commons_cli::usage(&format!("mqadmin {}", command.name), &command.known())
+    commons_cli::usage(&format!("mqadmin {}", command.name), &command.in_usage())
 }
 
 /// All commands. Java: `MQAdminStartup.printHelp`.

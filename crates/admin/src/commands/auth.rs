@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 
 use raptormq_client::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 
-use crate::cluster::targets;
+use crate::cluster::targets::{self, MASTER_ID};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
 use crate::session::{Session, line, record};
+
+const POLICY_TYPE: Opt = Opt::value("", "policyType", "Custom, unless Default is given; not in RocketMQ").extension();
 
 pub(crate) const CREATE_USER: Command = Command {
     name: "createUser",
@@ -99,6 +101,7 @@ pub(crate) const CREATE_ACL: Command = Command {
             .required(),
         Opt::value("i", "sourceIp", "Addresses and networks that it holds for, with commas between"),
         Opt::value("d", "decision", "Allow or Deny").required(),
+        POLICY_TYPE,
     ],
     run: Run::By(|session, arguments| Box::pin(put_acl(session, arguments, "create"))),
 };
@@ -116,6 +119,7 @@ pub(crate) const UPDATE_ACL: Command = Command {
             .required(),
         Opt::value("d", "decision", "Allow or Deny").required(),
         Opt::value("i", "sourceIp", "Addresses and networks that it holds for, with commas between"),
+        POLICY_TYPE,
     ],
     run: Run::By(|session, arguments| Box::pin(put_acl(session, arguments, "update"))),
 };
@@ -129,6 +133,7 @@ pub(crate) const DELETE_ACL: Command = Command {
         Opt::value("b", "brokerAddr", "The broker, host:port").one_of(),
         Opt::value("s", "subject", "The user: User:name").required(),
         Opt::value("r", "resources", "The one resource whose rule goes; without it all rules go"),
+        POLICY_TYPE,
     ],
     run: Run::By(|session, arguments| Box::pin(delete_acl(session, arguments))),
 };
@@ -182,7 +187,11 @@ async fn update_user(session: &Session<'_>, arguments: &Arguments) -> Result<()>
 
 async fn delete_user(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let name = arguments.require("u")?;
-    change_all(session, arguments, "delete user", async |address| session.admin.delete_user(address, name).await).await
+    let check = async |address: &str| Ok(session.admin.check_delete_user(address, name).await);
+    change_checked(session, arguments, "delete user", check, async |address| {
+        session.admin.delete_user(address, name).await
+    })
+    .await
 }
 
 async fn get_user(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
@@ -201,7 +210,10 @@ async fn list_users(session: &Session<'_>, arguments: &Arguments) -> Result<()> 
 
 async fn copy_users(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let (from, to, admin) = (arguments.require("f")?, arguments.require("t")?, &session.admin);
-    let (names, mut users) = (list(arguments, "u"), admin.users(from).await?);
+    let (names, mut users) = (arguments.list("u"), admin.users(from).await?);
+    for name in names.iter().filter(|name| users.iter().all(|user| user.username != **name)) {
+        session.report(&format!("nothing to copy: {from} has no user {name}"));
+    }
     users.retain(|user| names.is_empty() || names.contains(&user.username));
     if users.iter().any(|user| user.password.is_none()) {
         return Err(Failure::argument(format!("{from} shows passwords only to a Super user; sign as one")));
@@ -222,25 +234,37 @@ async fn put_acl(session: &Session<'_>, arguments: &Arguments, verb: &str) -> Re
     let decision = arguments.require("d")?;
     let entry = |resource| PolicyEntryInfo {
         resource,
-        actions: list(arguments, "a"),
-        source_ips: list(arguments, "i"),
+        actions: arguments.list("a"),
+        source_ips: arguments.list("i"),
         decision: decision.to_owned(),
     };
-    let policy =
-        PolicyInfo { policy_type: CUSTOM.to_owned(), entries: list(arguments, "r").into_iter().map(entry).collect() };
+    let policy = PolicyInfo {
+        policy_type: policy_type(arguments)?.to_owned(),
+        entries: arguments.list("r").into_iter().map(entry).collect(),
+    };
     let acl = AclInfo { subject: arguments.require("s")?.to_owned(), policies: vec![policy] };
-    change_all(session, arguments, &format!("{verb} acl"), async |address| session.admin.put_acl(address, &acl).await)
-        .await
+    let check = async |address: &str| Ok(session.admin.check_put_acl(address, &acl).await);
+    change_checked(session, arguments, &format!("{verb} acl"), check, async |address| {
+        session.admin.put_acl(address, &acl).await
+    })
+    .await
 }
 
 async fn delete_acl(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
-    let (subject, rule) = (arguments.require("s")?, arguments.get("r").map(|resource| (CUSTOM, resource)));
+    let (subject, policy_type) = (arguments.require("s")?, policy_type(arguments)?);
+    let rule = arguments.get("r").filter(|resource| !resource.is_empty()).map(|resource| (policy_type, resource));
+    if rule.is_none() && arguments.has("policyType") {
+        return Err(Failure::argument("--policyType needs -r; without both, all entries are deleted"));
+    }
     // The original tells of a success, and has deleted none of them.
-    if list(arguments, "r").len() > 1 {
+    if arguments.list("r").len() > 1 {
         return Err(Failure::argument("option -r takes one resource; repeat the command for each"));
     }
-    change_all(session, arguments, "delete acl", async |address| session.admin.delete_acl(address, subject, rule).await)
-        .await
+    let check = async |address: &str| Ok(session.admin.check_delete_acl(address, subject, rule).await?);
+    change_checked(session, arguments, "delete acl", check, async |address| {
+        session.admin.delete_acl(address, subject, rule).await
+    })
+    .await
 }
 
 async fn get_acl(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
@@ -263,10 +287,13 @@ async fn list_acls(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
 }
 
 async fn copy_acls(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
-    let (from, to, subjects) = (arguments.require("f")?, arguments.require("t")?, list(arguments, "s"));
+    let (from, to, subjects) = (arguments.require("f")?, arguments.require("t")?, arguments.list("s"));
     let mut acls = if subjects.is_empty() { session.admin.acls(from).await? } else { Vec::new() };
     for subject in &subjects {
-        acls.extend(session.admin.acl(from, subject).await?);
+        match session.admin.acl(from, subject).await? {
+            Some(acl) => acls.push(acl),
+            None => session.report(&format!("nothing to copy: {subject} has no policies on {from}")),
+        }
     }
     for acl @ AclInfo { subject, .. } in &acls {
         session
@@ -277,17 +304,16 @@ async fn copy_acls(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// The type of the policies that commands make.
-const CUSTOM: &str = "Custom";
+/// Checked here, because RocketMQ's brokers take an unknown type for Custom.
+fn policy_type(arguments: &Arguments) -> Result<&'static str> {
+    let given = arguments.get("policyType").unwrap_or("Custom");
+    let known = ["Custom", "Default"].into_iter().find(|known| known.eq_ignore_ascii_case(given));
+    known.ok_or_else(|| Failure::argument(format!("--policyType {given}: Custom or Default is expected")))
+}
 
 fn user_of(arguments: &Arguments) -> Result<UserInfo> {
     let [password, user_type, user_status] = ["p", "t", "s"].map(|key| arguments.get(key).map(str::to_owned));
     Ok(UserInfo { username: arguments.require("u")?.to_owned(), password, user_type, user_status })
-}
-
-fn list(arguments: &Arguments, key: &str) -> Vec<String> {
-    let parts = arguments.get(key).unwrap_or_default().split(',').filter(|part| !part.is_empty());
-    parts.map(|part| part.trim().to_owned()).collect()
 }
 
 async fn masters(session: &Session<'_>, arguments: &Arguments) -> Result<BTreeSet<String>> {
@@ -297,25 +323,63 @@ async fn masters(session: &Session<'_>, arguments: &Arguments) -> Result<BTreeSe
     }
 }
 
-/// Changes one broker, or all of a cluster with the slaves. One that fails does not keep a right alive at the others.
 async fn change_all(
     session: &Session<'_>,
     arguments: &Arguments,
     what: &str,
     change: impl AsyncFn(&str) -> raptormq_client::Result<()>,
 ) -> Result<()> {
+    change_checked(session, arguments, what, async |_| Ok(Vec::new()), change).await
+}
+
+/// Changes one broker, or all of a cluster with the slaves. One that fails does not keep a right alive at the others.
+///
+/// Brokers report success for some changes that have no effect. `check` finds those and returns warnings, which go to standard
+/// error and leave the exit status alone. It runs everywhere before the first change, which replication would carry to others.
+async fn change_checked(
+    session: &Session<'_>,
+    arguments: &Arguments,
+    what: &str,
+    check: impl AsyncFn(&str) -> Result<Vec<String>>,
+    change: impl AsyncFn(&str) -> raptormq_client::Result<()>,
+) -> Result<()> {
     let name = arguments.get("u").or(arguments.get("s")).unwrap_or_default();
-    let addresses = match arguments.get("b") {
-        Some(address) => [address.to_owned()].into(),
-        None => targets::members(session, arguments.require("c")?).await?,
-    };
-    for address in &addresses {
-        match session.change(format_args!("{what} {name} on broker {address}"), change(address)).await {
-            Ok(()) => line!(session, "{what} to {address} success."),
-            failed => session.go_on(failed)?,
-        }
+    let mut checked = Vec::new();
+    for address in members(session, arguments).await? {
+        checked.push((check(&address).await, address));
+    }
+    for (warnings, address) in checked {
+        let outcome = async {
+            let warnings = warnings?;
+            session.change(format_args!("{what} {name} on broker {address}"), change(&address)).await?;
+            line!(session, "{what} to {address} success.");
+            warnings.iter().for_each(|warning| session.report(&format!("{name} on {address}: {warning}")));
+            Ok(())
+        };
+        session.go_on(outcome.await)?;
     }
     Ok(())
+}
+
+/// The brokers to change. Warns of slaves that are changed without their master.
+async fn members(session: &Session<'_>, arguments: &Arguments) -> Result<BTreeSet<String>> {
+    const UNDONE: &str = "a RaptorMQ slave replaces its users and policies with its master's";
+    if let Some(address) = arguments.get("b") {
+        let config = session.admin.broker_config(address).await.unwrap_or_default();
+        let is_set = |key: &str, value: &str| config.get(key).is_some_and(|known| known == value);
+        if is_set("brokerRole", "SLAVE") && !is_set("enableDLegerCommitLog", "true") {
+            session.report(&format!("{address} is a slave, and {UNDONE}; change the master too"));
+        }
+        return Ok([address.to_owned()].into());
+    }
+    let groups = targets::groups_of(session, arguments.require("c")?).await?;
+    for group in groups.iter().filter(|group| !group.broker_addrs.contains_key(&MASTER_ID)) {
+        session.report(&format!(
+            "broker {} has no master now, and {UNDONE}; repeat this when it has one",
+            group.broker_name
+        ));
+    }
+    Ok(groups.into_iter().flat_map(|group| group.broker_addrs.into_values()).collect())
 }
 
 /// Prints the chosen users of the first broker that has any, and returns its address.

@@ -19,6 +19,7 @@ mod name_server;
 mod offset;
 mod print_messages;
 mod progress;
+mod role;
 mod send;
 mod stats;
 mod topic;
@@ -45,7 +46,7 @@ pub(crate) fn is_old(command: &Command) -> bool {
 
 /// Whether the original's list of commands has it.
 pub(crate) fn is_listed(command: &Command) -> bool {
-    !is_old(command) && command.name != bundle::COMMAND.name
+    !is_old(command) && ![bundle::COMMAND.name, role::GRANT.name, role::REVOKE.name].contains(&command.name)
 }
 
 const COMMANDS: &[Command] = &[
@@ -136,6 +137,8 @@ const COMMANDS: &[Command] = &[
     auth::GET_ACL,
     auth::LIST_ACL,
     auth::COPY_ACL,
+    role::GRANT,
+    role::REVOKE,
     absent::ROCKS_DBCONFIG_TO_JSON,
     absent::CHECK_ROCKSDB_CQ_WRITE_PROGRESS,
     consumer_info::OFFSETS,
@@ -155,7 +158,7 @@ mod tests {
         let rows: Vec<Vec<&str>> = RECORDED.lines().skip(1).map(|row| row.split('\t').collect()).collect();
         let mut ours = Vec::new();
         for command in all().filter(|command| is_listed(command)) {
-            for option in command.known() {
+            for option in command.in_usage() {
                 let needs = match option.need {
                     Need::Optional => "no",
                     Need::Required => "yes",

@@ -4,3 +4,4 @@
 mod cluster;
 mod scripts;
 mod snapshots;
+mod users;

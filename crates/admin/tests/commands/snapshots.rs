@@ -125,6 +125,8 @@ const USERS: &[Step] = &[
     all("listAcl -c DefaultCluster"),
     all("copyUser -f {broker} -t {broker}"),
     all("copyAcl -f {broker} -t {broker}"),
+    all("grantRole -c DefaultCluster -u billing -r consumer -t Payments -g payers"),
+    all("revokeRole -c DefaultCluster -u billing -r consumer -t Payments -g payers"),
     all("deleteAcl -c DefaultCluster -s User:billing -r Topic:Bills"),
     all("deleteUser -c DefaultCluster -u billing"),
 ];

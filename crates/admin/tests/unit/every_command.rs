@@ -57,6 +57,10 @@ const MAY_BE_NEW: &[(&str, &str)] = &[
     // The setting is there before what it is for.
     ("setConsumeMode", "t"),
     ("setConsumeMode", "g"),
+    ("grantRole", "g"),
+    ("grantRole", "traceTopic"),
+    ("revokeRole", "g"),
+    ("revokeRole", "traceTopic"),
     // A broker takes any reader, and what a group that is not on line asks for is shown as that.
     ("consumeMessage", "g"),
     ("queryCq", "g"),
@@ -203,6 +207,8 @@ impl Place {
             (Names::Nothing, "logPath") => return in_folder(""),
             (Names::Nothing, "file") => return in_folder("records"),
             (Names::Nothing, "subject") => "User:1",
+            (Names::Nothing, "role") => "producer",
+            (Names::Nothing, "topics") => "Orders",
             (Names::Nothing, "mode") => "PULL",
             (Names::Nothing, "method") => "get",
             (Names::Nothing, "timeoutMillis") => "1000",
@@ -273,7 +279,8 @@ fn is_helpful(command: &Command, option: &Known) -> bool {
     let is_offset = command.name == "resetMasterFlushOffset" && option.long == "offset";
     let is_export = matches!(command.name, "exportMetadata" | "bundle") && option.long.ends_with("Path");
     let is_file = OF_FILES.contains(&command.name) && option.long == "file";
-    let is_whose = matches!(option.long.as_str(), "username" | "subject");
+    let is_whose =
+        matches!(option.long.as_str(), "username" | "subject") || (command.name, option.key()) == ("revokeRole", "t");
     is_whose || is_where || is_end || is_round || is_offset || is_export || is_file
 }
 

@@ -1,11 +1,14 @@
 //! The users of access control 2.0 and their policies: a value that is copied, changed and put in the old one's place.
 //!
 //! [`policy`] decides, [`info`] is the form on the wire, [`initial`] makes the users that settings and `plain_acl.yml` name.
+//! [`role`] knows what producers and consumers need, [`effect`] which changes do less than they seem to.
 //! Java: `AuthenticationMetadataManagerImpl.java`, `AuthorizationMetadataManagerImpl.java`, whose refusals are kept word for word.
 
+mod effect;
 mod info;
 mod initial;
 mod policy;
+mod role;
 mod user;
 
 use std::collections::BTreeMap;
@@ -18,6 +21,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub use self::info::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 use self::policy::{PolicyType, Resource};
+pub use self::role::{ClientRole, RoleChange, RolePlan};
 pub(crate) use self::user::User;
 use crate::error::Refused;
 
@@ -98,9 +102,14 @@ impl Users {
     /// Changes what is given of a user.
     ///
     /// # Errors
-    /// There is no such user, or type or status is unknown.
+    /// There is no such user, type or status is unknown, or all that is given is blank.
     pub fn update(&mut self, info: &UserInfo) -> Result<()> {
-        self.change(&info.username).ok_or("The user is not exist")?.update(info)
+        let user = self.change(&info.username).ok_or("The user is not exist")?;
+        let given: Vec<_> = [&info.password, &info.user_type, &info.user_status].into_iter().flatten().collect();
+        if !given.is_empty() && given.iter().all(|text| text.trim().is_empty()) {
+            return Err("Nothing was changed: expected a password, user type or status that is not blank.".into());
+        }
+        user.update(info)
     }
 
     /// Removes a user with the policies, if there is one.
@@ -155,6 +164,15 @@ impl Users {
             None => policies.clear(),
         }
         Ok(())
+    }
+
+    /// Checks that [`Users::delete_acl`] would not seem to revoke a permission that stays.
+    ///
+    /// # Errors
+    /// The user has no entry of this policy type for the resource, but a Default entry that allows access to it.
+    pub fn check_delete_acl(&self, subject: &str, policy_type: &str, resource: &str) -> Result<()> {
+        let user = self.0.get(name_of(subject)?).ok_or(NO_SUBJECT)?;
+        effect::check_default_allow(&user.policies, PolicyType::parse(policy_type)?, &Resource::parse(resource)?)
     }
 
     /// The user of that name, if it is let in.

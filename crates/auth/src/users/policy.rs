@@ -1,13 +1,18 @@
 //! The entries of a user's policies, and which of them decides. Java: `AclAuthorizationHandler.java` since 5.3.4.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::{PolicyEntryInfo, PolicyInfo, Result, UserError, one_of};
+use super::{AclInfo, PolicyEntryInfo, PolicyInfo, Result, UserError, one_of};
 use crate::want::{Action, Kind, Want};
+
+/// The actions that `All` stands for.
+pub(super) const ACTIONS: [Action; 7] =
+    [Action::Pub, Action::Sub, Action::Create, Action::Update, Action::Delete, Action::Get, Action::List];
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -52,12 +57,11 @@ pub(super) struct Source(IpNet, String);
 
 /// What the entry says that matches best: Custom before Default, then the narrowest resource, then Deny.
 pub(super) fn decide(entries: &[Entry], want: Want<'_>, address: IpAddr) -> Option<Decision> {
-    let ranks = entries.iter().filter_map(|entry| {
-        let narrowness = entry.resource.narrowness(want)?;
+    let ranks = entries.iter().filter(|entry| entry.resource.matches(want.kind, want.name)).filter_map(|entry| {
         let has_action = entry.actions.iter().any(|action| *action == Action::All || want.actions.contains(action));
         let has_source =
             entry.source_ips.is_empty() || entry.source_ips.iter().any(|source| source.0.contains(&address));
-        (has_action && has_source).then_some((entry.policy_type, narrowness, entry.decision))
+        (has_action && has_source).then(|| entry.rank())
     });
     ranks.max().map(|(.., decision)| decision)
 }
@@ -68,6 +72,21 @@ pub(super) fn parse(policies: &[PolicyInfo]) -> Result<Vec<Entry>> {
         policies.iter().flat_map(|policy| policy.entries.iter().map(|entry| Entry::parse(&policy.policy_type, entry)));
     let entries: Vec<Entry> = all.collect::<Result<_>>()?;
     if entries.is_empty() { Err("The policies is empty.".into()) } else { Ok(entries) }
+}
+
+/// The entries of a broker's response, which may have none.
+pub(super) fn entries_of(acl: &AclInfo) -> Result<Vec<Entry>> {
+    if acl.policies.iter().all(|policy| policy.entries.is_empty()) { Ok(Vec::new()) } else { parse(&acl.policies) }
+}
+
+/// The entry of this policy type and resource.
+pub(super) fn find<'e>(entries: &'e [Entry], policy_type: PolicyType, resource: &Resource) -> Option<&'e Entry> {
+    entries.iter().find(|entry| entry.policy_type == policy_type && entry.resource == *resource)
+}
+
+/// Actions as `mqadmin` takes them.
+pub(super) fn listed(actions: &[Action]) -> String {
+    actions.iter().map(|action| format!("{action:?}")).collect::<Vec<_>>().join(",")
 }
 
 /// Each new entry takes the place of the one with its policy type and resource, or is added.
@@ -113,13 +132,36 @@ impl Entry {
         })
     }
 
-    fn info(&self) -> PolicyEntryInfo {
+    pub(super) fn has(&self, action: Action) -> bool {
+        self.actions.contains(&action) || self.actions.contains(&Action::All)
+    }
+
+    /// Of the entries that match a request, the one with the greatest rank decides.
+    pub(super) fn rank(&self) -> (PolicyType, usize, Decision) {
+        let narrowness = match &self.resource {
+            Resource::Any => 0,
+            Resource::Prefixed(_, prefix) => 1 + prefix.len(),
+            Resource::Literal(..) => usize::MAX,
+        };
+        (self.policy_type, narrowness, self.decision)
+    }
+
+    pub(super) fn info(&self) -> PolicyEntryInfo {
         PolicyEntryInfo {
             resource: self.resource.clone().into(),
             actions: self.actions.iter().map(|action| format!("{action:?}")).collect(),
             source_ips: self.source_ips.iter().cloned().map(String::from).collect(),
             decision: format!("{:?}", self.decision),
         }
+    }
+}
+
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Entry { policy_type, resource, actions, source_ips, decision } = self;
+        let sources: Vec<&str> = source_ips.iter().map(|source| source.1.as_str()).collect();
+        let from = if sources.is_empty() { String::new() } else { format!(" from {}", sources.join(",")) };
+        write!(f, "the {policy_type:?} entry [{decision:?} {} on {resource}{from}]", listed(actions))
     }
 }
 
@@ -146,14 +188,37 @@ impl Resource {
         }
     }
 
-    /// How closely it names what is wanted; `None` when it does not.
-    fn narrowness(&self, want: Want<'_>) -> Option<usize> {
+    fn matches(&self, wanted: Kind, name: &str) -> bool {
         match self {
-            Resource::Any => Some(0),
-            Resource::Prefixed(kind, prefix) => {
-                (*kind == want.kind && want.name.starts_with(prefix)).then_some(1 + prefix.len())
-            }
-            Resource::Literal(kind, name) => (*kind == want.kind && name == want.name).then_some(usize::MAX),
+            Resource::Any => true,
+            Resource::Prefixed(kind, prefix) => *kind == wanted && name.starts_with(prefix),
+            Resource::Literal(kind, literal) => *kind == wanted && literal == name,
+        }
+    }
+
+    /// Whether it matches everything that `other` matches.
+    pub(super) fn covers(&self, other: &Resource) -> bool {
+        match (self, other) {
+            (Resource::Literal(..), _) | (_, Resource::Any) => self == other,
+            (_, Resource::Prefixed(kind, name) | Resource::Literal(kind, name)) => self.matches(*kind, name),
+        }
+    }
+
+    /// Whether it matches some resources of this kind.
+    pub(super) fn is_of(&self, wanted: Kind) -> bool {
+        match self {
+            Resource::Any => true,
+            Resource::Prefixed(kind, _) | Resource::Literal(kind, _) => *kind == wanted,
+        }
+    }
+}
+
+impl fmt::Display for Resource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Resource::Any => f.write_str("*"),
+            Resource::Prefixed(kind, prefix) => write!(f, "{kind:?}:{prefix}*"),
+            Resource::Literal(kind, name) => write!(f, "{kind:?}:{name}"),
         }
     }
 }
@@ -168,11 +233,7 @@ impl TryFrom<String> for Resource {
 
 impl From<Resource> for String {
     fn from(resource: Resource) -> String {
-        match resource {
-            Resource::Any => "*".to_owned(),
-            Resource::Prefixed(kind, prefix) => format!("{kind:?}:{prefix}*"),
-            Resource::Literal(kind, name) => format!("{kind:?}:{name}"),
-        }
+        resource.to_string()
     }
 }
 

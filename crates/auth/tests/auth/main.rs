@@ -3,4 +3,5 @@
 
 mod binding;
 mod plain;
+mod roles;
 mod users;

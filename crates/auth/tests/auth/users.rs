@@ -13,7 +13,7 @@ const DATE: &str = "20260801T101500Z";
 const SIGNATURE: &str = "89bce098a99cd2d2c3b97058610b037e4e761253";
 
 /// Entries of the user `account`, each as `TYPE DECISION RESOURCE ACTION,… SOURCE …`.
-fn acl(entries: &[&str]) -> AclInfo {
+pub(crate) fn acl(entries: &[&str]) -> AclInfo {
     let policies = entries.iter().map(|entry| {
         let mut words = entry.split(' ').map(String::from);
         let [policy_type, decision, resource, actions] = std::array::from_fn(|_| words.next().unwrap());

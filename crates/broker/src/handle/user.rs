@@ -80,9 +80,15 @@ pub(crate) fn put_acl(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply,
 pub(crate) fn delete_acl(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let [subject, policy_type, resource] = ["subject", "policyType", "resource"].map(|name| field(call, name));
     let may_repeat = may_repeat(broker);
-    change(broker, call, subject.clone(), move |users| match users.acl(&subject)? {
-        None if may_repeat => Ok(()),
-        _ => Ok(users.delete_acl(&subject, &policy_type, (!resource.is_empty()).then_some(&resource))?),
+    change(broker, call, subject.clone(), move |users| {
+        if users.acl(&subject)?.is_none() && may_repeat {
+            return Ok(());
+        }
+        // A tool that names the type knows of Default entries, and may have deleted the Custom one at another member.
+        if !resource.is_empty() && (policy_type.is_empty() || !may_repeat) {
+            users.check_delete_acl(&subject, &policy_type, &resource)?;
+        }
+        Ok(users.delete_acl(&subject, &policy_type, (!resource.is_empty()).then_some(&resource))?)
     })
 }
 
@@ -151,7 +157,13 @@ fn change(
     forward::require_elected(broker)?;
     let (request, sender, from) = (RequestCode(call.request.code), Sender::of(broker, call)?, call.peer.peer_addr());
     Ok(call.answer_later(&broker.readers.tools, move |broker| {
-        let carry_out = || broker.access.file.change(&broker.access.control, change);
+        let mut is_changed = false;
+        let carry_out = || {
+            broker.access.file.change(&broker.access.control, |users| {
+                let before = users.clone();
+                change(users).map(|()| is_changed = *users != before)
+            })
+        };
         match broker.dledger {
             None => carry_out()?,
             Some(_) => {
@@ -161,7 +173,8 @@ fn change(
                 shared.ok_or_else(forward::not_master)??.blocking_recv().map_err(|_| majority::unconfirmed())??;
             }
         }
-        tracing::info!(%request, subject, by = sender.name(), %from, "users or policies were changed");
+        let effect = if is_changed { "were changed" } else { "were already as requested" };
+        tracing::info!(%request, subject, by = sender.name(), %from, "users or policies {effect}");
         Ok(write_success)
     }))
 }

@@ -5,12 +5,14 @@
 //! and `traces` put the answers of several servers together.
 
 mod acl;
+mod acl_check;
 mod broker;
 mod find;
 mod group;
 mod message;
 mod name_server;
 mod progress;
+mod role;
 mod topic;
 mod traces;
 mod track;
@@ -34,6 +36,7 @@ pub use self::broker::HealthCheck;
 pub use self::find::{Found, KeyQuery};
 pub use self::message::{PullFrom, PullStatus, Pulled, QueueRange};
 pub use self::progress::QueueReset;
+pub use self::role::{ClientRole, RoleChange, RolePlan, UserError};
 pub use self::traces::{TraceKind, TraceRecord};
 pub use self::track::{Track, TrackType};
 

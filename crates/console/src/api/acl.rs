@@ -1,10 +1,11 @@
 //! Access control of both versions. Slaves do not copy it, so changes go to them, too.
 
+use futures_util::future::BoxFuture;
 use raptormq_client::{AccountConfig, AclInfo, Admin, Error, PolicyEntryInfo, PolicyInfo, UserInfo};
 use serde_json::{Value, json};
 
 use crate::cluster::{Change, Server, Targets, side_by_side};
-use crate::failure::{Errors, Outcomes, Result};
+use crate::failure::{Code, Errors, Outcomes, Result};
 use crate::http::call::{self, Call};
 
 const POLICY_TYPES: [&str; 2] = ["Custom", "Default"];
@@ -22,6 +23,45 @@ pub(crate) async fn everywhere<'c>(
         outcomes.add(&format!("{name} {address}"), outcome.map_err(Into::into));
     }
     Ok(outcomes)
+}
+
+/// Finds out whether a change would have less effect at a broker than it seems to: warnings, or a reason not to make it.
+type Check<'c> = BoxFuture<'c, Result<Vec<String>>>;
+
+/// As [`everywhere`], for users and policies. Brokers report success for some changes that have no effect, so `check` runs
+/// everywhere first, before replication can carry the change to other members. Its warnings become the outcomes' details.
+async fn everywhere_checked<'c>(
+    call: &'c Call,
+    targets: &Targets,
+    check: &(dyn Fn(&'c Admin, String) -> Check<'c> + Sync),
+    change: &(dyn Fn(&'c Admin, String) -> Change<'c> + Sync),
+) -> Result<Outcomes> {
+    let (servers, admin) = (&call.cluster.members(targets).await?, &call.cluster.admin);
+    let checked = side_by_side(servers, |server| check(admin, server.address.clone())).await;
+    let outcomes = side_by_side(servers.iter().zip(checked), |(Server { name, address, .. }, warnings)| async move {
+        let outcome = async {
+            let warnings = warnings?;
+            change(admin, address.clone()).await?;
+            match servers.iter().any(|server| server.name == *name && server.id == 0) {
+                true => Ok(warnings.join("; ")),
+                false => Err(Code::Cluster.because(format!(
+                    "changed, but {name} has no master now, and a RaptorMQ slave replaces its users and policies with \
+                     its master's; repeat this when it has one"
+                ))),
+            }
+        };
+        (format!("{name} {address}"), outcome.await)
+    });
+    Ok(Outcomes(outcomes.await))
+}
+
+/// As [`everywhere_checked`], for a change that needs no check.
+pub(crate) async fn change_user<'c>(
+    call: &'c Call,
+    targets: &Targets,
+    change: &(dyn Fn(&'c Admin, String) -> Change<'c> + Sync),
+) -> Result<Outcomes> {
+    everywhere_checked(call, targets, &|_, _| Box::pin(async { Ok(Vec::new()) }), change).await
 }
 
 /// The broker that is read.
@@ -90,7 +130,7 @@ pub(super) async fn save_user(call: &Call) -> Result<Outcomes> {
         user_type: given.word_if("userType", &["Super", "Normal"])?.map(str::to_owned),
         user_status: given.word_if("userStatus", &["enable", "disable"])?.map(str::to_owned),
     };
-    everywhere(call, &super::targets(call)?, &|admin, at| Box::pin(async move { put_user(admin, &at, user).await }))
+    change_user(call, &super::targets(call)?, &|admin, at| Box::pin(async move { put_user(admin, &at, user).await }))
         .await
 }
 
@@ -100,7 +140,13 @@ pub(super) async fn delete_user(call: &Call) -> Result<Outcomes> {
 
 pub(crate) async fn remove_user(call: &Call, targets: &Targets) -> Result<Outcomes> {
     let name = call.arguments.text("username")?;
-    everywhere(call, targets, &|admin, at| Box::pin(async move { admin.delete_user(&at, name).await })).await
+    everywhere_checked(
+        call,
+        targets,
+        &|admin, at| Box::pin(async move { Ok(admin.check_delete_user(&at, name).await) }),
+        &|admin, at| Box::pin(async move { admin.delete_user(&at, name).await }),
+    )
+    .await
 }
 
 pub(super) async fn save_policy(call: &Call) -> Result<Outcomes> {
@@ -117,7 +163,13 @@ pub(super) async fn save_policy(call: &Call) -> Result<Outcomes> {
 
 pub(crate) async fn put_policies(call: &Call, targets: &Targets, policies: Vec<PolicyInfo>) -> Result<Outcomes> {
     let acl = &AclInfo { subject: call.arguments.text("subject")?.into(), policies };
-    everywhere(call, targets, &|admin, at| Box::pin(async move { admin.put_acl(&at, acl).await })).await
+    everywhere_checked(
+        call,
+        targets,
+        &|admin, at| Box::pin(async move { Ok(admin.check_put_acl(&at, acl).await) }),
+        &|admin, at| Box::pin(async move { admin.put_acl(&at, acl).await }),
+    )
+    .await
 }
 
 pub(super) async fn delete_policy(call: &Call) -> Result<Outcomes> {
@@ -130,7 +182,13 @@ pub(crate) async fn remove_policy(call: &Call, targets: &Targets) -> Result<Outc
         (Some(_), None) => return Err(call::expected("resource", "one beside policyType; without both, all rules go")),
         (kind, resource) => resource.map(|resource| (kind.unwrap_or(POLICY_TYPES[0]), resource)),
     };
-    everywhere(call, targets, &|admin, at| Box::pin(async move { admin.delete_acl(&at, subject, rule).await })).await
+    everywhere_checked(
+        call,
+        targets,
+        &|admin, at| Box::pin(async move { Ok(admin.check_delete_acl(&at, subject, rule).await?) }),
+        &|admin, at| Box::pin(async move { admin.delete_acl(&at, subject, rule).await }),
+    )
+    .await
 }
 
 pub(super) async fn save_account(call: &Call) -> Result<Outcomes> {

@@ -7,6 +7,7 @@ pub(crate) mod groups;
 mod messages;
 mod openapi;
 mod overview;
+mod role;
 mod search;
 mod send;
 pub(crate) mod session;
@@ -90,6 +91,13 @@ pub(crate) const ENDPOINTS: &[Endpoint] = endpoints! {
         "Create or change a rule";
     POST "acl/policy/delete" FullAdmin Changes acl::delete_policy,
         "subject policyType? resource? clusters?:strings brokers?:strings", "Delete one rule of a user, or all";
+    POST "acl/role/grant" FullAdmin Changes role::grant,
+        "username role topics:strings group? sourceIps?:strings reply?:boolean trace?:boolean traceTopic? dryRun?:boolean \
+         clusters?:strings brokers?:strings",
+        "Give a user the permissions of a role, which is producer or consumer";
+    POST "acl/role/revoke" FullAdmin Changes role::revoke,
+        "username role topics?:strings group? traceTopic? dryRun?:boolean clusters?:strings brokers?:strings",
+        "Take the permissions of a role back";
     POST "acl/account/save" FullAdmin Changes acl::save_account,
         "accessKey secretKey? admin?:boolean whiteRemoteAddress? defaultTopicPerm? defaultGroupPerm? topicPerms?:strings \
          groupPerms?:strings clusters?:strings brokers?:strings",

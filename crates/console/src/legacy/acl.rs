@@ -52,14 +52,14 @@ pub(super) async fn policies(call: &Call) -> Result<Value> {
 
 pub(super) async fn create_user(call: &Call) -> Result<()> {
     let user = &call.arguments.value::<UserInfo>("userInfo")?;
-    everywhere(call, &targets(call)?, &|admin, at| Box::pin(async move { admin.create_user(&at, user).await }))
+    acl::change_user(call, &targets(call)?, &|admin, at| Box::pin(async move { admin.create_user(&at, user).await }))
         .await?
         .all()
 }
 
 pub(super) async fn update_user(call: &Call) -> Result<()> {
     let user = &call.arguments.value::<UserInfo>("userInfo")?;
-    everywhere(call, &targets(call)?, &|admin, at| Box::pin(async move { admin.update_user(&at, user).await }))
+    acl::change_user(call, &targets(call)?, &|admin, at| Box::pin(async move { admin.update_user(&at, user).await }))
         .await?
         .all()
 }

@@ -6,6 +6,7 @@ mod impostor;
 mod messages;
 mod outages;
 mod page;
+mod roles;
 mod safety;
 mod secrets;
 mod support;

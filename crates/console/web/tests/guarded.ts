@@ -125,4 +125,26 @@ export const guarded: Cases = {
     await sees("Disabled", rows("users", "alice"));
     await remove("users", "alice");
   },
+
+  async "acl-roles"() {
+    await logIn("admin", "acl?scope=broker-users");
+    await press("user.create");
+    await fill({ user: "billing", password: "12345678" });
+    await confirm("save");
+    await tab("Policies");
+    for (const change of ["grant", "revoke"] as const) {
+      await press("clientRole");
+      await choose("action", change);
+      await choose("role", "consumer");
+      await fill({ user: "billing", topics: "orders, refunds-*", group: "billers" });
+      if (change === "grant") await looksRight("role");
+      await press(`clientRole.${change}`);
+      await sees(`${change === "grant" ? "+" : "-"}Sub,Get on Topic:orders`, rows("result"));
+      if (change === "grant") await looksRight("role-result");
+      await press("done");
+      await rows("policies", "Group:billers").waitFor({ state: change === "grant" ? "visible" : "detached" });
+    }
+    await tab("Users");
+    await remove("users", "billing");
+  },
 };

@@ -43,6 +43,8 @@ export interface Writes {
   "acl/user/delete": { username: string } & api.Targets;
   "acl/policy/save": api.Policy & api.Targets;
   "acl/policy/delete": Pick<api.Policy, "subject" | "policyType" | "resource"> & api.Targets;
+  "acl/role/grant": api.ClientRole & api.Targets;
+  "acl/role/revoke": api.ClientRole & api.Targets;
   "acl/account/save": api.Account & { secretKey?: string } & api.Targets;
   "acl/account/delete": { accessKey: string } & api.Targets;
   "acl/whitelist": { addresses: string[] } & api.Targets;

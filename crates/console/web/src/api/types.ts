@@ -452,6 +452,18 @@ export interface Acl {
   errors: Unknown[];
 }
 
+/** Only a grant has `sourceIps`, `trace` and `reply`. */
+export interface ClientRole {
+  username: string;
+  role: "producer" | "consumer";
+  topics: string[];
+  group?: string;
+  traceTopic?: string;
+  sourceIps?: string[];
+  trace?: boolean;
+  reply?: boolean;
+}
+
 export interface Verdict {
   allowed: boolean;
   reason: "noUser" | "disabled" | "super" | "policy" | "noPolicy";

@@ -29,6 +29,8 @@ interface Props<Path extends keyof Writes> {
   disabled?: boolean;
   /** Whether outcomes are shown even if all are good. */
   reports?: boolean;
+  /** Whether the details of good outcomes must be read: they keep the dialog open, and are shown in full. */
+  showsDetails?: boolean;
   /** Needed where the answer is no `Outcomes`. */
   outcomes?: (answer: Answer<Path>, body: Writes[Path]) => Outcome[];
   onDone?: () => void;
@@ -57,6 +59,11 @@ export function Action<Path extends keyof Writes>(props: Props<Path>) {
   const [state, setState] = useState<{ isBusy?: boolean; error?: string; results?: Outcome[] }>({});
   const close = useClose();
 
+  function details(results: Outcome[] = []) {
+    const shown = results.filter((result) => props.showsDetails && result.ok && result.detail);
+    return [...new Set(shown.map((result) => result.detail))];
+  }
+
   async function submit() {
     setState({ isBusy: true });
     const results: Outcome[] = [];
@@ -68,7 +75,7 @@ export function Action<Path extends keyof Writes>(props: Props<Path>) {
       error = reason(failure);
     }
     refresh();
-    if (error !== undefined || props.reports) return setState({ error, results });
+    if (error !== undefined || props.reports || details(results).length) return setState({ error, results });
     toast(t("finished", { action: t(title) }));
     close();
     props.onDone?.();
@@ -96,6 +103,9 @@ export function Action<Path extends keyof Writes>(props: Props<Path>) {
               </Notice>
             </div>
           )}
+          {details(state.results).map((detail) => (
+            <Notice tone="info">{detail}</Notice>
+          ))}
           {state.results && (isOver || state.results.length > 1) && (
             <Table titled name="result" rows={state.results} columns={COLUMNS} />
           )}

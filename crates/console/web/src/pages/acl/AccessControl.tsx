@@ -57,7 +57,7 @@ function Rules({ broker, brokers }: Scope & { broker: string }) {
           <Tabs
             of={{
               users: v2 && <AclUsers rows={v2.users} brokers={brokers} />,
-              policies: v2 && <Policies rows={v2.policies} brokers={brokers} />,
+              policies: v2 && <Policies rows={v2.policies} users={v2.users} brokers={brokers} />,
               check: v2 && <CheckAccess broker={broker} users={v2.users} />,
               accounts: v1 && <Accounts rows={v1.accounts} brokers={brokers} />,
               whiteList: v1 && <WhiteList rows={v1.whiteList} brokers={brokers} />,

@@ -14,6 +14,7 @@ import { Checks, entries, Form, Select, Text, useForm } from "../../ui/form";
 import { Loaded, Notice } from "../../ui/status";
 import { Table } from "../../ui/Table";
 import { useTargets } from "../../ui/targets";
+import { RoleButton } from "./roles";
 import { Remove, RowActions, type Scope } from "./scope";
 
 const ACTIONS = ["Pub", "Sub", "Create", "Update", "Delete", "Get", "List"];
@@ -38,14 +39,16 @@ const COLUMNS: Column<Policy>[] = [
   ),
 ];
 
-export function Policies({ rows, brokers }: Scope & { rows: Policy[] }) {
+const typeOption = (type: Policy["policyType"]) => (type === "Custom" ? {} : { "-policyType": type });
+
+export function Policies({ rows, users, brokers }: Scope & { rows: Policy[]; users: AclUser[] }) {
   const remove = ({ subject, policyType, resource }: Policy) => (
     <Remove
       brokers={brokers}
       name={`${subject} → ${resource}`}
       path="acl/policy/delete"
       body={{ subject, policyType, resource }}
-      command={["deleteAcl", { s: subject, r: resource }]}
+      command={["deleteAcl", { s: subject, r: resource, ...typeOption(policyType) }]}
     />
   );
   return (
@@ -53,7 +56,12 @@ export function Policies({ rows, brokers }: Scope & { rows: Policy[] }) {
       name="policies"
       rows={rows}
       columns={COLUMNS}
-      tools={<Button icon={Plus} label="policy.create" onClick={() => openDialog(<SavePolicy brokers={brokers} />)} />}
+      tools={
+        <>
+          <RoleButton brokers={brokers} users={users} />
+          <Button icon={Plus} label="policy.create" onClick={() => openDialog(<SavePolicy brokers={brokers} />)} />
+        </>
+      }
       actions={(row) => <RowActions edit={<SavePolicy brokers={brokers} policy={row} />} remove={remove(row)} />}
     />
   );
@@ -66,11 +74,12 @@ function SavePolicy({ brokers, policy }: Scope & { policy?: Policy }) {
   const options = { s: form.subject, r: form.resource, a: form.actions.join(), i: sourceIps.join(), d: form.decision };
   return (
     <Action
+      showsDetails
       title={policy ? "policy.edit" : "policy.create"}
       path="acl/policy/save"
       bodies={targets.bodies({ ...form, sourceIps })}
       disabled={!form.actions.length}
-      mqadmin={form.policyType === "Custom" ? targets.mqadmin(policy ? "updateAcl" : "createAcl", options) : []}
+      mqadmin={targets.mqadmin(policy ? "updateAcl" : "createAcl", { ...options, ...typeOption(form.policyType) })}
     >
       <div class="fields">
         <Text label="subject" required disabled={!!policy} {...bind("subject")} />

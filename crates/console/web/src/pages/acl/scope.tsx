@@ -35,6 +35,7 @@ export function Remove<Path extends keyof Writes>({ brokers, name, path, body, c
   const targets = useTargets(brokers);
   return (
     <Action
+      showsDetails
       title="delete"
       verb="delete"
       path={path}

@@ -11,6 +11,7 @@ import { openDialog } from "../../ui/Dialog";
 import { Secret, Select, Text, useForm } from "../../ui/form";
 import { Table } from "../../ui/Table";
 import { useTargets } from "../../ui/targets";
+import { RoleButton } from "./roles";
 import { Remove, RowActions, type Scope } from "./scope";
 
 const COLUMNS: Column<AclUser>[] = [
@@ -42,7 +43,12 @@ export function AclUsers({ rows, brokers }: Scope & { rows: AclUser[] }) {
       name="users"
       rows={rows}
       columns={COLUMNS}
-      tools={<Button icon={Plus} label="user.create" onClick={() => openDialog(<SaveUser brokers={brokers} />)} />}
+      tools={
+        <>
+          <RoleButton brokers={brokers} users={rows} />
+          <Button icon={Plus} label="user.create" onClick={() => openDialog(<SaveUser brokers={brokers} />)} />
+        </>
+      }
       actions={(row) => <RowActions edit={<SaveUser brokers={brokers} user={row} />} remove={remove(row)} />}
     />
   );

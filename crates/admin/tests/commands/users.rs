@@ -1,0 +1,125 @@
+//! Roles, and changes of users and policies that have no effect.
+
+use std::time::Duration;
+
+use raptormq_protocol::code::RequestCode;
+use raptormq_remoting::Request;
+use raptormq_testkit::{Cluster, PATIENCE, Peer};
+
+use crate::cluster::{call, ok, refused};
+
+const KEEPS_USERS: (&str, &str) = (
+    "authenticationMetadataProvider",
+    "org.apache.rocketmq.auth.authentication.provider.LocalAuthenticationMetadataProvider",
+);
+const ALL: &str = "-c DefaultCluster";
+
+async fn with_user() -> Cluster {
+    let cluster = Cluster::builder().set(KEEPS_USERS.0, KEEPS_USERS.1).start().await.unwrap();
+    ok(&cluster, &format!("createUser {ALL} -u app -p secret")).await;
+    cluster
+}
+
+async fn until(cluster: &Cluster, line: &str, is_so: impl Fn(&str) -> bool) {
+    let shown = async {
+        while !is_so(&call(cluster, line).await.out) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, shown).await.expect(line);
+}
+
+/// The command succeeds with RocketMQ's output, and says on standard error what it did not achieve.
+async fn warns(cluster: &Cluster, line: &str, warning: &str) {
+    let outcome = call(cluster, line).await;
+    assert!(outcome.status == 0 && outcome.errors.contains(warning), "{line}: {outcome:?}");
+    assert!(outcome.out.lines().all(|line| line.ends_with(" success.")), "{line}: {outcome:?}");
+}
+
+#[tokio::test]
+async fn a_role_reaches_slaves_and_a_broker_that_fails_does_not_stop_the_others() {
+    let mut cluster = with_user().await;
+    let slave = cluster.slave(1, &[KEEPS_USERS]).await.unwrap();
+    // A second master, which does not know the user, and whose name sorts first.
+    let other_settings = [KEEPS_USERS, ("brokerName", "a-new"), ("brokerRole", "ASYNC_MASTER")];
+    let other = cluster.slave(0, &other_settings).await.unwrap();
+    until(&cluster, "clusterList", |out| out.contains(&slave.addr()) && out.contains(&other.addr())).await;
+    until(&cluster, &format!("listUser -b {}", slave.addr()), |out| out.contains("app")).await;
+    let grant = format!("grantRole {ALL} -u app -r consumer -t Orders -g readers --reply");
+    let policies = async |cluster: &Cluster, address: &str| ok(cluster, &format!("listAcl -b {address}")).await;
+
+    assert!(call(&cluster, &format!("{grant} --dry-run")).await.out.contains("would grant the role of app"));
+    assert_eq!(policies(&cluster, cluster.broker_addr()).await, "");
+    assert!(refused(&cluster, &grant).await.contains(&format!("broker {}: there is no user app", other.addr())));
+    let granted = policies(&cluster, cluster.broker_addr()).await;
+    assert!(granted.contains("Topic:DefaultCluster_REPLY_TOPIC"), "{granted}");
+    until(&cluster, &format!("listAcl -b {}", slave.addr()), |out| out == granted).await;
+
+    ok(&cluster, &format!("createUser -b {} -u app -p secret", other.addr())).await;
+    assert!(ok(&cluster, &grant).await.contains(&format!("{} success: nothing to change", cluster.broker_addr())));
+    assert_eq!(policies(&cluster, &other.addr()).await, granted);
+    for _ in 0..2 {
+        ok(&cluster, &format!("revokeRole {ALL} -u app -r consumer -t Orders -g readers")).await;
+        assert_eq!(ok(&cluster, &format!("listAcl {ALL}")).await, "");
+    }
+
+    assert!(
+        refused(&cluster, &format!("grantRole -b {} -u app -r producer -t T", slave.addr()))
+            .await
+            .contains("is a slave")
+    );
+    warns(&cluster, &format!("updateUser -b {} -u app -s disable", slave.addr()), "change the master too").await;
+    let master = cluster.broker_addr().to_owned();
+    cluster.stop_broker().await;
+    until(&cluster, "clusterList", |out| !out.contains(&master)).await;
+    assert!(refused(&cluster, &grant).await.contains("has no master now"));
+    warns(&cluster, &format!("deleteUser {ALL} -u app"), "has no master now").await;
+}
+
+#[tokio::test]
+async fn a_role_that_a_deny_prevents_or_a_wider_entry_keeps_is_a_failure() {
+    let cluster = with_user().await;
+    ok(&cluster, &format!("createAcl {ALL} -s User:app -r Topic:Secrets -a All -d Deny")).await;
+    ok(&cluster, &format!("createAcl {ALL} -s User:app -r Topic:* -a Pub -d Allow")).await;
+    let (role, before) =
+        (format!("-b {} -u app -r producer", cluster.broker_addr()), ok(&cluster, &format!("listAcl {ALL}")).await);
+    assert!(refused(&cluster, &format!("grantRole {role} -t Orders,Secrets")).await.contains("is in the way"));
+    assert!(refused(&cluster, &format!("revokeRole {role} -t Orders")).await.contains("[Allow Pub on Topic:*]"));
+    assert!(refused(&cluster, &format!("grantRole {role} -t T --noTrace --traceTopic U")).await.contains("exclude"));
+    assert_eq!(ok(&cluster, &format!("listAcl {ALL}")).await, before);
+}
+
+#[tokio::test]
+async fn a_default_entry_is_deleted_only_by_its_type_and_nobody_is_told_otherwise() {
+    let cluster = with_user().await;
+    let entry = format!("{ALL} -s User:app -r Topic:*");
+    ok(&cluster, &format!("createAcl {entry} -a Pub,Sub -d Allow --policyType default")).await;
+    ok(&cluster, &format!("createAcl {ALL} -s User:app -r Group:g -a Sub -d Allow")).await;
+    warns(&cluster, &format!("updateAcl {entry} -a Sub -d Allow"), "still applies").await;
+    warns(&cluster, &format!("deleteAcl {entry}"), "the Default entry [Allow Pub,Sub on Topic:*] remains").await;
+    assert!(refused(&cluster, &format!("deleteAcl {entry}")).await.contains("--policyType Default"));
+    // As RocketMQ's mqadmin sends it.
+    let untyped = Request::new(RequestCode::AUTH_DELETE_ACL).field("subject", "User:app").field("resource", "Topic:*");
+    let response = Peer::new(cluster.broker_addr()).call(untyped).await;
+    assert!(!response.is_success() && response.remark.unwrap().starts_with("Nothing was deleted"));
+
+    assert!(refused(&cluster, &format!("deleteAcl {entry} --policyType Defualt")).await.contains("Custom or Default"));
+    assert!(refused(&cluster, &format!("deleteAcl {ALL} -s User:app --policyType Default")).await.contains("needs -r"));
+    ok(&cluster, &format!("deleteAcl {entry} --policyType Default")).await;
+    assert!(!ok(&cluster, &format!("listAcl {ALL}")).await.contains("Topic:*"));
+    warns(&cluster, &format!("deleteAcl {entry} --policyType Default"), "nothing to delete").await;
+}
+
+#[tokio::test]
+async fn a_change_of_users_without_effect_is_pointed_out() {
+    let cluster = with_user().await;
+    let between = format!("-f {0} -t {0}", cluster.broker_addr());
+    warns(&cluster, &format!("deleteUser {ALL} -u ap"), "there is no such user").await;
+    warns(&cluster, &format!("copyUser {between} -u ap"), "has no user ap").await;
+    warns(&cluster, &format!("copyAcl {between} -s User:app"), "has no policies").await;
+    ok(&cluster, &format!("updateUser {ALL} -u app -t Super")).await;
+    warns(&cluster, &format!("createAcl {ALL} -s User:app -r * -a All -d Deny"), "do not limit a Super user").await;
+    let blank =
+        Request::new(RequestCode::AUTH_UPDATE_USER).field("username", "app").body(r#"{"password":""}"#.to_owned());
+    assert!(Peer::new(cluster.broker_addr()).call(blank).await.remark.unwrap().starts_with("Nothing was changed"));
+}

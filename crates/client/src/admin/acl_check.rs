@@ -1,0 +1,48 @@
+//! Checks before a change of users or policies. Brokers report success for some changes that have no effect.
+//!
+//! Each check returns warnings for the operator. What cannot be read gives none: the change may be allowed all the same, and
+//! reports its own errors.
+
+use super::{AclInfo, Admin};
+use crate::error::{Error, Result};
+
+impl Admin {
+    /// Warnings about [`Admin::delete_user`] with these arguments.
+    pub async fn check_delete_user(&self, address: &str, username: &str) -> Vec<String> {
+        let is_missing = self.users(address).await.is_ok_and(|all| all.iter().all(|user| user.username != username));
+        Vec::from_iter(is_missing.then(|| "nothing to delete: there is no such user".to_owned()))
+    }
+
+    /// Warnings about [`Admin::put_acl`] with these arguments.
+    pub async fn check_put_acl(&self, address: &str, acl: &AclInfo) -> Vec<String> {
+        let Ok(known) = self.acl(address, &acl.subject).await else { return Vec::new() };
+        let mut warnings = known.unwrap_or_default().check_addition(acl);
+        warnings.extend(self.super_warning(address, &acl.subject).await);
+        warnings
+    }
+
+    /// Warnings about [`Admin::delete_acl`] with these arguments.
+    ///
+    /// # Errors
+    /// It would delete nothing, and a Default entry for the resource would go on allowing access.
+    pub async fn check_delete_acl(
+        &self,
+        address: &str,
+        subject: &str,
+        rule: Option<(&str, &str)>,
+    ) -> Result<Vec<String>> {
+        let Ok(known) = self.acl(address, subject).await else { return Ok(Vec::new()) };
+        let warning = match rule {
+            Some((policy_type, resource)) => known.unwrap_or_default().check_deletion(policy_type, resource),
+            None => Ok(None),
+        };
+        let warning = warning.map_err(|error| Error::invalid(format!("broker {address}: {error}")))?;
+        Ok(warning.into_iter().chain(self.super_warning(address, subject).await).collect())
+    }
+
+    async fn super_warning(&self, address: &str, subject: &str) -> Option<String> {
+        let (name, users) = (subject.split_once(':')?.1, self.users(address).await.ok()?);
+        let is_super = users.iter().any(|user| user.username == name && user.user_type.as_deref() == Some("Super"));
+        is_super.then(|| "policies do not limit a Super user".to_owned())
+    }
+}

@@ -1,0 +1,62 @@
+//! Granting and revoking a [`ClientRole`], with requests that RocketMQ's brokers know too.
+
+pub use raptormq_auth::{ClientRole, RoleChange, RolePlan, UserError};
+use raptormq_protocol::route::BrokerData;
+
+use super::Admin;
+use crate::error::{Error, Result};
+
+const MASTER_ID: i64 = 0;
+
+impl Admin {
+    /// Reads a user's policies at each member of a broker group, and plans a change of role there. Changes nothing. Returns each
+    /// member's address with its plan, the master first; without a plan for the master, only that error.
+    ///
+    /// # Errors
+    /// The group has no master, whose users would replace those of its slaves.
+    pub async fn plan_role(
+        &self,
+        broker: &BrokerData,
+        username: &str,
+        role: &ClientRole,
+        change: RoleChange,
+    ) -> Result<Vec<(String, Result<RolePlan>)>> {
+        let master = broker.broker_addrs.get(&MASTER_ID).ok_or_else(|| {
+            Error::invalid(format!("broker {} has no master now; repeat this when it has one", broker.broker_name))
+        })?;
+        let subject = format!("User:{username}");
+        let of_master = async {
+            let user = self.users(master).await?.into_iter().find(|user| user.username == username);
+            let user = user.ok_or_else(|| Error::invalid(format!("there is no user {username}")))?;
+            let acl = self.acl(master, &subject).await?.unwrap_or_default();
+            role.plan(change, &broker.cluster, &user, &acl).map_err(invalid)
+        };
+        let plan = match of_master.await {
+            Ok(plan) => plan,
+            Err(error) => return Ok(vec![(master.clone(), Err(error))]),
+        };
+        let mut plans = vec![(master.clone(), Ok(plan.clone()))];
+        for (_, slave) in broker.broker_addrs.iter().filter(|(id, _)| **id != MASTER_ID) {
+            let acl = self.acl(slave, &subject).await;
+            plans.push((slave.clone(), acl.and_then(|acl| plan.for_slave(&acl.unwrap_or_default()).map_err(invalid))));
+        }
+        Ok(plans)
+    }
+
+    /// Carries out a plan of [`Admin::plan_role`] at the broker that it was made for. A grant is one request. After an error,
+    /// planning again gives what is left to do.
+    pub async fn apply_role(&self, address: &str, username: &str, plan: &RolePlan) -> Result<()> {
+        if let Some(acl) = &plan.put {
+            self.put_acl(address, acl).await?;
+        }
+        let subject = format!("User:{username}");
+        for resource in &plan.delete {
+            self.delete_acl(address, &subject, Some(("Custom", resource))).await?;
+        }
+        Ok(())
+    }
+}
+
+fn invalid(error: UserError) -> Error {
+    Error::invalid(error.to_string())
+}

@@ -1,0 +1,63 @@
+//! Roles, and deletions that have no effect.
+
+use raptormq_testkit::Cluster;
+use serde_json::{Value, json};
+
+use crate::support::{Caller, Site, column};
+
+async fn with_user() -> (Cluster, Site, Caller) {
+    let provider = "org.apache.rocketmq.auth.authentication.provider.LocalAuthenticationMetadataProvider";
+    let cluster = Cluster::builder().set("authenticationMetadataProvider", provider).start().await.unwrap();
+    let site = Site::start(&cluster, |_| {});
+    let caller = site.caller();
+    caller.done("acl/user/save", json!({ "username": "app", "password": "secret" })).await;
+    (cluster, site, caller)
+}
+
+async fn resources(caller: &Caller) -> Vec<Value> {
+    column(&caller.get("acl").await["v2"]["policies"], "resource")
+}
+
+fn detail(response: &Value) -> &str {
+    response["results"][0]["detail"].as_str().unwrap()
+}
+
+#[tokio::test]
+async fn a_role_is_previewed_granted_and_revoked() {
+    let (_cluster, _site, caller) = with_user().await;
+    let role = |field: &str, value: Value| json!({ "username": "app", "role": "consumer", "topics": ["T"], "group": "g", field: value });
+    let preview = caller.done("acl/role/grant", role("dryRun", json!(true))).await;
+    assert_eq!(detail(&preview), "+Sub,Get on Topic:T, +Sub,Get on Group:g, +Pub on Topic:RMQ_SYS_TRACE_TOPIC");
+    assert_eq!(resources(&caller).await, [""; 0]);
+    caller.done("acl/role/grant", role("trace", json!(false))).await;
+    assert_eq!(resources(&caller).await, ["Topic:T", "Group:g"]);
+    assert_eq!(detail(&caller.done("acl/role/grant", role("trace", json!(false))).await), "nothing to change");
+    for (field, value) in
+        [("group", json!(null)), ("role", json!("admin")), ("topics", json!(["a b"])), ("sourceIps", json!(["x"]))]
+    {
+        assert_eq!(caller.post("acl/role/grant", role(field, value)).await["error"]["code"], "invalid", "{field}");
+    }
+    assert_eq!(caller.post("acl/role/grant", role("username", json!("nobody"))).await["results"][0]["ok"], false);
+    caller.done("acl/role/revoke", role("dryRun", json!(false))).await;
+    assert_eq!(resources(&caller).await, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_deletion_that_leaves_a_permission_fails_and_one_that_finds_nothing_says_so() {
+    let (_cluster, _site, caller) = with_user().await;
+    for resource in ["Topic:*", "Group:*"] {
+        let entry = json!({ "subject": "User:app", "policyType": "Default", "resource": resource, "actions": ["All"], "decision": "Allow" });
+        caller.done("acl/policy/save", entry).await;
+    }
+    let untyped = json!({ "subject": "User:app", "resource": "Topic:*" });
+    let revoked = json!({ "username": "app", "role": "producer", "topics": ["T"] });
+    for (path, body) in [("acl/policy/delete", &untyped), ("acl/role/revoke", &revoked)] {
+        let response = caller.post(path, body.clone()).await;
+        assert!(response["results"][0]["ok"] == false && detail(&response).contains("Default entry"), "{response}");
+    }
+    let typed = json!({ "subject": "User:app", "resource": "Topic:*", "policyType": "Default" });
+    for (path, body) in [("acl/policy/delete", typed), ("acl/user/delete", json!({ "username": "app" }))] {
+        assert_eq!(detail(&caller.done(path, body.clone()).await), "");
+        assert!(detail(&caller.done(path, body).await).starts_with("nothing to delete"));
+    }
+}
