@@ -31,7 +31,8 @@ def test_store(job, first, stop):
 def test_replication(job, pair):
     """Master, slave, mode: catching up, following, kills of both under load, reads from the slave, the logs byte for byte."""
     *brokers, mode = pair.split("-")
-    play(job, brokers, "java" in brokers, "ha.sh", mode)
+    # RocketMQ ignores the key. Beside it ours falls back to plain text, and no offer of TLS may count as an acknowledgement.
+    play(job, brokers, "java" in brokers, "ha.sh", mode, keys="haTlsMode=permissive" if mode == "sync" else "")
 
 
 @pytest.mark.job(cores=0.5, minutes=1, needs=["build", "kits"])
@@ -44,7 +45,7 @@ def test_store_formats(job):
     libtest.count(job, job.start("cargo", *command, RAPTORMQ_JAVA_STORES=stores))
 
 
-def play(job, brokers, is_java_killed, script, *words):
+def play(job, brokers, is_java_killed, script, *words, keys=""):
     def judge(reason):
         # A Java broker loses one of a group's first two offsets when both come at once (ConsumerOffsetManager.commitOffset,
         # 5.3.3: either finds no table for the group and puts its own).
@@ -56,7 +57,7 @@ def play(job, brokers, is_java_killed, script, *words):
     env = {"X_BROKER": BROKERS[brokers[0]], "Y_BROKER": BROKERS[brokers[1]], "KEEP": 1, "WORK": job.folder}
     env |= {"NS_PORT": NAMESRV_PORT, "PORT": PORT_A, "SLAVE_PORT": PORT_SLAVE, "CLASSES": CACHE / "programs/classes"}
     env |= {"LOADGEN": LOADGEN, "STORECHECK": STORECHECK, "JAVA_KILLED": "1" * is_java_killed}
-    env |= dict.fromkeys(["EXTRA_CONF", "X_EXTRA_CONF", "Y_EXTRA_CONF"], RARE_TIMER_FLUSH)
+    env |= dict.fromkeys(["EXTRA_CONF", "X_EXTRA_CONF", "Y_EXTRA_CONF"], f"{RARE_TIMER_FLUSH}\n{keys}")
     exchange = job.start("exchange", KIT / script, *words, **JAVA, **env)
     job.count(exchange, judge)
 

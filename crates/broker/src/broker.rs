@@ -28,6 +28,7 @@ use crate::cluster::behind::Behind;
 use crate::cluster::copies::Copies;
 use crate::cluster::dledger::Dledger;
 use crate::cluster::ha;
+use crate::cluster::ha_tls::HaTls;
 use crate::cluster::members::Members;
 use crate::cluster::registration::Outer;
 use crate::cluster::role::{self, Role};
@@ -93,6 +94,8 @@ pub struct Broker {
     pub(crate) role: Role,
     /// `None` outside DLedger mode.
     pub(crate) dledger: Option<Arc<Dledger>>,
+    /// `None` with `haTlsMode=disabled`.
+    pub(crate) ha_tls: Option<Arc<HaTls>>,
     pub(crate) slaves: Slaves,
     pub(crate) following: Following,
     pub(crate) behind: Mutex<Behind>,
@@ -170,8 +173,19 @@ impl Broker {
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,
     ) -> Result<(Arc<Broker>, Option<Bound>), LateError> {
-        let State { identity, group, access, keeper, store_options, topics, filters, groups, request_modes, deleted } =
-            state;
+        let State {
+            identity,
+            group,
+            ha_tls,
+            access,
+            keeper,
+            store_options,
+            topics,
+            filters,
+            groups,
+            request_modes,
+            deleted,
+        } = state;
         let early_port = group.as_ref().and_then(PeerPort::try_open);
         let budget = Budget::new(settings.broker.client_bytes_max);
         let filters = Arc::new(ConsumerFilters::new(&settings.broker, filters, budget.clone(), clock.now_ms()));
@@ -218,6 +232,7 @@ impl Broker {
             outer,
             dledger,
             role: Role::new(&settings),
+            ha_tls,
             slaves: Slaves::new(ha::options(&settings)),
             following: ha::following(&settings),
             behind: Mutex::default(),

@@ -220,6 +220,7 @@ fn launch(
 /// [`dry_run`](crate::dry_run) makes all of them.
 pub fn check(settings: &BrokerSettings) -> Result<StoreOptions, StartError> {
     Network::new(settings)?;
+    crate::cluster::ha_tls::HaTls::new(settings)?;
     crate::cluster::dledger::group(settings)?;
     let broker = &settings.broker;
     if broker.acl_enable {

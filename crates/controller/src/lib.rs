@@ -30,7 +30,7 @@ pub use coverage::{Coverage, Space};
 pub use error::Error;
 pub use group::{Group, Peer};
 pub use member::{Machine, Member};
-pub use peer::{Connection, Listener, Network};
+pub use peer::{Connection, Listener, Network, Tls};
 pub use saved::Disk;
 pub use system::{Bound, PeerPort, Running};
 

@@ -91,21 +91,7 @@ impl AsyncRead for Accepted {
         if let Some(stream) = self.tcp.bare() {
             return Pin::new(stream).poll_read(context, room);
         }
-        // In growing steps: memory that is never initialised costs an idle connection nothing.
-        let (mut step, before) = (512, room.filled().len());
-        while room.remaining() > 0 {
-            step = step.min(room.remaining());
-            let count = match self.tcp.poll_read(context, room.initialize_unfilled_to(step))? {
-                Poll::Pending if room.filled().len() > before => break,
-                read => ready!(read),
-            };
-            room.advance(count);
-            if count < step {
-                break;
-            }
-            step *= 4;
-        }
-        Poll::Ready(Ok(()))
+        self.tcp.poll_read_buf(context, room)
     }
 }
 

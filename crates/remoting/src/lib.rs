@@ -39,5 +39,5 @@ pub use self::rejections::RejectionLog;
 pub use self::resolve::{resolve, resolve_host};
 pub use self::server::{ConnectionUsage, ServerProbe};
 pub use self::server::{InProcess, IoThread, Listen, Outcome, Server, ServerOptions, Service, listen};
-pub use self::tls::{ClientTls, TlsError};
+pub use self::tls::{ClientTls, PeerStream, PeerTls, TlsError};
 pub use self::warnings::Warnings;

@@ -65,7 +65,7 @@ pub(crate) fn canonical(mut address: SocketAddr) -> SocketAddr {
 
 /// A host without brackets, and without a zone that it does not need: Java brokers register `[fd00::1%eth0]`, with an
 /// interface of their own machine.
-fn bare(host: &str) -> &str {
+pub(crate) fn bare(host: &str) -> &str {
     let host = host.trim().trim_matches(['[', ']']);
     match host.split_once('%') {
         Some((text, _)) if matches!(text.parse(), Ok(IpAddr::V6(ip)) if !ip.is_unicast_link_local()) => text,

@@ -61,8 +61,11 @@ impl Socket {
         if let Err(error) = keep_alive(&stream) {
             tracing::debug!(%error, "a connection has no TCP keep-alive");
         }
-        let Some(tls) = tls else { return Ok(Socket::Tcp(Tcp::new(stream, Layer::Plain))) };
-        let mut session = Box::new(tls.session(stream.peer_addr()?.ip()).map_err(io::Error::other)?);
+        let tls = match tls {
+            Some(tls) if tls.applies().await? => tls,
+            _ => return Ok(Socket::Tcp(Tcp::new(stream, Layer::Plain))),
+        };
+        let mut session = Box::new(tls.session(stream.peer_addr()?.ip())?);
         poll_fn(|context| session.poll_handshake(&mut stream, context)).await?;
         Ok(Socket::Tcp(Tcp::new(stream, Layer::Tls(session))))
     }
@@ -152,6 +155,15 @@ impl Tcp {
         Ok(Tcp::new(stream, Layer::Unknown { tls, header: Some(Vec::new()) }))
     }
 
+    /// A socket that is known to be plain, or whose handshake is complete.
+    pub(crate) fn negotiated(stream: TcpStream, session: Option<Session>) -> Tcp {
+        Tcp::new(stream, session.map_or(Layer::Plain, |session| Layer::Tls(Box::new(session))))
+    }
+
+    pub(crate) fn is_encrypted(&self) -> bool {
+        matches!(self.layer, Layer::Tls(_))
+    }
+
     pub(crate) fn is_handshaking(&self) -> bool {
         matches!(&self.layer, Layer::Tls(session) if session.is_handshaking())
     }
@@ -204,6 +216,25 @@ impl Tcp {
             Layer::Tls(session) => session.poll_read(&mut self.stream, context, room),
             Layer::Unknown { .. } => self.poll_first(context, room),
         }
+    }
+
+    /// [`Tcp::poll_read`] into a buffer that need not be initialised.
+    pub(crate) fn poll_read_buf(&mut self, context: &mut Context<'_>, room: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        // In growing steps: memory that is never initialised costs an idle connection nothing.
+        let (mut step, before) = (512, room.filled().len());
+        while room.remaining() > 0 {
+            step = step.min(room.remaining());
+            let count = match self.poll_read(context, room.initialize_unfilled_to(step))? {
+                Poll::Pending if room.filled().len() > before => break,
+                read => ready!(read),
+            };
+            room.advance(count);
+            if count < step {
+                break;
+            }
+            step *= 4;
+        }
+        Poll::Ready(Ok(()))
     }
 
     /// The first read of a server's connection: its first byte says what the client speaks.

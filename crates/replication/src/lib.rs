@@ -24,12 +24,14 @@ mod secret;
 mod serve;
 mod slave;
 mod slaves;
+mod transport;
 mod wire;
 
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 
+use raptormq_controller::Tls;
 use raptormq_store::{Arrival, Store};
 
 pub use epoch::{Master, MemberHost, StreamEnd, follow_epoch, replicate};
@@ -63,5 +65,10 @@ pub trait Host: Send + Sync + 'static {
     /// The addresses of a master's `host:port`, in the order in which they are tried.
     fn resolve(&self, ha_address: &str) -> impl Future<Output = io::Result<Vec<SocketAddr>>> + Send {
         async move { Ok(tokio::net::lookup_host(ha_address).await?.collect()) }
+    }
+
+    /// What negotiates TLS for [`serve`] and [`follow`]; `None` for plain text only.
+    fn tls(&self) -> Option<&dyn Tls> {
+        None
     }
 }

@@ -21,6 +21,8 @@ pub(crate) enum Refusal {
     Unproved,
     #[error("it expects haSharedSecret here, and none is set")]
     ExpectsSecret,
+    #[error("{0}")]
+    Tls(std::io::Error),
     #[error("it reports the log offset {0}")]
     Negative(i64),
     #[error(

@@ -11,10 +11,10 @@
 
 use std::io;
 
+use raptormq_controller::Connection;
 use ring::hmac::{self, HMAC_SHA256, Key};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 
 /// What a slave that knows a secret begins with. As a report it would be negative, which none is.
 const GREETING: i64 = i64::from_be_bytes(*b"RaptorHA") | i64::MIN;
@@ -56,7 +56,7 @@ impl Secret {
     }
 
     /// The master's side: believes a slave, or does not.
-    pub(crate) async fn demand(&self, stream: &mut TcpStream) -> Result<(), Unproved> {
+    pub(crate) async fn demand(&self, stream: &mut dyn Connection) -> Result<(), Unproved> {
         if stream.read_i64().await? != GREETING {
             return Err(Unproved::Wrong);
         }
@@ -71,7 +71,7 @@ impl Secret {
     }
 
     /// The slave's side.
-    pub(crate) async fn prove(&self, stream: &mut TcpStream) -> Result<(), Unproved> {
+    pub(crate) async fn prove(&self, stream: &mut dyn Connection) -> Result<(), Unproved> {
         let of_slave = random()?;
         stream.write_all(&[&GREETING.to_be_bytes()[..], &of_slave].concat()).await?;
         let (mut of_master, mut answer) = ([0; RANDOM_BYTES], [0; TAG_BYTES]);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Buf as _;
 use parking_lot::Mutex;
 use raptormq_store::{ReadError, Term, Watermark};
-use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{AbortHandle, JoinSet};
@@ -22,6 +22,7 @@ use crate::frames::Frames;
 use crate::refusals::Refusal;
 use crate::secret::{self, Secret, Unproved};
 use crate::slaves::{Connected, Slaves};
+use crate::transport::Transport;
 use crate::wire::last_report;
 
 /// Bytes that are written at once; several frames.
@@ -96,12 +97,7 @@ async fn accept<H: Host>(door: Arc<Door<H>>, listener: TcpListener) {
                 }
                 let guest = Guest::new(&door);
                 let number = guest.number;
-                let abort = connections.spawn(async move {
-                    let end = serve_one(&guest, stream, address).await;
-                    if let End::Refused(refusal) = end {
-                        guest.door.fetcher.host.slaves().refusals.say(address, &refusal);
-                    }
-                });
+                let abort = connections.spawn(serve_connection(guest, stream, address));
                 door.guests.lock().silent.push_back(Silent { number, address, abort });
             }
             // The peer has gone while it waited.
@@ -188,22 +184,60 @@ impl<H: Host> Drop for Guest<H> {
     }
 }
 
-async fn serve_one<H: Host>(guest: &Guest<H>, mut stream: TcpStream, address: SocketAddr) -> End {
-    let fetcher = &guest.door.fetcher;
-    let host = &fetcher.host;
-    if let Err(error) = stream.set_nodelay(true) {
-        return error.into();
+async fn serve_connection<H: Host>(guest: Guest<H>, stream: TcpStream, address: SocketAddr) {
+    let host = &*guest.door.fetcher.host;
+    let mut transport = match admit(host, stream).await {
+        Ok(transport) => transport,
+        Err(End::Refused(refusal)) => {
+            host.slaves().refusals.say(address, &refusal);
+            return;
+        }
+        Err(_) => return,
+    };
+    let end = match &mut transport {
+        Transport::Plain(stream) => serve_one(&guest, stream.split(), address, false).await,
+        Transport::Tls(stream) => serve_one(&guest, tokio::io::split(stream), address, true).await,
+    };
+    if let End::Refused(refusal) = end {
+        if matches!(refusal, Refusal::Deaf(_)) {
+            transport.reset();
+        }
+        host.slaves().refusals.say(address, &refusal);
     }
-    let slaves = host.slaves();
-    if let Some(secret) = Secret::new(&slaves.options.shared_secret) {
-        match timeout(slaves.options.housekeeping_interval, secret.demand(&mut stream)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(Unproved::Wrong)) => return Refusal::Unproved.into(),
-            Ok(Err(Unproved::Io(error))) => return error.into(),
-            Err(_) => return End::Silent(slaves.options.housekeeping_interval),
+}
+
+/// Negotiates TLS, and checks `haSharedSecret`.
+async fn admit(host: &impl Host, stream: TcpStream) -> Result<Transport, End> {
+    stream.set_nodelay(true)?;
+    let options = &host.slaves().options;
+    let silent = |_| End::Silent(options.housekeeping_interval);
+    let mut transport = match host.tls() {
+        None => Transport::Plain(stream),
+        Some(tls) => match timeout(options.housekeeping_interval, tls.accept(stream)).await.map_err(silent)? {
+            Ok(connection) => Transport::of(connection)?,
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(Refusal::Tls(error).into()),
+            Err(error) => return Err(error.into()),
+        },
+    };
+    if let Some(secret) = Secret::new(&options.shared_secret) {
+        match timeout(options.housekeeping_interval, secret.demand(transport.stream())).await.map_err(silent)? {
+            Ok(()) => {}
+            Err(Unproved::Wrong) => return Err(Refusal::Unproved.into()),
+            Err(Unproved::Io(error)) => return Err(error.into()),
         }
     }
-    let (reader, mut writer) = stream.into_split();
+    Ok(transport)
+}
+
+async fn serve_one<H: Host>(
+    guest: &Guest<H>,
+    (reader, mut writer): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
+    address: SocketAddr,
+    is_encrypted: bool,
+) -> End {
+    let fetcher = &guest.door.fetcher;
+    let host = &fetcher.host;
+    let slaves = host.slaves();
     let mut reports = Reports::new(reader);
     let first = match reports.next(slaves.options.housekeeping_interval).await {
         Ok(first) => first,
@@ -217,17 +251,13 @@ async fn serve_one<H: Host>(guest: &Guest<H>, mut stream: TcpStream, address: So
         Ok(from) => from,
         Err(refusal) => return refusal.into(),
     };
-    tracing::info!(slave = %address, has = first, from, "a slave is served");
+    tracing::info!(slave = %address, has = first, from, tls = is_encrypted, "a slave is served");
     let seat = slaves.add(address, first.min(from));
     slaves.acknowledge(&seat.slave, first);
     let end = tokio::select! {
         end = read(host, &mut reports, |has| slaves.acknowledge(&seat.slave, has)) => end,
         end = write(fetcher, &mut writer, &seat.slave, from, None) => end,
     };
-    if matches!(end, End::Refused(Refusal::Deaf(_))) {
-        // What the system keeps for it goes at once. If not, then after a while.
-        let _ = SockRef::from(writer.as_ref()).set_linger(Some(Duration::ZERO));
-    }
     tracing::info!(slave = %address, reason = %end, "a slave is not served any more");
     end
 }

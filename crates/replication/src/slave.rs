@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::Host;
 use crate::rate::Rate;
 use crate::secret::{Secret, Unproved};
+use crate::transport::Transport;
 use crate::wire::{FrameReader, Piece};
 
 /// How long a connection may take to come about.
@@ -71,6 +72,8 @@ pub(crate) enum End {
     OtherPast(String),
     #[error("{0}")]
     Unproved(Unproved),
+    #[error("{0}")]
+    Tls(io::Error),
     #[error("{0}; nothing of it was taken")]
     Copy(#[from] CopyError),
     #[error("the store does not go on")]
@@ -148,7 +151,7 @@ pub async fn follow<H: Host>(host: Arc<H>) {
         // Each reason is said once, however often it is tried without getting any farther.
         if has_grown || text != said {
             match end {
-                End::OtherPast(_) | End::Copy(_) | End::Frame(_) | End::Unproved(_) => {
+                End::OtherPast(_) | End::Copy(_) | End::Frame(_) | End::Unproved(_) | End::Tls(_) => {
                     tracing::error!(master, reason = text, "the master is not followed; trying on");
                 }
                 _ => tracing::warn!(master, reason = text, "the master is not followed; trying on"),
@@ -172,27 +175,34 @@ async fn follow_one<H: Host>(host: &Arc<H>, master: &str) -> End {
     if let Err(reason) = host.same_past(master).await {
         return End::OtherPast(reason);
     }
+    let Err(end) = match connect(&**host, master).await {
+        Ok(Transport::Plain(stream)) => Link::new(host, stream, None).run(master).await,
+        Ok(Transport::Tls(stream)) => Link::new(host, stream, None).run(master).await,
+        Err(end) => return end,
+    };
+    end
+}
+
+/// Connects to the master, negotiates TLS, and proves `haSharedSecret`.
+async fn connect(host: &impl Host, master: &str) -> Result<Transport, End> {
     let connecting = async { TcpStream::connect(host.resolve(master).await?.as_slice()).await };
     let connected = timeout(CONNECT_TIMEOUT, connecting).await;
-    let mut stream = match connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-        Ok(stream) => stream,
-        Err(error) => return End::Connect(error),
+    let stream = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(End::Connect)?;
+    stream.set_nodelay(true)?;
+    let silent = |_| End::Silent(CONNECT_TIMEOUT);
+    let mut transport = match host.tls() {
+        None => Transport::Plain(stream),
+        Some(tls) => match timeout(CONNECT_TIMEOUT, tls.connect(stream, master)).await.map_err(silent)? {
+            Ok(connection) => Transport::of(connection)?,
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(End::Tls(error)),
+            Err(error) => return Err(End::Connect(error)),
+        },
     };
-    if let Err(error) = stream.set_nodelay(true) {
-        return error.into();
-    }
     if let Some(secret) = Secret::new(&host.slaves().options.shared_secret) {
-        match timeout(CONNECT_TIMEOUT, secret.prove(&mut stream)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(unproved)) => return End::Unproved(unproved),
-            Err(_) => return End::Silent(CONNECT_TIMEOUT),
-        }
+        let proof = timeout(CONNECT_TIMEOUT, secret.prove(transport.stream())).await;
+        proof.map_err(silent)?.map_err(End::Unproved)?;
     }
-    let mut link = Link::new(host, stream, None);
-    match link.run(master).await {
-        Ok(never) => match never {},
-        Err(end) => end,
-    }
+    Ok(transport)
 }
 
 /// A connection to the master.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_config::{BrokerRole, BrokerSettings, FlushDiskType};
-use raptormq_controller::Bound;
+use raptormq_controller::{Bound, Tls};
 use raptormq_protocol::body::KVTable;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::ViewMessageRequestHeader;
@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout};
 use crate::broker::Broker;
 use crate::cluster::dledger::journal::hand_over;
 use crate::cluster::registration::RECONNECT_PAUSE;
-use crate::cluster::{dledger, escape, role, slave, timer_sync, user_sync};
+use crate::cluster::{dledger, escape, ha_tls, role, slave, timer_sync, user_sync};
 use crate::consume::hold;
 use crate::pop::acting;
 use crate::request::failure::Failure;
@@ -202,6 +202,8 @@ pub(crate) fn following(settings: &BrokerSettings) -> Following {
 pub(super) struct Replica {
     pub(super) broker: Arc<Broker>,
     pub(super) client: Client,
+    /// For a slave's requests to its master, outside DLedger mode.
+    master_client: Client,
 }
 
 impl Host for Replica {
@@ -227,11 +229,15 @@ impl Host for Replica {
     }
 
     async fn same_past(&self, _ha_address: &str) -> Result<(), String> {
-        same_past(&self.broker, &self.client).await.map(drop)
+        same_past(&self.broker, &self.master_client).await.map(drop)
     }
 
     async fn resolve(&self, ha_address: &str) -> std::io::Result<Vec<SocketAddr>> {
         raptormq_remoting::resolve(ha_address).await
+    }
+
+    fn tls(&self) -> Option<&dyn Tls> {
+        self.broker.ha_tls.as_deref().map(|tls| tls as _)
     }
 }
 
@@ -313,7 +319,8 @@ pub(crate) fn run(
         }
     };
     runtime.block_on(async {
-        let replica = Arc::new(Replica { broker, client });
+        let master_client = ha_tls::master_client(&broker, &client);
+        let replica = Arc::new(Replica { broker, client, master_client });
         let mut tasks = JoinSet::new();
         if let Some((dledger, peer_port)) = replica.broker.dledger.clone().zip(peer_port) {
             tasks.spawn(dledger::run(replica, dledger, peer_port));
@@ -331,14 +338,14 @@ pub(crate) fn run(
 
 /// Keeps the broker in the role that its settings name, for as long as this is polled.
 async fn take_roles(replica: Arc<Replica>) {
-    let Replica { broker, client } = &*replica;
+    let Replica { broker, client, master_client } = &*replica;
     loop {
         let mut following = JoinSet::new();
         if broker.is_slave() {
             following.spawn(replication::follow(Arc::clone(&replica)));
-            following.spawn(slave::run(Arc::clone(broker), client.clone()));
-            following.spawn(timer_sync::run(Arc::clone(broker), client.clone()));
-            following.spawn(user_sync::run(Arc::clone(broker), client.clone()));
+            following.spawn(slave::run(Arc::clone(broker), master_client.clone()));
+            following.spawn(timer_sync::run(Arc::clone(broker), master_client.clone()));
+            following.spawn(user_sync::run(Arc::clone(broker), master_client.clone()));
             following.spawn(acting::run(Arc::clone(broker)));
             following.spawn(escape::run(Arc::clone(broker), client.clone()));
         } else {

@@ -21,6 +21,7 @@ use raptormq_store::disk::Disk;
 use raptormq_store::{OpenError, QueueNameError, StoreOptions};
 
 use crate::broker::{self, Identity};
+use crate::cluster::ha_tls::HaTls;
 use crate::cluster::{dledger, ha, registration};
 use crate::configure::Change;
 use crate::metadata::deleted::DeletedTopics;
@@ -51,6 +52,8 @@ pub(crate) struct State {
     pub(crate) identity: Identity,
     /// `None` outside DLedger mode.
     pub(crate) group: Option<Group>,
+    /// `None` with `haTlsMode=disabled`.
+    pub(crate) ha_tls: Option<Arc<HaTls>>,
     pub(crate) access: Access,
     pub(crate) keeper: Keeper<Change>,
     pub(crate) store_options: StoreOptions,
@@ -91,6 +94,7 @@ impl State {
     pub(crate) fn load(settings: &BrokerSettings, disk: &Arc<dyn Disk>, now_ms: i64) -> Result<State, StartError> {
         let identity = Identity::new(settings)?;
         let group = dledger::group(settings)?;
+        let ha_tls = HaTls::new(settings)?;
         let access = Access::open(settings, Arc::clone(disk), now_ms)?;
         let root = settings.store.store_path_root_dir.as_ref();
         let keeper = Keeper::new(Arc::clone(disk), root, settings.store.enable_lmq, broker::intervals(settings));
@@ -106,7 +110,19 @@ impl State {
         keeper.load_offsets()?;
         keeper.load::<DelayOffsetSerializeWrapper>(Table::DelayOffsets)?;
         keeper.load::<OrderTable>(Table::OrderInfo)?;
-        Ok(State { identity, group, access, keeper, store_options, topics, filters, groups, request_modes, deleted })
+        Ok(State {
+            identity,
+            group,
+            ha_tls,
+            access,
+            keeper,
+            store_options,
+            topics,
+            filters,
+            groups,
+            request_modes,
+            deleted,
+        })
     }
 }
 

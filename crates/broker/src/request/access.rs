@@ -71,14 +71,23 @@ impl Access {
         if self.control.plain.as_ref().is_some_and(|plain| plain.rules().configs.is_empty()) {
             tracing::warn!(target: TERMINAL, home = settings.broker.rocketmq_home, "aclEnable=true and there is no account: every request is refused");
         }
+        if self.is_on && settings.store.ha_shared_secret.is_empty() {
+            let warning = match (settings.store.enable_dleger_commit_log, self.control.users().is_some()) {
+                (true, true) => "the port in dLegerPeers can read the log, which has the passwords; set haSharedSecret",
+                (true, false) => "the port in dLegerPeers can read all messages; set haSharedSecret",
+                (false, _) => {
+                    "haListenPort can read all messages; set haSharedSecret, or use a firewall if the group has a \
+                     RocketMQ broker"
+                }
+            };
+            tracing::warn!(target: TERMINAL, "whoever reaches {warning}");
+        }
         let Some(users) = self.control.users() else { return };
         if settings.auth.authentication_enabled && users.users().next().is_none() {
             tracing::warn!(target: TERMINAL, "there is no user, so every request is refused; set initAuthenticationUser");
         }
         if !self.is_on {
             tracing::warn!(target: TERMINAL, "without authenticationEnabled, whoever reaches this broker can read and change its users");
-        } else if settings.store.enable_dleger_commit_log && settings.store.ha_shared_secret.is_empty() {
-            tracing::warn!(target: TERMINAL, "whoever reaches the port in dLegerPeers can read the log, which has the passwords; set haSharedSecret");
         }
     }
 

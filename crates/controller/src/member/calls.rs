@@ -15,7 +15,7 @@ use crate::peer::{read_frame, write_frame};
 use crate::view::View;
 use crate::{BoxFuture, Connection, Epoch, MemberId};
 
-/// For a connection and its hello.
+/// For a connection, its TLS handshake and its hello.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection that has been idle for longer is not used again: a firewall may have forgotten it.
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -46,6 +46,10 @@ impl Shared {
             if purpose == Purpose::Heartbeats {
                 // Until its first heartbeat.
                 self.view.lock().set_starting(to, true);
+            }
+            if let Some(tls) = self.tls.get() {
+                let negotiated = tls.connect(connection.into_socket()?, &peer.address).await;
+                connection = negotiated.map_err(Refusal::of_negotiation)?;
             }
             hello::exchange(&self.options, self.log_file_bytes.get().copied(), &mut connection, Some((to, purpose)))
                 .await?;

@@ -121,6 +121,9 @@ pub(super) fn refuse(node: &Node, who: &str, refusal: &Refusal) {
 
 async fn receive(node: &Node, peer: &Peer) -> Result<Infallible, Refusal> {
     let mut connection = node.shared.dial(peer.id, Purpose::Heartbeats).await?;
+    if node.shared.tls.get().is_some() {
+        tracing::info!(member = peer.name, tls = connection.is_encrypted(), "connected to a member");
+    }
     loop {
         let frame = timeout(SILENCE_MAX, read_frame(&mut connection)).await.map_err(io::Error::from)??;
         let status = (!frame.is_empty()).then(|| check(node, peer, &frame)).transpose()?;

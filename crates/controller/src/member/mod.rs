@@ -31,7 +31,7 @@ use crate::peer::hello::Purpose;
 use crate::saved::{Keeper, Saved};
 use crate::view::{Status, TICK, View};
 use crate::{
-    BoxFuture, Connection, Disk, Epoch, Group, Host, Listener, MemberId, Network, Options, Position, Role, Space,
+    BoxFuture, Connection, Disk, Epoch, Group, Host, Listener, MemberId, Network, Options, Position, Role, Space, Tls,
 };
 
 /// How long a master that stops waits for its successor to serve.
@@ -74,10 +74,16 @@ impl Member {
             role: watch::Sender::new(Role::None),
             keeper: Arc::new(Keeper::new(saved, machine.disk)),
             network: machine.network,
+            tls: OnceLock::new(),
             idle: Mutex::default(),
             log_file_bytes: OnceLock::new(),
             options,
         })))
+    }
+
+    /// To be called before [`Member::run`].
+    pub(crate) fn set_tls(&self, tls: Arc<dyn Tls>) {
+        self.0.tls.get_or_init(|| tls);
     }
 
     /// Takes part in the group for as long as the future is polled. To be called once.
@@ -154,6 +160,8 @@ impl Member {
 struct Shared {
     options: Options,
     network: Arc<dyn Network>,
+    /// Empty with `haTlsMode=disabled`.
+    tls: OnceLock<Arc<dyn Tls>>,
     keeper: Arc<Keeper>,
     view: Mutex<View>,
     /// The view may be another one.

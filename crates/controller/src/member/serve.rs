@@ -52,10 +52,17 @@ pub(super) async fn run(node: &Node, mut listener: Box<dyn Listener>) {
 
 async fn greet(node: &Node, mut connection: Box<dyn Connection>) -> Option<Guest> {
     let ip = connection.address().ok()?.ip().to_canonical();
-    let greeting =
-        hello::exchange(&node.shared.options, node.shared.log_file_bytes.get().copied(), &mut connection, None);
+    let shared = &node.shared;
+    let greeting = async move {
+        if let Some(tls) = shared.tls.get() {
+            connection = tls.accept(connection.into_socket()?).await.map_err(Refusal::of_negotiation)?;
+        }
+        let hello =
+            hello::exchange(&shared.options, shared.log_file_bytes.get().copied(), &mut connection, None).await?;
+        Ok((hello, connection))
+    };
     match timeout(DIAL_TIMEOUT, greeting).await.ok()? {
-        Ok(hello) => Some(Guest { id: hello.id, purpose: hello.wants?.1, connection }),
+        Ok((hello, connection)) => Some(Guest { id: hello.id, purpose: hello.wants?.1, connection }),
         // Health checks connect and close.
         Err(Refusal::Io(_) | Refusal::Foreign) => None,
         Err(refusal) => {

@@ -49,9 +49,11 @@ pub(crate) enum Refusal {
     Io(#[from] io::Error),
     #[error(
         "it does not speak RaptorMQ's peer protocol; check the address, and that no member is a Java broker: all members \
-         of a group must be the same program"
+         of a group must be the same program. A member with haTlsMode=enforcing also closes connections without TLS"
     )]
     Foreign,
+    #[error("{0}")]
+    Tls(io::Error),
     #[error("its haSharedSecret is not this broker's; set the same on all members")]
     Secret,
     #[error("it is a member of dLegerGroup={theirs}, this broker of {ours}; correct dLegerGroup or dLegerPeers")]
@@ -65,6 +67,18 @@ pub(crate) enum Refusal {
          the store of the others"
     )]
     OtherHistory,
+}
+
+impl Refusal {
+    /// From an error of [`crate::Tls`].
+    pub(crate) fn of_negotiation(error: io::Error) -> Refusal {
+        match error.kind() {
+            io::ErrorKind::InvalidData => Refusal::Tls(error),
+            // As when a connection is closed instead of a hello.
+            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => Refusal::Foreign,
+            _ => Refusal::Io(error),
+        }
+    }
 }
 
 /// Greets the other side; returns its hello if it is a member of the same group.

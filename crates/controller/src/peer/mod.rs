@@ -1,7 +1,7 @@
 //! The protocol on the ports of `dLegerPeers`. It is not the original's.
 //!
 //! A connection begins with a [`hello`], which says what it is for: heartbeats, calls, or the log stream. The first two
-//! consist of frames: a length (u32, big-endian) and so many bytes of JSON.
+//! consist of frames: a length (u32, big-endian) and so many bytes of JSON. [`Tls`] may be negotiated before the hello.
 
 pub(crate) mod hello;
 
@@ -22,6 +22,28 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {
 
     /// Lets the caller's runtime watch it, so that its bytes wake no other thread.
     fn adopt(self: Box<Self>) -> io::Result<Box<dyn Connection>>;
+
+    /// Whether it uses TLS.
+    fn is_encrypted(&self) -> bool {
+        false
+    }
+
+    /// Its TCP socket, without the TLS session if it has one.
+    fn into_socket(self: Box<Self>) -> io::Result<TcpStream> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+/// Negotiates TLS on new connections, before anything else is read or written. The caller limits how long that may take.
+///
+/// The resulting connection may be plain. It needs no flush, provided that a write is followed by a read or another write.
+/// An error of the kind `InvalidData` is for the operator, and has the same text at each attempt.
+pub trait Tls: Send + Sync + 'static {
+    /// On a connection that was made to this `host:port`.
+    fn connect<'a>(&'a self, stream: TcpStream, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>>;
+
+    /// On a connection that was accepted.
+    fn accept(&self, stream: TcpStream) -> BoxFuture<'_, io::Result<Box<dyn Connection>>>;
 }
 
 /// Makes connections.
@@ -43,6 +65,10 @@ impl Connection for TcpStream {
 
     fn adopt(self: Box<Self>) -> io::Result<Box<dyn Connection>> {
         Ok(Box::new(TcpStream::from_std(self.into_std()?)?))
+    }
+
+    fn into_socket(self: Box<Self>) -> io::Result<TcpStream> {
+        Ok(*self)
     }
 }
 

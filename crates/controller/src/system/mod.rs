@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use self::file::Writer;
 use crate::peer::hello::random;
-use crate::{Error, Group, Host, Machine, Member, Options};
+use crate::{Error, Group, Host, Machine, Member, Options, Tls};
 
 /// A member that has its file and its port, and does not run yet.
 pub struct Bound {
@@ -55,6 +55,13 @@ impl Bound {
         let member = Member::new(options, machine).map_err(unusable)?;
         let listener = port.map_or_else(|| tcp::bind(member.group(), tcp::BIND_TIMEOUT), |port| Ok(port.0))?;
         Ok(Bound { member, listener, writer })
+    }
+
+    /// Negotiates TLS on all connections to and from the other members.
+    #[must_use]
+    pub fn with_tls(self, tls: Arc<dyn Tls>) -> Bound {
+        self.member.set_tls(tls);
+        self
     }
 
     /// A handle on the member.

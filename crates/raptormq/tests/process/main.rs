@@ -9,6 +9,7 @@ mod deployment;
 mod diagnosis;
 mod faults;
 mod first_hour;
+mod ha_tls;
 mod lag;
 mod migration;
 mod preflight;

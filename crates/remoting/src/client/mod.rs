@@ -6,6 +6,7 @@ mod dial;
 mod link;
 mod pool;
 mod silence;
+mod tls;
 
 use std::net::SocketAddr;
 use std::pin::Pin;

@@ -144,7 +144,8 @@ impl Pool {
         }
         let unknown = |error: io::Error| CallError::Address { address: address.to_owned(), reason: error.to_string() };
         let candidates = failed.resolve(address).await.map_err(unknown)?;
-        let attempts = candidates.into_iter().map(|candidate| socket(id, candidate, self.options.tls.clone()));
+        let tls = self.options.tls.as_ref().map(|tls| tls.for_server(address));
+        let attempts = candidates.into_iter().map(|candidate| socket(id, candidate, tls.clone()));
         let opened = dial::first(attempts, self.options.connect_timeout).await;
         opened.map_err(|reason| CallError::Connect { address: address.to_owned(), reason })
     }

@@ -1,24 +1,33 @@
 //! TLS: what a server shows and asks for, what a client shows and trusts.
 //!
 //! [`material`] reads keys and certificates, [`trust`] says whom to believe, [`session`] turns the bytes of one socket into
-//! plain ones and back. Java: `remoting/netty/TlsHelper.java`.
+//! plain ones and back. [`peer`] negotiates TLS between the brokers of a group, for a [`stream`]. Java: `remoting/netty/TlsHelper.java`.
 
 mod material;
+mod peer;
 mod session;
+mod stream;
 mod trust;
 
 use std::fmt;
+use std::io;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use raptormq_config::{ClientNetConfig, TlsConfig, TlsMode};
+use rustls::RootCertStore;
 use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
 use thiserror::Error;
 
+use self::peer::MasterProbe;
+pub use self::peer::PeerTls;
 pub(crate) use self::session::{HANDSHAKE_BYTE, Session};
+pub use self::stream::PeerStream;
 
 /// Why TLS cannot be had as it is configured.
 #[derive(Debug, Error)]
@@ -117,11 +126,17 @@ impl ServerTls {
 #[derive(Clone)]
 pub struct ClientTls {
     config: Arc<rustls::ClientConfig>,
+    /// `None` if servers are not checked.
+    roots: Option<Arc<RootCertStore>>,
+    verifies_hostname: bool,
+    /// The host that the certificate must name, from [`ClientTls::for_server`].
+    host: Option<Arc<str>>,
+    probe: Option<Arc<MasterProbe>>,
 }
 
 impl ClientTls {
-    /// Connects only to servers whose certificate is signed by one in `file` (PEM). Host names are not compared, as in
-    /// RocketMQ: trust an authority of your own, not a public one.
+    /// Connects only to servers whose certificate is signed by one in `file` (PEM). As in RocketMQ, host names are not
+    /// compared: trust an authority of your own, or add [`ClientTls::with_hostname_verification`].
     ///
     /// # Errors
     /// The file cannot be read or has no certificate.
@@ -156,6 +171,20 @@ impl ClientTls {
         Ok(self)
     }
 
+    /// Also requires that a server's certificate names the host or IP address that was connected to, as a subject alternative
+    /// name. A broker is connected to at its `brokerIP1`.
+    ///
+    /// # Errors
+    /// Certificates are not verified, as with [`ClientTls::insecure`].
+    pub fn with_hostname_verification(mut self) -> Result<ClientTls, TlsError> {
+        let verifier = trust::of_servers(self.roots.clone(), true, provider())?;
+        let config = Arc::make_mut(&mut self.config);
+        config.dangerous().set_certificate_verifier(verifier);
+        // A resumed session is not verified again, so those of the original must not be shared.
+        config.resumption = rustls::client::Resumption::default();
+        Ok(ClientTls { verifies_hostname: true, ..self })
+    }
+
     /// Reads what the keys `tls.client.*` name. Servers are checked if `client_auth_server` is set or a trust file is named,
     /// whatever `test_mode_enable` says.
     ///
@@ -163,8 +192,7 @@ impl ClientTls {
     /// A file cannot be read or used.
     pub fn new(keys: &TlsConfig) -> Result<ClientTls, TlsError> {
         let client_auth_server = keys.client_auth_server || !keys.client_trust_cert_path.is_empty();
-        let keys = TlsConfig { client_auth_server, ..keys.clone() };
-        Ok(ClientTls { config: Arc::new(client_config(&keys)?) })
+        ClientTls::of_server(&TlsConfig { client_auth_server, ..keys.clone() })
     }
 
     /// The same, for a role whose settings may say that it connects in plain text: `None` then. Here
@@ -173,12 +201,53 @@ impl ClientTls {
     /// # Errors
     /// A file cannot be read or used.
     pub fn of(client: &ClientNetConfig, keys: &TlsConfig) -> Result<Option<ClientTls>, TlsError> {
-        client.use_tls.then(|| Ok(ClientTls { config: Arc::new(client_config(keys)?) })).transpose()
+        if keys.client_verify_hostname && !keys.client_auth_server {
+            return Err(trust::HOSTNAME_WITHOUT_TRUST);
+        }
+        client.use_tls.then(|| ClientTls::of_server(keys)).transpose()
     }
 
-    /// The session of a connection to `server`. No name is sent and none compared, as in the original.
-    pub(crate) fn session(&self, server: std::net::IpAddr) -> Result<Session, rustls::Error> {
-        let connection = rustls::ClientConnection::new(self.config.clone(), server.into())?;
+    /// For a server's own connections, whose keys are settled.
+    fn of_server(keys: &TlsConfig) -> Result<ClientTls, TlsError> {
+        let (provider, roots, verifies_hostname) =
+            (provider(), trust::server_roots(keys)?, keys.client_verify_hostname);
+        let verifier = trust::of_servers(roots.clone(), verifies_hostname, provider.clone())?;
+        let builder =
+            rustls::ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
+        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
+        let config = match material::client_identity(keys, &provider)? {
+            Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
+            None => builder.with_no_client_auth(),
+        };
+        Ok(ClientTls { config: Arc::new(config), roots, verifies_hostname, host: None, probe: None })
+    }
+
+    /// The same for connections to `address` (`host:port`), as it was written before it was resolved.
+    pub(crate) fn for_server(&self, address: &str) -> ClientTls {
+        let host = crate::resolve::bare(address.rsplit_once(':').map_or(address, |(host, _)| host));
+        // A certificate has no IPv6 zone.
+        let host = host.split_once('%').map_or(host, |(ip, _)| ip);
+        ClientTls { host: self.verifies_hostname.then(|| host.into()), ..self.clone() }
+    }
+
+    /// Whether the next connection uses TLS.
+    pub(crate) async fn applies(&self) -> io::Result<bool> {
+        match &self.probe {
+            Some(probe) => probe.uses_tls().await,
+            None => Ok(true),
+        }
+    }
+
+    /// The session of a connection to `server`. As in RocketMQ, no name is sent unless it is verified.
+    pub(crate) fn session(&self, server: IpAddr) -> io::Result<Session> {
+        let name = match &self.host {
+            Some(host) => ServerName::try_from(host.to_string()).map_err(|_| {
+                let reason = format!("no certificate can name the host {host}, and tls.client.verifyHostname=true");
+                io::Error::new(io::ErrorKind::InvalidData, reason)
+            })?,
+            None => server.into(),
+        };
+        let connection = rustls::ClientConnection::new(self.config.clone(), name).map_err(io::Error::other)?;
         Ok(Session::new(connection.into()))
     }
 }
@@ -208,15 +277,4 @@ fn server_config(keys: &TlsConfig, protocols: &[&str]) -> Result<rustls::ServerC
     let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
     config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
     Ok(config)
-}
-
-fn client_config(keys: &TlsConfig) -> Result<rustls::ClientConfig, TlsError> {
-    let provider = provider();
-    let builder =
-        rustls::ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
-    let builder = builder.dangerous().with_custom_certificate_verifier(trust::of_servers(keys, &provider)?);
-    Ok(match material::client_identity(keys, &provider)? {
-        Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
-        None => builder.with_no_client_auth(),
-    })
 }

@@ -107,10 +107,10 @@ impl Session {
             Err(error) => {
                 // The peer is told why, if it can be.
                 let _ = self.flush(stream);
-                if trust::is_version_1(&error) {
-                    return Err(invalid(format!("its certificate {}", trust::VERSION_1)));
-                }
-                return Err(invalid(error.to_string()));
+                return Err(match trust::certificate_error(&error) {
+                    Some(reason) => invalid(reason),
+                    None => io::Error::new(io::ErrorKind::InvalidData, error),
+                });
             }
         };
         if state.plaintext_bytes_to_read() > 0 || was_handshaking && !self.is_handshaking() {

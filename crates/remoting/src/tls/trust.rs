@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raptormq_config::{TlsClientAuth, TlsConfig};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -33,19 +33,34 @@ pub(super) fn of_clients(
     Ok(Some(verifier))
 }
 
-/// Who checks the certificates of servers.
-pub(super) fn of_servers(
-    keys: &TlsConfig,
-    provider: &Arc<CryptoProvider>,
-) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+/// The certificates that those of servers must be signed by; `None` when servers are not checked.
+pub(super) fn server_roots(keys: &TlsConfig) -> Result<Option<Arc<RootCertStore>>, TlsError> {
     if !keys.client_auth_server {
-        return Ok(Arc::new(Anyone { is_required: false, provider: provider.clone() }));
+        return Ok(None);
     }
     let why =
         "when tls.client.authServer=true; /etc/ssl/certs/ca-certificates.crt holds the system's, where it has any";
-    let roots = material::roots("tls.client.trustCertPath", &keys.client_trust_cert_path, why)?;
-    Ok(Arc::new(Signed { roots, provider: provider.clone() }))
+    Ok(Some(Arc::new(material::roots("tls.client.trustCertPath", &keys.client_trust_cert_path, why)?)))
 }
+
+/// Who checks the certificates of servers.
+pub(super) fn of_servers(
+    roots: Option<Arc<RootCertStore>>,
+    verifies_hostname: bool,
+    provider: Arc<CryptoProvider>,
+) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+    match roots {
+        Some(roots) => Ok(Arc::new(Signed { roots, verifies_hostname, provider })),
+        None if verifies_hostname => Err(HOSTNAME_WITHOUT_TRUST),
+        None => Ok(Arc::new(Anyone { is_required: false, provider })),
+    }
+}
+
+pub(super) const HOSTNAME_WITHOUT_TRUST: TlsError = TlsError::Missing {
+    key: "tls.client.trustCertPath",
+    why: "and tls.client.authServer must not be false when tls.client.verifyHostname=true: the names in an unverified \
+          certificate prove nothing",
+};
 
 /// What is to be said of a certificate of X.509 version 1, which `openssl x509 -req` makes when it is given no extension.
 pub(super) const VERSION_1: &str = "is of X.509 version 1, which RaptorMQ cannot check; sign its request again as version 3, \
@@ -55,6 +70,24 @@ pub(super) const VERSION_1: &str = "is of X.509 version 1, which RaptorMQ cannot
 /// Whether a certificate was refused for its version. rustls has no variant for that, and passes on the verifier's name.
 pub(super) fn is_version_1(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::Other(cause)) if cause.to_string().contains("UnsupportedCertVersion"))
+}
+
+/// Why a peer's certificate was rejected, where the text of rustls will not do.
+pub(super) fn certificate_error(error: &Error) -> Option<String> {
+    let Error::InvalidCertificate(cause) = error else { return None };
+    match cause {
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
+            Some(format!("{error}; with tls.client.verifyHostname it needs that name as a subject alternative name"))
+        }
+        // rustls prints the current time with these two, so that each attempt would be logged as a new failure.
+        CertificateError::ExpiredContext { not_after, .. } => {
+            Some(format!("its certificate expired at Unix time {}", not_after.as_secs()))
+        }
+        CertificateError::NotValidYetContext { not_before, .. } => {
+            Some(format!("its certificate is not valid before Unix time {}; check the clocks", not_before.as_secs()))
+        }
+        _ => is_version_1(error).then(|| format!("its certificate {VERSION_1}")),
+    }
 }
 
 /// Believes everybody: what is encrypted can be read by whoever sits in between. The original's way when it is not told to
@@ -142,10 +175,12 @@ impl ClientCertVerifier for Anyone {
     }
 }
 
-/// Believes servers whose certificate a trusted one has signed. Their names do not matter: brokers are known by address.
+/// Believes servers whose certificate a trusted one has signed.
 #[derive(Debug)]
 struct Signed {
-    roots: RootCertStore,
+    roots: Arc<RootCertStore>,
+    /// The certificate must also name the host or IP address that was connected to.
+    verifies_hostname: bool,
     provider: Arc<CryptoProvider>,
 }
 
@@ -154,13 +189,16 @@ impl ServerCertVerifier for Signed {
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
+        name: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let certificate = ParsedCertificate::try_from(end_entity)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots, intermediates, now, algorithms)?;
+        if self.verifies_hostname {
+            verify_server_name(&certificate, name)?;
+        }
         Ok(ServerCertVerified::assertion())
     }
 

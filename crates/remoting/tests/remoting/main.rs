@@ -6,6 +6,7 @@ mod begin;
 mod bursts;
 mod client;
 mod hostile;
+mod peer_tls;
 mod server;
 #[path = "../support/mod.rs"]
 mod support;

@@ -120,16 +120,16 @@ fn tls_1_2_and_1_3_are_spoken() {
 }
 
 /// A folder with certificates, each signed by the authority of its name.
-struct Files {
+pub(crate) struct Files {
     folder: tempfile::TempDir,
 }
 
 impl Files {
-    fn new() -> Files {
+    pub(crate) fn new() -> Files {
         Files { folder: tempfile::tempdir().unwrap() }
     }
 
-    fn path(&self, name: &str) -> String {
+    pub(crate) fn path(&self, name: &str) -> String {
         self.folder.path().join(name).to_string_lossy().into_owned()
     }
 
@@ -142,19 +142,23 @@ impl Files {
     }
 
     /// `NAME.ca`, `NAME.crt` and `NAME.key` of a new authority and what it has signed.
-    fn authority(&self, name: &str) {
+    pub(crate) fn authority(&self, name: &str) {
+        self.authority_for(name, "broker.example");
+    }
+
+    fn authority_for(&self, name: &str, host: &str) {
         let mut params = CertificateParams::new([]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         let key = KeyPair::generate().unwrap();
-        let params = CertificateParams::new(["broker.example".to_owned()]).unwrap();
+        let params = CertificateParams::new([host.to_owned()]).unwrap();
         let certificate = params.signed_by(&key, &issuer).unwrap();
         self.write(&format!("{name}.ca"), issuer.pem());
         self.write(&format!("{name}.crt"), certificate.pem());
         self.write(&format!("{name}.key"), key.serialize_pem());
     }
 
-    fn server_keys(&self, name: &str) -> TlsConfig {
+    pub(crate) fn server_keys(&self, name: &str) -> TlsConfig {
         TlsConfig {
             test_mode_enable: false,
             server_cert_path: self.path(&format!("{name}.crt")),
@@ -164,7 +168,7 @@ impl Files {
     }
 
     /// Trusts the authority `trusted` and shows what `own` has signed.
-    fn client_keys(&self, trusted: &str, own: Option<&str>) -> TlsConfig {
+    pub(crate) fn client_keys(&self, trusted: &str, own: Option<&str>) -> TlsConfig {
         let mut keys = TlsConfig {
             test_mode_enable: false,
             client_auth_server: true,
@@ -176,6 +180,31 @@ impl Files {
             keys.client_key_path = self.path(&format!("{own}.key"));
         }
         keys
+    }
+}
+
+#[tokio::test]
+async fn host_names_are_verified_as_they_were_written_and_only_on_request() {
+    let files = Files::new();
+    for (named, other) in [("localhost", "127.0.0.1"), ("127.0.0.1", "localhost")] {
+        files.authority_for("a", named);
+        let server = server_with(files.server_keys("a"));
+        let call = async |tls: &ClientTls, host: &str| {
+            let address = format!("{host}:{}", server.local_addrs()[0].port());
+            client_with(Some(tls.clone())).call(&address, Request::new(RequestCode(NOW)), LONG).await
+        };
+        let lenient = ClientTls::trusting(files.path("a.ca")).unwrap();
+        call(&lenient, other).await.unwrap();
+        let keys = TlsConfig { client_verify_hostname: true, ..files.client_keys("a", None) };
+        for strict in [ClientTls::new(&keys).unwrap(), lenient.with_hostname_verification().unwrap()] {
+            call(&strict, named).await.unwrap();
+            let error = call(&strict, other).await.unwrap_err().to_string();
+            assert!(error.contains("not valid for name") && error.contains("tls.client.verifyHostname"), "{error}");
+        }
+    }
+    let keys = TlsConfig { client_verify_hostname: true, ..TlsConfig::default() };
+    for unverified in [ClientTls::new(&keys), ClientTls::insecure().with_hostname_verification()] {
+        assert!(unverified.unwrap_err().to_string().starts_with("tls.client.trustCertPath must be set"));
     }
 }
 

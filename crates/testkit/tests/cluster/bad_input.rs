@@ -217,7 +217,7 @@ async fn a_certificate_that_has_expired_and_sides_that_differ() {
         ..TlsConfig::default()
     };
     let client = Client::builder().namesrv(cluster.namesrv_addr()).tls(ClientTls::new(&keys).unwrap());
-    fails(&[cluster.namesrv_addr(), "xpired"], client.connect()).await;
+    fails(&[cluster.namesrv_addr(), "its certificate expired at Unix time 1577836800"], client.connect()).await;
     cluster.shutdown().await;
     // One side only uses TLS.
     let enforcing = Cluster::builder().set_namesrv("tls.server.mode", "disabled").start().await.unwrap();

@@ -155,8 +155,11 @@ impl MemberHost for Replica {
 }
 
 /// Takes part in the group for as long as this is polled.
-pub(super) async fn run(replica: Arc<Replica>, dledger: Arc<Dledger>, bound: Bound) {
+pub(super) async fn run(replica: Arc<Replica>, dledger: Arc<Dledger>, mut bound: Bound) {
     let (broker, client) = (Arc::clone(&replica.broker), replica.client.clone());
+    if let Some(tls) = broker.ha_tls.clone() {
+        bound = bound.with_tls(tls);
+    }
     if broker.store.epochs().is_empty() {
         outlast_other_master(&broker, &client, dledger.member.group()).await;
     }

@@ -1,0 +1,42 @@
+//! A connection between a master and a slave, with or without TLS.
+
+use std::io;
+use std::time::Duration;
+
+use raptormq_controller::Connection;
+use socket2::SockRef;
+use tokio::net::TcpStream;
+
+/// Matched once for each connection, so that a plain one is read and written without any indirection.
+pub(crate) enum Transport {
+    Plain(TcpStream),
+    Tls(Box<dyn Connection>),
+}
+
+impl Transport {
+    /// From the result of a TLS negotiation.
+    pub(crate) fn of(connection: Box<dyn Connection>) -> io::Result<Transport> {
+        if connection.is_encrypted() {
+            Ok(Transport::Tls(connection))
+        } else {
+            connection.into_socket().map(Transport::Plain)
+        }
+    }
+
+    pub(crate) fn stream(&mut self) -> &mut dyn Connection {
+        match self {
+            Transport::Plain(stream) => stream,
+            Transport::Tls(connection) => &mut **connection,
+        }
+    }
+
+    /// Closes it, and frees at once what the kernel has buffered for it.
+    pub(crate) fn reset(self) {
+        let socket = match self {
+            Transport::Plain(stream) => Ok(stream),
+            Transport::Tls(connection) => connection.into_socket(),
+        };
+        // Otherwise the kernel frees it after a while.
+        let _ = socket.and_then(|socket| SockRef::from(&socket).set_linger(Some(Duration::ZERO)));
+    }
+}
