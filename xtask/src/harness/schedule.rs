@@ -107,6 +107,8 @@ impl Schedule {
         };
         let steps = events.into_iter().map(step).collect();
         topology.has_acting_master = topology.shapes.iter().all(|shape| *shape == Shape::Pair) && random.one_in(3);
+        // New variations are drawn last, so that a seed keeps its workload and its events.
+        topology.draw_tls_modes(preset == Preset::Upgrade, random);
         Schedule { topology, workload, steps }
     }
 }

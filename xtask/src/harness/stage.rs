@@ -94,7 +94,7 @@ impl Stage {
                     "brokerName={name}\nbrokerIP1={host}\nbrokerIP2={host}\nnamesrvAddr={}\nstorePathRootDir={}\n{}",
                     addresses.join(";"),
                     member.store().display(),
-                    topology.broker_keys(),
+                    topology.broker_keys(number),
                     host = hosts[number],
                 );
                 member.role_keys = match shape {

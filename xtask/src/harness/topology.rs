@@ -43,6 +43,8 @@ pub(super) struct Topology {
     pub(super) is_migrated: bool,
     /// The slave of a pair serves consumers as a read-only master while its master is down.
     pub(super) has_acting_master: bool,
+    /// `haTlsMode` of the first, second and third broker of each name. `None` leaves the key out.
+    pub(super) tls_modes: Option<[&'static str; 3]>,
 }
 
 pub(super) const NAME_SERVER_PORT: u16 = 9876;
@@ -69,11 +71,19 @@ impl Topology {
             has_old_queues: random.one_in(2),
             is_migrated: false,
             has_acting_master: false,
+            tls_modes: None,
         }
     }
 
+    /// Draws modes that can talk to each other, and to a binary without TLS if `has_old_binary`.
+    pub(super) fn draw_tls_modes(&mut self, has_old_binary: bool, random: &mut Random) {
+        let other = if has_old_binary { "disabled" } else { random.pick(&["disabled", "enforcing", "enforcing"]) };
+        let modes = [(); 3].map(|()| random.pick(&["permissive", other]));
+        self.tls_modes = random.one_in(2).then_some(modes);
+    }
+
     /// A broker's configuration without its addresses and its role. Keys that are not listed keep their defaults.
-    pub(super) fn broker_keys(&self) -> String {
+    pub(super) fn broker_keys(&self, member: usize) -> String {
         // Sizes and intervals are scaled down so that what takes days in production happens within a minute.
         let mut keys = format!(
             "mappedFileSizeCommitLog={LOG_FILE_BYTES}\nmappedFileSizeConsumeQueue=2000\nmappedFileSizeTimerLog=8192\n\
@@ -83,6 +93,7 @@ impl Topology {
             self.flush.name()
         );
         keys.extend(self.variations().map(|key| format!("{key}\n")));
+        keys.extend(self.tls_modes.map(|modes| format!("haTlsMode={}\n", modes[member])));
         if self.has_access_control {
             let (name, password) = OPERATOR;
             keys += &format!(
@@ -122,7 +133,8 @@ impl fmt::Display for Topology {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}, {}", self.shapes, self.flush.name())?;
         let access_control = self.has_access_control.then_some("access control");
-        access_control.into_iter().chain(self.variations()).try_for_each(|key| write!(f, ", {key}"))
+        access_control.into_iter().chain(self.variations()).try_for_each(|key| write!(f, ", {key}"))?;
+        self.tls_modes.map_or(Ok(()), |modes| write!(f, ", haTlsMode={}", modes.join("/")))
     }
 }
 
