@@ -29,7 +29,6 @@ fn is_published_as_failing(rig: &Rig, check: &str) -> bool {
 }
 
 #[tokio::test]
-#[expect(clippy::await_holding_lock, reason = "the lock is the frozen disk")]
 async fn a_frozen_disk_fails_readiness_and_blocks_neither_probes_nor_the_page() {
     let (disk, gate) = (MemoryDisk::default(), Arc::new(RwLock::new(())));
     let rig = broker_on(disk.clone(), FlushDiskType::AsyncFlush).await;
