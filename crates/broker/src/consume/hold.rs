@@ -88,6 +88,7 @@ impl Holds {
     }
 
     /// Lets the pull wait for `timeout` at most.
+    #[allow(clippy::result_large_err, reason = "the error hands the pull back, and a box would cost an allocation")]
     pub(crate) fn add(
         &self,
         store: &Store,
