@@ -17,6 +17,9 @@ use crate::common::{Serving, raptormq, run};
 const USERS: &str = r#"authenticationEnabled=true
     innerClientAuthenticationCredentials={"accessKey":"servers","secretKey":"hush-inner"}"#;
 
+/// Lines of the configuration, files with their contents, and a text that doctor and the start must both print.
+type Case<'a> = (&'a str, &'a [(&'a str, &'a str)], &'a str);
+
 /// The home directory of a broker.
 struct Site {
     home: tempfile::TempDir,
@@ -95,7 +98,7 @@ fn dledger(port: u16) -> String {
 fn doctor_rejects_whatever_does_not_start() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (taken, member) = (listener.local_addr().unwrap().port(), dledger(free_broker_port()));
-    let cases: &[(&str, &[(&str, &str)], &str)] = &[
+    let cases: &[Case<'_>] = &[
         (
             "authenticationEnabled=true\ninitAuthenticationUser={username:a,password:hush}",
             &[],
@@ -135,7 +138,7 @@ fn doctor_rejects_whatever_does_not_start() {
 fn doctor_gives_the_warnings_of_the_start() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = listener.local_addr().unwrap().port();
-    let cases: &[(&str, &[(&str, &str)], &str)] = &[
+    let cases: &[Case<'_>] = &[
         ("authenticationEnabled=true", &[], "there is no user"),
         ("metricsExporterType=PROMETHEUS", &[], "PROMETHEUS"),
         (&format!("metricsExporterType=PROM\nmetricsPromExporterPort={taken}"), &[], "without metrics"),
