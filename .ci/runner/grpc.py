@@ -87,6 +87,9 @@ def start(job: Job, client: str, cases: list[str], **env: Word) -> Run:
     program = PROGRAMS.get(client, [*java(job.folder, "java-grpc"), "kit.GrpcKit"])
     suffix = client if client == "java" else f"{client}-{cases[0]}"
     env["KIT_RESTART_PROXY"] = f'touch "$HOME/{client}.waits"; until [ -e "$HOME/restarted" ]; do sleep 1; done'
+    # Rust's kit signs everything as one user.
+    if client == "rust" and "BOTH_ACCESS_KEY" in env:
+        env["ACCESS_KEY"] = env["BOTH_ACCESS_KEY"]
     process = job.start(suffix, *program, "--proxy", PROXY, "--suffix", suffix, "--case", ",".join(cases), **env)
     time.sleep(START_GAP_S)
     return Run(client, cases, process)

@@ -68,7 +68,7 @@ RECIPES = {
     "go": (
         ["clients/go", "programs/go"],
         """cp clients/go/* programs/go/*.go "$1"
-        for program in main Crossing Ordered Resets Switches; do thrice go build -C "$1" "$program.go"; done
+        for program in main Crossing Ordered Resets Roles Switches; do thrice go build -C "$1" "$program.go"; done
         thrice go build -C programs/go/secured -buildvcs=false -o "$1/secured" .""",
     ),
     "python": (

@@ -1,19 +1,17 @@
 """The official gRPC clients at our proxy. `--only grpc:rust,go-fifo` chooses clients and cases."""
 
-import json
 import re
 import sys
 
 import pytest
-from runner import INTEROP, grpc
-from runner.cluster import ACL_2, BROKER_A, Cluster
+from runner import INTEROP, grpc, users
+from runner.cluster import BROKER_A, Cluster
 from runner.job import by_its_words
 from runner.machine import until
+from runner.users import INNER
 
 pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
-ROOT = {"accessKey": "root", "secretKey": "root-secret"}
-INNER = {"innerClientAuthenticationCredentials": json.dumps(ROOT)}
-SIGNED = {"ACCESS_KEY": "kit", "SECRET_KEY": "kit-secret"}
+SIGNED = {"ACCESS_KEY": "consumer", "PRODUCER_ACCESS_KEY": "producer", "BOTH_ACCESS_KEY": "both", "SECRET_KEY": "kit-secret"}
 
 
 @pytest.mark.job(cores=0.5, minutes=3)
@@ -52,6 +50,7 @@ def test_grpc_two_proxies(job):
         for name, port in {"first": 8181, "second": 8281}.items():
             cluster.proxy(name, grpcServerPort=port, remotingListenPort=port - 1, useEndpointPortFromRequest=True, **INNER)
         grpc.run(job, cases, lambda: cluster.stop("first"), **SIGNED)
+        users.check_none_rejected(job)
         strangers_are_refused(job, cases)
 
 
@@ -67,30 +66,29 @@ def test_grpc_secured(job):
     with Cluster(job) as cluster:
         file = cluster.proxy_file("a", tlsTestModeEnable=False, tlsCertPath=cert, tlsKeyPath=key)
         guarded(cluster, "--enable-proxy", "-pc", file)
-        cases = grpc.choose(job, only="normal push txn")
+        cases = grpc.choose(job, only="normal push txn invisible")
         grpc.prepare(cluster, cases)
         grpc.run(job, cases, **SIGNED, **tls)
+        users.check_none_rejected(job)
         strangers_are_refused(job, cases, **tls)
 
 
 def guarded(cluster, *options):
-    """A broker with access control 2.0: `kit` may use the kits' topics and groups, `guest` nothing."""
-    (cluster.job.folder / "conf").mkdir()
-    (cluster.job.folder / "conf/tools.yml").write_text(json.dumps(ROOT))
-    first = json.dumps({"username": ROOT["accessKey"], "password": ROOT["secretKey"]})
-    checks = {"authenticationEnabled": "true", "authorizationEnabled": "true", "initAuthenticationUser": first}
+    """A broker with access control 2.0. Its users have only the roles that they are named for, and `guest` has none."""
+    users.sign_as_root(cluster.job)
     cluster.namesrv()
-    cluster.broker("a", *options, **grpc.BROKER, **ACL_2, **INNER, **checks)
+    cluster.broker("a", *options, **grpc.BROKER, **users.CHECKING)
     cluster.registered(BROKER_A)
-    for user in ["kit", "guest"]:
-        cluster.change("createUser", "-u", user, "-p", f"{user}-secret")
-    cluster.change("createAcl", "-s", "User:kit", "-r", "Topic:Kit*,Topic:%DLQ%Kit*,Group:Kit*", "-a", "Pub,Sub", "-d", "Allow")
+    producer, consumer = "producer -t Kit*", "consumer -t Kit*,%DLQ%Kit* -g Kit*"
+    for user, roles in {"producer": [producer], "consumer": [consumer], "both": [producer, consumer]}.items():
+        users.create(cluster, user, "kit-secret", *roles)
+    users.create(cluster, "guest", "guest-secret")
 
 
 def strangers_are_refused(job, cases, **env):
     if ("go", "normal") not in cases:
         return
-    for user, secret in [("kit", "wrong-secret"), ("guest", "guest-secret"), ("", "")]:
+    for user, secret in [("producer", "wrong-secret"), ("guest", "guest-secret"), ("", "")]:
         client = grpc.start(job, "go", ["normal"], ACCESS_KEY=user, SECRET_KEY=secret, **env).process.wait()
         is_refused = re.search(r"^FAIL normal .*(UNAUTHORIZED|40100)", client.output, re.M)
         job.check(is_refused, by_its_words(f"{user!r} with {secret!r} is not refused: {client.ending()}"))

@@ -64,8 +64,12 @@ func topic(kind string) string { return "Kit" + kind + "_" + *suffix } // made b
 func group(kind string) string { return "KitGroup" + kind + "_" + *suffix }
 
 func conf(group string) *mq.Config {
+	user := os.Getenv("ACCESS_KEY")
+	if ofProducers := os.Getenv("PRODUCER_ACCESS_KEY"); group == "" && ofProducers != "" {
+		user = ofProducers
+	}
 	return &mq.Config{Endpoint: *proxy, NameSpace: os.Getenv("KIT_NAMESPACE"), ConsumerGroup: group,
-		Credentials: &credentials.SessionCredentials{AccessKey: os.Getenv("ACCESS_KEY"), AccessSecret: os.Getenv("SECRET_KEY")}}
+		Credentials: &credentials.SessionCredentials{AccessKey: user, AccessSecret: os.Getenv("SECRET_KEY")}}
 }
 
 func until(limit time.Duration, cond func() bool) bool {

@@ -64,7 +64,9 @@ async function using(clients, f) {
     for (const c of up.reverse()) await c.shutdown().catch(() => {});
   }
 }
-const producer = (topic, checker) => new Producer(Object.assign({}, base, { topic, checker }));
+const ofProducers = process.env.PRODUCER_ACCESS_KEY
+  && { sessionCredentials: { ...base.sessionCredentials, accessKey: process.env.PRODUCER_ACCESS_KEY } };
+const producer = (topic, checker) => new Producer(Object.assign({}, base, ofProducers, { topic, checker }));
 // 5 s is the shortest wait that Java's proxy takes: below it every receive fails with 40018
 const simple = (consumerGroup, on, expr) => new SimpleConsumer(Object.assign({}, base, {
   consumerGroup, awaitDuration: 5000, subscriptions: new Map([[ on, expr || FilterExpression.SUB_ALL ]]),

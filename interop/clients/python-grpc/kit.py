@@ -37,8 +37,9 @@ def group(kind):
     return "KitGroup%s_%s" % (kind, A.suffix)
 
 
-def conf():
-    return ClientConfiguration(A.proxy, Credentials(os.environ.get("ACCESS_KEY", ""), os.environ.get("SECRET_KEY", "")),
+def conf(user_variable="ACCESS_KEY"):
+    user = os.environ.get(user_variable, os.environ.get("ACCESS_KEY", ""))
+    return ClientConfiguration(A.proxy, Credentials(user, os.environ.get("SECRET_KEY", "")),
                                os.environ.get("KIT_NAMESPACE", ""), request_timeout=20)
 
 
@@ -95,7 +96,7 @@ class Open:
 
 
 def producer(topic, checker=None):
-    return Producer(conf(), (topic,), checker=checker, tls_enable=TLS)
+    return Producer(conf("PRODUCER_ACCESS_KEY"), (topic,), checker=checker, tls_enable=TLS)
 
 
 def simple(group, topic, expr=None):

@@ -1,0 +1,104 @@
+"""Java and Go remoting clients whose users have only a role from `mqadmin grantRole`. test_grpc.py has the gRPC clients."""
+
+import json
+import re
+
+import pytest
+from runner import RAPTORMQ, users
+from runner.cluster import BROKER_A, NAMESRV, Cluster
+from runner.kits import GO, java
+from runner.machine import until
+
+pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.3, minutes=1, needs=["release", "kits"])]
+PROXY = "127.0.0.1:8080"
+OF_ALL = ["retry", "orderly", "txn", "reply"]
+CASES = {"java-5.3.3": [*OF_ALL, "pull", "pop"], "java-4.9.8": [*OF_ALL, "pull"], "go": OF_ALL}
+QUICK = {"messageDelayLevel": " ".join(["1s"] * 18), "transactionCheckInterval": 1000, "transactionTimeOut": 1000}
+
+
+def test_roles(job):
+    play(job, {"java-5.3.3": NAMESRV, "java-4.9.8": PROXY, "go": NAMESRV})
+
+
+@pytest.mark.job(on_request=True)
+def test_roles_swapped(job):
+    play(job, {"java-5.3.3": PROXY, "java-4.9.8": NAMESRV, "go": PROXY})
+
+
+@pytest.mark.job(on_request=True)
+def test_roles_java_broker(job):
+    """With the entries that docs/access-control.md lists for RocketMQ 5.3.3."""
+    play(job, dict.fromkeys(CASES, NAMESRV), is_java=True)
+
+
+def play(job, servers, is_java=False):
+    users.sign_as_root(job)
+    with Cluster(job) as cluster:
+        cluster.namesrv()
+        if is_java:
+            cluster.java("broker", **users.CHECKING, **QUICK)
+        else:
+            file = cluster.proxy_file("a", enableTopicMessageTypeCheck=False, traceOn=True, regionId="DefaultRegion")
+            cluster.broker("a", "--enable-proxy", "-pc", file, **users.CHECKING, **QUICK)
+        cluster.registered(BROKER_A)
+        prefixes = {client: client.replace(".", "") for client in servers}
+        names = [name for client, prefix in prefixes.items() for name in prepare(cluster, prefix, CASES[client], is_java)]
+        programs = []
+        for client, server in servers.items():
+            program = [GO / "Roles"] if client == "go" else [*java(job.folder / "clients", client), "Roles"]
+            programs.append(job.start(client, *program, server, prefixes[client], *CASES[client]))
+        try:
+            until("each case has ended", lambda: len(re.findall("(?m)^(PASS|FAIL)", outputs(programs))) == len(names))
+            for name in names:
+                wait_for_records(job, name)
+        finally:
+            (job.folder / "checked").touch()
+            for program in programs:
+                job.count(program)
+            users.check_none_rejected(job)
+        if not is_java:
+            check_template_route(job)
+
+
+def outputs(programs):
+    return "\n".join(program.output for program in programs)
+
+
+def check_template_route(job):
+    """A producer queries it before it sends to a topic that does not exist yet."""
+    (job.folder / "conf/tools.yml").write_text("accessKey: go\nsecretKey: secret\n")
+    job.succeeds(job.start("route", RAPTORMQ, "admin", "topicRoute", "-t", "TBW102", "-n", PROXY, ROCKETMQ_HOME=job.folder))
+
+
+def prepare(cluster, prefix, cases, is_java):
+    names = [f"{prefix}-{case}" for case in cases]
+    # With their retry topics, which clients would find only after half a minute.
+    topics = [*names, *(f"%RETRY%{name}" for name in names)]
+    file = cluster.job.folder / "topics.json"
+    file.write_text(json.dumps([{"topicName": topic, "readQueueNums": 1, "writeQueueNums": 1} for topic in topics]))
+    cluster.change("updateTopicList", "-f", file)
+    users.create(cluster, prefix, "secret", f"producer -t {','.join(names)}")
+    for name in names:
+        users.create(cluster, name, "secret", f"consumer -t {name} -g {name} {'--reply' * name.endswith('reply')}")
+    if "pop" in cases:
+        cluster.change("setConsumeMode", "-t", f"{prefix}-pop", "-g", f"{prefix}-pop", "-m", "POP")
+    if is_java:
+        for user, resource, action in [
+            (prefix, "Topic:RMQ_SYS_TRANS_HALF_TOPIC", "Pub"),
+            (f"{prefix}-orderly", "Group:CLIENT_INNER_PRODUCER", "Sub"),
+            *[(f"{prefix}-pop", f"Group:{prefix}-pop_{prefix}-pop", "Sub")] * ("pop" in cases),
+        ]:
+            cluster.change("createAcl", "-s", f"User:{user}", "-r", resource, "-a", action, "-d", "Allow")
+    until("the name server has the topics", lambda: set(topics) <= set(cluster.mqadmin("topicList").split()))
+    return names
+
+
+def wait_for_records(job, name):
+    def has(topic, pattern):
+        return re.search(pattern, users.mqadmin(job, "printMsg", "-t", topic))
+
+    if name.endswith(("retry", "orderly")):
+        until(f"{name} has a dead letter", lambda: has(f"%DLQ%{name}", f"BODY: {name}"))
+    if name.endswith("retry"):
+        for kind in ["Pub", "SubBefore"]:
+            until(f"{name} has a trace {kind}", lambda kind=kind: has("RMQ_SYS_TRACE_TOPIC", f"{kind}\x01[^\x02]*\x01{name}\x01"))
