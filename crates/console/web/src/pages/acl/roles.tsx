@@ -13,6 +13,12 @@ import type { Scope } from "./scope";
 
 const TRACE_TOPIC = "RMQ_SYS_TRACE_TOPIC";
 
+interface RoleForm extends Record<"username" | "topics" | "group" | "sourceIps" | "traceTopic", string> {
+  change: "grant" | "revoke";
+  role: ClientRole["role"];
+  reply: boolean;
+}
+
 type Props = Scope & { users: AclUser[] };
 
 export function RoleButton(props: Props) {
@@ -20,10 +26,10 @@ export function RoleButton(props: Props) {
 }
 
 function ChangeRole({ brokers, users }: Props) {
-  const [form, bind] = useForm({
-    change: "grant" as "grant" | "revoke",
+  const [form, bind] = useForm<RoleForm>({
+    change: "grant",
     username: "",
-    role: "producer" as ClientRole["role"],
+    role: "producer",
     topics: "",
     group: "",
     sourceIps: "",
