@@ -194,9 +194,9 @@ fn a_group_turns_tls_on_and_off_one_member_at_a_time_and_fails_over_with_it() {
     let mut previous = "disabled";
     for (round, mode) in ["permissive", "enforcing", "permissive", "disabled"].into_iter().enumerate() {
         let keys = format!("haTlsMode={mode}\n{certificates}");
-        for id in 0..3 {
-            assert_eq!(members[id].take().unwrap().stop("TERM").status, Some(0));
-            members[id] = Some(servers.member(id, &keys));
+        for (id, member) in members.iter_mut().enumerate() {
+            assert_eq!(member.take().unwrap().stop("TERM").status, Some(0));
+            *member = Some(servers.member(id, &keys));
             servers.replicate(&format!("round {round}, member {id}"), &[0, 1, 2]);
             for other in (0..3).filter(|other| *other != id && mode != "disabled") {
                 let tls = other < id || previous != "disabled";
@@ -206,10 +206,10 @@ fn a_group_turns_tls_on_and_off_one_member_at_a_time_and_fails_over_with_it() {
         }
         if mode == "enforcing" {
             // One of these is the master.
-            for id in 0..3 {
-                members[id] = None;
+            for (id, member) in members.iter_mut().enumerate() {
+                *member = None;
                 servers.replicate(&format!("without member {id}"), &[(id + 1) % 3, (id + 2) % 3]);
-                members[id] = Some(servers.member(id, &keys));
+                *member = Some(servers.member(id, &keys));
                 servers.replicate(&format!("with member {id}"), &[0, 1, 2]);
             }
         }
