@@ -79,8 +79,8 @@ class Cluster:
         self.registered(BROKER_A)
         return self
 
-    def namesrv(self, *options: Word) -> None:
-        self._start("namesrv", {"listenPort": NAMESRV_PORT}, "namesrv", *options)
+    def namesrv(self, *options: Word, **settings: Word) -> None:
+        self._start("namesrv", {"listenPort": NAMESRV_PORT, **settings}, "namesrv", *options)
 
     def broker(self, name: str, *options: Word, **settings: Word) -> None:
         store = self.home(name) / "store"

@@ -1,0 +1,180 @@
+"""Applies the checklist of docs/security.md as it is written, probes every listening port, and rotates the secrets."""
+
+import json
+import re
+import secrets
+
+import pytest
+from runner import CACHE, INTEROP, RAPTORMQ, ROOT
+from runner.cluster import ACL_2, BROKER_A, NAMESRV, NAMESRV_PORT, PORT_A, PORT_B, PORT_SLAVE, Cluster
+from runner.machine import until
+from runner.result import Failure
+
+pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.2, minutes=1.5, needs=["release", "kits"])]
+
+PAGE = (ROOT / "docs/security.md").read_text()
+SECRETS = ["ADMIN_PASSWORD", "SERVER_PASSWORD", "APP_PASSWORD", "REPLICATION_SECRET"]
+MEMBERS = {f"n{index}": (PORT_B + 10 * index, 20011 + index) for index in range(3)}
+BROKERS = {
+    "slave": {"listenPort": PORT_SLAVE, "brokerId": 1, "brokerRole": "SLAVE", "brokerIP2": "127.0.0.1"},
+    "a": {"listenPort": PORT_A, "brokerRole": "SYNC_MASTER", "brokerIP2": "127.0.0.1", "metricsExporterType": "PROM"},
+    **{
+        name: {
+            "brokerName": "broker-b",
+            "listenPort": port,
+            "enableDLegerCommitLog": "true",
+            "dLegerGroup": "b",
+            "dLegerPeers": ";".join(f"{peer}-127.0.0.1:{peer_port}" for peer, (_, peer_port) in MEMBERS.items()),
+            "dLegerSelfId": name,
+            "forwardSendsOnStopMillis": 0,
+        }
+        for name, (port, _) in MEMBERS.items()
+    },
+}
+# Each port of the table: its probe in unauthenticated.py, and the ports of this cluster that it stands for.
+PORTS = {
+    9876: ("name_server", [NAMESRV_PORT]),
+    10911: ("broker", [settings["listenPort"] for settings in BROKERS.values()]),
+    10909: ("broker", [settings["listenPort"] - 2 for settings in BROKERS.values()]),
+    10912: ("replication", [PORT_A + 1, PORT_SLAVE + 1]),
+    40911: ("dledger", [peer_port for _, peer_port in MEMBERS.values()]),
+    8080: ("proxy_remoting", [8080]),
+    8081: ("proxy_grpc", [8081]),
+    5557: ("metrics", [5557]),
+    8082: ("console", [8082]),
+}
+
+
+class Checklist:
+    """The code blocks of the page, with this job's directory and secrets."""
+
+    def __init__(self, job):
+        self.job = job
+        self.values = {name: secrets.token_hex(24) for name in SECRETS}
+        self.values |= {"SERVER_NAMES": "IP:127.0.0.1", "/etc/rocketmq": str(job.folder)}
+        self.shell_prelude = f'mqadmin() {{ sh {job.folder}/dist/bin/mqadmin "$@" -n {NAMESRV}; }}\n'
+
+    def block(self, start):
+        [text] = [text for text in re.findall(r"^```\w+\n(.*?)^```", PAGE, re.S | re.M) if text.startswith(start)]
+        for placeholder, value in self.values.items():
+            text = text.replace(placeholder, value)
+        return text
+
+    def keys(self, *titles):
+        return dict(line.split("=", 1) for title in titles for line in self.block(f"# {title}").splitlines()[1:])
+
+    def shell(self, script):
+        return self.job.run("shell", "sh", "-ec", self.shell_prelude + script)
+
+    def mqadmin(self, words, user="admin", password="ADMIN_PASSWORD"):
+        self.log_in(user, password)
+        return self.shell(f"{self.block('# users').splitlines()[1]}\nmqadmin {words}")
+
+    def log_in(self, user, password):
+        (self.job.folder / "dist/conf/tools.yml").write_text(f'accessKey: {user}\nsecretKey: "{self.values[password]}"\n')
+
+    def start(self, cluster, name):
+        if name == "namesrv":
+            cluster.namesrv(**self.keys("every server", "name servers"))
+        elif name == "proxy":
+            cluster.proxy(name, remotingAccessAddr="127.0.0.1", **self.keys("every server"), **json.loads(self.block("{")))
+        else:
+            cluster.broker(name, **BROKERS[name], **self.keys("every server", "brokers"))
+
+    def restart(self, cluster, *names):
+        for name in names:
+            cluster.stop(name)
+            self.start(cluster, name)
+
+    def wait_until_served(self):
+        """Both groups store a message of the application's user with all required copies, and the proxy accepts that user."""
+        for broker in ["broker-a", "broker-b"]:
+            send = f"sendMessage -t Orders -b {broker} -i 0 -p hello"
+            until(send, lambda send=send: "SEND_OK" in self.mqadmin(send, "shop", "APP_PASSWORD").output)
+        route = "topicRoute -t Orders -n 127.0.0.1:8080 #"
+        until("the proxy serves", lambda: "brokerDatas" in self.mqadmin(route, "shop", "APP_PASSWORD").output)
+        self.job.result.passed += 1
+
+
+def start_console(job, checklist):
+    (job.folder / "console.properties").write_text(checklist.block("# console"))
+    console = [RAPTORMQ, "console", "-c", job.folder / "console.properties", "--data-dir", job.folder / "console"]
+    (job.folder / "password").write_text(checklist.values["APP_PASSWORD"])
+    job.succeeds(job.start("add-user", *console, "--add-user", "ann", "--role", "viewer", stdin=job.folder / "password"))
+    job.start("console", *console, "-n", NAMESRV)
+    login = ["--cacert", job.folder / "ca.pem", "-u", f"ann:{checklist.values['APP_PASSWORD']}", "--noproxy", "*"]
+    topics = ["curl", "-s", *login, "https://127.0.0.1:8082/api/v1/topics"]
+    until("the console shows the topic", lambda: "Orders" in job.run("curl", *topics).output)
+
+
+def check_ports(job, checklist):
+    rows = re.findall(r"^\| ([\d, ]+) \|", PAGE, re.M)
+    assert {int(port) for row in rows for port in row.split(",")} == set(PORTS)
+    listening = {int(port) for port in re.findall(r":(\d+) ", job.run("ss", "ss", "-Hltun").output)}
+    assert listening == {port for _, ports in PORTS.values() for port in ports}
+    program = [CACHE / "python-grpc/bin/python", "-B", INTEROP / "programs/python/unauthenticated.py", job.folder / "ca.pem"]
+    probes = [f"{probe}:{port}" for probe, ports in PORTS.values() for port in ports]
+    job.count(job.start("unauthenticated", *program, ",".join(checklist.values[name] for name in SECRETS), *probes))
+
+
+def check_files(job, cluster, checklist):
+    """Whatever a server wrote with a secret in it, other users cannot read."""
+    for path in [*job.folder.glob("ours-*/**/*"), *job.folder.glob("console/*")]:
+        if path.is_file() and path.parent.name != "conf" and path.stat().st_mode & 0o004:
+            with open(path, "rb") as file:
+                content = file.read(1 << 20)
+            assert not any(checklist.values[name].encode() in content for name in SECRETS), path
+    for name, log in [("namesrv", "namesrv"), ("a", "broker"), ("proxy", "proxy")]:
+        text = (cluster.home(name) / f"logs/rocketmqlogs/{log}.log").read_text()
+        job.check(1 <= text.count("rejected a request") < 100, Failure(f"{name} did not log a few of its rejections"))
+
+
+def rotate_inner_credentials(job, cluster, checklist):
+    password = secrets.token_hex(24)
+    job.succeeds(checklist.mqadmin(f"createUser -c DefaultCluster -u servers2 -p {password} -t Super"))
+    cluster.stop("namesrv")
+    keys = checklist.keys("every server", "name servers")
+    both = [*json.loads(keys["namesrvWriteCredentials"]), {"accessKey": "servers2", "secretKey": password}]
+    cluster.namesrv(**keys | {"namesrvWriteCredentials": json.dumps(both)})
+    checklist.values |= {'"servers': '"servers2', "SERVER_PASSWORD": password}
+    checklist.restart(cluster, *BROKERS, "proxy")
+    checklist.wait_until_served()
+    job.succeeds(checklist.mqadmin("deleteUser -c DefaultCluster -u servers"))
+    checklist.restart(cluster, "namesrv")
+    checklist.wait_until_served()
+
+
+def test_hardened(job):
+    job.expected_errors += ["haTlsMode=enforcing", "haSharedSecret"]
+    checklist = Checklist(job)
+    job.succeeds(job.start("dist", RAPTORMQ, "dist", job.folder / "dist"))
+    job.succeeds(checklist.shell(checklist.block("# certificates")))
+    with Cluster(job) as cluster:
+        for name in ["namesrv", *BROKERS, "proxy"]:
+            checklist.start(cluster, name)
+        until("all brokers are registered", lambda: checklist.mqadmin("clusterList").output.count(" 127.0.0.1:") == len(BROKERS))
+        checklist.log_in("admin", "ADMIN_PASSWORD")
+        job.succeeds(checklist.shell(checklist.block("# users")))
+        checklist.wait_until_served()
+        start_console(job, checklist)
+        checklist.log_in("admin", "ADMIN_PASSWORD")
+        doctor = [RAPTORMQ, "doctor", "-n", NAMESRV, "-c", cluster.home("a") / "conf/server.conf"]
+        job.succeeds(job.start("doctor", *doctor, ROCKETMQ_HOME=job.folder / "dist"))
+        check_ports(job, checklist)
+        check_files(job, cluster, checklist)
+
+        rotate_inner_credentials(job, cluster, checklist)
+        checklist.values["REPLICATION_SECRET"] = secrets.token_hex(24)
+        checklist.restart(cluster, *BROKERS)
+        checklist.wait_until_served()
+
+
+def test_java_registers_with_credentials(job):
+    inner = '{"accessKey":"servers","secretKey":"server-password"}'
+    with Cluster(job) as cluster:
+        cluster.namesrv(namesrvWriteCredentials=inner)
+        cluster.java("broker", **ACL_2, innerClientAuthenticationCredentials=inner)
+        cluster.registered(BROKER_A)
+        job.processes[-1].stop()
+        log = (cluster.home("namesrv") / "logs/rocketmqlogs/namesrv.log").read_text()
+        job.check("rejected a request" not in log, Failure("the name server rejected a request of the Java broker"))
