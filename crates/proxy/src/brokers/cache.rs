@@ -90,6 +90,12 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
         }
     }
 
+    /// How many values [`Cache::get`] would return if every fetch failed.
+    pub(super) fn usable_count(&self) -> usize {
+        let is_usable = |entry: &&Entry<V>| entry.value.is_some() && entry.used_at.elapsed() <= self.limits.expiry;
+        self.entries.lock().values().filter(is_usable).count()
+    }
+
     /// Has every value fetched again when it is used at this age or later.
     pub(super) fn outdate(&self, age: Duration) {
         self.entries.lock().values_mut().for_each(|entry| entry.fresh_for = entry.fresh_for.min(age));

@@ -50,7 +50,7 @@ impl Masters {
         let (mut table, mut has_changed) = (self.table.lock(), false);
         for broker in brokers {
             let master = table.entry(broker.broker_name.clone()).or_default();
-            let Some(address) = master_of(broker).or_else(|| acting_master_of(broker)) else {
+            let Some(address) = serving_address(broker) else {
                 master.vacant_since.get_or_insert_with(Instant::now);
                 continue;
             };
@@ -175,9 +175,10 @@ pub(super) fn master_of(broker: &BrokerData) -> Option<&str> {
     broker.broker_addrs.get(&0).map(String::as_str)
 }
 
-/// The slave that acts for an absent master. Routes show it with id 0, but the list of all brokers does not.
-fn acting_master_of(broker: &BrokerData) -> Option<&str> {
-    broker.broker_addrs.values().next().filter(|_| broker.enable_acting_master).map(String::as_str)
+/// The master, or the slave that acts for an absent one. Routes show that with id 0, but the list of all brokers does not.
+pub(crate) fn serving_address(broker: &BrokerData) -> Option<&str> {
+    let acting = || broker.broker_addrs.values().next().filter(|_| broker.enable_acting_master).map(String::as_str);
+    master_of(broker).or_else(acting)
 }
 
 #[cfg(test)]

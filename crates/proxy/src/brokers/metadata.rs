@@ -70,6 +70,11 @@ impl Brokers {
         self.shared.metadata.routes.get(topic, |old| self.clone().fetch_route(topic.to_owned(), old).boxed()).await
     }
 
+    /// How many topics have a route that can be used without a name server.
+    pub(crate) fn cached_route_count(&self) -> usize {
+        self.shared.metadata.routes.usable_count()
+    }
+
     /// The type of a topic, as one of its brokers has it.
     pub(crate) async fn topic_type(&self, topic: &str) -> Result<TopicType, BrokerError> {
         let fetch = |_| {

@@ -26,6 +26,7 @@ pub(crate) use self::cache::CacheLimits;
 pub(crate) use self::error::{BrokerError, success};
 pub(crate) use self::failover::{is_master_failure, with_poll_time};
 use self::masters::Masters;
+pub(crate) use self::masters::serving_address;
 use self::metadata::Metadata;
 pub(crate) use self::metadata::TopicType;
 pub(crate) use self::route::{QUEUES_MAX, Queue, Route};

@@ -25,8 +25,8 @@ const HELD_AGE: Metric =
 
 /// Between two rounds of probes.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// A ready proxy stays so until this many rounds in a row have reached no name server or no master. An election or a restart
-/// must not take all proxies out of their load balancer. Rounds are counted instead of time, as the process may have been paused.
+/// A ready proxy stays so until this many rounds in a row have found no route or no master. An election or a restart must not
+/// take all proxies out of their load balancer. Rounds are counted instead of time, as the process may have been paused.
 const FAILED_ROUNDS_MAX: u32 = 4;
 
 /// The proxy is ready while it can serve a new client.
@@ -38,6 +38,8 @@ pub(crate) struct Readiness {
     /// Says SERVING for the empty name until the stop, and for the messaging service while the proxy is ready.
     reporter: HealthReporter,
     obstacle: Mutex<Option<String>>,
+    /// Why no name server responded to the last probe.
+    name_server_failure: Mutex<Option<String>>,
 }
 
 impl Readiness {
@@ -48,7 +50,8 @@ impl Readiness {
         // A broker in this process is known to run.
         let is_ready = proxy.brokers.local().is_some() && proxy.access.obstacle().is_none();
         let obstacle = Mutex::new((!is_ready).then(|| "starting".to_owned()));
-        let readiness = Readiness { proxy, ports: Arc::downgrade(ports), node, reporter, obstacle };
+        let (ports, name_server_failure) = (Arc::downgrade(ports), Mutex::default());
+        let readiness = Readiness { proxy, ports, node, reporter, obstacle, name_server_failure };
         readiness.report(is_ready).await;
         readiness
     }
@@ -65,7 +68,15 @@ impl Readiness {
         loop {
             let masters = probes::masters(brokers, &config.rocketmq_cluster_name);
             let (name_servers, masters) = tokio::join!(probes::name_servers(brokers), masters);
-            let outage = name_servers.or(masters);
+            self.set_name_server_failure(name_servers.clone());
+            // All proxies lose the name servers at once, so each stays in its load balancer while cached routes work.
+            let outage = match (name_servers, masters) {
+                (Some(failure), _) if brokers.cached_route_count() == 0 => {
+                    Some(format!("{failure}; no route is cached"))
+                }
+                (Some(failure), Some(masters)) => Some(format!("{masters}; {failure}")),
+                (_, masters) => masters,
+            };
             failed_rounds = if outage.is_some() { failed_rounds.saturating_add(1) } else { 0 };
             let obstacle = match outage.filter(|_| failed_rounds >= FAILED_ROUNDS_MAX || self.obstacle().is_some()) {
                 Some(outage) => Some(outage),
@@ -89,10 +100,19 @@ impl Readiness {
         self.ports.upgrade().map(|ports| ports.usage())
     }
 
+    fn set_name_server_failure(&self, failure: Option<String>) {
+        let before = std::mem::replace(&mut *self.name_server_failure.lock(), failure.clone());
+        match (before, failure) {
+            (None, Some(failure)) => tracing::warn!("{failure}; only topics with cached routes can be served"),
+            (Some(_), None) => tracing::info!("a name server responds again"),
+            _ => {}
+        }
+    }
+
     async fn set(&self, obstacle: Option<String>) {
         let before = std::mem::replace(&mut *self.obstacle.lock(), obstacle.clone());
         match &obstacle {
-            _ if obstacle == before => {}
+            _ if summary(obstacle.as_deref()) == summary(before.as_deref()) => {}
             Some(reason) => tracing::warn!(target: raptormq_config::TERMINAL, "the proxy is not ready: {reason}"),
             None => tracing::info!("the proxy is ready"),
         }
@@ -105,6 +125,11 @@ impl Readiness {
         let status = if is_ready { ServingStatus::Serving } else { ServingStatus::NotServing };
         self.reporter.set_service_status(SERVICE_NAME, status).await;
     }
+}
+
+/// A reason without its cause, whose text may differ at each probe.
+fn summary(reason: Option<&str>) -> Option<&str> {
+    reason?.split(": ").next()
 }
 
 impl Source for Readiness {
@@ -120,10 +145,13 @@ impl Source for Readiness {
     }
 
     fn check(&self, health: &mut Health) {
-        match self.obstacle() {
-            Some(reason) => health.note("proxy", Status::NotReady, reason.as_str()),
-            None => health.note("proxy", Status::Ok, "serving"),
-        }
+        let name_server_failure = self.name_server_failure.lock().clone();
+        let (status, detail) = match (self.obstacle(), name_server_failure) {
+            (Some(reason), _) => (Status::NotReady, reason),
+            (None, Some(failure)) => (Status::Ok, format!("serving only topics with cached routes; {failure}")),
+            (None, None) => (Status::Ok, "serving".to_owned()),
+        };
+        health.note("proxy", status, detail);
     }
 
     fn node(&self) -> Option<&Node> {

@@ -7,14 +7,14 @@ use raptormq_remoting::Request;
 use tokio::time::timeout;
 
 use crate::access::Access;
-use crate::brokers::{BrokerError, Brokers, TIMEOUT, success};
+use crate::brokers::{BrokerError, Brokers, TIMEOUT, serving_address, success};
 
 /// It names no group, so brokers remember nothing of it.
 const HEARTBEAT: &str = r#"{"clientID":"rmq-proxy-health-check"}"#;
 const CREDENTIALS_ADVICE: &str =
     "if brokers have access control, innerClientAuthenticationCredentials must name a Super user or an admin account";
 
-/// Some name server must respond: without one, only cached routes work. A broker in this process has its own check.
+/// Without a name server, only topics with cached routes are served. A broker in this process has its own check.
 pub(super) async fn name_servers(brokers: &Brokers) -> Option<String> {
     if brokers.local().is_some() {
         return None;
@@ -48,13 +48,14 @@ pub(super) async fn access(access: &Access) -> Option<String> {
 }
 
 /// The masters of the proxy's cluster, or all if none has that name; and the broker in this process unless it has a master.
+/// A slave that acts as master counts, as it serves consumers.
 async fn master_addresses(brokers: &Brokers, cluster_name: &str) -> Vec<String> {
     let cluster = brokers.cluster().await.unwrap_or_default();
-    let master_of = |name: &String| cluster.broker_addr_table.get(name)?.broker_addrs.get(&0);
-    let local = brokers.local().filter(|local| master_of(&local.name).is_none()).map(|local| &local.address);
+    let master_of = |name: &String| serving_address(cluster.broker_addr_table.get(name)?);
+    let local = brokers.local().filter(|local| master_of(&local.name).is_none()).map(|local| local.address.as_str());
     let own = cluster.cluster_addr_table.get(cluster_name);
     let names = cluster.broker_addr_table.keys().filter(|name| own.is_none_or(|own| own.contains(*name)));
-    names.filter_map(master_of).chain(local).cloned().collect()
+    names.filter_map(master_of).chain(local).map(str::to_owned).collect()
 }
 
 async fn master(brokers: &Brokers, address: &str) -> Result<(), String> {

@@ -304,4 +304,5 @@ async fn a_consumer_goes_on_at_the_slave_that_acts_for_its_master() {
         [ack(&client, "G", &[&got.handles[0]]).await, change(&client, &got.handles[1], 600_000).await.0],
         [20000; 2]
     );
+    crate::health::is_ready(&crate::support::proxy(&cluster, Mode::Cluster, &[])).await;
 }

@@ -2,18 +2,19 @@
 
 use std::net::{TcpListener, TcpStream};
 
+use raptormq_metrics::Health;
 use raptormq_protocol::code::RequestCode;
 use raptormq_proxy::RunningProxy;
 use raptormq_remoting::Request;
 use raptormq_testkit::Cluster;
 
-use crate::support::{Mode, Rig, proxy, until};
+use crate::support::{Client, Mode, Rig, plain, proxy, until};
 
 const INNER: &str = "innerClientAuthenticationCredentials";
 const OPERATOR: (&str, &str) = (INNER, r#"{"accessKey":"operator","secretKey":"12345678"}"#);
 const CHECKING: [(&str, &str); 2] = [("authenticationEnabled", "true"), OPERATOR];
 
-async fn is_ready(proxy: &RunningProxy) {
+pub(crate) async fn is_ready(proxy: &RunningProxy) {
     until("readiness", async || proxy.obstacle().is_none()).await;
 }
 
@@ -41,14 +42,32 @@ async fn wrong_missing_insufficient_and_changed_credentials_are_named() {
 }
 
 #[tokio::test]
-async fn cached_routes_do_not_hide_dead_name_servers() {
-    let mut rig = Rig::with(Mode::Cluster, &[], &[]).await;
-    is_ready(&rig.proxy).await;
+async fn without_name_servers_a_proxy_is_ready_while_cached_routes_work() {
+    let mut rig = Rig::with(Mode::Cluster, &[], &[("topicRouteServiceCacheRefreshSeconds", "1")]).await;
+    let forgetful = proxy(&rig.cluster, Mode::Cluster, &[("topicRouteServiceCacheExpiredSeconds", "1")]);
+    let unused = proxy(&rig.cluster, Mode::Cluster, &[]);
+    for proxy in [&rig.proxy, &forgetful] {
+        is_ready(proxy).await;
+        Client::new(proxy, "before").sent(plain("T", "before")).await;
+    }
+    is_ready(&unused).await;
     rig.cluster.stop_name_server().await;
-    is_not_ready(&rig.proxy, "no name server responds").await;
+    for proxy in [&forgetful, &unused] {
+        is_not_ready(proxy, "no name server responds").await;
+        is_not_ready(proxy, "no route is cached").await;
+    }
+    let mut health = Health::default();
+    rig.proxy.metrics().check(&mut health);
+    let checks = health.to_string();
+    assert!(checks.starts_with("[ok] proxy: serving only topics with cached routes; no name server"), "{checks}");
+    rig.client("after").sent(plain("T", "after")).await;
+
+    rig.cluster.stop_broker().await;
+    is_not_ready(&rig.proxy, "no master responds").await;
     rig.cluster.start_name_server().await.unwrap();
     rig.cluster.restart_broker().await.unwrap();
     is_ready(&rig.proxy).await;
+    is_ready(&unused).await;
 }
 
 #[tokio::test]
