@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use raptormq_auth::Users;
-use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{Client, Request};
 
 use super::slave::{INTERVAL, INTERVAL_SHORT, TIMEOUT};
 use crate::broker::Broker;
 use crate::request::access::Access;
+
+const NO_USERS: &str = "it keeps no users, so this slave uses its own; set authenticationEnabled=true there too";
 
 /// Copies again and again, for as long as this is polled.
 pub(crate) async fn run(broker: Arc<Broker>, client: Client) {
@@ -30,7 +32,9 @@ pub(crate) async fn run(broker: Arc<Broker>, client: Client) {
         if let Some(reason) = copied.as_ref().err().filter(|reason| said.as_ref() != Some(*reason)) {
             tracing::warn!(master, reason, "users and policies of the master are not copied; trying on");
         }
-        broker.copies.users.record(&copied);
+        // Nothing is missing then. A rolling restart that enables authentication at slaves first must get to the master.
+        let missed = copied.as_ref().err().filter(|reason| *reason != NO_USERS);
+        broker.copies.users.record(&missed.map_or(Ok(()), Err));
         said = copied.err();
         tokio::time::sleep(INTERVAL).await;
     }
@@ -41,6 +45,7 @@ async fn fetch(access: &Access, client: &Client, master: &str) -> Result<Users, 
     let list = |code| async move {
         match client.call(master, Request::new(code), TIMEOUT).await.map_err(|error| error.to_string())? {
             response if response.is_success() => Ok(response),
+            response if response.code == ResponseCode::REQUEST_CODE_NOT_SUPPORTED => Err(NO_USERS.to_owned()),
             refusal => Err(format!(
                 "it answered {}: {}; innerClientAuthenticationCredentials must name a Super user of the master",
                 refusal.code,

@@ -56,3 +56,10 @@ async fn a_slave_that_may_copy_all_but_users_does_not_become_ready() {
     let slave = cluster.slave(1, &keys).await.unwrap();
     checks_say(&slave, &["[not ready] tables: users and policies have not been copied from the master yet: "]).await;
 }
+
+#[tokio::test]
+async fn a_slave_that_gets_authentication_before_its_master_is_ready() {
+    let cluster = Cluster::start().await.unwrap();
+    let slave = cluster.slave(1, &KEYS).await.unwrap();
+    checks_say(&slave, &["[ok] tables: copied"]).await;
+}
