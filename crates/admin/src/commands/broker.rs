@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use raptormq_client::Admin;
 
-use crate::cluster::settings;
 use crate::cluster::targets::{self, MASTER_ID};
+use crate::cluster::{lag, settings};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
 use crate::output::text::{self, front};
@@ -273,10 +273,12 @@ async fn consume_stats(session: &Session<'_>, arguments: &Arguments) -> Result<(
         "#Consumer Offset",
         "#Diff"
     );
-    let groups = stats.consume_stats_list.iter().flatten();
+    // The response's own total is lowered by offsets beyond the end of a queue.
+    let (groups, mut total) = (stats.consume_stats_list.iter().flatten(), 0);
     for (group, queues) in groups.flat_map(|(group, stats)| stats.iter().map(move |stats| (group, stats))) {
         for (queue, offset) in &queues.offset_table {
-            let diff = offset.broker_offset - offset.consumer_offset;
+            let diff = lag::diff(offset);
+            total += diff;
             if diff < level || offset.last_timestamp <= 0 {
                 continue;
             }
@@ -303,7 +305,7 @@ async fn consume_stats(session: &Session<'_>, arguments: &Arguments) -> Result<(
             );
         }
     }
-    line!(session, "\nDiff Total: {}", stats.total_diff);
+    line!(session, "\nDiff Total: {total}");
     Ok(())
 }
 

@@ -63,7 +63,8 @@ async fn all_views_agree_for_pull_pop_and_fifo_groups() {
     let (serving, namesrv) = standalone_with(home.path(), &["-c", "broker.conf"]);
     let console = serving.line_with("Console: ").replace("Console: ", "");
     let namesrv_port: u16 = namesrv.rsplit(':').next().unwrap().parse().unwrap();
-    let peer = Peer::new(format!("127.0.0.1:{}", namesrv_port - 9876 + 10911));
+    let broker = format!("127.0.0.1:{}", namesrv_port - 9876 + 10911);
+    let peer = Peer::new(&broker);
 
     // No group visits queue 1, and queue 2 cannot be read.
     let topic =
@@ -78,8 +79,13 @@ async fn all_views_agree_for_pull_pop_and_fifo_groups() {
     call(&peer, RequestCode::UPDATE_CONSUMER_OFFSET, &commit).await;
     pop(&peer, "popping", false, &[1, 2]).await;
     pop(&peer, "ordered", true, &[0]).await;
+    peer.ok(Request::new(RequestCode::PULL_MESSAGE).header(&pull_header("ahead", "T"))).await;
+    let commit = [("consumerGroup", "ahead"), ("topic", "T"), ("queueId", "0"), ("commitOffset", "100")];
+    call(&peer, RequestCode::UPDATE_CONSUMER_OFFSET, &commit).await;
 
-    for (group, lag, in_flight) in [("pulling", 7, 3), ("popping", 6, 1), ("ordered", 7, 2)] {
+    let output = run(home.path(), &["admin", "brokerConsumeStats", "-n", &namesrv, "-b", &broker]).stdout;
+    assert_eq!(total(&output, "Diff Total:"), 7 + 6 + 7 + 3, "{output}");
+    for (group, lag, in_flight) in [("pulling", 7, 3), ("popping", 6, 1), ("ordered", 7, 2), ("ahead", 3, 0)] {
         let output = run(home.path(), &["admin", "consumerProgress", "-n", &namesrv, "-g", group]).stdout;
         let totals = (total(&output, "Consume Diff Total:"), total(&output, "Consume Inflight Total:"));
         assert_eq!(totals, (lag, in_flight), "{output}");
