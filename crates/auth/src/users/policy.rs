@@ -237,6 +237,13 @@ impl From<Resource> for String {
     }
 }
 
+impl Source {
+    /// Whether it includes every address of `other`.
+    pub(super) fn covers(&self, other: &Source) -> bool {
+        self.0.contains(&other.0)
+    }
+}
+
 impl TryFrom<String> for Source {
     type Error = UserError;
 

@@ -219,10 +219,14 @@ impl ClientRole {
         let is_within = |some: &[Source], others: &[Source]| some.iter().all(|source| others.contains(source));
         let is_as_requested = self.source_ips.is_empty()
             || (!entry.source_ips.is_empty() && is_within(&entry.source_ips, &self.source_ips));
-        if !is_as_requested && !missing.is_empty() {
+        let is_allowed = |source| entry.source_ips.is_empty() || entry.source_ips.iter().any(|own| own.covers(source));
+        // The entries for traces and replies are shared by roles with different addresses, and get a warning instead.
+        let excludes_requested =
+            self.named_resources().any(|named| named == resource) && !self.source_ips.iter().all(is_allowed);
+        if excludes_requested || (!is_as_requested && !missing.is_empty()) {
             return Err(UserError(format!(
                 "nothing was changed: {entry} has other source addresses, and a resource has only one Custom entry; \
-                 change that entry, or grant the role without addresses"
+                 change its addresses with updateAcl, or grant the role without addresses to keep them"
             )));
         }
         if !is_within(&self.source_ips, &entry.source_ips) || !is_within(&entry.source_ips, &self.source_ips) {
@@ -234,6 +238,13 @@ impl ClientRole {
             if is_custom && resource.covers(&denial.resource) {
                 warnings.push(format!("{denial} still applies"));
             } else if denial.resource.covers(resource) || resource.covers(&denial.resource) {
+                let is_new = missing.iter().any(|action| denial.has(*action));
+                if is_new && entry.source_ips.is_empty() && !denial.source_ips.is_empty() {
+                    return Err(UserError(format!(
+                        "nothing was changed: an entry for {resource} would admit the addresses that {denial} blocks; \
+                         name the source addresses of the role"
+                    )));
+                }
                 let caveat = if is_custom { ", except perhaps at RocketMQ brokers up to 5.3.3" } else { "" };
                 warnings.push(format!("the entry for {resource} takes precedence over {denial}{caveat}"));
             }
@@ -246,8 +257,13 @@ impl ClientRole {
     /// Entries do not record the role that they were made for. The entries for traces and replies stay for as long as the user
     /// has another role that could use them.
     fn revoke(&self, entries: &mut Vec<Entry>, reply_topic: &Resource, warnings: &mut Vec<String>) {
+        let kept = self.needed_by_other_roles(entries);
         for resource in self.named_resources() {
-            remove_actions(entries, resource, self.actions);
+            if !kept.contains(resource) {
+                remove_actions(entries, resource, self.actions);
+            } else if let Some(entry) = custom(entries, resource).filter(|entry| entry.decision == Decision::Allow) {
+                warnings.push(format!("{entry} stays for another consumer role; to remove it, revoke it alone"));
+            }
         }
         let allowed = |entries: &[Entry], kind, action| -> Vec<String> {
             let is_shared =
@@ -275,6 +291,26 @@ impl ClientRole {
                 warnings.push(format!("{entry} still applies"));
             }
         }
+    }
+
+    /// The group of a consumer role if the user's other topics have no other group, or its topics if the user's other groups
+    /// have no other topic. Nothing stays unless removing the rest ends the role.
+    fn needed_by_other_roles(&self, entries: &[Entry]) -> &[Resource] {
+        let (topics, group) = (self.topics.as_slice(), self.group.as_slice());
+        let is_own = |entry: &Entry| {
+            entry.policy_type == PolicyType::Custom && self.named_resources().any(|named| *named == entry.resource)
+        };
+        let others =
+            entries.iter().filter(|entry| entry.decision == Decision::Allow && entry.has(Sub) && !is_own(entry));
+        let others: Vec<&Resource> = others.map(|entry| &entry.resource).collect();
+        let (kept, removed) = match [Kind::Topic, Kind::Group].map(|kind| others.iter().any(|other| other.is_of(kind)))
+        {
+            [true, false] => (group, topics),
+            [false, true] => (topics, group),
+            _ => return &[],
+        };
+        let remains = |resource: &Resource| others.iter().any(|other| other.covers(resource) || resource.covers(other));
+        if removed.is_empty() || removed.iter().any(remains) { &[] } else { kept }
     }
 
     /// Names the entries with which the user can still do, from some address, all that is being revoked for one of the topics.

@@ -101,7 +101,8 @@ fn an_entry_keeps_its_other_actions_and_its_source_addresses() {
         ["the Custom entry [Allow Create on Topic:t from 10.0.0.0/8] keeps its source addresses"]
     );
     assert_eq!(account.entries(), ["Custom Allow Topic:t Create,Pub 10.0.0.0/8", "Custom Allow Topic:all All"]);
-    assert_eq!(account.change(Grant, &elsewhere).warnings.len(), 2);
+    assert!(account.plan(Grant, &elsewhere).unwrap_err().contains("has other source addresses"));
+    assert_eq!(account.change(Grant, &role.clone().with_source_ips(&["10.1.2.3"]).unwrap()).warnings.len(), 2);
     account.change(Revoke, &role);
     assert_eq!(
         account.entries(),
@@ -129,6 +130,40 @@ fn a_deny_is_reported_and_never_replaced() {
         assert!(matches!(&warnings[..], [only] if only.contains(warning)), "{warnings:?}");
     }
     assert_eq!(Account::with(&["Custom Deny Topic:t* Sub"]).change(Grant, &producer("t")).warnings, [""; 0]);
+}
+
+#[test]
+fn a_role_for_every_address_does_not_admit_blocked_addresses() {
+    for denial in ["Custom Deny * All 192.0.2.0/24", "Default Deny Topic:t Pub 192.0.2.0/24"] {
+        let mut account = Account::with(&[denial]);
+        assert!(account.plan(Grant, &producer("t")).unwrap_err().contains("name the source addresses"));
+        account.change(Grant, &producer("t").with_source_ips(&["10.0.0.0/8"]).unwrap());
+        assert!(account.entries().contains(&"Custom Allow Topic:t Pub 10.0.0.0/8".to_owned()));
+    }
+}
+
+#[test]
+fn a_revocation_leaves_the_only_group_or_topic_of_another_role() {
+    for (topic, group, removed) in [("u", "g", "-Sub,Get on Topic:t"), ("t", "h", "-Sub,Get on Group:g")] {
+        let mut account = Account::with(&[]);
+        account.change(Grant, &consumer(topic, group));
+        let before = account.entries();
+        account.change(Grant, &consumer("t", "g"));
+        let plan = account.change(Revoke, &consumer("t", "g"));
+        assert_eq!((plan.changes, plan.still_allowed), (vec![removed.to_owned()], None));
+        assert!(matches!(&plan.warnings[..], [only] if only.contains("stays for another")), "{:?}", plan.warnings);
+        assert_eq!(account.entries(), before);
+        account.change(Revoke, &consumer(topic, group));
+        assert_eq!(account.entries(), [""; 0]);
+    }
+    // The group does not stay where the topic remains allowed, or where it is revoked alone.
+    let group_alone = ClientRole::consumer(&[""; 0], Some("g")).unwrap();
+    for (topics, role) in [("Default Allow Topic:* Sub", consumer("t", "g")), ("Custom Allow Topic:u Sub", group_alone)]
+    {
+        let mut account = Account::with(&[topics, "Custom Allow Group:g Sub"]);
+        account.change(Revoke, &role);
+        assert_eq!(account.entries(), [topics]);
+    }
 }
 
 #[test]
