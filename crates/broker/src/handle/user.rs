@@ -161,7 +161,12 @@ fn change(
         let carry_out = || {
             broker.access.file.change(&broker.access.control, |users| {
                 let before = users.clone();
-                change(users).map(|()| is_changed = *users != before)
+                match change(users) {
+                    Err(failure) if [ONLY_SUPER_CREATES, ONLY_SUPER_UPDATES].contains(&&*failure.remark) => {
+                        sender.logged(broker, Err(failure))
+                    }
+                    result => result.map(|()| is_changed = *users != before),
+                }
             })
         };
         match broker.dledger {

@@ -25,7 +25,8 @@ pub(crate) fn restrict(settings: &BrokerSettings, disk: &dyn Disk, store: &Store
         disk.restrict(directory)
     });
     let config = options.root.join("config");
-    let of_users = ["auth.json", "auth.json.replaced"].map(|name| disk.restrict(&config.join(name)));
+    // `users` is the RocksDB directory that a Java broker leaves, with the passwords in clear text.
+    let of_users = ["auth.json", "auth.json.replaced", "users"].map(|name| disk.restrict(&config.join(name)));
     for error in of_log.chain(of_users).filter_map(Result::err).filter(|error| error.kind() != ErrorKind::NotFound) {
         tracing::warn!(
             target: TERMINAL,

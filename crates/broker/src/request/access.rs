@@ -318,7 +318,8 @@ impl Sender {
         self.logged(broker, checked.map_err(|refused| broker.access.failure(&refused)))
     }
 
-    fn logged(&self, broker: &Broker, result: Result<(), Failure>) -> Result<(), Failure> {
+    /// Logs the result as a rejection if it is a failure.
+    pub(crate) fn logged(&self, broker: &Broker, result: Result<(), Failure>) -> Result<(), Failure> {
         if let (Err(failure), Some(attempt)) = (&result, self.1) {
             attempt.log(broker, self.name(), failure);
         }

@@ -121,15 +121,19 @@ async fn a_start_closes_the_log_and_the_users_to_others_and_leaves_the_group_its
     let (log, users) = (rig.folder.path().join("store/commitlog"), rig.folder.path().join("store/config/auth.json"));
     assert!(with_files(&log).iter().all(|path| mode(path) & 0o007 == 0));
     rig.stop().await;
+    let of_java = users.with_file_name("users");
+    fs::create_dir(&of_java).unwrap();
+    fs::write(of_java.join("000004.log"), "password").unwrap();
     let before = with_files(&log);
-    for path in before.iter().chain([&users]) {
+    let others = [with_files(&of_java), vec![users]].concat();
+    for path in before.iter().chain(&others) {
         fs::set_permissions(path, Permissions::from_mode(0o775)).unwrap();
     }
     // The passwords stay in the log when the broker has neither a group nor users any more.
     rig.settings.store.enable_dleger_commit_log = false;
     rig.settings.auth = Rig::new().settings.auth.clone();
     rig.start();
-    assert!(before.iter().chain([&users]).all(|path| mode(path) == 0o770));
+    assert!(before.iter().chain(&others).all(|path| mode(path) == 0o770));
     until("another file", async || {
         assert!(rig.peer().send("t", &"x".repeat(1000)).await.is_success());
         with_files(&log).len() > before.len()
@@ -187,6 +191,23 @@ async fn a_long_poll_delivers_nothing_after_its_user_has_lost_the_permission() {
         let expected = if revocation.is_some() { ResponseCode::NO_PERMISSION } else { ResponseCode::SUCCESS };
         assert_eq!([pulled.code, popped.code], [expected; 2], "{revocation:?}");
     }
+}
+
+#[tokio::test]
+async fn a_change_that_needs_a_super_user_is_logged_as_a_rejection() {
+    assert_eq!(rejections("deputy"), [""; 0]);
+    let (_rig, peer) = rig(&[]).await;
+    ok(&peer, ROOT, r#"3001 username=deputy body={"password":"hush"}"#).await;
+    ok(&peer, ROOT, &allow("*", "All", "127.0.0.1").replace("User:app", "User:deputy")).await;
+    for text in [
+        r#"3001 username=new body={"password":"x","userType":"Super"}"#,
+        r#"3002 username=root body={"password":"x"}"#,
+        "3003 username=root",
+    ] {
+        refused(&peer, "deputy hush", text, "by super user").await;
+    }
+    let lines = rejections(r#"user="deputy""#);
+    assert!(lines.len() == 3 && lines.iter().all(|line| line.contains("by super user")), "{lines:?}");
 }
 
 #[tokio::test]
