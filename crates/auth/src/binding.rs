@@ -4,8 +4,8 @@
 //! more field, whose key sorts first and whose value names all three. RocketMQ signs it like any other field.
 //!
 //! Whoever holds a signature can rename the fields and move their boundaries, so a verifier must not look for the key. What
-//! cannot be changed is the signed content: if that begins with the marker and the signer's name, the whole binding must match.
-//! The name is there because proxies and brokers that know no bindings pass the field on under a signature of their own.
+//! cannot be changed is the signed content: if that begins with the marker and its own length, the whole binding must match.
+//! The length is there because proxies and brokers that know no bindings add fields, and sign the result themselves.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -15,9 +15,9 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use raptormq_protocol::code::RequestCode;
 use ring::digest::{Context, SHA256};
 
-use crate::signature::{Field, is_always_signed};
+use crate::signature::{Field, content, is_always_signed};
 
-/// The header field. Its value is `MARKER NAME CODE TIME_MS DIGEST RECEIVER`.
+/// The header field. Its value is `MARKER LENGTH CODE TIME_MS DIGEST RECEIVER`.
 pub(crate) const BOUND: &str = "!Bound";
 const MARKER: &str = "RaptorMQ-bound-1";
 
@@ -84,30 +84,32 @@ impl fmt::Display for Receiver<'_> {
 }
 
 /// The value of [`BOUND`] for a request with these other fields, which are sorted and have no duplicates.
-pub(crate) fn new(name: &str, code: RequestCode, receiver: Receiver<'_>, fields: &[Field<'_>], body: &[u8]) -> String {
+pub(crate) fn new(code: RequestCode, receiver: Receiver<'_>, fields: &[Field<'_>], body: &[u8]) -> String {
     // Nobody compares it with a clock. It makes the key of each sealed response a new one.
     let time_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let receiver = receiver.to_string();
-    format!("{MARKER} {name} {} {time_ms} {} {receiver}", code.0, digest(&receiver, fields, body))
+    let rest = format!("{} {time_ms} {} {receiver}", code.0, digest(&receiver, fields, body));
+    let others: usize = content(fields, false, body).map(<[u8]>::len).sum();
+    [MARKER, &length_text(MARKER.len() + length_text(0).len() + rest.len() + others), &rest].concat()
 }
 
-/// Whether signed content, given in pieces, begins with a binding of this signer.
-pub(crate) fn begins<'c>(name: &str, content: impl Iterator<Item = &'c [u8]>) -> bool {
-    let mut content = content.flatten();
-    [MARKER, " ", name, " "].iter().flat_map(|part| part.as_bytes()).all(|byte| content.next() == Some(byte))
+/// The length of the signed content, which includes this text, so its width is fixed.
+fn length_text(length: usize) -> String {
+    format!(" {length:010} ")
+}
+
+/// Whether signed content, given in pieces, begins with a binding that was made for content of this length.
+pub(crate) fn begins<'c>(content: impl Iterator<Item = &'c [u8]> + Clone) -> bool {
+    let mut bytes = content.clone().flatten();
+    let mut continues_with = |text: &str| text.as_bytes().iter().all(|byte| bytes.next() == Some(byte));
+    continues_with(MARKER) && continues_with(&length_text(content.map(<[u8]>::len).sum()))
 }
 
 /// Verifies the binding of a request whose content [`begins`] with one. Without `at`, any receiver is accepted.
-pub(crate) fn verify(
-    name: &str,
-    code: i32,
-    at: Option<Receiver<'_>>,
-    fields: &[Field<'_>],
-    body: &[u8],
-) -> Result<(), String> {
+pub(crate) fn verify(code: i32, at: Option<Receiver<'_>>, fields: &[Field<'_>], body: &[u8]) -> Result<(), String> {
     let changed = || "the signature is bound to a request with other header fields".to_owned();
     let Some(((BOUND, value), others)) = fields.split_first() else { return Err(changed()) };
-    let (bound_code, bound_digest, receiver) = parse(name, value).ok_or_else(changed)?;
+    let (bound_code, bound_digest, receiver) = parse(value).ok_or_else(changed)?;
     if bound_digest != digest(receiver, others, body) {
         return Err(changed());
     }
@@ -121,9 +123,8 @@ pub(crate) fn verify(
 }
 
 /// Code, digest and receiver. The receiver comes last, because whoever registers a broker chooses its name.
-fn parse<'v>(name: &str, value: &'v str) -> Option<(i32, &'v str, &'v str)> {
-    let rest = [MARKER, " ", name, " "].into_iter().try_fold(value, str::strip_prefix)?;
-    let mut parts = rest.splitn(4, ' ');
+fn parse(value: &str) -> Option<(i32, &str, &str)> {
+    let mut parts = value.splitn(6, ' ').skip(2);
     let (code, _time_ms) = (parts.next()?.parse().ok()?, parts.next()?);
     Some((code, parts.next()?, parts.next()?))
 }

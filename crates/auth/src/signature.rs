@@ -75,11 +75,10 @@ impl Secret {
         if signs_all && (fields.iter().all(is_always_signed) || !is_given(true)) {
             return Err(Invalid::Signature);
         }
-        let name = field(ACCESS_KEY);
-        if !binding::begins(name, content(&fields, signs_all, body)) {
+        if !binding::begins(content(&fields, signs_all, body)) {
             return Ok(Verified::Unbound);
         }
-        binding::verify(name, request.code, at, &fields, body).map(|()| Verified::Bound).map_err(Invalid::Binding)
+        binding::verify(request.code, at, &fields, body).map(|()| Verified::Bound).map_err(Invalid::Binding)
     }
 
     /// Whether it has signed a gRPC call. The date is not compared with a clock: most clients write their local time.
@@ -109,7 +108,11 @@ fn sorted<'f>(fields: impl Iterator<Item = Field<'f>>) -> SmallVec<[Field<'f>; 2
 }
 
 /// What is signed, in pieces. `signs_all` includes [`UNIQUE_KEY_QUERY`].
-fn content<'c>(fields: &'c [Field<'c>], signs_all: bool, body: &'c [u8]) -> impl Iterator<Item = &'c [u8]> {
+pub(crate) fn content<'c>(
+    fields: &'c [Field<'c>],
+    signs_all: bool,
+    body: &'c [u8],
+) -> impl Iterator<Item = &'c [u8]> + Clone {
     let signed = fields.iter().filter(move |field| signs_all || is_always_signed(field));
     signed.map(|(_, value)| value.as_bytes()).chain([body])
 }
@@ -250,7 +253,7 @@ impl Credentials {
         body: &[u8],
     ) -> [(&'static str, String); 3] {
         let fields = sorted(fields.filter(|(key, _)| *key != BOUND).chain([(ACCESS_KEY, self.access_key.as_str())]));
-        let binding = binding::new(&self.access_key, code, receiver, &fields, body);
+        let binding = binding::new(code, receiver, &fields, body);
         let tag = self.secret.mac([binding.as_bytes()].into_iter().chain(content(&fields, false, body)));
         [(BOUND, binding), (ACCESS_KEY, self.access_key.clone()), (SIGNATURE, STANDARD.encode(tag))]
     }

@@ -90,9 +90,28 @@ fn a_field_that_sorts_first_cannot_make_a_signature_unbound() {
 #[test]
 fn a_binding_that_an_older_server_passes_on_under_its_own_signature_is_an_ordinary_field() {
     let forwarded = with(&bound(HERE, &[]), [("OnBehalfOf", "admin".to_owned())]);
-    let proxy = Credentials::new("proxy", "proxy-secret");
-    let signed = with(&forwarded, proxy.sign(borrowed(&forwarded), b""));
-    assert!(received(CODE, &signed, "", |request| proxy.has_signed(request, Receiver::Broker("broker-b"))));
+    for proxy in [Credentials::new("proxy", "proxy-secret"), admin()] {
+        let signed = with(&forwarded, proxy.sign(borrowed(&forwarded), b""));
+        assert!(received(CODE, &signed, "", |request| proxy.has_signed(request, Receiver::Broker("broker-b"))));
+    }
+}
+
+#[test]
+fn a_request_that_an_older_member_signs_again_without_adding_fields_is_valid() {
+    let forwarded = bound(HERE, &[("filter", "x")]);
+    for name in ["in", "inner", "inner-user"] {
+        let member = Credentials::new(name, "member-secret");
+        let signed = with(&forwarded, member.sign(borrowed(&forwarded), b""));
+        assert!(received(CODE, &signed, "", |request| member.has_signed(request, HERE)), "{name}");
+    }
+}
+
+#[test]
+fn a_second_user_with_the_same_password_does_not_make_a_signature_unbound() {
+    let signed = bound(Receiver::Broker("twin"), &[]);
+    let start = get(&signed, "!Bound").strip_suffix("twin").unwrap();
+    let moved = owned(&[("A", start), ("AccessKey", "twin"), ("z", "admin"), ("Signature", get(&signed, "Signature"))]);
+    assert!(!received(CODE, &moved, "", |request| Credentials::new("twin", "admin-secret").has_signed(request, HERE)));
 }
 
 #[test]
