@@ -234,7 +234,7 @@ pub(crate) fn side_by_side<'a, I, T: Send + 'a, F: Future<Output = T> + Send + '
 
 /// A client of these name servers with the console's account.
 pub(crate) fn client(options: &Options, settings: &Settings, name_servers: &str) -> Result<ClientBuilder> {
-    let mut builder = Client::builder().namesrv(name_servers).lazy();
+    let mut builder = Client::builder().namesrv(name_servers).bind_signatures().lazy();
     if settings.use_tls {
         builder = builder.tls(ClientTls::new(&options.tls).map_err(|error| Code::Invalid.because(error))?);
     }

@@ -1,10 +1,11 @@
-//! With `authMode=acl`, only a broker that knows the console's password can say who may log in.
+//! A peer that poses as a broker can neither say who may log in nor use the console's signatures.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use raptormq_console::AuthMode;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_remoting::Response;
-use raptormq_testkit::{Cluster, Impostor};
+use raptormq_remoting::{Request, Response};
+use raptormq_testkit::{Cluster, Impostor, Peer};
+use serde_json::json;
 
 use crate::support::Site;
 
@@ -25,4 +26,21 @@ async fn users_of_an_impostor_cannot_log_in() {
         assert_eq!(caller.ask("topics", None).await.status_code, status, "{login}");
     }
     impostor.received(RequestCode::AUTH_LIST_USER, 1).await;
+}
+
+#[tokio::test]
+async fn the_signature_of_a_sent_message_is_not_valid_for_another_request() {
+    let inner = r#"{"accessKey":"console","secretKey":"12345678"}"#;
+    let builder = Cluster::builder().set("authenticationEnabled", "true");
+    let cluster = builder.set("innerClientAuthenticationCredentials", inner).start().await.unwrap();
+    let impostor = Impostor::start(cluster.broker_addr(), |_| None);
+    impostor.register(cluster.namesrv_addr(), "broker-0").await;
+    let site = Site::start(&cluster, |options| {
+        (options.access_key, options.secret_key) = ("console".into(), "12345678".into());
+    });
+    site.caller().post("message/send", json!({ "topic": "T", "body": "text" })).await;
+    let send = impostor.received(RequestCode::SEND_MESSAGE_V2, 1).await;
+    let (_, remark) =
+        Peer::new(cluster.broker_addr()).refused(Request { code: RequestCode::AUTH_LIST_USER, ..send }).await;
+    assert!(remark.contains("bound to request code 310"), "{remark}");
 }
