@@ -115,6 +115,7 @@ impl Routes {
         // A broker whose new topics find no room keeps the routes that it has.
         self.heartbeat(header.cluster_name, header.broker_addr, registration.now_ms);
         self.check_room(&key, &registration, config)?;
+        self.remove_predecessor(&key, &registration, config);
 
         let group = self.join_group(&registration);
         // A slave that may act as master speaks for its group as long as it has the smallest id.
@@ -134,6 +135,15 @@ impl Routes {
         let master = master_addr.as_ref().and_then(|addr| self.live.get(&BrokerKey::new(header.cluster_name, addr)));
         let ha_server_addr = master.map(|master| master.ha_server_addr.clone());
         Ok(Registered { ha_server_addr, master_addr: master.and(master_addr), notice, replaced, left_out })
+    }
+
+    /// Removes a broker of another name that had this address, and whose connection has not closed. It would never expire, because
+    /// heartbeats count for the address. Signatures for that address would be bound to its name.
+    fn remove_predecessor(&mut self, key: &BrokerKey, registration: &Registration<'_>, config: &NamesrvConfig) {
+        let Some(live) = self.live.get(key) else { return };
+        if live.broker_name != registration.header.broker_name && live.connection != registration.connection {
+            self.unregister(&[Departure { key: key.clone(), broker_name: live.broker_name.clone() }], config);
+        }
     }
 
     /// The broker at another address that is registered with this name and id.
@@ -347,6 +357,14 @@ mod tests {
         assert!(routes.groups.is_empty() && routes.clusters.is_empty() && routes.live.is_empty());
         let mut routes = one_master();
         assert!(routes.register(single(), &config()).is_ok(), "but not afterwards");
+    }
+
+    #[test]
+    fn a_broker_replaces_one_of_another_name_at_its_address() {
+        let mut routes = one_master();
+        routes.register(Registration { connection: 99, ..broker("b", 0, "a:0") }, &config()).unwrap();
+        assert_eq!(routes.clusters["C"].iter().collect::<Vec<_>>(), ["b"]);
+        assert!(!routes.groups.contains_key("a") && routes.topics.is_empty());
     }
 
     #[test]
