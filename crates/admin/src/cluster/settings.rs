@@ -29,8 +29,11 @@ pub(crate) fn check_keys(
 /// Says which key may not be changed where the server says only that there is one.
 pub(crate) fn naming_key(failure: Failure, address: &str, settings: &BTreeMap<String, String>) -> Failure {
     match &failure {
-        // Access control has advice of its own.
-        Failure::Cluster(error) if error.code() == Some(ResponseCode::NO_PERMISSION) && error.advice().is_none() => {
+        // Access control responds with the same code.
+        Failure::Cluster(error)
+            if error.code() == Some(ResponseCode::NO_PERMISSION)
+                && error.remark().is_some_and(|remark| remark.starts_with("Can not update config")) =>
+        {
             let keys: Vec<&str> = settings.keys().map(String::as_str).collect();
             let keys = keys.join(", ");
             Failure::argument(format!("{address} lets nobody change {keys} while it runs; set it in its file"))

@@ -336,6 +336,16 @@ async fn a_dry_run_says_what_would_be_done_and_does_nothing() {
 }
 
 #[tokio::test]
+async fn a_setting_that_is_rejected_for_missing_credentials_says_so() {
+    let writers = r#"{"accessKey":"servers","secretKey":"12345678"}"#;
+    let builder = Cluster::builder().set("innerClientAuthenticationCredentials", writers);
+    let cluster = builder.set_namesrv("namesrvWriteCredentials", writers).start().await.unwrap();
+    let outcome = call_with(&cluster, "updateNamesrvConfig -k orderMessageEnable -v true", BTreeMap::new()).await;
+    assert!(outcome.status == 1 && outcome.errors.contains("namesrvWriteCredentials"), "{outcome:?}");
+    cluster.shutdown().await;
+}
+
+#[tokio::test]
 async fn requests_are_signed_with_the_keys_of_tools_yml() {
     let home = tempfile::tempdir().unwrap();
     std::fs::create_dir(home.path().join("conf")).unwrap();
