@@ -115,7 +115,7 @@ fn options(flags: &Flags, keys: Pairs, environment: &Environment) -> anyhow::Res
     let tls = sources.into_iter().flat_map(|(_, pairs)| pairs).filter(|(key, _)| key.starts_with("tls."));
     let tls = Properties::from_pairs("TLS", tls);
     options.tls.apply(&tls)?;
-    super::warn(&options.tls.settle(&tls, environment)?);
+    super::warn(&super::load::settle_tls(&mut options.tls, options.use_tls, &[tls], environment)?);
     if !flags.namesrv.is_empty() {
         options.name_servers.clone_from(&flags.namesrv);
     }

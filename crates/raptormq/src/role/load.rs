@@ -6,7 +6,7 @@ use std::path::Path;
 
 use raptormq_config::{
     BrokerRole, BrokerSettings, ConfigError, Environment, Family as _, Key, NamesrvSettings, Properties, ProxySettings,
-    SerializeType, ServerConfig, SystemConfig, TlsConfig, Value as _, text,
+    SerializeType, ServerConfig, SystemConfig, TlsConfig, TlsMode, Value as _, text,
 };
 
 use crate::{machine, time_zone};
@@ -57,7 +57,8 @@ pub(crate) fn broker(
         warnings.extend(settings.load(source)?.lines().map(str::to_owned));
     }
     let environment = settings.environment().clone();
-    warnings.extend(settle_tls(&mut settings.tls, &sources, &environment)?);
+    let uses_tls = settings.client.use_tls || settings.store.ha_tls_mode != TlsMode::Disabled;
+    warnings.extend(settle_tls(&mut settings.tls, uses_tls, &sources, &environment)?);
     take_overrides(settings, &mut given)?;
     warnings.extend(unused(&given));
     warnings.extend(settings.ignored_acl_warning());
@@ -90,7 +91,7 @@ pub(super) fn namesrv(
     }
     raptormq_namesrv::check_settings(settings)?;
     let environment = settings.environment().clone();
-    warnings.extend(settle_tls(&mut settings.tls, &sources, &environment)?);
+    warnings.extend(settle_tls(&mut settings.tls, settings.client.use_tls, &sources, &environment)?);
     warnings.extend(unused(&given));
     Ok(warnings)
 }
@@ -108,7 +109,7 @@ pub(super) fn proxy(
         warnings.extend(settings.load(source)?.lines().map(str::to_owned));
     }
     let environment = settings.environment().clone();
-    warnings.extend(settle_tls(&mut settings.tls, &sources, &environment)?);
+    warnings.extend(settle_tls(&mut settings.tls, settings.client.use_tls, &sources, &environment)?);
     warnings.extend(unused(&given));
     Ok(warnings)
 }
@@ -133,14 +134,18 @@ fn as_keys(given: &mut Given, own: &[Key]) -> Properties {
     Properties::from_pairs("-D", pairs)
 }
 
-fn settle_tls(
+/// Returns the warnings. `uses_tls` is whether a key outside `tls.*`, such as `haTlsMode`, makes the role connect with TLS.
+pub(super) fn settle_tls(
     tls: &mut TlsConfig,
+    uses_tls: bool,
     sources: &[Properties],
     environment: &Environment,
 ) -> Result<Vec<String>, ConfigError> {
     let entries = sources.iter().flat_map(|source| &source.entries).filter(|entry| entry.key.starts_with("tls."));
     let given = Properties::from_pairs("-D", entries.map(|entry| (&entry.key, &entry.value)));
-    tls.settle(&given, environment)
+    let mut warnings = tls.settle(&given, environment)?;
+    warnings.retain(|warning| !(uses_tls && warning.ends_with("; set tls.enable=true")));
+    Ok(warnings)
 }
 
 /// Sets `frameBytesMax`, and makes room for such frames in the limits that RocketMQ does not have.
@@ -241,6 +246,14 @@ mod tests {
         ] {
             let warnings = loaded(words, text).unwrap().1;
             assert!(warnings.iter().any(|warning| warning.contains(expected)), "{warnings:?}");
+        }
+    }
+
+    #[test]
+    fn a_trust_file_gets_a_warning_only_if_no_connection_uses_it() {
+        for (key, count) in [("haTlsMode=disabled", 1), ("haTlsMode=permissive", 0), ("useTLS=true", 0)] {
+            let warnings = loaded("-Dtls.client.trustCertPath=ca.pem", key).unwrap().1;
+            assert_eq!(warnings.len(), count, "{key}: {warnings:?}");
         }
     }
 
