@@ -132,7 +132,7 @@ fn listen(local: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// Who listens on the port, and what to do. Nothing is sent to it: a member says hello first.
+/// Who listens on the port, and what to do. Nothing is sent to it: a member without `haTlsMode` says hello first.
 fn who_listens(group: &Group, mut local: SocketAddr) -> Option<String> {
     if local.ip().is_unspecified() {
         local.set_ip(Ipv4Addr::LOCALHOST.into());
@@ -145,6 +145,11 @@ fn who_listens(group: &Group, mut local: SocketAddr) -> Option<String> {
         Some(Ok((hello, _))) if hello.group == group.name && hello.id == group.me => {
             format!("another broker runs there with dLegerSelfId={}; give each its own id", group.name_of(group.me))
         }
+        _ if len == 0 => format!(
+            "another program listens there, or a broker with haTlsMode and dLegerSelfId={}; give each broker its own id, \
+             stop the program, or choose another port on all members",
+            group.name_of(group.me)
+        ),
         _ => "another program listens there; stop it, or choose another port on all members".to_owned(),
     })
 }

@@ -80,10 +80,16 @@ impl Servers {
         self.start(1, &format!("brokerRole=SLAVE\nbrokerId=1\n{keys}"))
     }
 
-    fn member(&self, id: usize, keys: &str) -> Serving {
+    fn member_keys(&self, id: usize) -> String {
         let peers = [0, 1, 2].map(|id| format!("n{id}-127.0.0.1:{}", self.ha_ports[id])).join(";");
-        let group = format!("enableDLegerCommitLog=true\ndLegerGroup=g\ndLegerPeers={peers}\ndLegerSelfId=n{id}\n");
-        self.start(id, &format!("{group}haSharedSecret=hush\nforwardSendsOnStopMillis=0\n{keys}"))
+        format!(
+            "enableDLegerCommitLog=true\ndLegerGroup=g\ndLegerPeers={peers}\ndLegerSelfId=n{id}\nhaSharedSecret=hush\n\
+             forwardSendsOnStopMillis=0\n"
+        )
+    }
+
+    fn member(&self, id: usize, keys: &str) -> Serving {
+        self.start(id, &(self.member_keys(id) + keys))
     }
 
     fn tool(&self, words: &[&str]) -> Ended {
@@ -238,6 +244,15 @@ fn members_that_cannot_agree_say_why_once() {
         assert_eq!(servers.lines(member, &parts), 1, "{parts:?}");
     }
     assert_eq!(servers.lines(1, &["connected to a member", "n0"]), 0);
+}
+
+#[test]
+fn a_duplicate_id_is_named_although_the_first_member_waits_for_tls() {
+    let servers = Servers::new();
+    let _first = servers.member(0, "haTlsMode=enforcing");
+    servers.configure(1, &servers.member_keys(0));
+    let ended = run(&servers.home(1), &["broker", "-c", "broker.conf"]);
+    assert!(ended.status != Some(0) && ended.stderr.contains("haTlsMode and dLegerSelfId=n0"), "{ended:?}");
 }
 
 #[test]
