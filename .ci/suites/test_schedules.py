@@ -8,7 +8,8 @@ from runner.result import Failure
 EX_TEMPFAIL = 75
 CYCLES = {"kill": 10, "power": 1}
 # By preset of the randomized cluster test: the first seed, and how many run side by side. Chosen to cover most events.
-SCHEDULES = {"schedules": (26, 4), "failover": (31, 5), "pair": (6, 2), "cluster": (1, 1)}
+# Seed 37 of "failover" has members with haTlsMode=enforcing.
+SCHEDULES = {"schedules": (26, 4), "failover": (33, 5), "pair": (6, 2), "cluster": (1, 1)}
 # By fuzz target: fewer where each input is decompressed, or opens two stores.
 INPUTS = {"frame json_header binary_header body batch condition": 50_000, "record": 20_000, "replication": 2000}
 
