@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
+use ipnet::IpNet;
 use raptormq_client::{TlsConfig, names};
 
 /// Where users come from.
@@ -45,8 +46,8 @@ pub struct Options {
     pub insecure: bool,
     /// Host names that it may be called by without a login, besides `localhost`.
     pub allowed_hosts: Vec<String>,
-    /// Reverse proxies whose `X-Forwarded-For` names the client: each an address, and how many of its leading bits must match.
-    pub trusted_proxies: Vec<(IpAddr, u32)>,
+    /// Reverse proxies whose `X-Forwarded-For` names the client. Set with [`Options::set`].
+    pub(crate) trusted_proxies: Vec<IpNet>,
     /// The folder of users, settings, audit log and history.
     pub data_dir: PathBuf,
     /// A folder with pages to serve in place of the embedded ones.
@@ -168,11 +169,8 @@ impl Options {
     }
 }
 
-fn network(text: &str) -> Option<(IpAddr, u32)> {
-    let (address, bits) = text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
-    let address: IpAddr = address.parse().ok()?;
-    let bits_max = if address.is_ipv4() { 32 } else { 128 };
-    Some((address, bits.map_or(Some(bits_max), |bits| bits.parse().ok().filter(|bits| *bits <= bits_max))?))
+fn network(text: &str) -> Option<IpNet> {
+    text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)).ok()
 }
 
 fn read<T: FromStr>(key: &str, value: &str, expected: &str) -> anyhow::Result<T> {

@@ -3,14 +3,15 @@
 use std::net::{IpAddr, SocketAddr};
 
 use axum::http::HeaderMap;
+use ipnet::IpNet;
 
 /// Each proxy appends its peer to `X-Forwarded-For`, so the last address that is not a trusted proxy is the client's. What
 /// precedes it may be the client's invention.
-pub(crate) fn client(trusted: &[(IpAddr, u32)], headers: &HeaderMap, peer: IpAddr) -> IpAddr {
+pub(crate) fn client(trusted: &[IpNet], headers: &HeaderMap, peer: IpAddr) -> IpAddr {
     let lines = headers.get_all("x-forwarded-for").iter().rev();
     let mut hops = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b',')).map_while(address);
     let mut client = peer;
-    while trusted.iter().any(|network| contains(*network, client))
+    while trusted.iter().any(|network| network.contains(&client.to_canonical()))
         && let Some(hop) = hops.next()
     {
         client = hop;
@@ -22,14 +23,6 @@ pub(crate) fn client(trusted: &[(IpAddr, u32)], headers: &HeaderMap, peer: IpAdd
 fn address(hop: &[u8]) -> Option<IpAddr> {
     let text = str::from_utf8(hop).ok()?.trim();
     text.parse().ok().or_else(|| Some(text.parse::<SocketAddr>().ok()?.ip()))
-}
-
-fn contains((network, bits): (IpAddr, u32), address: IpAddr) -> bool {
-    match (network, address.to_canonical()) {
-        (IpAddr::V4(network), IpAddr::V4(address)) => (network.to_bits() ^ address.to_bits()).leading_zeros() >= bits,
-        (IpAddr::V6(network), IpAddr::V6(address)) => (network.to_bits() ^ address.to_bits()).leading_zeros() >= bits,
-        _ => false,
-    }
 }
 
 #[cfg(test)]
