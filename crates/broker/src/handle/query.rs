@@ -40,10 +40,10 @@ pub(crate) fn view_message(
     header: ViewMessageRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     let (log_offset, sender) = (header.offset, Sender::of(broker, call)?);
-    let is_slave = sender.is_comparing_slave(broker, call);
+    let comparison = sender.slave_comparison(broker, call);
     Ok(call.answer_later(&broker.readers.queries, move |broker| match broker.store.record_at(log_offset) {
         Some(record) => {
-            if !is_slave {
+            if !comparison.is_some_and(|comparison| comparison.is_exempt(broker, &record)) {
                 sender.may_read(broker, &record)?;
             }
             Ok(move |to, out: &mut Output| dispatch::write_body(record, to, out))

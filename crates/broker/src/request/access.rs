@@ -29,7 +29,7 @@ use crate::metadata::users::UserFile;
 use crate::pop::retry;
 use crate::request::dispatch::Call;
 use crate::request::failure::Failure;
-use crate::request::record_access;
+use crate::request::record_access::{self, SlaveComparison};
 use crate::request::rejection::{self, Attempt};
 
 /// Topics in which messages wait for the topic that their property REAL_TOPIC names.
@@ -250,9 +250,9 @@ impl Sender {
         self.0.is_admin()
     }
 
-    /// Whether its VIEW_MESSAGE_BY_ID is that of a slave, which may have any record.
-    pub(crate) fn is_comparing_slave(&self, broker: &Broker, call: &Call<'_, '_>) -> bool {
-        record_access::is_slave_comparison(broker, call, &self.0)
+    /// Whether its VIEW_MESSAGE_BY_ID is that of a slave.
+    pub(crate) fn slave_comparison(&self, broker: &Broker, call: &Call<'_, '_>) -> Option<SlaveComparison> {
+        SlaveComparison::of(broker, call, &self.0)
     }
 
     /// Refuses unless it may see this message of the log.

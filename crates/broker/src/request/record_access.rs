@@ -40,11 +40,36 @@ fn has_journal(broker: &Broker) -> bool {
     broker.store.queue(METADATA_TOPIC, names::JOURNAL_QUEUE_ID).is_some()
 }
 
-/// Whether a VIEW_MESSAGE_BY_ID is that of a slave, which compares its last record with its master's, whatever the topic.
-/// Unlike consoles and proxies it names no topic. The members of a DLedger group compare epochs instead.
-pub(crate) fn is_slave_comparison(broker: &Broker, call: &Call<'_, '_>, who: &Principal) -> bool {
-    let is_inner = |name| broker.access.control.inner.as_ref().is_some_and(|inner| inner.access_key() == name);
-    broker.dledger.is_none()
-        && call.request.fields.get("topic").is_none()
-        && who.name().map_or(who.is_admin(), is_inner)
+/// A VIEW_MESSAGE_BY_ID by which a slave compares its last record with its master's, whatever the topic. Unlike consoles and
+/// proxies it names no topic. The members of a DLedger group compare epochs instead.
+#[derive(Clone, Copy)]
+pub(crate) enum SlaveComparison {
+    /// Signed with this broker's own inner credentials, or not checked at all.
+    Inner,
+    /// Signed by another administrator, as while those credentials are rotated.
+    Administrator,
+}
+
+impl SlaveComparison {
+    /// `None` for any other request.
+    pub(crate) fn of(broker: &Broker, call: &Call<'_, '_>, who: &Principal) -> Option<SlaveComparison> {
+        if broker.dledger.is_some() || call.request.fields.get("topic").is_some() {
+            return None;
+        }
+        let is_inner = |name| broker.access.control.inner.as_ref().is_some_and(|inner| inner.access_key() == name);
+        match who.name().map_or(who.is_admin(), is_inner) {
+            true => Some(SlaveComparison::Inner),
+            false => who.is_admin().then_some(SlaveComparison::Administrator),
+        }
+    }
+
+    /// Whether it gets this record without the checks of other readers. Without a journal, the metadata topic has only offsets.
+    pub(crate) fn is_exempt(self, broker: &Broker, record: &[u8]) -> bool {
+        match self {
+            SlaveComparison::Inner => true,
+            SlaveComparison::Administrator => {
+                !has_journal(broker) && RecordView::parse(record).is_ok_and(|view| view.topic == METADATA_TOPIC)
+            }
+        }
+    }
 }

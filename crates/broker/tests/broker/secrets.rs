@@ -86,6 +86,17 @@ async fn outside_a_group_only_a_slave_gets_the_record_even_if_topics_json_lists_
 }
 
 #[tokio::test]
+async fn a_slave_with_another_super_user_can_compare_a_record_of_start_offsets() {
+    let (_rig, peer) = rig(&[("*", "All")]).await;
+    ok(&peer, ROOT, &format!("{SEND} b=t")).await;
+    let after_message = peer.ask(request(&format!("{ROOT} 33 offset=0"))).await.body.len();
+    ok(&peer, ROOT, &format!("200050 {POP} topic=t pollTime=0").replace("bornTime=0", "bornTime=4102444800000")).await;
+    assert!(ok(&peer, ROOT, &format!("33 offset={after_message}")).await.contains(METADATA));
+    refused(&peer, ROOT, &format!("33 topic=t offset={after_message}"), "is internal").await;
+    refused(&peer, APP, &format!("33 offset={after_message}"), "is internal").await;
+}
+
+#[tokio::test]
 async fn in_a_log_with_passwords_a_body_that_looks_like_a_record_is_no_message_for_a_super_user_either() {
     /// Where a record has its own log offset, and its body.
     const OFFSET_AT: usize = 28;
