@@ -42,7 +42,7 @@ pub use key::{Family, Flags, Key};
 pub use namesrv::NamesrvConfig;
 pub use properties::{Entry, Properties};
 pub use proxy::{MetricCollectorMode, ProxyConfig, ProxyMode, ProxySettings};
-pub use secret::{is_secret, may_be_secret, may_reveal_secret, reveals_secret, secret_keys};
+pub use secret::{is_declared, is_secret, may_be_secret, may_reveal_secret, reveals_secret, secret_keys};
 pub use server::ServerConfig;
 pub use settings::{BrokerSettings, NamesrvSettings, Remarks};
 pub use store::{BrokerRole, FlushDiskType, StoreConfig};

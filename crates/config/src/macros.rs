@@ -17,8 +17,9 @@ use crate::value::{Value, expected_between};
 /// ```
 ///
 /// The range and the name for the [`Environment`](crate::Environment) are optional, and so are the flags, which are
-/// the builders of [`Flags`](crate::Flags). The type `Secret` declares a `String` that is never shown. Out of it come the struct with public fields, `new`, `Default`, `KEYS`,
-/// `set`, `get` and the implementation of [`Family`](crate::Family).
+/// the builders of [`Flags`](crate::Flags). The type `Secret` declares a `String` that is never shown.
+/// Out of it come the struct with public fields, `new`, `Default`, `KEYS`, `set`, `get` and the implementation of
+/// [`Family`](crate::Family).
 macro_rules! config {
     (
         $(#[$meta:meta])*

@@ -1,4 +1,4 @@
-//! Looks up whether a key was declared with the type `Secret`.
+//! Looks up whether a key was declared, and whether with the type `Secret`.
 
 use crate::{
     AuthConfig, BrokerConfig, ClientNetConfig, Family as _, Key, NamesrvConfig, ProxyConfig, ServerConfig, StoreConfig,
@@ -23,6 +23,11 @@ const FAMILIES: [&[Key]; 9] = [
     TlsConfig::KEYS,
 ];
 
+/// Whether any kind of server has a key of that name.
+pub fn is_declared(name: &str) -> bool {
+    FAMILIES.into_iter().flatten().any(|key| key.name == name)
+}
+
 /// The names of the keys that hold a secret, for any kind of server.
 pub fn secret_keys() -> impl Iterator<Item = &'static str> {
     FAMILIES.into_iter().flatten().filter(|key| key.is_secret()).map(|key| key.name)
@@ -37,9 +42,8 @@ pub fn is_secret(key: &str) -> bool {
 /// is judged by its words.
 pub fn may_be_secret(name: &str) -> bool {
     let lower = name.to_ascii_lowercase();
-    let is_declared = || FAMILIES.into_iter().flatten().any(|key| key.name == name);
     secret_keys().any(|key| key.eq_ignore_ascii_case(name))
-        || SUSPICIOUS_WORDS.iter().any(|word| lower.contains(word)) && !is_declared()
+        || SUSPICIOUS_WORDS.iter().any(|word| lower.contains(word)) && !is_declared(name)
 }
 
 /// Whether showing this setting would reveal a secret. An empty value or an empty JSON object reveals nothing.

@@ -5,10 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use raptormq_config::{
-    AuthConfig, BrokerConfig, ClientNetConfig, Family as _, Key, NamesrvConfig, Properties, ProxyConfig, ServerConfig,
-    StoreConfig, SystemConfig, TlsConfig,
-};
+use raptormq_config::{Properties, is_declared};
 use raptormq_protocol::json;
 use serde_json::{Map, Value};
 
@@ -21,17 +18,6 @@ const FILE_BYTES_MAX: u64 = 2 << 20;
 const LOGS_MAX: usize = 64;
 const OF_THE_KERNEL: [&str; 7] =
     ["version", "loadavg", "meminfo", "diskstats", "pressure/cpu", "pressure/io", "self/limits"];
-const KNOWN_KEYS: [&[Key]; 9] = [
-    AuthConfig::KEYS,
-    BrokerConfig::KEYS,
-    ClientNetConfig::KEYS,
-    NamesrvConfig::KEYS,
-    ProxyConfig::KEYS,
-    ServerConfig::KEYS,
-    StoreConfig::KEYS,
-    SystemConfig::KEYS,
-    TlsConfig::KEYS,
-];
 
 pub(super) fn read(config_files: Option<&str>, log_folder: Option<&str>) -> Vec<Part> {
     let mut parts = vec![("machine.txt".to_owned(), Ok(figures()))];
@@ -60,7 +46,7 @@ fn settings(path: &Path) -> Result<Content> {
         Failure::argument(format!("{}: key=value lines or a JSON object are expected", path.display()))
     })?;
     let all = pairs.len();
-    pairs.retain(|name, _| KNOWN_KEYS.into_iter().flatten().any(|key| key.name == name));
+    pairs.retain(|name, _| is_declared(name));
     pairs.insert("(unknown keys, left out)".to_owned(), (all - pairs.len()).to_string());
     Ok(Content::Settings(pairs))
 }
