@@ -7,9 +7,9 @@ from runner.result import Failure
 # xtask's status when a wait ran out and nothing was wrong.
 EX_TEMPFAIL = 75
 CYCLES = {"kill": 10, "power": 1}
-# By preset of the randomized cluster test: the first seed, and how many run side by side. Chosen to cover most events.
+# By preset of the randomized cluster test: the first seed, and how many follow from it. Chosen to cover most events.
 # Seed 37 of "failover" has members with haTlsMode=enforcing.
-SCHEDULES = {"schedules": (26, 4), "failover": (33, 5), "pair": (6, 2), "cluster": (1, 1)}
+SCHEDULES = {"schedules": (26, 4), "failover": (31, 7), "pair": (6, 2), "cluster": (1, 1)}
 # By fuzz target: fewer where each input is decompressed, or opens two stores.
 INPUTS = {"frame json_header binary_header body batch condition": 50_000, "record": 20_000, "replication": 2000}
 
@@ -21,11 +21,11 @@ def test_crashes(job, kind):
     job.check(xtask.status == 0, Failure(xtask.ending(), is_final=xtask.status != EX_TEMPFAIL))
 
 
-@pytest.mark.job(cores=0.2, minutes=3, needs=["build", "release"])
+@pytest.mark.job(cores=0.2, minutes=4, needs=["build", "release"])
 @pytest.mark.parametrize("preset", SCHEDULES)
 def test_schedules(job, preset):
     seed, count = SCHEDULES[preset]
-    xtask = job.run(preset, TARGET / "debug/xtask", preset, "--cycles", count, "--jobs", count, "--seed", seed)
+    xtask = job.run(preset, TARGET / "debug/xtask", preset, "--cycles", count, "--jobs", min(count, 4), "--seed", seed)
     job.check(xtask.status == 0, Failure(xtask.ending(), is_final=xtask.status != EX_TEMPFAIL))
 
 
