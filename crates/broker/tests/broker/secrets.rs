@@ -90,7 +90,8 @@ async fn a_slave_with_another_super_user_can_compare_a_record_of_start_offsets()
     let (_rig, peer) = rig(&[("*", "All")]).await;
     ok(&peer, ROOT, &format!("{SEND} b=t")).await;
     let after_message = peer.ask(request(&format!("{ROOT} 33 offset=0"))).await.body.len();
-    ok(&peer, ROOT, &format!("200050 {POP} topic=t pollTime=0").replace("bornTime=0", "bornTime=4102444800000")).await;
+    let from_end = POP.replace("bornTime=0 initMode=0", "bornTime=4102444800000 initMode=1");
+    ok(&peer, ROOT, &format!("200050 {from_end} topic=t pollTime=0")).await;
     assert!(ok(&peer, ROOT, &format!("33 offset={after_message}")).await.contains(METADATA));
     refused(&peer, ROOT, &format!("33 topic=t offset={after_message}"), "is internal").await;
     refused(&peer, APP, &format!("33 offset={after_message}"), "is internal").await;
