@@ -4,7 +4,9 @@ import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Predicate;
 import org.apache.rocketmq.acl.common.AclClientRPCHook;
@@ -19,6 +21,7 @@ import org.apache.rocketmq.client.consumer.listener.MessageListenerOrderly;
 import org.apache.rocketmq.client.consumer.rebalance.AllocateMessageQueueAveragely;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.client.producer.LocalTransactionState;
+import org.apache.rocketmq.client.producer.RequestCallback;
 import org.apache.rocketmq.client.producer.TransactionListener;
 import org.apache.rocketmq.client.producer.TransactionMQProducer;
 import org.apache.rocketmq.client.utils.MessageUtil;
@@ -35,6 +38,7 @@ import org.apache.rocketmq.remoting.RPCHook;
  */
 public class Roles {
     static final int TIMEOUT_MS = 120_000;
+    static final int REPLY_TIMEOUT_MS = 20_000;
     static final List<Runnable> SHUTDOWNS = new CopyOnWriteArrayList<>();
     static final AtomicInteger FAILURES = new AtomicInteger();
     static String namesrv;
@@ -112,17 +116,22 @@ public class Roles {
         DefaultLitePullConsumer consumer = new DefaultLitePullConsumer(name, signer(name));
         configure(consumer, name);
         consumer.setEnableMsgTrace(true);
+        consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
         consumer.start();
         SHUTDOWNS.add(consumer::shutdown);
         Collection<MessageQueue> queues = consumer.fetchMessageQueues(name);
         consumer.assign(queues);
-        for (MessageQueue queue : queues) {
-            consumer.offsetForTimestamp(queue, 0L);
-            consumer.seekToEnd(queue);
-            consumer.seekToBegin(queue);
-        }
         until("a message", () -> !consumer.poll(200).isEmpty());
         consumer.commitSync();
+        for (MessageQueue queue : queues) {
+            // A seek interrupts the pull in flight, and the client then closes the connection that the next request uses.
+            until("the seeks", () -> {
+                consumer.offsetForTimestamp(queue, 0L);
+                consumer.seekToEnd(queue);
+                consumer.seekToBegin(queue);
+                return true;
+            });
+        }
     }
 
     /** The second delivery comes from the group's pop retry topic, and is acknowledged there. */
@@ -155,7 +164,22 @@ public class Roles {
                 return false;
             }
         });
-        until("a reply", () -> producer.request(message(name), 20_000) != null);
+        until("a reply", () -> request(message(name)) != null);
+    }
+
+    /** Clients 5.3.1 to 5.3.3 end a blocking request when its send is acknowledged, and call back with null at that time. */
+    static Message request(Message message) throws Exception {
+        CompletableFuture<Message> reply = new CompletableFuture<>();
+        producer.request(message, new RequestCallback() {
+            public void onSuccess(Message received) {
+                if (received != null) reply.complete(received);
+            }
+
+            public void onException(Throwable error) {
+                reply.completeExceptionally(error);
+            }
+        }, REPLY_TIMEOUT_MS);
+        return reply.get(REPLY_TIMEOUT_MS, TimeUnit.MILLISECONDS);
     }
 
     static RPCHook signer(String user) {
