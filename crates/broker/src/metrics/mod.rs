@@ -1,4 +1,4 @@
-//! The broker's metrics and [`health`]. May use `Broker` and every other folder; those use only [`events`],
+//! The broker's metrics and [`health`]. May use `Broker` and every other module; those use only [`events`],
 //! and `Broker` holds the last sample of the [`watchdog`].
 //!
 //! Values are read, when somebody asks, from what the broker keeps anyway: sends and pulls know nothing of this folder.

@@ -1,7 +1,7 @@
 //! The way of a request: [`service`] gets it from remoting, [`dispatch`] finds its handler, [`access`] checks its rights.
 //! [`record_access`] guards records that are named by their offset, and [`rejection`] logs who was rejected.
 //! [`lane`] and [`budget`] bound what waits; a refusal is a [`failure`].
-//! The last three use neither `Broker` nor another folder.
+//! The last three use neither `Broker` nor another module.
 
 pub(crate) mod access;
 pub(crate) mod budget;

@@ -180,7 +180,7 @@ impl ClientTls {
         let verifier = trust::of_servers(self.roots.clone(), true, provider())?;
         let config = Arc::make_mut(&mut self.config);
         config.dangerous().set_certificate_verifier(verifier);
-        // A resumed session is not verified again, so those of the original must not be shared.
+        // A resumed session is not verified again, so this configuration needs its own session cache.
         config.resumption = rustls::client::Resumption::default();
         Ok(ClientTls { verifies_hostname: true, ..self })
     }

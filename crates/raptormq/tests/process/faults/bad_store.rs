@@ -196,7 +196,7 @@ fn run_as(prefix: &[&str], home: &Path, words: &[&str]) -> Ended {
 }
 
 /// A broker refuses each of them in one line that names the path, and so does `doctor`. `store check` and `store dump`
-/// come to an end; nothing changes the folder.
+/// come to an end; nothing changes the directory.
 async fn all_are_refused(cases: &[Case], prefix: &[&str]) {
     let home = Home::new().await;
     let store = home.store();
