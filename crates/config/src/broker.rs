@@ -185,9 +185,10 @@ config! {
         pub register_name_server_period: u64 = "registerNameServerPeriod" [1..=3600000] => 30_000;
         /// Interval in milliseconds between DNS lookups for fetchNameSrvAddrByDnsLookup, from 1,000 to 10,000.
         pub update_name_server_addr_period: u64 = "updateNameServerAddrPeriod" => 120_000;
-        /// Interval in milliseconds between heartbeats to the name servers, if heartbeats are enabled.
+        /// Interval in milliseconds between heartbeats to the controllers, and to the name servers if those are enabled.
         pub broker_heartbeat_interval: u64 = "brokerHeartbeatInterval" => 1000;
-        /// Milliseconds without a heartbeat after which a name server considers this broker offline.
+        /// Milliseconds without a heartbeat after which a name server considers this broker offline. If the key
+        /// is not set, RaptorMQ uses three times brokerHeartbeatInterval.
         pub broker_not_active_timeout_millis: u64 = "brokerNotActiveTimeoutMillis" => 10_000;
         /// Throttle network traffic based on machine load.
         pub enable_network_flow_control: bool = "enableNetWorkFlowControl" => false, no_effect;
@@ -319,23 +320,23 @@ config! {
         /// Fetch the members of a broker group in a way that name servers before 5.0 support.
         pub compatible_with_old_name_srv: bool = "compatibleWithOldNameSrv" => true, dynamic;
         /// Let a controller decide who is master.
-        pub enable_controller_mode: bool = "enableControllerMode" => false, no_effect;
+        pub enable_controller_mode: bool = "enableControllerMode" => false, fixed;
         /// Controllers as host:port, separated by semicolons.
-        pub controller_addr: String = "controllerAddr" => "", no_effect;
-        /// Resolve the controllers' host names again at every update.
-        pub fetch_controller_addr_by_dns_lookup: bool = "fetchControllerAddrByDnsLookup" => false, no_effect;
-        /// Milliseconds between exchanges of metadata with the controller.
-        pub sync_broker_metadata_period: u64 = "syncBrokerMetadataPeriod" => 5000, no_effect;
-        /// Interval in milliseconds between checks of the sync state set.
+        pub controller_addr: String = "controllerAddr" => "", dynamic;
+        /// Treat controllerAddr as one host name that resolves to all controllers.
+        pub fetch_controller_addr_by_dns_lookup: bool = "fetchControllerAddrByDnsLookup" => false;
+        /// Interval in milliseconds at which the broker asks the controller for its role, besides being notified.
+        pub sync_broker_metadata_period: u64 = "syncBrokerMetadataPeriod" => 5000;
+        /// Interval in milliseconds between checks of the sync state set. RaptorMQ changes the set as soon as it must.
         pub check_sync_state_set_period: u64 = "checkSyncStateSetPeriod" => 5000, no_effect;
-        /// Interval in milliseconds at which the controller's leader is looked up.
+        /// Interval in milliseconds at which the controller's leader is looked up. RaptorMQ looks it up when needed.
         pub sync_controller_metadata_period: u64 = "syncControllerMetadataPeriod" => 10_000, no_effect;
         /// Milliseconds without a heartbeat after which the controller considers this broker offline.
-        pub controller_heart_beat_timeout_mills: u64 = "controllerHeartBeatTimeoutMills" => 10_000, no_effect;
+        pub controller_heart_beat_timeout_mills: u64 = "controllerHeartBeatTimeoutMills" => 10_000;
         /// Reject changes to system topics.
         pub validate_system_topic_when_update_topic: bool = "validateSystemTopicWhenUpdateTopic" => true, dynamic;
         /// Priority in elections; lower values are preferred.
-        pub broker_election_priority: u32 = "brokerElectionPriority" => 2_147_483_647, no_effect;
+        pub broker_election_priority: u32 = "brokerElectionPriority" => 2_147_483_647;
         /// Use the subscriptions in a group's configuration instead of those in heartbeats.
         pub use_static_subscription: bool = "useStaticSubscription" => false, no_effect;
         /// Metrics exporter: DISABLE, OTLP_GRPC, PROM or LOG.

@@ -13,6 +13,7 @@
 mod auth;
 mod broker;
 mod client_net;
+mod controller;
 mod environment;
 mod error;
 pub mod file;
@@ -38,6 +39,7 @@ mod value;
 pub use auth::AuthConfig;
 pub use broker::BrokerConfig;
 pub use client_net::ClientNetConfig;
+pub use controller::ControllerConfig;
 pub use environment::Environment;
 pub use error::{BadValue, ConfigError};
 pub use key::{Family, Flags, Key};
@@ -48,7 +50,7 @@ pub use secret::{is_declared, is_secret, may_be_secret, may_reveal_secret, revea
 pub use server::ServerConfig;
 #[doc(hidden)]
 pub use settings::LoadWarnings as Remarks;
-pub use settings::{BrokerSettings, LoadWarnings, NamesrvSettings};
+pub use settings::{BrokerSettings, ControllerSettings, LoadWarnings, NamesrvSettings};
 pub use store::{BrokerRole, FlushDiskType, StoreConfig};
 pub use system::{SerializeType, SystemConfig};
 pub use tls::{TlsClientAuth, TlsConfig, TlsMode};

@@ -42,7 +42,7 @@ config! {
         /// Notify the brokers of a group when its smallest broker id changes.
         pub notify_min_broker_id_changed: bool = "notifyMinBrokerIdChanged" => false, dynamic;
         /// Run a controller in this process.
-        pub enable_controller_in_namesrv: bool = "enableControllerInNamesrv" => false, no_effect;
+        pub enable_controller_in_namesrv: bool = "enableControllerInNamesrv" => false, fixed;
         /// Reject route requests for the first waitSecondsForService seconds.
         pub need_wait_for_service: bool = "needWaitForService" => false, dynamic;
         /// Seconds after startup during which route requests are rejected, if needWaitForService is on.

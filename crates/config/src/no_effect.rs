@@ -9,15 +9,12 @@ const NOTES: &[(&str, &str)] = &[
     ("rocksdbCQDoubleWriteEnable", "the RocksDB consume queues are not updated and become stale"),
     ("configManagerVersion", "topics, groups and offsets are stored in JSON files"),
     ("duplicationEnable", "the commit log is replicated only to brokers with brokerRole=SLAVE"),
-    ("allAckInSyncStateSet", "brokerRole and inSyncReplicas determine which slaves a send waits for"),
     ("storePathDLedgerCommitLog", "the commit log is stored in storePathCommitLog, even in DLedger mode"),
-    ("asyncLearner", "this slave counts as a replica like any other"),
     ("syncMasterFlushOffsetWhenStartup", "a master does not fetch messages from its slaves at startup"),
     ("lockInStrictMode", "queues are locked on this broker only, not on a majority of its replicas"),
     ("useStaticSubscription", "subscriptions come from the consumers"),
     ("coldDataFlowControlEnable", "reads of old messages are not throttled"),
     ("socksProxyConfig", "connections are made directly"),
-    ("enableControllerInNamesrv", "no controller runs, so no master is elected"),
     ("clusterTest", "only routes that are registered with this name server are returned"),
 ];
 

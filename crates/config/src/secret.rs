@@ -1,8 +1,8 @@
 //! Looks up whether a key was declared, and whether with the type `Secret`.
 
 use crate::{
-    AuthConfig, BrokerConfig, ClientNetConfig, Family as _, Key, NamesrvConfig, ProxyConfig, ServerConfig, StoreConfig,
-    SystemConfig, TlsConfig,
+    AuthConfig, BrokerConfig, ClientNetConfig, ControllerConfig, Family as _, Key, NamesrvConfig, ProxyConfig,
+    ServerConfig, StoreConfig, SystemConfig, TlsConfig,
 };
 
 /// The [`Key::kind`] of a secret.
@@ -11,10 +11,11 @@ pub(crate) const KIND: &str = "secret";
 /// Words that suggest that an undeclared key holds a secret.
 const SUSPICIOUS_WORDS: [&str; 5] = ["password", "secret", "credential", "token", "signature"];
 
-const FAMILIES: [&[Key]; 9] = [
+const FAMILIES: [&[Key]; 10] = [
     AuthConfig::KEYS,
     BrokerConfig::KEYS,
     ClientNetConfig::KEYS,
+    ControllerConfig::KEYS,
     NamesrvConfig::KEYS,
     ProxyConfig::KEYS,
     ServerConfig::KEYS,

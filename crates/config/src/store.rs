@@ -36,10 +36,10 @@ config! {
         pub store_path_commit_log: String = "storePathCommitLog" => "", important, fixed;
         /// Directory of the commit log in DLedger mode.
         pub store_path_dledger_commit_log: String = "storePathDLedgerCommitLog" => "", important, fixed, no_effect;
-        /// Epoch file in controller mode.
-        pub store_path_epoch_file: String = "storePathEpochFile" => "", important, fixed, no_effect;
-        /// Broker identity file in controller mode.
-        pub store_path_broker_identity: String = "storePathBrokerIdentity" => "", important, fixed, no_effect;
+        /// Epoch file in controller mode. Defaults to `epochFileCheckpoint` in storePathRootDir.
+        pub store_path_epoch_file: String = "storePathEpochFile" => "", important, fixed;
+        /// Broker identity file in controller mode. Defaults to `brokerIdentity` in storePathRootDir.
+        pub store_path_broker_identity: String = "storePathBrokerIdentity" => "", important, fixed;
         /// Comma-separated directories whose commit log files are read and eventually deleted, but where no new files
         /// are created.
         pub read_only_commit_log_store_paths: String = "readOnlyCommitLogStorePaths" => "", fixed;
@@ -327,19 +327,21 @@ config! {
         pub total_replicas: u32 = "totalReplicas" => 1, important;
         /// Number of replicas that must have a message before it is acknowledged.
         pub in_sync_replicas: u32 = "inSyncReplicas" => 1, important, dynamic;
-        /// The lowest value to which enableAutoInSyncReplicas may reduce inSyncReplicas.
+        /// In controller mode, the smallest sync state set with which the master accepts messages. Otherwise the lowest
+        /// value to which enableAutoInSyncReplicas may reduce inSyncReplicas.
         pub min_in_sync_replicas: u32 = "minInSyncReplicas" => 1, important, dynamic;
-        /// Wait for all replicas in the sync state set. As in RocketMQ, this applies only to controller mode, which
-        /// RaptorMQ does not support yet.
-        pub all_ack_in_sync_state_set: bool = "allAckInSyncStateSet" => false, important, no_effect;
+        /// In controller mode, acknowledge a message only when the whole sync state set has it. Unlike RocketMQ,
+        /// RaptorMQ does so unless this key is set to false.
+        pub all_ack_in_sync_state_set: bool = "allAckInSyncStateSet" => false, important;
         /// With enableSlaveActingMaster, reduce inSyncReplicas to the number of live replicas.
         pub enable_auto_in_sync_replicas: bool = "enableAutoInSyncReplicas" => false, important, dynamic;
         /// Limit the replication bandwidth.
         pub ha_flow_control_enable: bool = "haFlowControlEnable" => false, important, dynamic;
         /// Replication bandwidth limit in bytes per second.
         pub max_ha_transfer_byte_in_second: u64 = "maxHaTransferByteInSecond" => 104_857_600, dynamic;
-        /// Milliseconds that a slave may lag and still count as in sync.
-        pub ha_max_time_slave_not_catchup: u64 = "haMaxTimeSlaveNotCatchup" => 15_000, no_effect;
+        /// In controller mode, milliseconds that a slave may lag before it is removed from the sync state set. If the key
+        /// is not set, RaptorMQ uses half of slaveTimeout, so that the sends that wait for the slave still succeed.
+        pub ha_max_time_slave_not_catchup: u64 = "haMaxTimeSlaveNotCatchup" => 15_000;
         /// Fetch the master's flushed offset at startup.
         pub sync_master_flush_offset_when_startup: bool = "syncMasterFlushOffsetWhenStartup" => false, no_effect;
         /// Bytes over which replicas compare checksums.
@@ -352,10 +354,10 @@ config! {
         pub logical_disk_space_clean_forcibly_threshold: f64 = "logicalDiskSpaceCleanForciblyThreshold" => 0.8;
         /// Maximum number of bytes that a slave resends.
         pub max_slave_resend_length: u64 = "maxSlaveResendLength" => 268_435_456, no_effect;
-        /// Let an empty slave begin at the master's last file.
-        pub sync_from_last_file: bool = "syncFromLastFile" => false, no_effect;
-        /// Replicate without ever counting as in sync.
-        pub async_learner: bool = "asyncLearner" => false, no_effect;
+        /// In controller mode, let an empty slave begin at the master's last file.
+        pub sync_from_last_file: bool = "syncFromLastFile" => false;
+        /// In controller mode, replicate without ever joining the sync state set.
+        pub async_learner: bool = "asyncLearner" => false;
         /// Maximum number of consume queue entries scanned to count messages.
         pub max_consume_queue_scan: u32 = "maxConsumeQueueScan" => 20_000, dynamic, no_effect;
         /// Messages above which counts are estimated.

@@ -81,6 +81,11 @@ impl BrokerSettings {
         Ok(warnings)
     }
 
+    /// Whether the broker's role comes from elections, in DLedger or controller mode, rather than from `brokerRole`.
+    pub fn elects_master(&self) -> bool {
+        self.store.enable_dleger_commit_log || self.broker.enable_controller_mode
+    }
+
     /// File and line that a key was loaded from.
     pub fn origin(&self, key: &str) -> Option<&str> {
         self.origins.get(key).map(String::as_str)
@@ -139,7 +144,7 @@ impl BrokerSettings {
         }
         match self.store.broker_role {
             // As in RocketMQ, the broker has no id until the group has elected a master.
-            _ if self.store.enable_dleger_commit_log => self.broker.broker_id = -1,
+            _ if self.elects_master() => self.broker.broker_id = -1,
             BrokerRole::AsyncMaster | BrokerRole::SyncMaster => self.broker.broker_id = 0,
             BrokerRole::Slave if self.broker.broker_id <= 0 => return Err(ConfigError::SlaveId),
             BrokerRole::Slave => {}
@@ -174,11 +179,10 @@ impl BrokerSettings {
     /// unreplicated, or with its data in an unexpected location.
     fn reject_unsupported(&self) -> Result<(), ConfigError> {
         let settings = [
-            (self.broker.enable_controller_mode, "enableControllerMode=true", "has no controller mode yet"),
             (
-                self.store.enable_dleger_commit_log && self.broker.enable_slave_acting_master,
+                self.elects_master() && self.broker.enable_slave_acting_master,
                 "enableSlaveActingMaster=true",
-                "has no acting master in DLedger mode, where a new master is elected",
+                "has no acting master in DLedger or controller mode, where a new master is elected",
             ),
             (self.store.store_type != "default", "storeType", "has only the store type `default`"),
         ];
@@ -402,8 +406,6 @@ mod tests {
         );
         assert_eq!(rejection("brokerRole=SLAVE\nbrokerId=0"), "Slave's brokerId must be > 0");
         assert!(rejection("enableControllerMode=true\nenableDLegerCommitLog=true").contains("cannot both be true."));
-        let unsupported = rejection("enableControllerMode=true");
-        assert!(unsupported.starts_with("enableControllerMode=true: this version of RaptorMQ has no "));
         assert!(load_broker("namesrvAddr=a:1;[::1]:2;").is_ok());
     }
 

@@ -1,10 +1,11 @@
-//! The complete settings of a broker or name server: all its families of keys, loaded from one file.
+//! The complete settings of a broker, name server or controller: all its families of keys, loaded from one file.
 //!
-//! [`broker`] and [`namesrv`] define the settings. The other modules work on any list of families, and the proxy uses
-//! them too.
+//! [`broker`], [`namesrv`] and [`controller`] define the settings. The other modules work on any list of families, and
+//! the proxy uses them too.
 
 mod address;
 mod broker;
+mod controller;
 mod load;
 mod namesrv;
 mod print;
@@ -13,6 +14,7 @@ mod warnings;
 
 pub(crate) use self::address::{address_server_url, read_namesrv_addr};
 pub use self::broker::BrokerSettings;
+pub use self::controller::ControllerSettings;
 pub(crate) use self::load::{derive_use_tls, load};
 pub use self::namesrv::NamesrvSettings;
 pub use self::warnings::LoadWarnings;

@@ -1,0 +1,79 @@
+//! The settings of a controller.
+
+use super::load::{derive_use_tls, load};
+use super::print::print;
+use super::update::update;
+use super::warnings::{LoadWarnings, collect_warnings};
+use crate::key::{AnyFamily, Family as _, Key};
+use crate::{ClientNetConfig, ConfigError, ControllerConfig, Environment, Properties, ServerConfig, TlsConfig};
+
+/// The complete configuration of a controller.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ControllerSettings {
+    /// Controller behavior.
+    pub controller: ControllerConfig,
+    /// Listener settings. The port is that of the controller's own entry in its list of peers, not `listenPort`.
+    pub server: ServerConfig,
+    /// Connections to brokers and other controllers.
+    pub client: ClientNetConfig,
+    /// TLS for incoming and outgoing connections.
+    pub tls: TlsConfig,
+    environment: Environment,
+}
+
+impl ControllerSettings {
+    /// The defaults on this machine.
+    pub fn new(environment: &Environment) -> ControllerSettings {
+        ControllerSettings {
+            controller: ControllerConfig::new(environment),
+            server: ServerConfig { listen_port: 19876, ..ServerConfig::new(environment) },
+            client: ClientNetConfig::new(environment),
+            tls: TlsConfig::new(environment),
+            environment: environment.clone(),
+        }
+    }
+
+    /// Applies every key of the file. Unknown keys are reported in the returned warnings.
+    ///
+    /// # Errors
+    /// The first invalid value, with its file and line. The settings are unchanged.
+    pub fn load(&mut self, properties: &Properties) -> Result<LoadWarnings, ConfigError> {
+        let mut loaded = self.clone();
+        let unknown = load(&mut loaded.families_mut(), properties)?;
+        let warnings = collect_warnings(&loaded.families_mut(), properties, &unknown, &self.environment);
+        derive_use_tls(&loaded.tls, &mut loaded.client, properties);
+        *self = loaded;
+        Ok(warnings)
+    }
+
+    /// The environment that the defaults were computed from.
+    pub fn environment(&self) -> &Environment {
+        &self.environment
+    }
+
+    /// The lines of `-p`.
+    pub fn printed(&self) -> Vec<(&'static str, String)> {
+        print(&[&self.controller, &self.server, &self.client], false)
+    }
+
+    /// The keys and values for a GET_CONTROLLER_CONFIG response.
+    pub fn pairs(&self) -> Vec<(&'static str, String)> {
+        print(&[&self.controller, &self.server], false)
+    }
+
+    /// Applies runtime changes atomically and returns the keys whose values changed.
+    ///
+    /// # Errors
+    /// A key is unknown or cannot be changed, or a value is invalid. The settings are unchanged.
+    pub fn update(&mut self, changes: &Properties) -> Result<Vec<&'static Key>, ConfigError> {
+        let mut updated = self.clone();
+        let black_list = &self.controller.config_black_list;
+        let changed = update(&mut updated.families_mut(), changes, black_list, &self.environment)?;
+        *self = updated;
+        Ok(changed)
+    }
+
+    fn families_mut(&mut self) -> [&mut dyn AnyFamily; 4] {
+        [&mut self.controller, &mut self.server, &mut self.client, &mut self.tls]
+    }
+}
