@@ -217,7 +217,7 @@ codes! {
     }
 }
 
-/// RaptorMQ's own requests, which RocketMQ rejects as unsupported. [`crate::state`] has their bodies.
+/// RaptorMQ's own requests, which RocketMQ rejects as unsupported. [`crate::state`] and [`crate::body`] have their bodies.
 impl RequestCode {
     /// Finds messages by key in all topics.
     pub const FIND_MESSAGES: RequestCode = RequestCode(29001);
@@ -227,6 +227,14 @@ impl RequestCode {
     pub const QUERY_GROUP_STATE: RequestCode = RequestCode(29003);
     /// Moves a group past the message that blocks a queue.
     pub const SKIP_MESSAGE: RequestCode = RequestCode(29004);
+    /// Lists a controller's peers, broker groups and recent elections.
+    pub const GET_CONTROLLER_STATUS: RequestCode = RequestCode(29005);
+    /// Gives the controllers the state of broker groups that other controllers have managed.
+    pub const IMPORT_CONTROLLER_STATE: RequestCode = RequestCode(29006);
+    /// Adds, removes or replaces controllers.
+    pub const CHANGE_CONTROLLER_PEERS: RequestCode = RequestCode(29007);
+    /// Carries a consensus message between controllers.
+    pub const CONTROLLER_PEER_CALL: RequestCode = RequestCode(29008);
 }
 
 codes! {

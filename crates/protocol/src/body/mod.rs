@@ -9,6 +9,8 @@
 
 mod client;
 mod cluster;
+mod controller;
+mod controller_status;
 mod filter;
 mod group;
 mod offset;
@@ -21,6 +23,10 @@ mod topic;
 
 pub use client::*;
 pub use cluster::*;
+#[doc(hidden)]
+pub use controller::*;
+#[doc(hidden)]
+pub use controller_status::*;
 pub use filter::*;
 pub use group::*;
 pub use offset::*;

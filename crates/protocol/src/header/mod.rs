@@ -5,6 +5,7 @@
 
 mod admin;
 mod client;
+mod controller;
 mod message;
 mod namesrv;
 mod offset;
@@ -15,6 +16,8 @@ use thiserror::Error;
 
 pub use self::admin::*;
 pub use self::client::*;
+#[doc(hidden)]
+pub use self::controller::*;
 pub use self::message::*;
 pub use self::namesrv::*;
 pub use self::offset::*;
