@@ -13,10 +13,12 @@
 mod consensus;
 mod coverage;
 mod election;
+mod elector;
 mod error;
 mod group;
 mod member;
 mod peer;
+mod report;
 mod state;
 mod system;
 mod view;
@@ -28,10 +30,12 @@ pub use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 pub use coverage::{Coverage, Space};
+pub use elector::{AlterError, Controllers, Elector, SyncState};
 pub use error::Error;
 pub use group::{Group, Peer};
 pub use member::{Machine, Member};
 pub use peer::{Connection, Listener, Network, Tls};
+pub use report::{Mastership, ReplicaReport};
 pub use state::Disk;
 pub use system::{Bound, PeerPort, Running};
 

@@ -31,7 +31,8 @@ use crate::peer::hello::Purpose;
 use crate::state::{PersistentState, Persister};
 use crate::view::{Status, TICK, View};
 use crate::{
-    BoxFuture, Connection, Disk, Epoch, Group, Host, Listener, MemberId, Network, Options, Position, Role, Space, Tls,
+    BoxFuture, Connection, Disk, Elector, Epoch, Group, Host, Listener, MemberId, Network, Options, Position, Role,
+    Space, Tls,
 };
 
 /// How long a stopping master waits for its successor to serve.
@@ -155,6 +156,29 @@ impl Member {
             self.0.until(|view| view.link(to).is_some()).await;
             self.0.dial(to, Purpose::Log).await.map_err(io::Error::other)
         })
+    }
+}
+
+impl Elector for Member {
+    fn role(&self) -> watch::Receiver<Role> {
+        self.role()
+    }
+
+    /// Java: `DLedgerCommitLog`.
+    fn slave_id(&self) -> Option<i64> {
+        Some(i64::from(self.group().me) + 1)
+    }
+
+    fn ready(&self, epoch: Epoch) {
+        self.ready(epoch);
+    }
+
+    fn resign(&self, epoch: Epoch) {
+        self.resign(epoch);
+    }
+
+    fn leave(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.leave())
     }
 }
 

@@ -1,0 +1,66 @@
+//! The source of a broker's role, which replication and the broker follow in the same way in both modes.
+
+use std::collections::BTreeSet;
+
+use tokio::sync::watch;
+
+use crate::{BoxFuture, Epoch, MemberId, Role};
+
+/// Assigns a broker its role: its DLedger group, or its controllers.
+pub trait Elector: Send + Sync + 'static {
+    /// Watches the broker's role.
+    fn role(&self) -> watch::Receiver<Role>;
+
+    /// The broker's id while it is a slave; `None` until the controllers have assigned one.
+    fn slave_id(&self) -> Option<i64>;
+
+    /// Reports that clients can find and use this broker as the master of `epoch`.
+    fn ready(&self, epoch: Epoch);
+
+    /// This broker cannot be the master of `epoch`, so another election is needed.
+    fn resign(&self, epoch: Epoch);
+
+    /// Before a planned stop: hands over the master role if possible. Returns within ten seconds.
+    fn leave(&self) -> BoxFuture<'_, ()>;
+}
+
+/// The controllers, as replication sees them. In this mode a [`MemberId`] is the broker's id at the controllers.
+pub trait Controllers: Elector {
+    /// Watches the newest sync state set that the controllers are known to have committed. It is that of a role's epoch
+    /// before the role is published.
+    fn sync_state(&self) -> watch::Receiver<SyncState>;
+
+    /// Asks the controllers once to replace the set `current` with `members`. After a success, [`Self::sync_state`] has
+    /// the new set.
+    fn alter_sync_state(
+        &self,
+        current: SyncState,
+        members: BTreeSet<MemberId>,
+    ) -> BoxFuture<'_, Result<(), AlterError>>;
+
+    /// Asks the controllers for the group's state soon, because it may have changed. Cheap enough to call for each hint.
+    fn refresh(&self);
+}
+
+/// The replicas that have every confirmed record, and of which the next master is one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SyncState {
+    /// The master epoch that the set belongs to.
+    pub master_epoch: Epoch,
+    /// Rises with each change of the set.
+    pub epoch: i32,
+    /// The members, including the master.
+    pub members: BTreeSet<MemberId>,
+}
+
+/// Why the sync state set has not changed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum AlterError {
+    /// This request will never take effect.
+    #[error("{0}")]
+    Rejected(String),
+    /// The request may have taken effect, or may do so until the set's epoch rises.
+    #[error("{0}")]
+    Unconfirmed(String),
+}

@@ -1,0 +1,47 @@
+//! What our brokers tell our controllers beyond RocketMQ's header fields.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Epoch, MemberId};
+
+/// The JSON body of a heartbeat and of a registration. RocketMQ's brokers send no body, and its controllers ignore it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[doc(hidden)]
+pub struct ReplicaReport {
+    /// A number that differs at each start of the broker.
+    pub boot: u64,
+    /// The highest epoch that its store is fenced for. A new epoch must be higher.
+    pub fence: Epoch,
+    /// The highest epoch whose master it cannot be, because it has restarted or resigned since.
+    pub resigned: Epoch,
+    /// It may lack records that it once acknowledged: see [`crate::Replica::is_filling`].
+    pub is_filling: bool,
+    /// Its disk is neither full nor failed.
+    pub is_writable: bool,
+    /// It runs with `asyncLearner`.
+    pub is_learner: bool,
+    /// It is stopping.
+    pub is_leaving: bool,
+    /// It leaves the group's first election to the master that it found running, outside these controllers.
+    pub defers_first_election: bool,
+    /// Set at a master, so that controllers that have lost their data can rebuild it.
+    pub mastership: Option<Mastership>,
+}
+
+/// What a running master knows of its group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[doc(hidden)]
+pub struct Mastership {
+    /// Its epoch.
+    pub epoch: Epoch,
+    /// The last sync state set that was committed.
+    pub sync_state_set: BTreeSet<MemberId>,
+    /// The epoch of that set.
+    pub sync_state_set_epoch: i32,
+    /// The replicas that it has asked to add to that set, with an unknown result.
+    pub pending: BTreeSet<MemberId>,
+}
