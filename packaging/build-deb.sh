@@ -38,8 +38,8 @@ Maintainer: The RaptorMQ maintainers
 Installed-Size: $size_kib
 Depends: ${libraries:+$libraries, }systemd
 Description: RocketMQ, rebuilt in Rust: one binary for every role
- Name server, broker, proxy, web console and mqadmin for the clients and stores
- of Apache RocketMQ.
+ Name server, controller, broker, proxy, web console and mqadmin for the clients
+ and stores of Apache RocketMQ.
 EOF
 mkdir -p "$out"
 dpkg-deb --root-owner-group -Zxz "$@" --build "$root" "$out"

@@ -17,8 +17,9 @@ done
 install -D -m 644 -t "$root/usr/lib/systemd/system" packaging/systemd/*
 install -D -m 644 packaging/sysusers.conf "$root/usr/lib/sysusers.d/raptormq.conf"
 install -D -m 644 packaging/tmpfiles.conf "$root/usr/lib/tmpfiles.d/raptormq.conf"
-# Samples, not conffiles: they contain well-known passwords, and dpkg would stop an upgrade to ask about a file of the same
-# name that the administrator has created.
+# Samples, not conffiles: dpkg would stop an upgrade to ask about a file of the same name that the administrator has
+# created, and two of them contain well-known passwords.
+install -D -m 644 distribution/conf/controller/controller-standalone.conf "$root/usr/share/raptormq/conf/controller.conf"
 install -D -m 644 -t "$root/usr/share/raptormq/conf" distribution/conf/tools.yml distribution/conf/plain_acl.yml
 install -D -m 644 -t "$root/usr/share/raptormq/monitoring" distribution/monitoring/*
 

@@ -12,8 +12,8 @@ Requires: systemd, gawk
 Requires(post,preun,postun): systemd
 
 %description
-Name server, broker, proxy, web console and mqadmin for the clients and stores
-of Apache RocketMQ.
+Name server, controller, broker, proxy, web console and mqadmin for the clients
+and stores of Apache RocketMQ.
 
 %install
 '%{checkout}/packaging/install-files.sh' '%{binary}' '%{buildroot}'

@@ -38,7 +38,9 @@ STOP_TIMEOUT = "# Shutdown waits for clients to disconnect and for pending write
 BROKER_TIMEOUTS = f"# After a crash, startup takes as long as store recovery.\nTimeoutStartSec=infinity\n{STOP_TIMEOUT}"
 AFTER_NAMESRV = "raptormq-namesrv.service"
 NAMESRV = Role("namesrv", "name server", "namesrv -c", "namesrv.conf")
-BROKER = Role("broker@", "broker %i", "broker -c", "%i.conf", AFTER_NAMESRV, BROKER_TIMEOUTS)
+CONTROLLER = Role("controller", "controller", "controller -c", "controller.conf")
+# Units stop in the reverse order, so a master can still hand its role over when the machine shuts down.
+BROKER = Role("broker@", "broker %i", "broker -c", "%i.conf", f"{AFTER_NAMESRV} raptormq-controller.service", BROKER_TIMEOUTS)
 PROXY = Role("proxy", "proxy", "proxy -pc", "rmq-proxy.json", f"{AFTER_NAMESRV} raptormq-broker@broker.service", STOP_TIMEOUT)
 CONSOLE = Role("console", "web console", "console -c", "console.properties", AFTER_NAMESRV)
 LAYOUTS = [
@@ -53,6 +55,11 @@ def render(layout: Layout, role: Role) -> str:
         comments.append(f"For the installation that `raptormq dist {layout.home}` creates.")
     if role is BROKER:
         comments.append(f"raptormq-broker@NAME reads {layout.conf}/NAME.conf.")
+    conf_file = role.conf_file
+    if role is CONTROLLER and layout.is_package:
+        comments.append(f"Create {layout.conf}/{conf_file} first; /usr/share/raptormq/conf has a sample.")
+    elif role is CONTROLLER:
+        conf_file = "controller/controller-standalone.conf"
     values = dict(
         comment="\n# ".join(comments),
         description=role.description,
@@ -60,12 +67,12 @@ def render(layout: Layout, role: Role) -> str:
         after=role.after,
         user=layout.user,
         # Brokers and name servers of existing `dist` installations resolve relative paths against `/`.
-        working_directory="~" if layout.is_package or role in (PROXY, CONSOLE) else "",
+        working_directory="~" if layout.is_package or role not in (NAMESRV, BROKER) else "",
         home=layout.home,
         log_variable="ROCKETMQ_LOG_STDOUT=true" if layout.is_package and role is not CONSOLE else "",
         namesrv_variable="NAMESRV_ADDR=127.0.0.1:9876" if role in (BROKER, PROXY) else "",
         binary=layout.binary,
-        arguments=f"{role.command} {layout.conf}/{role.conf_file}",
+        arguments=f"{role.command} {layout.conf}/{conf_file}",
         timeouts=role.timeouts,
         # A `dist` installation may have its store or logs in /tmp or /usr/local, which these would hide or make read-only.
         file_system_protection="PrivateTmp=true\nProtectSystem=true" if layout.is_package else "",
@@ -81,7 +88,7 @@ def main() -> None:
     parser.add_argument("--check", action="store_true", help="write nothing, and fail if a unit is out of date")
     check_only = parser.parse_args().check
     for layout in LAYOUTS:
-        for role in [NAMESRV, BROKER, PROXY, CONSOLE]:
+        for role in [NAMESRV, CONTROLLER, BROKER, PROXY, CONSOLE]:
             name, text = f"{layout.directory}/raptormq-{role.unit}.service", render(layout, role)
             if not check_only:
                 (ROOT / name).write_text(text)

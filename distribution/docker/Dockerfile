@@ -22,7 +22,7 @@ ENV PATH=/home/rocketmq/bin:/usr/local/bin:/usr/bin:/bin
 # Numeric, so that Kubernetes can verify runAsNonRoot.
 USER 3000:3000
 WORKDIR /home/rocketmq/rocketmq-5.3.3/bin
-EXPOSE 8080 8081 8082 9876 10909 10911 10912
+EXPOSE 8080 8081 8082 9876 9878 10909 10911 10912
 # The start period is for a broker that recovers a large store. The first success ends it.
 HEALTHCHECK --interval=5s --timeout=10s --start-period=600s --retries=6 CMD ["raptormq", "health"]
 STOPSIGNAL SIGTERM

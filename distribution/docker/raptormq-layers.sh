@@ -28,7 +28,8 @@ for file in LICENSE NOTICE THIRD-PARTY-LICENSES; do
 done
 
 release=rocketmq-5.3.3
-mkdir -p "$home/$release" "$home/logs" "$home/store"
+# A named volume takes its owner from the directory that it is mounted on.
+mkdir -p "$home/$release" "$home/logs" "$home/store" "$home/DLedgerController" "$home/jRaftController"
 tar -C "$source" --exclude='bin/raptormq*' -c benchmark bin conf | tar -C "$home/$release" -x
 install "$source"/docker/image/*.sh "$home/$release/bin"
 chmod -R u=rwX,go=rX "$home"

@@ -10,5 +10,6 @@ case ${1:-} in
 esac
 # rocketmq-operator passes no command, and mounts this directory in each of its pods.
 [ ! -d /root/logs ] || exec sh "$here/operator-start.sh"
-echo "Specify a role (standalone, nameserver, broker, proxy, console) or a command, such as: sh mqbroker -n HOST:9876" >&2
+echo "Specify a role (standalone, nameserver, controller, broker, proxy, console) or a command, such as:" \
+  "sh mqbroker -n HOST:9876" >&2
 exit 2

@@ -3,10 +3,16 @@
 set -eu
 cd "$(dirname "$0")"
 home=/home/rocketmq
-[ -z "${controllerDLegerPeers:-}" ] || exec sh mqcontroller
-for volume in /root/logs ${BROKER_NAME:+/root/store}; do
+for volume in /root/logs ${BROKER_NAME:+/root/store} ${controllerDLegerPeers:+/root/store}; do
   [ -w "$volume" ] || { echo "user $(id -u) cannot write to $volume; set securityContext.fsGroup: $(id -g)" >&2; exit 1; }
 done
+if [ -n "${controllerDLegerPeers:-}" ]; then
+  # The operator lists the pod controller-0 under the id controller0.
+  printf '%s\n' "controllerDLegerGroup=$controllerDLegerGroup" "controllerDLegerPeers=$controllerDLegerPeers" \
+    "controllerDLegerSelfId=$(echo "$MY_POD_NAME" | tr -d -)" "controllerStorePath=${controllerStorePath:-/root/store}" \
+    > "$home/controller.conf"
+  exec sh mqcontroller -Duser.home=/root -c "$home/controller.conf"
+fi
 if [ -z "${BROKER_NAME:-}" ]; then
   echo "kvConfigPath=$home/namesrv/kvConfig.json" > "$home/namesrv.conf"
   exec sh mqnamesrv -Duser.home=/root -c "$home/namesrv.conf"
