@@ -10,6 +10,7 @@
 //! and the tests for a simulation.
 #![forbid(unsafe_code)]
 
+pub mod agent;
 mod consensus;
 mod coverage;
 mod election;
@@ -17,6 +18,7 @@ mod elector;
 mod error;
 mod group;
 mod member;
+mod observed;
 mod peer;
 mod report;
 mod state;

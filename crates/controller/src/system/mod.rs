@@ -33,6 +33,7 @@ impl PeerPort {
 }
 
 /// A member's threads. Dropping it ends them and closes the peer port.
+#[derive(Default)]
 pub struct Running {
     threads: Vec<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
@@ -85,7 +86,7 @@ impl Bound {
 }
 
 impl Running {
-    fn spawn(&mut self, name: &str, work: impl Future<Output = ()> + Send + 'static) -> Result<(), Error> {
+    pub(crate) fn spawn(&mut self, name: &str, work: impl Future<Output = ()> + Send + 'static) -> Result<(), Error> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (stop, stopped) = oneshot::channel();
         let run = move || drop(runtime.block_on(futures_util::future::select(stopped, Box::pin(work))));

@@ -1,0 +1,149 @@
+//! A master hands over its role: before a stop, when its disk is unusable, or at an operator's request.
+//!
+//! It stops writing, waits until the sync state set has the end of its log, and has a member of the set elected. If
+//! that fails it resumes, which is safe even if the election happens later: nothing is confirmed without the successor.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Node;
+use super::problem::Problem;
+use super::requests::{self, Leader};
+use super::view::{Handover, Vendor, View};
+use crate::{Epoch, MemberId, Role};
+
+/// The time for the host's last appends, and for the slaves to copy them. The controller waits 2 s for an operator's
+/// handover. If the time is too short, the successor still has all that was acknowledged.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The same without a successor, when no client waits for it.
+const LAST_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a stopping master tries to hand over.
+const ATTEMPTS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for the successor to take its role, and the interval at which it is asked.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(3);
+const SUCCESSOR_POLL: Duration = Duration::from_millis(10);
+/// The delay before a master that cannot write tries again, for example when its slaves are full too.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+pub(super) async fn run(node: &Node) {
+    loop {
+        let epoch = node.view().find(View::master_epoch).await;
+        node.view().run_while(|view| view.master_epoch() == Some(epoch), serve(node, epoch)).await;
+        if node.view().read(|view| view.is_leaving && view.handover == Handover::Running(epoch)) {
+            // The broker stops after this time in any case.
+            let _ = timeout(SUCCESSOR_TIMEOUT, wait_for_successor(node)).await;
+        }
+        node.shared.change(|view| view.handover = Handover::None);
+    }
+}
+
+/// Runs until it is cancelled at the end of the epoch.
+async fn serve(node: &Node, epoch: Epoch) {
+    let is_staying = |view: &View| !view.is_leaving;
+    node.view().run_while(is_staying, hand_over_when_needed(node, epoch)).await;
+    let failure = match timeout(ATTEMPTS_TIMEOUT, hand_over_before_stop(node, epoch)).await {
+        Ok(result) => result.err(),
+        Err(_) => Some(format!("no successor was elected within {ATTEMPTS_TIMEOUT:?}")),
+    };
+    if let Some(reason) = failure {
+        tracing::warn!(epoch, "stopping without a successor: {reason}");
+    }
+    if node.view().read(|view| view.handover != Handover::Running(epoch)) {
+        drain(node, epoch, LAST_DRAIN_TIMEOUT).await;
+    }
+    node.shared.change(|view| view.handover = Handover::Closed(epoch));
+    std::future::pending().await
+}
+
+async fn hand_over_when_needed(node: &Node, epoch: Epoch) {
+    // RocketMQ's controller also elects brokers that cannot write. Two of them would pass the role back and forth.
+    let is_rocketmq = || node.links.read(|links| links.leader().is_some_and(|(_, it)| it == Vendor::RocketMq));
+    let was_elected_unwritable = is_rocketmq() && !node.view().read(View::is_writable);
+    if was_elected_unwritable {
+        node.view().until(View::is_writable).await;
+    }
+    loop {
+        let has_others = |view: &View| view.group.sync_state.members.len() > 1;
+        node.view().until(|view| view.group.hand_over_to.is_some() || !view.is_writable() && has_others(view)).await;
+        let wanted = node.view().read(|view| view.group.hand_over_to);
+        let cause = if wanted.is_some() { "an operator has asked for it" } else { "this broker cannot write" };
+        tracing::info!(epoch, "handing over the master role: {cause}");
+        if let Err(reason) = hand_over(node, epoch, wanted).await {
+            node.warn(&Problem::Handover(reason));
+        }
+        node.shared.change(|view| view.handover = Handover::None);
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Tries again while the controllers are electing a leader. Returns `Ok` if the set has no other member.
+async fn hand_over_before_stop(node: &Node, epoch: Epoch) -> Result<(), String> {
+    while node.view().read(|view| view.group.sync_state.members.len() > 1) {
+        tracing::info!(epoch, "handing over the master role: this broker is stopping");
+        let (began, leader_count) = (Instant::now(), node.links.read(|links| links.leader_count));
+        let Err(reason) = hand_over(node, epoch, None).await else { continue };
+        let is_worth_retrying = node.links.read(|links| match links.leader() {
+            Some(_) => links.leader_count != leader_count,
+            None => links.may_find_leader(),
+        });
+        if !is_worth_retrying {
+            return Err(reason);
+        }
+        tokio::time::sleep_until(began + super::RETRY_DELAY_MIN).await;
+    }
+    Ok(())
+}
+
+/// After a success the new epoch cancels this, so it returns only if the broker is still the master.
+async fn hand_over(node: &Node, epoch: Epoch, wanted: Option<MemberId>) -> Result<(), String> {
+    let leader = node.leader().await.map_err(|problem| problem.to_string())?;
+    let mut successors = match wanted {
+        Some(_) => vec![wanted],
+        None => live_members(&leader).await?.into_iter().map(Some).collect(),
+    };
+    if wanted.is_none() && leader.vendor == Vendor::RaptorMq && !successors.is_empty() {
+        // It knows their priorities, and which of them are stopping.
+        successors = vec![None];
+    }
+    let mut result = Err("no other member of the sync state set is alive".to_owned());
+    if !successors.is_empty() {
+        drain(node, epoch, DRAIN_TIMEOUT).await;
+    }
+    for successor in successors {
+        result = leader.hand_over(epoch, successor).await.map_err(|failure| failure.to_string());
+        node.shared.refresh.notify_one();
+        if result.is_ok() {
+            sleep(SUCCESSOR_TIMEOUT).await;
+            break;
+        }
+    }
+    result
+}
+
+async fn live_members(leader: &Leader<'_>) -> Result<Vec<MemberId>, String> {
+    let replicas = leader.replicas().await.map_err(|failure| failure.to_string())?;
+    let is_alive = |id: MemberId| replicas.iter().any(|it| it.alive && it.broker_id == i64::from(id));
+    Ok(leader.node.view().read(|view| {
+        view.group.sync_state.members.iter().copied().filter(|id| Some(*id) != view.id && is_alive(*id)).collect()
+    }))
+}
+
+async fn drain(node: &Node, epoch: Epoch, limit: Duration) {
+    node.shared.change(|view| view.handover = Handover::Running(epoch));
+    if timeout(limit, node.host.drain()).await.is_err() {
+        tracing::warn!(epoch, "the sync state set has not copied the end of the log within {limit:?}");
+    }
+}
+
+/// Until then, this broker holds its clients' sends in order to forward them.
+async fn wait_for_successor(node: &Node) {
+    let master_address = |view: &View| match view.role() {
+        Role::Slave { master_address, .. } => Some(master_address),
+        _ => None,
+    };
+    let address = node.view().find(master_address).await;
+    while requests::is_master(node, &address).await == Ok(false) {
+        sleep(SUCCESSOR_POLL).await;
+    }
+}

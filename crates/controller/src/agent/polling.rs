@@ -1,0 +1,117 @@
+//! Follows the group's state at the leader, and asks for an election when one is needed.
+//!
+//! A controller's notification is not signed, so it only starts a round of requests early.
+
+use std::mem::{Discriminant, discriminant};
+use std::time::Duration;
+
+use raptormq_protocol::code::ResponseCode;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::identity::Application;
+use super::problem::Problem;
+use super::requests::{Failure, Leader};
+use super::view::Step;
+use super::{Node, registration, retry_delay};
+use crate::{MemberId, Role};
+
+/// The shortest time between the starts of two rounds, however many notifications arrive.
+const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(5);
+/// The longest delay between two rounds while something is wrong.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
+/// A problem that lasts this long is logged. Shorter ones are part of every start and election.
+const WARNING_DELAY: Duration = Duration::from_secs(2);
+
+pub(super) async fn run(node: &Node) {
+    let application = node.shared.identity.application.clone();
+    let mut session = Session { node, application, registered_with: None, is_admitted: false };
+    let mut problem_since: Option<(Discriminant<Problem>, Instant)> = None;
+    let mut woken_at = Instant::now();
+    loop {
+        let began = Instant::now();
+        let problem = session.round().await.err();
+        let kind = problem.as_ref().map(discriminant);
+        problem_since = kind.map(|kind| problem_since.filter(|(last, _)| *last == kind).unwrap_or((kind, began)));
+        if let (Some(problem), Some((_, since))) = (&problem, problem_since)
+            && since.elapsed() >= WARNING_DELAY
+        {
+            node.warn(problem);
+        }
+        let is_well = problem.is_none() && node.view().read(|view| view.role() != Role::None);
+        node.shared.change(|view| view.problem = problem);
+        let poll_interval = node.options().poll_interval;
+        let delay_max = if is_well { poll_interval } else { poll_interval.min(RETRY_DELAY_MAX) };
+        if timeout(retry_delay(woken_at.elapsed(), delay_max), node.shared.refresh.notified()).await.is_ok() {
+            woken_at = Instant::now();
+            if began + ROUND_INTERVAL_MIN > woken_at {
+                sleep_until(began + ROUND_INTERVAL_MIN).await;
+            }
+        }
+    }
+}
+
+struct Session<'a> {
+    node: &'a Node,
+    application: Option<Application>,
+    /// The `leader_count` of the leader that has accepted the registration. Each new leader gets one, because it may
+    /// have lost the data.
+    registered_with: Option<u64>,
+    /// Whether the group at the controllers is known to be this broker's.
+    is_admitted: bool,
+}
+
+impl Session<'_> {
+    async fn round(&mut self) -> Result<(), Problem> {
+        let leader = self.node.leader().await?;
+        let id = registration::obtain_id(&leader, &mut self.application).await?;
+        let registered = self.register(&leader, id).await;
+        if registered.is_err() && !self.is_admitted {
+            return registered;
+        }
+        // A broker that cannot register again must still learn that it was deposed.
+        let followed = self.follow(&leader, id).await;
+        registered.and(followed)
+    }
+
+    async fn register(&mut self, leader: &Leader<'_>, id: MemberId) -> Result<(), Problem> {
+        let leader_count = Some(self.node.links.read(|links| links.leader_count));
+        if self.registered_with != leader_count {
+            registration::register(leader, id).await?;
+            self.registered_with = leader_count;
+        }
+        Ok(())
+    }
+
+    async fn follow(&mut self, leader: &Leader<'_>, id: MemberId) -> Result<(), Problem> {
+        let node = self.node;
+        let state = leader.group_state().await;
+        if state.as_ref().map_or_else(Failure::is_unknown_broker, |it| node.view().read(|view| view.is_behind(it))) {
+            self.registered_with = None;
+        }
+        let state = state?;
+        node.read_replica();
+        node.shared.change(|view| view.note(&state));
+        if !self.is_admitted {
+            registration::check_cluster(leader, id).await?;
+            self.is_admitted = true;
+        }
+        let step = node.shared.change(|view| {
+            view.adopt(&state, leader.vendor);
+            view.next_step(&state, leader.vendor)
+        });
+        match step? {
+            Step::Nothing => return Ok(()),
+            Step::AskForElection => leader.ask_for_election(id).await.map_err(|failure| match failure {
+                Failure::Rejected { code: ResponseCode::CONTROLLER_ELECT_MASTER_FAILED, remark, .. } => {
+                    Problem::NoElection(remark)
+                }
+                failure => failure.into(),
+            })?,
+            Step::EndEpoch => leader.end_epoch().await.inspect_err(|_| {
+                node.shared.change(|view| view.unended = Some(state.epoch()));
+            })?,
+        }
+        node.shared.refresh.notify_one();
+        Ok(())
+    }
+}

@@ -1,0 +1,329 @@
+//! The requests that a broker sends to a controller. Java: `broker/out/BrokerOuterAPI.java`.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::time::Duration;
+
+use raptormq_protocol::body::{BrokerReplicasInfo, ReplicaIdentity, SyncStateSet};
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::header::{
+    AlterSyncStateSetRequestHeader, AlterSyncStateSetResponseHeader, ApplyBrokerIdRequestHeader,
+    BrokerHeartbeatRequestHeader, ElectMasterRequestHeader, ElectedMasterHeader, GetMetaDataResponseHeader,
+    GetReplicaInfoRequestHeader, NextBrokerIdHeader, RegisterBrokerToControllerRequestHeader,
+};
+use raptormq_protocol::json;
+use raptormq_remoting::{CallError, Request, Response};
+use serde::Serialize;
+use tokio::time::{sleep, timeout};
+
+use super::Node;
+use super::identity::Application;
+use super::leader::{Links, Metadata, Status};
+use super::view::{GroupState, Master, Vendor};
+use crate::{Epoch, MemberId, ReplicaReport, SyncState};
+
+/// As in RocketMQ.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
+/// While the leader takes longer than this to respond, the others are asked at this interval whether it was replaced.
+const SLOW_RESPONSE: Duration = Duration::from_millis(100);
+/// The broker id in an election that no broker has asked for.
+const NOBODY: i64 = -1;
+/// The limit for the part of a remark that is shown.
+const REMARK_CHARS_MAX: usize = 1000;
+
+/// Why a request did not succeed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("{0}")]
+    NotSent(String),
+    #[error("{0}")]
+    NoResponse(String),
+    #[error("the controller {address} denies access: {remark}")]
+    Denied { address: String, remark: String },
+    #[error("the controller {address} responds with code {}: {remark}", code.0)]
+    Rejected { address: String, code: ResponseCode, remark: String },
+    #[error("the controller {address} sent an invalid response: {reason}")]
+    Invalid { address: String, reason: String },
+}
+
+impl Failure {
+    pub(super) fn code(&self) -> Option<ResponseCode> {
+        if let Failure::Rejected { code, .. } = self { Some(*code) } else { None }
+    }
+
+    /// Whether the request will never take effect. "Not the leader" is no such promise, because a controller also says
+    /// so when it has lost that role after proposing the change.
+    pub(super) fn is_final(&self) -> bool {
+        match self {
+            Failure::NotSent(_) | Failure::Denied { .. } => true,
+            Failure::NoResponse(_) | Failure::Invalid { .. } => false,
+            Failure::Rejected { code, .. } => {
+                let verdicts =
+                    ResponseCode::CONTROLLER_FENCED_MASTER_EPOCH.0..=ResponseCode::CONTROLLER_BROKER_ID_INVALID.0;
+                verdicts.contains(&code.0) && *code != ResponseCode::CONTROLLER_NOT_LEADER
+            }
+        }
+    }
+
+    /// Whether the controller does not know this broker or its group.
+    pub(super) fn is_unknown_broker(&self) -> bool {
+        matches!(
+            self.code(),
+            Some(
+                ResponseCode::CONTROLLER_BROKER_METADATA_NOT_EXIST
+                    | ResponseCode::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED
+            )
+        )
+    }
+}
+
+/// The controller that was the leader when a sequence of requests began.
+pub(super) struct Leader<'a> {
+    pub node: &'a Node,
+    pub address: String,
+    pub vendor: Vendor,
+}
+
+impl Leader<'_> {
+    pub(super) async fn next_id(&self) -> Result<MemberId, Failure> {
+        let (cluster_name, broker_name) = self.names();
+        let header = NextBrokerIdHeader { cluster_name, broker_name, next_broker_id: None };
+        let response = self.call(self.with_report(RequestCode::CONTROLLER_GET_NEXT_BROKER_ID).header(&header)).await?;
+        let header: NextBrokerIdHeader = response.header().map_err(|error| self.invalid(error))?;
+        self.id(header.next_broker_id.unwrap_or(NOBODY))
+    }
+
+    /// Returns false if the id is another broker's.
+    pub(super) async fn apply_for_id(&self, application: &Application) -> Result<bool, Failure> {
+        let (cluster_name, broker_name) = self.names();
+        let (applied_broker_id, register_check_code) = (Some(application.id.into()), application.check_code.as_str());
+        let header = ApplyBrokerIdRequestHeader { cluster_name, broker_name, applied_broker_id, register_check_code };
+        match self.call(self.with_report(RequestCode::CONTROLLER_APPLY_BROKER_ID).header(&header)).await {
+            Err(failure) if failure.code() == Some(ResponseCode::CONTROLLER_BROKER_ID_INVALID) => Ok(false),
+            result => result.map(|_| true),
+        }
+    }
+
+    pub(super) async fn register(&self, id: MemberId) -> Result<(), Failure> {
+        let (cluster_name, broker_name) = self.names();
+        let header = RegisterBrokerToControllerRequestHeader {
+            cluster_name,
+            broker_name,
+            broker_id: Some(id.into()),
+            broker_address: &self.node.options().broker_address,
+            invoke_time: self.node.platform.now_ms(),
+        };
+        self.call(self.with_report(RequestCode::CONTROLLER_REGISTER_BROKER).header(&header)).await.map(drop)
+    }
+
+    pub(super) async fn group_state(&self) -> Result<GroupState, Failure> {
+        let header = GetReplicaInfoRequestHeader { broker_name: self.names().1 };
+        let response = self.call(Request::new(RequestCode::CONTROLLER_GET_REPLICA_INFO).header(&header)).await?;
+        let header: ElectedMasterHeader = response.header().map_err(|error| self.invalid(error))?;
+        let set: SyncStateSet = json::from_slice(&response.body).map_err(|error| self.invalid(error))?;
+        let master_epoch = header.master_epoch.filter(|it| *it >= 0).ok_or_else(|| self.invalid("no masterEpoch"))?;
+        let members = set.sync_state_set.iter().map(|id| self.id(*id)).collect::<Result<_, _>>()?;
+        let master = match (header.master_broker_id, header.master_address) {
+            (Some(id), Some(address)) if master_epoch > 0 && !address.is_empty() => {
+                Some(Master { id: self.id(id)?, address: address.to_owned() })
+            }
+            _ => None,
+        };
+        Ok(GroupState {
+            master,
+            sync_state: SyncState { master_epoch, epoch: set.sync_state_set_epoch, members },
+            hand_over_to: header.hand_over_to.map(|id| self.id(id)).transpose()?,
+        })
+    }
+
+    /// All registered replicas of the group.
+    pub(super) async fn replicas(&self) -> Result<Vec<ReplicaIdentity>, Failure> {
+        let name = self.names().1;
+        let response = self.call(Request::new(RequestCode::CONTROLLER_GET_SYNC_STATE_DATA).body(body(&[name]))).await?;
+        let mut groups: BrokerReplicasInfo = json::from_slice(&response.body).map_err(|error| self.invalid(error))?;
+        let group = groups.replicas_info_table.remove(name).unwrap_or_default();
+        Ok([group.in_sync_replicas, group.not_in_sync_replicas].concat())
+    }
+
+    /// Returns the epoch of the new set.
+    pub(super) async fn alter_sync_state(
+        &self,
+        id: MemberId,
+        current: &SyncState,
+        members: &BTreeSet<MemberId>,
+    ) -> Result<i32, Failure> {
+        let header = AlterSyncStateSetRequestHeader {
+            broker_name: self.names().1,
+            master_broker_id: Some(id.into()),
+            master_epoch: Some(current.master_epoch),
+            invoke_time: self.node.platform.now_ms(),
+        };
+        let sync_state_set = members.iter().copied().map(i64::from).collect();
+        let set = SyncStateSet { sync_state_set, sync_state_set_epoch: current.epoch };
+        let request = Request::new(RequestCode::CONTROLLER_ALTER_SYNC_STATE_SET).header(&header).body(body(&set));
+        let response = self.call(request).await?;
+        let header: AlterSyncStateSetResponseHeader = response.header().map_err(|error| self.invalid(error))?;
+        Some(header.new_sync_state_set_epoch)
+            .filter(|epoch| *epoch > current.epoch)
+            .ok_or_else(|| self.invalid("newSyncStateSetEpoch has not risen"))
+    }
+
+    /// Succeeds if the group has a master afterwards.
+    pub(super) async fn ask_for_election(&self, id: MemberId) -> Result<(), Failure> {
+        let header = ElectMasterRequestHeader { broker_id: id.into(), designate_elect: false, ..self.election() };
+        self.elect(&header, ResponseCode::CONTROLLER_MASTER_STILL_EXIST).await
+    }
+
+    /// Only RaptorMQ's controller can choose the successor itself.
+    pub(super) async fn hand_over(&self, epoch: Epoch, successor: Option<MemberId>) -> Result<(), Failure> {
+        let header = ElectMasterRequestHeader {
+            broker_id: successor.map_or(NOBODY, i64::from),
+            designate_elect: successor.is_some(),
+            drained_epoch: Some(epoch),
+            ..self.election()
+        };
+        self.elect(&header, ResponseCode::CONTROLLER_MASTER_STILL_EXIST).await
+    }
+
+    /// Asks for the election of nobody. RocketMQ's controller then starts an epoch without a master, and keeps the set.
+    pub(super) async fn end_epoch(&self) -> Result<(), Failure> {
+        self.elect(&self.election(), ResponseCode::CONTROLLER_MASTER_NOT_AVAILABLE).await
+    }
+
+    fn election(&self) -> ElectMasterRequestHeader<'_> {
+        let (cluster_name, broker_name) = self.names();
+        ElectMasterRequestHeader {
+            cluster_name,
+            broker_name,
+            broker_id: NOBODY,
+            designate_elect: true,
+            invoke_time: self.node.platform.now_ms(),
+            drained_epoch: None,
+        }
+    }
+
+    async fn elect(&self, header: &ElectMasterRequestHeader<'_>, also_success: ResponseCode) -> Result<(), Failure> {
+        match self.call(Request::new(RequestCode::CONTROLLER_ELECT_MASTER).header(header)).await {
+            Err(failure) if failure.code() != Some(also_success) => Err(failure),
+            _ => Ok(()),
+        }
+    }
+
+    /// Gives up as soon as another controller is the leader.
+    async fn call(&self, request: Request) -> Result<Response, Failure> {
+        let Leader { node, address, .. } = self;
+        let is_leader = |links: &Links| links.leader().is_some_and(|(leader, _)| leader == address);
+        let replaced = || format!("{address} is no longer the leader of the controllers");
+        if !node.links.read(is_leader) {
+            return Err(Failure::NotSent(replaced()));
+        }
+        let search = async {
+            loop {
+                sleep(SLOW_RESPONSE).await;
+                node.search_leader();
+            }
+        };
+        let result = tokio::select! {
+            biased;
+            result = call(node, address, request) => result,
+            _ = node.links.run_while(is_leader, search) => return Err(Failure::NoResponse(replaced())),
+        };
+        if let Err(failure) = &result
+            && (matches!(failure, Failure::NotSent(_) | Failure::NoResponse(_))
+                || failure.code() == Some(ResponseCode::CONTROLLER_NOT_LEADER))
+        {
+            node.set_status(address, Status::Down(failure.to_string()));
+            node.search_leader();
+        }
+        result
+    }
+
+    fn with_report(&self, code: RequestCode) -> Request {
+        Request::new(code).body(body(&self.node.view().read(|view| view.report())))
+    }
+
+    fn names(&self) -> (&str, &str) {
+        (&self.node.options().cluster_name, &self.node.options().broker_name)
+    }
+
+    fn id(&self, id: i64) -> Result<MemberId, Failure> {
+        MemberId::try_from(id).ok().filter(|id| *id > 0).ok_or_else(|| self.invalid(format!("broker id {id}")))
+    }
+
+    fn invalid(&self, reason: impl Display) -> Failure {
+        invalid(&self.address, reason)
+    }
+}
+
+/// Has no timeout but the connection's.
+pub(super) async fn metadata(node: &Node, address: &str) -> Result<Metadata, Failure> {
+    let request = Request::new(RequestCode::CONTROLLER_GET_METADATA_INFO);
+    let response = check(address, node.platform.call(address, request).await)?;
+    let header: GetMetaDataResponseHeader = response.header().map_err(|error| invalid(address, error))?;
+    Ok(Metadata {
+        vendor: if header.raptormq_version.is_some() { Vendor::RaptorMq } else { Vendor::RocketMq },
+        is_leader: header.is_leader,
+        leader_address: header.controller_leader_address.filter(|it| !it.is_empty()).map(str::to_owned),
+        peers: header.peers.split_terminator(';').map(str::to_owned).collect(),
+    })
+}
+
+/// A heartbeat, and the report in it.
+pub(super) fn heartbeat(node: &Node) -> (Request, ReplicaReport) {
+    // Read first, so that it does not exceed the end of the log.
+    let confirm_offset = node.host.confirm_offset();
+    node.read_replica();
+    let (id, log, report) = node.view().read(|view| (view.id, view.replica.log, view.report()));
+    let options = node.options();
+    let header = BrokerHeartbeatRequestHeader {
+        cluster_name: &options.cluster_name,
+        broker_addr: &options.broker_address,
+        broker_name: &options.broker_name,
+        broker_id: id.map(i64::from),
+        // RocketMQ reports -1 for a log without epochs.
+        epoch: Some(if log.epoch > 0 { log.epoch } else { -1 }),
+        max_offset: Some(log.end),
+        confirm_offset,
+        heartbeat_timeout_mills: options.heartbeat_timeout.as_millis().try_into().ok(),
+        election_priority: Some(options.election_priority),
+    };
+    (Request::new(RequestCode::BROKER_HEARTBEAT).header(&header).body(body(&report)), report)
+}
+
+/// Whether the broker at `address` has taken the master role: only a master tells its replication address.
+pub(super) async fn is_master(node: &Node, address: &str) -> Result<bool, Failure> {
+    let response = call(node, address, Request::new(RequestCode::EXCHANGE_BROKER_HA_INFO)).await?;
+    Ok(response.fields.get("masterHaAddress").is_some_and(|it| !it.is_empty()))
+}
+
+async fn call(node: &Node, address: &str, request: Request) -> Result<Response, Failure> {
+    check(address, timeout(TIMEOUT, node.platform.call(address, request)).await.map_err(|_| timed_out(address))?)
+}
+
+pub(super) fn timed_out(address: &str) -> Failure {
+    Failure::NoResponse(format!("{address} has not responded within {TIMEOUT:?}"))
+}
+
+pub(super) fn check(address: &str, result: Result<Response, CallError>) -> Result<Response, Failure> {
+    let response = result.map_err(|error| match error.outcome_unknown() {
+        true => Failure::NoResponse(error.to_string()),
+        false => Failure::NotSent(error.to_string()),
+    })?;
+    if response.is_success() {
+        return Ok(response);
+    }
+    let remark = response.remark.as_deref().unwrap_or_default().trim().chars().take(REMARK_CHARS_MAX);
+    let (address, remark) = (address.to_owned(), remark.map(|c| if c.is_control() { ' ' } else { c }).collect());
+    Err(match response.code {
+        ResponseCode::NO_PERMISSION => Failure::Denied { address, remark },
+        code => Failure::Rejected { address, code, remark },
+    })
+}
+
+fn invalid(address: &str, reason: impl Display) -> Failure {
+    Failure::Invalid { address: address.to_owned(), reason: reason.to_string() }
+}
+
+fn body(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("the bodies have no maps")
+}
