@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use raptormq_config::{
-    AuthConfig, BrokerConfig, ClientNetConfig, Environment, Family, Key, NamesrvConfig, ProxyConfig, ServerConfig,
-    StoreConfig, SystemConfig, TlsConfig,
+    AuthConfig, BrokerConfig, ClientNetConfig, ControllerConfig, Environment, Family, Key, NamesrvConfig, ProxyConfig,
+    ServerConfig, StoreConfig, SystemConfig, TlsConfig,
 };
 
 /// A generated page.
@@ -141,20 +141,22 @@ const CONFIG_INTRODUCTION: &str = "\
 
 Files use `java.util.Properties` syntax, as in RocketMQ: `key=value` lines, `#` and `!` comments, and doubled backslashes. Some
 [variations](../operating/operations.md#files-that-you-write) are accepted too.
-`mqbroker -c FILE` reads the broker, server, client, store, TLS and access control keys from one file, and
-`mqnamesrv -c FILE` the name server, server, client and TLS keys. `-p` prints every key with its value, and `-m` those marked
+`mqbroker -c FILE` reads the broker, server, client, store, TLS and access control keys from one file. `mqnamesrv -c FILE` and
+`mqcontroller -c FILE` read their own keys and the server, client and TLS keys; with `enableControllerInNamesrv=true` a name server
+also reads the controller's. `-p` prints every key with its value, and `-m` those marked
 **important**. The [proxy](../operating/proxy.md) reads the proxy, server, client, TLS and access control keys from a JSON file.
 
 - RocketMQ keys that are accepted but have no effect are [listed separately](config-no-effect.md).
 - An unknown key is ignored, with a warning that names the closest known key.
 - An invalid value causes a warning that names the file, the line and [how it was read](../operating/operations.md#invalid-values).
-- **dynamic**: a change at runtime (`updateBrokerConfig`, `updateNamesrvConfig`) takes effect at once. Other keys
+- **dynamic**: a change at runtime (`updateBrokerConfig`, `updateNamesrvConfig`, `updateControllerConfig`) takes effect at once. Other keys
   need a restart, and the response says so. **fixed**: cannot be changed at runtime.
 - **own**: a RaptorMQ key that RocketMQ does not have.
 
 Defaults that depend on the machine are shown for two processors. `${user.home}` is `HOME`, `${host}` the host name, and `${ip}`
 the first address that is not loopback; VPNs and interfaces that are down come last. A JVM takes the home directory from the
 user database instead, so a server warns if it starts without data and finds some there. A name server's `listenPort` is 9876.
+A controller ignores `listenPort`: it listens on the port of its own entry in the list of controllers.
 
 | Setting outside of files | Meaning |
 |---|---|
@@ -210,6 +212,7 @@ fn key_page(introduction: &str, include: fn(&Key) -> bool) -> String {
         section("Store", &StoreConfig::new(&environment), include),
         section("Broker: in the file or as -Dkey=value", &SystemConfig::new(&environment), include),
         section("Name server", &NamesrvConfig::new(&environment), include),
+        section("Controller", &ControllerConfig::new(&environment), include),
         section("Proxy: rmq-proxy.json", &ProxyConfig::new(&environment), include),
         section("TLS", &TlsConfig::new(&environment), include),
         section("Access control", &AuthConfig::new(&environment), include),
@@ -283,13 +286,14 @@ mod tests {
     fn keys_that_nothing_reads_are_marked_as_without_effect() {
         let mut text = String::new();
         sources(&crate::root().join("crates"), &mut text);
-        let families: [fn(&str) -> Vec<&'static str>; 7] = [
+        let families: [fn(&str) -> Vec<&'static str>; 8] = [
             unread::<SystemConfig>,
             unread::<BrokerConfig>,
             unread::<StoreConfig>,
             unread::<ServerConfig>,
             unread::<ClientNetConfig>,
             unread::<NamesrvConfig>,
+            unread::<ControllerConfig>,
             unread::<TlsConfig>,
         ];
         let unread: Vec<_> = families.into_iter().flat_map(|unread| unread(&text)).collect();

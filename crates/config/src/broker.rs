@@ -331,7 +331,8 @@ config! {
         pub check_sync_state_set_period: u64 = "checkSyncStateSetPeriod" => 5000, no_effect;
         /// Interval in milliseconds at which the controller's leader is looked up. RaptorMQ looks it up when needed.
         pub sync_controller_metadata_period: u64 = "syncControllerMetadataPeriod" => 10_000, no_effect;
-        /// Milliseconds without a heartbeat after which the controller considers this broker offline.
+        /// Milliseconds without a heartbeat after which the controller considers this broker offline. If the key is not
+        /// set, RaptorMQ uses three times brokerHeartbeatInterval.
         pub controller_heart_beat_timeout_mills: u64 = "controllerHeartBeatTimeoutMills" => 10_000;
         /// Reject changes to system topics.
         pub validate_system_topic_when_update_topic: bool = "validateSystemTopicWhenUpdateTopic" => true, dynamic;

@@ -38,6 +38,10 @@ pub fn persist_changes(path: &str, changes: &Properties, changed: &[&Key]) -> Re
 pub use self::persist_changes as keep_changes;
 
 fn edit(path: &Path, changes: &Properties) -> io::Result<()> {
+    // A name server and its controller edit the same file.
+    #[expect(clippy::disallowed_types, reason = "this crate does not depend on parking_lot")]
+    static EDITING: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let _editing = EDITING.lock();
     let old = match read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         old => old?,

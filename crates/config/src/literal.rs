@@ -6,7 +6,10 @@
 use std::path::{Path, PathBuf};
 
 use crate::lenient::{combinations, repair};
-use crate::{BrokerSettings, ConfigError, Entry, Family as _, NamesrvSettings, Properties, file_sizes, properties};
+use crate::{
+    BrokerSettings, ConfigError, ControllerConfig, ControllerSettings, Entry, Family as _, Key, NamesrvSettings,
+    Properties, file_sizes, properties,
+};
 
 /// Keys that an existing store depends on: its location, its name and its file sizes.
 const STORE_KEYS: [&str; 9] = [
@@ -100,6 +103,15 @@ impl NamesrvSettings {
         let (mut normalized, mut warnings) = saved.normalize_or_keep(&keys, self.environment());
         let NamesrvSettings { mut namesrv, mut server, mut client, mut tls, .. } = self.clone();
         warnings.extend(repair(&mut normalized, &mut [&mut namesrv, &mut server, &mut client, &mut tls]));
+        if namesrv.enable_controller_in_namesrv {
+            let is_only_for_controller = |key: &Key| !keys.iter().any(|known| known.name == key.name);
+            let own: Vec<Key> = ControllerConfig::KEYS.iter().copied().filter(is_only_for_controller).collect();
+            let own_warnings;
+            (normalized, own_warnings) = normalized.normalize_or_keep(&own, self.environment());
+            warnings.extend(own_warnings);
+            warnings.extend(normalized.repair(&ControllerConfig::new(self.environment())));
+            warnings.extend(combinations::resolve_for_controller(&mut normalized));
+        }
         let literal = Properties::parse(path, &bytes).unwrap_or_default();
         let [before, current] =
             [&literal, &normalized].map(|file| file.get(key).unwrap_or(&self.namesrv.kv_config_path).trim().to_owned());
@@ -108,6 +120,21 @@ impl NamesrvSettings {
             file.keep_literal(key, &before);
         }
         Ok((file.normalized, file.warnings))
+    }
+}
+
+impl ControllerSettings {
+    /// Like [`BrokerSettings::read`]. No data depends on a literal value, because RocketMQ's cannot be used.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn read(&self, path: &Path) -> Result<(Properties, Vec<String>), ConfigError> {
+        let mut settings = self.clone();
+        let keys = settings.families_mut().map(|family| family.keys()).concat();
+        let (mut file, mut warnings) = Properties::load(path)?.normalize_or_keep(&keys, self.environment());
+        warnings.extend(repair(&mut file, &mut settings.families_mut()));
+        warnings.extend(combinations::resolve_for_controller(&mut file));
+        Ok((file, warnings))
     }
 }
 

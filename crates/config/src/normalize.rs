@@ -109,7 +109,13 @@ impl Properties {
 }
 
 fn value(key: &Key, written: &str, environment: &Environment) -> Result<String, &'static str> {
-    let is_list = matches!(key.name, "namesrvAddr" | "controllerAddr" | "deleteWhen" | "messageDelayLevel");
+    let separator = match key.name {
+        "namesrvAddr" | "controllerAddr" | "controllerDLegerPeers" | "deleteWhen" => Some(";"),
+        "jRaftInitConf" | "jRaftControllerRPCAddr" => Some(","),
+        "messageDelayLevel" => Some(" "),
+        _ => None,
+    };
+    let is_list = separator.is_some();
     let bare = match QUOTES.iter().find_map(|(open, close)| Some(written.strip_prefix(*open)?.split_once(*close))) {
         Some(Some((inner, rest))) if without_comment(rest).trim().is_empty() => inner,
         Some(_) => return Err("the quotes do not enclose the whole value; remove them"),
@@ -119,14 +125,13 @@ fn value(key: &Key, written: &str, environment: &Environment) -> Result<String, 
     };
     let bare = normalize_whitespace(bare);
     let bare = bare.split(" // ").next().unwrap_or_default().trim();
-    match key.name {
-        "messageDelayLevel" => Ok(list(bare, " ")),
-        _ if is_list => Ok(list(bare, ";")),
-        _ if key.is_path() => {
+    match separator {
+        Some(separator) => Ok(list(bare, separator)),
+        None if key.is_path() => {
             let paths: Result<Vec<_>, _> = bare.split(',').map(|one| path(one, environment)).collect();
             Ok(paths?.join(","))
         }
-        _ => Ok(bare.to_owned()),
+        None => Ok(bare.to_owned()),
     }
 }
 

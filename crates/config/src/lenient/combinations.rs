@@ -17,10 +17,22 @@ pub(crate) fn resolve_for_broker(file: &mut Properties, literal: &Properties) ->
     let mut corrections = Corrections { file, warnings: Vec::new() };
     corrections.access_control();
     corrections.store();
-    match corrections.is_on("enableDLegerCommitLog") {
-        true => corrections.dledger(),
-        false => corrections.slave_id(literal),
+    if corrections.is_on("enableDLegerCommitLog") {
+        corrections.acting_master("in DLedger mode a new master is elected instead");
+        corrections.dledger();
+    } else if corrections.is_on("enableControllerMode") {
+        corrections.acting_master("in controller mode a new master is elected instead");
+    } else {
+        corrections.slave_id(literal);
     }
+    corrections.warnings
+}
+
+/// Corrects the file of a controller, or of a name server that contains one, and returns the warnings.
+pub(crate) fn resolve_for_controller(file: &mut Properties) -> Vec<String> {
+    let mut corrections = Corrections { file, warnings: Vec::new() };
+    corrections.controller_type();
+    corrections.distinct_peers("controllerDLegerPeers");
     corrections.warnings
 }
 
@@ -64,23 +76,45 @@ impl Corrections<'_> {
         });
     }
 
-    fn dledger(&mut self) {
+    fn acting_master(&mut self, reason: &str) {
         if self.is_on("enableSlaveActingMaster") {
-            self.ignore("enableSlaveActingMaster", "in DLedger mode a new master is elected instead");
+            self.ignore("enableSlaveActingMaster", reason);
         }
+    }
+
+    fn dledger(&mut self) {
         let name = self.get("brokerName");
         if self.get("dLegerGroup").is_empty() && !name.is_empty() {
             self.imply("enableDLegerCommitLog", ("dLegerGroup", &name), "a group needs a name");
         }
+        let peers = self.distinct_peers("dLegerPeers");
+        self.map_list("preferredLeaderId", "expected ids from dLegerPeers", |id| {
+            peers.iter().any(|peer| peer.split('-').next() == Some(id)).then(|| id.to_owned())
+        });
+    }
+
+    /// Removes repeated members from a list, and returns the members.
+    fn distinct_peers(&mut self, key: &str) -> Vec<String> {
         let mut peers: Vec<String> = Vec::new();
-        self.map_list("dLegerPeers", "each member must appear once", |peer| {
+        self.map_list(key, "each member must appear once", |peer| {
             let is_new = !peers.iter().any(|known| known == peer);
             peers.push(peer.to_owned());
             is_new.then(|| peer.to_owned())
         });
-        self.map_list("preferredLeaderId", "expected ids from dLegerPeers", |id| {
-            peers.iter().any(|peer| peer.split('-').next() == Some(id)).then(|| id.to_owned())
-        });
+        peers
+    }
+
+    /// RocketMQ takes every type but `jRaft` for DLedger. A file without DLedger's peers cannot have run that way.
+    fn controller_type(&mut self) {
+        let written = self.get("controllerType");
+        if matches!(&*written, "DLedger" | "jRaft") {
+            return;
+        }
+        let is_jraft = written.to_lowercase().contains("raft") && self.get("controllerDLegerPeers").is_empty();
+        let value = if is_jraft { "jRaft" } else { "DLedger" };
+        if let Some(entry) = self.warn("controllerType", &format!("is read as {value}; expected DLedger or jRaft")) {
+            self.file.insert(Entry { value: value.to_owned(), ..entry });
+        }
     }
 
     /// RocketMQ rejects a slave without an id only if it recognizes the role. Otherwise it starts a second master.

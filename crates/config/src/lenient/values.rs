@@ -37,6 +37,9 @@ const LISTENERS: [&str; 3] = ["bindAddress", "haBindAddress", "metricsPromExport
 /// template leaves one for a variable that is not set.
 const ACCESS_CONTROL: [&str; 4] = ["aclEnable", "authenticationEnabled", "authorizationEnabled", "enableACL"];
 
+/// Like access control, this is on unless its value clearly turns it off.
+const ALL_ACK: &str = "allAckInSyncStateSet";
+
 /// Other protections, which are on unless their value is empty or clearly turns them off.
 const PROTECTIONS: [&str; 6] = [
     "checkCRCOnRecover",
@@ -47,10 +50,12 @@ const PROTECTIONS: [&str; 6] = [
     "useTLS",
 ];
 
-/// Switches that only `true` turns on, as in RocketMQ, because they risk data or prevent the start.
-const HAZARDS: [&str; 5] = [
+/// Switches that only `true` turns on, as in RocketMQ, because they risk data or can prevent the service.
+const HAZARDS: [&str; 7] = [
     "cleanFileForciblyEnable",
+    "enableControllerInNamesrv",
     "enableControllerMode",
+    "enableElectUncleanMaster",
     "ignoreUnsupportedStoreData",
     "readUnCommitted",
     "skipPreOnline",
@@ -93,7 +98,7 @@ impl Invalid<'_> {
         let word = self.folded();
         let is_off = NO.contains(&&*word);
         match self.key.name {
-            name if ACCESS_CONTROL.contains(&name) => !is_off,
+            name if ACCESS_CONTROL.contains(&name) || name == ALL_ACK => !is_off,
             name if PROTECTIONS.contains(&name) => !is_off && !self.text.is_empty(),
             name if HAZARDS.contains(&name) => false,
             // Without DLedger, each member of the group would be a master.

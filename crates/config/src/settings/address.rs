@@ -1,4 +1,4 @@
-//! Name server addresses, and the URL of the address server that provides them.
+//! The addresses of name servers and controllers, and the URL of the address server.
 
 use crate::ConfigError;
 
@@ -10,12 +10,25 @@ const ADDRESS_SERVER_PORT: &str = ":8080";
 /// # Errors
 /// An entry is not host:port. The message is RocketMQ's.
 pub(crate) fn read_namesrv_addr(text: &str) -> Result<String, ConfigError> {
+    read_addresses(text).ok_or_else(|| ConfigError::NamesrvAddr(text.into()))
+}
+
+/// Like [`read_namesrv_addr`], for `controllerAddr` in controller mode, which must not be empty.
+pub(super) fn read_controller_addr(text: &str) -> Result<String, ConfigError> {
+    read_addresses(text).filter(|list| !list.is_empty()).ok_or_else(|| ConfigError::Refused {
+        key: format!("controllerAddr={text}"),
+        reason: "enableControllerMode=true needs the controllers as host:port, separated by semicolons, such as \
+                 127.0.0.1:9878; set this key",
+    })
+}
+
+fn read_addresses(text: &str) -> Option<String> {
     let is_address = |one: &str| match one.rsplit_once(':') {
         Some((host, port)) => !host.is_empty() && port.parse::<u16>().is_ok(),
         None => false,
     };
     let list = crate::normalize::list(text, ";");
-    if list.split_terminator(';').all(is_address) { Ok(list) } else { Err(ConfigError::NamesrvAddr(text.into())) }
+    list.split_terminator(';').all(is_address).then_some(list)
 }
 
 /// The URL from which an address server serves the name server list.

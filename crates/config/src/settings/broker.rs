@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use super::address::{address_server_url, read_namesrv_addr};
+use super::address::{address_server_url, read_controller_addr, read_namesrv_addr};
 use super::load::{derive_use_tls, load};
 use super::print::print;
 use super::update::update;
@@ -38,7 +38,7 @@ pub struct BrokerSettings {
     pub is_in_sync_replicas_set: bool,
     /// The most recently set `brokerId`. A master uses 0, and returns to this id when it becomes a slave.
     slave_id: i64,
-    /// File and line of each key that was loaded.
+    /// The origin of each key that was loaded or changed.
     origins: BTreeMap<String, String>,
     environment: Environment,
 }
@@ -86,7 +86,7 @@ impl BrokerSettings {
         self.store.enable_dleger_commit_log || self.broker.enable_controller_mode
     }
 
-    /// File and line that a key was loaded from.
+    /// File and line that a key was loaded from, or the source of its last change.
     pub fn origin(&self, key: &str) -> Option<&str> {
         self.origins.get(key).map(String::as_str)
     }
@@ -128,7 +128,7 @@ impl BrokerSettings {
     }
 
     /// Validates the settings and derives dependent values, once all keys are set: masters get id 0, `haListenPort`
-    /// defaults to `listenPort` plus 1, and `namesrvAddr` is normalized.
+    /// defaults to `listenPort` plus 1, and `namesrvAddr` and `controllerAddr` are normalized.
     ///
     /// # Errors
     /// The settings conflict, or enable an unsupported feature that is unsafe to ignore.
@@ -136,6 +136,10 @@ impl BrokerSettings {
         self.broker.namesrv_addr = read_namesrv_addr(&self.broker.namesrv_addr)?;
         if self.broker.enable_controller_mode && self.store.enable_dleger_commit_log {
             return Err(ConfigError::ControllerAndDledger);
+        }
+        if self.broker.enable_controller_mode {
+            self.broker.controller_addr = read_controller_addr(&self.broker.controller_addr)?;
+            self.use_controller_mode_defaults();
         }
         self.reject_unsupported()?;
         self.auth.check()?;
@@ -157,6 +161,24 @@ impl BrokerSettings {
             self.store.ha_listen_port = self.server.listen_port.saturating_add(1);
         }
         Ok(())
+    }
+
+    /// Replaces the defaults with which RocketMQ's controller mode loses messages, or stops sends for 10 to 15 s.
+    fn use_controller_mode_defaults(&mut self) {
+        let defaults = BrokerSettings::new(&self.environment);
+        let is_unset = |key| !self.origins.contains_key(key);
+        let (broker, store) = (&mut self.broker, &mut self.store);
+        store.all_ack_in_sync_state_set |= is_unset("allAckInSyncStateSet");
+        if is_unset("controllerHeartBeatTimeoutMills")
+            && broker.controller_heart_beat_timeout_mills == defaults.broker.controller_heart_beat_timeout_mills
+        {
+            broker.controller_heart_beat_timeout_mills = broker.broker_heartbeat_interval.saturating_mul(3);
+        }
+        if is_unset("haMaxTimeSlaveNotCatchup")
+            && store.ha_max_time_slave_not_catchup == defaults.store.ha_max_time_slave_not_catchup
+        {
+            store.ha_max_time_slave_not_catchup = store.slave_timeout / 2;
+        }
     }
 
     /// The warning for `aclEnable=true` together with `authenticationEnabled=true`. RocketMQ 5.3.3 then checks only the
@@ -241,10 +263,16 @@ impl BrokerSettings {
     /// # Errors
     /// A key is unknown or cannot be changed, or a value is invalid. The settings are unchanged.
     pub fn update(&mut self, changes: &Properties) -> Result<Vec<&'static Key>, ConfigError> {
+        let role_key = ["brokerRole", "brokerId"].into_iter().find(|key| changes.get(key).is_some());
+        if let Some(key) = role_key.filter(|_| self.broker.enable_controller_mode) {
+            let reason = "in controller mode the controller assigns roles and ids; use mqadmin electMaster";
+            return Err(ConfigError::Refused { key: key.to_owned(), reason });
+        }
         let mut updated = self.clone();
         let black_list = self.broker.config_black_list.clone();
         let changed = update(&mut updated.families_mut(), changes, &black_list, &self.environment)?;
         updated.is_in_sync_replicas_set |= changes.get("inSyncReplicas").is_some();
+        updated.origins.extend(changes.entries.iter().map(|entry| (entry.key.clone(), changes.origin(entry))));
         if changes.get("brokerId").is_some() || updated.broker.broker_id > 0 {
             updated.slave_id = updated.broker.broker_id;
         } else if updated.store.broker_role == BrokerRole::Slave && changes.get("brokerRole").is_some() {

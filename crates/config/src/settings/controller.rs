@@ -73,7 +73,7 @@ impl ControllerSettings {
         Ok(changed)
     }
 
-    fn families_mut(&mut self) -> [&mut dyn AnyFamily; 4] {
+    pub(crate) fn families_mut(&mut self) -> [&mut dyn AnyFamily; 4] {
         [&mut self.controller, &mut self.server, &mut self.client, &mut self.tls]
     }
 }

@@ -5,7 +5,10 @@ use super::print::print;
 use super::update::update;
 use super::warnings::{LoadWarnings, collect_warnings};
 use crate::key::{AnyFamily, Family as _, Key};
-use crate::{ClientNetConfig, ConfigError, Environment, NamesrvConfig, Properties, ServerConfig, TlsConfig};
+use crate::{
+    ClientNetConfig, ConfigError, ControllerConfig, ControllerSettings, Environment, NamesrvConfig, Properties,
+    ServerConfig, TlsConfig,
+};
 
 /// The complete configuration of a name server.
 #[derive(Clone, Debug, PartialEq)]
@@ -18,6 +21,8 @@ pub struct NamesrvSettings {
     pub client: ClientNetConfig,
     /// TLS for incoming and outgoing connections.
     pub tls: TlsConfig,
+    /// The keys that were loaded for the controller in this name server.
+    controller: ControllerConfig,
     environment: Environment,
 }
 
@@ -29,22 +34,46 @@ impl NamesrvSettings {
             server: ServerConfig { listen_port: 9876, ..ServerConfig::new(environment) },
             client: ClientNetConfig::new(environment),
             tls: TlsConfig::new(environment),
+            controller: ControllerConfig::new(environment),
             environment: environment.clone(),
         }
     }
 
-    /// Applies every key of the file. Unknown keys are reported in the returned warnings.
+    /// Applies every key of the file, including a controller's if `enableControllerInNamesrv` is set. Unknown keys are
+    /// reported in the returned warnings.
     ///
     /// # Errors
     /// The first invalid value, with its file and line. The settings are unchanged.
     pub fn load(&mut self, properties: &Properties) -> Result<LoadWarnings, ConfigError> {
         let mut loaded = self.clone();
-        let environment = self.environment.clone();
-        let unknown = load(&mut loaded.families_mut(), properties)?;
-        let warnings = collect_warnings(&loaded.families_mut(), properties, &unknown, &environment);
+        let mut unknown = load(&mut loaded.families_mut(), properties)?;
+        let (has_controller, mut controller) = (loaded.namesrv.enable_controller_in_namesrv, self.controller.clone());
+        let mut families = Vec::from(loaded.families_mut());
+        if has_controller {
+            families.push(&mut controller);
+            unknown = load(&mut families, properties)?;
+        }
+        let warnings = collect_warnings(&families, properties, &unknown, &self.environment);
+        loaded.controller = controller;
         derive_use_tls(&loaded.tls, &mut loaded.client, properties);
         *self = loaded;
         Ok(warnings)
+    }
+
+    /// The settings of the controller in this name server, if `enableControllerInNamesrv` is set. The two share their
+    /// network and TLS settings and their file, and by default their credentials.
+    pub fn embedded_controller(&self) -> Option<ControllerSettings> {
+        if !self.namesrv.enable_controller_in_namesrv {
+            return None;
+        }
+        let mut settings = ControllerSettings::new(&self.environment);
+        settings.controller = self.controller.clone();
+        settings.controller.config_store_path.clone_from(&self.namesrv.config_store_path);
+        if settings.controller.controller_write_credentials.trim().is_empty() {
+            settings.controller.controller_write_credentials.clone_from(&self.namesrv.namesrv_write_credentials);
+        }
+        (settings.server, settings.client, settings.tls) = (self.server.clone(), self.client.clone(), self.tls.clone());
+        Some(settings)
     }
 
     /// The environment that the defaults were computed from.
@@ -59,7 +88,9 @@ impl NamesrvSettings {
 
     /// The lines of `-p`.
     pub fn printed(&self) -> Vec<(&'static str, String)> {
-        print(&[&self.namesrv, &self.server, &self.client], false)
+        let mut lines = print(&[&self.namesrv, &self.server, &self.client], false);
+        lines.extend(self.embedded_controller().iter().flat_map(|embedded| print(&[&embedded.controller], false)));
+        lines
     }
 
     /// The keys and values for a GET_NAMESRV_CONFIG response. Like Java 5.3.3, it omits the client keys.

@@ -1,6 +1,7 @@
 //! Warnings about unknown keys, keys without effect and suspicious paths.
 
 use std::fmt::Write as _;
+use std::ops::Range;
 
 use crate::key::AnyFamily;
 use crate::{Entry, Environment, Properties};
@@ -55,8 +56,7 @@ pub(crate) fn collect_warnings(
     let mut no_effect: Vec<String> = Vec::new();
     let mut foreign: Vec<&str> = Vec::new();
     for key in properties.entries.iter().map(|entry| entry.key.as_str()) {
-        let is_without_effect = families.iter().any(|family| is_without_effect(&**family, key, environment));
-        if is_without_effect {
+        if is_without_effect(families, key, environment) {
             no_effect.push(crate::no_effect::describe(key));
         }
         let value = families.iter().find_map(|family| family.text_of(key));
@@ -64,8 +64,10 @@ pub(crate) fn collect_warnings(
             foreign.push(key);
         }
     }
+    let comment = markup_comment(properties);
+    let unknown: Vec<&Entry> = unknown.iter().copied().filter(|entry| !comment.contains(&entry.line)).collect();
     LoadWarnings {
-        unknown: describe_unknown(unknown, families, properties),
+        unknown: describe_unknown(&unknown, families, properties),
         no_effect: match no_effect.as_slice() {
             [] => String::new(),
             keys => format!("{source}: accepted, has no effect here: {}", keys.join(", ")),
@@ -81,16 +83,23 @@ pub(crate) fn collect_warnings(
     }
 }
 
+/// The lines from `<!--` to `-->`. Some of RocketMQ's sample files have their license there, which reads as keys.
+fn markup_comment(properties: &Properties) -> Range<usize> {
+    let line = |mark: &str| properties.entries.iter().find(|entry| entry.key == mark).map(|entry| entry.line);
+    line("<!--").zip(line("-->")).map_or(0..0, |(first, last)| first..last + 1)
+}
+
 /// Whether a path starts with a drive letter, like `C:\rocketmq` or `C:/rocketmq`. The separator is not checked,
 /// because the properties syntax drops a single backslash.
 fn is_windows_path(path: &str) -> bool {
     matches!(path.as_bytes(), [drive, b':', ..] if drive.is_ascii_alphabetic())
 }
 
-/// Whether a key has no effect and differs from its default, so that the operator should be warned.
-fn is_without_effect(family: &dyn AnyFamily, key: &str, environment: &Environment) -> bool {
-    let flagged = family.keys().iter().any(|known| known.name == key && known.flags.is_no_effect);
-    flagged && family.text_of(key) != family.default_of(key, environment)
+/// Whether a key has no effect in any family and differs from its default, so that the operator should be warned.
+fn is_without_effect(families: &[&mut dyn AnyFamily], key: &str, environment: &Environment) -> bool {
+    let mut declared = families.iter().flat_map(|family| family.keys()).filter(|known| known.name == key);
+    declared.all(|known| known.flags.is_no_effect)
+        && families.iter().any(|family| family.text_of(key) != family.default_of(key, environment))
 }
 
 fn describe_unknown(unknown: &[&Entry], families: &[&mut dyn AnyFamily], properties: &Properties) -> String {

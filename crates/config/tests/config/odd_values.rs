@@ -1,7 +1,8 @@
 //! Files with invalid values that RocketMQ starts with.
 
 use raptormq_config::{
-    BrokerSettings, Environment, Family as _, NamesrvSettings, Properties, ProxyConfig, StoreConfig, file,
+    BrokerSettings, ControllerSettings, Environment, Family as _, NamesrvSettings, Properties, ProxyConfig,
+    StoreConfig, file,
 };
 
 use crate::edited_files::{make_store, read, read_json};
@@ -111,7 +112,6 @@ fn unusable_combinations_are_resolved_with_a_warning() {
         assert!(warnings.contains(warning) && warnings.lines().count() == 1, "{text}: {warnings}");
     }
     assert_eq!(read(home.path(), "brokerRole=SLAVE").unwrap_err(), "Slave's brokerId must be > 0");
-    assert!(read(home.path(), "enableControllerMode=true").unwrap_err().contains("no controller mode"));
 }
 
 #[test]
@@ -127,6 +127,9 @@ fn no_value_of_any_key_prevents_loading() {
         let mut namesrv = NamesrvSettings::new(&Environment::default());
         write(namesrv.pairs());
         namesrv.load(&namesrv.read(&path).unwrap().0).unwrap();
+        let mut controller = ControllerSettings::new(&Environment::default());
+        write(controller.pairs());
+        controller.load(&controller.read(&path).unwrap().0).unwrap();
         let keys = ProxyConfig::KEYS.iter().filter(|key| key.name != "proxyMode");
         let json: String = keys.map(|key| format!("{}: '{odd}',", key.name)).collect();
         read_json(format!("{{{json}}}")).unwrap();
