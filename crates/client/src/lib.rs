@@ -114,7 +114,9 @@ pub use self::admin::{
     AclConfig, AclInfo, Admin, HealthCheck, KeyQuery, KeyQueryResult, PolicyEntryInfo, PolicyInfo, PullFrom,
     PullResult, PullStatus, QueueRange, QueueReset, TraceKind, TraceRecord, Track, TrackType, UserInfo,
 };
-pub use self::admin::{ClientRole, RoleChange, RolePlan, UserError};
+pub use self::admin::{
+    ClientRole, ControllerAdmin, ControllerMetadata, ElectedMaster, RoleChange, RolePlan, UserError,
+};
 // The names of these types in 0.1 and 0.2.
 #[doc(hidden)]
 pub use self::admin::{KeyQueryResult as Found, PullResult as Pulled};

@@ -1,12 +1,14 @@
-//! [`Admin`]: administrative requests to name servers and brokers, one method each.
+//! [`Admin`]: administrative requests to name servers, brokers and controllers, one method each.
 //!
 //! `name_server` has the name server requests, `broker` covers configuration and statistics, `topic`, `group` and
-//! `message` cover those resources, and `acl` covers access control. `progress`, `find`, `state`, `track` and `traces`
+//! `message` cover those resources, and `acl` covers access control, and `controller` covers controller mode.
+//! `progress`, `find`, `state`, `track` and `traces`
 //! combine the responses of several servers. Java: `tools/admin/MQAdminExt.java`.
 
 mod acl;
 mod acl_check;
 mod broker;
+mod controller;
 mod find;
 mod group;
 mod message;
@@ -34,6 +36,7 @@ use crate::name_server::read_body;
 
 pub use self::acl::{AclConfig, AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 pub use self::broker::HealthCheck;
+pub use self::controller::{ControllerAdmin, ControllerMetadata, ElectedMaster};
 pub use self::find::{KeyQuery, KeyQueryResult};
 pub use self::message::{PullFrom, PullResult, PullStatus, QueueRange};
 pub use self::progress::QueueReset;
