@@ -253,6 +253,11 @@ impl Arguments {
         }
     }
 
+    /// The seconds between the rounds of a command that `-i` repeats. As in RocketMQ, an empty value means 3.
+    pub(crate) fn interval_s(&self) -> Result<Option<u64>> {
+        if self.get("i") == Some("") { Ok(Some(3)) } else { self.number("i") }
+    }
+
     /// Whether an option's value is `true`; `None` if it is absent. As in RocketMQ, any other word means `false`.
     pub(crate) fn boolean(&self, key: &str) -> Option<bool> {
         let text = self.get(key)?;

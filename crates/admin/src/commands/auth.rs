@@ -373,7 +373,8 @@ async fn members(session: &Session<'_>, arguments: &Arguments) -> Result<BTreeSe
     if let Some(address) = arguments.get("b") {
         let config = session.admin.broker_config(address).await.unwrap_or_default();
         let is_set = |key: &str, value: &str| config.get(key).is_some_and(|known| known == value);
-        if is_set("brokerRole", "SLAVE") && !is_set("enableDLegerCommitLog", "true") {
+        let forwards_changes = is_set("enableDLegerCommitLog", "true") || is_set("enableControllerMode", "true");
+        if is_set("brokerRole", "SLAVE") && !forwards_changes {
             session.report(&format!("{address} is a slave, and {UNDONE}; change the master too"));
         }
         return Ok([address.to_owned()].into());

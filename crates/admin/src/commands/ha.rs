@@ -8,8 +8,6 @@ use crate::failure::{Failure, Result};
 use crate::output::text;
 use crate::session::{Session, line, record};
 
-/// The refresh interval when `-i` is empty.
-const INTERVAL_S: u64 = 3;
 const BYTES_OF_KB: f64 = 1024.0;
 
 pub(crate) const STATUS: Command = Command {
@@ -25,10 +23,7 @@ pub(crate) const STATUS: Command = Command {
 };
 
 async fn status(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
-    let interval: Option<u64> = match arguments.get("i") {
-        Some("") => Some(INTERVAL_S),
-        _ => arguments.number("i")?,
-    };
+    let interval = arguments.interval_s()?;
     loop {
         match (arguments.get("b"), arguments.get("c")) {
             (Some(address), _) => print_status(session, address).await?,

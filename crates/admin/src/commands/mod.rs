@@ -8,6 +8,7 @@ mod bundle;
 mod cluster;
 mod connection;
 mod consumer_info;
+mod controller;
 pub(crate) mod dump;
 mod export;
 mod group;
@@ -113,13 +114,13 @@ const COMMANDS: &[Command] = &[
     unsupported::EXPORT_METADATA_IN_ROCKS_DB,
     group::EXPORT_POP_RECORD,
     ha::STATUS,
-    unsupported::GET_SYNC_STATE_SET,
-    unsupported::GET_BROKER_EPOCH,
-    unsupported::GET_CONTROLLER_META_DATA,
-    unsupported::GET_CONTROLLER_CONFIG,
-    unsupported::UPDATE_CONTROLLER_CONFIG,
-    unsupported::ELECT_MASTER,
-    unsupported::CLEAN_BROKER_METADATA,
+    controller::GET_SYNC_STATE_SET,
+    controller::GET_BROKER_EPOCH,
+    controller::GET_CONTROLLER_META_DATA,
+    controller::GET_CONTROLLER_CONFIG,
+    controller::UPDATE_CONTROLLER_CONFIG,
+    controller::ELECT_MASTER,
+    controller::CLEAN_BROKER_METADATA,
     dump::COMMAND,
     unsupported::GET_COLD_DATA_FLOW_CTR_INFO,
     unsupported::UPDATE_COLD_DATA_FLOW_CTR_GROUP_CONFIG,
