@@ -48,6 +48,12 @@ const COMMANDS: &[Command] = &[
     Command { name: "namesrv", script: "mqnamesrv", about: "run a name server", run: role::namesrv::run },
     Command { name: "broker", script: "mqbroker", about: "run a broker", run: role::broker::run },
     Command {
+        name: "controller",
+        script: "mqcontroller",
+        about: "run a controller, which elects the masters of brokers in controller mode",
+        run: role::controller::run,
+    },
+    Command {
         name: "proxy",
         script: "mqproxy",
         about: "run a proxy for gRPC and remoting clients",
@@ -67,6 +73,12 @@ const COMMANDS: &[Command] = &[
         run: tool::admin::run,
     },
     Command {
+        name: "controllers",
+        script: "",
+        about: "show, add and remove controllers, and import the state of RocketMQ's",
+        run: tool::controllers::run,
+    },
+    Command {
         name: "health",
         script: "",
         about: "check whether the servers on this machine or container are ready",
@@ -75,7 +87,7 @@ const COMMANDS: &[Command] = &[
     Command {
         name: "doctor",
         script: "",
-        about: "check a broker's configuration, address, name servers, clock, disk and limits",
+        about: "check a broker's configuration, address, name servers, clock, disk and limits, or a controller",
         run: tool::doctor::run,
     },
     Command { name: "send", script: "", about: "send messages", run: tool::send::run },
@@ -106,10 +118,6 @@ const COMMANDS: &[Command] = &[
     },
     Command { name: "bench", script: "", about: "measure a cluster's throughput and latency", run: tool::bench::run },
 ];
-
-/// RocketMQ roles that are not implemented yet, each with the alternative to suggest.
-const UNSUPPORTED_ROLES: &[(&str, &str)] =
-    &[("controller", "for automatic failover, use DLedger mode (samples in conf/dledger)")];
 
 fn main() -> ExitCode {
     release::set_commit(env!("BUILD_COMMIT"));
@@ -153,11 +161,6 @@ fn handle_other_argument(name: &str) -> ExitCode {
         "help" | "-h" | "--help" => print!("{}", usage()),
         "version" | "-V" | "--version" => println!("raptormq {} (commit {})", release::VERSION, release::commit()),
         _ => {
-            let wanted = name.strip_prefix("mq").unwrap_or(name);
-            if let Some((role, instead)) = UNSUPPORTED_ROLES.iter().find(|(role, _)| *role == wanted) {
-                eprintln!("raptormq: RaptorMQ has no {role} yet; {instead}");
-                return ExitCode::FAILURE;
-            }
             let names = COMMANDS.iter().map(|command| command.name);
             let nearest = names.min_by_key(|known| strsim::damerau_levenshtein(name, known));
             let nearest = nearest.filter(|known| strsim::damerau_levenshtein(name, known) <= 2);

@@ -45,7 +45,7 @@ impl Destination {
         }
     }
 
-    /// Names `owner` in each line of a log file. All brokers of one user write to the same file.
+    /// Names `owner` in each line of a log file. All brokers of one user write to the same file, as do all controllers.
     pub(crate) fn with_owner(self, owner: String) -> Destination {
         match self {
             Destination::File { directory, name } => Destination::SharedFile { directory, name, owner },
@@ -108,8 +108,8 @@ pub(crate) fn filter(default_level: &str) -> anyhow::Result<EnvFilter> {
     let filter = EnvFilter::builder().parse(&level).map_err(|reason| {
         anyhow::anyhow!("ROCKETMQ_LOG_LEVEL={level}: {reason}; expected error, warn, info, debug, or CRATE=LEVEL,LEVEL")
     })?;
-    // openraft logs an error for every call to a member that is down. The DLedger group already logs what operators
-    // need.
+    // openraft logs an error for every call to a member that is down. DLedger groups and controllers already log what
+    // operators need.
     let filter = if level.contains("openraft") { filter } else { filter.add_directive("openraft=off".parse()?) };
     Ok(filter.add_directive(format!("{TERMINAL}=warn").parse()?))
 }

@@ -97,8 +97,7 @@ pub(super) fn announce(settings: &BrokerSettings, running: &RunningBroker) {
 
 /// Returns the reason why the broker is not ready, on one line.
 pub(super) fn obstacle(running: &RunningBroker) -> Option<String> {
-    let failed = running.health().checks.into_iter().filter(|check| check.status != raptormq_metrics::Status::Ok);
-    failed.map(|check| format!("{}: {}", check.name, check.detail)).reduce(|line, next| format!("{line}; {next}"))
+    super::failed_checks(running.health())
 }
 
 /// Like [`obstacle`], for a broker with an embedded proxy.

@@ -1,6 +1,6 @@
-//! Valid broker settings whose consequences surprise operators.
+//! Valid settings whose consequences surprise operators.
 
-use raptormq_config::{BrokerRole, BrokerSettings, Family as _};
+use raptormq_config::{BrokerRole, BrokerSettings, ControllerSettings, Family as _, FlushDiskType};
 
 /// The warnings for the start and for `raptormq doctor`.
 pub(super) fn warnings(settings: &BrokerSettings) -> Vec<String> {
@@ -8,17 +8,24 @@ pub(super) fn warnings(settings: &BrokerSettings) -> Vec<String> {
     let (id, name, role) = (broker.broker_id, &broker.broker_name, store.get("brokerRole").unwrap_or_default());
     let is_slave = store.broker_role == BrokerRole::Slave;
     let mut warnings = Vec::new();
-    if id > 0 && !is_slave {
+    if id > 0 && !is_slave && !settings.elects_master() {
         warnings.push(format!(
             "brokerId={id} with brokerRole={role}: this broker registers as the master (id 0) of {name}; set \
              brokerRole=SLAVE for a slave, or brokerId=0"
         ));
     }
     let is_read_unset = !broker.slave_read_enable && settings.origin("slaveReadEnable").is_none();
-    if is_slave && is_read_unset && !store.enable_dleger_commit_log {
+    if is_slave && is_read_unset && !settings.elects_master() {
         warnings.push(
             "slaveReadEnable is not set, so consumers cannot read from this slave while its master is down; set \
              slaveReadEnable=true, or false to confirm"
+                .to_owned(),
+        );
+    }
+    if broker.enable_controller_mode && !waits_for_sync_state_set(settings) {
+        warnings.push(
+            "allAckInSyncStateSet=false: the master does not wait for the whole sync state set, so a failover loses \
+             acknowledged messages that the new master lacks; remove the line, or set it to true"
                 .to_owned(),
         );
     }
@@ -37,8 +44,37 @@ pub(super) fn warnings(settings: &BrokerSettings) -> Vec<String> {
 pub(crate) fn slave_requirement(settings: &BrokerSettings) -> Option<&'static str> {
     let store = &settings.store;
     let is_implied = store.broker_role == BrokerRole::SyncMaster && !settings.is_in_sync_replicas_set;
-    (is_implied && !store.enable_dleger_commit_log).then_some(
+    (is_implied && !settings.elects_master()).then_some(
         "brokerRole=SYNC_MASTER: sends fail with SLAVE_NOT_AVAILABLE unless a slave is in sync; to run without a slave, \
          as RocketMQ 5 does, set inSyncReplicas=1",
     )
+}
+
+/// Says that a message can have a single copy in controller mode. It is not a warning, because a group of two needs that
+/// to survive the loss of one broker.
+pub(super) fn single_copy(settings: &BrokerSettings) -> Option<String> {
+    let BrokerSettings { broker, store, .. } = settings;
+    let is_possible = broker.enable_controller_mode && store.min_in_sync_replicas <= 1 && !store.async_learner;
+    let risk = if store.flush_disk_type == FlushDiskType::SyncFlush { "its disk" } else { "its disk or power" };
+    // Otherwise a warning has said more.
+    (is_possible && waits_for_sync_state_set(settings)).then(|| {
+        format!(
+            "minInSyncReplicas={}: while no slave is in sync, the master has the only copy of new messages, and can lose \
+             them if {risk} fails; set minInSyncReplicas=2 to reject sends instead",
+            store.min_in_sync_replicas
+        )
+    })
+}
+
+/// The warning for a controller that may elect a replica which lacks acknowledged messages.
+pub(super) fn unclean_election(settings: &ControllerSettings) -> Option<String> {
+    settings.controller.enable_elect_unclean_master.then(|| {
+        "enableElectUncleanMaster=true: when no member of a sync state set is alive, another replica is elected, and the \
+         acknowledged messages that it lacks are lost to consumers; remove the line to wait for a member instead"
+            .to_owned()
+    })
+}
+
+fn waits_for_sync_state_set(settings: &BrokerSettings) -> bool {
+    settings.store.all_ack_in_sync_state_set || settings.origin("allAckInSyncStateSet").is_none()
 }

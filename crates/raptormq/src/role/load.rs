@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use raptormq_config::{
-    BrokerSettings, ClientNetConfig, ConfigError, Environment, Family as _, Key, NamesrvSettings, Properties,
-    ProxySettings, SerializeType, ServerConfig, SystemConfig, TlsConfig, TlsMode, Value as _, text,
+    BrokerSettings, ClientNetConfig, ConfigError, ControllerSettings, Environment, Family as _, Key, NamesrvSettings,
+    Properties, ProxySettings, SerializeType, ServerConfig, SystemConfig, TlsConfig, TlsMode, Value as _, text,
 };
 use raptormq_remoting::Acceptor;
 
@@ -72,7 +72,7 @@ pub(crate) fn broker(
 }
 
 /// Loads a name server's settings and returns the warnings.
-pub(super) fn namesrv(
+pub(crate) fn namesrv(
     settings: &mut NamesrvSettings,
     mut properties: SystemProperties,
     file: Option<&Path>,
@@ -92,6 +92,32 @@ pub(super) fn namesrv(
     warnings.extend(resolve_server_tls(&mut settings.tls, settings.client.use_tls, &sources, &environment)?);
     follow_enforcing(&settings.tls, &mut settings.client, &sources);
     warnings.extend(unused(&properties));
+    warnings.extend(settings.embedded_controller().as_ref().and_then(cautions::unclean_election));
+    Ok(warnings)
+}
+
+/// Loads a controller's settings and returns the warnings.
+pub(crate) fn controller(
+    settings: &mut ControllerSettings,
+    mut properties: SystemProperties,
+    file: Option<&Path>,
+) -> Result<Vec<String>, ConfigError> {
+    let mut warnings = drop_bad_numbers(&mut properties);
+    take_frame_length(&mut settings.server, &mut properties);
+    let mut sources = vec![as_keys(&mut properties, &[], &mut warnings)];
+    if let Some((file, file_warnings)) = file.map(|file| settings.read(file)).transpose()? {
+        sources.push(file);
+        warnings.extend(file_warnings);
+    }
+    for source in &sources {
+        warnings.extend(settings.load(source)?.lines().map(str::to_owned));
+    }
+    let environment = settings.environment().clone();
+    warnings.extend(resolve_server_tls(&mut settings.tls, settings.client.use_tls, &sources, &environment)?);
+    follow_enforcing(&settings.tls, &mut settings.client, &sources);
+    warnings.extend(resolve_bind_address(&mut settings.server));
+    warnings.extend(unused(&properties));
+    warnings.extend(cautions::unclean_election(settings));
     Ok(warnings)
 }
 
@@ -150,7 +176,7 @@ pub(super) fn resolve_tls(
     tls.resolve(&explicit, environment, uses_tls)
 }
 
-/// Like [`resolve_tls`], for a broker or name server. RocketMQ starts them without a usable TLS file or certificate. If
+/// Like [`resolve_tls`], for a broker, name server or controller. RocketMQ starts them without a usable TLS file or certificate. If
 /// plaintext is accepted anyway and no connection needs TLS, turning TLS off removes no protection, so they start here too.
 fn resolve_server_tls(
     tls: &mut TlsConfig,
@@ -312,6 +338,7 @@ mod tests {
             ("", "timerWheelEnable=false", "gRPC consumers"),
             ("", "brokerRole=SLAVE\nbrokerId=1", "slaveReadEnable is not set"),
             ("", "brokerId=1", "brokerId=1 with brokerRole=ASYNC_MASTER"),
+            ("", "enableControllerMode=true\nallAckInSyncStateSet=false", "loses acknowledged messages"),
             ("", "lockInStrictMode=true", "lockInStrictMode (queues are locked on this broker only"),
         ] {
             let warnings = loaded(words, text).unwrap().1;
@@ -366,7 +393,14 @@ mod tests {
 
     #[test]
     fn defaults_and_confirmed_choices_cause_no_warning() {
-        for text in ["", "brokerRole=SYNC_MASTER", "brokerRole=SLAVE\nbrokerId=1\nslaveReadEnable=false"] {
+        for text in [
+            "",
+            "brokerRole=SYNC_MASTER",
+            "brokerRole=SLAVE\nbrokerId=1\nslaveReadEnable=false",
+            "allAckInSyncStateSet=false",
+            "enableControllerMode=true\nbrokerRole=SLAVE\nbrokerId=-1",
+            "enableControllerMode=true\nbrokerId=1\nallAckInSyncStateSet=true",
+        ] {
             assert_eq!(loaded("", text).unwrap().1, [""; 0], "{text}");
         }
     }

@@ -3,6 +3,7 @@
 pub(crate) mod broker;
 pub(crate) mod cautions;
 pub(crate) mod console;
+pub(crate) mod controller;
 pub(crate) mod home;
 pub(crate) mod load;
 pub(crate) mod namesrv;
@@ -14,6 +15,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use raptormq_config::{ConfigError, Environment, TERMINAL};
+use raptormq_metrics::{Health, Status};
 
 use crate::argv::{self, Invocation};
 use crate::logging::{self, Destination};
@@ -97,6 +99,12 @@ fn run_logged(
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => fail(program, &reason),
     }
+}
+
+/// Returns the checks that fail, on one line.
+fn failed_checks(health: Health) -> Option<String> {
+    let failed = health.checks.into_iter().filter(|check| check.status != Status::Ok);
+    failed.map(|check| format!("{}: {}", check.name, check.detail)).reduce(|line, next| format!("{line}; {next}"))
 }
 
 /// Writes configuration warnings to both stderr and the log.

@@ -1,4 +1,4 @@
-//! `mqnamesrv`: a name server as a process.
+//! `mqnamesrv`: a name server as a process, with a controller if `enableControllerInNamesrv` is set.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -11,6 +11,9 @@ use crate::argv::Invocation;
 use crate::logging::Destination;
 use crate::machine;
 use crate::stop::{Stop, finish};
+
+/// The second boot line of a name server that contains a controller.
+const CONTROLLER_BOOT_LINE: &str = "The ControllerManager boot success. serializeType=JSON";
 
 /// Command-line options.
 #[derive(clap::Parser)]
@@ -79,13 +82,23 @@ pub(crate) fn boot_line(bind_address: &str, port: u16) -> String {
 fn serve(settings: NamesrvSettings) -> anyhow::Result<()> {
     let stop = Stop::catch()?;
     let bind_address = settings.server.bind_address.clone();
+    let controller = settings.embedded_controller();
+    controller.as_ref().map(raptormq_controller_server::check_settings).transpose()?;
     let running = raptormq_namesrv::start(settings, Arc::new(machine::steady_clock()))?;
-    let line = boot_line(&bind_address, running.local_addr().port());
-    tracing::info!("{line}");
-    super::print(&format!("{line}\n"));
+    let controller = controller.map(raptormq_controller_server::start).transpose()?;
+    super::announce(boot_line(&bind_address, running.local_addr().port()));
+    if controller.is_some() {
+        super::announce(CONTROLLER_BOOT_LINE.to_owned());
+    }
+    // Clients need their routes even while the controllers have no leader, so that does not affect readiness.
     let signal = stop.wait();
     tracing::info!(signal, "stopping");
-    finish(running.shutdown());
+    finish(async {
+        if let Some(controller) = controller {
+            controller.shutdown().await;
+        }
+        running.shutdown().await;
+    });
     tracing::info!("stopped");
     Ok(())
 }

@@ -39,6 +39,8 @@ const FILES: &[(&str, &str)] = files! {
     "bin/mqbroker.numanode0" "bin/mqbroker.numanode1" "bin/mqbroker.numanode2" "bin/mqbroker.numanode3"
     "bin/mqcontroller" "bin/mqnamesrv" "bin/mqproxy" "bin/mqshutdown" "bin/os.sh" "bin/play.sh" "bin/run.sh"
     "bin/runbroker.sh" "bin/runserver.sh" "bin/setcache.sh" "bin/tools.sh" "bin/dledger/fast-try.sh"
+    "bin/controller/fast-try.sh" "bin/controller/fast-try-independent-deployment.sh"
+    "bin/controller/fast-try-namesrv-plugin.sh" "bin/fast-try-common.sh"
     "conf/2m-2s-async/broker-a-s.properties" "conf/2m-2s-async/broker-a.properties"
     "conf/2m-2s-async/broker-b-s.properties" "conf/2m-2s-async/broker-b.properties"
     "conf/2m-2s-sync/broker-a-s.properties" "conf/2m-2s-sync/broker-a.properties"
@@ -60,7 +62,7 @@ const FILES: &[(&str, &str)] = files! {
     "docker/image/docker-entrypoint.sh" "docker/image/java" "docker/image/operator-start.sh"
     "monitoring/alerts.yml" "monitoring/grafana-brokers.json" "monitoring/grafana-topics.json"
     "monitoring/prometheus.yml"
-    "systemd/raptormq-console.service" "systemd/raptormq-proxy.service"
+    "systemd/raptormq-console.service" "systemd/raptormq-controller.service" "systemd/raptormq-proxy.service"
     "systemd/raptormq-broker@.service" "systemd/raptormq-namesrv.service"
 };
 
@@ -259,7 +261,7 @@ mod tests {
 
     #[test]
     fn every_broker_file_loads_without_warnings() {
-        let is_broker = |path: &str| path == "conf/broker.conf" || path.starts_with("conf/2m-");
+        let is_broker = |path: &str| path.contains("/broker");
         let brokers = FILES.iter().filter(|(path, _)| is_broker(path));
         for (path, text) in brokers {
             let mut settings = raptormq_config::BrokerSettings::new(&raptormq_config::Environment::default());
@@ -267,19 +269,6 @@ mod tests {
             let warnings = settings.load(&properties).unwrap();
             settings.settle().unwrap();
             assert_eq!(warnings.lines().collect::<Vec<_>>(), Vec::<&str>::new(), "{path}");
-        }
-    }
-
-    #[test]
-    fn controller_mode_is_rejected_with_an_explanation() {
-        let brokers = FILES.iter().filter(|(path, _)| path.contains("quick-start/broker-n"));
-        assert_eq!(brokers.clone().count(), 2);
-        for (path, text) in brokers {
-            let mut settings = raptormq_config::BrokerSettings::new(&raptormq_config::Environment::default());
-            let properties = raptormq_config::Properties::parse(Path::new(path), text.as_bytes()).unwrap();
-            assert_eq!(settings.load(&properties).unwrap().unknown, "", "{path}");
-            let error = settings.settle().unwrap_err().to_string();
-            assert!(error.contains(" mode yet"), "{path}: {error}");
         }
     }
 

@@ -16,6 +16,7 @@ pub(crate) mod admin;
 pub(crate) mod bench;
 pub(crate) mod classes;
 mod cluster;
+pub(crate) mod controllers;
 mod convert;
 pub(crate) mod dist;
 pub(crate) mod doctor;

@@ -193,15 +193,6 @@ fn mqshutdown_broker_stops_a_proxy_in_local_mode_and_no_other() {
 }
 
 #[test]
-fn an_unimplemented_role_fails_with_an_explanation() {
-    let home = tempfile::tempdir().unwrap();
-    installation(home.path());
-    let ended = finish(script(home.path(), "bin/mqcontroller", &[]));
-    assert_eq!(ended.status, Some(1), "{ended:?}");
-    assert!(ended.stderr.contains("no controller yet"), "{ended:?}");
-}
-
-#[test]
 fn system_tuning_scripts_print_what_they_would_do() {
     let home = tempfile::tempdir().unwrap();
     installation(home.path());

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use raptormq_config::{BrokerSettings, Environment, NamesrvSettings, Properties};
+use raptormq_config::{BrokerSettings, ControllerSettings, Environment, NamesrvSettings, Properties};
 use raptormq_testkit::process::{self, Launcher};
 use raptormq_testkit::skip;
 use serde_yaml_ng::Value;
@@ -45,7 +45,6 @@ fn words(value: &Value) -> Vec<&str> {
     value.as_sequence().unwrap().iter().map(|word| word.as_str().unwrap()).collect()
 }
 
-/// Files for implemented features load without warnings. Files for missing features are rejected in one line.
 #[test]
 fn every_shipped_properties_file_loads_without_warnings() {
     let home = tempfile::tempdir().unwrap();
@@ -55,28 +54,14 @@ fn every_shipped_properties_file_loads_without_warnings() {
     for path in paths {
         let name = path.strip_prefix(&conf).unwrap().to_string_lossy().into_owned();
         let properties = Properties::parse(&path, &std::fs::read(&path).unwrap()).unwrap();
-        let is_absent = name.starts_with("controller");
         let remarks = match () {
             () if name.contains("namesrv") => NamesrvSettings::new(&Environment::default()).load(&properties),
             // The CI job `package` starts the console with it.
             () if name == "console.properties" => continue,
-            () if is_absent => {
-                let role = if name.contains("controller-") { "controller" } else { "broker" };
-                let ended = run(home.path(), &[role, "-c", path.to_str().unwrap()]);
-                assert!(ended.status.is_some_and(|status| status != 0), "{name}: {ended:?}");
-                let is_explained =
-                    ended.stderr.contains("yet") || ended.stderr.contains("this version of RaptorMQ has no ");
-                assert!(is_explained, "{name}: {ended:?}");
-                continue;
-            }
+            () if name.contains("controller-") => ControllerSettings::new(&Environment::default()).load(&properties),
             () => BrokerSettings::new(&Environment::default()).load(&properties),
         };
-        let remarks: Vec<String> = remarks.unwrap().lines().map(str::to_owned).collect();
-        match is_absent {
-            // The name server runs without its embedded controller, and warns about that.
-            true => assert!(remarks.concat().contains("enableControllerInNamesrv"), "{name}: {remarks:?}"),
-            false => assert_eq!(remarks, Vec::<String>::new(), "{name}"),
-        }
+        assert_eq!(remarks.unwrap().lines().collect::<Vec<_>>(), [""; 0], "{name}");
     }
 }
 
@@ -177,7 +162,7 @@ fn the_service_files_start_programs_of_the_installation() {
     let home = tempfile::tempdir().unwrap();
     let directory = installation(home.path());
     let units = files(&directory.join("systemd"), &["service"]);
-    assert_eq!(units.len(), 4);
+    assert_eq!(units.len(), 5);
     let mut verified = Command::new("systemd-analyze");
     verified.arg("verify");
     for unit in &units {
@@ -188,7 +173,8 @@ fn the_service_files_start_programs_of_the_installation() {
         let mut line = start.split_whitespace();
         let mut command = Command::new(line.next().unwrap());
         assert!(line.clone().filter(|word| word.starts_with('/')).all(|file| Path::new(file).is_file()), "{start}");
-        let without_serving = if name.contains("broker") || name.contains("namesrv") { "-p" } else { "-h" };
+        let without_serving =
+            if ["broker", "namesrv", "controller"].iter().any(|role| name.contains(role)) { "-p" } else { "-h" };
         let ended = process::run(command.args(line).arg(without_serving).env_clear().env("HOME", home.path()));
         assert_eq!((ended.status, &*ended.stderr), (Some(0), ""), "{start}");
         let own = home.path().join(name);

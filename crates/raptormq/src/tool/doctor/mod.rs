@@ -2,8 +2,10 @@
 //! to fix each.
 //!
 //! It loads the settings and runs the [`preflight`] checks as `mqbroker` does, inspects the [`host`], and queries the
-//! [`running`] broker and the [`network`]. It changes nothing.
+//! [`running`] broker and the [`network`]. [`controllers`] has the checks of controller mode, and examines a
+//! controller's file. Nothing is changed.
 
+mod controllers;
 mod host;
 mod network;
 mod preflight;
@@ -23,10 +25,11 @@ use crate::role::{broker, home};
 use crate::tool::shell::quoted;
 
 /// Checks a broker's configuration, store, ports, health, name servers, clock and limits. Exits with 1 if a check
-/// fails. Run it as the broker's user, either before the broker starts or while it is running.
+/// fails. Run it as the broker's user, either before the broker starts or while it is running. With a controller's file,
+/// checks that controller and its group.
 #[derive(clap::Parser)]
 struct Options {
-    /// The broker's configuration file
+    /// The configuration file of the broker or controller
     #[arg(short = 'c', long = "configFile", value_name = "FILE")]
     config_file: Option<PathBuf>,
     /// Name servers, separated by semicolons [default: from the configuration file or NAMESRV_ADDR]
@@ -64,7 +67,10 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
     };
     super::run_to_end(&invocation.program, async {
         let mut report = Report::default();
-        examine(&mut report, &options, &invocation).await;
+        match options.config_file.as_deref().filter(|file| controllers::is_controller_file(file)) {
+            Some(file) => controllers::examine_controller(&mut report, file, &invocation).await,
+            None => examine(&mut report, &options, &invocation).await,
+        }
         Ok(report.end())
     })
 }

@@ -10,9 +10,9 @@ use raptormq_client::{Admin, Client, ClientBuilder, ClientTls};
 use raptormq_config::{BrokerRole, BrokerSettings};
 use raptormq_protocol::route::ClusterInfo;
 
-use super::Target;
 use super::host::{CLOCK_SKEW_MAX, SET_CLOCK};
 use super::report::{Finding, Report};
+use super::{Target, controllers};
 use crate::argv::Invocation;
 use crate::role::{cautions, start};
 use crate::tool::shell::quoted;
@@ -28,6 +28,9 @@ pub(super) async fn examine(report: &mut Report, target: &Target, invocation: &I
         Err(error) => return report.add("name server", Finding::Failure(error.to_string(), target.edit())),
     };
     let admin = client.admin();
+    if target.settings.broker.enable_controller_mode {
+        controllers::examine_for_broker(report, target, &admin).await;
+    }
     let name_servers = admin.name_servers();
     if name_servers.is_empty() {
         let text = "none is configured, so clients cannot find this broker".to_owned();
@@ -116,8 +119,8 @@ fn registration(target: &Target, name_server: &str, cluster: &ClusterInfo, is_ru
     let id = if store.broker_role == BrokerRole::Slave { broker.broker_id } else { 0 };
     match cluster.broker_addr_table.get(name).and_then(|group| group.broker_addrs.get(&id)) {
         _ if addresses(cluster).any(is_own) => Finding::Ok(format!("this broker is registered with {name_server}")),
-        // In DLedger mode, the group assigns the ids.
-        Some(other) if !store.enable_dleger_commit_log => Finding::Failure(
+        // Where the master is elected, the ids are assigned too.
+        Some(other) if !target.settings.elects_master() => Finding::Failure(
             format!("{name_server} has {other} as {name} with id {id}, not {own}; change brokerName or brokerId"),
             target.edit(),
         ),

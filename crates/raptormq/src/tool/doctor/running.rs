@@ -14,9 +14,10 @@ use crate::argv::Invocation;
 use crate::tool::shell::quoted;
 
 /// The keys that decide which ports and which store a broker occupies. The file may have changed since the start.
-const RESOURCE_KEYS: [&str; 8] = [
+const RESOURCE_KEYS: [&str; 9] = [
     "storePathRootDir",
     "haListenPort",
+    "enableControllerMode",
     "enableDLegerCommitLog",
     "dLegerPeers",
     "dLegerSelfId",

@@ -1,0 +1,149 @@
+//! `raptormq controllers`: the operations on a group of controllers that `mqadmin` has no command for.
+//!
+//! [`status`] prints the group. [`export`] reads the broker groups of any controllers, and [`import`] gives them to
+//! RaptorMQ's after [`verify`] has compared them with the running brokers.
+
+mod export;
+mod import;
+mod status;
+mod verify;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::ensure;
+use raptormq_client::{Admin, ControllerAdmin};
+
+use self::export::{Selection, State};
+use super::account::{self, AccountOption};
+use crate::argv::Invocation;
+
+/// The timeout for a change of the members, which includes copying the state to a new one.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Shows and changes a group of controllers. For elections and settings, see `mqadmin`.
+#[derive(clap::Parser)]
+enum Options {
+    /// Show the controllers, the broker groups and the recent elections. Exits with 1 if there is no leader
+    Status {
+        #[command(flatten)]
+        connection: Connection,
+        /// Print one JSON object
+        #[arg(long)]
+        json: bool,
+    },
+    /// Save the broker groups that RocketMQ's or RaptorMQ's controllers manage to a file
+    Export {
+        #[command(flatten)]
+        connection: Connection,
+        #[command(flatten)]
+        selection: Selection,
+        /// The file to write
+        #[arg(short, long, value_name = "FILE")]
+        output: PathBuf,
+    },
+    /// Give RaptorMQ's controllers the broker groups of other controllers, so that no broker needs a restart
+    Import {
+        #[command(flatten)]
+        connection: Connection,
+        #[command(flatten)]
+        options: import::Options,
+    },
+    /// Add a controller to the group. Start it first, with all members and itself in its file
+    Add {
+        #[command(flatten)]
+        connection: Connection,
+        /// Its controllerDLegerSelfId or jRaftServerId
+        #[arg(long)]
+        id: String,
+        /// The address at which brokers reach it
+        #[arg(long, value_name = "HOST:PORT")]
+        address: String,
+        /// With controllerType=jRaft, the address at which the other controllers reach it
+        #[arg(long, value_name = "HOST:PORT")]
+        peer_address: Option<String>,
+    },
+    /// Remove a controller from the group
+    Remove {
+        #[command(flatten)]
+        connection: Connection,
+        /// Its controllerDLegerSelfId or jRaftServerId
+        #[arg(long)]
+        id: String,
+    },
+}
+
+/// The options that every subcommand has.
+#[derive(clap::Args)]
+struct Connection {
+    /// Controllers, separated by semicolons; one member of the group is enough
+    #[arg(short = 'a', long = "controllerAddress", value_name = "HOST:PORT")]
+    controllers: String,
+    /// Name servers, separated by semicolons. They list the broker groups, which RocketMQ's controllers do not [default:
+    /// NAMESRV_ADDR]
+    #[arg(short = 'n', long = "namesrvAddr", value_name = "HOST:PORT")]
+    namesrv_addr: Option<String>,
+    #[command(flatten)]
+    account: AccountOption,
+}
+
+pub(crate) fn run(invocation: Invocation) -> ExitCode {
+    let options: Options = match super::options(&invocation) {
+        Ok(options) => options,
+        Err(status) => return status,
+    };
+    super::run_to_end(&invocation.program, async {
+        let (Options::Status { connection, .. }
+        | Options::Export { connection, .. }
+        | Options::Import { connection, .. }
+        | Options::Add { connection, .. }
+        | Options::Remove { connection, .. }) = &options;
+        let builder =
+            raptormq_admin::connect::builder(connection.namesrv_addr.as_deref(), &invocation.system_properties, "");
+        let client = connection.account.find(&invocation)?.connect(builder.lazy(), &invocation).await?;
+        let outcome = execute(&client.admin(), &connection.controllers, &options).await;
+        client.shutdown().await;
+        outcome.map(|()| ExitCode::SUCCESS).map_err(account::explain)
+    })
+}
+
+async fn execute(admin: &Admin, addresses: &str, options: &Options) -> anyhow::Result<()> {
+    let controllers = admin.controllers(addresses);
+    let patient = admin.with_timeout(CHANGE_TIMEOUT).controllers(addresses);
+    match options {
+        Options::Status { json, .. } => return status::print(admin, &controllers, *json).await,
+        Options::Export { selection, output, .. } => {
+            let state = State::read(admin, &controllers, selection).await?;
+            state.save(output)?;
+            state.groups.iter().for_each(|group| say!("{}", status::summary(group)));
+            say!(
+                "saved to {}; stop these controllers now, because later changes are not in the file",
+                output.display()
+            );
+        }
+        Options::Import { options, .. } => {
+            require_raptormq(&controllers, "import a state; name them with --from, and RaptorMQ's with -a").await?;
+            import::run(admin, &controllers, options).await?;
+        }
+        Options::Add { id, address, peer_address, .. } => {
+            require_raptormq(&controllers, "change their members").await?;
+            patient.add_peer(id, address, peer_address.as_deref()).await?.inspect(|remark| say!("{remark}"));
+            say!("added {id}; add it to the file of each controller, and {address} to controllerAddr of each broker");
+        }
+        Options::Remove { id, .. } => {
+            require_raptormq(&controllers, "change their members").await?;
+            patient.remove_peer(id).await?.inspect(|remark| say!("{remark}"));
+            say!(
+                "removed {id}; stop it, and remove it from the file of each controller and from controllerAddr of each broker"
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn require_raptormq(controllers: &ControllerAdmin, action: &str) -> anyhow::Result<()> {
+    let (is_raptormq, addresses) = (controllers.metadata().await?.raptormq_version.is_some(), controllers.addresses());
+    ensure!(is_raptormq, "{} are RocketMQ's controllers, which cannot {action}", addresses.join(";"));
+    Ok(())
+}
