@@ -41,6 +41,7 @@ fn parts(minutes: u64, seed: u64) -> Vec<String> {
         harness("cluster", 4),
         schedules("power", 10),
         harness("failover", 15),
+        harness("controller", 15),
         harness("schedules", 30),
         harness("upgrade", 4),
         format!(

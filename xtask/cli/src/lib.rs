@@ -89,6 +89,8 @@ pub enum Task {
     Schedules(ScheduleOptions),
     /// Run schedules with one DLedger group
     Failover(ScheduleOptions),
+    /// Run schedules with brokers in controller mode
+    Controller(ScheduleOptions),
     /// Run schedules with one master and its slave
     Pair(ScheduleOptions),
     /// Run schedules with two masters and their slaves
@@ -106,7 +108,7 @@ pub enum Task {
 }
 
 /// The estimated duration of an unscaled campaign on two cores.
-pub const FULL_CAMPAIGN_MINUTES: u64 = 120;
+pub const FULL_CAMPAIGN_MINUTES: u64 = 135;
 
 /// The option `--seed`.
 #[derive(Debug, Args)]

@@ -1,11 +1,13 @@
-//! The randomized cluster test: `schedules` and its presets `failover`, `pair`, `cluster` and `upgrade`.
+//! The randomized cluster test: `schedules` and its presets `failover`, `controller`, `pair`, `cluster` and `upgrade`.
 //!
 //! A seed decides a [`schedule`]: a [`topology`], a [`workload`] and a sequence of [`event`]s. The [`stage`] starts the
 //! servers and runs the events. Clients record what they see in the [`ledger`], events record what they allow, and the
 //! [`oracle`] compares the two, and [`states`] compares the ledger with what the brokers say about messages. Beside the
-//! workload, a [`witness`] stays connected to each replica. The [`runner`] runs schedules in parallel, each in its own
-//! namespaces.
+//! workload, a [`witness`] stays connected to each replica, and the epochs of [`elections`] and [`controllers`] are
+//! watched. The [`runner`] runs schedules in parallel, each in its own namespaces.
 
+mod controllers;
+mod elections;
 mod event;
 mod ledger;
 mod net;

@@ -20,6 +20,7 @@ pub(super) enum Program {
     NameServer,
     Broker,
     Proxy,
+    Controller,
 }
 
 pub(super) struct Node {
@@ -31,7 +32,7 @@ pub(super) struct Node {
     pub(super) home: PathBuf,
     /// Its configuration file at the next start.
     pub(super) keys: String,
-    /// Keys that are appended to those, and change with a broker's role.
+    /// Keys that are appended to those, and change with a broker's role or a controller's peers.
     pub(super) role_keys: String,
     /// A disk that can lose power. Without it the store is in memory.
     device: Option<FileSystem>,
@@ -110,6 +111,7 @@ impl Node {
             Program::NameServer => "namesrv",
             Program::Broker => "broker",
             Program::Proxy => "proxy",
+            Program::Controller => "controller",
         };
         let launcher = Launcher::new(&self.binary, &self.home).wrap(self.host.wrapper());
         let mut command = launcher.role(role, &format!("{}{}", self.keys, self.role_keys))?;

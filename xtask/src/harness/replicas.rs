@@ -2,12 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use parking_lot::Mutex;
 use raptormq_protocol::body::HARuntimeInfo;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::json;
@@ -16,7 +14,8 @@ use raptormq_remoting::{Request, Response};
 use serde_json::Value;
 use tokio::runtime::Handle;
 
-use super::ledger::Allowance;
+use super::controllers::{Controllers, Epochs, epochs_of};
+use super::elections::Elections;
 use super::node::Node;
 use super::oracle::{Kind, Violation};
 use super::topology::{LOG_FILE_BYTES, Shape, broker_name};
@@ -36,6 +35,8 @@ pub(super) struct Replicas {
     pub(super) master: usize,
     pub(super) witness: Arc<Witness>,
     pub(super) elections: Arc<Elections>,
+    /// Set if the shape is, or will be, [`Shape::Controlled`].
+    pub(super) controllers: Option<Arc<Controllers>>,
     pub(super) load: Arc<Load>,
     pub(super) runtime: Handle,
 }
@@ -43,6 +44,7 @@ pub(super) struct Replicas {
 /// What a broker name had before an event, and must not lose in it.
 pub(super) struct Baseline {
     epoch: Option<u64>,
+    controllers_epochs: Option<Epochs>,
     /// The witnesses' consumer offset: what every member had on disk, and what was committed.
     offsets: std::ops::RangeInclusive<i64>,
 }
@@ -57,8 +59,8 @@ impl Replicas {
     pub(super) fn command(&mut self, request: &Request) -> Result<Response> {
         let mut remark = None;
         let accepted = until(&format!("{} accepts request {}", broker_name(self.broker), request.code), || {
-            if self.shape == Shape::Group {
-                self.master = (0..3).find(|member| self.is_master(*member)).unwrap_or(self.master);
+            if self.shape.elects() {
+                self.master = self.find_master().unwrap_or(self.master);
             }
             let response = self.call(self.master, request.clone());
             remark = response.as_ref().and_then(|response| response.remark.clone());
@@ -86,8 +88,51 @@ impl Replicas {
         json::from_slice(&self.call(member, request).filter(Response::is_success)?.body).ok()
     }
 
-    pub(super) fn is_master(&self, member: usize) -> bool {
+    fn is_master(&self, member: usize) -> bool {
         self.members[member].is_running() && self.replication(member).is_some_and(|status| status.master)
+    }
+
+    pub(super) fn find_master(&self) -> Option<usize> {
+        (0..self.members.len()).find(|member| self.is_master(*member))
+    }
+
+    /// The members that can become the master. They come first.
+    pub(super) fn voter_count(&self) -> usize {
+        self.controllers.as_ref().map_or(self.members.len(), |controllers| controllers.control.voter_count)
+    }
+
+    /// The id that the controllers have assigned to a member.
+    fn id(&self, member: usize) -> Option<i64> {
+        fs::read_to_string(self.members[member].store().join("brokerIdentity")).ok()?.rsplit('#').next()?.parse().ok()
+    }
+
+    pub(super) fn wait_for_id(&self, member: usize) -> Result<i64> {
+        until("a broker has an id", || Ok(self.id(member)))
+    }
+
+    /// Whether the controllers' sync state set consists of exactly these members.
+    fn has_sync_state_set(&self, members: impl Iterator<Item = usize>) -> bool {
+        let Some(group) = self.controllers.as_ref().and_then(|controllers| controllers.group(self.broker)) else {
+            return false;
+        };
+        let set = group.replicas.iter().filter(|replica| replica.in_sync).map(|replica| Some(replica.broker_id));
+        set.collect::<BTreeSet<_>>() == members.map(|member| self.id(member)).collect()
+    }
+
+    /// Whether every voter, and no learner, is in the sync state set. True outside controller mode.
+    pub(super) fn has_full_set(&self) -> bool {
+        self.shape != Shape::Controlled || self.has_sync_state_set(0..self.voter_count())
+    }
+
+    /// Waits until another member is the master in controller mode. Returns `None` if this one is the only member of the
+    /// sync state set, which nobody may replace.
+    pub(super) fn successor(&self, member: usize) -> Result<Option<usize>> {
+        until(&format!("{} has another master than {member}", broker_name(self.broker)), || {
+            Ok(match (0..self.members.len()).find(|other| *other != member && self.is_master(*other)) {
+                Some(master) => Some(Some(master)),
+                None => self.has_sync_state_set([member].into_iter()).then_some(None),
+            })
+        })
     }
 
     /// Starts all members that are down.
@@ -123,8 +168,8 @@ impl Replicas {
         Ok(self.master)
     }
 
-    /// Waits until all members run, all name servers list them, and the slaves have what the master had at some moment
-    /// of the wait. Returns that log offset.
+    /// Waits until all members run, all name servers list them, the slaves have what the master had at some moment of
+    /// the wait, and the sync state set is full. Returns that log offset.
     pub(super) fn settle(&mut self) -> Result<u64> {
         self.start_all()?;
         self.serves()?;
@@ -139,7 +184,7 @@ impl Replicas {
             let is_reached = |end: &i64| {
                 slaves.len() + 1 == self.members.len() && slaves.iter().all(|slave| slave.slave_ack_offset >= *end)
             };
-            Ok(goal.map(|(_, end)| end).filter(is_reached).map(|end| end as u64))
+            Ok(goal.map(|(_, end)| end).filter(|end| is_reached(end) && self.has_full_set()).map(|end| end as u64))
         })
     }
 
@@ -156,6 +201,7 @@ impl Replicas {
                 _ if member == master => 0,
                 Shape::Group => member as i64 + 1,
                 Shape::Single | Shape::Pair => 1,
+                Shape::Controlled => self.id(member).unwrap_or(-1),
             };
             let expected = self.members.iter().enumerate().map(|(member, node)| (id(member), node.address()));
             masters.insert((*shown == expected.collect::<BTreeMap<_, _>>()).then_some(master)?);
@@ -183,7 +229,12 @@ impl Replicas {
     pub(super) fn baseline(&mut self) -> Result<Baseline> {
         let offset = self.witness.record.lock().acknowledged.iter().map(|sent| sent.queue_offset).max().unwrap_or(0);
         self.command(&offset_request(RequestCode::UPDATE_CONSUMER_OFFSET).field("commitOffset", &offset.to_string()))?;
-        Ok(Baseline { epoch: self.statistic(self.master, "masterEpoch"), offsets: self.stored_offset()..=offset })
+        let (epoch, controllers_epochs) = (self.statistic(self.master, "masterEpoch"), self.controllers_epochs());
+        Ok(Baseline { epoch, controllers_epochs, offsets: self.stored_offset()..=offset })
+    }
+
+    fn controllers_epochs(&self) -> Option<Epochs> {
+        self.controllers.as_ref()?.group(self.broker).as_ref().map(epochs_of)
     }
 
     /// The lowest consumer offset in the members' own files; a slave may forward a request for it.
@@ -199,6 +250,13 @@ impl Replicas {
     pub(super) fn check_against(&mut self, before: &Baseline) -> Result<()> {
         if let Some((before, epoch)) = before.epoch.zip(self.statistic(self.master, "masterEpoch")) {
             self.expect(epoch >= before, Kind::Diverged, format!("epoch {epoch} follows {before}"));
+        }
+        if let Some((before, epochs)) = before.controllers_epochs.zip(self.controllers_epochs()) {
+            self.expect(
+                epochs >= before,
+                Kind::Diverged,
+                format!("the controllers' epochs {epochs:?} follow {before:?}"),
+            );
         }
         if *before.offsets.start() >= 0 {
             let response = self.command(&offset_request(RequestCode::QUERY_CONSUMER_OFFSET))?;
@@ -310,48 +368,4 @@ impl Replicas {
 
 fn offset_request(code: RequestCode) -> Request {
     Request::new(code).field("consumerGroup", witness::GROUP).field("topic", witness::TOPIC).field("queueId", "0")
-}
-
-/// Notices the elections of a DLedger group. A busy machine causes some that no event triggered.
-pub(super) struct Elections {
-    broker: usize,
-    stores: Vec<PathBuf>,
-    /// The epochs that were seen, and how many more are planned hand-overs.
-    state: Mutex<(BTreeSet<u64>, usize)>,
-}
-
-impl Elections {
-    pub(super) fn new(broker: usize, members: &[Node]) -> Elections {
-        // The first election is planned.
-        Elections { broker, stores: members.iter().map(Node::store).collect(), state: Mutex::new((BTreeSet::new(), 1)) }
-    }
-
-    /// Records each new epoch that was not planned as a crash.
-    pub(super) fn watch(&self, load: &Load) {
-        let files = self.stores.iter().filter_map(|store| fs::read_to_string(store.join("epochFileCheckpoint")).ok());
-        let files: Vec<String> = files.collect();
-        let epochs = files.iter().flat_map(|file| file.lines()).filter_map(|line| line.split_once('-')?.0.parse().ok());
-        let mut is_unplanned = false;
-        {
-            let (known, planned) = &mut *self.state.lock();
-            for _ in epochs.filter(|epoch| known.insert(*epoch)) {
-                is_unplanned |= *planned == 0;
-                *planned = planned.saturating_sub(1);
-            }
-        }
-        if is_unplanned {
-            let ledger = &mut *load.ledger.lock();
-            // The former master has been silent for up to 3 s, and clients take as long to notice the new one.
-            let (now, margin) = (ledger.now(), Duration::from_secs(3));
-            println!("{now:>7.1?} {} has a new epoch", broker_name(self.broker));
-            let (from, to) = (now.saturating_sub(margin), Some(now + margin));
-            ledger.allowances.push(Allowance { from, to, ..Allowance::crash(self.broker) });
-        }
-    }
-
-    /// Declares that the next `count` elections are not caused by a failure.
-    pub(super) fn plan(&self, load: &Load, count: usize) {
-        self.watch(load);
-        self.state.lock().1 = count;
-    }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use raptormq_testkit::Random;
 
 use super::Draw as _;
-use super::event::{EVENTS, Event, MIGRATE, UPGRADE};
+use super::event::{CONVERT, EVENTS, Event, MIGRATE, UPGRADE};
 use super::topology::{Shape, Topology, broker_name};
 use super::workload::Workload;
 
@@ -16,6 +16,8 @@ pub(crate) enum Preset {
     Any,
     /// One DLedger group.
     Failover,
+    /// One or two broker names in controller mode.
+    Controller,
     /// One master with its slave.
     Pair,
     /// Two masters with a slave each.
@@ -25,7 +27,8 @@ pub(crate) enum Preset {
 }
 
 impl Preset {
-    const ALL: [Preset; 5] = [Preset::Any, Preset::Failover, Preset::Pair, Preset::Cluster, Preset::Upgrade];
+    const ALL: [Preset; 6] =
+        [Preset::Any, Preset::Failover, Preset::Controller, Preset::Pair, Preset::Cluster, Preset::Upgrade];
 
     pub(crate) fn named(command: &str) -> Option<Preset> {
         Preset::ALL.into_iter().find(|preset| preset.command() == command)
@@ -35,6 +38,7 @@ impl Preset {
         match self {
             Preset::Any => "schedules",
             Preset::Failover => "failover",
+            Preset::Controller => "controller",
             Preset::Pair => "pair",
             Preset::Cluster => "cluster",
             Preset::Upgrade => "upgrade",
@@ -47,21 +51,28 @@ impl Preset {
         match self {
             Preset::Any => &[1629, 2632, 4370, 5858],
             Preset::Failover => &[138, 1654, 2652, 4780, 6203, 7064, 7976],
+            Preset::Controller => &[1224, 1470, 4087, 4177, 4391, 4901],
             Preset::Pair => &[7037, 7511],
             Preset::Cluster => &[1831],
             Preset::Upgrade => &[],
         }
     }
 
-    fn shapes(self, random: &mut Random) -> Vec<Shape> {
-        use Shape::{Group, Pair, Single};
+    fn shapes(self, seed: u64, random: &mut Random) -> Vec<Shape> {
+        use Shape::{Controlled, Group, Pair, Single};
         match self {
+            // Not a draw, which would change what the other seeds mean.
+            Preset::Any if seed % 4 == 3 => Preset::Controller.shapes(seed, random),
             Preset::Any => {
                 let first = random.pick(&[Single, Pair, Group, Group]);
                 let second = random.one_in(3).then(|| random.pick(&[Single, Single, Pair, Group]));
                 [first].into_iter().chain(second).collect()
             }
             Preset::Failover => vec![Group],
+            Preset::Controller => {
+                let second = random.one_in(5).then(|| random.pick(&[Single, Controlled, Controlled]));
+                [Controlled].into_iter().chain(second).collect()
+            }
             Preset::Pair => vec![Pair],
             Preset::Cluster => vec![Pair, Pair],
             Preset::Upgrade => vec![random.pick(&[Group, Group, Group, Pair])],
@@ -88,7 +99,7 @@ pub(super) struct Step {
 impl Schedule {
     pub(super) fn draw(preset: Preset, seed: u64) -> Schedule {
         let random = &mut Random::new(seed);
-        let mut topology = Topology::draw(preset.shapes(random), random);
+        let mut topology = Topology::draw(preset.shapes(seed, random), random);
         topology.slaves_serve_reads |= matches!(preset, Preset::Failover | Preset::Pair | Preset::Cluster);
         let mut workload = Workload::draw(random);
         let mut events = Vec::new();
@@ -98,6 +109,8 @@ impl Schedule {
         } else if topology.shapes[0] == Shape::Group && random.one_in(6) {
             topology.is_migrated = true;
             events.push((&MIGRATE, 0));
+        } else if topology.first_shape(0) != topology.shapes[0] {
+            events.push((&CONVERT, 0));
         }
         workload.spread_over(&topology);
         let count = if preset == Preset::Upgrade { 1 } else { 3 + random.below(3) };
@@ -151,14 +164,28 @@ mod tests {
             format!("slave reads {}", topology.slaves_serve_reads),
             format!("proxy {}", workload.uses_proxy()),
         ]);
-        for shape in &topology.shapes {
+        for (broker, shape) in topology.shapes.iter().enumerate() {
             features.insert(format!("{shape:?} with {}", topology.flush.name()));
             features.insert(format!("{shape:?} with access control {}", topology.has_access_control));
             if *shape != Shape::Single {
                 features.insert(format!("{shape:?} with shared secret {}", topology.has_shared_secret));
-                let modes = topology.tls_modes.iter().flat_map(|modes| &modes[..shape.size()]);
+                let modes = topology.tls_modes.iter().flat_map(|modes| modes.iter().take(topology.size(broker)));
                 features.extend(modes.map(|mode| format!("{shape:?} with haTlsMode={mode}")));
             }
+        }
+        if let Some(control) = topology.control {
+            let count = control.controller_count;
+            features.extend([
+                format!("{count} controllers, in name servers {}", control.is_in_name_server),
+                format!("{count} controllers, jRaft {}", control.is_jraft),
+                format!("{} voters, at least {}", control.voter_count, control.min_in_sync_replicas),
+                format!("learner {}", control.has_learner),
+                format!("short timeout {}", control.has_short_timeout),
+                format!("converted from {:?}", control.converted_from),
+            ]);
+            // The events that only controller mode has do the most with three controllers.
+            let own = steps.iter().filter(|step| step.event.shapes == [Shape::Controlled] && step.event.weight > 0);
+            features.extend(own.filter(|_| count == 3).map(|step| format!("three controllers: {}", step.event.name)));
         }
         for consumer in &workload.consumers {
             let topic = &workload.topics[consumer.topic];
@@ -182,7 +209,7 @@ mod tests {
         let draw = |preset: Preset| preset.fixed_seeds().iter().map(move |seed| Schedule::draw(preset, *seed));
         let covered: BTreeSet<_> = Preset::ALL.into_iter().flat_map(draw).flat_map(|it| features(&it)).collect();
         let possible: BTreeSet<_> = (0..1000).flat_map(|seed| features(&Schedule::draw(Preset::Any, seed))).collect();
-        assert!(EVENTS.iter().chain([&MIGRATE]).all(|event| possible.contains(event.name)));
+        assert!(EVENTS.iter().chain([&MIGRATE, &CONVERT]).all(|event| possible.contains(event.name)));
         assert_eq!(&possible - &covered, BTreeSet::new(), "not covered by the fixed seeds");
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use parking_lot::Mutex;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::names::DEAD_LETTER_PREFIX;
@@ -14,14 +14,16 @@ use raptormq_testkit::Random;
 use serde_json::json;
 use tokio::runtime::Handle;
 
+use super::controllers::Controllers;
+use super::elections::Elections;
 use super::event::Scene;
 use super::ledger::{Allowance, Ledger, Time};
 use super::net::{Host, create_bridge};
 use super::node::{Node, Program, build_clock};
 use super::oracle::{self, Kind, Violation};
-use super::replicas::{Elections, Replicas};
+use super::replicas::Replicas;
 use super::schedule::{Schedule, Step};
-use super::topology::{APPLICATION, OPERATOR, Shape, Topology, broker_name, group_keys, pair_keys};
+use super::topology::{APPLICATION, ControllerAddress, OPERATOR, Shape, Topology, broker_name, group_keys, pair_keys};
 use super::witness::{self, Witness};
 use super::workload::remoting::{Remoting, decode};
 use super::workload::{self, Load, Mode, QUEUES, group_name, number_of, topic_name};
@@ -38,6 +40,9 @@ pub(super) struct Stage {
     pub(super) name_servers: Vec<Node>,
     pub(super) proxy: Option<Node>,
     pub(super) brokers: Vec<Replicas>,
+    pub(super) controllers: Option<Arc<Controllers>>,
+    /// Empty if the controllers run inside the name servers.
+    pub(super) standalone_controllers: Vec<Node>,
     pub(super) load: Arc<Load>,
     /// The number of queues of each topic.
     pub(super) queues: Vec<i32>,
@@ -68,7 +73,9 @@ impl Stage {
             hosts += 1;
             Node::new(program, directory.join(name), first_binary, Host::new(hosts)?)
         };
-        let mut name_servers = vec![node(Program::NameServer, "namesrv-0")?, node(Program::NameServer, "namesrv-1")?];
+        let name_servers =
+            (0..topology.name_server_count()).map(|it| node(Program::NameServer, &format!("namesrv-{it}")));
+        let mut name_servers = name_servers.collect::<Result<Vec<_>>>()?;
         name_servers.iter_mut().for_each(|name_server| name_server.keys = topology.name_server_keys());
         let addresses: Vec<_> = name_servers.iter().map(Node::address).collect();
         let mut proxy = workload.uses_proxy().then(|| node(Program::Proxy, "proxy")).transpose()?;
@@ -84,10 +91,28 @@ impl Stage {
             is_sending: true.into(),
             is_calm: false.into(),
         });
+        let operator =
+            || Remoting::new(Vec::new(), workload::Path::Direct, topology.has_access_control.then_some(OPERATOR));
+        let (mut standalone_controllers, mut controllers) = (Vec::new(), None);
+        if let Some(control) = topology.control {
+            for number in (0..control.controller_count).filter(|_| !control.is_in_name_server) {
+                let mut controller = node(Program::Controller, &format!("controller-{number}"))?;
+                controller.keys = topology.standalone_controller_keys();
+                standalone_controllers.push(controller);
+            }
+            let nodes = if control.is_in_name_server { &mut name_servers } else { &mut standalone_controllers };
+            let mut peers = Vec::new();
+            for (serial, node) in nodes.iter_mut().take(control.controller_count).enumerate() {
+                node.mount(false)?;
+                peers.push(ControllerAddress { host: node.host.address.clone(), serial });
+            }
+            let (peers, history, client, runtime) = (Mutex::new(peers), Mutex::default(), operator(), runtime.clone());
+            controllers = Some(Arc::new(Controllers { control, peers, history, client, runtime }));
+        }
         let mut brokers = Vec::new();
-        for (broker, shape) in topology.shapes.iter().copied().enumerate() {
-            let name = broker_name(broker);
-            let members = (0..shape.size()).map(|member| node(Program::Broker, &format!("{name}-{member}")));
+        for broker in 0..topology.shapes.len() {
+            let (name, shape) = (broker_name(broker), topology.first_shape(broker));
+            let members = (0..topology.size(broker)).map(|member| node(Program::Broker, &format!("{name}-{member}")));
             let mut members = members.collect::<Result<Vec<_>>>()?;
             let hosts: Vec<_> = members.iter().map(|member| member.host.address.clone()).collect();
             for (number, member) in members.iter_mut().enumerate() {
@@ -100,18 +125,27 @@ impl Stage {
                     host = hosts[number],
                 );
                 member.role_keys = match shape {
-                    Shape::Single => String::new(),
+                    Shape::Single | Shape::Controlled => String::new(),
                     Shape::Pair => pair_keys(number, 0).to_owned(),
                     Shape::Group => group_keys(broker, number, &hosts),
                 };
             }
-            let client =
-                Remoting::new(Vec::new(), workload::Path::Direct, topology.has_access_control.then_some(OPERATOR));
-            let witness =
-                Witness::new(load.clone(), client, broker, shape, members.iter().map(Node::address).collect());
+            let addresses = members.iter().map(Node::address).collect();
+            let witness = Witness::new(load.clone(), operator(), broker, shape == Shape::Pair, addresses);
+            let controllers = controllers.clone().filter(|_| topology.shapes[broker] == Shape::Controlled);
             let (witness, elections) = (Arc::new(witness), Arc::new(Elections::new(broker, &members)));
             let (load, runtime) = (load.clone(), runtime.clone());
-            brokers.push(Replicas { broker, shape, members, master: 0, witness, elections, load, runtime });
+            brokers.push(Replicas {
+                broker,
+                shape,
+                members,
+                master: 0,
+                witness,
+                elections,
+                controllers,
+                load,
+                runtime,
+            });
         }
         let (topology, queues, runtime) = (topology.clone(), vec![QUEUES; workload.topics.len()], runtime.clone());
         let is_upgrade = first_binary != binary;
@@ -120,6 +154,8 @@ impl Stage {
             name_servers,
             proxy,
             brokers,
+            controllers,
+            standalone_controllers,
             load,
             queues,
             binary,
@@ -132,7 +168,41 @@ impl Stage {
 
     pub(super) fn nodes(&mut self) -> impl Iterator<Item = &mut Node> {
         let brokers = self.brokers.iter_mut().flat_map(|replicas| &mut replicas.members);
-        self.name_servers.iter_mut().chain(brokers).chain(&mut self.proxy)
+        self.name_servers.iter_mut().chain(brokers).chain(&mut self.proxy).chain(&mut self.standalone_controllers)
+    }
+
+    /// The processes that are controllers, which may be name servers too.
+    pub(super) fn controller_nodes(&mut self) -> &mut [Node] {
+        match self.topology.control {
+            Some(control) if control.is_in_name_server => &mut self.name_servers[..control.controller_count],
+            _ => &mut self.standalone_controllers,
+        }
+    }
+
+    /// Puts the current list of controllers into the files with which controllers and brokers start next.
+    pub(super) fn configure_controllers(&mut self) {
+        let Some(controllers) = self.controllers.clone() else { return };
+        let (control, peers) = (controllers.control, controllers.peers.lock().clone());
+        for (own, node) in self.controller_nodes().iter_mut().enumerate() {
+            node.role_keys = control.controller_keys(&peers, own, &node.store());
+        }
+        for replicas in self.brokers.iter_mut().filter(|replicas| replicas.shape == Shape::Controlled) {
+            for (member, node) in replicas.members.iter_mut().enumerate() {
+                node.role_keys = control.broker_keys(member, &controllers.addresses());
+            }
+        }
+    }
+
+    /// The keys that put a member under the controllers.
+    pub(super) fn controlled_keys(&self, member: usize) -> Result<String> {
+        let controllers = self.controllers.as_ref().context("the topology has no controllers")?;
+        Ok(controllers.control.broker_keys(member, &controllers.addresses()))
+    }
+
+    /// Starts the controllers that are down.
+    pub(super) fn start_controllers(&mut self) -> Result<()> {
+        self.controller_nodes().iter_mut().try_for_each(Node::spawn)?;
+        self.controller_nodes().iter_mut().try_for_each(Node::start)
     }
 
     pub(super) fn log(&self, text: &str) {
@@ -147,7 +217,9 @@ impl Stage {
     }
 
     fn start_servers(&mut self) -> Result<()> {
+        self.configure_controllers();
         self.name_servers.iter_mut().try_for_each(Node::spawn)?;
+        self.start_controllers()?;
         self.name_servers.iter_mut().try_for_each(Node::start)?;
         for broker in 0..self.brokers.len() {
             let is_ordinary = self.topology.is_migrated && broker == 0;
@@ -156,7 +228,7 @@ impl Stage {
                 let role_keys = std::mem::take(&mut replicas.members[2].role_keys);
                 replicas.members[2].start()?;
                 (replicas.members[2].role_keys, replicas.master) = (role_keys, 2);
-            } else if replicas.shape == Shape::Group {
+            } else if replicas.shape.elects() {
                 replicas.start_all()?;
             } else {
                 // A slave copies the tables at its start.
@@ -207,7 +279,10 @@ impl Stage {
         self.log("clients start");
         self.load.start(seed);
         self.brokers.iter().for_each(|replicas| replicas.witness.start());
-        let groups = self.brokers.iter().filter(|replicas| replicas.shape == Shape::Group);
+        for replicas in &self.brokers {
+            replicas.controllers.iter().for_each(|controllers| controllers.watch(&self.load, replicas.broker));
+        }
+        let groups = self.brokers.iter().filter(|replicas| self.topology.shapes[replicas.broker].elects());
         let (elections, load): (Vec<_>, _) = (groups.map(|it| it.elections.clone()).collect(), self.load.clone());
         tokio::spawn(async move {
             const INTERVAL: Duration = Duration::from_millis(250);
@@ -224,6 +299,7 @@ impl Stage {
     fn run_step(&mut self, step: &Step) -> Result<()> {
         std::thread::sleep(step.pause);
         let replicas = &mut self.brokers[step.broker];
+        until("the sync state set is full", || Ok(replicas.has_full_set().then_some(())))?;
         // Many requests are in flight when the event begins.
         replicas.witness.record.lock().burst_until = self.load.now() + Duration::from_millis(1200);
         let master = replicas.serves()?;
@@ -233,6 +309,8 @@ impl Stage {
         scene.allow(Allowance::default());
         (step.event.run)(&mut scene)?;
         self.name_servers.iter_mut().chain(&mut self.proxy).try_for_each(Node::start)?;
+        self.start_controllers()?;
+        self.controllers.iter().try_for_each(|controllers| controllers.settle())?;
         for replicas in &mut self.brokers {
             replicas.settle()?;
             replicas.elections.plan(&self.load, 0);

@@ -1,6 +1,8 @@
-//! The servers of a schedule: two name servers, one or two broker names, and a proxy if a client needs one.
+//! The servers of a schedule: name servers, one or two broker names, their controllers, and a proxy if a client needs
+//! one.
 
 use std::fmt;
+use std::path::Path;
 
 use raptormq_testkit::Random;
 
@@ -15,16 +17,41 @@ pub(super) enum Shape {
     Pair,
     /// Three members in DLedger mode.
     Group,
+    /// Brokers in controller mode, as [`Control`] describes them.
+    Controlled,
 }
 
 impl Shape {
-    pub(super) fn size(self) -> usize {
-        match self {
-            Shape::Single => 1,
-            Shape::Pair => 2,
-            Shape::Group => 3,
-        }
+    /// Whether a failed master is replaced automatically.
+    pub(super) fn elects(self) -> bool {
+        matches!(self, Shape::Group | Shape::Controlled)
     }
+}
+
+/// The controllers, and each broker name under them.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Control {
+    pub(super) controller_count: usize,
+    /// `enableControllerInNamesrv`, at the first name servers.
+    pub(super) is_in_name_server: bool,
+    pub(super) is_jraft: bool,
+    /// The brokers that can join the sync state set.
+    pub(super) voter_count: usize,
+    /// One more broker, the last, has `asyncLearner`.
+    pub(super) has_learner: bool,
+    pub(super) min_in_sync_replicas: usize,
+    /// A silent master is replaced within many events' pauses, and not only in those that wait for it.
+    pub(super) has_short_timeout: bool,
+    /// What the first broker name is before the first event converts it.
+    pub(super) converted_from: Option<Shape>,
+}
+
+/// Where a controller listens.
+#[derive(Clone, Debug)]
+pub(super) struct ControllerAddress {
+    pub(super) host: String,
+    /// Unique among all controllers that the schedule ever has.
+    pub(super) serial: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -43,12 +70,16 @@ pub(super) struct Topology {
     pub(super) is_migrated: bool,
     /// The slave of a pair serves consumers as a read-only master while its master is down.
     pub(super) has_acting_master: bool,
-    /// `haTlsMode` of the first, second and third broker of each name. `None` leaves the key out.
+    /// `haTlsMode` of the first, second and third broker of each name; a fourth has the first's. `None` leaves the key out.
     pub(super) tls_modes: Option<[&'static str; 3]>,
+    /// Set if a shape is [`Shape::Controlled`].
+    pub(super) control: Option<Control>,
 }
 
+pub(super) const CLUSTER: &str = "DefaultCluster";
 pub(super) const NAME_SERVER_PORT: u16 = 9876;
 pub(super) const BROKER_PORT: u16 = 10911;
+pub(super) const HA_PORT: u16 = 10912;
 pub(super) const PEER_PORT: u16 = 20911;
 /// Small, so that a light load fills several files.
 pub(super) const LOG_FILE_BYTES: u64 = 256 << 10;
@@ -62,6 +93,7 @@ const SERVERS: &str = r#"{"accessKey":"servers","secretKey":"password of the ser
 impl Topology {
     pub(super) fn draw(shapes: Vec<Shape>, random: &mut Random) -> Topology {
         Topology {
+            control: shapes.contains(&Shape::Controlled).then(|| Control::draw(random)),
             shapes,
             flush: random.pick(&Flush::ALL),
             has_access_control: random.one_in(3),
@@ -73,6 +105,25 @@ impl Topology {
             has_acting_master: false,
             tls_modes: None,
         }
+    }
+
+    /// The number of brokers of a broker name.
+    pub(super) fn size(&self, broker: usize) -> usize {
+        match self.shapes[broker] {
+            Shape::Single => 1,
+            Shape::Pair => 2,
+            Shape::Group => 3,
+            Shape::Controlled => self.control.map_or(0, |it| it.voter_count + usize::from(it.has_learner)),
+        }
+    }
+
+    /// The shape in which a broker name starts.
+    pub(super) fn first_shape(&self, broker: usize) -> Shape {
+        self.control.and_then(|control| control.converted_from).filter(|_| broker == 0).unwrap_or(self.shapes[broker])
+    }
+
+    pub(super) fn name_server_count(&self) -> usize {
+        self.control.filter(|control| control.is_in_name_server).map_or(2, |control| control.controller_count.max(2))
     }
 
     /// Draws modes that can talk to each other, and to a binary without TLS if `has_old_binary`.
@@ -93,7 +144,7 @@ impl Topology {
             self.flush.name()
         );
         keys.extend(self.variations().map(|key| format!("{key}\n")));
-        keys.extend(self.tls_modes.map(|modes| format!("haTlsMode={}\n", modes[member])));
+        keys.extend(self.tls_modes.map(|modes| format!("haTlsMode={}\n", modes[member % 3])));
         if self.has_access_control {
             let (name, password) = OPERATOR;
             keys += &format!(
@@ -105,7 +156,22 @@ impl Topology {
     }
 
     pub(super) fn name_server_keys(&self) -> String {
-        format!("supportActingMaster={}\n", self.has_acting_master)
+        let mut keys = format!("supportActingMaster={}\n", self.has_acting_master);
+        // A controller inside the name server inherits the key.
+        if self.control.is_some_and(|control| control.is_in_name_server) {
+            keys += &self.write_credentials("namesrvWriteCredentials");
+        }
+        keys
+    }
+
+    /// The configuration of a controller that is not inside a name server, besides [`Control::controller_keys`].
+    pub(super) fn standalone_controller_keys(&self) -> String {
+        self.write_credentials("controllerWriteCredentials")
+    }
+
+    fn write_credentials(&self, key: &str) -> String {
+        let operator = serde_json::json!({ "accessKey": OPERATOR.0, "secretKey": OPERATOR.1 });
+        if self.has_access_control { format!("{key}=[{SERVERS},{operator}]\n") } else { String::new() }
     }
 
     pub(super) fn proxy_keys(&self, name_servers: &str) -> String {
@@ -134,7 +200,76 @@ impl fmt::Display for Topology {
         write!(f, "{:?}, {}", self.shapes, self.flush.name())?;
         let access_control = self.has_access_control.then_some("access control");
         access_control.into_iter().chain(self.variations()).try_for_each(|key| write!(f, ", {key}"))?;
-        self.tls_modes.map_or(Ok(()), |modes| write!(f, ", haTlsMode={}", modes.join("/")))
+        self.tls_modes.map_or(Ok(()), |modes| write!(f, ", haTlsMode={}", modes.join("/")))?;
+        self.control.map_or(Ok(()), |control| write!(f, "\ntopology: {control:?}"))
+    }
+}
+
+impl Control {
+    fn draw(random: &mut Random) -> Control {
+        let converted_from = random.one_in(5).then(|| random.pick(&[Shape::Pair, Shape::Group]));
+        Control {
+            controller_count: random.pick(&[1, 3, 3]),
+            is_in_name_server: random.one_in(3),
+            is_jraft: random.one_in(2),
+            voter_count: match converted_from {
+                Some(Shape::Group) => 3,
+                Some(_) => 2,
+                None => random.pick(&[2, 2, 3]),
+            },
+            has_learner: converted_from.is_none() && random.one_in(4),
+            min_in_sync_replicas: random.pick(&[1, 1, 2]),
+            has_short_timeout: random.one_in(2),
+            converted_from,
+        }
+    }
+
+    /// The keys that make a process the controller `own` of these.
+    pub(super) fn controller_keys(self, peers: &[ControllerAddress], own: usize, store: &Path) -> String {
+        let list = |separator, entry: &dyn Fn(&ControllerAddress) -> String| {
+            peers.iter().map(entry).collect::<Vec<_>>().join(separator)
+        };
+        let id = peers[own].id(self);
+        let mut keys = if self.is_jraft {
+            let (ids, addresses) = (list(",", &|peer| peer.id(self)), list(",", &ControllerAddress::for_brokers));
+            format!(
+                "controllerType=jRaft\njRaftServerId={id}\njRaftInitConf={ids}\njRaftControllerRPCAddr={addresses}\n"
+            )
+        } else {
+            let peers = list(";", &|peer| format!("{}-{}", peer.id(self), peer.for_brokers()));
+            format!("controllerDLegerGroup=controllers\ncontrollerDLegerPeers={peers}\ncontrollerDLegerSelfId={id}\n")
+        };
+        keys += &format!("controllerStorePath={}\n", store.display());
+        keys.extend(self.is_in_name_server.then_some("enableControllerInNamesrv=true\n"));
+        keys
+    }
+
+    /// The keys that put a broker under the controllers at these addresses.
+    pub(super) fn broker_keys(self, member: usize, controllers: &[String]) -> String {
+        let mut keys = format!(
+            "enableControllerMode=true\ncontrollerAddr={}\nminInSyncReplicas={}\nasyncLearner={}\n",
+            controllers.join(";"),
+            self.min_in_sync_replicas,
+            member >= self.voter_count,
+        );
+        keys.extend(self.has_short_timeout.then_some("controllerHeartBeatTimeoutMills=3000\n"));
+        keys
+    }
+}
+
+impl ControllerAddress {
+    pub(super) fn for_brokers(&self) -> String {
+        format!("{}:{}", self.host, 9700 + self.serial)
+    }
+
+    /// With jRaft, this is the address for its peers.
+    pub(super) fn id(&self, control: Control) -> String {
+        if control.is_jraft { format!("{}:{}", self.host, 9800 + self.serial) } else { format!("n{}", self.serial) }
+    }
+
+    /// The controller that replaces this one on its host.
+    pub(super) fn successor(&self) -> ControllerAddress {
+        ControllerAddress { host: self.host.clone(), serial: self.serial + 3 }
     }
 }
 

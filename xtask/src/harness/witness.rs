@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::ledger::Time;
 use super::oracle::{Kind, Violation};
-use super::topology::{Shape, broker_name};
+use super::topology::broker_name;
 use super::workload::Load;
 use super::workload::remoting::{Remoting, decode};
 
@@ -34,7 +34,6 @@ pub(super) struct Witness {
     load: Arc<Load>,
     pub(super) client: Arc<Remoting>,
     broker: usize,
-    shape: Shape,
     addresses: Vec<String>,
     pub(super) record: Mutex<Record>,
 }
@@ -42,6 +41,8 @@ pub(super) struct Witness {
 #[derive(Default)]
 pub(super) struct Record {
     pub(super) is_stopped: bool,
+    /// The brokers are a master and its slave, without epochs.
+    pub(super) is_pair: bool,
     pub(super) burst_until: Time,
     pub(super) acknowledged: Vec<Sent>,
     /// Topics whose creation was acknowledged.
@@ -91,10 +92,10 @@ impl Witness {
         load: Arc<Load>,
         client: Arc<Remoting>,
         broker: usize,
-        shape: Shape,
+        is_pair: bool,
         addresses: Vec<String>,
     ) -> Self {
-        Witness { load, client, broker, shape, addresses, record: Mutex::default() }
+        Witness { load, client, broker, addresses, record: Mutex::new(Record { is_pair, ..Record::default() }) }
     }
 
     /// Starts the clients on the current runtime.
@@ -139,8 +140,8 @@ impl Witness {
             record.log_offset_max = record.log_offset_max.max(Some(log_offset));
             record.acknowledged.push(Sent { number, sent, master, queue_offset });
         }
-        // A slave outside DLedger mode copies topics only every ten seconds.
-        if number.is_multiple_of(50) && self.shape != Shape::Pair {
+        // The slave of a pair copies topics only every ten seconds.
+        if number.is_multiple_of(50) && !self.record.lock().is_pair {
             let topic = format!("created{number}");
             if self.client.success(&self.addresses[master], create_topic(&topic, 1)).await.is_some() {
                 self.record.lock().topics.push(topic);
@@ -167,7 +168,7 @@ impl Witness {
         let mut record = self.record.lock();
         let next = if response.code == ResponseCode::PULL_OFFSET_MOVED {
             let next = next_offset(&response).context("no nextBeginOffset")?;
-            let is_behind = next < from && self.shape == Shape::Pair;
+            let is_behind = next < from && record.is_pair;
             ensure!(record.has_gaps || is_behind, "a consumer is moved from offset {from} to {next}");
             next.max(from)
         } else if response.is_success() {

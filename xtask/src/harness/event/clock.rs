@@ -6,7 +6,6 @@ use anyhow::Result;
 
 use super::Scene;
 use crate::harness::Draw as _;
-use crate::harness::topology::Shape;
 
 /// Messages are due by the broker's clock. A step forward ends invisible times early; a step back repeats nothing.
 fn set(scene: &mut Scene<'_>, member: usize, skew_s: i64) -> Result<()> {
@@ -37,10 +36,10 @@ pub(super) fn jump(scene: &mut Scene<'_>) -> Result<()> {
         set(scene, member, base_s + minutes * 60)?;
         scene.replicas().serves()?;
     }
-    if scene.shape() == Shape::Group {
+    if scene.shape().elects() {
         let master = scene.replicas().master;
         scene.member(master).kill()?;
         scene.serve_without(master)?;
     }
-    (0..scene.shape().size()).try_for_each(|member| set(scene, member, base_s + 3600))
+    (0..scene.members().len()).try_for_each(|member| set(scene, member, base_s + 3600))
 }

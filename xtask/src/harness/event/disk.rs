@@ -21,7 +21,7 @@ const DELETING: u64 = 87;
 const REJECTING: u64 = 93;
 
 /// Fills the disks of some members. Above 85 % they delete their log files, consumed or not. That loses nothing only
-/// in a group in which another member has space.
+/// in a DLedger group in which another member has space.
 fn fill(scene: &mut Scene<'_>, victims: &[usize], percent: u64) -> Result<()> {
     scene.log(&format!("the disks of {victims:?} are at {percent} %"));
     // Checkpoints and their acks wait for space. With none at all, the offsets cannot be written either.
@@ -54,7 +54,7 @@ pub(super) fn exhaust(scene: &mut Scene<'_>) -> Result<()> {
 fn fill_one(scene: &mut Scene<'_>, victim: usize, percent: u64) -> Result<()> {
     fill(scene, &[victim], percent)?;
     scene.wait(3_000..8_000);
-    if scene.shape() != Shape::Group {
+    if !scene.shape().elects() {
         return scene.member(victim).free_disk();
     }
     let master = if percent == DELETING { scene.replicas().serves()? } else { scene.serve_without(victim)? };
@@ -85,7 +85,7 @@ fn wait_for_refill(scene: &mut Scene<'_>) -> Result<()> {
 /// Consumers keep running meanwhile. The operator may stop the brokers to make space.
 pub(super) fn fill_all(scene: &mut Scene<'_>) -> Result<()> {
     let (all, percent) =
-        (Vec::from_iter(0..scene.shape().size()), scene.random.pick(&[DELETING, REJECTING, REJECTING]));
+        (Vec::from_iter(0..scene.members().len()), scene.random.pick(&[DELETING, REJECTING, REJECTING]));
     fill(scene, &all, percent)?;
     scene.wait(4_000..12_000);
     if scene.random.one_in(2) {
@@ -120,6 +120,9 @@ pub(super) fn expire_files(scene: &mut Scene<'_>) -> Result<()> {
 /// third to become the master. In a pair, the slave starts empty.
 pub(super) fn lose_store(scene: &mut Scene<'_>) -> Result<()> {
     scene.allow(Allowance { loses_index: true, ..scene.crash(scene.broker) });
+    if scene.shape() == Shape::Controlled {
+        return lose_controlled_store(scene);
+    }
     let behind = scene.slave();
     scene.member(behind).kill()?;
     if scene.shape() == Shape::Pair {
@@ -129,27 +132,50 @@ pub(super) fn lose_store(scene: &mut Scene<'_>) -> Result<()> {
     let (master, is_emptied) = (scene.serve_without(behind)?, scene.random.one_in(2));
     let lost_from = scene.replicas().log_end(master)?;
     scene.serve_without(behind)?;
-    let fence = scene.member(victim).store().join("raptormq.fence");
-    // A member can notice only the loss of what it has recorded as confirmed.
-    until("the confirm offset is recorded", || {
-        let confirmed = fs::read(&fence)?.get(12..20).and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes);
-        Ok(confirmed.filter(|confirmed| *confirmed > lost_from))
-    })?;
+    wait_until_confirmed(scene.member(victim), lost_from)?;
     [whole, victim].into_iter().try_for_each(|member| scene.member(member).kill())?;
     scene.log(&format!(
         "member {behind} is behind; {victim} loses its log from {}",
         if is_emptied { 0 } else { lost_from }
     ));
-    let node = scene.member(victim);
-    if is_emptied {
-        fs::remove_dir_all(node.store())?;
-    } else {
-        let files = (lost_from..).step_by(LOG_FILE_BYTES as usize).map(|offset| node.log_file(offset));
-        files.take_while(|file| file.exists()).try_for_each(fs::remove_file)?;
-    }
+    lose_log(scene.member(victim), (!is_emptied).then_some(lost_from))?;
     [victim, behind].into_iter().try_for_each(|member| scene.member(member).start())?;
     scene.wait(2_000..12_000);
     wait_for_refill(scene)
+}
+
+/// All members fail while the sync state set is full, and the first one to return has lost acknowledged messages. It must
+/// not become the master.
+fn lose_controlled_store(scene: &mut Scene<'_>) -> Result<()> {
+    let (victim, master, is_emptied) = (scene.any_member(), scene.master, scene.random.one_in(2));
+    let lost_from = scene.replicas().log_end(master)?;
+    wait_until_confirmed(scene.member(victim), lost_from)?;
+    let mut order = scene.others(victim);
+    // The victim dies first, so that no election leaves it alone in the set.
+    order.insert(0, victim);
+    scene.pause_with_full_set(&order)?;
+    order.into_iter().try_for_each(|member| scene.member(member).kill())?;
+    scene.log(&format!("member {victim} loses its log from {}", if is_emptied { 0 } else { lost_from }));
+    lose_log(scene.member(victim), (!is_emptied).then_some(lost_from))?;
+    scene.member(victim).start()?;
+    scene.wait(2_000..8_000);
+    Ok(())
+}
+
+/// A member can notice only the loss of what it has recorded as confirmed.
+fn wait_until_confirmed(node: &Node, offset: u64) -> Result<()> {
+    let fence = node.store().join("raptormq.fence");
+    until("the confirm offset is recorded", || {
+        let confirmed = fs::read(&fence)?.get(12..20).and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes);
+        Ok(confirmed.filter(|confirmed| *confirmed > offset).map(drop))
+    })
+}
+
+/// Removes the log files from an offset on, or else the whole store.
+fn lose_log(node: &Node, from: Option<u64>) -> Result<()> {
+    let Some(from) = from else { return Ok(fs::remove_dir_all(node.store())?) };
+    let files = (from..).step_by(LOG_FILE_BYTES as usize).map(|offset| node.log_file(offset));
+    Ok(files.take_while(|file| file.exists()).try_for_each(fs::remove_file)?)
 }
 
 fn empty_slave(scene: &mut Scene<'_>, slave: usize) -> Result<()> {
@@ -183,7 +209,8 @@ pub(super) fn damage_group_file(scene: &mut Scene<'_>) -> Result<()> {
     scene.allow_crash();
     let victim = scene.any_member();
     scene.member(victim).kill()?;
-    for name in ["epochFileCheckpoint", "raptormq.fence", "raptormq.group"] {
+    let membership = if scene.shape() == Shape::Group { "raptormq.group" } else { "brokerIdentity" };
+    for name in ["epochFileCheckpoint", "raptormq.fence", membership] {
         let path = scene.member(victim).store().join(name);
         let whole = fs::read(&path)?;
         let flipped: Vec<u8> = whole.iter().map(|byte| byte ^ 1).collect();
@@ -203,7 +230,7 @@ fn power_victim(scene: &mut Scene<'_>) -> Option<usize> {
         Shape::Single => (scene.stage.topology.flush == Flush::Sync).then_some(0),
         // The slave may be ahead of what the master has synced, and would no longer follow it.
         Shape::Pair => Some(scene.slave()),
-        Shape::Group => Some(if scene.random.one_in(4) { scene.slave() } else { scene.master }),
+        Shape::Group | Shape::Controlled => Some(if scene.random.one_in(4) { scene.slave() } else { scene.master }),
     }
 }
 
@@ -212,21 +239,24 @@ pub(super) fn kill_disk(scene: &mut Scene<'_>) -> Result<()> {
     scene.allow_crash();
     let Some(victim) = power_victim(scene) else { return scene.member(0).kill() };
     let runtime = scene.replicas().runtime.clone();
+    let paused = if scene.shape() == Shape::Controlled { &[victim][..] } else { &[] };
+    scene.pause_with_full_set(paused)?;
     runtime.block_on(scene.member(victim).device()?.shut_down(None))?;
+    paused.iter().try_for_each(|victim| scene.member(*victim).signal("CONT"))?;
     scene.serve_without(victim)?;
     scene.member(victim).kill()?;
     scene.member(victim).device()?.mount_again()
 }
 
-/// Under ASYNC_FLUSH a majority of a group must stay up.
+/// Under ASYNC_FLUSH a majority of a group, or another member of the sync state set, must stay up.
 pub(super) fn lose_power(scene: &mut Scene<'_>) -> Result<()> {
     scene.allow_crash();
     let Some(first) = power_victim(scene) else { return scene.member(0).kill() };
     let mut victims = vec![first];
-    if scene.shape() == Shape::Group && scene.stage.topology.flush == Flush::Sync {
+    if scene.shape().elects() && scene.stage.topology.flush == Flush::Sync {
         victims.extend(scene.others(first).into_iter().take(1 + scene.random.below(2)));
     }
-    victims.iter().try_for_each(|victim| scene.member(*victim).signal("STOP"))?;
+    scene.pause_with_full_set(&victims)?;
     let runtime = scene.replicas().runtime.clone();
     for victim in &victims {
         let member = scene.member(*victim);
@@ -242,7 +272,10 @@ pub(super) fn fail_syncs(scene: &mut Scene<'_>) -> Result<()> {
     let (victim, delay) = (scene.any_member(), scene.random.pick(&["10ms", "300ms", "5s"]));
     let slow = scene.member(victim).inject(&format!("delay_enter={delay}"))?;
     scene.wait(0..3_000);
-    scene.replicas().serves()?;
+    // In controller mode a send waits for the master's own disk, and for that of a slave that the set cannot spare.
+    if scene.shape() == Shape::Group || victim != scene.master && scene.survives_one() {
+        scene.replicas().serves()?;
+    }
     drop(slow);
     let failing = scene.member(victim).inject("error=EIO")?;
     scene.serve_without(victim)?;

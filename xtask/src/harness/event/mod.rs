@@ -1,26 +1,32 @@
-//! The events: faults of [`process`]es, the [`network`], [`disk`]s and [`clock`]s, and an [`operator`]'s commands.
+//! The events: faults of [`process`]es, the [`network`], [`disk`]s, [`clock`]s and [`controller`]s, and an [`operator`]'s
+//! commands.
 //!
 //! An event starts when every server runs and every slave has caught up. It first declares what the documentation
 //! allows to happen because of it, and never destroys more copies than the topology can lose. It repairs the network
 //! and the disks before it returns. Servers that it leaves down are started afterwards.
 
 mod clock;
+mod controller;
 mod disk;
 mod network;
 mod operator;
 mod process;
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use raptormq_testkit::Random;
 
 use super::Draw as _;
+use super::controllers::Controllers;
 use super::ledger::Allowance;
+use super::net::Host;
 use super::node::Node;
+use super::oracle::Kind;
 use super::replicas::Replicas;
 use super::stage::Stage;
-use super::topology::Shape::{self, Group, Pair, Single};
+use super::topology::Shape::{self, Controlled, Group, Pair, Single};
 
 pub(super) struct Event {
     pub(super) name: &'static str,
@@ -33,10 +39,12 @@ pub(super) struct Event {
     pub(super) run: fn(&mut Scene<'_>) -> Result<()>,
 }
 
-const ANY: &[Shape] = &[Single, Pair, Group];
-const REPLICATED: &[Shape] = &[Pair, Group];
+const ANY: &[Shape] = &[Single, Pair, Group, Controlled];
+const REPLICATED: &[Shape] = &[Pair, Group, Controlled];
+const ELECTING: &[Shape] = &[Group, Controlled];
+const CONTROLLED: &[Shape] = &[Controlled];
 
-pub(super) static EVENTS: [Event; 33] = [
+pub(super) static EVENTS: [Event; 45] = [
     event("the master is killed", ANY, 3, process::kill_master),
     event("the master is paused", ANY, 1, process::pause_master),
     event("all are killed", ANY, 1, process::kill_all),
@@ -44,13 +52,13 @@ pub(super) static EVENTS: [Event; 33] = [
     event("all are stopped at once", ANY, 3, process::stop_all),
     event("random servers are killed, stopped, paused or cut off", ANY, 3, process::disturb_any),
     event("a slave is killed, then the master", REPLICATED, 1, process::kill_two),
-    event("three masters in a row are killed when elected", &[Group], 1, process::kill_elected),
-    event("a former master is killed while it rejoins", &[Group], 1, process::kill_rejoining),
+    event("three masters in a row are killed when elected", ELECTING, 1, process::kill_elected),
+    event("a former master is killed while it rejoins", ELECTING, 1, process::kill_rejoining),
     event("a slave and a name server are paused", REPLICATED, 1, process::pause_others),
     event("the master is cut off with its clients", REPLICATED, 2, network::isolate_master),
     event("links fail in one direction or both", REPLICATED, 1, network::lose_links),
     event("a link is slow and flaps", ANY, 1, network::flap),
-    event("large packets of the master are dropped", &[Group], 1, network::drop_large_packets),
+    event("large packets of the master are dropped", ELECTING, 1, network::drop_large_packets),
     event("a clock is set back or forward by seconds", ANY, 4, clock::skew),
     event("clocks jump by up to an hour", ANY, 1, clock::jump),
     event("the master's disk passes 85 % or 90 %", ANY, 1, disk::fill_master),
@@ -60,20 +68,33 @@ pub(super) static EVENTS: [Event; 33] = [
     event("old log files are deleted", ANY, 2, disk::expire_files),
     event("a store is emptied or loses its last files", REPLICATED, 2, disk::lose_store),
     event("files that the broker can rebuild are removed", ANY, 1, disk::lose_derived_files),
-    event("a file of the group is damaged", &[Group], 1, disk::damage_group_file),
+    event("a file of the group is damaged", ELECTING, 1, disk::damage_group_file),
     event("a disk dies", ANY, 1, disk::kill_disk).on_device(),
     event("the power fails", ANY, 1, disk::lose_power).on_device(),
-    event("syncs are slow, then fail", &[Group], 1, disk::fail_syncs),
+    event("syncs are slow, then fail", ELECTING, 1, disk::fail_syncs),
     event("the slave is promoted", &[Pair], 10, operator::promote),
     event("a topic is deleted and created again", ANY, 2, operator::recreate_topic),
     event("a group is deleted and created again", ANY, 1, operator::recreate_group),
     event("queues are added", ANY, 2, operator::add_queues),
     event("queues are removed", ANY, 2, operator::remove_queues),
     event("offsets are reset", ANY, 2, operator::reset_offsets),
+    event("the controllers' leader is killed, stopped, paused or cut off", CONTROLLED, 3, controller::fail_leader),
+    event("all controllers are killed, stopped, paused or cut off", CONTROLLED, 4, controller::fail_all),
+    event("the master and the controllers' leader fail together", CONTROLLED, 5, controller::fail_leader_and_master),
+    event("the master is cut off from the controllers", CONTROLLED, 3, controller::cut_master_from_controllers),
+    event("the master is cut off from its slaves", CONTROLLED, 3, controller::cut_master_from_slaves),
+    event("the master and the controllers' leader are cut off together", CONTROLLED, 3, controller::split),
+    event("the clock of the controllers' leader jumps", CONTROLLED, 1, controller::jump_clocks),
+    event("a controller loses its data", CONTROLLED, 2, controller::wipe_one),
+    event("all controllers lose their data", CONTROLLED, 3, controller::wipe_all),
+    event("a controller is replaced", CONTROLLED, 2, controller::replace_controller),
+    event("electMaster moves the master back and forth", CONTROLLED, 4, controller::elect_back_and_forth),
+    event("a replica is removed and another one added", CONTROLLED, 3, controller::replace_replica),
 ];
 
-/// These two can only be a schedule's first event.
+/// These can only be a schedule's first event.
 pub(super) static MIGRATE: Event = event("a single broker becomes a group", &[Group], 0, operator::migrate);
+pub(super) static CONVERT: Event = event("the brokers move to controller mode", CONTROLLED, 0, controller::convert);
 pub(super) static UPGRADE: Event = event("the servers are upgraded one at a time", ANY, 0, operator::upgrade);
 
 const fn event(
@@ -136,13 +157,51 @@ impl Scene<'_> {
         &mut self.replicas().members[member]
     }
 
+    fn controllers(&self) -> Result<Arc<Controllers>> {
+        self.stage.brokers[self.broker].controllers.clone().context("the event needs controller mode")
+    }
+
+    /// Zero outside controller mode.
+    fn controller_count(&self) -> usize {
+        self.controllers().map_or(0, |controllers| controllers.control.controller_count)
+    }
+
+    fn controller(&mut self, number: usize) -> &mut Node {
+        &mut self.stage.controller_nodes()[number]
+    }
+
+    /// Hosts are numbered for partitions: first the members, then their controllers.
+    fn host_count(&self) -> usize {
+        self.members().len() + self.controller_count()
+    }
+
+    fn controller_hosts(&self) -> Vec<usize> {
+        Vec::from_iter(self.members().len()..self.host_count())
+    }
+
+    fn host(&self, number: usize) -> &Host {
+        let Stage { standalone_controllers, name_servers, .. } = &*self.stage;
+        let controllers = if standalone_controllers.is_empty() { name_servers } else { standalone_controllers };
+        &self.members().get(number).unwrap_or_else(|| &controllers[number - self.members().len()]).host
+    }
+
+    /// Whether a master accepts sends with this many members in its sync state set.
+    fn is_enough(&self, set_size: usize) -> bool {
+        self.controllers().is_ok_and(|controllers| set_size >= controllers.control.min_in_sync_replicas)
+    }
+
+    /// Whether sends must be acknowledged while any one member is out.
+    fn survives_one(&self) -> bool {
+        self.shape() == Group || self.is_enough(self.stage.brokers[self.broker].voter_count() - 1)
+    }
+
     fn any_member(&mut self) -> usize {
-        self.random.below(self.shape().size())
+        self.random.below(self.members().len())
     }
 
     /// The other members, in random order.
     fn others(&mut self, member: usize) -> Vec<usize> {
-        let mut others: Vec<usize> = (0..self.shape().size()).filter(|other| *other != member).collect();
+        let mut others: Vec<usize> = (0..self.members().len()).filter(|other| *other != member).collect();
         if self.random.one_in(2) {
             others.reverse();
         }
@@ -167,6 +226,9 @@ impl Scene<'_> {
         if self.shape() == Group {
             return self.replicas().serves_without(member);
         }
+        if self.shape() == Controlled {
+            return self.serve_controlled_without(member);
+        }
         self.wait(300..5_000);
         let replicas = &self.stage.brokers[self.broker];
         let is_master_dead = member == replicas.master && !replicas.members[member].is_running();
@@ -174,5 +236,52 @@ impl Scene<'_> {
             replicas.check_queue(1 - member)?;
         }
         Ok(replicas.master)
+    }
+
+    fn serve_controlled_without(&mut self, member: usize) -> Result<usize> {
+        let Some(master) = self.replicas().successor(member)? else {
+            self.log(&format!("member {member} is alone in the sync state set"));
+            self.wait(1_000..5_000);
+            return Ok(member);
+        };
+        if self.survives_one() || member >= self.replicas().voter_count() {
+            return self.replicas().serves_without(member);
+        }
+        if self.members()[member].is_running() {
+            self.wait(1_000..5_000);
+        } else {
+            self.reject_sends();
+        }
+        self.replicas().master = master;
+        Ok(master)
+    }
+
+    /// Lets the workload run while no slave gets the log of a master in controller mode.
+    fn serve_alone(&mut self) -> Result<()> {
+        self.wait(2_000..5_000);
+        if self.is_enough(1) { self.replicas().serves().map(drop) } else { Ok(()) }
+    }
+
+    /// Lets the workload run with fewer brokers than `minInSyncReplicas`.
+    fn reject_sends(&mut self) {
+        let since = self.stage.load.now();
+        self.wait(1_000..5_000);
+        let replicas = self.replicas();
+        let send = replicas.witness.record.lock().acknowledged.iter().rfind(|send| send.sent > since).copied();
+        replicas.expect(send.is_none(), Kind::Lost, format!("acknowledged with too few replicas: {send:?}"));
+    }
+
+    /// Pauses these members at a moment when the sync state set is full, so that the caller may destroy one copy.
+    fn pause_with_full_set(&mut self, members: &[usize]) -> Result<()> {
+        let signal = |scene: &Scene<'_>, name| members.iter().try_for_each(|it| scene.members()[*it].signal(name));
+        for _ in 0..5 {
+            signal(self, "STOP")?;
+            if self.replicas().has_full_set() {
+                return Ok(());
+            }
+            signal(self, "CONT")?;
+            self.replicas().settle()?;
+        }
+        Err(super::timeout("the sync state set stays full"))
     }
 }

@@ -39,7 +39,7 @@ pub(super) fn kill_all(scene: &mut Scene<'_>) -> Result<()> {
     scene.replicas().members.iter_mut().try_for_each(Node::kill)?;
     let late = scene.any_member();
     scene.others(late).into_iter().try_for_each(|member| scene.member(member).start())?;
-    if scene.shape() == Shape::Group { scene.serve_without(late).map(drop) } else { Ok(()) }
+    if scene.shape().elects() { scene.serve_without(late).map(drop) } else { Ok(()) }
 }
 
 pub(super) fn rolling_restart(scene: &mut Scene<'_>) -> Result<()> {
@@ -60,7 +60,7 @@ pub(super) fn restart(
         Shape::Single => {}
         // Consumers continue at the slave, from its copy of the offsets.
         Shape::Pair => scene.allow_crash(),
-        Shape::Group => scene.allow(hand_over(scene)),
+        Shape::Group | Shape::Controlled => scene.allow(hand_over(scene)),
     }
     scene.member(member).stop()?;
     scene.serve_without(member)?;
@@ -69,7 +69,7 @@ pub(super) fn restart(
 }
 
 /// A planned change of master keeps all offsets and locks, but can repeat timer messages.
-fn hand_over(scene: &Scene<'_>) -> Allowance {
+pub(super) fn hand_over(scene: &Scene<'_>) -> Allowance {
     // Invisible times end early at a master whose clock is ahead of the previous one's.
     if scene.members().iter().any(|member| member.skew_s != scene.members()[0].skew_s) {
         return scene.crash(scene.broker);
@@ -87,7 +87,7 @@ pub(super) fn stop_together(scene: &mut Scene<'_>) -> Result<()> {
     match scene.shape() {
         Shape::Single => {}
         Shape::Pair => scene.allow_crash(),
-        Shape::Group => scene.allow(hand_over(scene)),
+        Shape::Group | Shape::Controlled => scene.allow(hand_over(scene)),
     }
     let replicas = scene.replicas();
     replicas.elections.plan(&replicas.load, usize::MAX);
@@ -97,44 +97,60 @@ pub(super) fn stop_together(scene: &mut Scene<'_>) -> Result<()> {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Fault {
+pub(super) enum Fault {
     Kill,
     Stop,
     Pause,
     Cut,
 }
 
-/// One or two servers of any kind fail at the same time, but never both name servers or two replicas of one name.
+impl Fault {
+    pub(super) const ALL: [Fault; 4] = [Fault::Kill, Fault::Stop, Fault::Pause, Fault::Cut];
+
+    pub(super) fn inflict(self, node: &mut Node) -> Result<()> {
+        match self {
+            Fault::Kill => node.kill(),
+            Fault::Stop => node.stop(),
+            Fault::Pause => node.signal("STOP"),
+            Fault::Cut => node.host.cut(),
+        }
+    }
+
+    pub(super) fn repair(self, node: &mut Node) -> Result<()> {
+        match self {
+            Fault::Kill | Fault::Stop => node.start(),
+            Fault::Pause => node.signal("CONT"),
+            Fault::Cut => node.host.reconnect(),
+        }
+    }
+}
+
+/// One or two servers of any kind fail at the same time, but never two name servers, controllers or replicas of one name.
 pub(super) fn disturb_any(scene: &mut Scene<'_>) -> Result<()> {
     (0..scene.stage.brokers.len()).for_each(|broker| scene.allow(scene.crash(broker)));
-    // The name servers, each broker name, and the proxy, as ranges of `Stage::nodes`.
-    let sizes = [2].into_iter().chain(scene.stage.brokers.iter().map(|replicas| replicas.members.len()));
-    let sizes: Vec<usize> = sizes.chain(scene.stage.proxy.as_ref().map(|_| 1)).collect();
+    // The name servers, each broker name, the proxy and the controllers, as ranges of `Stage::nodes`.
+    let sizes = [scene.stage.name_servers.len()]
+        .into_iter()
+        .chain(scene.stage.brokers.iter().map(|replicas| replicas.members.len()));
+    let sizes: Vec<usize> = sizes
+        .chain([scene.stage.proxy.iter().len(), scene.stage.standalone_controllers.len()])
+        .filter(|size| *size > 0)
+        .collect();
     let mut tiers = vec![scene.random.below(sizes.len()), scene.random.below(sizes.len())];
     tiers.dedup();
     let mut victims = Vec::new();
     for tier in tiers {
         let number = sizes[..tier].iter().sum::<usize>() + scene.random.below(sizes[tier]);
-        let fault = scene.random.pick(&[Fault::Kill, Fault::Stop, Fault::Pause, Fault::Cut]);
+        let fault = scene.random.pick(&Fault::ALL);
         let node = scene.stage.nodes().nth(number).expect("the sizes add up to the nodes");
         let text = format!("{fault:?} {}", node.name);
-        match fault {
-            Fault::Kill => node.kill()?,
-            Fault::Stop => node.stop()?,
-            Fault::Pause => node.signal("STOP")?,
-            Fault::Cut => node.host.cut()?,
-        }
+        fault.inflict(node)?;
         scene.log(&text);
         victims.push((number, fault));
     }
     scene.wait(100..6_000);
     for (number, fault) in victims {
-        let node = scene.stage.nodes().nth(number).expect("the sizes add up to the nodes");
-        match fault {
-            Fault::Kill | Fault::Stop => node.start()?,
-            Fault::Pause => node.signal("CONT")?,
-            Fault::Cut => node.host.reconnect()?,
-        }
+        fault.repair(scene.stage.nodes().nth(number).expect("the sizes add up to the nodes"))?;
     }
     Ok(())
 }
@@ -155,8 +171,12 @@ pub(super) fn kill_elected(scene: &mut Scene<'_>) -> Result<()> {
     for _ in 0..3 {
         let dead = master;
         scene.member(dead).kill()?;
+        if scene.shape() == Shape::Controlled {
+            // It may be the only member of the sync state set.
+            scene.member(dead).spawn()?;
+        }
         let replicas = scene.replicas();
-        master = until("an election", || Ok((0..3).find(|member| replicas.is_master(*member))))?;
+        master = until("an election", || Ok(replicas.find_master()))?;
         scene.member(master).kill()?;
         scene.member(dead).start()?;
     }
@@ -181,7 +201,10 @@ pub(super) fn kill_rejoining(scene: &mut Scene<'_>) -> Result<()> {
 /// In a group, one of the slaves may be the Raft leader.
 pub(super) fn pause_others(scene: &mut Scene<'_>) -> Result<()> {
     scene.allow_crash();
-    for (name_server, slave) in scene.others(scene.master).into_iter().enumerate() {
+    let count = scene.stage.name_servers.len();
+    // The sync state set cannot shrink while the only controller is paused.
+    let spared = scene.stage.topology.control.is_some_and(|it| it.is_in_name_server && it.controller_count == 1);
+    for (name_server, slave) in (usize::from(spared)..count).cycle().zip(scene.others(scene.master)) {
         scene.stage.name_servers[name_server].signal("STOP")?;
         scene.member(slave).signal("STOP")?;
         scene.wait(0..2_000);
