@@ -1,0 +1,163 @@
+"""The broker groups of bench/failover: RaptorMQ's DLedger mode, and controller mode of RaptorMQ or of RocketMQ."""
+
+import json
+import os
+import re
+import socket
+import subprocess
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from common import TARGET, Bench, Server, fetch_jars, frame, read_answer, run
+from launcher import until
+
+BINARY = os.path.abspath(os.environ.get("RAPTORMQ_BIN", f"{TARGET}/release/raptormq"))
+TOPIC = "Failover"
+GET_BROKER_CLUSTER_INFO, GET_CONTROLLER_METADATA, GET_SYNC_STATE_DATA = 106, 1005, 1006
+TIMEOUT_S, POLL_INTERVAL_S = 180, 0.02
+
+
+def wait_until(what: str, condition: Callable[[], object]) -> None:
+    until(what, condition, TIMEOUT_S, POLL_INTERVAL_S)
+
+
+def call(port: int, code: int, body: bytes = b"") -> tuple[dict[str, Any], bytes]:
+    with socket.create_connection(("127.0.0.1", port), TIMEOUT_S) as stream:
+        stream.sendall(frame(code, 1, {}, body))
+        header, body = read_answer(stream)
+    return header, body
+
+
+class Group:
+    """A name server and the brokers of one name. Servers are identified by their ports."""
+
+    def __init__(self, bench: Bench, name: str, size: int) -> None:
+        self.bench, self.name = bench, name
+        self.brokers = [bench.port(f"{name}-{number}") for number in range(size)]
+        self.namesrv = self.brokers[0] - 1000
+        self.commands: dict[int, tuple[str, list[str], dict[str, str]]] = {}
+        self.servers: dict[int, Server] = {}
+        self.add("namesrv", self.namesrv, f"listenPort={self.namesrv}\n")
+
+    def add(self, role: str, port: int, keys: str) -> None:
+        """Starts a new server with this configuration file."""
+        home = Path(self.bench.work, f"{self.name}-{role}-{port}")
+        home.mkdir()
+        (home / "conf").write_text(keys)
+        self.commands[port] = (home.name, *self.command(role, home))
+        self.start(port)
+
+    def add_broker(self, port: int, keys: str) -> None:
+        self.add("broker", port, Path(self.bench.conf(f"store-{port}", port, self.namesrv, keys)).read_text())
+
+    def command(self, role: str, home: Path) -> tuple[list[str], dict[str, str]]:
+        """The command line and the environment of a server."""
+        return [BINARY, role, "-pc" if role == "proxy" else "-c", f"{home}/conf"], {"HOME": str(home)}
+
+    def start(self, port: int) -> None:
+        name, command, env = self.commands[port]
+        self.servers[port] = self.bench.serve(name, port, command, env=env).wait(TIMEOUT_S)
+
+    def stop(self) -> None:
+        for server in self.servers.values():
+            server.launched.kill()
+
+    def admin(self, *words: str | int) -> None:
+        run(BINARY, "admin", *map(str, words), stdout=subprocess.DEVNULL)
+
+    def registered(self) -> dict[int, int]:
+        """The port of each broker id."""
+        found = re.findall(rb'(\d+)"?:"127\.0\.0\.1:(\d+)"', call(self.namesrv, GET_BROKER_CLUSTER_INFO)[1])
+        return {int(broker_id): int(port) for broker_id, port in found}
+
+    def is_complete(self) -> bool:
+        registered = self.registered()
+        return 0 in registered and sorted(registered.values()) == sorted(self.brokers)
+
+    def create_topic(self) -> None:
+        wait_until("the group is complete", self.is_complete)
+        where = ["-n", f"127.0.0.1:{self.namesrv}", "-b", f"127.0.0.1:{self.registered()[0]}"]
+        self.admin("updateTopic", *where, "-t", TOPIC, "-a", "+message.type=NORMAL")
+
+
+class DLedgerGroup(Group):
+    def __init__(self, bench: Bench) -> None:
+        super().__init__(bench, "DLedger", 3)
+        peers = ";".join(f"n{number}-127.0.0.1:{port + 1}" for number, port in enumerate(self.brokers))
+        keys = f"enableDLegerCommitLog=true\ndLegerGroup=g\ndLegerPeers={peers}\nforwardSendsOnStopMillis=300\n"
+        for number, port in enumerate(self.brokers):
+            self.add_broker(port, f"{keys}dLegerSelfId=n{number}\n")
+        self.create_topic()
+
+
+class ControlledGroup(Group):
+    """Three controllers and two brokers, with the defaults and allAckInSyncStateSet=true."""
+
+    def __init__(self, bench: Bench, name: str = "RaptorMQ") -> None:
+        super().__init__(bench, name, 2)
+        self.controllers = [bench.port(f"{name}-controller-{number}") for number in range(3)]
+        addresses = [f"127.0.0.1:{port}" for port in self.controllers]
+        peers = ";".join(f"n{number}-{address}" for number, address in enumerate(addresses))
+        for number, port in enumerate(self.controllers):
+            keys = f"controllerDLegerGroup=g\ncontrollerDLegerPeers={peers}\ncontrollerDLegerSelfId=n{number}\n"
+            self.add("controller", port, f"{keys}controllerStorePath={bench.work}/store-{port}\n")
+        self.wait_for_leader()
+        keys = f"enableControllerMode=true\ncontrollerAddr={';'.join(addresses)}\nallAckInSyncStateSet=true\n"
+        for port in self.brokers:
+            self.add_broker(port, f"{keys}brokerId=-1\nbrokerRole=SLAVE\nbrokerIP2=127.0.0.1\nhaListenPort={port + 1}\n")
+        self.create_topic()
+
+    def leader(self) -> int | None:
+        """The leader of the controllers, if all of them agree on one."""
+        with suppress(OSError, KeyError, ValueError):
+            fields = [call(port, GET_CONTROLLER_METADATA)[0]["extFields"] for port in self.controllers]
+            (address,) = {one["controllerLeaderAddress"] for one in fields}
+            return int(address.rpartition(":")[2])
+        return None
+
+    def wait_for_leader(self) -> int:
+        while not (leader := self.leader()):
+            wait_until("the controllers have a leader", self.leader)
+        return leader
+
+    def sync_state_set(self) -> dict[int, int]:
+        """The id of each live member, by its port."""
+        if not (leader := self.leader()):
+            return {}
+        header, body = call(leader, GET_SYNC_STATE_DATA, b'["broker-a"]')
+        groups = json.loads(body)["replicasInfoTable"].values() if header["code"] == 0 else []
+        members = [member for group in groups for member in group["inSyncReplicas"] if member["alive"]]
+        return {int(member["brokerAddress"].rpartition(":")[2]): member["brokerId"] for member in members}
+
+    def is_complete(self) -> bool:
+        return super().is_complete() and len(self.sync_state_set()) == len(self.brokers)
+
+    def elect(self, port: int) -> None:
+        where = ["-a", f"127.0.0.1:{self.wait_for_leader()}", "-c", "DefaultCluster", "-bn", "broker-a"]
+        self.admin("electMaster", *where, "-b", self.sync_state_set()[port])
+
+    def add_proxy(self) -> int:
+        """Starts a proxy in cluster mode, and returns its remoting port."""
+        port: int = self.bench.port(f"{self.name}-proxy")
+        keys = {"rocketMQClusterName": "DefaultCluster", "namesrvAddr": f"127.0.0.1:{self.namesrv}", "proxyMode": "cluster"}
+        self.add("proxy", port, json.dumps(keys | {"remotingListenPort": port, "grpcServerPort": port + 1}))
+        return port
+
+
+class JavaGroup(ControlledGroup):
+    """The same with RocketMQ's name server, controllers, brokers and proxy."""
+
+    def __init__(self, bench: Bench) -> None:
+        self.lib = os.environ.get("JAVA_LIB") or fetch_jars()
+        super().__init__(bench, "Java")
+
+    def command(self, role: str, home: Path) -> tuple[list[str], dict[str, str]]:
+        packages = ["java.nio", "java.lang", "java.util", "jdk.internal.ref", "sun.nio.ch"]
+        command = ["java", "-Xmx1g" if role == "broker" else "-Xmx256m", "-XX:MaxDirectMemorySize=512m"]
+        command += [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in packages]
+        command += [f"-Duser.home={home}", f"-Drocketmq.home.dir={home}", f"-Drocketmq.client.logRoot={home}/logs"]
+        command += [f"-Drmq.logback.configurationFile=rmq.{role}.logback.xml", "-cp", f"{self.lib}/*"]
+        command += [f"org.apache.rocketmq.{role}.{role.capitalize()}Startup", "-pc" if role == "proxy" else "-c", f"{home}/conf"]
+        return command, {}
