@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tokio::sync::watch;
 
-use crate::{BoxFuture, Epoch, MemberId, Role};
+use crate::{BoxFuture, Epoch, MemberId};
 
 /// Assigns a broker its role: its DLedger group, or its controllers.
 pub trait Elector: Send + Sync + 'static {
@@ -22,6 +22,32 @@ pub trait Elector: Send + Sync + 'static {
 
     /// Before a planned stop: hands over the master role if possible. Returns within ten seconds.
     fn leave(&self) -> BoxFuture<'_, ()>;
+}
+
+/// A broker's current role. [`Host::fence`](crate::Host::fence) has returned for an epoch before a role names it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// No master is known.
+    None,
+    /// It copies the master's log.
+    Slave {
+        /// The master's epoch.
+        epoch: Epoch,
+        /// The master.
+        master: MemberId,
+        /// The address that clients use for the master.
+        master_address: String,
+    },
+    /// It writes the log. A broker that was restarted is never master of its old epoch again.
+    Master {
+        /// Its epoch.
+        epoch: Epoch,
+        /// Whether it may accept sends: it is not handing over and, in DLedger mode, is connected to a majority and was
+        /// not elected only to pass the end of the log on to a more complete member. May become true again.
+        is_accepting: bool,
+        /// Whether a successor is expected in a moment.
+        is_handing_over: bool,
+    },
 }
 
 /// The controllers, as replication sees them. In this mode a [`MemberId`] is the broker's id at the controllers.

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-/// Why a member cannot start. Each message is one line and says what to do.
+/// Why a member or an agent cannot start. Each message is one line and says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A key has an invalid value.
@@ -16,7 +16,7 @@ pub enum Error {
         /// A description of the valid values.
         reason: String,
     },
-    /// The member's file cannot be read, or is another member's.
+    /// A file cannot be read, or is another broker's.
     #[error("{}: {reason}", path.display())]
     File {
         /// The file.

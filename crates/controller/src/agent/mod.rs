@@ -14,6 +14,7 @@ mod links;
 mod polling;
 mod problem;
 mod registration;
+pub(crate) mod report;
 mod requests;
 mod system;
 mod view;

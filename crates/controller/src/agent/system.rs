@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use super::addresses::{self, CONTROLLERS_MAX};
 use super::identity::{Identity, IdentityFile, IdentityFiles};
 use super::{Agent, AgentOptions, Platform};
-use crate::peer::hello::random;
+use crate::dledger::random;
 use crate::{BoxFuture, Error, Host, Running};
 
 /// An identity file has three names and a number.
@@ -58,7 +58,7 @@ impl BoundAgent {
     /// Runs it on a thread of its own, so that neither load nor a slow disk delays a heartbeat. A broker
     /// `defers_first_election` if its group has a master that does not use these controllers yet.
     pub fn start(self, host: Arc<dyn Host>, defers_first_election: bool) -> Result<Running, Error> {
-        let mut running = Running::default();
+        let mut running = Running::new();
         running.spawn("broker-agent", self.agent.run(Arc::new(self.system), host, defers_first_election))?;
         Ok(running)
     }

@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Types;
 use crate::Group;
-use crate::election::Election;
-use crate::state::Persister;
+use crate::dledger::election::Election;
+use crate::dledger::state::Persister;
 
 /// The end of a Raft log. No member votes for one whose log is shorter than its own.
 pub(crate) type LogEnd = Option<LogIdOf<Types>>;
@@ -205,7 +205,7 @@ mod tests {
     use openraft::testing::log::{StoreBuilder, Suite};
 
     use super::*;
-    use crate::state::PersistentState;
+    use crate::dledger::state::PersistentState;
     use crate::{BoxFuture, Disk};
 
     struct Blank;

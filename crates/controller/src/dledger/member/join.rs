@@ -12,8 +12,8 @@ use tokio::time::timeout;
 
 use super::Node;
 use super::calls::{Call, IDLE_MAX};
-use crate::consensus::RaftState;
-use crate::view::{TICK, View};
+use crate::dledger::consensus::RaftState;
+use crate::dledger::view::{TICK, View};
 use crate::{Epoch, MemberId, Position};
 
 /// Ticks for which a new group waits for all its members. After that, a majority of empty stores starts,

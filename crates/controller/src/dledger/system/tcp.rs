@@ -9,8 +9,8 @@ use futures_util::future::select_ok;
 use socket2::{Domain, SockRef, Socket, Type};
 use tokio::net::{TcpListener, TcpSocket};
 
-use crate::group::port_of;
-use crate::peer::hello;
+use crate::dledger::group::port_of;
+use crate::dledger::peer::hello;
 use crate::{BoxFuture, Connection, Error, Group, Listener, Network, Resolve};
 
 /// How long to wait for a port that an outgoing connection uses. Linux keeps a closed one in TIME_WAIT for 60 s.

@@ -1,21 +1,13 @@
-//! The protocol on the ports of `dLegerPeers`. It is not RocketMQ's DLedger protocol.
-//!
-//! A connection starts with a [`hello`], which states its purpose: heartbeats, calls, or the log stream. The first two
-//! consist of frames: a length (u32, big-endian) and that many bytes of JSON. [`Tls`], if used, precedes the hello.
-
-pub(crate) mod hello;
+//! Connections between the brokers of a group, as traits, so that a simulation can replace TCP.
 
 use std::io;
 
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use crate::BoxFuture;
 
-/// The largest frame carries a member's saved state, a few KiB.
-const FRAME_BYTES_MAX: u32 = 128 << 10;
-
-/// A connection between two members.
+/// A connection between two brokers.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {
     /// The remote address.
     fn address(&self) -> io::Result<std::net::SocketAddr>;
@@ -48,11 +40,11 @@ pub trait Tls: Send + Sync + 'static {
 
 /// Opens connections.
 pub trait Network: Send + Sync + 'static {
-    /// Connects to a `host:port`. `ConnectionRefused` is taken to mean that the member is down.
+    /// Connects to a `host:port`. `ConnectionRefused` is taken to mean that the broker is down.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>>;
 }
 
-/// A member's peer port.
+/// A port for the other brokers.
 pub trait Listener: Send + 'static {
     /// Accepts the next connection. The future is cancel-safe.
     fn accept(&mut self) -> BoxFuture<'_, Box<dyn Connection>>;
@@ -70,18 +62,4 @@ impl Connection for TcpStream {
     fn into_socket(self: Box<Self>) -> io::Result<TcpStream> {
         Ok(*self)
     }
-}
-
-pub(crate) async fn write_frame(to: &mut (impl AsyncWrite + Unpin), content: &[u8]) -> io::Result<()> {
-    to.write_all(&[&(content.len() as u32).to_be_bytes(), content].concat()).await
-}
-
-pub(crate) async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
-    let len = from.read_u32().await?;
-    if len > FRAME_BYTES_MAX {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("frame too large: {len} bytes")));
-    }
-    let mut content = vec![0; len as usize];
-    from.read_exact(&mut content).await?;
-    Ok(content)
 }

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Node;
 use super::calls::Call;
-use crate::election::Ballot;
+use crate::dledger::election::Ballot;
 use crate::{MemberId, Position};
 
 /// The polling interval while a member catches up.

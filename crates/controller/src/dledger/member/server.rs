@@ -10,8 +10,8 @@ use tokio::time::timeout;
 
 use super::calls::{Call, DIAL_TIMEOUT, IDLE_MAX};
 use super::{Node, heartbeats, join};
-use crate::peer::hello::{self, Purpose, Rejection};
-use crate::peer::{read_frame, write_frame};
+use crate::dledger::peer::hello::{self, Purpose, Rejection};
+use crate::dledger::peer::{read_frame, write_frame};
 use crate::{Connection, Listener, MemberId};
 
 /// A connection without a hello is closed once this many newer ones have arrived, so idle ones cannot lock out members.

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Node;
 use super::progress::{CATCH_UP_TIMEOUT, reached_by};
-use crate::view::{Status, View};
+use crate::dledger::view::{Status, View};
 use crate::{Coverage, MemberId, Role};
 
 /// How long a refill must be needed before it starts. Members expire files at slightly different times, and the others

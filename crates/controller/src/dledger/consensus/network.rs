@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::storage::{Applied, Snapshot, Storage};
 use super::{CALL_TIMEOUT, Types};
-use crate::election::Election;
+use crate::dledger::election::Election;
 use crate::{BoxFuture, MemberId};
 
 /// Carries a request to [`super::Consensus::respond`] of another member, and the response back.

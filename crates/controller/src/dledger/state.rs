@@ -8,8 +8,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::consensus::RaftState;
-use crate::election::Election;
+use crate::dledger::consensus::RaftState;
+use crate::dledger::election::Election;
 use crate::{BoxFuture, Group, MemberId};
 
 /// The delay after a failed write.

@@ -12,9 +12,9 @@ use tokio::time::{sleep, timeout};
 
 use super::Node;
 use super::calls::Call;
-use crate::consensus::Consensus;
-use crate::election::{Ballot, Election, Process, choose, is_quorum};
-use crate::view::{TICK, View};
+use crate::dledger::consensus::Consensus;
+use crate::dledger::election::{Ballot, Election, Process, choose, is_quorum};
+use crate::dledger::view::{TICK, View};
 use crate::{Epoch, MemberId};
 
 /// The time that a member gets for an election: initially, and at most.

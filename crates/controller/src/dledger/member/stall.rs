@@ -6,7 +6,7 @@ use tokio::time::sleep;
 
 use super::Node;
 use super::progress::{self, Positions};
-use crate::view::View;
+use crate::dledger::view::View;
 
 /// The interval between checks of the confirm offset.
 const PERIOD: Duration = Duration::from_secs(1);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::state::REMEDY;
+use crate::dledger::state::REMEDY;
 use crate::{BoxFuture, Disk};
 
 /// The space for one copy. It fits several hundred Raft entries; about ten are retained.

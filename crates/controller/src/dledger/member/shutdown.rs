@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::Node;
-use crate::view::View;
+use crate::dledger::view::View;
 
 /// The time for the host's last appends to reach a majority. Longer than in a handover, as no client waits for it.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::progress::{self, CATCH_UP_TIMEOUT, Positions};
 use super::{Node, stall};
-use crate::view::{Status, View};
+use crate::dledger::view::{Status, View};
 use crate::{Epoch, Group, MemberId, Position, Role, Space};
 
 /// The time for the host's last appends, and again for the slaves to copy them.

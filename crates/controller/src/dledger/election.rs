@@ -54,7 +54,7 @@ pub(crate) struct Ballot {
     pub is_filling: bool,
     /// Whether it can be master, and has not resigned in the current epoch.
     pub is_willing: bool,
-    /// See [`Status::is_incomplete`](crate::view::Status::is_incomplete).
+    /// See [`Status::is_incomplete`](crate::dledger::view::Status::is_incomplete).
     #[serde(default)]
     pub is_incomplete: bool,
     /// Whether its disk is so full that it deletes unexpired files.

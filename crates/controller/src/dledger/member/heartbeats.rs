@@ -10,9 +10,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::calls::DIAL_TIMEOUT;
 use super::{Node, join};
-use crate::peer::hello::{Purpose, Rejection};
-use crate::peer::{read_frame, write_frame};
-use crate::view::{Status, TICK, View};
+use crate::dledger::peer::hello::{Purpose, Rejection};
+use crate::dledger::peer::{read_frame, write_frame};
+use crate::dledger::view::{Status, TICK, View};
 use crate::{Connection, Group, Peer};
 
 /// The delay before a reconnect doubles from the minimum to the maximum.

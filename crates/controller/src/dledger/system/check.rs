@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::{Bound, file};
-use crate::state::PersistentState;
+use crate::dledger::state::PersistentState;
 use crate::{Error, Group};
 
 impl Bound {

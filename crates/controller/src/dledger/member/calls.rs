@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
 use super::Shared;
-use crate::consensus::{RaftCall, Transport};
-use crate::election::Process;
-use crate::peer::hello::{self, Purpose, Rejection};
-use crate::peer::{read_frame, write_frame};
-use crate::view::View;
+use crate::dledger::consensus::{RaftCall, Transport};
+use crate::dledger::election::Process;
+use crate::dledger::peer::hello::{self, Purpose, Rejection};
+use crate::dledger::peer::{read_frame, write_frame};
+use crate::dledger::view::View;
 use crate::{BoxFuture, Connection, Epoch, MemberId};
 
 /// Covers the connection, its TLS handshake and its hello.

@@ -6,13 +6,10 @@ mod tcp;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
-
-use tokio::sync::oneshot;
 
 use self::file::Writer;
-use crate::peer::hello::random;
-use crate::{Error, Group, Host, Machine, Member, Options, Tls};
+use crate::dledger::peer::hello::random;
+use crate::{Error, Group, Host, Machine, Member, Options, Running, Tls};
 
 /// A member that has its file and its port, and does not run yet.
 pub struct Bound {
@@ -30,12 +27,6 @@ impl PeerPort {
     pub fn try_open(group: &Group) -> Option<PeerPort> {
         tcp::try_bind(group).map(PeerPort)
     }
-}
-
-/// A member's threads. Dropping it ends them and closes the peer port.
-#[derive(Default)]
-pub struct Running {
-    threads: Vec<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
 impl Bound {
@@ -73,7 +64,7 @@ impl Bound {
     /// Runs it on threads of its own, so that neither load nor a slow disk delays a heartbeat.
     pub fn start(self, host: Arc<dyn Host>) -> Result<Running, Error> {
         let Bound { member, listener, writer } = self;
-        let mut running = Running { threads: Vec::new() };
+        let mut running = Running::new();
         running.spawn("broker-group", async move {
             match tokio::net::TcpListener::from_std(listener) {
                 Ok(listener) => member.run(host, Box::new(listener)).await,
@@ -82,25 +73,5 @@ impl Bound {
         })?;
         running.spawn("broker-votes", writer.run())?;
         Ok(running)
-    }
-}
-
-impl Running {
-    pub(crate) fn spawn(&mut self, name: &str, work: impl Future<Output = ()> + Send + 'static) -> Result<(), Error> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (stop, stopped) = oneshot::channel();
-        let run = move || drop(runtime.block_on(futures_util::future::select(stopped, Box::pin(work))));
-        self.threads.push((stop, thread::Builder::new().name(name.to_owned()).spawn(run)?));
-        Ok(())
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        for (stop, thread) in self.threads.drain(..) {
-            drop(stop);
-            // A panic has been printed where it happened.
-            let _ = thread.join();
-        }
     }
 }

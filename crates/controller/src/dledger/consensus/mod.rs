@@ -17,8 +17,8 @@ use openraft::{Config, EmptyNode, LogIdOptionExt as _, Raft, RaftMetrics, Snapsh
 pub(crate) use self::network::{RaftCall, Transport};
 use self::storage::Storage;
 pub(crate) use self::storage::{LogEnd, RaftState};
-use crate::election::Election;
-use crate::state::Persister;
+use crate::dledger::election::Election;
+use crate::dledger::state::Persister;
 use crate::{BoxFuture, MemberId};
 
 /// The upper bound for a response that nobody needs any more. Callers time out earlier.

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::consensus::LogEnd;
-use crate::election::{Election, Process};
+use crate::dledger::consensus::LogEnd;
+use crate::dledger::election::{Election, Process};
 use crate::{Coverage, Epoch, Group, MemberId, Role, Space};
 
 /// The heartbeat interval. Timeouts count ticks, so a member that was paused itself does not suspect the others.

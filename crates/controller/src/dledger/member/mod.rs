@@ -25,11 +25,11 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::consensus::{self, Consensus};
-use crate::election::{Ballot, Process};
-use crate::peer::hello::Purpose;
-use crate::state::{PersistentState, Persister};
-use crate::view::{Status, TICK, View};
+use crate::dledger::consensus::{self, Consensus};
+use crate::dledger::election::{Ballot, Process};
+use crate::dledger::peer::hello::Purpose;
+use crate::dledger::state::{PersistentState, Persister};
+use crate::dledger::view::{Status, TICK, View};
 use crate::{
     BoxFuture, Connection, Disk, Elector, Epoch, Group, Host, Listener, MemberId, Network, Options, Position, Role,
     Space, Tls,
@@ -266,13 +266,14 @@ impl Node {
 
     async fn participate(&self) {
         join::run(self).await;
-        let consensus =
-            match consensus::start(self.group().me, self.shared.persister.clone(), self.shared.clone()).await {
-                Ok(consensus) => &**self.consensus.get_or_init(|| consensus),
-                Err(error) => {
-                    return self.warn(format!("raptormq.group cannot be used: {error}; {}", crate::state::REMEDY));
-                }
-            };
+        let consensus = match consensus::start(self.group().me, self.shared.persister.clone(), self.shared.clone())
+            .await
+        {
+            Ok(consensus) => &**self.consensus.get_or_init(|| consensus),
+            Err(error) => {
+                return self.warn(format!("raptormq.group cannot be used: {error}; {}", crate::dledger::state::REMEDY));
+            }
+        };
         self.refresh(|view| view.me.has_joined = true);
         tokio::join!(biased; self.apply_fences(), self.persist_history(), elections::run(self, consensus), handover::run(self), refill::run(self));
     }

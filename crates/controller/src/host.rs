@@ -1,0 +1,77 @@
+//! A broker and its log, as its elector sees them.
+
+use std::io;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{BoxFuture, Connection, Coverage, Epoch, MemberId};
+
+/// The end of a log. A greater position is a more complete log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Position {
+    /// Its last epoch entry; 0 for a log from before the group.
+    pub epoch: Epoch,
+    /// The log offset of its end.
+    pub end: i64,
+}
+
+/// A broker's copy of the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Replica {
+    /// Where it ends.
+    pub log: Position,
+    /// The highest epoch that it is fenced for.
+    pub fence: Epoch,
+    /// Whether it is new, was emptied or has lost its end, and has not caught up since: it may lack what it once
+    /// acknowledged.
+    pub is_filling: bool,
+    /// False when the disk is full or has failed.
+    pub is_writable: bool,
+}
+
+/// The broker, as its elector sees it. These methods run on the heartbeat thread, so they must not block. Only DLedger
+/// mode compares, refills and connects logs through them.
+pub trait Host: Send + Sync + 'static {
+    /// The current state of its log.
+    fn replica(&self) -> Replica;
+
+    /// Promises durably to write, copy and acknowledge nothing for masters of epochs below `epoch`.
+    fn fence(&self, epoch: Epoch) -> BoxFuture<'_, io::Result<()>>;
+
+    /// Takes over a connection that another member opened with [`Member::connect`](crate::Member::connect).
+    fn accept(&self, from: MemberId, connection: Box<dyn Connection>);
+
+    /// The master is about to hand over: it appends what its successor needs, and then stops appending.
+    fn drain(&self) -> BoxFuture<'_, ()>;
+
+    /// Shows a warning to the operator.
+    fn warn(&self, line: &str);
+
+    /// The start of its log. A host that returns `None` is never compared with the others.
+    fn coverage(&self) -> Option<Coverage> {
+        None
+    }
+
+    /// Whether its disk has space for the log from this offset on, and its retention would keep what it lacks.
+    fn can_refill(&self, _from: i64) -> bool {
+        false
+    }
+
+    /// Drops its log and copies the master's from the first file. Ignored unless it is connected to a master.
+    fn refill(&self) {}
+
+    /// How much of the log is confirmed in the current epoch; `None` unless it accepts appends as master.
+    fn confirm_offset(&self) -> Option<i64> {
+        None
+    }
+
+    /// Whether it has an earlier broker's metadata, whose log another member may bring into a new group. Called once.
+    fn expects_log(&self) -> bool {
+        false
+    }
+
+    /// The size of its log files, which must be the same on all members. Called once.
+    fn log_file_bytes(&self) -> Option<u64> {
+        None
+    }
+}
