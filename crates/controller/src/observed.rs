@@ -24,6 +24,11 @@ impl<T> Observed<T> {
         result
     }
 
+    /// For a change that no waiter needs to see at once.
+    pub(crate) fn change_quietly<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
+        change(&mut self.value.lock())
+    }
+
     /// Waits until `find` returns a value.
     pub(crate) async fn find<R>(&self, find: impl Fn(&T) -> Option<R>) -> R {
         loop {

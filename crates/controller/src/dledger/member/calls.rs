@@ -45,7 +45,7 @@ impl Shared {
             let mut connection = self.network.connect(&peer.address).await?;
             if purpose == Purpose::Heartbeats {
                 // The peer counts as starting until its first heartbeat arrives.
-                self.view.lock().set_starting(to, true);
+                self.view.change_quietly(|view| view.set_starting(to, true));
             }
             if let Some(tls) = self.tls.get() {
                 let negotiated = tls.connect(connection.into_socket()?, &peer.address).await;
@@ -65,7 +65,7 @@ impl Shared {
     /// Waits for the response for as long as the member's heartbeats arrive.
     async fn call(&self, to: MemberId, call: Call) -> io::Result<Vec<u8>> {
         let process_of = |view: &View| view.link(to).map(|status| status.process);
-        let process = self.read(process_of).ok_or(io::ErrorKind::NotConnected)?;
+        let process = self.view.read(process_of).ok_or(io::ErrorKind::NotConnected)?;
         let request = serde_json::to_vec(&call)?;
         let calling = async {
             // An idle connection may have been reset. Every call is idempotent.
@@ -77,7 +77,10 @@ impl Shared {
             let connection = self.dial(to, Purpose::Calls).await.map_err(io::Error::other)?;
             self.call_over(process, connection, &request).await
         };
-        self.run_while(|view| process_of(view) == Some(process), calling).await.ok_or(io::ErrorKind::NotConnected)?
+        self.view
+            .run_while(|view| process_of(view) == Some(process), calling)
+            .await
+            .ok_or(io::ErrorKind::NotConnected)?
     }
 
     async fn call_over(&self, to: Process, mut connection: Box<dyn Connection>, request: &[u8]) -> io::Result<Vec<u8>> {

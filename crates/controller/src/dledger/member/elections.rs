@@ -26,17 +26,17 @@ const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(20);
 pub(super) async fn run(node: &Node, consensus: &dyn Consensus) {
     let (shared, mut round_timeout, mut last) = (&node.shared, ROUND_TIMEOUT_MIN, 0);
     loop {
-        let (epoch, voters) = shared.read(|view| (view.me.epoch(), voters(view)));
+        let (epoch, voters) = shared.view.read(|view| (view.me.epoch(), voters(view)));
         let is_same = |view: &View| view.me.epoch() == epoch && self::voters(view) == voters;
         if epoch != last {
             (round_timeout, last) = (ROUND_TIMEOUT_MIN, epoch);
         }
         let round = async {
-            shared.run_while(|view| view.vacancy().is_none(), prepare(node, consensus)).await;
-            let rank = shared.read(View::rank);
+            shared.view.run_while(|view| view.vacancy().is_none(), prepare(node, consensus)).await;
+            let rank = shared.view.read(View::rank);
             // This member starts after the timeout, or as soon as it ranks first.
-            let _ = timeout(round_timeout * rank, shared.until(|view| view.rank() == 0)).await;
-            match shared.read(View::vacancy).filter(|_| can_succeed(node)) {
+            let _ = timeout(round_timeout * rank, shared.view.until(|view| view.rank() == 0)).await;
+            match shared.view.read(View::vacancy).filter(|_| can_succeed(node)) {
                 Some(vacancy) => {
                     shared.change(|view| view.me.holds_election = true);
                     let held = timeout(2 * round_timeout, hold(node, consensus, vacancy)).await;
@@ -49,7 +49,7 @@ pub(super) async fn run(node: &Node, consensus: &dyn Consensus) {
                 None => sleep(TICK).await,
             }
         };
-        shared.run_while(is_same, round).await;
+        shared.view.run_while(is_same, round).await;
         node.refresh(|view| view.me.holds_election = false);
     }
 }
@@ -62,7 +62,7 @@ fn voters(view: &View) -> Vec<Process> {
 /// that election's writes. Never returns.
 async fn prepare(node: &Node, consensus: &dyn Consensus) {
     sleep(3 * TICK).await;
-    if node.shared.read(|view| view.rank() == 0 && view.me.has_majority && !view.me.wants_election) {
+    if node.shared.view.read(|view| view.rank() == 0 && view.me.has_majority && !view.me.wants_election) {
         // On failure, the election tries again.
         let _ = consensus.lead().await;
     }
@@ -72,7 +72,7 @@ async fn prepare(node: &Node, consensus: &dyn Consensus) {
 /// Whether the connected members could elect anyone. If not, fencing them would only depose a master that may be alive.
 fn can_succeed(node: &Node) -> bool {
     let own = node.ballot();
-    let ballots: Vec<_> = node.shared.read(|view| {
+    let ballots: Vec<_> = node.shared.view.read(|view| {
         view.voters().map(|it| Ballot { process: it.process, is_filling: it.is_filling, ..own.clone() }).collect()
     });
     is_quorum(node.group(), &ballots.iter().collect::<Vec<_>>())
@@ -90,7 +90,7 @@ async fn hold(node: &Node, consensus: &dyn Consensus, epoch: Epoch) -> io::Resul
 
 async fn fence_and_choose(node: &Node, epoch: Epoch) -> io::Result<Process> {
     let mut requests: FuturesUnordered<_> =
-        node.shared.read(voters).iter().map(|it| fence(node, it.id, epoch)).collect();
+        node.shared.view.read(voters).iter().map(|it| fence(node, it.id, epoch)).collect();
     let (group, mut ballots) = (node.group(), Vec::new());
     loop {
         let wait = match choose(group, &ballots) {
@@ -108,7 +108,8 @@ async fn fence_and_choose(node: &Node, epoch: Epoch) -> io::Result<Process> {
 }
 
 fn awaits_preferred(node: &Node, ballots: &[Ballot]) -> bool {
-    let is_present = node.shared.read(|view| view.voters().any(|status| status.is_preferred && status.is_willing()));
+    let is_present =
+        node.shared.view.read(|view| view.voters().any(|status| status.is_preferred && status.is_willing()));
     is_present && !ballots.iter().any(|ballot| ballot.is_preferred)
 }
 

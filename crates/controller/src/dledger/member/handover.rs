@@ -27,9 +27,9 @@ const LOW_SPACE_DELAY: Duration = Duration::from_secs(30);
 pub(super) async fn run(node: &Node) {
     let epoch_of = |view: &View| if let Role::Master { epoch, .. } = view.role { Some(epoch) } else { None };
     loop {
-        let epoch = node.shared.find(epoch_of).await;
-        node.shared.run_while(|view| epoch_of(view) == Some(epoch), hand_over(node, epoch)).await;
-        node.shared.until(|view| epoch_of(view) != Some(epoch)).await;
+        let epoch = node.shared.view.find(epoch_of).await;
+        node.shared.view.run_while(|view| epoch_of(view) == Some(epoch), hand_over(node, epoch)).await;
+        node.shared.view.until(|view| epoch_of(view) != Some(epoch)).await;
     }
 }
 
@@ -37,7 +37,7 @@ async fn hand_over(node: &Node, epoch: Epoch) {
     let majority = node.group().majority();
     let must_go = |view: &View| (view.me.is_leaving || !view.me.is_writable) && successors(view).count() >= majority;
     let serving = async {
-        if node.shared.run_while(|view| view.opened < epoch, pass_on_as_interim(node, epoch)).await != Some(true) {
+        if node.shared.view.run_while(|view| view.opened < epoch, pass_on_as_interim(node, epoch)).await != Some(true) {
             tokio::select! {
                 biased;
                 () = drain_to_better(node, epoch) => {}
@@ -45,10 +45,10 @@ async fn hand_over(node: &Node, epoch: Epoch) {
             }
         }
     };
-    if node.shared.run_while(|view| !must_go(view), serving).await.is_none() {
+    if node.shared.view.run_while(|view| !must_go(view), serving).await.is_none() {
         tracing::info!(epoch, "handing over the master role: this broker is stopping or cannot write");
         // If the slaves are too slow, the election still finds one with all that was acknowledged.
-        drain(node, epoch, &node.shared.read(|view| ids(successors(view)))).await;
+        drain(node, epoch, &node.shared.view.read(|view| ids(successors(view)))).await;
     }
     node.shared.change(|view| view.me.resigned = epoch);
 }
@@ -57,11 +57,12 @@ async fn hand_over(node: &Node, epoch: Epoch) {
 /// lets a more complete member copy those records. Returns whether one has copied them; if not, this member serves as
 /// master after all.
 async fn pass_on_as_interim(node: &Node, epoch: Epoch) -> bool {
-    node.shared.until(|view| view.me.is_incomplete).await;
+    node.shared.view.until(|view| view.me.is_incomplete).await;
     tracing::info!(epoch, "elected without some unexpired records; only replicating the end of the log to a successor");
     let (mut positions, mut progress_at) = (Positions::new(), Instant::now());
     while progress_at.elapsed() < INTERIM_TIMEOUT {
-        let (wanted, next_check) = (node.shared.read(|view| ids(view.more_complete())), Instant::now() + CHECK_PERIOD);
+        let (wanted, next_check) =
+            (node.shared.view.read(|view| ids(view.more_complete())), Instant::now() + CHECK_PERIOD);
         // The host may not have begun the epoch yet.
         let log = Position { epoch, ..node.host.replica().log };
         if timeout_at(next_check, copied(node, &wanted, log)).await == Ok(true) {
@@ -86,10 +87,11 @@ async fn drain_to_better(node: &Node, epoch: Epoch) {
     let mut complete_at = Instant::now();
     loop {
         sleep(CHECK_PERIOD).await;
-        if node.shared.read(|view| !view.me.is_incomplete) {
+        if node.shared.view.read(|view| !view.me.is_incomplete) {
             complete_at = Instant::now();
         }
-        let Some((wanted, reason)) = node.shared.read(|view| better(node.group(), view, complete_at.elapsed())) else {
+        let Some((wanted, reason)) = node.shared.view.read(|view| better(node.group(), view, complete_at.elapsed()))
+        else {
             continue;
         };
         if timeout(CATCH_UP_TIMEOUT, copied(node, &wanted, node.host.replica().log)).await != Ok(true) {

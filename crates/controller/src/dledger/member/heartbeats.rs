@@ -29,7 +29,7 @@ pub(super) async fn tick(node: &Node) {
     loop {
         node.refresh(View::tick);
         node.shared.beat.notify_waiters();
-        match node.shared.read(|view| problem(node.group(), view)) {
+        match node.shared.view.read(|view| problem(node.group(), view)) {
             None => problem_ticks = 0,
             Some(line) if problem_ticks == PROBLEM_TICKS => {
                 node.warn(line);
@@ -75,7 +75,7 @@ pub(super) async fn send(node: &Node, mut connection: Box<dyn Connection>) -> io
     let mut sent = None;
     loop {
         let beat = node.shared.beat.notified();
-        let frame = match node.shared.read(|view| (sent.as_ref() != Some(&view.me)).then(|| view.me.clone())) {
+        let frame = match node.shared.view.read(|view| (sent.as_ref() != Some(&view.me)).then(|| view.me.clone())) {
             Some(status) => serde_json::to_vec(sent.insert(status))?,
             None => Vec::new(),
         };
@@ -128,7 +128,7 @@ async fn receive(node: &Node, peer: &Peer) -> Result<Infallible, Rejection> {
     loop {
         let frame = timeout(SILENCE_MAX, read_frame(&mut connection)).await.map_err(io::Error::from)??;
         let status = (!frame.is_empty()).then(|| check(node, peer, &frame)).transpose()?;
-        let has_changed = node.shared.view.lock().heard(peer.id, status);
+        let has_changed = node.shared.view.change_quietly(|view| view.heard(peer.id, status));
         if has_changed {
             node.shared.change(|_| {});
         }
@@ -137,7 +137,7 @@ async fn receive(node: &Node, peer: &Peer) -> Result<Infallible, Rejection> {
 
 fn check(node: &Node, peer: &Peer, frame: &[u8]) -> Result<Status, Rejection> {
     let status: Status = serde_json::from_slice(frame).map_err(|_| Rejection::Foreign)?;
-    match (status.election, node.shared.read(|view| view.me.election)) {
+    match (status.election, node.shared.view.read(|view| view.me.election)) {
         _ if status.process.id != peer.id => Err(Rejection::Foreign),
         (Some(theirs), Some(ours)) if theirs.history != ours.history => {
             node.shared.change(|view| view.lost(peer.id));

@@ -41,18 +41,18 @@ pub(super) async fn run(node: &Node) {
         return;
     }
     let (present, responses) = loop {
-        let present = node.shared.find(|view| present(node, view)).await;
+        let present = node.shared.view.find(|view| present(node, view)).await;
         if let Some(responses) = gather(node, &present).await {
             break (present, responses);
         }
         // Retry after the timeout, or as soon as a member connects or disconnects.
-        let _ = timeout(5 * TICK, node.shared.until(|view| view.linked().count() != present.len())).await;
+        let _ = timeout(5 * TICK, node.shared.view.until(|view| view.linked().count() != present.len())).await;
     };
     if let Some(fence @ 1..) = responses.iter().map(|join_response| join_response.fence).max() {
         node.fence_host(fence).await;
     }
     // Members that sent their own join request in the meantime have not been recorded yet.
-    let met: Vec<_> = node.shared.read(|view| view.met().collect());
+    let met: Vec<_> = node.shared.view.read(|view| view.met().collect());
     node.shared.persister.with(|saved| {
         saved.known.extend(present.into_iter().chain(met));
         responses.into_iter().for_each(|join_response| saved.raft.merge(join_response.raft));
@@ -70,7 +70,7 @@ pub(super) async fn respond(node: &Node, from: MemberId) -> JoinResponse {
 
 fn join_response(node: &Node) -> JoinResponse {
     let (known, raft) = node.shared.persister.with(|saved| (saved.known.clone(), saved.raft.clone()));
-    JoinResponse { known, raft, fence: node.shared.read(|view| view.me.fence), log: node.host.replica().log }
+    JoinResponse { known, raft, fence: node.shared.view.read(|view| view.me.fence), log: node.host.replica().log }
 }
 
 /// Why a majority does not create a group without the missing members, for the operator.
@@ -110,7 +110,7 @@ async fn gather(node: &Node, present: &BTreeSet<MemberId>) -> Option<Vec<JoinRes
     responses.push(join_response(node));
     // When existing stores are migrated into a new group, wait for every member: an absent one may have more data.
     let is_migration = responses.iter().all(|join_response| join_response.known.is_empty())
-        && (node.shared.read(has_data)
+        && (node.shared.view.read(has_data)
             || responses.iter().any(|join_response| join_response.log != Position::default()));
     let is_complete = present.len() == node.group().peers.len()
         || (!is_migration && responses.iter().all(|join_response| join_response.known.is_subset(present)));

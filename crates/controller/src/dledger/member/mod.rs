@@ -30,6 +30,7 @@ use crate::dledger::election::{Ballot, Process};
 use crate::dledger::peer::hello::Purpose;
 use crate::dledger::state::{PersistentState, Persister};
 use crate::dledger::view::{Status, TICK, View};
+use crate::observed::Observed;
 use crate::{
     BoxFuture, Connection, Disk, Elector, Epoch, Group, Host, Listener, MemberId, Network, Options, Position, Role,
     Space, Tls,
@@ -71,8 +72,7 @@ impl Member {
             ..Status::default()
         };
         Ok(Member(Arc::new(Shared {
-            view: Mutex::new(View::new(group, me)),
-            changed: Notify::new(),
+            view: Observed::new(View::new(group, me)),
             beat: Notify::new(),
             role: watch::Sender::new(Role::None),
             persister: Arc::new(Persister::new(saved, machine.disk)),
@@ -143,9 +143,9 @@ impl Member {
                 || view.master().is_some_and(|master| !master.is_leaving && master.served == view.me.epoch())
                     && view.role != Role::None
         };
-        let is_master = self.0.read(|view| view.master() == Some(&view.me));
+        let is_master = self.0.view.read(|view| view.master() == Some(&view.me));
         let is_done = |view: &View| view.is_released() && (!is_master || is_replaced(view));
-        if timeout(LEAVE_TIMEOUT, self.0.until(is_done)).await.is_err() && is_master {
+        if timeout(LEAVE_TIMEOUT, self.0.view.until(is_done)).await.is_err() && is_master {
             tracing::warn!("no other member has taken over as master within {LEAVE_TIMEOUT:?}");
         }
     }
@@ -153,7 +153,7 @@ impl Member {
     /// Opens a connection that the other member passes to [`Host::accept`]. Waits until that member is reachable.
     pub fn connect(&self, to: MemberId) -> BoxFuture<'_, io::Result<Box<dyn Connection>>> {
         Box::pin(async move {
-            self.0.until(|view| view.link(to).is_some()).await;
+            self.0.view.until(|view| view.link(to).is_some()).await;
             self.0.dial(to, Purpose::Log).await.map_err(io::Error::other)
         })
     }
@@ -189,9 +189,7 @@ struct Shared {
     /// Empty with `haTlsMode=disabled`.
     tls: OnceLock<Arc<dyn Tls>>,
     persister: Arc<Persister>,
-    view: Mutex<View>,
-    /// Notified when the view may have changed.
-    changed: Notify,
+    view: Observed<View>,
     /// Notified when a heartbeat is due.
     beat: Notify,
     role: watch::Sender<Role>,
@@ -202,48 +200,20 @@ struct Shared {
 }
 
 impl Shared {
-    fn read<T>(&self, read: impl FnOnce(&View) -> T) -> T {
-        read(&self.view.lock())
-    }
-
+    /// Changes the view, and publishes what follows from it.
     fn change(&self, change: impl FnOnce(&mut View)) {
-        let mut view = self.view.lock();
-        let before = view.me.clone();
-        change(&mut view);
-        view.settle();
-        let has_changed = view.me != before;
-        // Under the lock, so that two threads cannot publish their roles in the wrong order.
-        if *self.role.borrow() != view.role {
-            self.role.send_replace(view.role.clone());
-        }
-        drop(view);
-        self.changed.notify_waiters();
+        let has_changed = self.view.change(|view| {
+            let before = view.me.clone();
+            change(view);
+            view.settle();
+            // Under the lock, so that two threads cannot publish their roles in the wrong order.
+            if *self.role.borrow() != view.role {
+                self.role.send_replace(view.role.clone());
+            }
+            view.me != before
+        });
         if has_changed {
             self.beat.notify_waiters();
-        }
-    }
-
-    /// Waits until `find` returns a value for the view.
-    async fn find<T>(&self, find: impl Fn(&View) -> Option<T>) -> T {
-        loop {
-            let changed = self.changed.notified();
-            if let Some(found) = self.read(&find) {
-                return found;
-            }
-            changed.await;
-        }
-    }
-
-    async fn until(&self, condition: impl Fn(&View) -> bool) {
-        self.find(|view| condition(view).then_some(())).await;
-    }
-
-    /// Runs `work`, and cancels it as soon as the condition is false.
-    async fn run_while<T>(&self, condition: impl Fn(&View) -> bool, work: impl Future<Output = T>) -> Option<T> {
-        tokio::select! {
-            biased;
-            () = self.until(|view| !condition(view)) => None,
-            done = work => Some(done),
         }
     }
 }
@@ -301,7 +271,7 @@ impl Node {
     fn ballot(&self) -> Ballot {
         let replica = self.host.replica();
         let known = self.shared.persister.with(|saved| saved.known.clone());
-        self.shared.read(|View { me, .. }| Ballot {
+        self.shared.view.read(|View { me, .. }| Ballot {
             process: me.process,
             log: replica.log,
             is_filling: replica.is_filling,
@@ -316,13 +286,13 @@ impl Node {
     /// Returns when the host is fenced for the epoch.
     async fn fence(&self, epoch: Epoch) -> Ballot {
         self.shared.change(|view| view.me.fence = view.me.fence.max(epoch));
-        self.shared.until(|view| view.fenced >= epoch).await;
+        self.shared.view.until(|view| view.fenced >= epoch).await;
         self.ballot()
     }
 
     async fn apply_fences(&self) {
         loop {
-            let epoch = self.shared.find(|view| (view.me.fence > view.fenced).then_some(view.me.fence)).await;
+            let epoch = self.shared.view.find(|view| (view.me.fence > view.fenced).then_some(view.me.fence)).await;
             self.fence_host(epoch).await;
         }
     }
@@ -337,7 +307,7 @@ impl Node {
 
     /// Saves which group of this name the member belongs to, once that is decided and the host has a fence.
     async fn persist_history(&self) {
-        let election = self.shared.find(|view| view.me.election.filter(|_| view.fenced > 0)).await;
+        let election = self.shared.view.find(|view| view.me.election.filter(|_| view.fenced > 0)).await;
         if self.shared.persister.with(|saved| saved.election.replace(election)).is_none() {
             self.shared.persister.save().await;
         }

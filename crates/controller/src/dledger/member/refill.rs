@@ -19,10 +19,10 @@ const DELAY: Duration = Duration::from_secs(3);
 pub(super) async fn run(node: &Node) {
     let shared = &node.shared;
     loop {
-        let source = shared.find(source).await;
-        let is_wanted = shared.read(|view| view.me.is_writable) && node.host.can_refill(source.start);
+        let source = shared.view.find(source).await;
+        let is_wanted = shared.view.read(|view| view.me.is_writable) && node.host.can_refill(source.start);
         shared.change(|view| view.me.wants_refill = is_wanted);
-        if shared.run_while(|view| self::source(view).is_some(), sleep(DELAY)).await.is_none() {
+        if shared.view.run_while(|view| self::source(view).is_some(), sleep(DELAY)).await.is_none() {
             shared.change(|view| view.me.wants_refill = false);
         } else if !is_wanted {
             node.warn(
@@ -52,10 +52,10 @@ fn source(view: &View) -> Option<Coverage> {
 
 /// Whether a majority of the group, not counting this member, has all of its records and can confirm new ones.
 async fn is_dispensable(node: &Node) -> bool {
-    let (holders, log) = (node.shared.read(holders), node.host.replica().log);
+    let (holders, log) = (node.shared.view.read(holders), node.host.replica().log);
     let reached = reached_by(node, &holders, log, |reached| reached.len() >= node.group().majority());
     timeout(CATCH_UP_TIMEOUT, reached).await == Ok(true)
-        && node.shared.read(|view| source(view).is_some() && self::holders(view) == holders)
+        && node.shared.view.read(|view| source(view).is_some() && self::holders(view) == holders)
 }
 
 fn holders(view: &View) -> Vec<MemberId> {

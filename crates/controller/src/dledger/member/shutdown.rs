@@ -15,8 +15,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(node: &Node) {
     loop {
-        node.shared.until(|view| view.is_closing() && !view.is_drained).await;
-        let drained = node.shared.run_while(View::is_closing, timeout(DRAIN_TIMEOUT, node.host.drain())).await;
+        node.shared.view.until(|view| view.is_closing() && !view.is_drained).await;
+        let drained = node.shared.view.run_while(View::is_closing, timeout(DRAIN_TIMEOUT, node.host.drain())).await;
         if let Some(Err(_)) = drained {
             tracing::warn!("no majority confirmed the last consumer offsets within {DRAIN_TIMEOUT:?}");
         }

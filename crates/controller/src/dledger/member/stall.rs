@@ -44,7 +44,7 @@ async fn is_stalled_at(node: &Node, confirmed: i64) -> bool {
         }
         (checks, idle_checks) = (checks + 1, if is_copying { 0 } else { idle_checks + 1 });
         if idle_checks >= STALLED_CHECKS {
-            let can_hand_over = node.shared.read(|view| has_successor(view, group.majority()));
+            let can_hand_over = node.shared.view.read(|view| has_successor(view, group.majority()));
             let outcome = if can_hand_over { "it is handing over its role" } else { "no other member can take over" };
             node.warn(format!(
                 "the slaves do not confirm this master's log, so sends fail, and {outcome}; check the slaves' disks and \
