@@ -1,10 +1,13 @@
 """Network, PID and mount namespaces for one job: every port is free, no other host is reachable, and no process outlives it."""
 
+import ctypes
 import itertools
 import os
+import socket
 import subprocess
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import launcher
@@ -15,6 +18,7 @@ from runner import CACHE, RAPTORMQ, ROOT, Word
 
 # The shortest request timeout of our command-line tools.
 REQUEST_TIMEOUT_S = 3
+CLONE_NEWNET = 0x40000000
 # Clients derive their ID from a non-loopback address. The shell is process 1, and exits when its input is closed.
 INIT = """
 ip link set lo up
@@ -84,6 +88,22 @@ class Machine:
         started = time.monotonic()
         process = self.run(name, *command, **env)
         return process, time.monotonic() - started >= REQUEST_TIMEOUT_S
+
+    def join_network(self) -> None:
+        """Moves the calling thread into the job's network namespace."""
+        with open(f"/proc/{self._init.pid}/ns/net") as namespace:
+            if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), CLONE_NEWNET) != 0:
+                raise RuntimeError(f"cannot enter the job's network: {os.strerror(ctypes.get_errno())}")
+
+    def connect(self, port: int, timeout_s: float) -> socket.socket:
+        """Connects to the job's loopback interface. A thread enters the namespace for that, and the socket stays in it."""
+
+        def enter_and_connect() -> socket.socket:
+            self.join_network()
+            return socket.create_connection(("127.0.0.1", port), timeout_s)
+
+        with ThreadPoolExecutor(1) as thread:
+            return thread.submit(enter_and_connect).result()
 
     def end(self) -> None:
         self._init.kill()
