@@ -35,6 +35,14 @@ NAME_SERVER_READS = {
     "GET_KVLIST_BY_NAMESPACE",
     "GET_NAMESRV_CONFIG",
 }
+CONTROLLER_READS = {
+    "CONTROLLER_GET_REPLICA_INFO",
+    "CONTROLLER_GET_METADATA_INFO",
+    "CONTROLLER_GET_SYNC_STATE_DATA",
+    "CONTROLLER_GET_NEXT_BROKER_ID",
+    "GET_CONTROLLER_CONFIG",
+    "GET_CONTROLLER_STATUS",
+}
 CONSOLE_LOGIN_PATHS = {
     "api/v1/session",
     "api/v1/login",
@@ -94,8 +102,9 @@ def exchange(peer: socket.socket, sent: bytes) -> bytes:
 
 def served_requests(port: int) -> set[str]:
     """Sends every request code, and returns the names of those that are not rejected."""
-    table = (CRATES / "protocol/src/code.rs").read_text().split("RequestCode {")[1].split("}")[0]
-    codes = re.findall(r"(\w+) = (\d+),", table)
+    source = (CRATES / "protocol/src/code.rs").read_text()
+    codes = re.findall(r"(\w+) = (\d+),", source.split("RequestCode {")[1].split("}")[0])
+    codes += re.findall(r"const (\w+): RequestCode = RequestCode\((\d+)\)", source)
     assert len(codes) > 150
     served = set()
     with encrypted(port) as peer, peer.makefile("rb") as stream:
@@ -119,6 +128,15 @@ def name_server(port: int) -> Iterator[Check]:
 
 def broker(port: int) -> Iterator[Check]:
     return remoting(port, set())
+
+
+def controlled_broker(port: int) -> Iterator[Check]:
+    """RocketMQ's controllers and slaves do not sign these requests."""
+    return remoting(port, {"EXCHANGE_BROKER_HA_INFO", "NOTIFY_BROKER_ROLE_CHANGED"})
+
+
+def controller(port: int) -> Iterator[Check]:
+    return remoting(port, CONTROLLER_READS)
 
 
 def replication(port: int) -> Iterator[Check]:
@@ -198,7 +216,8 @@ def console(port: int) -> Iterator[Check]:
 
 def main() -> None:
     probes: list[Callable[[int], Iterator[Check]]]
-    probes = [name_server, broker, replication, dledger, proxy_grpc, proxy_remoting, metrics, console]
+    probes = [name_server, controller, broker, controlled_broker, replication, dledger]
+    probes += [proxy_grpc, proxy_remoting, metrics, console]
     for kind, port in (word.split(":") for word in sys.argv[3:]):
         checks = list(next(probe for probe in probes if probe.__name__ == kind)(int(port)))
         checks.append(("secrets", any(secret in data for secret in SECRETS for data in received), False))
