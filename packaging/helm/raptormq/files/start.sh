@@ -1,0 +1,79 @@
+#!/bin/bash
+# start.sh ROLE: completes the role's configuration with the pod's identity and the secrets, and starts the server.
+# The result is written to a volume in memory. No secret appears in a command line: printf is a shell builtin.
+set -euo pipefail
+umask 027
+# Process 1 ignores a signal for which it has no handler.
+trap 'exit 0' TERM
+role=$1
+conf=$ROCKETMQ_HOME/conf
+declare -A settings=()
+
+fail() { echo "start.sh: $*" >&2; exit 1; }
+
+# Prints a file of a Secret without its final line break.
+read_secret() {
+  local value
+  value=$(< "$1")
+  value=${value%$'\r'}
+  [[ -n $value && $value != *[[:cntrl:]]* ]] || fail "the Secret's key ${1##*/} must be one line of text, and not empty"
+  printf %s "$value"
+}
+
+json_string() {
+  local text=${1//\\/\\\\}
+  printf '"%s"' "${text//\"/\\\"}"
+}
+
+credentials() { printf '{"accessKey":%s,"secretKey":%s}' "$(json_string "$1")" "$(json_string "$2")"; }
+
+# Only the secrets that this role needs are mounted.
+declare -A secrets=()
+shopt -s nullglob
+for file in /etc/raptormq/auth/*; do secrets[${file##*/}]=$(read_secret "$file"); done
+admin=$(credentials "$ADMIN_USER" "${secrets[admin-password]:-}")
+server=$(credentials "$SERVER_USER" "${secrets[server-password]:-}")
+
+mkdir -p "$conf"
+case $role in
+  namesrv)
+    settings[namesrvWriteCredentials]="[$server,$admin]"
+    ;;
+  controller)
+    settings[controllerDLegerSelfId]=n${POD_NAME##*-}
+    settings[controllerWriteCredentials]="[$server,$admin]"
+    ;;
+  broker)
+    # Not the pod's DNS name, which caches would resolve to its previous address after a restart.
+    settings[brokerIP1]=$POD_IP
+    settings[brokerIP2]=$POD_IP
+    settings[haSharedSecret]=${secrets[replication-secret]}
+    settings[innerClientAuthenticationCredentials]=$server
+    settings[initAuthenticationUser]="{\"username\":\"$ADMIN_USER\",\"password\":$(json_string "${secrets[admin-password]}")}"
+    # For `kubectl exec POD -- mqadmin`. JSON is valid YAML.
+    printf '%s\n' "$admin" > "$conf/tools.yml"
+    ;;
+  proxy)
+    settings[innerClientAuthenticationCredentials]=$server
+    ;;
+  console)
+    settings[rocketmq.config.accessKey]=$ADMIN_USER
+    settings[rocketmq.config.secretKey]=${secrets[admin-password]}
+    printf '%s\n' "${secrets[console-password]}" | raptormq console --data-dir /data/console --add-user admin --role admin
+    ;;
+esac
+for file in /etc/raptormq/config-secret/*; do settings[${file##*/}]=$(read_secret "$file"); done
+
+if [[ $role == proxy ]]; then
+  {
+    echo '{'
+    for key in "${!settings[@]}"; do printf '  "%s": %s,\n' "$key" "$(json_string "${settings[$key]}")"; done
+    tail -n +2 /etc/raptormq/config/proxy.json
+  } > "$conf/proxy.json"
+  exec raptormq proxy -pc "$conf/proxy.json"
+fi
+{
+  cat "/etc/raptormq/config/$role.properties"
+  for key in "${!settings[@]}"; do printf '%s=%s\n' "$key" "${settings[$key]//\\/\\\\}"; done
+} > "$conf/$role.properties"
+exec raptormq "$role" -c "$conf/$role.properties"
