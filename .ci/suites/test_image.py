@@ -1,16 +1,16 @@
 """The image, unpacked by umoci and started with the commands, variables and mounts that users of apache/rocketmq give it."""
 
-import json
 import os
 import re
 import shlex
 from functools import cached_property
 
 import pytest
-from runner import CACHE, RAPTORMQ, ROOT, grpc
+from runner import RAPTORMQ, ROOT, grpc
 from runner.bridge import HOST, Bridge, inside
 from runner.cluster import NO_FAST_FAILURE, properties
 from runner.container import Container, Root
+from runner.image import UnpackedImage
 from runner.kits import java
 from runner.machine import until
 
@@ -25,33 +25,21 @@ GRPC_CHECK = r"""printf '\0\0\0\0\0' | curl -s --noproxy '*' --http2-prior-knowl
 @pytest.mark.job(cores=0.5, minutes=1.5, needs=["release", "kits"])
 def test_image(job):
     image = Image(job)
-    of_rocketmq = [quick_start, compose, chart, operator, in_testcontainers, old_version, other_users]
+    of_rocketmq = [quick_start, compose, chart, operator, operator_controllers, in_testcontainers, old_version, other_users]
     cases = {case.__name__: case for case in [contents, *of_rocketmq, standalone, standalone_on_lan, bridged_cluster, size]}
     for name in job.cases or cases:
         cases[name](image)
         job.result.passed += 1
 
 
-class Image:
+class Image(UnpackedImage):
     def __init__(self, job):
-        self.job, self.archive = job, job.directory / "image.tar"
-        self.build = ["distribution/docker/build-image.py", "--system", CACHE / "image/system", "--gzip", 1]
-        layout, bundle = job.directory / "layout", job.directory / "bundle"
-        layout.mkdir()
-        self.tool(*self.build, RAPTORMQ, self.archive)
-        self.tool("tar", "-C", layout, "-xf", self.archive)
-        self.tool("umoci", "raw", "unpack", "--image", f"{layout}:raptormq:latest", bundle)
-        self.config = json.loads(self.tool("skopeo", "inspect", "--config", "--raw", f"docker-archive:{self.archive}"))["config"]
-        self.directory, self.health = bundle, shlex.join(self.config["Healthcheck"]["Test"][1:])
+        super().__init__(job, gzip_level=1)
+        self.health = shlex.join(self.config["Healthcheck"]["Test"][1:])
 
     @cached_property
     def bridge(self):
         return Bridge(self.job)
-
-    def tool(self, *command):
-        process = self.job.run("tool", *command)
-        assert process.status == 0, process.ending()
-        return process.output
 
     def run(self, name, command, mounts=None, user=None, network="", **env):
         """Like `docker run`. A mount is a directory, or the contents of a file owned by root."""
@@ -103,7 +91,7 @@ def size(image):
 def contents(image):
     idle = image.run("idle", "tail -f /dev/null")
     assert idle.sh("whoami; id -u; pwd").split() == ["rocketmq", "3000", "/home/rocketmq/rocketmq-5.3.3/bin"]
-    idle.sh("nohup printenv HOME; touch /tmp/a ~/store/a ~/logs/a ~/conf/a; test ! -w /usr/bin/raptormq")
+    idle.sh("nohup printenv HOME; touch /tmp/a ~/{store,logs,conf,DLedgerController}/a; test ! -w /usr/bin/raptormq")
     assert set(idle.sh("cd /usr/bin; find * -type l").split()) <= set(idle.sh("busybox --list").split())
     for name in ["LICENSE", "NOTICE", "THIRD-PARTY-LICENSES"]:
         assert idle.sh(f"cat /usr/share/licenses/raptormq/{name}") == (ROOT / name).read_text(), name
@@ -166,7 +154,13 @@ def chart(image):
         java -server -XX:+UseG1GC -Xms1g -Drocketmq.namesrv.addr=rmqnamesrv:9876 -cp ".:$ROCKETMQ_HOME/lib/*:" "$@"
     """
     mounts = {"/start.sh": script, "/etc/rocketmq/broker-base.conf": "brokerName = base\n", "/etc/rocketmq/proxy.json": "{}"}
-    roles = {"namesrv": "", "broker": "-c /home/rocketmq/broker.conf", "proxy": "-pc /etc/rocketmq/proxy.json"}
+    mounts["/etc/rocketmq/broker-base.conf"] += "enableControllerMode = true\ncontrollerAddr = 127.0.0.1:9878\n"
+    roles = {
+        "namesrv": "",
+        "controller": "-c ../conf/controller/controller-standalone.conf",
+        "broker": "-c /home/rocketmq/broker.conf",
+        "proxy": "-pc /etc/rocketmq/proxy.json",
+    }
     pods = {}
     for role, options in roles.items():
         command = f"bash -e /start.sh org.apache.rocketmq.{role}.{role.title()}Startup {options}"
@@ -207,6 +201,35 @@ def operator(image):
     added.eventually("sh mqadmin getConsumerConfig -g billing | grep broker-1")
     for pod in [added, slave, master, namesrv]:
         pod.stop()
+
+
+def operator_controllers(image):
+    """The operator describes a controller only by variables, and gives brokers one address for all controllers."""
+
+    def pod(name, mounts=None, **env):
+        volumes = {f"/root/{part}": image.volume(f"{name}-{part}") for part in ["logs", "store"]}
+        return image.run(name, "", volumes | (mounts or {}), **env)
+
+    def broker(number):
+        common = {"/root/rocketmq/broker/conf/broker-common.conf": f"listenPort={10911 + 1000 * number}"}
+        env = {"BROKER_CLUSTER_NAME": "DefaultCluster", "BROKER_NAME": "elected", "BROKER_ID": number, "POD_IP": "192.0.2.9"}
+        env |= {"enableControllerMode": "true", "controllerAddr": "127.0.0.1:9878", "NAMESRV_ADDR": NAMESRV}
+        started = pod(f"elected-{number}", common, OPERATOR_HOOK_WAIT_SECONDS=0, **env)
+        started.eventually(image.health)
+        return started
+
+    group = {"controllerDLegerGroup": "ControllerGroup-controller", "controllerStorePath": "/root/store"}
+    group["controllerDLegerPeers"] = ";".join(f"controller{number}-localhost:{9878 + number}" for number in range(3))
+    controllers = [pod(f"controller-{number}", MY_POD_NAME=f"controller-{number}", **group) for number in range(3)]
+    namesrv = pod("elected-name-service")
+    master, slave = broker(0), broker(1)
+    round_trip_message(master)
+    controllers[0].sh("grep 'boot success' /root/logs/rocketmqlogs/controller.log; ls /root/store/*")
+    master.kill()
+    slave.eventually("sh mqadmin topicRoute -t TestTopic | grep '0\"\\?: *\"192.0.2.9:11911'")
+    slave.eventually("raptormq recv TestTopic --from first --no-follow | grep hello")
+    for server in [slave, namesrv, *controllers]:
+        server.stop()
 
 
 def in_testcontainers(image):

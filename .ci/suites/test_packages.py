@@ -9,6 +9,17 @@ from runner.cluster import NO_FAST_FAILURE, properties
 
 UNITS = "raptormq-namesrv raptormq-broker@broker raptormq-proxy raptormq-console"
 MQADMIN = "NAMESRV_ADDR=127.0.0.1:9876 /usr/lib/raptormq/bin/mqadmin"
+ELECTED_UNITS = "raptormq-controller raptormq-broker@elected"
+ELECTED_BROKER = {
+    "brokerClusterName": "Elected",
+    "brokerName": "elected",
+    "brokerIP1": "127.0.0.1",
+    "listenPort": 11911,
+    "storePathRootDir": "/var/lib/raptormq/elected",
+    "enableControllerMode": "true",
+    "controllerAddr": "127.0.0.1:9878",
+}
+IS_ELECTED = f"{MQADMIN} clusterList | grep -E 'elected +0 +127.0.0.1:11911'"
 # rpm's database does not list the libraries of a Debian system, hence --nodeps.
 INSTALL = {"deb": "dpkg --force-confold -i raptormq_*-{}_*.deb", "rpm": "rpm -U --nodeps raptormq-*-{}.*.rpm"}
 REMOVE = {"deb": "dpkg --purge raptormq", "rpm": "rpm -e raptormq"}
@@ -39,7 +50,7 @@ def test_package(job):
     files = []
     for kind in job.cases or INSTALL:
         with systemd.booted(job, kind, packages) as system:
-            for step in [install, documents, crash, upgrade]:
+            for step in [install, documents, crash, controller, upgrade]:
                 step(system, kind)
                 job.result.passed += 1
             files.append(set(system.sh(f"find $({LIST[kind]}) -maxdepth 0 ! -type d -printf '%p %M %u %g\\n'").splitlines()))
@@ -50,7 +61,7 @@ def test_package(job):
 
 def install(system, kind):
     system.sh(INSTALL[kind].format(1))
-    assert system.exec(f"systemctl is-active {UNITS}").output.split() == ["inactive"] * 4
+    assert system.exec(f"systemctl is-active {UNITS} raptormq-controller").output.split() == ["inactive"] * 5
     system.sh(f"echo 'brokerIP1=127.0.0.1\n{properties(NO_FAST_FAILURE)}' >> /etc/raptormq/broker.conf")
     # No wait is needed here: when systemctl returns, every port is open.
     system.sh(f"systemctl enable --now {UNITS}; for port in 9876 10911 8080 8081 8082; do : < /dev/tcp/127.0.0.1/$port; done")
@@ -85,13 +96,23 @@ def crash(system, _):
     system.eventually("systemctl show raptormq-broker@broker | grep -x NRestarts=1 && systemctl is-active raptormq-broker@broker")
 
 
+def controller(system, _):
+    """Follows docs/operating/install.md, and leaves the controller and its broker running for the later steps."""
+    system.sh("install -m 660 -g raptormq /usr/share/raptormq/conf/controller.conf /etc/raptormq")
+    system.sh(f"echo '{properties(ELECTED_BROKER)}' > /etc/raptormq/elected.conf")
+    system.sh(f"systemctl enable --now {ELECTED_UNITS}; : < /dev/tcp/127.0.0.1/9878")
+    system.eventually(IS_ELECTED)
+    system.sh("ls /var/lib/raptormq/DLedgerController/*")
+
+
 def upgrade(system, kind):
-    state = f"systemctl show -p MainPID -p UnitFileState {UNITS}; cat /etc/raptormq/broker.conf"
+    state = f"systemctl show -p MainPID -p UnitFileState {UNITS} {ELECTED_UNITS}; cat /etc/raptormq/broker.conf"
     before = system.sh(state)
     system.sh(INSTALL[kind].format(2))
     assert system.sh(state) == before
     system.sh("grep '# new' /etc/raptormq/broker.conf.*")
-    system.sh(f"systemctl restart {UNITS}")
+    system.sh(f"systemctl restart {UNITS} {ELECTED_UNITS}")
+    system.eventually(IS_ELECTED)
     system.eventually("raptormq recv Orders --from first --no-follow | grep through-the-proxy")
     system.eventually(f"{MQADMIN} getBrokerConfig -b 127.0.0.1:10911 | grep 'fileReservedTime *= *99'")
 
