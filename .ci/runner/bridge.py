@@ -44,6 +44,10 @@ class Bridge:
         self._sh(NAMESPACE + 'ip link set dev "$1" master docker0', name, address, GATEWAY)
         return address
 
+    def detach(self, name: str) -> None:
+        """Disconnects a container's namespace. Its address is not reused, and nothing responds there."""
+        self._sh('ip link delete dev "$1"; ip netns delete "$1"', name)
+
     def add_machine(self, name: str) -> None:
         """Creates the network namespace of another machine on the host's LAN."""
         self._sh(NAMESPACE + 'ip address add "$3/24" dev "$1"', name, "198.51.100.2", HOST)

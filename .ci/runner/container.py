@@ -66,12 +66,16 @@ class Container:
         assert text in self.process.output, self.process.ending()
         return self
 
-    def exec(self, line: str) -> Process:
-        """Like `docker exec NAME bash -c LINE`."""
+    def spawn(self, line: str) -> Process:
+        """Like `docker exec --detach NAME bash -c LINE`."""
         status = Path(f"/proc/{self._init().pid}/status").read_text()
         pid_in_job = status.partition("NSpid:")[2].splitlines()[0].split()[-2]
         enter = ["nsenter", f"--target={pid_in_job}", "--mount", "--pid", "--uts", "--net", "--root", *self._as_user]
-        process = self.job.start(f"{self.name}-exec", *enter, "/bin/bash", "-ec", f"cd {shlex.quote(self._workdir)}\n{line}")
+        return self.job.start(f"{self.name}-exec", *enter, "/bin/bash", "-ec", f"cd {shlex.quote(self._workdir)}\n{line}")
+
+    def exec(self, line: str) -> Process:
+        """Like `docker exec NAME bash -c LINE`."""
+        process = self.spawn(line)
         until(f"{line} ends", lambda: process.status is not None)
         return process
 
@@ -84,9 +88,13 @@ class Container:
     def eventually(self, line: str) -> None:
         until(f"in {self.name}: {line}", lambda: self.exec(line).status == 0)
 
-    def stop(self) -> None:
-        """Like `docker stop`, which signals only PID 1."""
+    def terminate(self) -> None:
+        """Sends SIGTERM only to PID 1, as an engine does."""
         self._init().terminate()
+
+    def stop(self) -> None:
+        """Like `docker stop`."""
+        self.terminate()
         assert self.ended() == 0, self.process.ending()
 
     def kill(self) -> None:

@@ -13,7 +13,10 @@ STORECHECK = CACHE / "tools/storecheck"
 LOADGEN = CACHE / "tools/loadgen"
 PYTHON = CACHE / "python/bin/python"
 GO = CACHE / "go"
+KUBERNETES = CACHE / "kubernetes"
 OPENED = ["java.nio", "sun.nio.ch", "java.lang", "java.util", "jdk.internal.ref"]
+
+Recipes = dict[str, tuple[list[str], str]]
 
 PRELUDE = """
 thrice() { "$@" || { sleep 5; "$@"; } || { sleep 20; "$@"; }; }
@@ -26,7 +29,7 @@ GO_BUILD = """gobuild() { thrice go build -C "$1" -buildvcs=false -gcflags='all=
 """
 # For each directory of the cache: its sources, relative to interop/, and the script that fills it ($1). The scripts run one
 # at a time, because Maven does not lock its repository.
-RECIPES = {
+RECIPES: Recipes = {
     # No JVM here lives long enough to benefit from the optimizing compiler or a concurrent collector.
     # No job uses TLS with a Java server, which would spend seconds generating keys.
     "jvm": (
@@ -128,11 +131,20 @@ RECIPES = {
         mv "$1"/target/release/{storecheck,loadgen} "$1"; rm -r "$1/target" """,
     ),
 }
+# Only the job `helm` needs these programs, and micromamba. They are static, so their packages' dependencies are left out.
+KUBERNETES_RECIPES: Recipes = {
+    "kubernetes": (
+        [],
+        """thrice micromamba create -q -y --no-deps -r "$1/mamba" -p "$1/mamba/env" --override-channels -c conda-forge \\
+          kubernetes-helm=4.2.0 kubernetes-server=1.34.3 etcd=3.4.16
+        mv "$1"/mamba/env/bin/{helm,kube-apiserver,kube-controller-manager,etcd} "$1"; rm -r "$1/mamba" """,
+    ),
+}
 
 
-def install(logs: Path) -> None:
+def install(logs: Path, recipes: Recipes = RECIPES) -> None:
     versions = subprocess.check_output("java --version; go version; node --version; python3 --version; rustc -V", shell=True)
-    for name, (sources, script) in RECIPES.items():
+    for name, (sources, script) in recipes.items():
         directory, log = CACHE / name, logs / f"{name}.out"
         files = [path for source in sources for path in [INTEROP / source, *sorted((INTEROP / source).rglob("*"))]]
         contents = [path.read_bytes() for path in files if path.is_file() and "target" not in path.relative_to(INTEROP).parts]

@@ -1,0 +1,363 @@
+"""The Helm chart at a real Kubernetes control plane. Its pods run in namespaces, through a failover and a rolling update."""
+
+import base64
+import json
+import re
+import shlex
+import tomllib
+from functools import cached_property, partial
+from http import HTTPStatus
+
+import pytest
+from runner import ROOT, kits
+from runner.cluster import NO_FAST_FAILURE
+from runner.image import UnpackedImage
+from runner.kubelet import DOMAIN, Node
+from runner.kubernetes import Kubernetes
+
+CHART = ROOT / "packaging/helm/raptormq"
+BROKER_CONFIG = {"mappedFileSizeCommitLog": 64 << 20, "maxHashSlotNum": 50_000, "maxIndexNum": 200_000, **NO_FAST_FAILURE}
+# The chart's defaults, with smaller files, a second group, and a shorter stop.
+VALUES = {
+    "fullnameOverride": "mq",
+    "broker": {
+        "groups": [{"name": "broker-a"}, {"name": "broker-b", "replicas": 1, "disruptionBudget": {"enabled": False}}],
+        "config": {**BROKER_CONFIG, "forwardSendsOnStopMillis": 2000},
+    },
+}
+# Prints the number of each message that was acknowledged.
+PRODUCER = f"""for ((number = 1; ; number++)); do
+  raptormq send -q -n mq-proxy.{DOMAIN}:8080 --access-key shop Orders "order $number" && echo "acknowledged $number"
+  sleep 0.3
+done"""
+SERVICE_MONITOR_CRD = {
+    "metadata": {"name": "servicemonitors.monitoring.coreos.com"},
+    "spec": {
+        "group": "monitoring.coreos.com",
+        "scope": "Namespaced",
+        "names": {"kind": "ServiceMonitor", "plural": "servicemonitors"},
+        "versions": [
+            {
+                "name": "v1",
+                "served": True,
+                "storage": True,
+                "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}},
+            }
+        ],
+    },
+}
+
+
+# Jobs start in order of `minutes`, so this value must exceed that of the job that needs this one.
+@pytest.mark.job(cores=0, minutes=3)
+def test_helm_kit(job):
+    kits.install(job.directory, kits.KUBERNETES_RECIPES)
+    job.result.passed += 1
+
+
+@pytest.mark.job(cores=0.5, minutes=2, needs=["release", "kits", "helm_kit"])
+def test_helm(job):
+    chart = Chart(job)
+    cases = {case.__name__: case for case in [lint, bad_values, pod_options, cluster, own_secrets]}
+    for name in job.cases or cases:
+        cases[name](chart)
+        job.result.passed += 1
+
+
+class Chart:
+    def __init__(self, job):
+        self.job, self.kubernetes = job, Kubernetes(job)
+
+    @cached_property
+    def node(self):
+        return Node(self.kubernetes, UnpackedImage(self.job, gzip_level=0))
+
+    def helm(self, *words, values=None):
+        """The API server warns of a pod template that violates the Pod Security Standard, and of unknown fields."""
+        helm = self.kubernetes.helm(*words, values=values)
+        assert helm.status == 0 and "Warning:" not in helm.output, helm.ending()
+        return helm.output
+
+    def rejects(self, values, reason, command="template"):
+        helm = self.kubernetes.helm(command, "test", CHART, values=values)
+        assert helm.status == 1 and reason in helm.output, helm.ending()
+
+    def deploy(self, values):
+        """Installs or upgrades the release, and waits for the rollout. Returns the chart's notes."""
+        notes = self.helm("upgrade", "--install", "test", CHART, values=values)
+        self.node.until("the rollout is complete", self.is_rolled_out)
+        return notes
+
+    def is_rolled_out(self):
+        workloads = [*self.kubernetes.items("statefulsets").values(), *self.kubernetes.items("deployments").values()]
+        for workload in workloads:
+            status, replicas = workload["status"], workload["spec"]["replicas"]
+            is_observed = status.get("observedGeneration") == workload["metadata"]["generation"]
+            if not (is_observed and status.get("updatedReplicas") == status.get("readyReplicas") == replicas):
+                return False
+        return [pod.is_ready for pod in self.node.pods.values()] == [True] * sum(one["spec"]["replicas"] for one in workloads)
+
+    def uninstall(self):
+        self.helm("uninstall", "test")
+        self.node.until("all pods have stopped", lambda: not self.node.pods)
+
+    def eventually(self, pod, line):
+        """Like `kubectl exec`, until the command succeeds."""
+        self.node.until(f"in {pod}: {line}", lambda: self.node.pods[pod].container.exec(line).status == 0)
+
+    def passwords(self):
+        data = self.kubernetes.call("GET", "secrets/mq-auth")["data"]
+        return {key: base64.b64decode(value).decode() for key, value in data.items()}
+
+    def addresses(self):
+        return {name: pod.address for name, pod in self.node.pods.items()}
+
+    def master(self, other_than=None):
+        """Waits until the name servers list a running pod as the master of broker-a, and returns its name."""
+        found = []
+
+        def is_listed():
+            table = self.node.pods["mq-broker-b-0"].container.exec("mqadmin clusterList").output
+            listed = re.findall(r"broker-a +0 +([\d.]+):10911", table)
+            found[:] = [name for name, address in self.addresses().items() if address in listed and name != other_than]
+            return found
+
+        self.node.until("broker-a has a master", is_listed)
+        return found[0]
+
+    def console_shows(self, pod, password, topic):
+        login = {"Authorization": "Basic " + base64.b64encode(f"admin:{password}".encode()).decode()}
+        console = self.node.pods[pod]
+        assert console.get("http", "/api/v1/topics")[0] == HTTPStatus.UNAUTHORIZED
+        self.node.until("the console lists the topic", lambda: topic in console.get("http", "/api/v1/topics", login)[1])
+
+
+class Producer:
+    def __init__(self, chart):
+        self.chart = chart
+        # This ROCKETMQ_HOME has no conf/tools.yml, so a command without --access-key is not signed.
+        env = ["ROCKETMQ_HOME=/tmp", "RAPTORMQ_SECRET_KEY=shop-password"]
+        self.container = chart.node.run_client("producer", ["bash", "-c", PRODUCER], env)
+
+    def acknowledged(self):
+        return set(re.findall(r"^acknowledged (\d+)\n", self.container.process.output, re.MULTILINE))
+
+    def sends_more(self):
+        before = len(self.acknowledged())
+        self.chart.node.until("more sends are acknowledged", lambda: len(self.acknowledged()) >= before + 3)
+
+    def check_none_lost(self):
+        missing = self.acknowledged()
+
+        def has_all():
+            # A name server with an outdated route can send the reader to a slave that lags.
+            reader = self.chart.node.pods["mq-broker-b-0"].container.exec("raptormq recv Orders --from first --no-follow")
+            missing.difference_update(re.findall(r"order (\d+)", reader.output))
+            return not missing
+
+        try:
+            self.chart.node.until("all messages are read", has_all)
+        finally:
+            assert not missing, f"acknowledged and not stored: {sorted(missing)}"
+
+
+def lint(chart):
+    chart.helm("lint", "--strict", CHART)
+    version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+    assert f"\nversion: {version}\nappVersion: {version}\n" in (CHART / "Chart.yaml").read_text(), "update Chart.yaml"
+
+
+def bad_values(chart):
+    for values, reason in [
+        ({"controller": {"replicas": 2}}, "'/controller/replicas': value must be one of 1, 3, 5"),
+        ({"broker": {"replica": 3}}, "'replica' not allowed"),
+        ({"broker": {"groups": [{"name": "Broker_A"}]}}, "'/broker/groups/0/name'"),
+        ({"broker": {"groups": [{"name": "a"}, {"name": "a"}]}}, "the name a is already used"),
+        ({"broker": {"config": {"haSharedSecret": "x"}}}, "name that in broker.configSecret"),
+        ({"broker": {"config": {"listenPort": 1}}}, "broker.config.listenPort is set by the chart"),
+        ({"fullnameOverride": "x" * 50}, "set a shorter fullnameOverride"),
+    ]:
+        chart.rejects(values, reason)
+
+
+def pod_options(chart):
+    """The API server accepts the optional parts of the templates, and rejects a pod that is not restricted."""
+    pod = {
+        "labels": {"team": "shop"},
+        "annotations": {"owner": "shop"},
+        "antiAffinity": "required",
+        "nodeSelector": {"disk": "ssd"},
+        "tolerations": [{"operator": "Exists"}],
+        "topologySpreadConstraints": [{"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule"}],
+        "extraEnv": [{"name": "TZ", "value": "UTC"}],
+        "extraVolumes": [{"name": "tls", "secret": {"secretName": "tls"}}],
+        "extraVolumeMounts": [{"name": "tls", "mountPath": "/tls"}],
+        # Nothing runs, because this account does not exist.
+        "serviceAccountName": "absent",
+    }
+    values = {
+        "auth": {"existingSecret": "absent"},
+        "image": {"pullSecrets": [{"name": "registry"}]},
+        "pod": pod,
+        "broker": {"groups": [{"name": "a", "persistence": {"storageClass": "fast"}, "pod": {"antiAffinity": "none"}}]},
+        "proxy": {"service": {"type": "LoadBalancer", "loadBalancerSourceRanges": ["10.0.0.0/8"]}},
+        "console": {"pod": {"containerSecurityContext": {"allowPrivilegeEscalation": True}}},
+    }
+    helm = chart.kubernetes.helm("install", "options", CHART, values=values)
+    warnings = re.findall("Warning:.*", helm.output)
+    assert helm.status == 0 and len(warnings) == 1 and re.search("PodSecurity.*console", warnings[0]), helm.ending()
+    specs = {name: item["spec"]["template"]["spec"] for name, item in chart.kubernetes.items("statefulsets").items()}
+    broker, controller = specs["options-raptormq-a"], specs["options-raptormq-controller"]
+    assert "affinity" not in broker and broker["nodeSelector"] == pod["nodeSelector"]
+    [term] = controller["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+    assert term["labelSelector"] == controller["topologySpreadConstraints"][0]["labelSelector"]
+    assert broker["terminationGracePeriodSeconds"] == 65
+    chart.helm("uninstall", "options")
+    chart.node.until("the release is gone", lambda: not chart.kubernetes.items("statefulsets"))
+
+
+def cluster(chart):
+    notes = chart.deploy(VALUES)
+    passwords = chart.passwords()
+    # The commands of the notes. The topic is only on broker-a, so that a send cannot avoid its failover.
+    commands = re.findall(r"exec (\S+) -- (mqadmin .*)", notes.replace("PASSWORD", "shop-password"))
+    assert len(commands) == 3, notes
+    master = f"{chart.node.pods[chart.master()].address}:10911"
+    for pod, command in commands:
+        chart.eventually(pod, re.sub("(?<=updateTopic) -c DefaultCluster", f" -b {master}", command) + " --strict-exit")
+    producer = Producer(chart)
+    producer.sends_more()
+    check_access(chart, producer, passwords)
+    fail_over(chart, producer)
+    add_service_monitor(chart)
+    roll_out(chart, producer)
+    chart.console_shows("mq-console-0", passwords["console-password"], "Orders")
+    producer.container.kill()
+    chart.uninstall()
+    assert chart.passwords() == passwords
+
+
+def check_access(chart, producer, passwords):
+    def is_rejected(command):
+        unsigned = producer.container.exec(command)
+        assert unsigned.status == 1, unsigned.ending()
+        return re.search("NO_PERMISSION|CODE: 16|WriteCredentials", unsigned.output)
+
+    for command in [
+        f"raptormq send -n mq-proxy.{DOMAIN}:8080 Orders unsigned",
+        f"raptormq send -n mq-namesrv.{DOMAIN}:9876 Orders unsigned",
+        f"raptormq admin wipeWritePerm -n mq-namesrv.{DOMAIN}:9876 -b broker-a",
+        f"raptormq admin updateControllerConfig -a mq-controller-headless.{DOMAIN}:9878 -k enableElectUncleanMaster -v true",
+    ]:
+        chart.node.until(f"{command} is rejected", partial(is_rejected, command))
+    visible = json.dumps([chart.kubernetes.items("configmaps"), chart.kubernetes.items("pods")])
+    for pod in chart.node.pods.values():
+        visible += pod.container.sh("test ! -w /home/rocketmq; cat /proc/1/cmdline /proc/1/environ")
+        visible += pod.container.process.output
+    assert not [key for key, password in passwords.items() if password in visible]
+
+
+def fail_over(chart, producer):
+    node, old = chart.node, chart.master()
+    address, identity = node.pods[old].address, node.pods[old].container.sh("cat /data/store/brokerIdentity")
+    node.is_cordoned = True
+    node.crash(old)
+    new = chart.master(other_than=old)
+    producer.sends_more()
+    producer.check_none_lost()
+
+    budget = "poddisruptionbudgets/mq-broker-a"
+    node.until("the budget is used up", lambda: chart.kubernetes.call("GET", budget)["status"]["currentHealthy"] == 1)
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": new}}
+    assert chart.kubernetes.request("POST", f"pods/{new}/eviction", eviction)[0] == HTTPStatus.TOO_MANY_REQUESTS
+
+    node.is_cordoned = False
+    node.until(f"{old} is back", chart.is_rolled_out)
+    assert node.pods[old].address != address
+    assert node.pods[old].container.sh("cat /data/store/brokerIdentity") == identity
+    # A ready slave can take over.
+    node.is_cordoned = True
+    node.crash(new)
+    assert chart.master(other_than=new) == old
+    producer.sends_more()
+    node.is_cordoned = False
+    node.until(f"{new} is back", chart.is_rolled_out)
+
+
+def add_service_monitor(chart):
+    kubernetes, before = chart.kubernetes, chart.addresses()
+    values = VALUES | {"serviceMonitor": {"enabled": True, "labels": {"release": "prometheus"}}}
+    chart.rejects(values, "requires the Prometheus Operator's CRDs", command="upgrade")
+    kubernetes.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", SERVICE_MONITOR_CRD)
+    chart.node.until("the CRD is served", lambda: "monitoring.coreos.com" in kubernetes.request("GET", "/apis")[1])
+    chart.deploy(values)
+    assert chart.addresses() == before, "an upgrade that changes no pod has restarted one"
+
+    [monitor] = kubernetes.items("servicemonitors").values()
+    assert monitor["metadata"]["labels"]["release"] == "prometheus"
+    selector, [endpoint] = monitor["spec"]["selector"]["matchLabels"], monitor["spec"]["endpoints"]
+    targets = {
+        target["targetRef"]["name"]
+        for endpoints in kubernetes.items("endpointslices").values()
+        if selector.items() <= endpoints["metadata"]["labels"].items() and endpoints["ports"]
+        for target in endpoints["endpoints"]
+    }
+    assert targets == {name for name in before if re.match("mq-(controller|broker|proxy)", name)}
+    for name in targets:
+        status, page = chart.node.pods[name].get(endpoint["port"], "/metrics")
+        assert status == HTTPStatus.OK and "# TYPE r" in page, f"{name}: {status} {page}"
+
+
+def roll_out(chart, producer):
+    """A changed setting replaces every pod, in all components at once."""
+    before = chart.addresses()
+    chart.rejects(VALUES | {"controller": {"replicas": 1}}, "3 controllers are installed", command="upgrade")
+    changed = {"config": {"connectionsMax": 1000}}
+    values = VALUES | {"nameServer": changed, "controller": changed, "proxy": changed}
+    values["broker"] = VALUES["broker"] | {"config": VALUES["broker"]["config"] | changed["config"]}
+    values["console"] = {"config": {"rocketmq.config.timeoutMillis": 30_000}}
+    chart.deploy(values)
+    assert not set(before.values()) & set(chart.addresses().values())
+    producer.sends_more()
+    producer.check_none_lost()
+
+
+def own_secrets(chart):
+    """The smallest cluster, with passwords that need escaping in JSON, in properties files and in the shell."""
+    keys = ["admin-password", "server-password", "replication-secret", "console-password"]
+    passwords = {key: f"""{key} "a\\b' #$HOME,`x`&密""" for key in keys}
+    files = {key: f"{password}\n" for key, password in passwords.items()}
+    chart.kubernetes.call("POST", "secrets", {"metadata": {"name": "own"}, "stringData": files})
+    chart.kubernetes.call("POST", "secrets", {"metadata": {"name": "settings"}, "stringData": {"fileReservedTime": "99"}})
+    one = {"replicas": 1}
+    values = {
+        "fullnameOverride": "small",
+        "auth": {"existingSecret": "own"},
+        "nameServer": one | {"persistence": {"enabled": False}},
+        "controller": one,
+        "broker": one | {"config": BROKER_CONFIG | {"forwardSendsOnStopMillis": 0}, "configSecret": "settings"},
+        "proxy": one,
+    }
+    assert "WARNING: broker-a has one replica" in chart.deploy(values)
+    assert "small-auth" not in chart.kubernetes.items("secrets")
+    broker, send = "small-broker-a-0", f"raptormq send -n small-proxy.{DOMAIN}:8080"
+    chart.eventually(broker, "raptormq admin updateTopic -c DefaultCluster -t Small")
+    chart.eventually(broker, "mqadmin getBrokerConfig -c DefaultCluster | grep 'fileReservedTime *= *99'")
+    chart.eventually(broker, f"RAPTORMQ_SECRET_KEY={shlex.quote(passwords['admin-password'])} {send} --access-key admin Small a")
+    chart.console_shows("small-console-0", passwords["console-password"], "Small")
+    grow_and_open(chart, values)
+    chart.uninstall()
+
+
+def grow_and_open(chart, values):
+    """Goes from one controller to three as docs/operating/kubernetes.md describes, and turns off access control."""
+    broker = "small-broker-a-0"
+    address = [f"small-controller-{number}.small-controller-headless.{DOMAIN}:9878" for number in range(3)]
+    values = values | {"controller": {"replicas": 3}, "auth": {"existingSecret": "own", "enabled": False}}
+    before = chart.node.pods[broker]
+    chart.helm("upgrade", "test", CHART, values=values)
+    chart.node.until("the broker is replaced", lambda: chart.node.pods.get(broker, before) is not before)
+    for number in [1, 2]:
+        chart.eventually(broker, f"raptormq controllers add -a {address[0]} --id n{number} --address {address[number]}")
+    chart.node.until("the rollout is complete", chart.is_rolled_out)
+    chart.eventually("small-console-0", f"raptormq send -n small-proxy.{DOMAIN}:8080 Small unsigned")
