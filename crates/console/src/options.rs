@@ -27,6 +27,8 @@ pub struct Options {
     pub name_servers: Vec<String>,
     /// Proxies whose clients can be listed.
     pub proxies: Vec<String>,
+    /// Controllers of the first cluster, besides those that its brokers name. Set with [`Options::set`].
+    pub(crate) controllers: Vec<String>,
     /// The listen address. Defaults to loopback, or to all interfaces if login is required.
     pub address: Option<IpAddr>,
     /// The listen port; 0 picks a free one.
@@ -76,6 +78,7 @@ impl Default for Options {
         Options {
             name_servers: vec!["127.0.0.1:9876".into()],
             proxies: Vec::new(),
+            controllers: Vec::new(),
             address: None,
             port: 8080,
             any_port_will_do: false,
@@ -130,6 +133,12 @@ impl Options {
             }
             "rocketmqconfignamesrvaddrs" => list(&mut self.name_servers),
             "rocketmqconfigproxyaddr" | "rocketmqconfigproxyaddrs" => list(&mut self.proxies),
+            "rocketmqconfigcontrolleraddr" => {
+                let addresses = value.split([';', ',']).map(str::trim).filter(|address| !address.is_empty());
+                ensure!(addresses.clone().all(has_port), "{key}={value}: expected host:port, separated by semicolons");
+                self.controllers.retain(|_| appends);
+                self.controllers.extend(addresses.map(str::to_owned));
+            }
             "rocketmqconfigisvipchannel" | "comrocketmqsendmessagewithvipchannel" => self.use_vip_channel = boolean()?,
             "rocketmqconfigusetls" => self.use_tls = boolean()?,
             "rocketmqconfigtimeoutmillis" => {
@@ -177,6 +186,10 @@ impl Options {
         }
         Ok(true)
     }
+}
+
+pub(crate) fn has_port(address: &str) -> bool {
+    address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
 }
 
 fn network(text: &str) -> Option<IpNet> {

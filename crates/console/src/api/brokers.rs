@@ -233,7 +233,9 @@ pub(super) async fn configure(call: &Call, request: ConfigureBrokerRequest) -> R
         // Brokers parse the request as a properties file.
         let escaped =
             rows.iter().map(|row| (row.key.clone(), Properties::escape(&row.to.replace('\\', r"\\")))).collect();
-        remark = call.cluster.slow_admin.configure_broker(&server.address, &escaped).await?;
+        let response = call.cluster.slow_admin.configure_broker(&server.address, &escaped).await;
+        call.cluster.reconfigured();
+        remark = response?;
     }
     Ok(Partial { body: ConfigChange { applied, remark, rows }, failure })
 }

@@ -7,6 +7,7 @@
 pub(crate) mod acl;
 pub(crate) mod brokers;
 mod clients;
+mod controllers;
 mod dead_letters;
 mod delivery;
 mod find;
@@ -55,6 +56,8 @@ pub(crate) const ENDPOINTS: &[Endpoint] = endpoints! {
     POST "broker/forget" FullAdmin Audited topology::forget, "Stop reporting a retired broker as down";
     GET "replicas" Viewer Cached topology::replicas, "List replica groups with their roles and replication lag";
     GET "proxies" Viewer Cached topology::proxies, "List the proxies that are connected to the brokers";
+    GET "controllers" Viewer Cached controllers::list, "List the controllers with their broker groups and recent elections";
+    POST "controller/elect" FullAdmin Audited controllers::elect, "Make a replica the master of its broker group";
 
     GET "topics" Viewer Cached topics::list, "List topics";
     GET "topic" Viewer Cached topics::show, "Get a topic's route, queues and consumer groups";

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use serde_json::Value;
 
+use super::controllers::{self, ControlledGroup, ControllerGroup};
 use super::node::Node;
-use super::replicas::{ReplicaGroup, State};
+use super::replicas::{AckSettings, ReplicaGroup, State};
 use super::snapshot::{Group, Snapshot, Topic};
 use crate::failure::{Reason, ServerError};
 use crate::files::settings::Monitor;
@@ -55,6 +56,13 @@ enum Kind {
     RouteMismatch,
     VersionSkew,
     SingleBroker,
+    ControllerDown,
+    ControllerError,
+    NoControllerLeader,
+    NoCandidate,
+    TooFewInSync,
+    SingleCopy,
+    UnsafeAcks,
 }
 
 #[derive(Serialize)]
@@ -121,6 +129,7 @@ pub(crate) fn findings(
         of_broker(members, &mut all);
     }
     snapshot.replica_groups.iter().for_each(|group| of_replicas(group, &mut all));
+    all.extend(of_controller_mode(snapshot));
     all.extend(snapshot.topics.values().filter_map(of_topic));
     let versions: BTreeSet<_> = snapshot.nodes.iter().filter_map(|node| node.text("brokerVersionDesc")).collect();
     if versions.len() > 1 {
@@ -175,10 +184,13 @@ fn of_broker(members: &[Node], all: &mut Vec<Finding>) {
 }
 
 fn of_replicas(group: &ReplicaGroup, all: &mut Vec<Finding>) {
-    for member in &group.members {
+    // A member that is down or missing has a finding of its own.
+    for member in group.members.iter().filter(|member| matches!(member.state, State::Up | State::Error)) {
         let finding = match member.lag_bytes {
             Some(bytes) if bytes > LAG_BYTES_MAX => Level::Warning.with_value(Kind::SlaveLag, &group.name, bytes),
-            _ if member.in_sync == Some(false) => Level::Warning.with_detail(Kind::SlaveOutOfSync, &group.name, ""),
+            _ if member.in_sync == Some(false) && !member.learner => {
+                Level::Warning.with_detail(Kind::SlaveOutOfSync, &group.name, "")
+            }
             _ => continue,
         };
         all.push(Finding { detail: member.address.clone(), ..finding });
@@ -189,6 +201,57 @@ fn of_replicas(group: &ReplicaGroup, all: &mut Vec<Finding>) {
         let detail = Vec::from_iter(peers).join(", ");
         all.push(Finding { detail, ..Level::Warning.with_value(Kind::MembersMissing, &group.name, missing.len()) });
     }
+}
+
+/// The findings of the controllers, and of the broker groups that they manage.
+pub(crate) fn of_controller_mode(snapshot: &Snapshot) -> Vec<Finding> {
+    let mut all = Vec::new();
+    snapshot.controllers.iter().for_each(|group| of_controllers(group, &mut all));
+    for group in &snapshot.replica_groups {
+        let controlled = controllers::controlled(&snapshot.controllers, &group.name);
+        all.extend(controlled.and_then(|controlled| of_sync_state_set(controlled, group.acks)));
+        all.extend(group.acks.filter(|_| group.members.len() > 1).and_then(|acks| of_acks(&group.name, acks)));
+    }
+    all.sort_by_key(|finding| finding.level);
+    all
+}
+
+fn of_controllers(group: &ControllerGroup, all: &mut Vec<Finding>) {
+    if group.leader.is_none() && group.members.iter().all(|member| member.state.is_some()) {
+        let addresses = Vec::from_iter(group.members.iter().map(|member| member.address.as_str()));
+        all.push(Level::Critical.with_detail(Kind::NoControllerLeader, "", &addresses.join(", ")));
+    }
+    for member in &group.members {
+        let Some(failure) = &member.error else { continue };
+        let kind = if failure.is_response() { Kind::ControllerError } else { Kind::ControllerDown };
+        let finding = Level::Warning.with_detail(kind, &member.address, &failure.message);
+        all.push(Finding { address: Some(member.address.clone()), reason: failure.reason, ..finding });
+    }
+}
+
+fn of_sync_state_set(group: &ControlledGroup, acks: Option<AckSettings>) -> Option<Finding> {
+    let set: Vec<_> = group.replicas.iter().filter(|replica| replica.in_sync).map(|one| one.address.as_str()).collect();
+    let size_min = acks.map_or(0, |acks| acks.min_in_sync_replicas);
+    let finding = match group.master_id {
+        None => Level::Critical.with_value(Kind::NoCandidate, &group.name, Value::Null),
+        Some(_) if set.len() < size_min => Level::Critical.with_value(Kind::TooFewInSync, &group.name, size_min),
+        Some(_) if set.len() == 1 => {
+            let has_slave = group.replicas.iter().filter(|replica| !replica.learner).count() > 1;
+            if has_slave { Level::Warning } else { Level::Info }.with_value(Kind::SingleCopy, &group.name, Value::Null)
+        }
+        Some(_) => return None,
+    };
+    Some(Finding { detail: set.join(", "), ..finding })
+}
+
+/// The detail has the settings that the master lacks. A RocketMQ master needs both to lose no acknowledged message.
+fn of_acks(name: &str, acks: AckSettings) -> Option<Finding> {
+    let lacking = [
+        (!acks.is_all_ack).then_some("allAckInSyncStateSet=true"),
+        (!acks.is_raptormq && acks.min_in_sync_replicas < 2).then_some("minInSyncReplicas=2"),
+    ];
+    let detail = Vec::from_iter(lacking.into_iter().flatten()).join(", ");
+    (!detail.is_empty()).then(|| Level::Warning.with_detail(Kind::UnsafeAcks, name, &detail))
 }
 
 fn of_topic(topic: &Topic) -> Option<Finding> {
@@ -237,8 +300,8 @@ fn of_group(group: &Group, monitor: Option<&Monitor>, handled_count: i64, all: &
 mod tests {
     use super::*;
     use crate::cluster::Server;
+    use crate::cluster::configs::Configs;
     use crate::cluster::partial::AtLeast;
-    use crate::cluster::replicas::Configs;
     use crate::http::reply::to_json;
 
     fn node(name: &str, id: i64, runtime: &[(&str, &str)]) -> Node {

@@ -3,9 +3,11 @@
 //! Lists come from a [`Snapshot`]: `survey` queries the servers, `tables` stores one broker's data, `snapshot`
 //! aggregates the brokers, and `health` derives findings from the result. `topics` and `groups` query and change a
 //! single topic or group. Brokers are queried concurrently, and those known to be unresponsive are skipped.
-//! `partial` adds lower bounds in an outage, and `replicas` and `proxies` describe the servers.
+//! `partial` adds lower bounds in an outage, and `replicas`, `controllers` and `proxies` describe the servers.
 
 mod cache;
+mod configs;
+pub(crate) mod controllers;
 pub(crate) mod flow;
 pub(crate) mod groups;
 pub(crate) mod health;
@@ -21,7 +23,7 @@ pub(crate) mod topics;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
@@ -50,6 +52,10 @@ pub(crate) struct Cluster {
     pub(crate) history: Arc<History>,
     pub(crate) cache: ResponseCache,
     has_account: bool,
+    /// The controllers that the options name. Brokers may name others.
+    configured_controllers: Vec<String>,
+    /// When the console last changed a broker's configuration.
+    reconfigured_at: Mutex<Option<Instant>>,
     surveys: Surveys,
     /// The servers that timed out in the last survey, by address.
     unresponsive: Mutex<HashMap<String, Failure>>,
@@ -139,6 +145,11 @@ impl Cluster {
             history,
             cache: ResponseCache::default(),
             has_account: !options.access_key.is_empty(),
+            configured_controllers: match options.name_servers.first() {
+                Some(first) if first == name_servers => options.controllers.clone(),
+                _ => Vec::new(),
+            },
+            reconfigured_at: Mutex::default(),
             surveys: Surveys::default(),
             unresponsive: Mutex::default(),
         })
@@ -157,6 +168,11 @@ impl Cluster {
     pub(crate) fn changed(&self) {
         self.surveys.invalidate();
         self.cache.clear();
+    }
+
+    /// Makes the next survey read the brokers' configurations again.
+    pub(crate) fn reconfigured(&self) {
+        *self.reconfigured_at.lock() = Some(Instant::now());
     }
 
     /// The selected masters and slaves. The result is never empty.

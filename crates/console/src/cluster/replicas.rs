@@ -1,21 +1,17 @@
 //! Replica groups: the brokers that share a name, with their roles and replication lag.
 //!
-//! Roles and log offsets come from the name servers and the runtime statistics. In addition, a survey asks each master
-//! with slaves which of them are in sync, and reads each broker's configuration once a minute.
-
-use std::collections::{BTreeMap, HashMap};
-use std::time::{Duration, Instant};
+//! Roles and log offsets come from the name servers and the runtime statistics. Which slaves are in sync is up to the
+//! controller in controller mode; otherwise a survey asks each master that has slaves.
 
 use raptormq_protocol::body::HARuntimeInfo;
 use raptormq_protocol::release;
 use serde::Serialize;
 
+use super::configs::Configs;
+use super::controllers::{self, ControlledGroup, ControllerGroup};
 use super::node::Node;
 use super::{Cluster, concurrently, host};
-
-const CONFIG_TTL: Duration = Duration::from_secs(60);
-/// Bounds the rows that a broker's configuration can add.
-const MEMBERS_MAX: usize = 64;
+use crate::failure::Result;
 
 /// The brokers that share a name.
 #[derive(Clone, Serialize)]
@@ -25,29 +21,43 @@ pub(crate) struct ReplicaGroup {
     pub(super) name: String,
     /// Whether the members elect their master.
     dledger: bool,
-    /// The leader's epoch. Only RaptorMQ brokers in DLedger mode report it.
+    /// Whether controllers elect the master.
+    controlled: bool,
+    /// The master epoch. RaptorMQ brokers report it in DLedger and controller mode, and so do controllers.
     epoch: Option<i64>,
     /// The master first.
     pub(super) members: Vec<Replica>,
+    /// How the master acknowledges sends, in controller mode.
+    #[serde(skip)]
+    pub(super) acks: Option<AckSettings>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct AckSettings {
+    pub(super) is_all_ack: bool,
+    pub(super) min_in_sync_replicas: usize,
+    pub(super) is_raptormq: bool,
 }
 
 #[derive(Clone, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Replica {
-    /// For a missing member, its address in `dLegerPeers`; empty outside DLedger mode.
+    /// For a missing member, its address in `dLegerPeers` or at the controller; empty in other modes.
     pub(super) address: String,
     /// Its broker id; null for a missing member.
     id: Option<i64>,
-    /// Its `dLegerSelfId`.
+    /// Its `dLegerSelfId`, or its id at the controller.
     pub(super) peer: Option<String>,
     /// Null for a missing member.
     role: Option<Role>,
     pub(super) state: State,
     /// How far a slave's commit log is behind its master's.
     pub(super) lag_bytes: Option<i64>,
-    /// Whether the master counts this slave as in sync. Null for a master, and if the master cannot tell.
+    /// Whether the controller or else the master counts this slave as in sync. Null for a master, and if neither can tell.
     pub(super) in_sync: Option<bool>,
+    /// Whether it has `asyncLearner` in controller mode, and so is never in sync.
+    pub(super) learner: bool,
 }
 
 #[derive(Clone, Copy, Serialize)]
@@ -61,8 +71,8 @@ enum Role {
     Follower,
 }
 
-/// `error`: it responds, but rejects the console's requests. `missing`: `dLegerPeers` or `totalReplicas` calls for it,
-/// but it is not registered.
+/// `error`: it responds, but rejects the console's requests. `missing`: `dLegerPeers`, `totalReplicas` or the controller
+/// calls for it, but it is not registered.
 #[derive(Clone, Copy, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ReplicaState"))]
 #[serde(rename_all = "camelCase")]
@@ -73,26 +83,27 @@ pub(super) enum State {
     Missing,
 }
 
-/// The replication settings of each broker, by address. Those of a broker that is down are kept.
-#[derive(Default)]
-pub(super) struct Configs(HashMap<String, Config>);
-
-struct Config {
-    read_at: Instant,
-    boot_time: Option<i64>,
-    /// `dLegerSelfId`; `None` outside DLedger mode.
-    peer: Option<String>,
-    /// The names and addresses in `dLegerPeers`.
-    peers: Vec<(String, String)>,
-    total_replicas: usize,
-    may_act_as_master: bool,
+impl State {
+    pub(super) fn of<T>(response: &Result<T>) -> State {
+        match response {
+            Ok(_) => State::Up,
+            Err(failure) if failure.is_response() => State::Error,
+            Err(_) => State::Down,
+        }
+    }
 }
 
-pub(super) async fn query(cluster: &Cluster, nodes: &[Node], configs: &mut Configs) -> Vec<ReplicaGroup> {
-    configs.refresh(cluster, nodes).await;
-    let configs = &*configs;
+pub(super) async fn query(
+    cluster: &Cluster,
+    nodes: &[Node],
+    configs: &Configs,
+    controllers: &[ControllerGroup],
+) -> Vec<ReplicaGroup> {
     let groups = nodes.chunk_by(|one, next| one.server.name == next.server.name);
     concurrently(groups, |members| async move {
+        if let Some(controlled) = controllers::controlled(controllers, &members[0].server.name) {
+            return ReplicaGroup::new(members, configs, None).with_controller(controlled);
+        }
         let status = match members {
             [master, _, ..] if reports_slaves(master, configs) => {
                 cluster.admin.ha_status(&master.server.address).await.ok()
@@ -135,23 +146,60 @@ impl ReplicaGroup {
                     (false, true) if acting.is_some_and(|acting| acting.server == node.server) => Role::ActingMaster,
                     (false, true) => Role::Slave,
                 }),
-                state: match &node.runtime {
-                    Ok(_) => State::Up,
-                    Err(failure) if failure.is_response() => State::Error,
-                    Err(_) => State::Down,
-                },
+                state: State::of(&node.runtime),
                 lag_bytes: master.filter(|_| is_slave).and_then(|master| Some((end(master)? - end(node)?).max(0))),
                 in_sync: status
                     .filter(|_| is_slave && node.is_running())
                     .and_then(|status| in_sync(node, &slaves, status)),
+                learner: configs.controller_mode(node).is_some_and(|mode| mode.is_learner),
             }
         };
         ReplicaGroup {
             cluster: nodes[0].server.cluster.clone(),
             name: nodes[0].server.name.clone(),
             dledger,
+            controlled: nodes.iter().any(|node| configs.controller_mode(node).is_some()),
             epoch: master.and_then(|master| master.count("masterEpoch")),
             members: nodes.iter().map(replica).chain(missing(nodes, configs)).collect(),
+            acks: master.filter(|master| master.runtime.is_ok()).and_then(|master| {
+                configs.controller_mode(master).map(|mode| AckSettings {
+                    is_all_ack: mode.is_all_ack,
+                    min_in_sync_replicas: mode.min_in_sync_replicas,
+                    is_raptormq: master.text(release::VERSION_KEY).is_some(),
+                })
+            }),
+        }
+    }
+
+    /// The controller knows every replica that has ever registered, and the sync state set.
+    fn with_controller(mut self, controlled: &ControlledGroup) -> ReplicaGroup {
+        self.members.retain(|member| member.state != State::Missing);
+        for member in &mut self.members {
+            let Some(replica) = controlled.replica_at(&member.address) else { continue };
+            member.peer = Some(replica.id.to_string());
+            member.in_sync = (member.id != Some(0)).then_some(replica.in_sync);
+        }
+        for replica in &controlled.replicas {
+            if !self.members.iter().any(|member| member.address == replica.address) {
+                let absent = Replica::missing(Some(replica.id.to_string()), &replica.address);
+                self.members.push(Replica { in_sync: Some(replica.in_sync), learner: replica.learner, ..absent });
+            }
+        }
+        ReplicaGroup { epoch: Some(controlled.master_epoch.into()), ..self }
+    }
+}
+
+impl Replica {
+    fn missing(peer: Option<String>, address: &str) -> Replica {
+        Replica {
+            address: address.to_owned(),
+            id: None,
+            peer,
+            role: None,
+            state: State::Missing,
+            lag_bytes: None,
+            in_sync: None,
+            learner: false,
         }
     }
 }
@@ -172,69 +220,23 @@ fn in_sync(slave: &Node, slaves: &[&Node], status: &HARuntimeInfo) -> Option<boo
 
 /// The members that the configuration calls for, and that are not among `nodes`.
 fn missing(nodes: &[Node], configs: &Configs) -> Vec<Replica> {
-    let absent = |peer: Option<&String>, address: &str| Replica {
-        address: address.to_owned(),
-        id: None,
-        peer: peer.cloned(),
-        role: None,
-        state: State::Missing,
-        lag_bytes: None,
-        in_sync: None,
-    };
     let Some(config) = nodes.iter().filter(|node| node.runtime.is_ok()).find_map(|node| configs.of(node)) else {
         return Vec::new();
     };
     if config.peer.is_none() {
-        return vec![absent(None, ""); config.total_replicas.saturating_sub(nodes.len())];
+        return vec![Replica::missing(None, ""); config.total_replicas.saturating_sub(nodes.len())];
     }
     // A member whose configuration is unknown could be any of the peers.
     let present: Option<Vec<_>> = nodes.iter().map(|node| configs.of(node)?.peer.as_ref()).collect();
     let is_absent = |name: &String| present.as_ref().is_some_and(|present| !present.contains(&name));
-    config.peers.iter().filter(|(name, _)| is_absent(name)).map(|(name, address)| absent(Some(name), address)).collect()
-}
-
-impl Configs {
-    fn of(&self, node: &Node) -> Option<&Config> {
-        self.0.get(&node.server.address)
-    }
-
-    async fn refresh(&mut self, cluster: &Cluster, nodes: &[Node]) {
-        self.0.retain(|address, _| nodes.iter().any(|node| node.server.address == *address));
-        let is_current = |node: &Node| {
-            self.of(node)
-                .is_some_and(|config| config.read_at.elapsed() < CONFIG_TTL && config.boot_time == node.boot_time())
-        };
-        let due: Vec<_> = nodes.iter().filter(|node| node.runtime.is_ok() && !is_current(node)).collect();
-        let responses = concurrently(&due, |node| cluster.admin.broker_config(&node.server.address)).await;
-        for (node, response) in due.into_iter().zip(responses) {
-            let settings = match response {
-                Ok(settings) => settings,
-                // An account without this permission must not cause a rejection in every survey.
-                Err(error) if error.code().is_some() => BTreeMap::new(),
-                Err(_) => continue,
-            };
-            self.0.insert(node.server.address.clone(), Config::new(node, &settings));
-        }
-    }
-}
-
-impl Config {
-    fn new(node: &Node, settings: &BTreeMap<String, String>) -> Config {
-        let text = |key: &str| settings.get(key).map_or("", String::as_str);
-        let peers = text("dLegerPeers").split(';').filter_map(|peer| peer.trim().split_once('-'));
-        Config {
-            read_at: Instant::now(),
-            boot_time: node.boot_time(),
-            peer: (text("enableDLegerCommitLog") == "true").then(|| text("dLegerSelfId").to_owned()),
-            peers: peers.take(MEMBERS_MAX).map(|(name, address)| (name.to_owned(), address.to_owned())).collect(),
-            total_replicas: text("totalReplicas").parse().unwrap_or(1).min(MEMBERS_MAX),
-            may_act_as_master: text("enableSlaveActingMaster") == "true",
-        }
-    }
+    let absent = config.peers.iter().filter(|(name, _)| is_absent(name));
+    absent.map(|(name, address)| Replica::missing(Some(name.clone()), address)).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use raptormq_protocol::body::HAConnectionRuntimeInfo;
 
     use super::*;

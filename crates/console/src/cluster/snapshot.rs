@@ -13,6 +13,7 @@ use raptormq_protocol::heartbeat::{ConsumeType, MessageModel};
 use raptormq_protocol::names::{DEAD_LETTER_PREFIX, RETRY_PREFIX, SYSTEM_TOPIC_PREFIX, dead_letter_topic};
 use serde::Serialize;
 
+use super::controllers::ControllerGroup;
 use super::flow::Rates;
 use super::node::Node;
 use super::partial::AtLeast;
@@ -27,6 +28,7 @@ pub(crate) struct Snapshot {
     /// Sorted by cluster, name and id.
     pub(crate) nodes: Vec<Node>,
     pub(crate) replica_groups: Vec<ReplicaGroup>,
+    pub(crate) controllers: Vec<ControllerGroup>,
     pub(crate) proxies: Arc<Proxies>,
     pub(crate) topics: BTreeMap<String, Topic>,
     pub(crate) groups: BTreeMap<String, Group>,

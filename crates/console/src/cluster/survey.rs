@@ -10,6 +10,8 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raptormq_client::Error;
 
+use super::configs::Configs;
+use super::controllers::Controllers;
 use super::node::Node;
 use super::snapshot::Snapshot;
 use super::tables::Tables;
@@ -40,7 +42,8 @@ struct SurveyState {
     seen: BTreeMap<Server, Instant>,
     /// By broker name.
     tables: BTreeMap<String, Tables>,
-    configs: replicas::Configs,
+    configs: Configs,
+    controllers: Controllers,
 }
 
 impl Surveys {
@@ -114,12 +117,18 @@ async fn survey(cluster: &Arc<Cluster>, state: &mut SurveyState) -> Snapshot {
         leading.push((node.clone(), before.remove(&node.server.name).unwrap_or_default()));
     }
     let leading_nodes: Vec<_> = leading.iter().map(|(node, _)| node.clone()).collect();
-    let (_, replica_groups, proxies) = tokio::join!(
+    let replication = async {
+        state.configs.refresh(cluster, &snapshot.nodes).await;
+        let controllers = state.controllers.query(cluster, &snapshot.nodes, &state.configs).await;
+        (replicas::query(cluster, &snapshot.nodes, &state.configs, &controllers).await, controllers)
+    };
+    let (_, (replica_groups, controllers), proxies) = tokio::join!(
         concurrently(&mut leading, |(node, tables)| tables.refresh(cluster, node)),
-        replicas::query(cluster, &snapshot.nodes, &mut state.configs),
+        replication,
         proxies::query(cluster, &leading_nodes),
     );
-    (snapshot.replica_groups, snapshot.proxies) = (replica_groups, Arc::new(proxies));
+    (snapshot.replica_groups, snapshot.controllers) = (replica_groups, controllers);
+    snapshot.proxies = Arc::new(proxies);
     snapshot.aggregate(&Vec::from_iter(&leading));
     partial::add_lower_bounds(&mut snapshot, &leading);
     snapshot.is_complete &= registered.is_some() || !leading.is_empty();

@@ -7,7 +7,7 @@ use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::{Code, Result};
-use crate::options::Options;
+use crate::options::{Options, has_port};
 
 const FILE: &str = "settings.json";
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -98,7 +98,6 @@ impl Settings {
                 *chosen = list.first().cloned().unwrap_or_default();
             }
         }
-        let has_port = |address: &str| address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
         let problem = match self.proxies.iter().find(|proxy| !has_port(proxy)) {
             Some(proxy) => format!("invalid proxy address {proxy}; expected host:port"),
             None if self.name_servers.is_empty() => "at least one name server is required".to_owned(),

@@ -26,6 +26,50 @@ export type Action = "All" | "Pub" | "Sub" | "Create" | "Update" | "Delete" | "G
 export type BodyFormat = "gbk" | "protobuf";
 export type BodyProblem = ("notProtobuf" | "tooLarge") | "notGbk" | "unknownType" | "wrongType" | "unknownFields";
 export type ClientKind = "producer" | "consumer";
+/**
+ * The machine-readable category of an error.
+ */
+export type ErrorCode =
+  "invalid" | "login" | "forbidden" | "csrf" | "notFound" | "busy" | "unsupported" | "cluster" | "internal";
+/**
+ * `error`: it responds, but rejects the console's requests. `missing`: `dLegerPeers`, `totalReplicas` or the controller
+ * calls for it, but it is not registered.
+ */
+export type ReplicaState = "up" | "down" | "error" | "missing";
+export type FindingKind =
+  | "nameServerDown"
+  | "noBroker"
+  | "brokerDown"
+  | "noAccount"
+  | "accessDenied"
+  | "serverError"
+  | "noMaster"
+  | "storeFailure"
+  | "disk"
+  | "flushLag"
+  | "slaveLag"
+  | "slaveOutOfSync"
+  | "membersMissing"
+  | "unreadQueues"
+  | "unreadMessages"
+  | "noConsumer"
+  | "lagGrowing"
+  | "stuckQueue"
+  | "subscriptionsDiffer"
+  | "tooFewConsumers"
+  | "lagOverLimit"
+  | "deadLetters"
+  | "routeMismatch"
+  | "versionSkew"
+  | "singleBroker"
+  | "controllerDown"
+  | "controllerError"
+  | "noControllerLeader"
+  | "noCandidate"
+  | "tooFewInSync"
+  | "singleCopy"
+  | "unsafeAcks";
+export type FindingLevel = "critical" | "warning" | "info";
 export type ResendRoute = "retry" | "topic" | "direct";
 export type DeadLetterState = "open" | "resent" | "dismissed";
 /**
@@ -103,50 +147,13 @@ export type ReadMode = "pull" | "orderly" | "pop" | "popOrderly";
  */
 export type UnknownLagReason =
   "noOffsets" | "broadcasting" | "incomplete" | "unlistedConsumers" | "measuring" | "notMoving";
-/**
- * The machine-readable category of an error.
- */
-export type ErrorCode =
-  "invalid" | "login" | "forbidden" | "csrf" | "notFound" | "busy" | "unsupported" | "cluster" | "internal";
 export type ExportFormat = "csv" | "json" | "ndjson" | "xlsx";
-export type FindingKind =
-  | "nameServerDown"
-  | "noBroker"
-  | "brokerDown"
-  | "noAccount"
-  | "accessDenied"
-  | "serverError"
-  | "noMaster"
-  | "storeFailure"
-  | "disk"
-  | "flushLag"
-  | "slaveLag"
-  | "slaveOutOfSync"
-  | "membersMissing"
-  | "unreadQueues"
-  | "unreadMessages"
-  | "noConsumer"
-  | "lagGrowing"
-  | "stuckQueue"
-  | "subscriptionsDiffer"
-  | "tooFewConsumers"
-  | "lagOverLimit"
-  | "deadLetters"
-  | "routeMismatch"
-  | "versionSkew"
-  | "singleBroker";
-export type FindingLevel = "critical" | "warning" | "info";
 /**
  * The kind of messages that a topic accepts.
  */
 export type MessageType = "UNSPECIFIED" | "NORMAL" | "DELAY" | "FIFO" | "TRANSACTION" | "MIXED";
 export type Order = "newest" | "oldest";
 export type ReplicaRole = "master" | "slave" | "actingMaster" | "leader" | "follower";
-/**
- * `error`: it responds, but rejects the console's requests. `missing`: `dLegerPeers` or `totalReplicas` calls for it,
- * but it is not registered.
- */
-export type ReplicaState = "up" | "down" | "error" | "missing";
 export type ResendReason = "alreadyResent" | "unconfirmed" | "notConsumed" | "retriesNotRead" | "orderlyConsumer";
 /**
  * A user's role. Each role includes the permissions of the previous ones.
@@ -208,6 +215,11 @@ export interface Schemas {
   ConfigureBrokerRequest: ConfigureBrokerRequest;
   ConsumeRates: ConsumeRates;
   Content: Content;
+  ControlledGroup: ControlledGroup;
+  ControlledReplica: ControlledReplica;
+  Controller: Controller;
+  ControllerGroup: ControllerGroup;
+  ControllerList: ControllerList;
   CopyAclRequest: CopyAclRequest;
   CustomizedRetryPolicy: CustomizedRetryPolicy;
   DeadLetter: DeadLetter;
@@ -231,6 +243,8 @@ export interface Schemas {
   DiskUsage: DiskUsage;
   DismissRequest: DismissRequest;
   Dismissal: Dismissal;
+  ElectMasterRequest: ElectMasterRequest;
+  Election: Election;
   ErrorCode: ErrorCode;
   ErrorReason: ErrorReason;
   ErrorResponse: ErrorResponse;
@@ -767,6 +781,165 @@ export interface Content {
   tag?: string | null;
 }
 /**
+ * The brokers that share a name, as their controller sees them.
+ */
+export interface ControlledGroup {
+  /**
+   * Empty if neither the controller nor a name server reports it.
+   */
+  cluster: string;
+  masterEpoch: number;
+  /**
+   * The master's id; null if the group has no master.
+   */
+  masterId: number | null;
+  name: string;
+  /**
+   * By rising id.
+   */
+  replicas: ControlledReplica[];
+  syncStateSetEpoch: number;
+}
+export interface ControlledReplica {
+  address: string;
+  /**
+   * Whether the controller receives its heartbeats.
+   */
+  alive: boolean;
+  /**
+   * Its id at the controller. The name servers list the master with the id 0 instead.
+   */
+  id: number;
+  /**
+   * Whether it is in the sync state set.
+   */
+  inSync: boolean;
+  /**
+   * How far its commit log is behind the master's. Null for the master.
+   */
+  lagBytes: number | null;
+  /**
+   * Whether it has `asyncLearner`, and so never joins the set.
+   */
+  learner: boolean;
+}
+export interface Controller {
+  address: string;
+  error?: Failure | null;
+  /**
+   * Its `controllerDLegerSelfId`; null with jRaft.
+   */
+  id: string | null;
+  /**
+   * Null for Apache RocketMQ, and unless `state` is `up`.
+   */
+  raptormqVersion: string | null;
+  /**
+   * Null while the first request to it is in flight.
+   */
+  state: ReplicaState | null;
+}
+export interface Failure {
+  code: ErrorCode;
+  message: string;
+  reason?: ErrorReason | null;
+}
+/**
+ * Controllers that elect one leader.
+ */
+export interface ControllerGroup {
+  /**
+   * Null if unknown.
+   */
+  brokerGroups: ControlledGroup[] | null;
+  /**
+   * Newest first. Null if unknown, and from RocketMQ's controllers, which keep no history.
+   */
+  elections: Election[] | null;
+  /**
+   * Why `source` did not report them.
+   */
+  error?: Failure | null;
+  /**
+   * The leader's address; null if no controller that responds knows one.
+   */
+  leader: string | null;
+  members: Controller[];
+  /**
+   * Empty if none of them has ever responded.
+   */
+  name: string;
+  /**
+   * The controller that reported `brokerGroups` and `elections`. Unless it is the leader, they may be out of date.
+   */
+  source: string | null;
+}
+/**
+ * A change of a group's master epoch.
+ */
+export interface Election {
+  broker: string;
+  /**
+   * `firstMaster`, `connectionClosed`, `heartbeatTimeout`, `masterResigned`, `handover`, `operator`, `replicaReturned`,
+   * `adopted` or `unknown`.
+   */
+  cause: string;
+  masterEpoch: number;
+  /**
+   * Null if no replica could be elected.
+   */
+  masterId: number | null;
+  previousMasterId: number | null;
+  /**
+   * By the clock of the controller that led.
+   */
+  time: number;
+  /**
+   * Whether the new master was outside the sync state set, so that messages may have been lost.
+   */
+  unclean: boolean;
+}
+export interface ControllerList {
+  /**
+   * Name servers and brokers. The errors of controllers are in `rows`.
+   */
+  errors: ServerError[];
+  /**
+   * The findings of the overview that concern controller mode.
+   */
+  findings: Finding[];
+  /**
+   * Empty if no broker runs in controller mode.
+   */
+  rows: ControllerGroup[];
+}
+export interface Finding {
+  /**
+   * The address of the server that failed.
+   */
+  address?: string | null;
+  /**
+   * A server's error message, an address or a list of names; may be empty.
+   */
+  detail: string;
+  kind: FindingKind;
+  level: FindingLevel;
+  /**
+   * For `deadLetters`: how many of them are neither resent nor dismissed.
+   */
+  open?: number | null;
+  /**
+   * The cause of the error in `detail`.
+   */
+  reason?: ErrorReason | null;
+  subject: string;
+  value: number | null;
+  /**
+   * Brokers that do not respond, and that `value` does not include.
+   */
+  without?: string[];
+}
+/**
  * Adds and overwrites. Users, policies and accounts that exist only on the targets are kept.
  */
 export interface CopyAclRequest {
@@ -1130,16 +1303,25 @@ export interface DismissRequest {
    */
   undo?: boolean;
 }
+export interface ElectMasterRequest {
+  /**
+   * The name of the broker group.
+   */
+  broker: string;
+  /**
+   * The address of a controller. Required only if several groups of controllers list this broker name.
+   */
+  controller?: string | null;
+  /**
+   * The new master's id at the controller. It must be in the sync state set.
+   */
+  id: number;
+}
 /**
  * The body of a failed call.
  */
 export interface ErrorResponse {
   error: Failure;
-}
-export interface Failure {
-  code: ErrorCode;
-  message: string;
-  reason?: ErrorReason | null;
 }
 export interface ExportRequest {
   format: ExportFormat;
@@ -1197,32 +1379,6 @@ export interface FoundMessage {
    * The topic that the producer sent to.
    */
   topic: string;
-}
-export interface Finding {
-  /**
-   * The address of the server that failed.
-   */
-  address?: string | null;
-  /**
-   * A server's error message, an address or a list of names; may be empty.
-   */
-  detail: string;
-  kind: FindingKind;
-  level: FindingLevel;
-  /**
-   * For `deadLetters`: how many of them are neither resent nor dismissed.
-   */
-  open?: number | null;
-  /**
-   * The cause of the error in `detail`.
-   */
-  reason?: ErrorReason | null;
-  subject: string;
-  value: number | null;
-  /**
-   * Brokers that do not respond, and that `value` does not include.
-   */
-  without?: string[];
 }
 export interface ForgetBrokerRequest {
   /**
@@ -1595,7 +1751,7 @@ export interface RunningProxy {
 }
 export interface Replica {
   /**
-   * For a missing member, its address in `dLegerPeers`; empty outside DLedger mode.
+   * For a missing member, its address in `dLegerPeers` or at the controller; empty in other modes.
    */
   address: string;
   /**
@@ -1603,7 +1759,7 @@ export interface Replica {
    */
   id: number | null;
   /**
-   * Whether the master counts this slave as in sync. Null for a master, and if the master cannot tell.
+   * Whether the controller or else the master counts this slave as in sync. Null for a master, and if neither can tell.
    */
   inSync: boolean | null;
   /**
@@ -1611,7 +1767,11 @@ export interface Replica {
    */
   lagBytes: number | null;
   /**
-   * Its `dLegerSelfId`.
+   * Whether it has `asyncLearner` in controller mode, and so is never in sync.
+   */
+  learner: boolean;
+  /**
+   * Its `dLegerSelfId`, or its id at the controller.
    */
   peer: string | null;
   /**
@@ -1626,11 +1786,15 @@ export interface Replica {
 export interface ReplicaGroup {
   cluster: string;
   /**
+   * Whether controllers elect the master.
+   */
+  controlled: boolean;
+  /**
    * Whether the members elect their master.
    */
   dledger: boolean;
   /**
-   * The leader's epoch. Only RaptorMQ brokers in DLedger mode report it.
+   * The master epoch. RaptorMQ brokers report it in DLedger and controller mode, and so do controllers.
    */
   epoch: number | null;
   /**
@@ -2090,6 +2254,7 @@ export interface GetResponses {
   brokers: BrokerList;
   client: RunningInfo;
   clients: ClientList;
+  controllers: ControllerList;
   deadletters: DeadLetterPage;
   "deadletters/groups": DeadLetterGroupList;
   formats: FormatList;
@@ -2124,6 +2289,7 @@ export interface PostRequests {
   "acl/whitelist": SaveWhiteListRequest;
   "broker/config": ConfigureBrokerRequest;
   "broker/forget": ForgetBrokerRequest;
+  "controller/elect": ElectMasterRequest;
   "deadletters/dismiss": DismissRequest;
   "deadletters/resend": ResendAllRequest;
   "format/decode": DecodeRequest;
@@ -2161,6 +2327,7 @@ export interface PostResponses {
   "acl/whitelist": ChangeResults;
   "broker/config": ConfigChange;
   "broker/forget": ChangeResults;
+  "controller/elect": ChangeResults;
   "deadletters/dismiss": ChangeResults;
   "deadletters/resend": ResendProgress;
   "format/decode": Readable;

@@ -11,6 +11,7 @@ import {
   Server,
   ShieldCheck,
   Users,
+  Vote,
   Wrench,
   type IconNode,
 } from "lucide";
@@ -23,6 +24,7 @@ import { Audit } from "../pages/Audit";
 import { Clients } from "../pages/Clients";
 import { BrokerPage } from "../pages/cluster/BrokerPage";
 import { Brokers } from "../pages/cluster/Brokers";
+import { Controllers } from "../pages/cluster/Controllers";
 import { GroupPage } from "../pages/consumer/GroupPage";
 import { Groups } from "../pages/consumer/Groups";
 import { Dashboard } from "../pages/dashboard/Dashboard";
@@ -62,6 +64,7 @@ export const PAGES: Entry[] = [
   { path: "messageTrace", title: "trace", icon: Route, key: "r", List: TraceSearch, One: TracePage },
   { path: "ops", title: "ops", icon: Wrench, key: "o", List: Ops, section: "manage" },
   { path: "proxy", title: "proxy", icon: Network, key: "x", List: Proxies },
+  { path: "controller", title: "controllers", icon: Vote, key: "e", List: Controllers },
   { path: "acl", title: "acl", icon: ShieldCheck, key: "a", List: AccessControl, needs: "admin" },
   { path: "audit", title: "audit", icon: ScrollText, key: "u", List: Audit, needs: "admin" },
 ];

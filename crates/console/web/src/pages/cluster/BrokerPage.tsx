@@ -39,7 +39,10 @@ function Summary({ of: { broker, ha, disk, pools } }: { of: BrokerDetail }) {
   const series = useSeries("broker", brokerKey(broker));
   const groups = useLive("replicas").data?.rows.filter((group) => group.name === broker.name) ?? [];
   const parts = ["totalBytes", "freeBytes", "commitLogBytes", "consumeQueueBytes", "indexBytes"] as const;
-  const inSync = ha?.slaves.filter((slave) => slave.inSync).map((slave) => slave.address) ?? [];
+  const isControlled = groups[0]?.controlled;
+  // A member of a controller's set need not be connected.
+  const slaves: { address: string; inSync: boolean | null }[] = (isControlled ? groups[0]?.members : ha?.slaves) ?? [];
+  const inSync = slaves.filter((slave) => slave.inSync).map((slave) => slave.address);
   return (
     <>
       <div class="columns">
@@ -97,7 +100,7 @@ function Summary({ of: { broker, ha, disk, pools } }: { of: BrokerDetail }) {
               text("address", (row) => row.address, 170),
               badge(
                 "status",
-                (row) => t(row.inSync ? "inSync" : "behind"),
+                (row) => t(row.inSync ? "inSync" : isControlled ? "replica.outOfSync" : "behind"),
                 (row) => (row.inSync ? "good" : "warn"),
               ),
               numeric("lag", (row) => row.lagBytes, 100, bytes),

@@ -11,11 +11,13 @@ import { Table } from "../../ui/Table";
 type Row = Replica & { group: ReplicaGroup };
 
 const isMaster = (row: Row) => row.id === 0;
+const isElected = (group: ReplicaGroup) => group.dledger || group.controlled;
 /** Lag is measured against a master that responds. */
 const hasLag = (row: Row) => !isMaster(row) && row.state !== "missing";
 
-function status({ state, inSync }: Row): [text: string, tone?: Tone] {
+function status({ state, inSync, learner }: Row): [text: string, tone?: Tone] {
   if (state !== "up") return [t(`replica.${state}`), "bad"];
+  if (learner) return [t("replica.learner")];
   if (inSync === null) return [t("replica.up")];
   return inSync ? [t("inSync"), "good"] : [t("replica.outOfSync"), "warn"];
 }
@@ -42,12 +44,12 @@ const COLUMNS: Column<Row>[] = [
     (row) => (row.state === "missing" ? row.address : <a href={href("cluster", row.address)}>{row.address}</a>),
   ),
   text("replica.id", (row) => row.peer ?? row.id ?? undefined, 100),
-  text("epoch", (row) => (row.group.dledger && isMaster(row) ? row.group.epoch : undefined), 120),
+  text("epoch", (row) => (isElected(row.group) && isMaster(row) ? row.group.epoch : undefined), 120),
 ];
 
 /** Shows nothing if no broker is replicated. */
 export function ReplicaTable({ groups }: { groups: ReplicaGroup[] }) {
-  const replicated = groups.filter(({ members, dledger }) => dledger || members.some((member) => member.id !== 0));
+  const replicated = groups.filter((group) => isElected(group) || group.members.some((member) => member.id !== 0));
   const rows = replicated.flatMap((group) => group.members.map((member) => ({ ...member, group })));
   return rows.length ? <Table titled name="replicas" rows={rows} columns={COLUMNS} /> : null;
 }

@@ -25,6 +25,13 @@ const KINDS: Record<Finding["kind"], [page: string, format?: typeof count]> = {
   slaveLag: ["cluster", bytes],
   slaveOutOfSync: ["cluster"],
   membersMissing: ["cluster"],
+  controllerDown: ["controller"],
+  controllerError: ["controller"],
+  noControllerLeader: ["controller"],
+  noCandidate: ["controller"],
+  tooFewInSync: ["controller"],
+  singleCopy: ["controller"],
+  unsafeAcks: ["controller"],
   singleBroker: ["topic"],
   unreadQueues: ["topic"],
   unreadMessages: ["topic"],
@@ -42,15 +49,8 @@ const BY_NAME = ["topic", "consumer", "dlqMessage"];
 const SPACE_IN_CHINESE = /(?<=\p{sc=Han}) (?=\p{sc=Han})/gu;
 
 export function Health({ of: { findings, errors, brokers } }: { of: Overview }) {
-  const sorted = LEVELS.flatMap((level) => findings.filter((finding) => finding.level === level));
-  const worst = sorted.find((finding) => finding.level !== "info");
-  const lines = <Lines of={sorted.map((finding) => line(finding, brokers))} />;
-  if (worst)
-    return (
-      <Notice tone={TONES[worst.level]} title={t("health.problems", { count: sorted.length })}>
-        {lines}
-      </Notice>
-    );
+  if (findings.some((finding) => finding.level !== "info")) return <Findings of={findings} brokers={brokers} />;
+  const lines = <Lines of={findings.map((finding) => line(finding, brokers))} />;
   if (errors.length)
     return (
       <Notice tone="warn" title={t("health.unknown")}>
@@ -59,7 +59,17 @@ export function Health({ of: { findings, errors, brokers } }: { of: Overview }) 
     );
   return (
     <Notice tone="good" title={t("health.good")}>
-      {sorted.length ? lines : t("health.checked")}
+      {findings.length ? lines : t("health.checked")}
+    </Notice>
+  );
+}
+
+export function Findings({ of, brokers = [] }: { of: Finding[]; brokers?: Broker[] }) {
+  const sorted = LEVELS.flatMap((level) => of.filter((finding) => finding.level === level));
+  const worst = sorted[0]?.level ?? "info";
+  return (
+    <Notice tone={TONES[worst]} title={worst === "info" ? undefined : t("health.problems", { count: sorted.length })}>
+      <Lines of={sorted.map((finding) => line(finding, brokers))} />
     </Notice>
   );
 }
