@@ -35,3 +35,55 @@ tests:
       - expr: count by (node_id) (ALERTS{alertname="RaptorMQConnectionsRejected", alertstate="firing"})
         eval_time: 2m
         exp_samples: [{labels: '{node_id="full"}', value: 1}]
+
+  - name: controllers without a leader fire, an election or one controller that is cut off does not
+    interval: 1m
+    input_series:
+      - {series: 'raptormq_controller_has_leader{group="lost", peer_id="n0"}', values: 1 0x9}
+      - {series: 'raptormq_controller_has_leader{group="electing", peer_id="n0"}', values: 1 0 1x8}
+      - {series: 'raptormq_controller_has_leader{group="split", peer_id="n0"}', values: 1x10}
+      - {series: 'raptormq_controller_has_leader{group="split", peer_id="n1"}', values: 0x10}
+      - {series: 'raptormq_health_check{group="split", peer_id="n1", check="leader"}', values: 0x10}
+      - {series: 'raptormq_controller_is_leader{group="split", peer_id="n0"}', values: 1x10}
+      - {series: 'raptormq_controller_peers{group="split", peer_id="n0"}', values: 3x10}
+      - {series: 'raptormq_controller_peers_reachable{group="split", peer_id="n0"}', values: 2x10}
+      - {series: 'raptormq_controller_is_leader{group="electing", peer_id="n0"}', values: 0x10}
+      - {series: 'raptormq_controller_peers{group="electing", peer_id="n0"}', values: 3x10}
+      - {series: 'raptormq_controller_peers_reachable{group="electing", peer_id="n0"}', values: 2x10}
+    promql_expr_test:
+      - expr: count by (alertname, group) (count_over_time(ALERTS{alertstate="firing"}[10m]))
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RaptorMQControllerNoLeader", group="lost"}', value: 1}
+          - {labels: '{alertname="RaptorMQControllerNotReady", group="split"}', value: 1}
+          - {labels: '{alertname="RaptorMQControllerUnreachable", group="split"}', value: 1}
+
+  - name: a lost master or replica fires, also across a change of leader, and a restart does not
+    interval: 1m
+    input_series:
+      - {series: 'raptormq_controller_has_master{broker_set="dead", peer_id="n0"}', values: 1 0x7}
+      - {series: 'raptormq_controller_has_master{broker_set="restarted", peer_id="n0"}', values: 1 0 1x6}
+      - {series: 'raptormq_controller_replicas{broker_set="restarted", peer_id="n0"}', values: 2x8}
+      - {series: 'raptormq_controller_sync_state_set_size{broker_set="restarted", peer_id="n0"}', values: 2 1 1 2x5}
+      - {series: 'raptormq_controller_replicas{broker_set="alone", peer_id="n0"}', values: 2x3 stale}
+      - {series: 'raptormq_controller_sync_state_set_size{broker_set="alone", peer_id="n0"}', values: 1x3 stale}
+      - {series: 'raptormq_controller_replicas{broker_set="alone", peer_id="n1"}', values: _x4 2x3}
+      - {series: 'raptormq_controller_sync_state_set_size{broker_set="alone", peer_id="n1"}', values: _x4 1x3}
+    promql_expr_test:
+      - expr: count by (alertname, broker_set) (count_over_time(ALERTS{alertstate="firing"}[7m]))
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="RaptorMQNoMasterElected", broker_set="dead"}', value: 1}
+          - {labels: '{alertname="RaptorMQReplicasOutOfSync", broker_set="alone"}', value: 1}
+
+  - name: the first and each later unclean election fire, an old or a clean one does not
+    interval: 1m
+    input_series:
+      - {series: 'raptormq_controller_elections_total{broker_set="first", unclean="true"}', values: _x18 1x2}
+      - {series: 'raptormq_controller_elections_total{broker_set="again", unclean="true"}', values: 1x17 2x2}
+      - {series: 'raptormq_controller_elections_total{broker_set="old", unclean="true"}', values: 1x20}
+      - {series: 'raptormq_controller_elections_total{broker_set="clean", unclean="false"}', values: _x18 1x2}
+    promql_expr_test:
+      - expr: count by (broker_set) (ALERTS{alertname="RaptorMQUncleanElection", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{broker_set="first"}', value: 1}, {labels: '{broker_set="again"}', value: 1}]

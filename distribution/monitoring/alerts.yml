@@ -57,6 +57,54 @@ groups:
         annotations:
           summary: "{{ $labels.node_id }} has had {{ $value }} elections in 15 minutes"
 
+      - alert: RaptorMQControllerNoLeader
+        expr: max by (group) (raptormq_controller_has_leader) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The controllers of {{ $labels.group }} have no leader, so no broker can fail over"
+
+      - alert: RaptorMQControllerNotReady
+        expr: raptormq_health_check{peer_id!=""} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The controller {{ $labels.peer_id }} at {{ $labels.instance }} fails the check {{ $labels.check }}; see /readyz for the reason"
+
+      - alert: RaptorMQControllerUnreachable
+        expr: >-
+          max by (group) (
+            (raptormq_controller_peers - raptormq_controller_peers_reachable) * raptormq_controller_is_leader
+          ) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader of {{ $labels.group }} cannot reach {{ $value }} of its controllers"
+
+      # Unlike RaptorMQNoMaster, it also fires when no broker of the group can be scraped.
+      - alert: RaptorMQNoMasterElected
+        expr: max by (cluster, broker_set) (raptormq_controller_has_master) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.broker_set }} has no replica that may be elected; start a member of its sync state set"
+
+      - alert: RaptorMQReplicasOutOfSync
+        expr: max by (cluster, broker_set) (raptormq_controller_replicas - raptormq_controller_sync_state_set_size) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The sync state set of {{ $labels.broker_set }} lacks {{ $value }} of its replicas"
+
+      # The series begins with the first such election, which increase() does not see.
+      - alert: RaptorMQUncleanElection
+        expr: >-
+          (raptormq_controller_elections_total{unclean="true"} unless raptormq_controller_elections_total offset 10m)
+          or increase(raptormq_controller_elections_total{unclean="true"}[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.broker_set }} has a master from outside its sync state set, and may have lost messages"
+
       - alert: RaptorMQSlaveBehind
         expr: raptormq_slave_behind_bytes > 64e6
         for: 5m

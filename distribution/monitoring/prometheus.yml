@@ -1,5 +1,5 @@
-# Scrapes servers that have metricsExporterType=PROM. List every master and slave, each by its brokerIP1, and every proxy in
-# cluster mode.
+# Scrapes servers that have metricsExporterType=PROM. List every master and slave, each by its brokerIP1, every proxy in
+# cluster mode, and every controller.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
