@@ -40,7 +40,9 @@ pub use consume_queue::entry::{BATCH_ENTRY_BYTES, BatchQueueEntry, ENTRY_BYTES, 
 pub use consume_queue::ext::{BitMaps, Extension};
 pub use consume_queue::table::QueueNameError;
 pub use consume_queue::{Puts, Queue, QueueType};
-pub use epoch::{EmptyQueue, EpochEntry, EpochError, LogCoverage, LogPosition, MasterLog, Resumption, Term};
+pub use epoch::{
+    Comparison, EmptyQueue, EpochEntry, EpochError, LogCoverage, LogPosition, MasterLog, Resumption, Term,
+};
 pub use maintenance::checkpoint::Checkpoint;
 pub use maintenance::retention::{CleanOptions, DoomedQueues, Hours, HoursError};
 pub use offline::Offline;

@@ -61,7 +61,7 @@ impl Watermark {
 
     /// Sets the offset in either direction, for a truncation. Waiters for a specific record use its
     /// [`Term`](crate::Term) instead.
-    pub(crate) fn reset(&self, value: i64) {
+    pub fn reset(&self, value: i64) {
         self.value.store(value, Ordering::SeqCst);
         self.wake_up_to(value);
     }

@@ -12,14 +12,14 @@ use crate::disk::{Disk, LogFile};
 use crate::startup::layout::LayoutError;
 use crate::startup::preflight::Preflight;
 
-const ENTRIES_FILE: &str = "epochFileCheckpoint";
-const FENCE_FILE: &str = "raptormq.fence";
+pub(super) const ENTRIES_FILE: &str = "epochFileCheckpoint";
+pub(super) const FENCE_FILE: &str = "raptormq.fence";
 const DAMAGE_FILE: &str = "raptormq.damage";
 
 /// Longest file that is read: some million epochs.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 const FENCE_MAGIC: &[u8; 8] = b"RaptorF1";
-const ADVICE: &str = "move this store away so that the member copies the master's; to start a new group from this \
+pub(super) const ADVICE: &str = "move this store away so that the member copies the master's; to start a new group from this \
                       log, remove epochFileCheckpoint and raptormq.fence";
 
 /// The content of `raptormq.fence`.
@@ -44,20 +44,28 @@ impl EpochFiles {
         root: &Path,
         log_end: i64,
     ) -> Result<(EpochFiles, Fence, Vec<EpochEntry>), LayoutError> {
-        let (entries_path, fence_path) = (root.join(ENTRIES_FILE), root.join(FENCE_FILE));
-        let (fence, entries) = match read_both(&*disk, root)? {
+        let entries_path = root.join(ENTRIES_FILE);
+        let (fence, entries) = match read_both(&*disk, root, &entries_path)? {
             Some(both) => both,
             None => {
-                let fence = Fence { epoch: 0, confirmed: log_end, is_filling: true };
-                disk.replace(&entries_path, encode_entries(&[]).as_bytes()).map_err(LayoutError::io(&entries_path))?;
-                disk.replace(&fence_path, &fence.encode()).map_err(LayoutError::io(&fence_path))?;
+                let fence = Fence::first(log_end);
+                write_both(&*disk, root, &entries_path, fence, &[])?;
                 (fence, Vec::new())
             }
         };
+        Ok((EpochFiles::open_written(disk, root, entries_path)?, fence, entries))
+    }
+
+    pub(super) fn open_written(
+        disk: Arc<dyn Disk>,
+        root: &Path,
+        entries_path: PathBuf,
+    ) -> Result<EpochFiles, LayoutError> {
+        let fence_path = root.join(FENCE_FILE);
         // A killed process may have left the fence file or the directory unsynced.
         let file = disk.open(&fence_path).map_err(LayoutError::io(&fence_path))?;
         file.sync().and_then(|()| disk.sync_folder(root)).map_err(LayoutError::io(&fence_path))?;
-        Ok((EpochFiles { disk, entries_path, damage_path: root.join(DAMAGE_FILE), fence: file }, fence, entries))
+        Ok(EpochFiles { disk, entries_path, damage_path: root.join(DAMAGE_FILE), fence: file })
     }
 
     pub(super) fn write_entries(&self, entries: &[EpochEntry]) -> io::Result<()> {
@@ -97,18 +105,39 @@ impl Preflight<'_> {
     /// Reads the files that [`Store::enable_epochs`](crate::Store::enable_epochs) needs, and changes nothing.
     pub fn check_epochs(&self) -> Result<(), LayoutError> {
         let (disk, root) = (&*self.shared.disk, &self.shared.options.root);
-        read_both(disk, root)?;
-        read(disk, &root.join(DAMAGE_FILE), decode_damage).map(drop)
+        read_both(disk, root, &root.join(ENTRIES_FILE))?;
+        check_damage(disk, root)
     }
 }
 
+pub(super) fn check_damage(disk: &dyn Disk, root: &Path) -> Result<(), LayoutError> {
+    read(disk, &root.join(DAMAGE_FILE), decode_damage).map(drop)
+}
+
+/// The fence is written last, because it marks the entries as RaptorMQ's.
+pub(super) fn write_both(
+    disk: &dyn Disk,
+    root: &Path,
+    entries_path: &Path,
+    fence: Fence,
+    entries: &[EpochEntry],
+) -> Result<(), LayoutError> {
+    let fence_path = root.join(FENCE_FILE);
+    disk.replace(entries_path, encode_entries(entries).as_bytes()).map_err(LayoutError::io(entries_path))?;
+    disk.replace(&fence_path, &fence.encode()).map_err(LayoutError::io(&fence_path))
+}
+
 /// `None` for a log that has had no epochs.
-fn read_both(disk: &dyn Disk, root: &Path) -> Result<Option<(Fence, Vec<EpochEntry>)>, LayoutError> {
-    let (entries_path, fence_path) = (root.join(ENTRIES_FILE), root.join(FENCE_FILE));
+fn read_both(
+    disk: &dyn Disk,
+    root: &Path,
+    entries_path: &Path,
+) -> Result<Option<(Fence, Vec<EpochEntry>)>, LayoutError> {
+    let fence_path = root.join(FENCE_FILE);
     let missing = |path| LayoutError::wrong(path, "this file in a store with epochs".into(), "none".into(), ADVICE);
-    match (read(disk, &fence_path, Fence::decode)?, read(disk, &entries_path, decode_entries)?) {
+    match (read(disk, &fence_path, Fence::decode)?, read(disk, entries_path, decode_entries)?) {
         (Some(fence), Some(entries)) => Ok(Some((fence, entries))),
-        (Some(_), None) => Err(missing(&entries_path)),
+        (Some(_), None) => Err(missing(entries_path)),
         (None, Some(entries)) if !entries.is_empty() => Err(missing(&fence_path)),
         (None, _) => Ok(None),
     }
@@ -119,7 +148,7 @@ fn decode_damage(bytes: &[u8]) -> Option<i64> {
 }
 
 /// `None` when there is no such file.
-fn read<T>(disk: &dyn Disk, path: &Path, decode: fn(&[u8]) -> Option<T>) -> Result<Option<T>, LayoutError> {
+pub(super) fn read<T>(disk: &dyn Disk, path: &Path, decode: fn(&[u8]) -> Option<T>) -> Result<Option<T>, LayoutError> {
     match disk.read(path, FILE_BYTES_MAX) {
         Ok(bytes) => decode(&bytes).map(Some).ok_or_else(|| {
             LayoutError::wrong(
@@ -135,6 +164,11 @@ fn read<T>(disk: &dyn Disk, path: &Path, decode: fn(&[u8]) -> Option<T>) -> Resu
 }
 
 impl Fence {
+    /// The fence of a log that has had no epochs.
+    pub(super) fn first(log_end: i64) -> Fence {
+        Fence { epoch: 0, confirmed: log_end, is_filling: true }
+    }
+
     fn encode(self) -> Vec<u8> {
         let mut bytes = FENCE_MAGIC.to_vec();
         bytes.put_i32(self.epoch);
@@ -144,7 +178,7 @@ impl Fence {
         bytes
     }
 
-    fn decode(bytes: &[u8]) -> Option<Fence> {
+    pub(super) fn decode(bytes: &[u8]) -> Option<Fence> {
         let mut rest = bytes.strip_prefix(FENCE_MAGIC)?;
         let (epoch, confirmed) = (rest.try_get_i32().ok()?, rest.try_get_i64().ok()?);
         Some(Fence { epoch, confirmed, is_filling: rest.try_get_u8().ok()? != 0 })
@@ -155,22 +189,28 @@ impl Fence {
 fn encode_entries(entries: &[EpochEntry]) -> String {
     let lines: Vec<String> = entries.iter().map(|entry| format!("{}-{}\n", entry.epoch, entry.start)).collect();
     let lines = lines.concat();
-    format!("{}\n{}\n{lines}", entries.len(), crc32fast::hash(lines.as_bytes()) & 0x7FFF_FFFF)
+    format!("{}\n{}\n{lines}", entries.len(), crc_of(&lines))
+}
+
+pub(super) fn crc_of(lines: &str) -> u32 {
+    crc32fast::hash(lines.as_bytes()) & 0x7FFF_FFFF
+}
+
+pub(super) fn decode_entry(line: &str) -> Option<EpochEntry> {
+    let (epoch, start) = line.split_once('-')?;
+    Some(EpochEntry { epoch: epoch.parse().ok()?, start: start.parse().ok()? })
 }
 
 fn decode_entries(bytes: &[u8]) -> Option<Vec<EpochEntry>> {
     let text = std::str::from_utf8(bytes).ok()?;
-    let entry = |line: &str| {
-        let (epoch, start) = line.split_once('-')?;
-        Some(EpochEntry { epoch: epoch.parse().ok()?, start: start.parse().ok()? })
-    };
-    let entries: Vec<EpochEntry> = text.lines().skip(2).map(entry).collect::<Option<_>>()?;
+    let entries: Vec<EpochEntry> = text.lines().skip(2).map(decode_entry).collect::<Option<_>>()?;
     (are_in_order(&entries) && encode_entries(&entries) == text).then_some(entries)
 }
 
+/// Epochs that have no records share their start with the next one. Only controller mode keeps them.
 pub(super) fn are_in_order(entries: &[EpochEntry]) -> bool {
     entries.first().is_none_or(|first| first.epoch > 0 && first.start >= 0)
-        && entries.is_sorted_by(|one, next| one.epoch < next.epoch && one.start < next.start)
+        && entries.is_sorted_by(|one, next| one.epoch < next.epoch && one.start <= next.start)
 }
 
 #[cfg(test)]

@@ -44,6 +44,12 @@ pub struct EmptyQueue {
     pub next_offset: i64,
 }
 
+impl Resumption {
+    pub(super) fn of_empty_log(end: i64, master: &MasterLog) -> Resumption {
+        if end == 0 && master.min == 0 { Resumption::At { log_offset: 0, last_record: -1 } } else { Resumption::Refill }
+    }
+}
+
 impl MasterLog {
     /// The master's epoch; `None` if this description is inconsistent.
     pub fn epoch(&self) -> Option<i32> {
@@ -51,11 +57,16 @@ impl MasterLog {
         self.entries.last().filter(|last| is_possible && last.start <= self.end).map(|last| last.epoch)
     }
 
-    /// Where the last epoch that both logs have ends in the shorter one.
-    fn common_end(&self, own: &[EpochEntry], own_end: i64) -> i64 {
-        let shared = own.iter().zip(&self.entries).take_while(|(one, other)| one == other).count();
-        let end = |entries: &[EpochEntry], end| entries.get(shared).map_or(end, |next| next.start);
-        end(own, own_end).min(end(&self.entries, self.end))
+    /// Where the last epoch that both logs have ends in the shorter one. Either list may lack earlier entries, if it
+    /// comes from RocketMQ.
+    pub(super) fn common_end(&self, own: &[EpochEntry], own_end: i64) -> i64 {
+        let shared = own.iter().enumerate().rev().find_map(|(own_at, entry)| {
+            let at = self.entries.binary_search_by_key(&entry.epoch, |other| other.epoch).ok()?;
+            (self.entries[at] == *entry).then_some((own_at + 1, at + 1))
+        });
+        let (own_next, next) = shared.unwrap_or_default();
+        let end = |next: Option<&EpochEntry>, end| next.map_or(end, |next| next.start);
+        end(own.get(own_next), own_end).min(end(self.entries.get(next), self.end))
     }
 }
 
@@ -84,7 +95,7 @@ impl Store {
         self.resume(&files, Resumption::Refill, master, empty_queues)
     }
 
-    fn resume(
+    pub(super) fn resume(
         &self,
         files: &EpochFiles,
         resumption: Resumption,
@@ -135,20 +146,22 @@ impl Store {
         Ok(empty)
     }
 
-    fn compare(&self, epochs: &Epochs, files: &EpochFiles, master: &MasterLog) -> Result<Resumption, EpochError> {
-        let epoch = master.epoch().ok_or_else(|| io::Error::other("the master's epochs are out of order"))?;
+    /// Fences the store at the master's epoch, and ends its term as a slave.
+    pub(super) fn stop_for(&self, epochs: &Epochs, files: &EpochFiles, epoch: i32) -> Result<(), EpochError> {
         epochs.fence(files, epoch, self.shared.flushed_as_promised())?;
         if epochs.term.read().as_ref().is_some_and(|term| term.is_master) {
             return Err(EpochError::Used(epoch));
         }
         epochs.end_term();
+        Ok(())
+    }
+
+    fn compare(&self, epochs: &Epochs, files: &EpochFiles, master: &MasterLog) -> Result<Resumption, EpochError> {
+        let epoch = master.epoch().ok_or_else(|| io::Error::other("the master's epochs are out of order"))?;
+        self.stop_for(epochs, files, epoch)?;
         let (min, end) = (self.log_min_offset(), self.log_max_offset());
         if min == end {
-            return Ok(if end == 0 && master.min == 0 {
-                Resumption::At { log_offset: 0, last_record: -1 }
-            } else {
-                Resumption::Refill
-            });
+            return Ok(Resumption::of_empty_log(end, master));
         }
         let confirmed = epochs.confirmed.value().min(end);
         let diverged = |common| EpochError::Diverged { confirmed, common, master_end: master.end };
@@ -183,5 +196,6 @@ mod tests {
         assert_eq!([common(&[(2, 100)], 200), common(&[(2, 100)], 500)], [200, 300]);
         assert_eq!([common(&[(2, 100), (3, 250)], 500), common(&[(2, 100), (4, 350)], 500)], [250, 300]);
         assert_eq!(common(&[(2, 100), (5, 300)], 350), 350);
+        assert_eq!([common(&[(5, 300)], 350), common(&[(1, 0), (2, 100)], 500)], [350, 300], "lists with gaps");
     }
 }

@@ -17,12 +17,15 @@ use crate::startup::layout::LayoutError;
 use crate::store::{Shared, Store};
 use crate::watermark::Watermark;
 
+mod comparison;
+mod controller;
 mod coverage;
 mod files;
 mod follow;
 mod term;
 mod truncate;
 
+pub use comparison::Comparison;
 pub use coverage::LogCoverage;
 use files::{EpochFiles, Fence, are_in_order};
 pub use follow::{EmptyQueue, MasterLog, Resumption};
@@ -99,6 +102,8 @@ pub(crate) struct Epochs {
     pub(crate) confirmed: Watermark,
     coverage: Mutex<LogCoverage>,
     fence_at_opening: i32,
+    /// Whether the store is in controller mode, where RocketMQ may read its epochs.
+    is_controlled: bool,
 }
 
 struct State {
@@ -114,15 +119,24 @@ impl Store {
     /// Reads or creates the epoch files. Call this before any read or append: afterwards only a master appends, and
     /// reads stop at the confirm offset. Records written without epochs count as confirmed.
     pub fn enable_epochs(&self) -> Result<(), LayoutError> {
-        let shared = &*self.shared;
-        let end = self.log_max_offset();
-        let (files, mut fence, entries) = EpochFiles::open(shared.disk.clone(), &shared.options.root, end)?;
+        let Shared { disk, options, .. } = &*self.shared;
+        let (files, fence, entries) = EpochFiles::open(disk.clone(), &options.root, self.log_max_offset())?;
+        self.enable(files, State { fence, entries }, false)
+    }
+
+    fn enable(&self, files: EpochFiles, state: State, is_controlled: bool) -> Result<(), LayoutError> {
+        let (shared, end) = (&*self.shared, self.log_max_offset());
+        let State { mut fence, entries } = state;
         let is_removed = fence.confirmed > 0 && self.log_min_offset() == end;
         if !fence.is_filling && (is_removed || fence.confirmed > end || self.recovered().lost_count > 0) {
+            let consequence = match is_controlled {
+                true => "this broker is not elected",
+                false => "this member votes only when all members are present",
+            };
             tracing::warn!(
                 confirmed = fence.confirmed,
                 log_end = end,
-                "the log has lost records; until it has caught up, this member votes only when all members are present"
+                "the log has lost records; until it has caught up, {consequence}"
             );
             // Durably, because the evidence is deleted once the log grows again.
             fence.is_filling = true;
@@ -144,6 +158,7 @@ impl Store {
             confirmed: Watermark::new(fence.confirmed.min(end)),
             coverage: Mutex::default(),
             fence_at_opening: fence.epoch,
+            is_controlled,
         });
         shared.measure_disks();
         Ok(())
@@ -167,8 +182,9 @@ impl Store {
         }
         self.shared.flush_if_promised()?;
         let start = self.log_max_offset();
-        // An epoch without records ends where the previous one does, so dropping it changes no comparison.
-        entries.retain(|entry| entry.start < start);
+        // An epoch without records ends where the previous one does, so dropping it changes no comparison of
+        // ours. But it may be the only epoch that a RocketMQ slave has, which then needs to find it here.
+        entries.retain(|entry| entry.start < start || epochs.is_controlled && entry.start == start);
         entries.push(EpochEntry { epoch, start });
         epochs.set_entries(&files, entries)?;
         epochs.set_filling(&files, false)?;
@@ -199,6 +215,16 @@ impl Store {
         }
         epochs.confirmed.advance(log_offset);
         term.confirmed().advance(log_offset);
+    }
+
+    /// Turns on or off that each append confirms itself, for a master that is the only replica that counts. Either way
+    /// the log is confirmed up to its end, so that no append in progress confirms anything after this has returned.
+    pub fn confirm_appends(&self, term: &Term, is_on: bool) {
+        if term.confirms_appends.swap(is_on, Ordering::SeqCst) != is_on {
+            // An append advances the end of the log and then reads the flag, so one side sees the other's change.
+            std::sync::atomic::fence(Ordering::SeqCst);
+            self.confirm(term, i64::MAX);
+        }
     }
 
     /// The confirm offset; `None` without epochs. A send waits for [`Term::confirmed`] instead, because its log offset
@@ -268,6 +294,16 @@ impl Epochs {
         self.term.try_read().filter(|term| term.as_ref().is_some_and(|term| !term.is_over() && is_right(term)))
     }
 
+    /// Confirms a finished append, if [`Store::confirm_appends`] is on.
+    #[inline]
+    pub(crate) fn note_appended(&self, admission: &Admission<'_>, log_end: impl FnOnce() -> i64) {
+        if let Some(term) = admission.as_deref().filter(|term| term.confirms_appends.load(Ordering::SeqCst)) {
+            let log_end = log_end();
+            self.confirmed.advance(log_end);
+            term.confirmed().advance(log_end);
+        }
+    }
+
     /// Whether the store is the master of the current epoch.
     pub(crate) fn is_master(&self) -> bool {
         self.admit(|term| term.is_master).is_some()
@@ -312,7 +348,9 @@ impl Epochs {
         {
             let State { fence, entries } = &*self.state.lock();
             assert_eq!(fence.epoch, epoch, "a term must begin in the epoch at which the store is fenced");
-            let is_last = are_in_order(entries) && entries.last().is_some_and(|last| last.epoch == epoch);
+            let last = entries.last().map_or(0, |last| last.epoch);
+            // The list of a RocketMQ master may lack its own epoch.
+            let is_last = are_in_order(entries) && (last == epoch || last < epoch && self.is_controlled);
             assert!(is_last, "epoch {epoch} is not the last of {entries:?}");
         }
         let term = Arc::new(term);

@@ -13,12 +13,14 @@ pub struct Term {
     pub start: i64,
     pub(super) is_master: bool,
     pub(super) is_paused: AtomicBool,
+    pub(super) confirms_appends: AtomicBool,
     confirmed: Watermark,
 }
 
 impl Term {
     pub(super) fn of_master(epoch: i32, start: i64) -> Term {
-        Term { epoch, start, is_master: true, is_paused: AtomicBool::new(false), confirmed: Watermark::new(-1) }
+        let (is_paused, confirms_appends) = (AtomicBool::new(false), AtomicBool::new(false));
+        Term { epoch, start, is_master: true, is_paused, confirms_appends, confirmed: Watermark::new(-1) }
     }
 
     pub(super) fn of_slave(epoch: i32, start: i64) -> Term {

@@ -18,11 +18,7 @@ impl Shared {
         } else if log_offset == end.offset {
             return Ok(Some(end.last_record));
         }
-        // Records can only be scanned forwards. The queues provide a closer starting point than the start of the file.
-        let mut from = self.log.segment(log_offset - 1).map_or(log_offset, |segment| segment.start);
-        for queue in self.queues.all() {
-            from = from.max(queue.last_before(&self.files, log_offset)?.map_or(from, |entry| entry.log_offset));
-        }
+        let from = self.scan_start(log_offset)?;
         let mut record_end = from;
         let walked = self.log.walk(from, |record| {
             if record.log_offset >= log_offset {
@@ -33,6 +29,33 @@ impl Shared {
         })?;
         // The two ends differ if a blank record pads the rest of the file.
         Ok([record_end, walked.end].contains(&log_offset).then_some(walked.last_record))
+    }
+
+    /// The last record boundary at or before a log offset, and where the record before it begins, as in
+    /// [`Shared::record_before`]. RocketMQ acknowledges and confirms offsets inside records.
+    pub(super) fn boundary_before(&self, log_offset: i64) -> io::Result<Option<(i64, i64)>> {
+        if let Some(last_record) = self.record_before(log_offset)? {
+            return Ok(Some((log_offset, last_record)));
+        }
+        let mut boundary = self.scan_start(log_offset)?;
+        self.log.walk(boundary, |record| {
+            let record_end = record.log_offset + record.size as i64;
+            if record_end > log_offset {
+                return Ok(Step::Stop);
+            }
+            boundary = record_end;
+            Ok(Step::Next)
+        })?;
+        Ok(self.record_before(boundary)?.map(|last_record| (boundary, last_record)))
+    }
+
+    /// Records can only be scanned forwards. The queues provide a closer starting point than the start of the file.
+    fn scan_start(&self, log_offset: i64) -> io::Result<i64> {
+        let mut from = self.log.segment(log_offset - 1).map_or(log_offset, |segment| segment.start);
+        for queue in self.queues.all() {
+            from = from.max(queue.last_before(&self.files, log_offset)?.map_or(from, |entry| entry.log_offset));
+        }
+        Ok(from)
     }
 
     /// Durably drops everything from a log offset on.

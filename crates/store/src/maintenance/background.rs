@@ -409,7 +409,9 @@ impl Shared {
 
     fn move_checkpoint(&self, queues_timestamp_ms: i64) -> io::Result<()> {
         let log_timestamp_ms = self.schedule.lock().log_timestamp_ms;
+        let confirm_offset = self.confirm_offset_for_rocketmq();
         self.checkpoint.update(|checkpoint| {
+            checkpoint.confirm_offset = confirm_offset.unwrap_or(checkpoint.confirm_offset);
             checkpoint.log_timestamp_ms = checkpoint.log_timestamp_ms.max(log_timestamp_ms);
             checkpoint.queues_timestamp_ms = checkpoint.queues_timestamp_ms.max(queues_timestamp_ms);
         })

@@ -28,7 +28,8 @@ pub struct Checkpoint {
     pub index_timestamp_ms: i64,
     /// In controller mode, the master's flushed offset.
     pub master_flushed_offset: i64,
-    /// Start of the last valid record when the log was last recovered.
+    /// In controller mode, the confirm offset. Otherwise the start of the last valid record when RocketMQ last
+    /// recovered the log.
     pub confirm_offset: i64,
 }
 

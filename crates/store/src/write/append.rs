@@ -54,6 +54,7 @@ impl Store {
                 Some(term) => {
                     staging.term.clone_from(&term);
                     shared.append(staging);
+                    epochs.note_appended(&term, || staging.log_end());
                 }
                 None => reject(staging),
             },

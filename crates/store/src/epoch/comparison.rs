@@ -1,0 +1,126 @@
+//! Becoming a slave in controller mode, where epochs alone do not show where two logs diverge.
+//!
+//! RocketMQ does not record an epoch that starts where the previous one did, trims old entries, and may label records
+//! with an earlier epoch than their own. So the epochs only suggest an offset, and the record before it decides: it was
+//! written once, by one master, so two logs that both have it are equal up to it.
+
+use std::io;
+use std::sync::Arc;
+
+use super::files::are_in_order;
+use super::{EmptyQueue, EpochError, MasterLog, Resumption, Term};
+use crate::store::Store;
+
+/// A search for the offset at which a slave resumes; see [`Store::compare_with`].
+pub struct Comparison<'a> {
+    store: &'a Store,
+    epoch: i32,
+    master: &'a MasterLog,
+    comparable_from: i64,
+    /// Up to where the epochs show that the logs are equal.
+    by_epochs: i64,
+    confirmed: i64,
+    /// The offsets that are left to try, best first.
+    candidates: std::array::IntoIter<i64, 3>,
+    /// The last result of [`Comparison::propose`].
+    proposed: Option<Resumption>,
+}
+
+impl Store {
+    /// Fences the store at `epoch`, and starts to compare its log with that epoch's master's, whose entries need not
+    /// include `epoch`. The caller can compare the records from the log offset `comparable_from` on.
+    pub fn compare_with<'a>(
+        &'a self,
+        epoch: i32,
+        master: &'a MasterLog,
+        comparable_from: i64,
+    ) -> Result<Comparison<'a>, EpochError> {
+        let is_consistent = are_in_order(&master.entries)
+            && (0..=master.end).contains(&master.min)
+            && master.entries.last().is_none_or(|last| last.epoch <= epoch && last.start <= master.end);
+        if !is_consistent {
+            return Err(io::Error::other("the master's epochs are out of order").into());
+        }
+        let epochs = self.shared.epochs()?;
+        self.stop_for(epochs, &epochs.files.lock(), epoch)?;
+        let (own, end) = (self.epochs(), self.log_max_offset());
+        // RocketMQ deletes the entries of expired files.
+        let has_expired = end < master.min
+            && own.last().zip(master.entries.first()).is_some_and(|(last, first)| last.epoch < first.epoch);
+        let by_epochs = if has_expired { end } else { master.common_end(&own, end) };
+        let confirmed = epochs.confirmed.value().min(end);
+        let candidates = [end.min(master.end), by_epochs, confirmed.min(master.end)].into_iter();
+        Ok(Comparison { store: self, epoch, master, comparable_from, by_epochs, confirmed, candidates, proposed: None })
+    }
+}
+
+impl Comparison<'_> {
+    /// The most that [`Comparison::propose`] can propose.
+    pub const PROPOSALS_MAX: usize = 3;
+
+    /// The best place to resume that is left. If its last record is comparable and differs from the master's, call this
+    /// again; otherwise call [`Comparison::follow`].
+    ///
+    /// # Errors
+    /// [`EpochError::Diverged`] if every place that is left would drop a confirmed record.
+    pub fn propose(&mut self) -> Result<Resumption, EpochError> {
+        let (min, end) = (self.store.log_min_offset(), self.store.log_max_offset());
+        if min == end {
+            return Ok(*self.proposed.insert(Resumption::of_empty_log(end, self.master)));
+        }
+        let differs_at = match self.proposed.take() {
+            Some(Resumption::At { last_record, .. }) => last_record,
+            _ => i64::MAX,
+        };
+        while let Some(candidate) = self.candidates.next() {
+            if candidate <= differs_at
+                && let Some(resumption) = self.resumption_at(candidate)?
+            {
+                return Ok(*self.proposed.insert(resumption));
+            }
+        }
+        let common = self.by_epochs.min(differs_at);
+        Err(EpochError::Diverged { confirmed: self.confirmed, common, master_end: self.master.end })
+    }
+
+    /// Like [`Store::follow`], at the place that was proposed last.
+    pub fn follow(self, empty_queues: &[EmptyQueue]) -> Result<Arc<Term>, EpochError> {
+        let resumption = self.proposed.ok_or_else(|| io::Error::other("the logs were not compared"))?;
+        let epochs = self.store.shared.epochs()?;
+        let files = epochs.files.lock();
+        self.store.stop_for(epochs, &files, self.epoch)?;
+        if let Resumption::At { log_offset, .. } = resumption
+            && log_offset < self.confirmed
+        {
+            // The confirm offset is inside the first record that is dropped.
+            epochs.confirmed.reset(log_offset);
+            let fence = epochs.state.lock().fence;
+            epochs.set_fence(&files, fence)?;
+        }
+        self.store.resume(&files, resumption, self.master, empty_queues)
+    }
+
+    /// `None` if resuming there would drop a confirmed record, or if nothing could show that the logs are equal.
+    fn resumption_at(&self, candidate: i64) -> io::Result<Option<Resumption>> {
+        let (shared, min) = (&self.store.shared, self.store.log_min_offset());
+        // A log without epochs that ends before the master's begins may never have belonged to the group.
+        let is_vouched_for = candidate <= self.by_epochs && (candidate > self.master.min || self.has_had_epochs());
+        if candidate < min {
+            return Ok((is_vouched_for && candidate >= self.confirmed).then_some(Resumption::Refill));
+        }
+        let Some((log_offset, last_record)) = shared.boundary_before(candidate)? else { return Ok(None) };
+        if log_offset < self.confirmed
+            && shared.boundary_before(self.confirmed)?.is_none_or(|(confirmed, _)| log_offset < confirmed)
+        {
+            return Ok(None);
+        }
+        let is_comparable = last_record >= self.comparable_from.max(min);
+        let resumption =
+            if log_offset < self.master.min { Resumption::Refill } else { Resumption::At { log_offset, last_record } };
+        Ok((is_comparable || is_vouched_for).then_some(resumption))
+    }
+
+    fn has_had_epochs(&self) -> bool {
+        self.store.shared.epochs.get().is_some_and(|epochs| !epochs.state.lock().entries.is_empty())
+    }
+}

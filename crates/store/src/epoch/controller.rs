@@ -1,0 +1,161 @@
+//! The epoch files in controller mode, where RocketMQ and RaptorMQ may take turns on one store.
+//!
+//! RocketMQ keeps its epochs in `epochFileCheckpoint` and its confirm offset in `checkpoint`. It ignores
+//! `raptormq.fence`, which is therefore stale once RocketMQ has run. Java: `common/utils/CheckpointFile.java`.
+
+use std::path::{Path, PathBuf};
+
+use super::files::{self, ADVICE, ENTRIES_FILE, EpochFiles, FENCE_FILE, Fence, are_in_order};
+use super::{EpochEntry, State};
+use crate::startup::layout::LayoutError;
+use crate::startup::preflight::Preflight;
+use crate::store::{Shared, Store};
+
+/// The epoch files as the last broker left them.
+struct LastRun {
+    entries_path: PathBuf,
+    fence: Option<Fence>,
+    entries: Vec<EpochEntry>,
+    /// RocketMQ writes a backup with each change of the entries, and RaptorMQ removes it.
+    has_backup: bool,
+    was_rocketmq: bool,
+}
+
+impl Store {
+    /// Like [`Store::enable_epochs`], but also accepts the files of RocketMQ's controller mode, and keeps them usable for
+    /// RocketMQ. `epoch_file` is `storePathEpochFile`. Returns whether RocketMQ was the last to run on this store.
+    pub fn enable_controller_epochs(&self, epoch_file: Option<&Path>) -> Result<bool, LayoutError> {
+        let shared = &*self.shared;
+        let (disk, root) = (&*shared.disk, &shared.options.root);
+        let last_run = LastRun::read(shared, epoch_file)?;
+        let state = self.state_after(&last_run);
+        let LastRun { entries_path, was_rocketmq, .. } = last_run;
+        let directory = entries_path.parent().unwrap_or(root);
+        if was_rocketmq || last_run.fence.is_none() || disk.modified_ms(&entries_path).is_err() {
+            disk.create_folder(directory).map_err(LayoutError::io(directory))?;
+            files::write_both(disk, root, &entries_path, state.fence, &state.entries)?;
+        }
+        if last_run.has_backup {
+            let backup = backup_of(&entries_path);
+            disk.remove(&backup).and_then(|()| disk.sync_folder(directory)).map_err(LayoutError::io(&backup))?;
+        }
+        self.enable(EpochFiles::open_written(shared.disk.clone(), root, entries_path)?, state, true)?;
+        if let Some(confirm_offset) = shared.confirm_offset_for_rocketmq() {
+            let written = shared.checkpoint.update(|checkpoint| checkpoint.confirm_offset = confirm_offset);
+            written.map_err(LayoutError::io(&root.join("checkpoint")))?;
+        }
+        Ok(was_rocketmq)
+    }
+
+    fn state_after(&self, last_run: &LastRun) -> State {
+        let (min, end) = (self.log_min_offset(), self.log_max_offset());
+        let mut entries = last_run.entries.clone();
+        let Some(last) = entries.last().copied().filter(|_| last_run.was_rocketmq) else {
+            let fence = match last_run.fence {
+                Some(fence) if last_run.was_rocketmq => Fence { epoch: fence.epoch, ..Fence::first(end) },
+                fence => fence.unwrap_or(Fence::first(end)),
+            };
+            return State { fence, entries };
+        };
+        // A slave learns of an epoch before its log reaches it.
+        entries.retain(|entry| entry.start <= end);
+        // A master that has never had a slave does not record that it confirms everything.
+        let recorded = self.shared.checkpoint.value().confirm_offset;
+        let fence = Fence {
+            epoch: last.epoch.max(last_run.fence.map_or(0, |stale| stale.epoch)),
+            confirmed: if recorded > min { recorded.min(end) } else { end },
+            is_filling: last.start > end
+                || !last_run.has_backup && last_run.fence.is_some_and(|stale| stale.is_filling),
+        };
+        State { fence, entries }
+    }
+}
+
+impl Preflight<'_> {
+    /// Reads the files that [`Store::enable_controller_epochs`] needs, and changes nothing.
+    pub fn check_controller_epochs(&self, epoch_file: Option<&Path>) -> Result<(), LayoutError> {
+        LastRun::read(self.shared, epoch_file)?;
+        files::check_damage(&*self.shared.disk, &self.shared.options.root)
+    }
+}
+
+impl Shared {
+    /// The confirm offset for the `checkpoint` file, in controller mode. RocketMQ starts to dispatch there, so this is
+    /// `None` while it is inside a record.
+    pub(crate) fn confirm_offset_for_rocketmq(&self) -> Option<i64> {
+        let confirmed = self.epochs.get().filter(|epochs| epochs.is_controlled)?.confirmed.value();
+        let is_boundary = confirmed == self.log.appended.value()
+            || confirmed <= self.log.min_offset()
+            || matches!(self.log.try_probe_record(confirmed, |_| ()), Ok(Some(())));
+        is_boundary.then_some(confirmed)
+    }
+}
+
+impl LastRun {
+    fn read(shared: &Shared, epoch_file: Option<&Path>) -> Result<LastRun, LayoutError> {
+        let (disk, root) = (&*shared.disk, &shared.options.root);
+        let (default_path, fence_path) = (root.join(ENTRIES_FILE), root.join(FENCE_FILE));
+        let entries_path = epoch_file.map_or_else(|| default_path.clone(), Path::to_owned);
+        let backup = backup_of(&entries_path);
+        let modified_ms = |path: &Path| disk.modified_ms(path).ok();
+        let read_entries = |path: &Path| files::read(disk, path, decode_entries);
+
+        let fence = files::read(disk, &fence_path, Fence::decode)?;
+        let has_backup = modified_ms(&backup).is_some();
+        let entries = match read_entries(&entries_path) {
+            Ok(Some(entries)) => Some(entries),
+            // RocketMQ overwrites the file in place.
+            Err(error @ LayoutError::Wrong { .. }) => Some(read_entries(&backup).ok().flatten().ok_or(error)?),
+            Err(error) => return Err(error),
+            Ok(None) if has_backup => read_entries(&backup)?,
+            // DLedger mode has no `storePathEpochFile`.
+            Ok(None) if fence.is_some() => Some(read_entries(&default_path)?.ok_or_else(|| {
+                let expected = "this file (storePathEpochFile) in a store with epochs";
+                LayoutError::wrong(&entries_path, expected.into(), "none".into(), ADVICE)
+            })?),
+            Ok(None) => None,
+        };
+        let entries = entries.unwrap_or_default();
+        // RocketMQ writes `abort.bak` at each start, also if it never changes the entries.
+        let was_rocketmq = has_backup
+            || fence.is_none() && !entries.is_empty()
+            || modified_ms(&root.join("abort.bak")) > modified_ms(&fence_path);
+        Ok(LastRun { entries_path, fence, entries, has_backup, was_rocketmq })
+    }
+}
+
+fn backup_of(path: &Path) -> PathBuf {
+    let mut backup = path.as_os_str().to_owned();
+    backup.push(".bak");
+    backup.into()
+}
+
+/// Accepts what RocketMQ does: a CRC of 0 is not checked. Epoch 0 is dropped; it is the label that a RaptorMQ master
+/// gives to records from before its first epoch.
+fn decode_entries(bytes: &[u8]) -> Option<Vec<EpochEntry>> {
+    let mut parts = std::str::from_utf8(bytes).ok()?.splitn(3, '\n');
+    let count: usize = parts.next()?.trim_end().parse().ok()?;
+    let crc: u32 = parts.next()?.trim_end().parse().ok()?;
+    let lines = parts.next()?;
+    let mut entries: Vec<EpochEntry> = lines.lines().map(files::decode_entry).collect::<Option<_>>()?;
+    let is_intact = entries.len() == count && (crc == 0 || crc == files::crc_of(lines));
+    entries.retain(|entry| entry.epoch != 0);
+    (is_intact && are_in_order(&entries)).then_some(entries)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rocketmqs_epoch_files_are_read_unless_they_are_cut_or_damaged() {
+        let text = b"2\n2016770321\n1-0\n2-398\n";
+        let entries = vec![EpochEntry { epoch: 1, start: 0 }, EpochEntry { epoch: 2, start: 398 }];
+        assert_eq!(decode_entries(text).as_ref(), Some(&entries));
+        assert!((0..text.len()).all(|len| decode_entries(&text[..len]).is_none()));
+        assert_eq!(decode_entries(b"2\n2016770321\n1-0\n2-399\n"), None);
+        assert_eq!(decode_entries(b"2\r\n0\r\n1-0\r\n2-398\r\n").as_ref(), Some(&entries));
+        assert_eq!(decode_entries(b"2\n0\n0-0\n2-398\n").as_deref(), Some(&entries[1..]));
+        assert_eq!(decode_entries(b"2\n0\n2-398\n1-0\n"), None);
+    }
+}
