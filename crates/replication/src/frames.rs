@@ -4,8 +4,40 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf, Bytes};
+use raptormq_store::Term;
 
 use crate::wire::{CONFIRM, FrameHeader};
+
+/// The master's side of a wire format.
+pub(crate) trait Encoder {
+    /// Adds frames of at most `frame_bytes` for a part of the log.
+    fn part(&self, frames: &mut Frames, log_offset: i64, part: &Bytes, frame_bytes: usize) {
+        frames.part(log_offset, part, frame_bytes);
+    }
+
+    /// Adds an empty frame.
+    fn heartbeat(&self, frames: &mut Frames, log_offset: i64) {
+        frames.heartbeat(log_offset);
+    }
+
+    /// Completes a write. Returns `false` if the term has ended, because the frames may have records of a later one.
+    fn finish(&self, _frames: &mut Frames) -> bool {
+        true
+    }
+}
+
+/// The frames of a master that is not elected.
+pub(crate) struct Classic;
+
+impl Encoder for Classic {}
+
+/// Within a term, each write ends with the confirm offset.
+impl Encoder for &Term {
+    fn finish(&self, frames: &mut Frames) -> bool {
+        frames.confirm(self.confirmed().value());
+        !self.is_over()
+    }
+}
 
 /// A queue of frames that have not been written yet.
 #[derive(Debug, Default)]
@@ -48,7 +80,7 @@ impl Frames {
         }
     }
 
-    fn push(&mut self, piece: Bytes) {
+    pub(crate) fn push(&mut self, piece: Bytes) {
         self.remaining += piece.len();
         self.pieces.push_back(piece);
     }

@@ -10,16 +10,21 @@
 //! slave's log is rejected and logged. The slave's log is never truncated.
 //!
 //! In a group with elections ([`Master`], [`follow_epoch`]) the same stream starts with a comparison of epochs, after
-//! which a slave does truncate records that were never confirmed.
+//! which a slave does truncate records that were never confirmed. [`replicate`] applies the roles of DLedger mode, where
+//! a majority confirms; [`replicate_controlled`] those of controller mode, where the sync state set does.
 //!
 //! Everything runs on one broker thread, except for reads that must wait for the disk. Java: `store/ha/`.
 #![forbid(unsafe_code)]
 
+mod auto_switch;
+mod controlled;
 mod epoch;
 mod fetcher;
 mod frames;
+mod hello;
 mod master;
 mod options;
+mod port;
 mod rate;
 mod rejections;
 mod secret;
@@ -35,9 +40,13 @@ use std::net::SocketAddr;
 use raptormq_controller::Tls;
 use raptormq_store::{Arrival, Store};
 
+pub use controlled::{
+    ControlledHost, ControlledOptions, MasterEndpoint, replicate_controlled, replicate_controlled_over,
+};
 pub use epoch::{Master, MemberHost, StreamEnd, follow_epoch, replicate};
-pub use master::{listen, serve};
+pub use master::serve;
 pub use options::Options;
+pub use port::listen;
 pub use slave::{Following, FollowingStatus, follow};
 pub use slaves::{SlaveStatus, Slaves};
 pub use wire::{FrameReader, Piece};

@@ -38,7 +38,20 @@ pub(crate) struct Flow {
     pub(crate) sends_wait: bool,
 }
 
+/// The timing of a connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Intervals {
+    /// See [`Options::heartbeat_interval`].
+    pub(crate) heartbeat: Duration,
+    /// See [`Options::housekeeping_interval`].
+    pub(crate) timeout: Duration,
+}
+
 impl Options {
+    pub(crate) fn intervals(&self) -> Intervals {
+        Intervals { heartbeat: self.heartbeat_interval, timeout: self.housekeeping_interval }
+    }
+
     pub(crate) fn flow(&self) -> Flow {
         let Options { frame_bytes, bytes_per_second_max, sends_wait, .. } = *self;
         Flow { frame_bytes, bytes_per_second_max, sends_wait }

@@ -21,6 +21,17 @@ pub(crate) enum Rejection {
     Unauthenticated,
     #[error("it has haSharedSecret set, but this master does not")]
     ExpectsSecret,
+    #[error(
+        "authentication failed: its haSharedSecret is missing or different. If it is a RocketMQ broker, which has no such \
+         key, remove the key from the whole group"
+    )]
+    UnauthenticatedMember,
+    #[error("it has enableControllerMode=true, but this master does not")]
+    ExpectsControllerMode,
+    #[error("it is not a slave in controller mode; if it belongs to this group, set enableControllerMode=true there")]
+    NotControlled,
+    #[error("{0}")]
+    Mismatch(String),
     #[error("{0}")]
     Tls(std::io::Error),
     #[error("it reported the invalid commit log offset {0}")]

@@ -12,13 +12,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Host;
+use crate::options::Intervals;
 use crate::rate::Rate;
 use crate::secret::{AuthError, Secret};
 use crate::transport::Transport;
-use crate::wire::{FrameReader, Piece};
+use crate::wire::{Decoder, FrameError, FrameReader, Piece};
 
 /// The timeout for connecting, and for each handshake.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longest delay before a reconnect. Java: `closeMasterAndWait`.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// The first delay. It doubles with each attempt, up to [`BACKOFF_MAX`].
@@ -66,8 +67,11 @@ pub(crate) enum Disconnect {
     Closed,
     #[error("the master has changed")]
     MasterChanged,
-    #[error("invalid frame length {0}")]
-    Frame(i32),
+    #[error(transparent)]
+    Frame(#[from] FrameError),
+    /// The master, or a setting of this broker, rules the connection out.
+    #[error("{0}")]
+    Rejected(String),
     #[error(
         "the commit log has diverged from the master's: {0}. This slave's store is unchanged; empty it to copy the master's"
     )]
@@ -181,22 +185,23 @@ async fn follow_one<H: Host>(host: &Arc<H>, master: &str) -> Disconnect {
     if let Err(reason) = host.same_past(master).await {
         return Disconnect::Diverged(reason);
     }
+    let (frames, intervals) = (FrameReader::default(), host.slaves().options.intervals());
     let Err(end) = match connect(&**host, master).await {
-        Ok(Transport::Plain(stream)) => Link::new(host, stream, None).run(master).await,
-        Ok(Transport::Tls(stream)) => Link::new(host, stream, None).run(master).await,
+        Ok(Transport::Plain(stream)) => Link::new(host, stream, frames, None).run(master, intervals).await,
+        Ok(Transport::Boxed(stream)) => Link::new(host, stream, frames, None).run(master, intervals).await,
         Err(end) => return end,
     };
     end
 }
 
 /// Connects to the master, negotiates TLS, and proves `haSharedSecret`.
-async fn connect(host: &impl Host, master: &str) -> Result<Transport, Disconnect> {
+pub(crate) async fn connect(host: &impl Host, master: &str) -> Result<Transport, Disconnect> {
     let connecting = async { TcpStream::connect(host.resolve(master).await?.as_slice()).await };
     let connected = timeout(CONNECT_TIMEOUT, connecting).await;
     let stream = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(Disconnect::Connect)?;
     stream.set_nodelay(true)?;
     let timed_out = |_| Disconnect::TimedOut(CONNECT_TIMEOUT);
-    let mut transport = match host.tls() {
+    let transport = match host.tls() {
         None => Transport::Plain(stream),
         Some(tls) => match timeout(CONNECT_TIMEOUT, tls.connect(stream, master)).await.map_err(timed_out)? {
             Ok(connection) => Transport::of(connection)?,
@@ -204,15 +209,20 @@ async fn connect(host: &impl Host, master: &str) -> Result<Transport, Disconnect
             Err(error) => return Err(Disconnect::Connect(error)),
         },
     };
+    authenticate(host, transport).await
+}
+
+/// Proves `haSharedSecret`, if it is set.
+pub(crate) async fn authenticate(host: &impl Host, mut transport: Transport) -> Result<Transport, Disconnect> {
     if let Some(secret) = Secret::new(&host.slaves().options.shared_secret) {
         let proof = timeout(CONNECT_TIMEOUT, secret.authenticate_master(transport.stream())).await;
-        proof.map_err(timed_out)?.map_err(Disconnect::Auth)?;
+        proof.map_err(|_| Disconnect::TimedOut(CONNECT_TIMEOUT))?.map_err(Disconnect::Auth)?;
     }
     Ok(transport)
 }
 
 /// A connection to the master.
-pub(crate) struct Link<'a, H: Host, S> {
+pub(crate) struct Link<'a, H: Host, S, D> {
     host: &'a Arc<H>,
     stream: S,
     in_epoch: Option<InEpoch>,
@@ -220,7 +230,7 @@ pub(crate) struct Link<'a, H: Host, S> {
     /// The last reported offset, and its time.
     reported: i64,
     reported_at: Instant,
-    frames: FrameReader,
+    frames: D,
     /// Whether data from this connection has been appended.
     has_appended: bool,
 }
@@ -232,16 +242,14 @@ pub(crate) struct InEpoch {
     pub(crate) filled_at: Option<i64>,
 }
 
-impl<H: Host, S> Drop for Link<'_, H, S> {
+impl<H: Host, S, D> Drop for Link<'_, H, S, D> {
     fn drop(&mut self) {
         self.host.following().is_connected.store(false, Ordering::Release);
     }
 }
 
-impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin> Link<'a, H, S> {
-    pub(crate) fn new(host: &'a Arc<H>, stream: S, in_epoch: Option<InEpoch>) -> Self {
-        let mut frames = FrameReader::default();
-        frames.confirmed = in_epoch.as_ref().map(|_| -1);
+impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin, D: Decoder> Link<'a, H, S, D> {
+    pub(crate) fn new(host: &'a Arc<H>, stream: S, frames: D, in_epoch: Option<InEpoch>) -> Self {
         let copy = match &in_epoch {
             Some(InEpoch { term, .. }) => host.store().log_copy_in(term.clone()),
             None => host.store().log_copy(),
@@ -249,9 +257,12 @@ impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin> Link<'a, H, S> {
         Link { host, stream, in_epoch, copy, reported: -1, reported_at: Instant::now(), frames, has_appended: false }
     }
 
-    pub(crate) async fn run(&mut self, master: &str) -> Result<std::convert::Infallible, Disconnect> {
-        let slaves = self.host.slaves();
-        let (heartbeat, read_timeout) = (slaves.options.heartbeat_interval, slaves.options.housekeeping_interval);
+    pub(crate) async fn run(
+        &mut self,
+        master: &str,
+        intervals: Intervals,
+    ) -> Result<std::convert::Infallible, Disconnect> {
+        let Intervals { heartbeat, timeout: read_timeout } = intervals;
         let following = self.host.following();
         let from = self.host.store().log_max_offset();
         self.report(from).await?;
@@ -295,7 +306,7 @@ impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin> Link<'a, H, S> {
         let mut at = 0;
         let end = loop {
             let mut rest = &bytes[at..];
-            let piece = self.frames.next(&mut rest);
+            let piece = self.frames.decode(&mut rest);
             at = bytes.len() - rest.len();
             match piece {
                 Ok(Some(Piece::Bytes(log_offset, piece))) => {
@@ -316,11 +327,11 @@ impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin> Link<'a, H, S> {
                     }
                 }
                 Ok(None) => break Ok(()),
-                Err(len) => break Err(Disconnect::Frame(len)),
+                Err(error) => break Err(error.into()),
             }
         };
         self.append(start, &bytes[joined])?;
-        if let (Some(InEpoch { term, .. }), Some(confirmed)) = (&self.in_epoch, self.frames.confirmed) {
+        if let (Some(InEpoch { term, .. }), Some(confirmed)) = (&self.in_epoch, self.frames.confirmed()) {
             self.host.store().confirm(term, confirmed);
         }
         end
@@ -369,7 +380,7 @@ impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin> Link<'a, H, S> {
                 self.host.store().note_filled(term)?;
             }
         }
-        self.stream.write_all(&log_offset.to_be_bytes()).await?;
+        self.stream.write_all(D::report(log_offset).as_ref()).await?;
         self.reported = log_offset;
         self.reported_at = Instant::now();
         self.host.following().last_write_ms.store(self.host.now_ms(), Ordering::Release);

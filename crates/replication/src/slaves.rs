@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use raptormq_store::Watermark;
@@ -20,6 +20,8 @@ pub struct Slaves {
     connected: Mutex<Vec<Arc<ConnectedSlave>>>,
     /// Index n holds the offset that at least n + 1 slaves have acknowledged.
     replicated: Vec<Watermark>,
+    /// 0 outside controller mode.
+    pub(crate) sync_state_size: AtomicUsize,
     pub(crate) rejections: RejectionLog,
 }
 
@@ -30,6 +32,8 @@ pub(crate) struct ConnectedSlave {
     pub(crate) acked: AtomicI64,
     /// The log offset up to which data has been sent to it.
     pub(crate) sent: AtomicI64,
+    /// In controller mode, whether it is in the committed sync state set.
+    pub(crate) is_member: AtomicBool,
     pub(crate) rate: Rate,
 }
 
@@ -44,7 +48,7 @@ pub struct SlaveStatus {
     pub sent: i64,
     /// Its lag in bytes.
     pub behind: i64,
-    /// Whether that is less than `haMaxGapNotInSync`.
+    /// Whether that is less than `haMaxGapNotInSync`; in controller mode, whether it is in the sync state set.
     pub is_in_sync: bool,
     /// Bytes sent in the last whole second.
     pub bytes_per_second: u64,
@@ -56,7 +60,15 @@ impl Slaves {
         let options = options.checked();
         let replicated = (0..options.connections_max.max(1)).map(|_| Watermark::default()).collect();
         let (flow, gap_max) = (Mutex::new(options.flow()), AtomicI64::new(options.gap_max));
-        Slaves { options, flow, gap_max, connected: Mutex::default(), replicated, rejections: RejectionLog::default() }
+        Slaves {
+            options,
+            flow,
+            gap_max,
+            connected: Mutex::default(),
+            replicated,
+            sync_state_size: AtomicUsize::new(0),
+            rejections: RejectionLog::default(),
+        }
     }
 
     /// Updates `frame_bytes`, `bytes_per_second_max`, `gap_max` and `sends_wait`, also for open connections.
@@ -74,6 +86,12 @@ impl Slaves {
         self.replicated.get(count.checked_sub(1)?)
     }
 
+    /// In controller mode: the size of the committed sync state set, including the master, in this broker's latest term
+    /// as master. It is lowered before anything is confirmed under a smaller set.
+    pub fn sync_state_size(&self) -> usize {
+        self.sync_state_size.load(Ordering::Acquire)
+    }
+
     /// Whether a slave is connected that is not too far behind. Java: `DefaultHAService.isSlaveOK`.
     pub fn is_slave_ok(&self, log_end: i64) -> bool {
         self.in_sync_count(log_end) > 0
@@ -81,11 +99,14 @@ impl Slaves {
 
     /// Slaves that are connected and not too far behind. Java: `DefaultHAService.inSyncReplicasNums`.
     pub fn in_sync_count(&self, log_end: i64) -> usize {
-        let connected = self.connected.lock();
-        let is_in_sync = |slave: &&Arc<ConnectedSlave>| {
-            log_end - slave.acked.load(Ordering::Acquire) < self.gap_max.load(Ordering::Relaxed)
-        };
-        connected.iter().filter(is_in_sync).count()
+        self.connected.lock().iter().filter(|slave| self.is_in_sync(slave, log_end)).count()
+    }
+
+    fn is_in_sync(&self, slave: &ConnectedSlave, log_end: i64) -> bool {
+        match self.sync_state_size() {
+            0 => log_end - slave.acked.load(Ordering::Acquire) < self.gap_max.load(Ordering::Relaxed),
+            _ => slave.is_member.load(Ordering::Acquire),
+        }
     }
 
     /// Waits until every slave that is connected has everything before `log_offset`.
@@ -107,7 +128,7 @@ impl Slaves {
                 acked,
                 sent: slave.sent.load(Ordering::Acquire),
                 behind: log_end - acked,
-                is_in_sync: log_end - acked < self.gap_max.load(Ordering::Relaxed),
+                is_in_sync: self.is_in_sync(&slave, log_end),
                 bytes_per_second: slave.rate.per_second(),
             }
         };
@@ -120,6 +141,7 @@ impl Slaves {
             address,
             acked: AtomicI64::new(acked),
             sent: AtomicI64::new(acked),
+            is_member: AtomicBool::new(false),
             rate: Rate::default(),
         });
         self.connected.lock().push(slave.clone());
@@ -130,14 +152,35 @@ impl Slaves {
     /// Records a slave's acknowledgement, and wakes the sends that waited for it.
     pub(crate) fn acknowledge(&self, slave: &ConnectedSlave, log_offset: i64) {
         slave.acked.store(log_offset, Ordering::Release);
-        let mut acked: Vec<i64> = {
-            let connected = self.connected.lock();
-            connected.iter().map(|slave| slave.acked.load(Ordering::Acquire)).collect()
-        };
-        acked.sort_unstable_by(|a, b| b.cmp(a));
-        for (watermark, log_offset) in self.replicated.iter().zip(acked) {
-            watermark.advance(log_offset);
+        // From the highest acknowledgement down. There are few slaves, so this is cheaper than sorting them.
+        let (mut below, mut advanced) = (i64::MAX, 0);
+        loop {
+            let (mut highest, mut count, mut total) = (i64::MIN, 0, 0);
+            for slave in &*self.connected.lock() {
+                let acked = slave.acked.load(Ordering::Acquire);
+                total += 1;
+                if (highest..below).contains(&acked) {
+                    count = if acked == highest { count + 1 } else { 1 };
+                    highest = acked;
+                }
+            }
+            self.replicated.iter().skip(advanced).take(count).for_each(|watermark| watermark.advance(highest));
+            (below, advanced) = (highest, advanced + count);
+            if count == 0 || advanced >= total {
+                return;
+            }
         }
+    }
+
+    /// Stops counting a slave whose connection is about to close.
+    pub(crate) fn remove(&self, slave: &Arc<ConnectedSlave>) {
+        self.connected.lock().retain(|other| !Arc::ptr_eq(other, slave));
+    }
+
+    /// Forgets the slaves of an earlier term, whose records may have been truncated since.
+    pub(crate) fn reset(&self) {
+        self.connected.lock().clear();
+        self.replicated.iter().for_each(|watermark| watermark.reset(0));
     }
 }
 
@@ -149,7 +192,7 @@ pub(crate) struct Registration<'a> {
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
-        self.slaves.connected.lock().retain(|slave| !Arc::ptr_eq(slave, &self.slave));
+        self.slaves.remove(&self.slave);
     }
 }
 

@@ -10,14 +10,15 @@ use tokio::net::TcpStream;
 /// Matched once for each connection, so that a plain one is read and written without any indirection.
 pub(crate) enum Transport {
     Plain(TcpStream),
-    Tls(Box<dyn Connection>),
+    /// With TLS, or on a simulated network.
+    Boxed(Box<dyn Connection>),
 }
 
 impl Transport {
     /// From the result of a TLS negotiation.
     pub(crate) fn of(connection: Box<dyn Connection>) -> io::Result<Transport> {
         if connection.is_encrypted() {
-            Ok(Transport::Tls(connection))
+            Ok(Transport::Boxed(connection))
         } else {
             connection.into_socket().map(Transport::Plain)
         }
@@ -26,7 +27,7 @@ impl Transport {
     pub(crate) fn stream(&mut self) -> &mut dyn Connection {
         match self {
             Transport::Plain(stream) => stream,
-            Transport::Tls(connection) => &mut **connection,
+            Transport::Boxed(connection) => &mut **connection,
         }
     }
 
@@ -34,7 +35,7 @@ impl Transport {
     pub(crate) fn reset(self) {
         let socket = match self {
             Transport::Plain(stream) => Ok(stream),
-            Transport::Tls(connection) => connection.into_socket(),
+            Transport::Boxed(connection) => connection.into_socket(),
         };
         // If this fails, the kernel frees them after a timeout.
         let _ = socket.and_then(|socket| SockRef::from(&socket).set_linger(Some(Duration::ZERO)));

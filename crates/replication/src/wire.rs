@@ -36,6 +36,29 @@ impl FrameHeader {
     }
 }
 
+/// The slave's side of a wire format.
+pub(crate) trait Decoder {
+    /// Consumes the next piece from `bytes`. Returns `None` when more input is needed.
+    fn decode<'b>(&mut self, bytes: &mut &'b [u8]) -> Result<Option<Piece<'b>>, FrameError>;
+
+    /// The last confirm offset received; `None` outside an epoch.
+    fn confirmed(&self) -> Option<i64>;
+
+    /// Encodes a report.
+    fn report(log_offset: i64) -> impl AsRef<[u8]> + Send;
+}
+
+/// Why a master's stream cannot be followed any further.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum FrameError {
+    #[error("invalid frame length {0}")]
+    Length(i32),
+    #[error("invalid frame type {0}")]
+    Type(i32),
+    #[error("the master has begun epoch {0}")]
+    NewEpoch(i32),
+}
+
 /// Decodes a master's frames incrementally, however the reads split them.
 #[derive(Debug, Default)]
 pub struct FrameReader {
@@ -46,7 +69,7 @@ pub struct FrameReader {
     next: i64,
     left: usize,
     /// The last confirm offset received. `None` outside an epoch, where a master must not send one.
-    pub(crate) confirmed: Option<i64>,
+    confirmed: Option<i64>,
 }
 
 /// A part of the master's stream.
@@ -59,6 +82,11 @@ pub enum Piece<'b> {
 }
 
 impl FrameReader {
+    /// A reader that accepts confirm offsets.
+    pub(crate) fn in_epoch() -> FrameReader {
+        FrameReader { confirmed: Some(-1), ..FrameReader::default() }
+    }
+
     /// Consumes the next piece from `bytes`. Returns `None` when more input is needed.
     ///
     /// # Errors
@@ -86,6 +114,21 @@ impl FrameReader {
         self.next = header.log_offset;
         self.left = usize::try_from(header.len).map_err(|_| header.len)?;
         Ok(Some(Piece::Begin(header.log_offset)))
+    }
+}
+
+impl Decoder for FrameReader {
+    #[inline]
+    fn decode<'b>(&mut self, bytes: &mut &'b [u8]) -> Result<Option<Piece<'b>>, FrameError> {
+        self.next(bytes).map_err(FrameError::Length)
+    }
+
+    fn confirmed(&self) -> Option<i64> {
+        self.confirmed
+    }
+
+    fn report(log_offset: i64) -> impl AsRef<[u8]> + Send {
+        log_offset.to_be_bytes()
     }
 }
 

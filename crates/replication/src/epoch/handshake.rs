@@ -6,11 +6,13 @@
 //! master  whether it has the same record (1), count (4),
 //!         for each empty queue: length (1), topic, id (4), next offset (8)
 //! ```
+//!
+//! In controller mode a slave whose record differs may ask again, about an earlier one.
 
 use std::io;
 
 use bytes::BufMut as _;
-use raptormq_store::{EmptyQueue, EpochEntry, MasterLog};
+use raptormq_store::{EmptyQueue, EpochEntry, MasterLog, ReadError, Resumption, Store};
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
@@ -19,26 +21,26 @@ const COUNT_MAX: u32 = 4 << 20;
 
 /// The slave's part.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Request {
-    pub(super) is_refill: bool,
-    pub(super) last_record: i64,
-    pub(super) digest: [u8; SHA256_OUTPUT_LEN],
+pub(crate) struct Request {
+    pub(crate) is_refill: bool,
+    pub(crate) last_record: i64,
+    pub(crate) digest: [u8; SHA256_OUTPUT_LEN],
 }
 
 /// The master's response.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Response {
-    pub(super) is_same_record: bool,
-    pub(super) empty_queues: Vec<EmptyQueue>,
+pub(crate) struct Response {
+    pub(crate) is_same_record: bool,
+    pub(crate) empty_queues: Vec<EmptyQueue>,
 }
 
-pub(super) fn digest(record: &[u8]) -> [u8; SHA256_OUTPUT_LEN] {
+fn digest(record: &[u8]) -> [u8; SHA256_OUTPUT_LEN] {
     let mut digest = [0; SHA256_OUTPUT_LEN];
     digest.copy_from_slice(ring::digest::digest(&SHA256, record).as_ref());
     digest
 }
 
-pub(super) fn encode_log(log: &MasterLog) -> Vec<u8> {
+pub(crate) fn encode_log(log: &MasterLog) -> Vec<u8> {
     let mut bytes = Vec::new();
     bytes.put_i64(log.min);
     bytes.put_i64(log.end);
@@ -50,7 +52,7 @@ pub(super) fn encode_log(log: &MasterLog) -> Vec<u8> {
     bytes
 }
 
-pub(super) async fn read_log(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<MasterLog> {
+pub(crate) async fn read_log(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<MasterLog> {
     let mut log = MasterLog { min: reader.read_i64().await?, end: reader.read_i64().await?, entries: Vec::new() };
     for _ in 0..read_count(reader).await? {
         log.entries.push(EpochEntry { epoch: reader.read_i32().await?, start: reader.read_i64().await? });
@@ -59,11 +61,23 @@ pub(super) async fn read_log(reader: &mut (impl AsyncRead + Unpin)) -> io::Resul
 }
 
 impl Request {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    /// Asks the master whether it has the last record that this slave would keep.
+    pub(crate) fn new(store: &Store, resumption: Resumption, is_refill: bool) -> io::Result<Request> {
+        let mut request = Request { is_refill, last_record: -1, digest: Default::default() };
+        if let Resumption::At { last_record, .. } = resumption
+            && last_record >= store.log_min_offset()
+        {
+            request.last_record = last_record;
+            request.digest = digest(&store.record(last_record).map_err(io::Error::other)?);
+        }
+        Ok(request)
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
         [&[u8::from(self.is_refill)][..], &self.last_record.to_be_bytes(), &self.digest].concat()
     }
 
-    pub(super) async fn read(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Request> {
+    pub(crate) async fn read(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Request> {
         let (is_refill, last_record) = (reader.read_u8().await? != 0, reader.read_i64().await?);
         let mut digest = [0; SHA256_OUTPUT_LEN];
         reader.read_exact(&mut digest).await?;
@@ -72,7 +86,18 @@ impl Request {
 }
 
 impl Response {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    /// The response of a master that has sent `log`.
+    pub(crate) fn new(store: &Store, log: &MasterLog, request: &Request) -> io::Result<Response> {
+        let is_same_record = match store.record(request.last_record) {
+            Ok(record) => digest(&record) == request.digest,
+            Err(ReadError::Io(error)) => return Err(error),
+            Err(_) => request.last_record < store.log_min_offset(),
+        };
+        let empty_queues = if request.is_refill { store.empty_queues(log.min)? } else { Vec::new() };
+        Ok(Response { is_same_record, empty_queues })
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![u8::from(self.is_same_record)];
         bytes.put_u32(self.empty_queues.len() as u32);
         for queue in &self.empty_queues {
@@ -85,7 +110,7 @@ impl Response {
         bytes
     }
 
-    pub(super) async fn read(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Response> {
+    pub(crate) async fn read(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Response> {
         let mut response = Response { is_same_record: reader.read_u8().await? != 0, empty_queues: Vec::new() };
         for _ in 0..read_count(reader).await? {
             let mut topic = vec![0; usize::from(reader.read_u8().await?)];

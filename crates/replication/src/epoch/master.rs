@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use raptormq_store::{EpochError, MasterLog, ReadError, Stopped, Term};
+use raptormq_store::{EpochError, MasterLog, Stopped, Term};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
 
@@ -34,7 +34,11 @@ impl<H: Host> Master<H> {
     pub fn begin(host: Arc<H>, epoch: i32, member_count: usize) -> Result<Master<H>, EpochError> {
         let term = host.store().begin_epoch(epoch)?;
         host.following().forget_master();
-        Ok(Master { fetcher: Fetcher::new(host), term, slaves_needed: member_count / 2, members: Mutex::default() })
+        Ok(Master::of_term(host, term, member_count))
+    }
+
+    pub(super) fn of_term(host: Arc<H>, term: Arc<Term>, member_count: usize) -> Master<H> {
+        Master { fetcher: Fetcher::new(host), term, slaves_needed: member_count / 2, members: Mutex::default() }
     }
 
     /// The term, on which sends wait.
@@ -47,7 +51,7 @@ impl<H: Host> Master<H> {
         tokio::select! {
             biased;
             () = self.term.over() => {}
-            () = self.confirm_alone(), if self.slaves_needed == 0 => self.resign(),
+            () = confirm_alone(&self.fetcher.host, &self.term), if self.slaves_needed == 0 => self.resign(),
         }
     }
 
@@ -103,25 +107,13 @@ impl<H: Host> Master<H> {
         }
     }
 
-    /// In a group of one, confirms each append, until the store stops.
-    async fn confirm_alone(&self) {
-        let source = master::source(&self.fetcher.host);
-        loop {
-            let end = source.value();
-            self.fetcher.host.store().confirm(&self.term, end);
-            if source.reached(end + 1).await.is_err() {
-                return;
-            }
-            tokio::task::coop::consume_budget().await;
-        }
-    }
-
     async fn serve_member<S>(&self, mut stream: S, member: u64, address: SocketAddr) -> Result<Infallible, Disconnect>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let host = &self.fetcher.host;
-        let read_timeout = host.slaves().options.housekeeping_interval;
+        let intervals = host.slaves().options.intervals();
+        let read_timeout = intervals.timeout;
         timeout(read_timeout, self.shake_hands(&mut stream))
             .await
             .map_err(|_| Disconnect::TimedOut(read_timeout))??;
@@ -138,11 +130,12 @@ impl<H: Host> Master<H> {
         let acknowledge = |has| {
             registration.slave.acked.store(has, Ordering::Release);
             self.confirm();
+            Ok(())
         };
         Err(tokio::select! {
             biased;
-            end = master::read(host, &mut reports, acknowledge) => end,
-            end = master::write(&self.fetcher, &mut writer, &registration.slave, from, Some(&self.term)) => end,
+            end = master::read(host, &mut reports, read_timeout, acknowledge) => end,
+            end = master::write(&self.fetcher, &mut writer, &registration.slave, from, (&*self.term, intervals)) => end,
         })
     }
 
@@ -151,14 +144,22 @@ impl<H: Host> Master<H> {
         let log = MasterLog { entries: store.epochs(), min: store.log_min_offset(), end: store.log_max_offset() };
         stream.write_all(&handshake::encode_log(&log)).await?;
         let request = Request::read(stream).await?;
-        let is_same_record = match store.record(request.last_record) {
-            Ok(record) => handshake::digest(&record) == request.digest,
-            Err(ReadError::Io(error)) => return Err(error.into()),
-            Err(_) => request.last_record < store.log_min_offset(),
-        };
-        let empty_queues = if request.is_refill { store.empty_queues(log.min)? } else { Vec::new() };
-        stream.write_all(&Response { is_same_record, empty_queues }.encode()).await?;
-        if is_same_record { Ok(()) } else { Err(Rejection::Diverged(request.last_record).into()) }
+        let response = Response::new(store, &log, &request)?;
+        stream.write_all(&response.encode()).await?;
+        if response.is_same_record { Ok(()) } else { Err(Rejection::Diverged(request.last_record).into()) }
+    }
+}
+
+/// Confirms each append of a master that needs no slave, until the store stops.
+pub(crate) async fn confirm_alone<H: Host>(host: &Arc<H>, term: &Term) {
+    let source = master::source(host);
+    loop {
+        let end = source.value();
+        host.store().confirm(term, end);
+        if source.reached(end + 1).await.is_err() {
+            return;
+        }
+        tokio::task::coop::consume_budget().await;
     }
 }
 

@@ -2,19 +2,17 @@
 
 use std::future::pending;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use raptormq_config::TERMINAL;
-use raptormq_controller::{BoxFuture, Connection, Coverage, Epoch, Member, MemberId, Position, Replica, Role, Space};
-use raptormq_store::EpochError;
+use raptormq_controller::{BoxFuture, Connection, Coverage, Elector, Epoch, MemberId, Position, Replica, Role, Space};
+use raptormq_store::{EpochError, Term};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-use super::slave::{Start, follow_from};
-use super::{Master, StreamEnd};
+use super::StreamEnd;
+use super::slave::Start;
 use crate::Host;
 
 /// The delay before a reconnect doubles from the minimum to the maximum.
@@ -27,8 +25,6 @@ const BACKOFF_REJECTED: Duration = Duration::from_secs(5);
 const REFILL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A sync that takes this long counts as a failed disk.
 const SYNC_MAX: Duration = Duration::from_secs(5);
-/// The limit for slave connections that wait for this member to become master, and separately for those that it serves.
-const CONNECTIONS_MAX: usize = 64;
 
 /// A broker that is a member of a group.
 pub trait MemberHost: Host {
@@ -41,46 +37,90 @@ pub trait MemberHost: Host {
     }
 }
 
-/// Returns the member's host, and a future that does the work on the log. The future blocks on the disk, so it must run
-/// on a different thread from the member.
-pub fn replicate<H: MemberHost>(
+/// What differs between DLedger mode and controller mode.
+pub(crate) trait Mode<H>: Send + Sync + 'static {
+    /// A connection to the master.
+    type Connection: Send;
+
+    /// Whether a drain lasts until the end of the log is confirmed.
+    const DRAIN_CONFIRMS: bool;
+
+    fn elector(&self) -> &dyn Elector;
+
+    /// See [`raptormq_controller::Host::accept`].
+    fn accept(&self, _from: MemberId, _connection: Box<dyn Connection>) {}
+
+    /// Serves the slaves and confirms the log. Returns when the term has ended, or must end.
+    fn lead(&self, host: &Arc<H>, term: &Arc<Term>) -> impl Future<Output = ()> + Send;
+
+    /// How logs name a master.
+    fn name_of<'a>(&'a self, master: &'a Upstream) -> &'a str;
+
+    fn connect(
+        &self,
+        host: &Arc<H>,
+        master: &Upstream,
+    ) -> impl Future<Output = Result<Self::Connection, StreamEnd>> + Send;
+
+    /// Copies the master's log until that fails.
+    fn follow(
+        &self,
+        host: &Arc<H>,
+        master: &Upstream,
+        connection: Self::Connection,
+        start: Start,
+    ) -> impl Future<Output = StreamEnd> + Send;
+
+    /// A connection to the master has failed or ended.
+    fn note_disconnected(&self) {}
+}
+
+/// The master that a slave follows.
+pub(crate) struct Upstream {
+    pub(crate) epoch: Epoch,
+    pub(crate) id: MemberId,
+    /// The address that clients use.
+    pub(crate) broker_address: String,
+}
+
+/// Returns the elector's host, and a future that does the work on the log.
+pub(crate) fn replicate<H: MemberHost, M: Mode<H>>(
     host: Arc<H>,
-    member: Member,
+    mode: Arc<M>,
 ) -> (Arc<dyn raptormq_controller::Host>, impl Future<Output = ()> + Send) {
     let (fence, fences) = mpsc::channel(1);
     let (drain, drains) = mpsc::channel(1);
-    let (slave, slaves) = mpsc::channel(CONNECTIONS_MAX);
     let refill = Arc::new(Notify::new());
-    let log = Arc::new(Log { host: host.clone(), fence, drain, slave, refill: refill.clone() });
+    let accepting = Arc::downgrade(&mode);
+    let log = Arc::new(Log { host: host.clone(), mode: accepting, fence, drain, refill: refill.clone() });
     (log, async move {
         tokio::select! {
             biased;
             () = apply_fences(&*host, fences) => {}
-            () = run_roles(&host, &member, Inbox { drains, slaves, refill }) => {}
+            () = run_roles(&host, &*mode, Inbox { drains, refill }) => {}
         }
     })
 }
 
 type Fence = (Epoch, oneshot::Sender<io::Result<()>>);
-type Slave = (MemberId, Box<dyn Connection>);
 
-/// The handle through which the member's thread reaches the log.
-struct Log<H> {
+/// The handle through which the elector's thread reaches the log.
+struct Log<H, M> {
     host: Arc<H>,
+    /// Weak, because it holds the elector, which holds this.
+    mode: Weak<M>,
     fence: mpsc::Sender<Fence>,
     drain: mpsc::Sender<oneshot::Sender<()>>,
-    slave: mpsc::Sender<Slave>,
     refill: Arc<Notify>,
 }
 
 /// Requests to the current role.
 struct Inbox {
     drains: mpsc::Receiver<oneshot::Sender<()>>,
-    slaves: mpsc::Receiver<Slave>,
     refill: Arc<Notify>,
 }
 
-impl<H: MemberHost> raptormq_controller::Host for Log<H> {
+impl<H: MemberHost, M: Mode<H>> raptormq_controller::Host for Log<H, M> {
     fn replica(&self) -> Replica {
         let store = self.host.store();
         let position = store.position();
@@ -103,8 +143,9 @@ impl<H: MemberHost> raptormq_controller::Host for Log<H> {
     }
 
     fn accept(&self, from: MemberId, connection: Box<dyn Connection>) {
-        // If the queue is full, the connection is closed and the slave reconnects.
-        let _ = self.slave.try_send((from, connection));
+        if let Some(mode) = self.mode.upgrade() {
+            mode.accept(from, connection);
+        }
     }
 
     fn drain(&self) -> BoxFuture<'_, ()> {
@@ -167,42 +208,47 @@ async fn apply_fences(host: &impl Host, mut fences: mpsc::Receiver<Fence>) {
     }
 }
 
-async fn run_roles<H: MemberHost>(host: &Arc<H>, member: &Member, mut inbox: Inbox) {
-    let epoch_of = |role: &Role| match role {
-        Role::None => None,
-        Role::Slave { epoch, .. } | Role::Master { epoch, .. } => Some(*epoch),
+async fn run_roles<H: MemberHost>(host: &Arc<H>, mode: &impl Mode<H>, mut inbox: Inbox) {
+    let is_same = |one: &Role, other: &Role| match (one, other) {
+        (Role::Master { epoch, .. }, Role::Master { epoch: other, .. }) => epoch == other,
+        _ => one == other,
     };
-    let mut roles = member.role();
+    let mut roles = mode.elector().role();
     loop {
         let role = roles.borrow_and_update().clone();
         let running = async {
-            match role {
+            match role.clone() {
                 Role::None => host.following().forget_master(),
-                Role::Slave { epoch, master, .. } => follow(host, member, epoch, master, &inbox.refill).await,
+                Role::Slave { epoch, master, master_address } => {
+                    let master = Upstream { epoch, id: master, broker_address: master_address };
+                    follow(host, mode, &master, &inbox.refill).await;
+                }
                 Role::Master { epoch, .. } => {
-                    lead(host, member, epoch, &mut inbox).await;
-                    member.resign(epoch);
+                    lead(host, mode, epoch, &mut inbox).await;
+                    mode.elector().resign(epoch);
                 }
             }
             pending().await
         };
         tokio::select! {
             biased;
-            _ = roles.wait_for(|next| epoch_of(next) != epoch_of(&role)) => {}
+            _ = roles.wait_for(|next| !is_same(next, &role)) => {}
             () = running => {}
         }
     }
 }
 
 /// Returns when this member cannot be the master of the epoch, or no longer is.
-async fn lead<H: MemberHost>(host: &Arc<H>, member: &Member, epoch: Epoch, inbox: &mut Inbox) {
-    match Master::begin(host.clone(), epoch, member.group().peers.len()) {
-        Ok(master) => tokio::select! {
-            biased;
-            () = master.run() => {}
-            () = admit_appends(&**host, member, &master, &mut inbox.drains) => {}
-            () = serve(&master, &mut inbox.slaves) => {}
-        },
+async fn lead<H: MemberHost>(host: &Arc<H>, mode: &impl Mode<H>, epoch: Epoch, inbox: &mut Inbox) {
+    match host.store().begin_epoch(epoch).map(EndOnDrop) {
+        Ok(EndOnDrop(ref term)) => {
+            host.following().forget_master();
+            tokio::select! {
+                biased;
+                () = admit_appends(&**host, mode, term, &mut inbox.drains) => {}
+                () = mode.lead(host, term) => {}
+            }
+        }
         Err(EpochError::Io(error)) => {
             tracing::warn!(epoch, %error, "this broker was elected, but cannot start the epoch");
             // It may be elected again, if it alone has the end of the log.
@@ -212,20 +258,37 @@ async fn lead<H: MemberHost>(host: &Arc<H>, member: &Member, epoch: Epoch, inbox
     }
 }
 
+/// Ends the term when the role changes.
+struct EndOnDrop(Arc<Term>);
+
+impl Drop for EndOnDrop {
+    fn drop(&mut self) {
+        self.0.end();
+    }
+}
+
 /// Rejects appends while the master has no lease, and once a handover has drained it.
-async fn admit_appends<H: MemberHost>(
+async fn admit_appends<H: MemberHost, M: Mode<H>>(
     host: &H,
-    member: &Member,
-    master: &Master<H>,
+    mode: &M,
+    term: &Term,
     drains: &mut mpsc::Receiver<oneshot::Sender<()>>,
 ) {
-    let mut roles = member.role();
+    let drain = || async {
+        host.drain().await;
+        let log_end = host.store().pause(term);
+        if M::DRAIN_CONFIRMS {
+            // If the term has ended, there is nothing left to wait for.
+            let _ = term.confirmed().reached(log_end).await;
+        }
+    };
+    let mut roles = mode.elector().role();
     loop {
         let role = roles.borrow_and_update().clone();
         match role {
-            Role::Master { is_accepting: true, .. } => master.resume(),
+            Role::Master { is_accepting: true, .. } => term.resume(),
             Role::Master { is_handing_over: true, .. } => {}
-            _ => _ = master.pause(),
+            _ => _ = host.store().pause(term),
         }
         tokio::select! {
             biased;
@@ -233,61 +296,38 @@ async fn admit_appends<H: MemberHost>(
             Some(mut done) = drains.recv() => tokio::select! {
                 biased;
                 () = done.closed() => {}
-                () = host.drain() => {
-                    master.pause();
-                }
+                () = drain() => {}
             },
         }
     }
 }
 
-async fn serve<H: Host>(master: &Master<H>, slaves: &mut mpsc::Receiver<Slave>) {
-    let mut served = FuturesUnordered::new();
-    loop {
-        tokio::select! {
-            biased;
-            Some(()) = served.next() => {}
-            slave = slaves.recv(), if served.len() < CONNECTIONS_MAX => {
-                let Some((id, connection)) = slave else { return };
-                served.push(serve_one(master, id, connection));
-            }
-        }
-    }
-}
-
-async fn serve_one<H: Host>(master: &Master<H>, id: MemberId, connection: Box<dyn Connection>) {
-    if let (Ok(address), Ok(connection)) = (connection.address(), connection.adopt()) {
-        let end = master.serve(connection, id.into(), address).await;
-        // The slave logs the reason, once.
-        tracing::debug!(slave = %address, reason = %end, "slave disconnected");
-    }
-}
-
-async fn follow<H: Host>(host: &Arc<H>, member: &Member, epoch: Epoch, master: MemberId, refill: &Notify) {
-    let Some(peer) = member.group().peer(master) else { return };
+async fn follow<H: Host>(host: &Arc<H>, mode: &impl Mode<H>, master: &Upstream, refill: &Notify) {
+    let name = mode.name_of(master);
     let (mut backoff, mut last_logged, mut next_start) = (BACKOFF_MIN, None, Start::Resume);
     loop {
         let began = Instant::now();
         let start = std::mem::replace(&mut next_start, Start::Resume);
-        let end = match member.connect(master).await {
+        let end = match mode.connect(host, master).await {
             Ok(connection) => tokio::select! {
                 biased;
-                end = follow_from(host, connection, epoch, &peer.address, start) => end,
+                end = mode.follow(host, master, connection, start) => end,
                 () = refill.notified() => {
                     next_start = Start::Refill { deadline: Instant::now() + REFILL_TIMEOUT };
                     continue;
                 }
             },
-            Err(error) => StreamEnd { reason: error.to_string(), needs_operator: false },
+            Err(end) => end,
         };
+        mode.note_disconnected();
         if began.elapsed() > BACKOFF_MAX {
             (backoff, last_logged) = (BACKOFF_MIN, None);
         }
         match (last_logged.replace(end.needs_operator) == Some(end.needs_operator), end.needs_operator) {
             (true, _) => {}
-            (false, true) => tracing::error!(target: TERMINAL, "cannot replicate from the master {}: {end}", peer.name),
+            (false, true) => tracing::error!(target: TERMINAL, "cannot replicate from the master {name}: {end}"),
             (false, false) => {
-                tracing::info!(master = peer.name, reason = %end, "disconnected from the master")
+                tracing::info!(master = name, reason = %end, "disconnected from the master")
             }
         }
         sleep(if end.needs_operator { BACKOFF_REJECTED } else { backoff }).await;

@@ -1,16 +1,23 @@
 //! Replication in a group that elects its master.
 //!
 //! A connection belongs to one epoch. It starts with a [handshake], after which the slave's log is a prefix of
-//! the master's. Then it carries the usual frames and reports, and the confirm offset. The `controller` crate opens and
-//! authenticates the connections.
+//! the master's. Then it carries the usual frames and reports, and the confirm offset. [`member`] applies the roles in both
+//! modes. In DLedger mode ([`dledger`]) the `controller` crate opens and authenticates the connections; for controller
+//! mode see [`controlled`](crate::controlled).
 
-mod handshake;
-mod master;
-mod member;
-mod slave;
+mod dledger;
+pub(crate) mod handshake;
+pub(crate) mod master;
+pub(crate) mod member;
+pub(crate) mod slave;
 
+use raptormq_store::{CopyError, EpochError};
+
+use crate::slave::Disconnect;
+
+pub use dledger::replicate;
 pub use master::Master;
-pub use member::{MemberHost, replicate};
+pub use member::MemberHost;
 pub use slave::follow_epoch;
 
 /// Why a connection ended.
@@ -21,4 +28,19 @@ pub struct StreamEnd {
     pub reason: String,
     /// Another connection to the same master will end in the same way.
     pub needs_operator: bool,
+}
+
+impl From<Disconnect> for StreamEnd {
+    fn from(end: Disconnect) -> StreamEnd {
+        let needs_operator = matches!(
+            end,
+            Disconnect::Diverged(_)
+                | Disconnect::Rejected(_)
+                | Disconnect::Tls(_)
+                | Disconnect::Auth(crate::secret::AuthError::Wrong)
+                | Disconnect::Copy(CopyError::NoRecord { .. })
+                | Disconnect::Epoch(EpochError::Diverged { .. })
+        );
+        StreamEnd { reason: end.to_string(), needs_operator }
+    }
 }

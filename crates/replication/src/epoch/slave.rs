@@ -4,14 +4,16 @@ use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 
-use raptormq_store::{CopyError, EpochError, Resumption, Store};
+use raptormq_store::{Resumption, Store};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::time::{Instant, timeout};
 
 use super::StreamEnd;
 use super::handshake::{self, Request, Response};
 use crate::Host;
+use crate::options::Intervals;
 use crate::slave::{Disconnect, InEpoch, Link};
+use crate::wire::{Decoder, FrameReader};
 
 /// Replicates from the master of an epoch, until the connection fails or the store is fenced for a later epoch. Records
 /// that the master lacks are truncated first, which blocks on the disk. `master` is its name in logs and in the status.
@@ -24,7 +26,7 @@ where
 
 /// Where a slave starts to copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Start {
+pub(crate) enum Start {
     /// Where the two logs diverge.
     Resume,
     /// At the master's first file, if that has records that the slave lacks. After the deadline it may no longer be
@@ -45,13 +47,7 @@ where
 {
     host.following().set_master(master);
     let Err(end) = follow(host, BufReader::new(stream), epoch, master, start).await;
-    let needs_operator = matches!(
-        end,
-        Disconnect::Diverged(_)
-            | Disconnect::Copy(CopyError::NoRecord { .. })
-            | Disconnect::Epoch(EpochError::Diverged { .. })
-    );
-    StreamEnd { reason: end.to_string(), needs_operator }
+    StreamEnd::from(end)
 }
 
 async fn follow<H: Host, S>(
@@ -64,16 +60,27 @@ async fn follow<H: Host, S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let read_timeout = host.slaves().options.housekeeping_interval;
-    let in_epoch = timeout(read_timeout, shake_hands(host.store(), &mut stream, epoch, start))
+    let intervals = host.slaves().options.intervals();
+    let in_epoch = timeout(intervals.timeout, shake_hands(host.store(), &mut stream, epoch, start))
         .await
-        .map_err(|_| Disconnect::TimedOut(read_timeout))??;
+        .map_err(|_| Disconnect::TimedOut(intervals.timeout))??;
+    copy(host, stream, in_epoch, master, (FrameReader::in_epoch(), intervals)).await
+}
+
+/// Copies the master's log after the handshake, until the connection fails or the term ends.
+pub(crate) async fn copy<H: Host>(
+    host: &Arc<H>,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    in_epoch: InEpoch,
+    master: &str,
+    (frames, intervals): (impl Decoder, Intervals),
+) -> Result<Infallible, Disconnect> {
     let term = in_epoch.term.clone();
-    let mut link = Link::new(host, stream, Some(in_epoch));
+    let mut link = Link::new(host, stream, frames, Some(in_epoch));
     tokio::select! {
         biased;
         () = term.over() => Err(Disconnect::MasterChanged),
-        ended = link.run(master) => ended,
+        ended = link.run(master, intervals) => ended,
     }
 }
 
@@ -90,13 +97,7 @@ async fn shake_hands(
     let resumption = store.resumption(&log)?;
     let is_refill = resumption == Resumption::Refill
         || start != Start::Resume && store.coverage().is_some_and(|own| log.min < own.intact_from);
-    let mut request = Request { is_refill, last_record: -1, digest: Default::default() };
-    if let Resumption::At { last_record, .. } = resumption
-        && last_record >= store.log_min_offset()
-    {
-        request.last_record = last_record;
-        request.digest = handshake::digest(&store.record(last_record).map_err(io::Error::other)?);
-    }
+    let request = Request::new(store, resumption, is_refill)?;
     stream.write_all(&request.encode()).await?;
     let response = Response::read(stream).await?;
     if !response.is_same_record {

@@ -1,0 +1,266 @@
+//! RocketMQ's wire format in controller mode. Java: `store/ha/autoswitch/AutoSwitchHAClient.java`,
+//! `store/ha/autoswitch/AutoSwitchHAConnection.java`. Numbers are big-endian.
+//!
+//! ```text
+//! hello   slave   1 (4), syncFromLastFile (2), asyncLearner (2), id (8)
+//! epochs  master  1 (4), length (4), log end (8), last epoch (4), for each epoch: number (4), start (8)
+//! report  slave   2 (4), log end (8)
+//! frame   master  2 (4), length (4), log offset (8), epoch (4), its start (8), confirm offset (8), bytes of the log
+//! ```
+
+use std::io;
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use raptormq_store::{EpochEntry, Term};
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+
+use crate::frames::{Encoder, Frames};
+use crate::hello::Applicant;
+use crate::wire::{Decoder, FrameError, Piece};
+
+/// The types of messages. Java: `HAConnectionState`.
+const HANDSHAKE: i32 = 1;
+const TRANSFER: i32 = 2;
+
+const ENTRY_BYTES: usize = 12;
+const REPORT_BYTES: usize = 12;
+const HEADER_BYTES: usize = 36;
+/// RocketMQ has space for this many epochs.
+const ENTRIES_SENT_MAX: usize = 1000;
+/// The size of a RocketMQ slave's read buffer, which limits the list of epochs.
+const ENTRIES_BYTES_MAX: usize = 4 << 20;
+
+/// The label of records from before the first epoch.
+const BEFORE_EPOCHS: EpochEntry = EpochEntry { epoch: 0, start: 0 };
+/// The label that a RocketMQ slave assumes at first, and so does not record.
+const NO_EPOCH: EpochEntry = EpochEntry { epoch: -1, start: 0 };
+
+/// A slave's first message. RocketMQ misreads it unless it arrives in one piece.
+pub(crate) fn encode_hello(id: i64, is_learner: bool, starts_at_last_file: bool) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    bytes.put_i32(HANDSHAKE);
+    bytes.put_i16(starts_at_last_file.into());
+    bytes.put_i16(is_learner.into());
+    bytes.put_i64(id);
+    bytes
+}
+
+/// Reads the rest of a hello that began with `head`; `None` if it is something else, such as classic reports.
+pub(crate) async fn read_hello(
+    head: i64,
+    reader: &mut (impl AsyncRead + Unpin + ?Sized),
+) -> io::Result<Option<Applicant>> {
+    let [0, 0, 0, 1, 0, last_file @ (0 | 1), 0, learner @ (0 | 1)] = head.to_be_bytes() else { return Ok(None) };
+    let id = reader.read_i64().await?.try_into().ok();
+    Ok(id.map(|id| Applicant { id, is_learner: learner == 1, starts_at_last_file: last_file == 1 }))
+}
+
+/// A RocketMQ master's response to a hello.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct MasterEpochs {
+    pub(crate) log_end: i64,
+    /// The last epoch in the master's list, which may be before its own; -1 if the list is empty.
+    pub(crate) last_epoch: i32,
+    /// The epochs that its log has reached.
+    pub(crate) entries: Vec<EpochEntry>,
+    /// The first log offset that has a label.
+    pub(crate) labelled_from: i64,
+}
+
+impl MasterEpochs {
+    pub(crate) async fn read(reader: &mut (impl AsyncRead + Unpin + ?Sized)) -> io::Result<MasterEpochs> {
+        let (kind, len) = (reader.read_i32().await?, reader.read_u32().await? as usize);
+        if kind != HANDSHAKE || len > ENTRIES_BYTES_MAX || !len.is_multiple_of(ENTRY_BYTES) {
+            return Err(io::Error::other(format!(
+                "invalid handshake of type {kind} with {len} bytes: the master must have enableControllerMode=true"
+            )));
+        }
+        let (log_end, last_epoch) = (reader.read_i64().await?, reader.read_i32().await?);
+        let mut bytes = vec![0; len];
+        reader.read_exact(&mut bytes).await?;
+        let decode = |mut entry: &[u8]| EpochEntry { epoch: entry.get_i32(), start: entry.get_i64() };
+        let mut entries: Vec<EpochEntry> = bytes.chunks(ENTRY_BYTES).map(decode).collect();
+        let labelled_from = entries.first().map_or(i64::MAX, |first| first.start);
+        entries.retain(|entry| entry.epoch > BEFORE_EPOCHS.epoch && entry.start <= log_end);
+        Ok(MasterEpochs { log_end, last_epoch, entries, labelled_from })
+    }
+}
+
+/// Reads a slave's first report. A RocketMQ slave repeats its hello until it has the whole response.
+pub(crate) async fn read_first_report(reader: &mut (impl AsyncRead + Unpin + ?Sized)) -> io::Result<i64> {
+    loop {
+        match reader.read_i32().await? {
+            HANDSHAKE => reader.read_exact(&mut [0; 12]).await?,
+            TRANSFER => return reader.read_i64().await,
+            other => return Err(io::Error::other(format!("invalid message type {other}"))),
+        };
+    }
+}
+
+/// Like [`last_report`](crate::wire::last_report). Anything but a report is returned as the invalid offset -1.
+pub(crate) fn last_report(bytes: &[u8]) -> Option<(i64, usize)> {
+    let used = bytes.len() - bytes.len() % REPORT_BYTES;
+    let mut last = &bytes[..used].last_chunk::<REPORT_BYTES>()?[..];
+    Some((if last.get_i32() == TRANSFER { last.get_i64() } else { -1 }, used))
+}
+
+/// Encodes for a RocketMQ slave, which learns the epochs from the labels of the frames.
+pub(crate) struct AutoSwitchEncoder<'a> {
+    term: &'a Term,
+    /// The epochs, which cover the whole log.
+    labels: Vec<EpochEntry>,
+}
+
+impl AutoSwitchEncoder<'_> {
+    pub(crate) fn new(term: &Term, mut entries: Vec<EpochEntry>) -> AutoSwitchEncoder<'_> {
+        if entries.first().is_none_or(|first| first.start > 0) {
+            entries.insert(0, BEFORE_EPOCHS);
+        }
+        AutoSwitchEncoder { term, labels: entries }
+    }
+
+    /// The response to a hello.
+    pub(crate) fn encode_epochs(&self, log_end: i64) -> Vec<u8> {
+        let newest = &self.labels[self.labels.len().saturating_sub(ENTRIES_SENT_MAX)..];
+        let mut bytes = Vec::new();
+        bytes.put_i32(HANDSHAKE);
+        bytes.put_u32((newest.len() * ENTRY_BYTES) as u32);
+        bytes.put_i64(log_end);
+        bytes.put_i32(self.term.epoch);
+        for entry in newest {
+            bytes.put_i32(entry.epoch);
+            bytes.put_i64(entry.start);
+        }
+        bytes
+    }
+
+    /// The epoch of the byte at a log offset, and where that epoch ends.
+    fn label_at(&self, log_offset: i64) -> (EpochEntry, i64) {
+        let count = self.labels.partition_point(|entry| entry.start <= log_offset);
+        let label = count.checked_sub(1).map_or(NO_EPOCH, |at| self.labels[at]);
+        (label, self.labels.get(count).map_or(i64::MAX, |next| next.start))
+    }
+
+    fn header(&self, log_offset: i64, len: usize, label: EpochEntry) -> Bytes {
+        let mut bytes = Vec::with_capacity(HEADER_BYTES);
+        bytes.put_i32(TRANSFER);
+        // A frame's length is far below `i32::MAX`.
+        bytes.put_i32(len as i32);
+        bytes.put_i64(log_offset);
+        bytes.put_i32(label.epoch);
+        bytes.put_i64(label.start);
+        bytes.put_i64(self.term.confirmed().value());
+        bytes.into()
+    }
+}
+
+impl Encoder for AutoSwitchEncoder<'_> {
+    fn part(&self, frames: &mut Frames, log_offset: i64, part: &Bytes, frame_bytes: usize) {
+        let mut at = 0;
+        while at < part.len() {
+            let frame_offset = log_offset + at as i64;
+            let (label, epoch_end) = self.label_at(frame_offset);
+            let len = (epoch_end - frame_offset).min(frame_bytes.min(part.len() - at) as i64) as usize;
+            frames.push(self.header(frame_offset, len, label));
+            frames.push(part.slice(at..at + len));
+            at += len;
+        }
+    }
+
+    /// Has the label of the last byte sent. A slave that recorded an epoch without records could not record its own,
+    /// were it elected next.
+    fn heartbeat(&self, frames: &mut Frames, log_offset: i64) {
+        frames.push(self.header(log_offset, 0, self.label_at(log_offset - 1).0));
+    }
+
+    fn finish(&self, _frames: &mut Frames) -> bool {
+        !self.term.is_over()
+    }
+}
+
+/// Decodes a RocketMQ master's frames incrementally.
+///
+/// The epochs come from the handshake, because a label may be that of the next epoch. A label only shows that the master
+/// has begun another epoch since.
+#[derive(Debug)]
+pub(crate) struct AutoSwitchDecoder {
+    last_epoch: i32,
+    header: [u8; HEADER_BYTES],
+    header_len: usize,
+    /// Log offset of the frame's next byte, and how many are left.
+    next: i64,
+    left: usize,
+    confirmed: i64,
+}
+
+impl AutoSwitchDecoder {
+    pub(crate) fn new(last_epoch: i32) -> AutoSwitchDecoder {
+        AutoSwitchDecoder { last_epoch, header: [0; HEADER_BYTES], header_len: 0, next: 0, left: 0, confirmed: -1 }
+    }
+}
+
+impl Decoder for AutoSwitchDecoder {
+    fn decode<'b>(&mut self, bytes: &mut &'b [u8]) -> Result<Option<Piece<'b>>, FrameError> {
+        let wanted = if self.left > 0 { self.left } else { HEADER_BYTES - self.header_len };
+        let (piece, rest) = bytes.split_at(wanted.min(bytes.len()));
+        *bytes = rest;
+        if self.left > 0 && !piece.is_empty() {
+            let log_offset = self.next;
+            self.next = self.next.saturating_add(piece.len() as i64);
+            self.left -= piece.len();
+            return Ok(Some(Piece::Bytes(log_offset, piece)));
+        }
+        self.header[self.header_len..][..piece.len()].copy_from_slice(piece);
+        self.header_len += piece.len();
+        if self.header_len < HEADER_BYTES {
+            return Ok(None);
+        }
+        self.header_len = 0;
+        let header = Header::decode(&self.header)?;
+        if header.epoch > self.last_epoch {
+            return Err(FrameError::NewEpoch(header.epoch));
+        }
+        self.left = usize::try_from(header.len).map_err(|_| FrameError::Length(header.len))?;
+        self.confirmed = header.confirmed;
+        // The heartbeats of a master with an empty log have no offset.
+        if header.log_offset == -1 && header.len == 0 {
+            return Ok(Some(Piece::Bytes(self.next, &[])));
+        }
+        self.next = header.log_offset;
+        Ok(Some(Piece::Begin(header.log_offset)))
+    }
+
+    fn confirmed(&self) -> Option<i64> {
+        Some(self.confirmed)
+    }
+
+    fn report(log_offset: i64) -> impl AsRef<[u8]> + Send {
+        let mut bytes = [0; REPORT_BYTES];
+        bytes[..4].copy_from_slice(&TRANSFER.to_be_bytes());
+        bytes[4..].copy_from_slice(&log_offset.to_be_bytes());
+        bytes
+    }
+}
+
+/// What a slave needs of a frame's header.
+pub(crate) struct Header {
+    pub(crate) len: i32,
+    pub(crate) log_offset: i64,
+    epoch: i32,
+    confirmed: i64,
+}
+
+impl Header {
+    pub(crate) async fn read(reader: &mut (impl AsyncRead + Unpin + ?Sized)) -> io::Result<Header> {
+        let mut bytes = [0; HEADER_BYTES];
+        reader.read_exact(&mut bytes).await?;
+        Header::decode(&bytes).map_err(io::Error::other)
+    }
+
+    fn decode(bytes: &[u8; HEADER_BYTES]) -> Result<Header, FrameError> {
+        let mut bytes = &bytes[..];
+        let (kind, len, log_offset, epoch) = (bytes.get_i32(), bytes.get_i32(), bytes.get_i64(), bytes.get_i32());
+        let (_epoch_start, confirmed) = (bytes.get_i64(), bytes.get_i64());
+        if kind == TRANSFER { Ok(Header { len, log_offset, epoch, confirmed }) } else { Err(FrameError::Type(kind)) }
+    }
+}

@@ -1,0 +1,211 @@
+//! The master of an epoch: streams to its slaves, confirms what the sync state set has, and keeps the set up to date.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::OptionFuture;
+use parking_lot::Mutex;
+use raptormq_controller::{AlterError, Controllers, MemberId, SyncState};
+use raptormq_store::Term;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+use super::INTERVALS;
+use super::sync_set::{Connected, Limits, Outcome, SyncSet};
+use crate::Host;
+use crate::epoch::master::confirm_alone;
+use crate::fetcher::Fetcher;
+use crate::frames::Encoder;
+use crate::hello::Applicant;
+use crate::master::{self, Disconnect, Reports};
+use crate::options::Intervals;
+use crate::port::Slot;
+use crate::slaves::ConnectedSlave;
+
+/// How often the slaves' lag is measured.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
+/// Parts of RocketMQ's remarks for a rejected change, whose response code is not specific.
+const UNCHANGED_REMARK: &str = "is equal with oldSyncStateSet";
+const NOT_ALIVE_REMARK: &str = "don't alive";
+
+/// A master that confirms what its sync state set has. Lock order: `connections`, then `set`.
+pub(super) struct SetMaster<H> {
+    fetcher: Fetcher<H>,
+    pub(super) term: Arc<Term>,
+    set: Mutex<SyncSet>,
+    /// The newest connection of each slave.
+    connections: Mutex<BTreeMap<MemberId, Arc<ConnectedSlave>>>,
+    needs_review: Notify,
+}
+
+/// A slave after its handshake.
+pub(super) struct Attachment {
+    pub(super) applicant: Applicant,
+    /// Its first report.
+    pub(super) acked: i64,
+    /// Where the stream begins.
+    pub(super) from: i64,
+    /// The end of the log in the handshake. A slave stops being marked as filling before it reports this offset.
+    pub(super) filled_at: i64,
+}
+
+impl<H: Host> SetMaster<H> {
+    pub(super) fn new(host: Arc<H>, term: Arc<Term>, id: MemberId, committed: SyncState, lag_max: Duration) -> Self {
+        host.slaves().reset();
+        // Sends wait for a member that has not connected, so it gets no more time than one that is silent.
+        let limits = Limits { lag_max, connect_max: lag_max.min(INTERVALS.timeout) };
+        let set = Mutex::new(SyncSet::new(id, committed, term.start, limits, Instant::now()));
+        SetMaster { fetcher: Fetcher::new(host), term, set, connections: Mutex::default(), needs_review: Notify::new() }
+    }
+
+    pub(super) fn host(&self) -> &Arc<H> {
+        &self.fetcher.host
+    }
+
+    /// Proposes changes of the set. Returns when the term has ended, or can only be continued by another election.
+    pub(super) async fn run(&self, controllers: &dyn Controllers) {
+        let mut sync_states = controllers.sync_state();
+        let (mut in_flight, mut last_error) = (None, None);
+        loop {
+            self.commit(&sync_states.borrow_and_update());
+            let is_alone = self.review();
+            if let Some((current, members)) = self.propose() {
+                in_flight = Some(controllers.alter_sync_state(current, members));
+            }
+            let confirming = async {
+                if is_alone && self.host().slaves().options.is_sync_flush {
+                    confirm_alone(self.host(), &self.term).await;
+                } else {
+                    pending().await
+                }
+            };
+            let altered = tokio::select! {
+                biased;
+                () = self.term.over() => return,
+                () = confirming => return,
+                Some(altered) = OptionFuture::from(in_flight.as_mut()) => altered,
+                Ok(()) = sync_states.changed() => continue,
+                () = self.needs_review.notified() => continue,
+                () = sleep(REVIEW_INTERVAL) => continue,
+            };
+            in_flight = None;
+            self.commit(&sync_states.borrow_and_update());
+            if let Some(error) = altered.as_ref().err().filter(|error| last_error.as_ref() != Some(*error)) {
+                tracing::warn!(%error, "cannot change the sync state set; retrying");
+            }
+            if self.set.lock().finish(outcome_of(&altered), Instant::now()).is_err() {
+                return tracing::warn!(
+                    "a slave that may have joined the sync state set is gone, and a RocketMQ controller cannot rule that \
+                     out; this broker gives up the master role, so that another election does"
+                );
+            }
+            last_error = altered.err();
+        }
+    }
+
+    /// Streams the log to a slave until the connection fails.
+    pub(super) async fn stream(
+        &self,
+        slot: &Slot,
+        attachment: Attachment,
+        (mut reports, mut writer): (Reports<impl AsyncRead + Unpin>, impl AsyncWrite + Unpin),
+        (encoder, intervals): (impl Encoder, Intervals),
+    ) -> Result<Infallible, Disconnect> {
+        let Attachment { applicant: Applicant { id, is_learner, .. }, acked, from, filled_at } = attachment;
+        let (host, connection) = (self.host(), slot.number);
+        let connected = Connected { id, connection, is_learner, acked, filled_at };
+        if !self.set.lock().connect(connected, host.store().log_max_offset(), Instant::now()) {
+            return Err(Disconnect::Replaced);
+        }
+        let _attached = Attached { master: self, id, connection };
+        let registration = host.slaves().add(slot.address, acked);
+        if let Some(replaced) = self.connections.lock().insert(id, registration.slave.clone()) {
+            host.slaves().remove(&replaced);
+        }
+        self.needs_review.notify_one();
+        tracing::info!(slave = %slot.address, id, epoch = self.term.epoch, from, "slave connected");
+        let acknowledge = |log_offset| {
+            let progress = self.set.lock().acknowledge(id, connection, log_offset).ok_or(Disconnect::Replaced)?;
+            host.slaves().acknowledge(&registration.slave, log_offset);
+            if let Some(confirmed) = progress.confirmed {
+                host.store().confirm(&self.term, confirmed);
+            }
+            if progress.needs_review {
+                self.needs_review.notify_one();
+            }
+            Ok(())
+        };
+        acknowledge(acked)?;
+        let end = tokio::select! {
+            biased;
+            end = master::read(host, &mut reports, intervals.timeout, acknowledge) => end,
+            end = master::write(&self.fetcher, &mut writer, &registration.slave, from, (encoder, intervals)) => end,
+        };
+        tracing::info!(slave = %slot.address, id, reason = %end, "slave disconnected");
+        Err(end)
+    }
+
+    fn commit(&self, state: &SyncState) {
+        let is_new = self.set.lock().commit(state, Instant::now());
+        if is_new {
+            tracing::info!(members = ?state.members, set_epoch = state.epoch, "the sync state set has changed");
+        }
+    }
+
+    /// Updates who counts, and confirms what they have. Returns whether only the master counts.
+    fn review(&self) -> bool {
+        let (store, slaves) = (self.host().store(), self.host().slaves());
+        let (is_alone, confirmed) = {
+            let (connections, mut set) = (self.connections.lock(), self.set.lock());
+            set.review(store.log_max_offset(), Instant::now());
+            slaves.sync_state_size.store(set.size(), Ordering::Release);
+            for (id, slave) in &*connections {
+                slave.is_member.store(set.is_member(*id), Ordering::Release);
+            }
+            (set.is_alone(), set.confirm())
+        };
+        // Under SYNC_FLUSH an append cannot confirm itself, because it is not on the disk yet.
+        store.confirm_appends(&self.term, is_alone && !slaves.options.is_sync_flush);
+        if let Some(confirmed) = confirmed {
+            store.confirm(&self.term, confirmed);
+        }
+        is_alone
+    }
+
+    /// Must follow [`SetMaster::review`], after which the confirm offset includes what the master has confirmed alone.
+    fn propose(&self) -> Option<(SyncState, BTreeSet<MemberId>)> {
+        let confirmed = self.host().store().confirmed()?.value();
+        self.set.lock().propose(confirmed, Instant::now())
+    }
+}
+
+fn outcome_of(altered: &Result<(), AlterError>) -> Outcome {
+    match altered {
+        Err(error) if error.to_string().contains(UNCHANGED_REMARK) => Outcome::RejectedAsUnchanged,
+        Err(AlterError::Rejected(remark)) if remark.contains(NOT_ALIVE_REMARK) => Outcome::RejectedAsNotAlive,
+        Err(AlterError::Rejected(_)) => Outcome::Rejected,
+        _ => Outcome::MayBeCommitted,
+    }
+}
+
+/// Tells the set when a connection has ended.
+struct Attached<'a, H> {
+    master: &'a SetMaster<H>,
+    id: MemberId,
+    connection: u64,
+}
+
+impl<H> Drop for Attached<'_, H> {
+    fn drop(&mut self) {
+        let was_newest = self.master.set.lock().disconnect(self.id, self.connection);
+        if was_newest {
+            self.master.connections.lock().remove(&self.id);
+            self.master.needs_review.notify_one();
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Replication in controller mode: connections use `haListenPort`, and the sync state set confirms.
+//!
+//! [`sync_set`] has the rules of the set, which the [`master`] applies to the slaves that [`serve`] admits. A slave's
+//! side is [`slave`], or [`rocketmq_master`] if the master is a RocketMQ broker.
+
+mod master;
+mod rocketmq_master;
+mod serve;
+mod slave;
+mod sync_set;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raptormq_controller::{Controllers, Elector, Epoch, Listener, MemberId, Network};
+use raptormq_store::Term;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use self::master::SetMaster;
+use crate::epoch::StreamEnd;
+use crate::epoch::member::{self, MemberHost, Mode, Upstream};
+use crate::epoch::slave::Start;
+use crate::options::Intervals;
+use crate::port::{self, Port};
+use crate::slave::{CONNECT_TIMEOUT, Disconnect};
+use crate::transport::Transport;
+
+/// Between RaptorMQ brokers. An idle slave learns the confirm offset with the next heartbeat, and sends wait for a
+/// silent member until the timeout.
+const INTERVALS: Intervals = Intervals { heartbeat: Duration::from_millis(100), timeout: Duration::from_secs(3) };
+
+/// A broker in controller mode.
+pub trait ControlledHost: MemberHost {
+    /// Asks the master of `epoch`, at its address for clients, where it serves slaves. Called before each connection.
+    fn locate_master(
+        &self,
+        epoch: Epoch,
+        master_address: &str,
+    ) -> impl Future<Output = io::Result<MasterEndpoint>> + Send;
+}
+
+/// Where and how a master serves slaves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MasterEndpoint {
+    /// The `host:port` of its `haListenPort`.
+    pub ha_address: String,
+    /// Whether it is a RaptorMQ broker. Otherwise the slave uses RocketMQ's wire format.
+    pub is_raptormq: bool,
+}
+
+/// The settings of controller mode. The comments name the configuration keys.
+#[derive(Clone, Debug)]
+pub struct ControlledOptions {
+    /// `brokerClusterName`.
+    pub cluster_name: String,
+    /// `brokerName`.
+    pub broker_name: String,
+    /// As a slave, this broker never joins the sync state set (`asyncLearner`).
+    pub is_learner: bool,
+    /// An empty log begins at the master's last file instead of its first (`syncFromLastFile`).
+    pub starts_at_last_file: bool,
+    /// A member that lags for this long leaves the sync state set (`haMaxTimeSlaveNotCatchup`).
+    pub lag_max: Duration,
+}
+
+/// Like [`replicate`](crate::replicate), for controller mode. `listeners` are those of `haListenPort`. The future must
+/// run on a single-threaded runtime.
+pub fn replicate_controlled<H: ControlledHost>(
+    host: Arc<H>,
+    controllers: Arc<dyn Controllers>,
+    options: ControlledOptions,
+    listeners: Vec<std::net::TcpListener>,
+) -> (Arc<dyn raptormq_controller::Host>, impl Future<Output = ()> + Send) {
+    let unusable = |error: &io::Error| tracing::error!(%error, "cannot accept slaves on haListenPort");
+    let ports = listeners.into_iter().filter_map(move |listener| Port::tcp(listener).inspect_err(unusable).ok());
+    run(Controlled { host, controllers, options, network: None, master: watch::Sender::new(None) }, ports)
+}
+
+/// Like [`replicate_controlled`], on a simulated network without TLS.
+pub fn replicate_controlled_over<H: ControlledHost>(
+    host: Arc<H>,
+    controllers: Arc<dyn Controllers>,
+    options: ControlledOptions,
+    network: Arc<dyn Network>,
+    listener: Box<dyn Listener>,
+) -> (Arc<dyn raptormq_controller::Host>, impl Future<Output = ()> + Send) {
+    let mode = Controlled { host, controllers, options, network: Some(network), master: watch::Sender::new(None) };
+    run(mode, std::iter::once(Port::Simulated(listener)))
+}
+
+/// `ports` is consumed inside the future, because a socket belongs to a runtime.
+fn run<H: ControlledHost>(
+    mode: Controlled<H>,
+    ports: impl Iterator<Item = Port> + Send,
+) -> (Arc<dyn raptormq_controller::Host>, impl Future<Output = ()> + Send) {
+    let (host, mode) = (mode.host.clone(), Arc::new(mode));
+    let (log, roles) = member::replicate(host.clone(), mode.clone());
+    (log, async move {
+        let serve = move |slot, transport| serve::serve_connection(mode.clone(), slot, transport);
+        let serving = port::serve(host, ports.collect(), serve);
+        tokio::join!(biased; roles, serving);
+    })
+}
+
+/// The state that the roles and the connections share.
+struct Controlled<H> {
+    host: Arc<H>,
+    controllers: Arc<dyn Controllers>,
+    options: ControlledOptions,
+    /// `None` for TCP.
+    network: Option<Arc<dyn Network>>,
+    /// Set while this broker is the master.
+    master: watch::Sender<Option<Arc<SetMaster<H>>>>,
+}
+
+impl<H: ControlledHost> Controlled<H> {
+    /// A broker that has a role has an id.
+    fn id(&self) -> Option<MemberId> {
+        self.controllers.slave_id()?.try_into().ok()
+    }
+
+    async fn dial(&self, ha_address: &str) -> Result<Transport, Disconnect> {
+        let Some(network) = &self.network else { return crate::slave::connect(&*self.host, ha_address).await };
+        let connected = timeout(CONNECT_TIMEOUT, network.connect(ha_address)).await;
+        let connection = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        crate::slave::authenticate(&*self.host, Transport::Boxed(connection.map_err(Disconnect::Connect)?)).await
+    }
+}
+
+impl<H: ControlledHost> Mode<H> for Controlled<H> {
+    type Connection = (MasterEndpoint, Transport);
+
+    /// Any member of the set may be the successor.
+    const DRAIN_CONFIRMS: bool = true;
+
+    fn elector(&self) -> &dyn Elector {
+        &*self.controllers
+    }
+
+    async fn lead(&self, host: &Arc<H>, term: &Arc<Term>) {
+        let committed = self.controllers.sync_state().borrow().clone();
+        // If the set is that of a later epoch, the role is about to change.
+        let Some(id) = self.id().filter(|_| committed.master_epoch == term.epoch) else { return term.over().await };
+        let master = Arc::new(SetMaster::new(host.clone(), term.clone(), id, committed, self.options.lag_max));
+        let _published = Published::new(&self.master, master.clone());
+        master.run(&*self.controllers).await;
+    }
+
+    fn name_of<'a>(&'a self, master: &'a Upstream) -> &'a str {
+        &master.broker_address
+    }
+
+    async fn connect(&self, host: &Arc<H>, master: &Upstream) -> Result<Self::Connection, StreamEnd> {
+        let endpoint = host.locate_master(master.epoch, &master.broker_address).await.map_err(Disconnect::Connect)?;
+        host.following().set_master(&endpoint.ha_address);
+        if !endpoint.is_raptormq && !host.slaves().options.shared_secret.is_empty() {
+            let reason = "it is a RocketMQ broker, which cannot prove haSharedSecret; remove that key from the group";
+            return Err(Disconnect::Rejected(reason.to_owned()).into());
+        }
+        let transport = self.dial(&endpoint.ha_address).await?;
+        Ok((endpoint, transport))
+    }
+
+    async fn follow(&self, _host: &Arc<H>, master: &Upstream, connection: Self::Connection, _: Start) -> StreamEnd {
+        let (MasterEndpoint { ha_address, is_raptormq }, transport) = connection;
+        let Some(id) = self.id() else { return Disconnect::MasterChanged.into() };
+        let session = slave::Session { mode: self, id, epoch: master.epoch, ha_address: &ha_address };
+        let Err(end) = match (transport, is_raptormq) {
+            (Transport::Plain(stream), true) => slave::follow(&session, stream).await,
+            (Transport::Boxed(stream), true) => slave::follow(&session, stream).await,
+            (mut transport, false) => rocketmq_master::follow(&session, transport.stream()).await,
+        };
+        end.into()
+    }
+
+    fn note_disconnected(&self) {
+        self.controllers.refresh();
+    }
+}
+
+/// Offers a master to the slaves that connect, until it is dropped.
+struct Published<'a, T>(&'a watch::Sender<Option<T>>);
+
+impl<T> Published<'_, T> {
+    fn new(sender: &watch::Sender<Option<T>>, master: T) -> Published<'_, T> {
+        sender.send_replace(Some(master));
+        Published(sender)
+    }
+}
+
+impl<T> Drop for Published<'_, T> {
+    fn drop(&mut self) {
+        self.0.send_replace(None);
+    }
+}

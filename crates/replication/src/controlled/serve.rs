@@ -1,0 +1,193 @@
+//! The master's side of a connection, up to the slave's first report.
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raptormq_controller::{Connection, Epoch};
+use raptormq_store::{Comparison, MasterLog};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::time::timeout;
+
+use super::master::{Attachment, SetMaster};
+use super::{Controlled, ControlledHost, INTERVALS};
+use crate::auto_switch::{self, AutoSwitchEncoder};
+use crate::epoch::handshake::{self, Request, Response};
+use crate::hello::{Applicant, GREETING, Hello, Verdict};
+use crate::master::{Disconnect, Reports, start_offset};
+use crate::port::{self, Slot};
+use crate::rejections::Rejection;
+use crate::secret;
+use crate::transport::Transport;
+
+/// How long a slave may wait for this broker to learn of its own election. Shorter than the slave's timeout.
+const ELECTION_WAIT: Duration = Duration::from_secs(2);
+
+/// A slave that has introduced itself.
+struct Admitted<H> {
+    master: Arc<SetMaster<H>>,
+    applicant: Applicant,
+    is_raptormq: bool,
+}
+
+/// Serves a connection until it fails or the term ends.
+pub(super) async fn serve_connection<H: ControlledHost>(mode: Arc<Controlled<H>>, slot: Slot, transport: Transport) {
+    let rejections = &mode.host.slaves().rejections;
+    let admitted = async {
+        let mut transport = port::admit(&*mode.host, transport).await?;
+        let admitted =
+            within(mode.host.slaves().options.housekeeping_interval, greet(&mode, &slot, transport.stream()));
+        Ok((admitted.await?, transport))
+    };
+    let (admitted, mut transport) = match admitted.await {
+        Ok(admitted) => admitted,
+        Err(Disconnect::Rejected(mut rejection)) => {
+            if matches!(rejection, Rejection::Unauthenticated) {
+                rejection = Rejection::UnauthenticatedMember;
+            }
+            rejections.log(slot.address, &rejection);
+            return;
+        }
+        Err(end) => {
+            return tracing::debug!(peer = %slot.address, reason = %end, "connection closed before its handshake");
+        }
+    };
+    let serving = async {
+        match &mut transport {
+            Transport::Plain(stream) => serve(&admitted, &slot, stream.split()).await,
+            Transport::Boxed(stream) => serve(&admitted, &slot, tokio::io::split(stream)).await,
+        }
+    };
+    // The end of the term has priority, because the part of the log in flight may be truncated afterwards.
+    let Err(end) = tokio::select! {
+        biased;
+        () = admitted.master.term.over() => Err(Disconnect::EpochEnded),
+        ended = serving => ended,
+    };
+    if let Disconnect::Rejected(rejection) = end {
+        if matches!(rejection, Rejection::WriteTimeout(_)) {
+            transport.reset();
+        }
+        rejections.log(slot.address, &rejection);
+    }
+}
+
+async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, Disconnect>>) -> Result<T, Disconnect> {
+    timeout(limit, work).await.map_err(|_| Disconnect::TimedOut(limit))?
+}
+
+/// Reads the hello in either wire format, and waits until this broker is the master.
+async fn greet<H: ControlledHost>(
+    mode: &Controlled<H>,
+    slot: &Slot,
+    stream: &mut dyn Connection,
+) -> Result<Admitted<H>, Disconnect> {
+    let head = stream.read_i64().await?;
+    if secret::is_greeting(head) {
+        return Err(Rejection::ExpectsSecret.into());
+    } else if head != GREETING {
+        let applicant = auto_switch::read_hello(head, stream).await?.ok_or(Rejection::NotControlled)?;
+        if mode.id() == Some(applicant.id) {
+            return Err(Rejection::Mismatch(same_id(applicant)).into());
+        }
+        slot.mark_active();
+        let master = master_of(mode, 0).await.ok_or(Disconnect::EpochEnded)?;
+        return Ok(Admitted { master, applicant, is_raptormq: false });
+    }
+    stream.write_i64(GREETING).await?;
+    let hello = Hello::read(stream).await?;
+    if let Some(reason) = mismatch(mode, &hello) {
+        stream.write_all(&Verdict::Rejected(reason.clone()).encode()).await?;
+        return Err(Rejection::Mismatch(reason).into());
+    }
+    slot.mark_active();
+    let master = master_of(mode, hello.epoch).await;
+    stream.write_all(&if master.is_some() { Verdict::Accepted } else { Verdict::NotMaster }.encode()).await?;
+    Ok(Admitted { master: master.ok_or(Disconnect::EpochEnded)?, applicant: hello.applicant, is_raptormq: true })
+}
+
+/// Why a slave does not belong to this group, in words that suit both brokers' logs.
+fn mismatch<H: ControlledHost>(mode: &Controlled<H>, hello: &Hello) -> Option<String> {
+    let file_bytes = mode.host.store().log_file_bytes();
+    let differs = |key: &str, slave: &dyn std::fmt::Debug, master: &dyn std::fmt::Debug| {
+        Some(format!("{key} is {slave:?} on the slave and {master:?} on the master, but must be the same in a group"))
+    };
+    if hello.cluster_name != mode.options.cluster_name {
+        differs("brokerClusterName", &hello.cluster_name, &mode.options.cluster_name)
+    } else if hello.broker_name != mode.options.broker_name {
+        differs("brokerName", &hello.broker_name, &mode.options.broker_name)
+    } else if hello.log_file_bytes != file_bytes {
+        differs("mappedFileSizeCommitLog", &hello.log_file_bytes, &file_bytes)
+    } else {
+        (mode.id() == Some(hello.applicant.id)).then(|| same_id(hello.applicant))
+    }
+}
+
+fn same_id(applicant: Applicant) -> String {
+    format!("the slave and the master both have the id {}; remove the copied file brokerIdentity", applicant.id)
+}
+
+/// This broker as the master of `epoch` or a later one. A slave may learn of an election before the winner does.
+async fn master_of<H: ControlledHost>(mode: &Controlled<H>, epoch: Epoch) -> Option<Arc<SetMaster<H>>> {
+    let is_current = |master: &Option<Arc<SetMaster<H>>>| {
+        master.as_ref().is_some_and(|master| master.term.epoch >= epoch && !master.term.is_over())
+    };
+    let mut masters = mode.master.subscribe();
+    if !is_current(&masters.borrow()) {
+        mode.controllers.refresh();
+    }
+    timeout(ELECTION_WAIT, masters.wait_for(is_current)).await.ok()?.ok()?.clone()
+}
+
+async fn serve<H: ControlledHost>(
+    admitted: &Admitted<H>,
+    slot: &Slot,
+    (mut reader, mut writer): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
+) -> Result<Infallible, Disconnect> {
+    let (master, applicant) = (&*admitted.master, admitted.applicant);
+    let (store, intervals) = (master.host().store(), master.host().slaves().options.intervals());
+    let mut log = MasterLog { entries: store.epochs(), min: store.log_min_offset(), end: store.log_max_offset() };
+    if applicant.starts_at_last_file {
+        log.min = log.min.max(log.end - log.end % store.log_file_bytes() as i64);
+    }
+    // The slave may have much to truncate before its first report. RocketMQ sends that only as a heartbeat.
+    if admitted.is_raptormq {
+        let from = within(intervals.timeout, shake_hands(master, &log, &mut reader, &mut writer)).await?;
+        let attachment = Attachment { applicant, acked: from, from, filled_at: log.end };
+        master.stream(slot, attachment, (Reports::new(reader), writer), (&*master.term, INTERVALS)).await
+    } else {
+        let encoder = AutoSwitchEncoder::new(&master.term, log.entries);
+        let handshake = async {
+            writer.write_all(&encoder.encode_epochs(log.end)).await?;
+            Ok(auto_switch::read_first_report(&mut reader).await?)
+        };
+        let acked = within(intervals.timeout, handshake).await?;
+        let from = if acked == 0 { log.min.max(store.log_min_offset()) } else { start_offset(store, acked)? };
+        let attachment = Attachment { applicant, acked, from, filled_at: log.end };
+        let reports = Reports::decoded_by(reader, auto_switch::last_report);
+        master.stream(slot, attachment, (reports, writer), (encoder, intervals)).await
+    }
+}
+
+/// Returns the slave's first report.
+async fn shake_hands<H: ControlledHost>(
+    master: &SetMaster<H>,
+    log: &MasterLog,
+    reader: &mut (impl AsyncRead + Unpin),
+    writer: &mut (impl AsyncWrite + Unpin),
+) -> Result<i64, Disconnect> {
+    let store = master.host().store();
+    writer.write_all(&handshake::encode_log(log)).await?;
+    for _ in 0..Comparison::PROPOSALS_MAX {
+        let response = Response::new(store, log, &Request::read(reader).await?)?;
+        writer.write_all(&response.encode()).await?;
+        if response.is_same_record {
+            let from = reader.read_i64().await?;
+            let is_in_log = (store.log_min_offset()..=store.log_max_offset()).contains(&from);
+            return if is_in_log { Ok(from) } else { Err(Rejection::Beyond(from).into()) };
+        }
+    }
+    // The slave logs the details.
+    Err(io::Error::other("its commit log has diverged").into())
+}

@@ -1,0 +1,103 @@
+//! A slave of a RaptorMQ master.
+
+use std::convert::Infallible;
+use std::io;
+
+use raptormq_controller::{Epoch, MemberId};
+use raptormq_store::Resumption;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
+use tokio::time::timeout;
+
+use super::{Controlled, ControlledHost, INTERVALS};
+use crate::epoch::handshake::{self, Request, Response};
+use crate::epoch::slave::copy;
+use crate::hello::{Applicant, GREETING, Hello, Verdict};
+use crate::slave::{Disconnect, InEpoch};
+use crate::wire::FrameReader;
+
+/// A slave's attempt to follow a master.
+pub(super) struct Session<'a, H> {
+    pub(super) mode: &'a Controlled<H>,
+    pub(super) id: MemberId,
+    pub(super) epoch: Epoch,
+    pub(super) ha_address: &'a str,
+}
+
+impl<H: ControlledHost> Session<'_, H> {
+    pub(super) fn applicant(&self) -> Applicant {
+        let (store, options) = (self.mode.host.store(), &self.mode.options);
+        let is_empty = store.log_min_offset() == store.log_max_offset();
+        Applicant {
+            id: self.id,
+            is_learner: options.is_learner,
+            starts_at_last_file: options.starts_at_last_file && is_empty,
+        }
+    }
+}
+
+/// Replicates until the connection fails or the store is fenced for a later epoch.
+pub(super) async fn follow<H: ControlledHost>(
+    session: &Session<'_, H>,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+) -> Result<Infallible, Disconnect> {
+    let (host, mut stream) = (&session.mode.host, BufReader::new(stream));
+    timeout(INTERVALS.timeout, introduce(session, &mut stream))
+        .await
+        .map_err(|_| Disconnect::TimedOut(INTERVALS.timeout))??;
+    // The master may have to read many queues from the disk.
+    let limit = host.slaves().options.housekeeping_interval;
+    let in_epoch =
+        timeout(limit, shake_hands(session, &mut stream)).await.map_err(|_| Disconnect::TimedOut(limit))??;
+    copy(host, stream, in_epoch, session.ha_address, (FrameReader::in_epoch(), INTERVALS)).await
+}
+
+async fn introduce<H: ControlledHost>(
+    session: &Session<'_, H>,
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+) -> Result<(), Disconnect> {
+    stream.write_i64(GREETING).await?;
+    match stream.read_i64().await {
+        Ok(GREETING) => {}
+        Ok(_) => return Err(Disconnect::Rejected("it is not a RaptorMQ broker in controller mode".to_owned())),
+        Err(error) => {
+            let hint = "if the master is running, see its log: haSharedSecret or haTlsMode may differ";
+            return Err(io::Error::other(format!("no response to the greeting ({error}); {hint}")).into());
+        }
+    }
+    let Controlled { host, options, .. } = session.mode;
+    let hello = Hello {
+        epoch: session.epoch,
+        applicant: session.applicant(),
+        log_file_bytes: host.store().log_file_bytes(),
+        cluster_name: options.cluster_name.clone(),
+        broker_name: options.broker_name.clone(),
+    };
+    stream.write_all(&hello.encode()).await?;
+    match Verdict::read(stream).await? {
+        Verdict::Accepted => Ok(()),
+        Verdict::NotMaster => Err(Disconnect::MasterChanged),
+        Verdict::Rejected(reason) => Err(Disconnect::Rejected(reason.replace(char::is_control, " "))),
+    }
+}
+
+async fn shake_hands<H: ControlledHost>(
+    session: &Session<'_, H>,
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+) -> Result<InEpoch, Disconnect> {
+    let store = session.mode.host.store();
+    let log = handshake::read_log(stream).await?;
+    if log.epoch() != Some(session.epoch) {
+        return Err(Disconnect::MasterChanged);
+    }
+    let mut comparison = store.compare_with(session.epoch, &log, log.min)?;
+    loop {
+        let resumption = comparison.propose()?;
+        stream.write_all(&Request::new(store, resumption, resumption == Resumption::Refill)?.encode()).await?;
+        let response = Response::read(stream).await?;
+        if response.is_same_record {
+            return Ok(InEpoch { term: comparison.follow(&response.empty_queues)?, filled_at: Some(log.end) });
+        } else if store.log_min_offset() == store.log_max_offset() {
+            return Err(io::Error::other("invalid handshake: the master rejected an empty log").into());
+        }
+    }
+}
