@@ -74,6 +74,10 @@ impl Watermark {
     fn wake_up_to(&self, value: i64) {
         let released = {
             let mut waiters = self.waiters.lock();
+            // Those who wait for a term to end are always there.
+            if waiters.by_offset.first_key_value().is_none_or(|((offset, _), _)| *offset > value) {
+                return;
+            }
             let later = value.checked_add(1).map(|next| waiters.by_offset.split_off(&(next, 0))).unwrap_or_default();
             let released = std::mem::replace(&mut waiters.by_offset, later);
             self.waiting.store(waiters.by_offset.len(), Ordering::SeqCst);
