@@ -1,7 +1,7 @@
 //! A slave of a RocketMQ master.
 //!
 //! RocketMQ's handshake neither says where the master's log begins, nor compares any record. The slave finds out both by
-//! reading a little of the log on a second connection, as a learner without an id, whose reports confirm nothing.
+//! reading a little of the log on a second connection, as a learner without an id.
 
 use std::convert::Infallible;
 use std::io;
@@ -21,6 +21,8 @@ use crate::wire::Decoder as _;
 
 /// The id on a second connection.
 const NO_ID: i64 = -1;
+/// The most that is read on a second connection to get to a record.
+const SKIPPED_BYTES_MAX: i64 = 64 << 20;
 
 /// Replicates until the connection fails or the store is fenced for a later epoch.
 pub(super) async fn follow<H: ControlledHost>(
@@ -56,7 +58,7 @@ async fn shake_hands<H: ControlledHost>(
             Resumption::Refill => break min,
             Resumption::At { log_offset, last_record } => {
                 let is_comparable = last_record >= min.max(store.log_min_offset()) && can_send_from(last_record);
-                if !is_comparable || has_same_record(session, last_record).await? {
+                if !is_comparable || has_same_record(session, last_record, min.max(labelled_from)).await? {
                     break log_offset;
                 }
             }
@@ -78,18 +80,27 @@ async fn first_offset<H: ControlledHost>(session: &Session<'_, H>, is_last_file:
     Ok(Header::read(transport.stream()).await?.log_offset)
 }
 
-async fn has_same_record<H: ControlledHost>(session: &Session<'_, H>, log_offset: i64) -> Result<bool, Disconnect> {
-    let own = session.mode.host.store().record(log_offset).map_err(io::Error::other)?;
-    let mut transport = read_from(session, log_offset, false).await?;
-    let mut theirs = vec![0; own.len()];
-    let mut filled = 0;
-    while filled < own.len() {
-        let header = Header::read(transport.stream()).await?;
-        let len = usize::try_from(header.len).ok().filter(|_| header.log_offset == log_offset + filled as i64);
-        let len = len.ok_or_else(|| io::Error::other(format!("the master cannot send its log from {log_offset}")))?;
-        let end = own.len().min(filled + len);
-        transport.stream().read_exact(&mut theirs[filled..end]).await?;
-        filled = end;
+/// Whether the master, which can send from `sendable_from` on, has this slave's record at a log offset.
+async fn has_same_record<H: ControlledHost>(
+    session: &Session<'_, H>,
+    log_offset: i64,
+    sendable_from: i64,
+) -> Result<bool, Disconnect> {
+    let store = session.mode.host.store();
+    let own = store.record(log_offset).map_err(io::Error::other)?;
+    // With `inSyncReplicas` the master counts any report, so this one should not claim records that may differ.
+    let confirmed = store.confirmed().map_or(0, |confirmed| confirmed.value());
+    let mut next = confirmed.max(sendable_from).max(log_offset - SKIPPED_BYTES_MAX).min(log_offset);
+    let mut transport = read_from(session, next, false).await?;
+    let (stream, mut theirs) = (transport.stream(), Vec::new());
+    while theirs.len() < own.len() {
+        let header = Header::read(stream).await?;
+        let len = u64::try_from(header.len).ok().filter(|_| header.log_offset == next);
+        let len = len.ok_or_else(|| io::Error::other(format!("the master cannot send its log from offset {next}")))?;
+        let skipped = len.min((log_offset - next).max(0) as u64);
+        tokio::io::copy(&mut stream.take(skipped), &mut tokio::io::sink()).await?;
+        stream.take((len - skipped).min((own.len() - theirs.len()) as u64)).read_to_end(&mut theirs).await?;
+        next += len as i64;
     }
     Ok(theirs == own)
 }
