@@ -264,3 +264,95 @@ impl Header {
         if kind == TRANSFER { Ok(Header { len, log_offset, epoch, confirmed }) } else { Err(FrameError::Type(kind)) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    fn hex(text: &str) -> Vec<u8> {
+        let digits = text.replace(' ', "");
+        (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap()).collect()
+    }
+
+    /// The log and the frame starts in a stream that arrives in chunks.
+    fn decode(decoder: &mut AutoSwitchDecoder, bytes: &[u8], size: usize) -> Result<(Vec<i64>, Vec<u8>), FrameError> {
+        let (mut begins, mut log) = (Vec::new(), Vec::new());
+        for mut chunk in bytes.chunks(size) {
+            while let Some(piece) = decoder.decode(&mut chunk)? {
+                match piece {
+                    Piece::Begin(log_offset) => begins.push(log_offset),
+                    Piece::Bytes(_, bytes) => log.extend_from_slice(bytes),
+                }
+            }
+        }
+        Ok((begins, log))
+    }
+
+    #[tokio::test]
+    async fn a_slaves_messages_are_rocketmqs() {
+        assert_eq!(encode_hello(2, false, false), hex("00000001 0000 0000 0000000000000002"));
+        let hello = encode_hello(2, true, false);
+        assert_eq!(hello, hex("00000001 0000 0001 0000000000000002"));
+        let applicant = read_hello((&hello[..]).get_i64(), &mut &hello[8..]).await.unwrap();
+        assert_eq!(applicant, Some(Applicant { id: 2, is_learner: true, starts_at_last_file: false }));
+        let classic_report = 1_i64 << 32;
+        assert_eq!(read_hello(classic_report, &mut &classic_report.to_be_bytes()[..]).await.unwrap(), None);
+
+        let report = hex("00000002 0000000000000800");
+        assert_eq!(AutoSwitchDecoder::report(2048).as_ref(), report);
+        assert_eq!(last_report(&[&hello[..12], &report, &report[..11]].concat()), Some((2048, 24)));
+        assert_eq!((last_report(&report[..11]), last_report(&hello)), (None, Some((-1, 12))));
+        assert_eq!(read_first_report(&mut &[hello, report].concat()[..]).await.unwrap(), 2048);
+    }
+
+    #[tokio::test]
+    async fn a_handshake_of_rocketmq_is_read_unless_it_is_truncated() {
+        let bytes =
+            hex("00000001 00000018 0000000000000257 00000002 00000001 0000000000000000 00000002 000000000000018e");
+        let entries = vec![EpochEntry { epoch: 1, start: 0 }, EpochEntry { epoch: 2, start: 398 }];
+        let expected = MasterEpochs { log_end: 599, last_epoch: 2, entries, labelled_from: 0 };
+        assert_eq!(MasterEpochs::read(&mut &bytes[..]).await.unwrap(), expected);
+        for len in 0..bytes.len() {
+            assert!(MasterEpochs::read(&mut &bytes[..len]).await.is_err());
+        }
+        let error = MasterEpochs::read(&mut &hex("00000001 7ffffff8")[..]).await.unwrap_err();
+        assert!(error.to_string().starts_with("invalid handshake"), "{error}");
+    }
+
+    #[test]
+    fn frames_decode_the_same_however_they_are_split() {
+        let bytes = hex(concat!(
+            "00000002 00000000 ffffffffffffffff 00000001 0000000000000000 0000000000000000",
+            "00000002 00000002 0000000000000000 00000003 0000000000000002 0000000000000003 6162",
+            "00000002 00000001 0000000000000002 00000003 0000000000000002 0000000000000003 63",
+            "00000002 00000000 0000000000000003 00000003 0000000000000002 0000000000000003",
+        ));
+        for size in 1..=bytes.len() {
+            let mut decoder = AutoSwitchDecoder::new(3);
+            assert_eq!(decode(&mut decoder, &bytes, size), Ok((vec![0, 2, 3], b"abc".to_vec())), "{size}");
+            assert_eq!(decoder.confirmed(), Some(3));
+        }
+        assert_eq!(decode(&mut AutoSwitchDecoder::new(2), &bytes, 7), Err(FrameError::NewEpoch(3)));
+        assert_eq!(decode(&mut AutoSwitchDecoder::new(3), &bytes[1..], 7), Err(FrameError::Type(512)));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn any_frames_decode_the_same_however_they_are_split(
+            frames in prop::collection::vec((-1..40_i32, any::<[u8; 28]>(), 0..40_usize), 0..6),
+            size in 1..50_usize,
+        ) {
+            let encode = |(len, fields, payload): &(i32, [u8; 28], usize)| {
+                [&TRANSFER.to_be_bytes()[..], &len.to_be_bytes(), fields, &vec![0; (*payload).min(len.unsigned_abs() as usize)]].concat()
+            };
+            let bytes: Vec<u8> = frames.iter().flat_map(encode).collect();
+            let decoded = |size| decode(&mut AutoSwitchDecoder::new(i32::MAX), &bytes, size);
+            prop_assert_eq!(decoded(size), decoded(usize::MAX));
+        }
+    }
+}

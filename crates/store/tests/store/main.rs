@@ -6,6 +6,7 @@ mod batch_queue;
 mod check;
 mod clock_back;
 mod common;
+mod controller;
 mod copy;
 mod copy_damaged;
 mod crash;

@@ -365,3 +365,6 @@ impl Slave {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
