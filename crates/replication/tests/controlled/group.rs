@@ -15,6 +15,7 @@ use raptormq_controller::{
 use raptormq_replication::{
     ControlledHost, ControlledOptions, MasterEndpoint, MemberHost, replicate_controlled, replicate_controlled_over,
 };
+use raptormq_store::disk::memory::MemoryDisk;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -115,9 +116,11 @@ pub(crate) fn options() -> ControlledOptions {
     }
 }
 
-/// A store that got `count` messages before controller mode.
+/// A store that got `count` messages before controller mode. It is in memory, because the paused clock would run on while
+/// another thread reads from a disk.
 pub(crate) fn store(count: usize) -> Arc<Node> {
-    let node = node(None, |options| options.housekeeping_interval = Duration::from_secs(20));
+    let disk = Arc::new(MemoryDisk::default());
+    let node = node_on(disk, None, |options| options.housekeeping_interval = Duration::from_secs(20));
     put(&node.store, count, 1000);
     node.store.enable_controller_epochs(None).unwrap();
     Arc::new(node)

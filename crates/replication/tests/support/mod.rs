@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_replication::{Following, Host, Options, Slaves, listen, serve};
+use raptormq_store::disk::Disk;
 use raptormq_store::disk::real::RealDisk;
 use raptormq_store::{Arrival, NewMessage, Store, StoreOptions, SystemClock};
 use tempfile::TempDir;
@@ -44,7 +45,7 @@ impl Host for Node {
     }
 }
 
-fn open(directory: &Path) -> Store {
+fn open(directory: &Path, disk: Arc<dyn Disk>) -> Store {
     let options = StoreOptions {
         segment_bytes: 64 << 10,
         queue_file_bytes: 6000,
@@ -52,10 +53,14 @@ fn open(directory: &Path) -> Store {
         index_entries: 400,
         ..StoreOptions::new(directory)
     };
-    Store::open(options, Arc::new(RealDisk), Arc::new(SystemClock)).unwrap()
+    Store::open(options, disk, Arc::new(SystemClock)).unwrap()
 }
 
 pub(crate) fn node(master: Option<SocketAddr>, change: impl FnOnce(&mut Options)) -> Node {
+    node_on(Arc::new(RealDisk), master, change)
+}
+
+pub(crate) fn node_on(disk: Arc<dyn Disk>, master: Option<SocketAddr>, change: impl FnOnce(&mut Options)) -> Node {
     let directory = tempfile::tempdir().unwrap();
     let mut options = Options {
         heartbeat_interval: Duration::from_millis(50),
@@ -70,7 +75,7 @@ pub(crate) fn node(master: Option<SocketAddr>, change: impl FnOnce(&mut Options)
     };
     change(&mut options);
     Node {
-        store: open(directory.path()),
+        store: open(directory.path(), disk),
         slaves: Slaves::new(options),
         following: Following::new(master.map(|address| address.to_string())),
         divergence: None,
