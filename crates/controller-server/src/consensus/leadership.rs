@@ -1,0 +1,221 @@
+//! Who leads, and when to stand for election.
+//!
+//! A controller stands only when a majority reports that it has no leader, so one that was cut off or stalled disturbs
+//! nobody. The one with the longest log stands first, so votes are not split.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::type_config::alias::VoteOf;
+use openraft::{LogIdOptionExt as _, Membership, RaftMetrics};
+use raptormq_config::TERMINAL;
+use tokio::time::Instant;
+
+use super::peers::{Contact, Progress, Status};
+use super::{Consensus, NodeId, Standing, Types};
+use crate::roster::Peer;
+
+/// How often the situation is assessed if nothing happens, with a leader and without one.
+const SETTLED_INTERVAL: Duration = Duration::from_millis(500);
+const UNSETTLED_INTERVAL: Duration = Duration::from_millis(50);
+/// The time that an election is given before the next. It doubles with each attempt, up to eightfold.
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
+/// A problem is logged when it has lasted this long. Most pass while a controller starts or joins.
+const PROBLEM_DELAY: Duration = Duration::from_secs(2);
+
+/// What this controller knows of its group at one moment.
+pub(super) struct Situation {
+    pub node_id: NodeId,
+    pub raft: RaftMetrics<Types>,
+    pub contacts: BTreeMap<String, Contact>,
+}
+
+/// A period in which a majority has no leader.
+struct Vacancy {
+    /// The last vote of this controller, and when it was first seen.
+    vote: VoteOf<Types>,
+    since: Instant,
+    /// Whether anybody has stood for election in this period.
+    has_voted: bool,
+    attempts: u32,
+}
+
+impl Consensus {
+    /// Publishes this controller's status and standing, founds the group, and stands for election.
+    pub(super) async fn steer(&self) {
+        let (mut raft, mut contacts) = (self.raft.metrics(), self.peers.contacts());
+        let mut is_leaving = self.is_leaving.subscribe();
+        let (started_at, mut vacancy, mut heartbeat_at) = (Instant::now(), None, Instant::now());
+        let (mut problem_since, mut logged) = (Instant::now(), None);
+        loop {
+            let situation = self.situation();
+            let (progress, standing) = self.assess(&situation);
+            self.peers.want(situation.members().nodes().map(|(_, peer)| peer).chain(&self.roster().peers));
+            self.peers.publish(progress.clone());
+            if standing.problem != self.standing.borrow().problem {
+                problem_since = Instant::now();
+            }
+            if problem_since.elapsed() >= PROBLEM_DELAY && standing.problem != logged {
+                logged.clone_from(&standing.problem);
+                let is_logged =
+                    |problem: &String| situation.contacts.values().any(|other| other.rejection() == Some(problem));
+                if let Some(problem) = logged.as_ref().filter(|problem| !is_logged(problem)) {
+                    tracing::error!(target: TERMINAL, "{problem}");
+                }
+            }
+            let is_settled = standing.leader.is_some() && !situation.needs_heartbeat();
+            self.publish(standing);
+
+            // Raft's calls fail only if it has stopped, which the health check reports.
+            if progress.last_log_id.is_none() {
+                self.found_group(&situation, started_at.elapsed()).await;
+            } else if situation.needs_heartbeat() && heartbeat_at.elapsed() >= UNSETTLED_INTERVAL {
+                heartbeat_at = Instant::now();
+                let _ = self.raft.trigger().heartbeat().await;
+            }
+            if is_due(&mut vacancy, situation.rank(&progress), situation.raft.vote, self.storage.is_writing()) {
+                let _ = self.raft.trigger().elect(false).await;
+            }
+            tokio::select! {
+                biased;
+                Ok(()) = raft.changed() => {}
+                _ = contacts.changed() => {}
+                _ = is_leaving.changed() => {}
+                () = tokio::time::sleep(if is_settled { SETTLED_INTERVAL } else { UNSETTLED_INTERVAL }) => {}
+            }
+        }
+    }
+
+    pub(super) fn situation(&self) -> Situation {
+        let raft = self.raft.metrics().borrow_watched().clone();
+        Situation { node_id: self.storage.node_id(), raft, contacts: self.peers.contacts().borrow().clone() }
+    }
+
+    fn assess(&self, situation: &Situation) -> (Progress, Standing) {
+        let Situation { node_id, raft, .. } = situation;
+        let (members, group_id) = (situation.members(), self.read(|state| state.group_id));
+        let is_committed_voter = raft.committed_membership_config.voter_ids().any(|id| id == *node_id);
+        let is_voter = members.voter_ids().any(|id| id == *node_id);
+        // A lone controller with a failing disk can at least respond to queries.
+        let is_able = raft.running_state.is_ok() && (self.storage.failure().is_none() || members.nodes().count() == 1);
+        let can_lead = (is_voter || is_committed_voter) && is_able && !*self.is_leaving.borrow();
+        let is_outvoted = situation.member_statuses().any(|other| other.progress.vote > Some(raft.vote));
+        let is_leader = raft.state.is_leader() && can_lead && !is_outvoted && situation.has_majority(|_| true);
+        let leader = if is_leader { Some(&self.roster().me) } else { situation.leader().map(|other| &other.peer) };
+
+        let progress = Progress {
+            group_id,
+            members: members.nodes().map(|(id, peer)| (*id, peer.name.clone())).collect(),
+            vote: Some(raft.vote),
+            last_log_id: self.storage.last_log_id(),
+            applied: raft.last_applied.index(),
+            is_leader,
+            has_leader: leader.is_some(),
+            can_lead,
+        };
+        let voters = members.voter_ids().filter_map(|id| members.get_node(&id)).map(|peer| (&peer.name, peer));
+        let mut voters: Vec<Peer> = voters.collect::<BTreeMap<_, _>>().into_values().cloned().collect();
+        if voters.is_empty() {
+            voters.clone_from(&self.roster().peers);
+        }
+        let is_reachable = |peer: &&Peer| peer.name == self.roster().me.name || situation.status(&peer.name).is_some();
+        let is_current = raft.last_applied.is_some_and(|applied| applied.leader_id == raft.vote.leader_id);
+        let is_listed = situation.leader().is_none_or(|leader| leader.progress.members.contains_key(node_id));
+        let standing = Standing {
+            leader: leader.cloned(),
+            is_leader,
+            is_deciding: is_leader && is_current && group_id.is_some(),
+            is_member: is_voter && is_committed_voter && group_id.is_some() && is_listed,
+            term: raft.current_term,
+            reachable_count: voters.iter().filter(is_reachable).count(),
+            members: voters,
+            problem: self.problem(situation, &progress),
+        };
+        (progress, standing)
+    }
+
+    fn publish(&self, standing: Standing) {
+        self.standing.send_if_modified(|before| {
+            if before.leader != standing.leader {
+                match &standing.leader {
+                    Some(leader) => {
+                        tracing::info!(leader = leader.name, term = standing.term, "the controllers have a leader")
+                    }
+                    None => tracing::info!("this controller knows no leader"),
+                }
+            }
+            std::mem::replace(before, standing.clone()) != standing
+        });
+    }
+}
+
+/// Whether to stand for election now. `rank` is the number of better candidates, or `None` if no election is needed.
+fn is_due(vacancy: &mut Option<Vacancy>, rank: Option<u32>, vote: VoteOf<Types>, is_writing: bool) -> bool {
+    let now = Instant::now();
+    let Some(rank) = rank else {
+        *vacancy = None;
+        return false;
+    };
+    let vacancy = vacancy.get_or_insert(Vacancy { vote, since: now, has_voted: false, attempts: 0 });
+    if vacancy.vote != vote {
+        (vacancy.vote, vacancy.since, vacancy.has_voted) = (vote, now, true);
+    }
+    let timeout = ELECTION_TIMEOUT * (1 << vacancy.attempts.saturating_sub(1).min(3));
+    let is_due = !is_writing && now >= vacancy.since + timeout * (rank + u32::from(vacancy.has_voted));
+    if is_due {
+        (vacancy.since, vacancy.has_voted, vacancy.attempts) = (now, true, vacancy.attempts.saturating_add(1));
+    }
+    is_due
+}
+
+impl Situation {
+    /// The newest membership in this controller's log.
+    pub(super) fn members(&self) -> &Membership<NodeId, Peer> {
+        self.raft.membership_config.membership()
+    }
+
+    pub(super) fn status(&self, name: &str) -> Option<&Status> {
+        self.contacts.get(name)?.status()
+    }
+
+    /// The other controllers that are in contact.
+    pub(super) fn statuses(&self) -> impl Iterator<Item = &Status> {
+        self.contacts.values().filter_map(Contact::status)
+    }
+
+    /// Another controller that says that it leads.
+    pub(super) fn leader(&self) -> Option<&Status> {
+        let leaders = self.statuses().filter(|other| other.progress.is_leader);
+        leaders.max_by_key(|other| other.progress.vote.map(|vote| vote.leader_id))
+    }
+
+    fn member_statuses(&self) -> impl Iterator<Item = &Status> {
+        self.statuses().filter(|other| self.members().get_node(&other.node_id).is_some())
+    }
+
+    /// Whether this controller and those in contact that meet the condition can commit.
+    pub(super) fn has_majority(&self, condition: impl Fn(&Progress) -> bool) -> bool {
+        let counts = |id: &&NodeId| {
+            **id == self.node_id || self.statuses().any(|other| other.node_id == **id && condition(&other.progress))
+        };
+        self.members().get_joint_config().iter().all(|voters| voters.iter().filter(counts).count() > voters.len() / 2)
+    }
+
+    /// A heartbeat tells a member who leads and what is committed, and tells a deposed leader that it is one.
+    fn needs_heartbeat(&self) -> bool {
+        let own = (Some(self.raft.vote), self.raft.last_applied.index());
+        self.raft.state.is_leader()
+            && self.member_statuses().any(|other| (other.progress.vote, other.progress.applied) != own)
+    }
+
+    /// How many controllers should stand for election before this one; `None` if it should not.
+    fn rank(&self, own: &Progress) -> Option<u32> {
+        let order = |progress: &Progress, id: NodeId| (progress.last_log_id, Reverse(id));
+        let is_needed = own.can_lead && !own.has_leader && self.has_majority(|other| !other.has_leader);
+        let rivals = self.member_statuses().filter(|other| other.progress.can_lead && !other.progress.has_leader);
+        let better = rivals.filter(|other| order(&other.progress, other.node_id) > order(own, self.node_id));
+        is_needed.then(|| better.count() as u32)
+    }
+}

@@ -1,0 +1,310 @@
+//! How the controllers watch each other: each keeps one long poll for the status of every other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use openraft::type_config::alias::{LogIdOf, VoteOf};
+use parking_lot::Mutex;
+use raptormq_config::TERMINAL;
+use raptormq_protocol::code::ResponseCode;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::transport::Call;
+use super::{NodeId, Types};
+use crate::machine::Network;
+use crate::roster::{Kind, Peer, Roster};
+
+/// The longest wait for a change of status.
+const POLL: Duration = Duration::from_millis(200);
+/// A controller whose response takes longer is out of contact.
+const POLL_TIMEOUT: Duration = Duration::from_millis(800);
+/// The timeout of a first call, which includes resolving and connecting.
+const CONTACT_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The delay after a failed call.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// A controller that is out of contact for this long is logged.
+const SILENCE_WARNING: Duration = Duration::from_secs(10);
+
+pub(super) struct Peers {
+    pub roster: Roster,
+    pub network: Arc<dyn Network>,
+    own: watch::Sender<Status>,
+    /// The names to watch, each with its addresses in the membership.
+    wanted: watch::Sender<BTreeMap<String, Vec<String>>>,
+    /// By name. A controller that does not respond has no entry.
+    contacts: watch::Sender<BTreeMap<String, Contact>>,
+    /// The addresses that wanted controllers have given as their own. They differ after a move to another host.
+    announced: Mutex<BTreeMap<String, String>>,
+    /// Notified when a controller that is out of contact calls.
+    returned: Notify,
+}
+
+/// What a controller tells the others.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Status {
+    /// Rises with each change.
+    version: u64,
+    kind: Kind,
+    group: String,
+    pub peer: Peer,
+    pub node_id: NodeId,
+    /// The names in its configuration.
+    pub configured: BTreeSet<String>,
+    pub progress: Progress,
+}
+
+/// The part of a [`Status`] that changes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Progress {
+    pub group_id: Option<u64>,
+    /// The voters and learners in its log.
+    pub members: BTreeMap<NodeId, String>,
+    pub vote: Option<VoteOf<Types>>,
+    pub last_log_id: Option<LogIdOf<Types>>,
+    pub applied: Option<u64>,
+    pub is_leader: bool,
+    pub has_leader: bool,
+    /// Whether it would stand for election.
+    pub can_lead: bool,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Contact {
+    Reached {
+        address: String,
+        status: Arc<Status>,
+    },
+    /// Something else responds at its address. If that may have this group's data, no new group is founded.
+    Rejected {
+        reason: String,
+        may_have_data: bool,
+    },
+}
+
+impl Peers {
+    pub(super) fn new(roster: Roster, node_id: NodeId, network: Arc<dyn Network>) -> Peers {
+        let own = Status {
+            version: 0,
+            kind: roster.kind,
+            group: roster.group.clone(),
+            peer: roster.me.clone(),
+            node_id,
+            configured: roster.names(),
+            progress: Progress::default(),
+        };
+        let (wanted, contacts, announced, returned) = Default::default();
+        Peers { roster, network, own: watch::Sender::new(own), wanted, contacts, announced, returned }
+    }
+
+    pub(super) fn publish(&self, progress: Progress) {
+        self.own.send_if_modified(|own| {
+            let is_changed = own.version == 0 || own.progress != progress;
+            own.version += u64::from(is_changed);
+            own.progress = progress;
+            is_changed
+        });
+    }
+
+    pub(super) fn group_id(&self) -> Option<u64> {
+        self.own.borrow().progress.group_id
+    }
+
+    /// Sets the controllers to watch.
+    pub(super) fn want<'a>(&self, peers: impl Iterator<Item = &'a Peer>) {
+        let mut wanted = BTreeMap::<String, Vec<String>>::new();
+        for peer in peers.filter(|peer| peer.name != self.roster.me.name) {
+            wanted.entry(peer.name.clone()).or_default().push(peer.peer_address.clone());
+        }
+        self.wanted.send_if_modified(|before| std::mem::replace(before, wanted.clone()) != wanted);
+    }
+
+    pub(super) fn contacts(&self) -> watch::Receiver<BTreeMap<String, Contact>> {
+        self.contacts.subscribe()
+    }
+
+    /// Waits until the node is in contact.
+    pub(super) async fn address_of(&self, node_id: NodeId) -> String {
+        let mut contacts = self.contacts();
+        loop {
+            let found = contacts.borrow_and_update().values().find_map(|contact| match contact {
+                Contact::Reached { address, status } if status.node_id == node_id => Some(address.clone()),
+                _ => None,
+            });
+            if let Some(address) = found {
+                return address;
+            }
+            contacts.changed().await.expect("self has the sender");
+        }
+    }
+
+    /// Responds to another controller's poll.
+    pub(super) async fn respond(&self, group: &str, from: Peer, seen: Option<u64>) -> Status {
+        let is_wanted = group == self.roster.group && self.wanted.borrow().contains_key(&from.name);
+        if is_wanted && from.check().is_ok() && !self.contacts.borrow().contains_key(&from.name) {
+            self.announced.lock().insert(from.name, from.peer_address);
+            if seen.is_none() {
+                self.returned.notify_waiters();
+            }
+        }
+        let mut own = self.own.subscribe();
+        // Before its first status is published, a controller with data would pass for a blank one.
+        drop(own.wait_for(|own| own.version > 0).await);
+        drop(timeout(POLL, own.wait_for(|own| Some(own.version) != seen)).await);
+        own.borrow().clone()
+    }
+
+    /// Watches every wanted controller until the future is dropped.
+    pub(super) async fn watch_all(&self) {
+        let (mut wanted, mut watched, mut watches) =
+            (self.wanted.subscribe(), BTreeSet::new(), FuturesUnordered::new());
+        loop {
+            for name in wanted.borrow_and_update().keys().filter(|name| watched.insert((*name).clone())) {
+                watches.push(self.watch(name.clone()));
+            }
+            tokio::select! {
+                biased;
+                Some(name) = watches.next() => drop(watched.remove(&name)),
+                _ = wanted.changed() => {}
+            }
+        }
+    }
+
+    /// Calls the controller `name` once. `None` if nothing responds.
+    pub(super) async fn contact(&self, name: &str, address: &str, seen: Option<u64>) -> Option<Contact> {
+        let call = Call::Watch { group: self.roster.group.clone(), from: self.roster.me.clone(), seen };
+        let limit = if seen.is_some() { POLL_TIMEOUT } else { CONTACT_TIMEOUT };
+        let response = self.network.call(address, call.request(), limit).await.ok()?;
+        let (problem, may_have_data) = match response.code {
+            ResponseCode::SUCCESS => match serde_json::from_slice::<Status>(&response.body) {
+                Ok(status) => match self.disagreement(name, &status) {
+                    None => return Some(Contact::Reached { address: address.to_owned(), status: Arc::new(status) }),
+                    Some(problem) => (problem, false),
+                },
+                Err(error) => (format!("sent an invalid status ({error}); check its version"), true),
+            },
+            ResponseCode::REQUEST_CODE_NOT_SUPPORTED => {
+                let problem = "is not a RaptorMQ controller; check the address, or if it is RocketMQ's, replace all \
+                               controllers together with `raptormq controllers import`";
+                (problem.to_owned(), true)
+            }
+            ResponseCode::NO_PERMISSION => {
+                let problem = "rejects this controller; give all controllers the same controllerWriteCredentials";
+                (problem.to_owned(), true)
+            }
+            _ => return None,
+        };
+        Some(Contact::Rejected { reason: format!("the controller {name} at {address} {problem}"), may_have_data })
+    }
+
+    /// Polls a controller for as long as it is wanted, and returns its name.
+    async fn watch(&self, name: String) -> String {
+        let (mut attempt, mut seen, mut logged, mut reached_at) = (0, None, None, Instant::now());
+        while let Some(addresses) = self.addresses(&name) {
+            let known = self.contacts.borrow().get(&name).cloned();
+            let address = match known {
+                Some(Contact::Reached { address, .. }) => address,
+                _ => addresses[attempt % addresses.len()].clone(),
+            };
+            let contact = self.contact(&name, &address, seen).await;
+            seen = contact.as_ref().and_then(Contact::status).map(|status| status.version);
+            match &contact {
+                Some(Contact::Reached { .. }) => {
+                    reached_at = Instant::now();
+                    if logged.take().is_some() {
+                        tracing::info!("the controller {name} at {address} is in contact again");
+                    }
+                }
+                Some(Contact::Rejected { reason, .. }) if logged.as_ref() != Some(reason) => {
+                    tracing::error!(target: TERMINAL, "{}", logged.insert(reason.clone()));
+                }
+                None if logged.is_none() && reached_at.elapsed() > SILENCE_WARNING => {
+                    tracing::warn!("{}", logged.insert(format!("the controller {name} at {address} does not respond")));
+                }
+                _ => {}
+            }
+            self.set_contact(&name, contact);
+            if seen.is_none() {
+                attempt += 1;
+                // Either outcome means that it is time for the next attempt. The sleep limits the rate of attempts
+                // while two controllers call each other in vain.
+                let (called, pause) = (timeout(RETRY_DELAY, self.returned.notified()), sleep(RETRY_DELAY / 10));
+                let _ = tokio::join!(biased; called, pause);
+            }
+        }
+        self.set_contact(&name, None);
+        self.announced.lock().remove(&name);
+        name
+    }
+
+    /// Where a controller may be; `None` if it is not wanted.
+    fn addresses(&self, name: &str) -> Option<Vec<String>> {
+        let mut addresses = self.wanted.borrow().get(name)?.clone();
+        let configured = self.roster.peers.iter().find(|peer| peer.name == name).map(|peer| peer.peer_address.clone());
+        for address in configured.into_iter().chain(self.announced.lock().get(name).cloned()) {
+            if !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+        Some(addresses)
+    }
+
+    fn set_contact(&self, name: &str, contact: Option<Contact>) {
+        self.contacts.send_if_modified(|contacts| {
+            let before = match &contact {
+                Some(contact) => contacts.insert(name.to_owned(), contact.clone()),
+                None => contacts.remove(name),
+            };
+            before != contact
+        });
+    }
+
+    fn disagreement(&self, name: &str, other: &Status) -> Option<String> {
+        let Roster { kind, group, .. } = &self.roster;
+        let differs = |key, other: &str, own: &str| {
+            Some(format!("has {key}={}, but this one has {own}; use the same value on all", other.escape_debug()))
+        };
+        if other.kind != *kind {
+            return differs("controllerType", other.kind.name(), kind.name());
+        }
+        if other.group != *group {
+            return differs(kind.group_key(), &other.group, group);
+        }
+        if other.peer.name != name || other.peer.check().is_err() {
+            let (key, id) = (kind.id_key(), other.peer.name.escape_debug());
+            return Some(format!("has {key}={id}; correct that key there, or {} here", kind.peers_key()));
+        }
+        let (own_id, other_id) = self.group_id().zip(other.progress.group_id)?;
+        (own_id != other_id).then(|| {
+            format!(
+                "has the data of another group of controllers; check {}, and delete the data of the controller \
+                 that should join the others (this one's is in {})",
+                kind.peers_key(),
+                self.roster.directory.display()
+            )
+        })
+    }
+}
+
+impl Contact {
+    /// Why it was rejected, which has been logged.
+    pub(super) fn rejection(&self) -> Option<&String> {
+        match self {
+            Contact::Reached { .. } => None,
+            Contact::Rejected { reason, .. } => Some(reason),
+        }
+    }
+
+    pub(super) fn status(&self) -> Option<&Status> {
+        match self {
+            Contact::Reached { status, .. } => Some(status),
+            Contact::Rejected { .. } => None,
+        }
+    }
+}

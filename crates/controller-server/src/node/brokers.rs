@@ -1,0 +1,186 @@
+//! The requests with which brokers get an id, register, report and follow their group.
+
+use std::time::Duration;
+
+use raptormq_controller::ReplicaReport;
+use raptormq_protocol::body::SyncStateSet;
+use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::header::{
+    AlterSyncStateSetRequestHeader, AlterSyncStateSetResponseHeader, ApplyBrokerIdRequestHeader,
+    BrokerHeartbeatRequestHeader, ElectedMasterHeader, GetReplicaInfoRequestHeader, NextBrokerIdHeader,
+    RegisterBrokerToControllerRequestHeader,
+};
+use raptormq_protocol::json;
+use raptormq_remoting::{Request, Response};
+
+use super::decide::{master_header, sync_state_set};
+use super::{Controller, Handled, header, success_with, system_error};
+use crate::liveness::{DEFAULT_TIMEOUT, DISCOVERY, Heartbeat, RECONNECTION, Sender};
+use crate::policy::registry::{self, check_cluster, check_text};
+use crate::policy::{EPOCH_MAX, REPLICAS_MAX, Rejection, reject, sync_state};
+use crate::state::{Group, Replica};
+
+/// The bounds of a broker's heartbeat timeout.
+const TIMEOUT_MS: (i64, i64) = (100, 24 * 3600 * 1000);
+/// The largest report. One with the largest set has 3 KiB.
+const REPORT_BYTES_MAX: usize = 8 << 10;
+/// How long a request for a new group's first id is held while the controller listens for running brokers.
+const HOLD_MAX: Duration = Duration::from_secs(2);
+
+impl Controller {
+    /// BROKER_HEARTBEAT (904), at every controller.
+    pub(super) fn heartbeat(&self, connection: u64, request: &Request) -> Handled {
+        let fields: BrokerHeartbeatRequestHeader<'_> = header(request)?;
+        let Some(id) = fields.broker_id else {
+            return reject(ResponseCode::CONTROLLER_INVALID_REQUEST, "Heart beat with empty brokerId");
+        };
+        check_names(fields.cluster_name, fields.broker_name)?;
+        check_text("brokerAddr", fields.broker_addr)?;
+        let timeout = |ms: i64| Duration::from_millis(ms.clamp(TIMEOUT_MS.0, TIMEOUT_MS.1).unsigned_abs());
+        let heartbeat = Heartbeat {
+            epoch: fields.epoch.unwrap_or(0).max(0),
+            max_offset: fields.max_offset.unwrap_or(0).max(0),
+            confirm_offset: fields.confirm_offset.unwrap_or(0),
+            priority: fields.election_priority.unwrap_or(i32::MAX),
+            timeout: fields.heartbeat_timeout_mills.map_or(DEFAULT_TIMEOUT, timeout),
+            report: report(request)?,
+        };
+        let set_epoch = heartbeat.mastership().map_or(0, |mastership| mastership.sync_state_set_epoch);
+        if heartbeat.highest_epoch().max(set_epoch) >= EPOCH_MAX {
+            return reject(ResponseCode::CONTROLLER_INVALID_REQUEST, format!("expected epochs below {EPOCH_MAX}"));
+        }
+        if registry::is_valid_id(id) {
+            let sender = Sender { cluster: fields.cluster_name.to_owned(), id, address: fields.broker_addr.to_owned() };
+            let group = self.group(fields.broker_name);
+            let is_stale = |replica: &Replica| replica.address == sender.address && !heartbeat.is_of(replica.boot);
+            let must_register = heartbeat.report.is_some()
+                && group.as_ref().is_none_or(|group| group.replicas.get(&id).is_some_and(is_stale));
+            let group = (fields.broker_name, group.as_deref());
+            if self.liveness(|liveness| liveness.record(group, sender, connection, heartbeat)) {
+                self.news.notify_one();
+                self.progress.send_replace(());
+            }
+            // RaptorMQ's brokers read the response, and need not wait for their next poll to learn this.
+            if must_register && self.consensus.standing().borrow().is_deciding {
+                return reject(ResponseCode::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED, "Broker hasn't been registered");
+            }
+        }
+        Ok(Response::new(ResponseCode::SUCCESS).remark("Heart beat success"))
+    }
+
+    /// CONTROLLER_GET_NEXT_BROKER_ID (1012).
+    pub(super) async fn next_broker_id(&self, request: &Request) -> Handled {
+        let NextBrokerIdHeader { cluster_name, broker_name, .. } = header(request)?;
+        self.admit(cluster_name, broker_name, request).await?;
+        let next_broker_id = Some(self.group(broker_name).map_or(1, |group| registry::next_id(&group)));
+        Ok(Response::new(ResponseCode::SUCCESS).with_header(&NextBrokerIdHeader {
+            cluster_name,
+            broker_name,
+            next_broker_id,
+        }))
+    }
+
+    /// CONTROLLER_APPLY_BROKER_ID (1013).
+    pub(super) async fn apply_broker_id(&self, request: &Request) -> Handled {
+        let ApplyBrokerIdRequestHeader { cluster_name, broker_name, applied_broker_id, register_check_code } =
+            header(request)?;
+        self.admit(cluster_name, broker_name, request).await?;
+        self.decide(broker_name, Ok(Group::new(cluster_name, broker_name)), &|group, _, _| {
+            check_cluster(group, cluster_name)?;
+            registry::apply_id(group, applied_broker_id.unwrap_or(-1), register_check_code)
+        })
+        .await?;
+        let fields = NextBrokerIdHeader { cluster_name, broker_name, next_broker_id: None };
+        Ok(Response::new(ResponseCode::SUCCESS).with_header(&fields))
+    }
+
+    /// CONTROLLER_REGISTER_BROKER (1003).
+    pub(super) async fn register(&self, request: &Request) -> Handled {
+        let fields: RegisterBrokerToControllerRequestHeader<'_> = header(request)?;
+        let (cluster, name) = (fields.cluster_name, fields.broker_name);
+        check_names(cluster, name)?;
+        let boot = report(request)?.map(|report| report.boot);
+        let decided = self
+            .decide(name, Ok(Group::new(cluster, name)), &|group, view, context| {
+                check_cluster(group, cluster)?;
+                registry::register(group, view, context, (fields.broker_id.unwrap_or(-1), fields.broker_address, boot))
+            })
+            .await?;
+        let group = &decided.group;
+        let has_master = group.master.is_some_and(|id| self.observe(group, |view, _| view.alive(id).is_some()));
+        let master = if has_master { master_header(group) } else { ElectedMasterHeader::default() };
+        let fields = ElectedMasterHeader { cluster_name: Some(cluster), broker_name: Some(name), ..master };
+        Ok(success_with(&sync_state_set(group))?.with_header(&fields))
+    }
+
+    /// CONTROLLER_GET_REPLICA_INFO (1004).
+    pub(super) async fn replica_info(&self, request: &Request) -> Handled {
+        let GetReplicaInfoRequestHeader { broker_name } = header(request)?;
+        self.ensure_leader().await?;
+        let Some(group) = self.group(broker_name) else {
+            return reject(ResponseCode::CONTROLLER_BROKER_METADATA_NOT_EXIST, "Broker metadata is not existed");
+        };
+        let hand_over_to = self.requested_successor(&group);
+        let fields = ElectedMasterHeader { sync_state_set_epoch: None, hand_over_to, ..master_header(&group) };
+        Ok(success_with(&sync_state_set(&group))?.with_header(&fields))
+    }
+
+    /// CONTROLLER_ALTER_SYNC_STATE_SET (1001).
+    pub(super) async fn alter_sync_state_set(&self, request: &Request) -> Handled {
+        let fields: AlterSyncStateSetRequestHeader<'_> = header(request)?;
+        let wanted: SyncStateSet = json::from_slice(&request.body)?;
+        let sender = (fields.master_broker_id, fields.master_epoch.unwrap_or(0));
+        let absent = reject(ResponseCode::CONTROLLER_ALTER_SYNC_STATE_SET_FAILED, "Broker metadata is not existed");
+        let decided = self
+            .decide(fields.broker_name, absent, &|group, view, _| sync_state::alter(group, view, sender, &wanted))
+            .await?;
+        let group = decided.group;
+        let fields = AlterSyncStateSetResponseHeader { new_sync_state_set_epoch: group.sync_state_set_epoch };
+        Ok(success_with(&sync_state_set(&group))?.with_header(&fields))
+    }
+
+    /// Checks that a new broker may get an id. A group that is unknown may be running all the same, if the controllers
+    /// have lost their data, and a blank broker must then not take its first id and become its second master.
+    async fn admit(&self, cluster: &str, name: &str, request: &Request) -> Result<(), Rejection> {
+        check_names(cluster, name)?;
+        self.ensure_leader().await?;
+        // Only RaptorMQ's brokers send a body. The replicas of a group are mostly of one kind.
+        let listening_time = if request.body.is_empty() { DISCOVERY } else { RECONNECTION };
+        let remaining = || listening_time.saturating_sub(self.liveness(|liveness| liveness.age()));
+        if self.group(name).is_none() && !remaining().is_zero() {
+            tokio::time::sleep(remaining().min(HOLD_MAX)).await;
+        }
+        if let Some(group) = self.group(name) {
+            return check_cluster(&group, cluster);
+        }
+        if !remaining().is_zero() {
+            let remark = "the controller has just started, and is listening for running brokers";
+            return reject(ResponseCode::SYSTEM_BUSY, remark);
+        }
+        match self.liveness(|liveness| liveness.live_senders(name).next().map(|sender| sender.address.clone())) {
+            Some(address) => {
+                reject(ResponseCode::SYSTEM_BUSY, format!("waiting for {name} at {address} to register again"))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+fn check_names(cluster: &str, name: &str) -> Result<(), Rejection> {
+    check_text("clusterName", cluster)?;
+    check_text("brokerName", name)
+}
+
+fn report(request: &Request) -> Result<Option<ReplicaReport>, Rejection> {
+    if request.body.is_empty() {
+        return Ok(None);
+    }
+    if request.body.len() > REPORT_BYTES_MAX {
+        return Err(system_error(format!("the body is larger than {REPORT_BYTES_MAX} bytes")));
+    }
+    let report: ReplicaReport = serde_json::from_slice(&request.body).map_err(system_error)?;
+    match report.mastership.iter().any(|known| known.sync_state_set.len() + known.pending.len() > REPLICAS_MAX) {
+        true => Err(system_error(format!("the sync state set has more than {REPLICAS_MAX} members"))),
+        false => Ok(Some(report)),
+    }
+}

@@ -1,0 +1,88 @@
+//! Takes over a group's state from other controllers (29006). The brokers may have registered here already.
+
+use std::collections::BTreeSet;
+
+use raptormq_protocol::body::{BrokerGroupStatus, ElectionCause};
+use raptormq_protocol::code::ResponseCode;
+
+use super::registry::{check_cluster, check_text, is_valid_id};
+use super::{Decision, EPOCH_MAX, REPLICAS_MAX, Rejection, reject};
+use crate::state::{BrokerId, Group, Phase};
+
+pub(crate) fn import(group: &Group, imported: &BrokerGroupStatus) -> Result<Decision, Rejection> {
+    check(imported)?;
+    check_cluster(group, &imported.cluster_name)?;
+    let mut merged = group.clone();
+    for replica in &imported.replicas {
+        let id = replica.broker_id;
+        match group.replicas.get(&id) {
+            None if !group.removed.contains(&id) => merged.insert(id, &replica.broker_address, None),
+            Some(known) if known.check_code.is_some() && known.address != replica.broker_address => {
+                return invalid(imported, format!("these controllers have given the id {id} to {}", known.address));
+            }
+            _ => {}
+        }
+    }
+    merged.next_id = merged.next_id.max(imported.next_broker_id);
+    merged.has_unknown_ids = false;
+    if !is_newer(group, imported)? {
+        return Ok(if merged == *group { Decision::Keep } else { Decision::Update(merged) });
+    }
+    merged.master = imported.master_broker_id.filter(|id| merged.replicas.contains_key(id));
+    merged.master_epoch = imported.master_epoch;
+    merged.sync_state_set = set_of(imported).into_iter().filter(|id| merged.replicas.contains_key(id)).collect();
+    merged.sync_state_set_epoch = imported.sync_state_set_epoch;
+    merged.is_set_inherited = true;
+    if group.phase == Phase::Active && group.master_epoch > 0 {
+        return Ok(Decision::Update(merged));
+    }
+    merged.phase = if merged.master.is_some() { Phase::Imported } else { Phase::Active };
+    Ok(Decision::Elect { group: merged, cause: ElectionCause::Adopted, is_unclean: false })
+}
+
+/// Whether the imported master and set replace the group's.
+fn is_newer(group: &Group, imported: &BrokerGroupStatus) -> Result<bool, Rejection> {
+    let own = (group.master_epoch, group.sync_state_set_epoch);
+    let other = (imported.master_epoch, imported.sync_state_set_epoch);
+    match group.phase {
+        Phase::Recovering => Ok(other >= own),
+        Phase::Imported => Ok(other > own),
+        Phase::Active if group.master_epoch == 0 => Ok(other > own),
+        // Controllers that were left running raise the epoch when the brokers leave them.
+        Phase::Active if other.0 > own.0 => invalid(
+            imported,
+            format!("these controllers already manage it in epoch {}; stop the other controllers", group.master_epoch),
+        ),
+        Phase::Active => Ok(group.is_set_inherited && other > own && imported.master_broker_id == group.master),
+    }
+}
+
+fn check(imported: &BrokerGroupStatus) -> Result<(), Rejection> {
+    check_text("brokerName", &imported.broker_name)?;
+    check_text("clusterName", &imported.cluster_name)?;
+    imported.replicas.iter().try_for_each(|replica| check_text("brokerAddress", &replica.broker_address))?;
+    let ids: BTreeSet<BrokerId> = imported.replicas.iter().map(|replica| replica.broker_id).collect();
+    if ids.len() != imported.replicas.len() || !(1..=REPLICAS_MAX).contains(&ids.len()) {
+        return invalid(imported, format!("expected 1 to {REPLICAS_MAX} replicas with different ids"));
+    }
+    if !ids.iter().chain([&imported.next_broker_id.max(1)]).all(|id| is_valid_id(*id)) {
+        return invalid(imported, format!("expected broker ids from 1 to {}", u32::MAX));
+    }
+    if ![imported.master_epoch, imported.sync_state_set_epoch].iter().all(|epoch| (0..EPOCH_MAX).contains(epoch)) {
+        return invalid(imported, format!("expected epochs from 0 to {EPOCH_MAX}"));
+    }
+    match imported.master_broker_id {
+        Some(id) if imported.master_epoch == 0 || !set_of(imported).contains(&id) => {
+            invalid(imported, format!("expected an epoch above 0, and the master, broker {id}, in the sync state set"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn set_of(imported: &BrokerGroupStatus) -> BTreeSet<BrokerId> {
+    imported.replicas.iter().filter(|replica| replica.in_sync).map(|replica| replica.broker_id).collect()
+}
+
+fn invalid<T>(imported: &BrokerGroupStatus, reason: String) -> Result<T, Rejection> {
+    reject(ResponseCode::CONTROLLER_INVALID_REQUEST, format!("cannot import {}: {reason}", imported.broker_name))
+}

@@ -1,0 +1,160 @@
+//! Groups with a history that these controllers do not know, because their data was lost or they replace others.
+//!
+//! Without the sync state set, no election is safe. A master that is still running knows the set, and stays the master.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use raptormq_controller::MemberId;
+use raptormq_protocol::body::ElectionCause;
+
+use super::election::{command, elect_unclean, fullest, voters};
+use super::{Context, Decision};
+use crate::liveness::{DEFAULT_TIMEOUT, Heartbeat, View};
+use crate::state::{BrokerId, Group, Phase};
+
+/// How long a group waits for an import before the controller settles for less.
+const IMPORT_WAIT: Duration = Duration::from_secs(20);
+/// 2026-01-01, in seconds since 1970.
+const SET_EPOCH_ORIGIN_S: i64 = 1_767_225_600;
+
+/// The group in recovery, if a replica proves that its state is out of date.
+pub(super) fn begin(group: &Group, view: &View<'_>) -> Option<Group> {
+    let is_ahead = |(id, heartbeat): (BrokerId, &Heartbeat)| match group.phase {
+        Phase::Recovering => false,
+        Phase::Imported => heartbeat.highest_epoch() > group.master_epoch,
+        // A newcomer may bring any log, and does not speak for the group.
+        Phase::Active => {
+            let is_old_member = group.replicas[&id].check_code.is_none() || group.sync_state_set.contains(&id);
+            is_old_member && heartbeat.epoch > group.master_epoch
+        }
+    };
+    voters(view).any(is_ahead).then(|| recovering(group.clone()))
+}
+
+pub(super) fn recovering(group: Group) -> Group {
+    let sync_state_set = BTreeSet::new();
+    Group { phase: Phase::Recovering, master: None, master_boot: None, sync_state_set, has_unknown_ids: true, ..group }
+}
+
+pub(super) fn review(group: &Group, view: &View<'_>, context: Context) -> Result<Decision, String> {
+    if let Some(group) = adopt_our_master(group, view).or_else(|| adopt_java_master(group, view, context)) {
+        return Ok(Decision::Elect { group, cause: ElectionCause::Adopted, is_unclean: false });
+    }
+    let master = running_master(view);
+    let Some(id) = master.or_else(|| fullest(view)) else { return Ok(Decision::Keep) };
+    if view.heard_for < IMPORT_WAIT && view.replicas[&id].master_claim.is_some() || view.heard_for < DEFAULT_TIMEOUT {
+        return Ok(Decision::Keep);
+    }
+    if context.allows_unclean && view.heard_for >= IMPORT_WAIT {
+        return Ok(force(group, view, context, (id, ElectionCause::ReplicaReturned)));
+    }
+    Err(format!(
+        "the controllers have no record of this group, and no running broker can prove to be its master; start all \
+         its brokers, import its state with `raptormq controllers import`, or elect the broker that was the master \
+         last, which seems to be {id}: {}",
+        command(group, id)
+    ))
+}
+
+/// An imported master is not deposed before its first heartbeat: it may not have been told of these controllers yet.
+pub(super) fn review_imported(group: &Group, view: &View<'_>) -> Result<Decision, String> {
+    let Some(master) = group.master.filter(|id| view.replicas.get(id).is_some_and(|seen| seen.heartbeat.is_none()))
+    else {
+        return Ok(Decision::Update(Group { phase: Phase::Active, ..group.clone() }));
+    };
+    match voters(view).find(|(id, _)| group.sync_state_set.contains(id)) {
+        Some((id, _)) if view.heard_for >= DEFAULT_TIMEOUT => Err(format!(
+            "the imported master, broker {master}, has not contacted these controllers; check its controllerAddr, or \
+             if it has stopped, run: {}",
+            command(group, id)
+        )),
+        _ => Ok(Decision::Keep),
+    }
+}
+
+/// An operator's `electMaster`, which is rejected only if a better choice is running.
+pub(super) fn designate(
+    group: &Group,
+    view: &View<'_>,
+    context: Context,
+    (id, heartbeat): (BrokerId, &Heartbeat),
+) -> Result<Decision, String> {
+    let newer = || voters(view).find(|(_, other)| other.epoch > heartbeat.epoch).map(|(other, _)| other);
+    match running_master(view).or_else(newer).filter(|other| *other != id && !context.allows_unclean) {
+        Some(other) => Err(format!("broker {other} was the master later than broker {id}; elect it, or stop it first")),
+        None => Ok(force(group, view, context, (id, ElectionCause::Operator))),
+    }
+}
+
+/// The group with the master's set, if the earlier controllers changed that after it was imported or adopted.
+pub(super) fn newer_set(group: &Group, master: &Heartbeat) -> Option<Group> {
+    let known = master.mastership().filter(|known| known.epoch == group.master_epoch)?;
+    let (sync_state_set, sync_state_set_epoch) = (ids(&known.sync_state_set), known.sync_state_set_epoch);
+    let is_valid =
+        sync_state_set.contains(&group.master?) && sync_state_set.iter().all(|id| group.replicas.contains_key(id));
+    (is_valid && sync_state_set_epoch > group.sync_state_set_epoch).then(|| Group {
+        sync_state_set,
+        sync_state_set_epoch,
+        ..group.clone()
+    })
+}
+
+/// A successor would have been a member of the set, and would know a higher epoch.
+fn adopt_our_master(group: &Group, view: &View<'_>) -> Option<Group> {
+    let master = running_master(view)?;
+    let heartbeat = view.alive(master)?;
+    let known = heartbeat.mastership().filter(|known| known.epoch >= group.master_epoch)?;
+    let sync_state_set = ids(&known.sync_state_set);
+    let agrees = |id: &BrokerId| view.alive(*id).is_some_and(|member| member.highest_epoch() <= known.epoch);
+    let is_proven = sync_state_set.contains(&master) && sync_state_set.union(&ids(&known.pending)).all(agrees);
+    is_proven.then(|| Group {
+        phase: Phase::Active,
+        master: Some(master),
+        master_boot: heartbeat.report.as_ref().map(|report| report.boot),
+        master_epoch: known.epoch,
+        sync_state_set,
+        sync_state_set_epoch: known.sync_state_set_epoch,
+        is_set_inherited: true,
+        ..group.clone()
+    })
+}
+
+/// RocketMQ's master does not tell its set. It is given a set of one, and adds its slaves again.
+fn adopt_java_master(group: &Group, view: &View<'_>, context: Context) -> Option<Group> {
+    let master = running_master(view).filter(|_| view.heard_for >= IMPORT_WAIT)?;
+    let master_epoch = view.replicas[&master].master_claim.filter(|epoch| *epoch >= group.master_epoch)?;
+    voters(view).all(|(_, other)| other.highest_epoch() <= master_epoch).then(|| Group {
+        phase: Phase::Active,
+        master: Some(master),
+        master_epoch,
+        sync_state_set: BTreeSet::from([master]),
+        sync_state_set_epoch: unused_set_epoch(group, context),
+        ..group.clone()
+    })
+}
+
+/// The live broker that acts as the master, unless another has a log of a later epoch.
+fn running_master(view: &View<'_>) -> Option<BrokerId> {
+    let claims = voters(view).filter_map(|(id, heartbeat)| {
+        let own = heartbeat.mastership().filter(|known| heartbeat.reports(|report| report.resigned < known.epoch));
+        Some((own.map(|known| known.epoch).or(view.replicas[&id].master_claim)?, heartbeat.max_offset, id))
+    });
+    let (epoch, _, id) = claims.max()?;
+    voters(view).all(|(_, other)| other.epoch <= epoch).then_some(id)
+}
+
+fn force(group: &Group, view: &View<'_>, context: Context, (id, cause): (BrokerId, ElectionCause)) -> Decision {
+    elect_unclean(&Group { sync_state_set_epoch: unused_set_epoch(group, context), ..group.clone() }, view, id, cause)
+}
+
+/// RocketMQ's brokers ignore a set whose epoch is not above theirs, and do not tell theirs. No set changes every second
+/// for long, so a count of seconds is above it, even after an earlier recovery.
+fn unused_set_epoch(group: &Group, context: Context) -> i32 {
+    let seconds = (context.now_ms / 1000 - SET_EPOCH_ORIGIN_S).clamp(1_000_000, super::EPOCH_MAX.into());
+    (seconds as i32).max(group.sync_state_set_epoch + 1)
+}
+
+fn ids(members: &BTreeSet<MemberId>) -> BTreeSet<BrokerId> {
+    members.iter().map(|id| BrokerId::from(*id)).collect()
+}

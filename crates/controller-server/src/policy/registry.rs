@@ -1,0 +1,168 @@
+//! Broker ids: assigning, registering and removing them. Remarks that begin with a capital letter are RocketMQ's.
+
+use std::collections::BTreeSet;
+
+use raptormq_controller::MemberId;
+use raptormq_protocol::body::ElectionCause;
+use raptormq_protocol::code::ResponseCode;
+
+use super::{Context, Decision, REPLICAS_MAX, Rejection, election, recovery, reject};
+use crate::liveness::{DISCOVERY, Presence, View};
+use crate::roster::{TEXT_BYTES_MAX, is_valid_text};
+use crate::state::{BrokerId, Group};
+
+/// How many ids are skipped after the controllers' data was lost, for brokers that are down and still have theirs.
+const ID_GAP: BrokerId = 16;
+
+/// The id that the next new broker gets (1012).
+pub(crate) fn next_id(group: &Group) -> BrokerId {
+    group.next_id + if group.has_unknown_ids { ID_GAP } else { 0 }
+}
+
+/// Assigns an id to a new broker (1013). A repeated request has the same check code, `address;milliseconds`.
+pub(crate) fn apply_id(group: &Group, id: BrokerId, check_code: &str) -> Result<Decision, Rejection> {
+    const INVALID: ResponseCode = ResponseCode::CONTROLLER_BROKER_ID_INVALID;
+    let (address, time) = check_code.split_once(';').unwrap_or((check_code, "0"));
+    check_text("the address in registerCheckCode", address)?;
+    check_text("the time in registerCheckCode", time)?;
+    let name = &group.name;
+    if group.replicas.get(&id).is_some_and(|replica| replica.check_code.as_deref() == Some(check_code)) {
+        return Ok(Decision::Keep);
+    }
+    if group.replicas.is_empty() && id != 1 {
+        let remark =
+            format!("Broker-set: {name} hasn't been registered in controller, but broker try to apply brokerId: {id}");
+        return reject(INVALID, remark);
+    }
+    if id < next_id(group) || !is_valid_id(id) {
+        return reject(INVALID, format!("Fail to apply brokerId: {id} in broker-set: {name}"));
+    }
+    let mut group = group.clone();
+    group.insert(id, address, Some(check_code));
+    Ok(Decision::Update(group))
+}
+
+/// Records where a broker runs (1003). An unknown id was assigned by earlier controllers, and is adopted.
+pub(crate) fn register(
+    group: &Group,
+    view: &View<'_>,
+    context: Context,
+    (id, address, boot): (BrokerId, &str, Option<u64>),
+) -> Result<Decision, Rejection> {
+    check_text("brokerAddress", address)?;
+    if !is_valid_id(id) {
+        let remark = format!("BrokerId: {id} hasn't been registered in broker-set: {}", group.name);
+        return reject(ResponseCode::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED, remark);
+    }
+    let registered = |mut group: Group| {
+        group.replicas.entry(id).and_modify(|replica| (replica.address, replica.boot) = (address.to_owned(), boot));
+        group
+    };
+    let Some(known) = group.replicas.get(&id) else {
+        return Ok(Decision::Update(registered(adopt(group.clone(), id, address))));
+    };
+    if known.address == address {
+        return Ok(if known.boot == boot { Decision::Keep } else { Decision::Update(registered(group.clone())) });
+    }
+    let presence = view.presence(id);
+    if presence == Presence::Unknown && context.table_age < DISCOVERY {
+        return reject(
+            ResponseCode::SYSTEM_BUSY,
+            "the controller has just started, and is listening for running brokers",
+        );
+    }
+    if presence == Presence::Alive {
+        let remark = format!(
+            "broker {id} of {} is running at {}, so {address} cannot use that id; if its store was copied, stop it and \
+             delete its brokerIdentity file",
+            group.name, known.address
+        );
+        return reject(ResponseCode::CONTROLLER_BROKER_ID_INVALID, remark);
+    }
+    let moved = registered(group.clone());
+    // Two processes must never be master in one epoch.
+    Ok(match group.master == Some(id) {
+        true => election::vacate(&moved, ElectionCause::MasterResigned),
+        false => Decision::Update(moved),
+    })
+}
+
+/// Removes replicas, or without `ids` the whole group (1011). `removes_live` is `mqadmin`'s `-l`.
+pub(crate) fn clean(
+    group: &Group,
+    view: &View<'_>,
+    ids: Option<&BTreeSet<BrokerId>>,
+    removes_live: bool,
+) -> Result<Decision, Rejection> {
+    const INVALID: ResponseCode = ResponseCode::CONTROLLER_INVALID_CLEAN_BROKER_METADATA;
+    let name = &group.name;
+    let Some(ids) = ids else {
+        return match group.master.is_some() && !removes_live {
+            true => reject(INVALID, format!("Broker {name} is still alive, clean up failure")),
+            false => Ok(Decision::Remove),
+        };
+    };
+    if let Some(id) = ids.iter().find(|id| !view.is_dead(**id) && !removes_live) {
+        return reject(INVALID, format!("Broker [{name},  {id}] is still alive, clean up failure"));
+    }
+    let mut cleaned = group.clone();
+    cleaned.replicas.retain(|id, _| !ids.contains(id));
+    if cleaned.replicas.is_empty() {
+        return Ok(Decision::Remove);
+    }
+    if cleaned.replicas.len() == group.replicas.len() {
+        return Ok(Decision::Keep);
+    }
+    cleaned.removed.extend(ids.iter().filter(|id| group.replicas.contains_key(id)));
+    while cleaned.removed.len() > REPLICAS_MAX {
+        cleaned.removed.pop_first();
+    }
+    cleaned.sync_state_set.retain(|id| !ids.contains(id));
+    cleaned.sync_state_set_epoch += i32::from(cleaned.sync_state_set != group.sync_state_set);
+    let Some(master) = group.master.filter(|master| ids.contains(master)) else { return Ok(Decision::Update(cleaned)) };
+    if !view.is_dead(master) && election::candidates(&cleaned, view).next().is_none() {
+        let remark = format!(
+            "broker {master} is the running master of {name}, and no other member of the sync state set can take over; \
+             stop it first"
+        );
+        return reject(INVALID, remark);
+    }
+    Ok(election::vacate(&cleaned, ElectionCause::Operator))
+}
+
+/// The group with the running brokers that it lacks. RocketMQ's register again only if their whole group is unknown.
+pub(super) fn adopt_unregistered(group: &Group, view: &View<'_>) -> Option<Group> {
+    let sender = view.unregistered.iter().find(|sender| !group.removed.contains(&sender.id))?;
+    (group.replicas.len() < REPLICAS_MAX).then(|| adopt(group.clone(), sender.id, &sender.address))
+}
+
+/// Rejects a broker whose name belongs to another cluster: most requests carry only the name.
+pub(crate) fn check_cluster(group: &Group, cluster: &str) -> Result<(), Rejection> {
+    if group.cluster == cluster {
+        return Ok(());
+    }
+    let remark = format!(
+        "brokerName={} belongs to the cluster {} at these controllers, so the cluster {cluster} cannot use it; choose \
+         another brokerName, or other controllers",
+        group.name, group.cluster
+    );
+    reject(ResponseCode::CONTROLLER_INVALID_REQUEST, remark)
+}
+
+pub(crate) fn check_text(field: &str, text: &str) -> Result<(), Rejection> {
+    if is_valid_text(text) {
+        return Ok(());
+    }
+    let remark = format!("{field}: expected 1 to {TEXT_BYTES_MAX} bytes without control characters");
+    reject(ResponseCode::CONTROLLER_INVALID_REQUEST, remark)
+}
+
+pub(crate) fn is_valid_id(id: BrokerId) -> bool {
+    (1..=MemberId::MAX.into()).contains(&id)
+}
+
+fn adopt(mut group: Group, id: BrokerId, address: &str) -> Group {
+    group.insert(id, address, None);
+    // A broker with an id may have had a master, so this must not pass for a new group.
+    if group.master_epoch == 0 { recovery::recovering(group) } else { group }
+}

@@ -1,0 +1,145 @@
+//! The replicated state: broker groups and recent elections.
+//!
+//! The leader decides outside the state machine, and proposes a group's complete new value together with the revision
+//! that it decided on. So a stale leader or a repeated proposal changes nothing, and controllers of different versions
+//! apply a log alike, even if their policies differ.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
+use std::sync::Arc;
+
+use raptormq_controller::Epoch;
+use raptormq_protocol::body::ElectionRecord;
+use serde::{Deserialize, Serialize};
+
+/// How many elections are remembered.
+const ELECTIONS_MAX: usize = 256;
+
+/// A broker's id at the controllers. Ids start at 1.
+pub(crate) type BrokerId = i64;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct State {
+    /// Tells this group of controllers from any other, also from an earlier one with the same settings.
+    pub group_id: Option<u64>,
+    /// By broker name.
+    pub groups: BTreeMap<String, Arc<Group>>,
+    /// Newest first.
+    pub elections: VecDeque<ElectionRecord>,
+    /// The last revision that was assigned.
+    revision: u64,
+}
+
+/// The brokers with one name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Group {
+    pub name: String,
+    pub cluster: String,
+    /// Assigned by [`State::apply`]; never used twice, even if the group is removed and created again.
+    pub revision: u64,
+    pub phase: Phase,
+    pub replicas: BTreeMap<BrokerId, Replica>,
+    /// The lowest id that is not known to have been assigned.
+    pub next_id: BrokerId,
+    /// Whether earlier controllers may have assigned higher ids.
+    pub has_unknown_ids: bool,
+    /// Ids that an operator has removed, so that their heartbeats do not bring them back.
+    pub removed: BTreeSet<BrokerId>,
+    pub master: Option<BrokerId>,
+    /// The `boot` that the master had when it was elected, if it is a RaptorMQ broker.
+    pub master_boot: Option<u64>,
+    pub master_epoch: Epoch,
+    /// The last epoch whose master may have lacked confirmed records.
+    pub unclean_epoch: Epoch,
+    pub sync_state_set: BTreeSet<BrokerId>,
+    pub sync_state_set_epoch: i32,
+    /// Whether the set comes from earlier controllers, so that the master may know a newer one.
+    pub is_set_inherited: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Phase {
+    #[default]
+    Active,
+    /// The imported master has not contacted these controllers yet. It may be serving under the earlier ones.
+    Imported,
+    /// The brokers have a history that these controllers do not know.
+    Recovering,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Replica {
+    pub address: String,
+    /// `None` if earlier controllers assigned the id.
+    pub check_code: Option<String>,
+    /// The `boot` with which a RaptorMQ broker registered last. Reports of an earlier run must not get it elected.
+    pub boot: Option<u64>,
+}
+
+/// An entry of the Raft log.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Command {
+    /// Sets [`State::group_id`], unless it is set.
+    Found(u64),
+    /// Creates, replaces or removes a broker group, if it still has this revision, or still does not exist.
+    Replace { name: String, revision: Option<u64>, group: Option<Arc<Group>>, election: Option<ElectionRecord> },
+}
+
+impl State {
+    /// Returns whether the command's condition held.
+    pub(crate) fn apply(&mut self, command: Command) -> bool {
+        match command {
+            Command::Found(id) => *self.group_id.get_or_insert(id) == id,
+            Command::Replace { name, revision, group, election } => {
+                if self.groups.get(&name).map(|group| group.revision) != revision {
+                    return false;
+                }
+                self.revision += 1;
+                match group.map(Arc::unwrap_or_clone) {
+                    Some(group) => self.groups.insert(name, Arc::new(Group { revision: self.revision, ..group })),
+                    None => self.groups.remove(&name),
+                };
+                if let Some(election) = election {
+                    self.elections.push_front(election);
+                    self.elections.truncate(ELECTIONS_MAX);
+                }
+                true
+            }
+        }
+    }
+}
+
+impl Group {
+    pub(crate) fn new(cluster: &str, name: &str) -> Group {
+        Group { name: name.to_owned(), cluster: cluster.to_owned(), next_id: 1, ..Group::default() }
+    }
+
+    pub(crate) fn address_of(&self, id: BrokerId) -> Option<&str> {
+        self.replicas.get(&id).map(|replica| replica.address.as_str())
+    }
+
+    pub(crate) fn master_address(&self) -> Option<&str> {
+        self.address_of(self.master?)
+    }
+
+    pub(crate) fn insert(&mut self, id: BrokerId, address: &str, check_code: Option<&str>) {
+        let (address, check_code) = (address.to_owned(), check_code.map(str::to_owned));
+        self.replicas.insert(id, Replica { address, check_code, boot: None });
+        self.next_id = self.next_id.max(id + 1);
+        self.removed.remove(&id);
+    }
+}
+
+impl fmt::Display for Command {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Command::Found(id) => write!(out, "found {id}"),
+            Command::Replace { name, revision, .. } => write!(out, "replace {name} at {revision:?}"),
+        }
+    }
+}
