@@ -26,7 +26,7 @@ const MARKER: &str = "RaptorMQ-bound-1";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Receiver<'a> {
-    /// Any name server, or a proxy that serves routes.
+    /// Any name server or controller, or a proxy that serves routes.
     NameServer,
     /// Any member of the replica group with this broker name, or a proxy in front of it.
     Broker(&'a str),
@@ -35,7 +35,7 @@ pub enum Receiver<'a> {
 }
 
 impl<'a> Receiver<'a> {
-    /// [`Receiver::NameServer`] if name servers serve this request code.
+    /// [`Receiver::NameServer`] if name servers or controllers serve this request code.
     pub fn of_code(code: RequestCode) -> Option<Receiver<'static>> {
         use RequestCode as Code;
         #[rustfmt::skip]
@@ -49,6 +49,11 @@ impl<'a> Receiver<'a> {
             | Code::REGISTER_TOPIC_IN_NAMESRV | Code::DELETE_TOPIC_IN_NAMESRV
             | Code::PUT_KV_CONFIG | Code::GET_KV_CONFIG | Code::DELETE_KV_CONFIG | Code::GET_KVLIST_BY_NAMESPACE
             | Code::GET_NAMESRV_CONFIG | Code::UPDATE_NAMESRV_CONFIG
+            | Code::CONTROLLER_ALTER_SYNC_STATE_SET | Code::CONTROLLER_ELECT_MASTER | Code::CONTROLLER_REGISTER_BROKER
+            | Code::CONTROLLER_GET_REPLICA_INFO | Code::CONTROLLER_GET_METADATA_INFO | Code::CONTROLLER_GET_SYNC_STATE_DATA
+            | Code::CONTROLLER_GET_NEXT_BROKER_ID | Code::CONTROLLER_APPLY_BROKER_ID | Code::CLEAN_BROKER_DATA
+            | Code::GET_CONTROLLER_CONFIG | Code::UPDATE_CONTROLLER_CONFIG | Code::GET_CONTROLLER_STATUS
+            | Code::IMPORT_CONTROLLER_STATE | Code::CHANGE_CONTROLLER_PEERS | Code::CONTROLLER_PEER_CALL
         );
         is_for_name_server.then_some(Receiver::NameServer)
     }
