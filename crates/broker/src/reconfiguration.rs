@@ -13,6 +13,7 @@ use raptormq_store::StoreOptions;
 
 use crate::base::failure::Failure;
 use crate::broker::Broker;
+use crate::cluster::elected::controlled;
 use crate::cluster::ha;
 use crate::core::role;
 use crate::core::settings_change::SettingsChange;
@@ -38,6 +39,7 @@ fn update(broker: &Broker, changes: &Properties) -> Result<Option<String>, Failu
     // Never persist settings that the broker could not start with.
     settings.settle().map_err(invalid)?;
     let options = options::store_options(&settings.store).map_err(invalid)?;
+    controlled::check_addresses(&settings).map_err(invalid)?;
     let is_changed = |name: &str| changed.iter().any(|key| key.name == name);
     if is_changed("listenPort") && settings.server.listen_port == 0 {
         return Err(invalid("listenPort=0: expected the port that clients connect to"));
@@ -89,6 +91,9 @@ fn apply(broker: &Broker, new: BrokerSettings, store: StoreOptions) {
     broker.core.slaves.set_options(ha::options(&new));
     broker.core.store.set_reads_ahead(new.store.data_read_ahead_enable);
     broker.cluster.registrar.apply_settings(&new);
+    if let Some(controlled) = broker.cluster.controlled() {
+        controlled.apply_settings(&new);
+    }
     role::apply_settings(&broker.core, &new);
     let is_permission_new = old.broker.broker_permission != new.broker.broker_permission;
     if broker.core.topics.apply_settings(&old, &new, now_ms) || is_permission_new {

@@ -72,7 +72,20 @@ pub(crate) fn check(core: &Core, call: Incoming<'_, '_>, need: Requirement) -> R
             .authorize(call.request, &core.settings().broker.broker_cluster_name)
             .map_err(|rejection| access.failure(&rejection)),
     });
-    checked.inspect_err(|failure| rejection::log(core, call, failure))
+    checked
+        .or_else(|failure| if is_public(core, call.request) { Ok(()) } else { Err(failure) })
+        .inspect_err(|failure| rejection::log(core, call, failure))
+}
+
+/// The requests that need no signature in controller mode: a controller's notification, which only makes the broker ask
+/// for its role, and a slave's query for the replication address, which name servers give out too.
+fn is_public(core: &Core, request: &Command<'_>) -> bool {
+    core.settings().broker.enable_controller_mode
+        && match RequestCode(request.code) {
+            RequestCode::NOTIFY_BROKER_ROLE_CHANGED => true,
+            RequestCode::EXCHANGE_BROKER_HA_INFO => request.fields.get("masterHaAddress").is_none(),
+            _ => false,
+        }
 }
 
 /// Whether the sender of an admitted request is an administrator, or needs no permissions.

@@ -1,7 +1,7 @@
 //! Restricts which commit log records a request may read by offset, regardless of its sender's permissions.
 //!
-//! The records of the metadata topic hold the passwords of a DLedger group. Other ways of reading need a topic, which
-//! [`Topic::queue`](crate::metadata::topics::Topic::queue) never opens for that name.
+//! The records of the metadata topic hold the passwords of a group with elections. Other ways of reading need a topic,
+//! which [`Topic::queue`](crate::metadata::topics::Topic::queue) never opens for that name.
 
 use raptormq_auth::Principal;
 use raptormq_protocol::message::record::RecordView;
@@ -41,7 +41,7 @@ fn has_journal(core: &Core) -> bool {
 }
 
 /// A VIEW_MESSAGE_BY_ID by which a slave compares its last record with its master's, whatever the topic. Unlike
-/// consoles and proxies it names no topic. The members of a DLedger group compare epochs instead.
+/// consoles and proxies it names no topic. The members of a group with elections compare epochs instead.
 #[derive(Clone, Copy)]
 pub(crate) enum SlaveComparison {
     /// Signed with this broker's own inner credentials, or not checked at all.

@@ -27,7 +27,7 @@ pub(crate) struct Failure {
     pub(crate) remark: Cow<'static, str>,
     /// For a forbidden pull: the rule that forbids it.
     pub(crate) forbidden: Option<Forbidden>,
-    /// The request should be forwarded to the DLedger master instead. See [`not_master`].
+    /// The request should be forwarded to the elected master instead. See [`not_master`].
     pub(crate) is_for_master: bool,
 }
 
@@ -177,9 +177,9 @@ impl From<HeaderError> for Failure {
 }
 
 pub(crate) const NOT_MASTER: &str =
-    "this broker reaches no master that a majority of its DLedger group follows; see its log";
+    "this broker reaches no master that its DLedger group or its controllers have elected; see its log";
 
-/// Rejects a request that only the DLedger master can serve. The request service forwards it if it can; otherwise all
+/// Rejects a request that only the elected master can serve. The request service forwards it if it can; otherwise all
 /// clients retry after this code.
 pub(crate) fn not_master() -> Failure {
     Failure { is_for_master: true, ..Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, NOT_MASTER) }

@@ -8,7 +8,7 @@ use arc_swap::ArcSwapOption;
 /// The two kinds of tables, which are copied independently.
 #[derive(Default)]
 pub(crate) struct TableCopies {
-    /// Topics, groups, offsets and request modes. In DLedger mode also users.
+    /// Topics, groups, offsets and request modes. With elections also users.
     pub(crate) tables: CopyStatus,
     /// Users and policies.
     pub(crate) users: CopyStatus,

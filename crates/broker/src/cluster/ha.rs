@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_config::{BrokerRole, BrokerSettings, FlushDiskType};
-use raptormq_controller::{Bound, Tls};
+use raptormq_controller::Tls;
 use raptormq_remoting::Client;
 use raptormq_replication::{self as replication, Following, Host, Options, Slaves};
 use raptormq_store::{Arrival, Store};
@@ -15,9 +15,10 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::dledger::journal::handover;
+use super::elected::Candidacy;
+use super::elected::journal::handover;
 use super::log_comparison::compare_logs;
-use super::{Cluster, dledger, escape, ha_tls, role_change, slave, timer_sync, user_sync};
+use super::{Cluster, elected, escape, ha_tls, role_change, slave, timer_sync, user_sync};
 use crate::consume::long_polling;
 use crate::core::role;
 use crate::error::StartError;
@@ -90,7 +91,7 @@ pub(crate) fn following(settings: &BrokerSettings) -> Following {
 pub(super) struct Replica {
     pub(super) cluster: Arc<Cluster>,
     pub(super) client: Client,
-    /// For a slave's requests to its master, outside DLedger mode.
+    /// For a slave's requests to its master, without elections.
     master_client: Client,
 }
 
@@ -134,7 +135,7 @@ pub(crate) fn run(
     cluster: Arc<Cluster>,
     client: Client,
     listeners: Vec<TcpListener>,
-    peer_port: Option<Bound>,
+    candidacy: Option<Candidacy>,
     stop: oneshot::Receiver<()>,
 ) {
     let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -149,8 +150,8 @@ pub(crate) fn run(
         let master_client = ha_tls::master_client(&cluster, &client);
         let replica = Arc::new(Replica { cluster, client, master_client });
         let mut tasks = JoinSet::new();
-        if let Some((dledger, peer_port)) = replica.cluster.dledger.clone().zip(peer_port) {
-            tasks.spawn(dledger::run(replica, dledger, peer_port));
+        if let Some((elected, candidacy)) = replica.cluster.elected.clone().zip(candidacy) {
+            tasks.spawn(elected::run(replica, elected, candidacy, listeners));
         } else {
             tokio::spawn(replication::serve(Arc::clone(&replica), listeners));
             tasks.spawn(follow_configured_role(replica));
@@ -170,7 +171,7 @@ async fn follow_configured_role(replica: Arc<Replica>) {
         let mut following = JoinSet::new();
         if cluster.core.is_slave() {
             following.spawn(replication::follow(Arc::clone(&replica)));
-            following.spawn(slave::run(Arc::clone(cluster), master_client.clone()));
+            following.spawn(slave::run(Arc::clone(cluster), master_client.clone(), slave::INTERVAL));
             following.spawn(timer_sync::run(Arc::clone(cluster), master_client.clone()));
             following.spawn(user_sync::run(Arc::clone(cluster), master_client.clone()));
             following.spawn(acting_master::run(Arc::clone(&cluster.pops)));

@@ -1,4 +1,4 @@
-//! Adapts the TLS of `raptormq_remoting` for replication and elections (`haTlsMode`), whose crates do not depend on it.
+//! Adapts the TLS of `raptormq_remoting` for replication and elections (`haTlsMode`).
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ impl HaTls {
     pub(crate) fn new(settings: &BrokerSettings) -> Result<Option<Arc<HaTls>>, StartError> {
         let (store, keys) = (&settings.store, &settings.tls);
         let is_enabled = store.ha_tls_mode != TlsMode::Disabled;
-        if is_enabled && keys.server_mode == TlsMode::Disabled && !store.enable_dleger_commit_log {
+        if is_enabled && keys.server_mode == TlsMode::Disabled && !settings.elects_master() {
             let why =
                 "to permissive or enforcing when haTlsMode is set: slaves copy users and topics through listenPort";
             return Err(raptormq_remoting::StartError::Tls(TlsError::Missing { key: "tls.server.mode", why }).into());

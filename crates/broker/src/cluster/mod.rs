@@ -1,6 +1,6 @@
 //! Communication with other servers: name servers ([`registration`], [`routes`], [`address_server`], [`dns`]), its
 //! master or its slaves ([`role_change`], [`ha`], [`ha_tls`], [`slave`], [`offset_sync`], [`slave_lag`],
-//! [`copy_status`], [`membership`]), a group that elects its master ([`dledger`]), and brokers with other names
+//! [`copy_status`], [`membership`]), a group that elects its master ([`elected`]), and brokers with other names
 //! ([`escape`]).
 //!
 //! Layer: above `pop` and `group_state`, because it replicates the state of all lower layers and resets it when the
@@ -8,8 +8,8 @@
 
 pub(crate) mod address_server;
 pub(crate) mod copy_status;
-pub(crate) mod dledger;
 mod dns;
+pub(crate) mod elected;
 pub(crate) mod escape;
 pub(crate) mod ha;
 pub(crate) mod ha_tls;
@@ -30,7 +30,8 @@ use parking_lot::Mutex;
 use raptormq_replication::Following;
 
 use self::copy_status::TableCopies;
-use self::dledger::Dledger;
+use self::elected::Elected;
+use self::elected::controlled::Controlled;
 use self::ha_tls::HaTls;
 use self::registration::Registrar;
 use self::routes::Routes;
@@ -51,8 +52,8 @@ pub(crate) struct Cluster {
     pub(crate) pops: Arc<Pops>,
     pub(crate) registrar: Registrar,
     pub(crate) routes: Routes,
-    /// `None` outside DLedger mode.
-    pub(crate) dledger: Option<Arc<Dledger>>,
+    /// `None` without elections.
+    pub(crate) elected: Option<Arc<Elected>>,
     /// `None` with `haTlsMode=disabled`.
     pub(crate) ha_tls: Option<Arc<HaTls>>,
     pub(crate) following: Following,
@@ -64,7 +65,7 @@ impl Cluster {
     pub(crate) fn new(
         pops: Arc<Pops>,
         registrar: Registrar,
-        dledger: Option<Arc<Dledger>>,
+        elected: Option<Arc<Elected>>,
         ha_tls: Option<Arc<HaTls>>,
     ) -> Cluster {
         Cluster {
@@ -76,15 +77,20 @@ impl Cluster {
             pops,
             registrar,
             routes: Routes::default(),
-            dledger,
+            elected,
             ha_tls,
             slave_lag: Mutex::default(),
             table_copies: TableCopies::default(),
         }
     }
 
-    /// The topic deletions that go through the majority; `None` outside DLedger mode.
+    /// The broker's link to its controllers; `None` outside controller mode.
+    pub(crate) fn controlled(&self) -> Option<&Controlled> {
+        self.elected.as_ref()?.controlled.as_ref()
+    }
+
+    /// The topic deletions that go through the quorum; `None` without elections.
     pub(crate) fn deletions(&self) -> Option<&Deletions> {
-        self.dledger.as_ref().map(|dledger| &dledger.deletions)
+        self.elected.as_ref().map(|elected| &elected.deletions)
     }
 }

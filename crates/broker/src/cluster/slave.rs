@@ -25,7 +25,7 @@ use crate::group_state::deletion::QueueEnds;
 use crate::metadata::history;
 use crate::metadata::persister::Table;
 
-/// The interval between copies.
+/// The interval between copies at a slave whose role is configured.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(10);
 /// The interval after the start and after a failed copy.
 pub(super) const INTERVAL_SHORT: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ impl Drop for LastCopy<'_> {
 }
 
 /// Copies periodically until the future is dropped.
-pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
+pub(crate) async fn run(cluster: Arc<Cluster>, client: Client, interval: Duration) {
     let mut last_logged = String::new();
     let mut offsets = OffsetSync::new(&cluster.core);
     let mut last = LastCopy { cluster: &cluster, queue_ends: QueueEnds::now(&cluster.core) };
@@ -63,7 +63,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
         match copied {
             Ok(()) => {
                 last_logged.clear();
-                if ends_within_interval(client.connection(&master)).await {
+                if closes_within(interval, client.connection(&master)).await {
                     offsets.master_is_away();
                 }
             }
@@ -81,8 +81,8 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
 }
 
 /// Waits until the next copy is due or the connection closes. Returns whether it closed.
-async fn ends_within_interval(connection: Option<Connection>) -> bool {
-    let due = Instant::now() + INTERVAL;
+async fn closes_within(interval: Duration, connection: Option<Connection>) -> bool {
+    let due = Instant::now() + interval;
     while Instant::now() < due {
         tokio::time::sleep(INTERVAL_SHORT).await;
         if connection.as_ref().is_none_or(Connection::is_closed) {

@@ -35,9 +35,7 @@ async fn fetch(cluster: &Cluster, client: &Client) -> SlaveLag {
     if !cluster.following.status().is_connected {
         return SlaveLag::NotQueried;
     }
-    let master =
-        cluster.dledger.as_ref().map_or_else(|| cluster.registrar.master_addr(), |dledger| dledger.master_addr());
-    let Some(master) = master else { return SlaveLag::Unknown };
+    let Some(master) = cluster.registrar.master_addr() else { return SlaveLag::Unknown };
     match slave::fetch(client, &master, RequestCode::GET_BROKER_HA_STATUS).await {
         Ok(HARuntimeInfo { master: true, master_commit_log_max_offset: end, .. }) => {
             SlaveLag::Bytes(end.saturating_sub(cluster.core.store.log_max_offset()).try_into().unwrap_or(0))

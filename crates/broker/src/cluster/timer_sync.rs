@@ -38,9 +38,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
         }
         let newest = fetch(&cluster, &client).await;
         for (progress, log_end) in [ahead.take(), newest].into_iter().flatten() {
-            if log_end <= cluster.core.store.log_max_offset()
-                && progress.queue_offset <= timer::queue_end(&cluster.core)
-            {
+            if log_end <= cluster.core.settled_log_end() && progress.queue_offset <= timer::queue_end(&cluster.core) {
                 timer::take_progress(&cluster.deferred, progress.queue_offset, progress.read_ms);
                 ahead = None;
             } else {
@@ -74,7 +72,7 @@ pub(super) async fn take_delays(
     };
     let log_end = if delays.offset_table.iter().all(is_known) { 0 } else { log_end_of(client, master).await? };
     wait_for_log(&cluster.core, log_end).await;
-    cluster.deferred.schedule.follow_master(delays, log_end, cluster.core.store.log_max_offset());
+    cluster.deferred.schedule.follow_master(delays, log_end, cluster.core.settled_log_end());
     Ok(())
 }
 
@@ -82,12 +80,12 @@ pub(super) async fn take_delays(
 pub(super) async fn has_log_of(core: &Core, client: &Client, master: &str) -> bool {
     let Ok(log_end) = log_end_of(client, master).await else { return false };
     wait_for_log(core, log_end).await;
-    core.store.log_max_offset() >= log_end
+    core.settled_log_end() >= log_end
 }
 
 async fn wait_for_log(core: &Core, log_end: i64) {
     let deadline = tokio::time::Instant::now() + CATCH_UP_TIMEOUT;
-    while core.store.log_max_offset() < log_end && tokio::time::Instant::now() < deadline {
+    while core.settled_log_end() < log_end && tokio::time::Instant::now() < deadline {
         tokio::time::sleep(CATCH_UP_INTERVAL).await;
     }
 }

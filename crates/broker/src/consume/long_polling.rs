@@ -312,7 +312,7 @@ pub(crate) fn wake_for<'a>(consumers: &Consumers, arrivals: impl Iterator<Item =
     }
 }
 
-/// The watermark that makes messages readable: the confirm offset in DLedger mode, otherwise the flushed offset.
+/// The watermark that makes messages readable: the confirm offset with elections, otherwise the flushed offset.
 fn readable(store: &Store) -> &Watermark {
     store.confirmed().unwrap_or(store.watermarks().flushed)
 }

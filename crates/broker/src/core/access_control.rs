@@ -51,6 +51,10 @@ impl Access {
             let warning = match (settings.store.enable_dleger_commit_log, self.control.users().is_some()) {
                 (true, true) => "the port in dLegerPeers can read the log, which has the passwords; set haSharedSecret",
                 (true, false) => "the port in dLegerPeers can read all messages; set haSharedSecret",
+                (false, true) if settings.broker.enable_controller_mode => {
+                    "haListenPort can read the log, which has the passwords; set haSharedSecret, or use a firewall if the \
+                     group has a RocketMQ broker"
+                }
                 (false, _) => {
                     "haListenPort can read all messages; set haSharedSecret, or use a firewall if the group has a \
                      RocketMQ broker"

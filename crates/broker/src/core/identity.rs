@@ -28,7 +28,7 @@ pub(crate) struct Identity {
     pub(crate) unique_ids: UniqueIdGenerator,
     /// Sends are acknowledged when they are on disk.
     pub(crate) is_sync_flush: bool,
-    /// Consumers see messages when they are on disk, or in DLedger mode when a majority has them.
+    /// Consumers see messages when they are on disk, or with elections when a quorum has them.
     pub(crate) reads_flushed: bool,
 }
 
@@ -47,7 +47,7 @@ impl Identity {
             accepts_from_ms: AtomicI64::new(settings.broker.start_accept_send_request_time_stamp),
             unique_ids: UniqueIdGenerator::new(store_host.ip(), std::process::id(), process_number, month_of),
             is_sync_flush: settings.store.flush_disk_type == FlushDiskType::SyncFlush,
-            reads_flushed: settings.store.enable_dleger_commit_log
+            reads_flushed: settings.elects_master()
                 || (settings.store.flush_disk_type == FlushDiskType::SyncFlush && !settings.store.read_uncommitted),
         })
     }

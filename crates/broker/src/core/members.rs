@@ -40,7 +40,7 @@ impl Members {
         Members {
             is_used: broker.enable_slave_acting_master,
             own_id: broker.broker_id,
-            online: watch::Sender::new(!waits && !settings.store.enable_dleger_commit_log),
+            online: watch::Sender::new(!waits && !settings.elects_master()),
             smallest: Mutex::new((MASTER_ID, String::new())),
             alive: AtomicUsize::new(replicas as usize),
         }
@@ -56,7 +56,7 @@ impl Members {
         *self.online.borrow()
     }
 
-    /// Called in DLedger mode once the broker has a role.
+    /// Called with elections once the broker has a role.
     pub(crate) fn set_online(&self) {
         self.online.send_replace(true);
     }

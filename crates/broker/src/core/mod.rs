@@ -1,14 +1,14 @@
 //! The [`Core`]: the settings, clock, store, metadata and [`role`] that all parts of the broker share.
 //!
 //! It also has the state that any layer needs to decide whether a write is durable: the [`members`] of the broker's
-//! group, the rules for [`replicas`], and the DLedger [`majority`]. It runs no task of its own.
+//! group, the rules for [`replicas`], and an elected master's [`quorum`]. It runs no task of its own.
 //!
 //! Layer: above `metadata`. It never calls upward; higher layers observe it through watch channels.
 
 pub(crate) mod access_control;
 pub(crate) mod identity;
-pub(crate) mod majority;
 pub(crate) mod members;
+pub(crate) mod quorum;
 pub(crate) mod replicas;
 pub(crate) mod role;
 pub(crate) mod settings_change;
@@ -26,8 +26,8 @@ use tokio::sync::watch;
 
 use self::access_control::Access;
 use self::identity::Identity;
-use self::majority::Majority;
 use self::members::Members;
+use self::quorum::Quorum;
 use self::role::Role;
 use self::settings_change::SettingsChange;
 use crate::base::failure::Failure;
@@ -59,8 +59,8 @@ pub(crate) struct Core {
     pub(crate) role: Role,
     pub(crate) members: Members,
     pub(crate) slaves: Slaves,
-    /// The majority of this broker's latest term as DLedger master; `None` if it has not had one.
-    pub(crate) majority: ArcSwapOption<Majority>,
+    /// The quorum of this broker's latest term as elected master; `None` if it has not had one.
+    pub(crate) quorum: ArcSwapOption<Quorum>,
 }
 
 /// The current settings and their version.
@@ -106,6 +106,11 @@ impl Core {
     /// Whether the store rejects appends because an elected master is paused or was replaced. That is not an error.
     pub(crate) fn is_fenced(&self) -> bool {
         self.role.is_elected() && self.store.term().is_none()
+    }
+
+    /// The end of the part of the log that a slave will never truncate.
+    pub(crate) fn settled_log_end(&self) -> i64 {
+        self.store.confirmed().map_or_else(|| self.store.log_max_offset(), |confirmed| confirmed.value())
     }
 
     /// Rejects a change at a slave, where the next copy from the master would undo it. `change` names it, as in "reset

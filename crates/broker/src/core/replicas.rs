@@ -1,4 +1,4 @@
-//! How many slaves must have a message before a synchronous master acknowledges it.
+//! How many slaves must have a message before a master acknowledges it.
 //! Java: `store/CommitLog.java` (`handleDiskFlushAndHA`).
 
 use raptormq_config::{BrokerRole, BrokerSettings};
@@ -23,12 +23,16 @@ impl SyncRule {
     /// `inSyncReplicas` counts the master. Where it is not set, SYNC_MASTER means what it meant in 4.x: one slave has
     /// the message.
     pub(crate) fn of(settings: &BrokerSettings) -> Option<SyncRule> {
-        if settings.store.broker_role != BrokerRole::SyncMaster || settings.store.enable_dleger_commit_log {
+        if settings.store.broker_role != BrokerRole::SyncMaster || settings.elects_master() {
             return None;
         }
         if !settings.is_in_sync_replicas_set {
             return Some(SyncRule { slaves: 1, fails_fast: true });
         }
+        SyncRule::of_in_sync_replicas(settings)
+    }
+
+    fn of_in_sync_replicas(settings: &BrokerSettings) -> Option<SyncRule> {
         match settings.store.in_sync_replicas as usize {
             0 | 1 => None,
             replicas => Some(SyncRule { slaves: replicas - 1, fails_fast: false }),
@@ -65,14 +69,39 @@ impl GroupRule {
     }
 }
 
+/// Whether an elected master acknowledges a send only when its [quorum](super::quorum) has the message.
+pub(crate) fn sends_await_quorum(settings: &BrokerSettings) -> bool {
+    let store = &settings.store;
+    store.enable_dleger_commit_log || settings.broker.enable_controller_mode && store.all_ack_in_sync_state_set
+}
+
+/// The smallest sync state set with which a send succeeds; 0 outside controller mode.
+pub(crate) fn sync_state_size_min(settings: &BrokerSettings) -> usize {
+    if settings.broker.enable_controller_mode { settings.store.min_in_sync_replicas as usize } else { 0 }
+}
+
+/// Fails if the sync state set has fewer than `size_min` members. The master alone is always enough for 1.
+#[inline]
+pub(crate) fn check_sync_state_size(core: &Core, size_min: usize) -> Result<(), Failure> {
+    if size_min > 1 && core.slaves.sync_state_size() < size_min { Err(too_few_in_sync()) } else { Ok(()) }
+}
+
+fn too_few_in_sync() -> Failure {
+    Failure::system("in-sync replicas not enough")
+}
+
 /// The rule for a send. Fails if too few replicas are in sync.
 pub(crate) fn sync_rule(core: &Core) -> Result<Option<SyncRule>, Failure> {
     let settings = core.settings();
+    if core.role.is_elected() {
+        check_sync_state_size(core, sync_state_size_min(&settings))?;
+        return Ok(if core.role.sends_await_quorum() { None } else { SyncRule::of_in_sync_replicas(&settings) });
+    }
     let Some(rule) = GroupRule::of(&settings) else { return Ok(SyncRule::of(&settings)) };
     let log_end = core.store.log_max_offset();
     let in_sync = core.members.alive().min(1 + core.slaves.in_sync_count(log_end));
     match rule.needed(in_sync) {
-        None => Err(Failure::system("in-sync replicas not enough")),
+        None => Err(too_few_in_sync()),
         Some(needed) if needed > 1 => Ok(Some(SyncRule { slaves: needed - 1, fails_fast: false })),
         Some(_) => Ok(None),
     }

@@ -11,18 +11,19 @@ use parking_lot::{Mutex, RwLock};
 use raptormq_config::{BrokerRole, BrokerSettings};
 use tokio::sync::{Notify, watch};
 
-use super::Core;
 use super::members::MASTER_ID;
+use super::{Core, replicas};
 
 /// How long a settings change waits for the new role.
 const CHANGE_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The current role.
 pub(crate) struct Role {
-    /// DLedger mode: the role comes from elections, not from `brokerRole`.
+    /// DLedger or controller mode: the role comes from elections, not from `brokerRole`.
     is_elected: bool,
+    sends_await_quorum: bool,
     is_slave: AtomicBool,
-    /// The broker is the master, reaches a majority if it needs one, and is not handing over its role.
+    /// The broker is the master, reaches a quorum if it needs one, and is not handing over its role.
     is_writable: AtomicBool,
     /// Sends may have to wait for slaves.
     is_sync: AtomicBool,
@@ -37,9 +38,10 @@ pub(crate) struct Role {
 
 impl Role {
     pub(crate) fn new(settings: &BrokerSettings) -> Role {
-        let is_slave = settings.store.broker_role == BrokerRole::Slave || settings.store.enable_dleger_commit_log;
+        let is_slave = settings.store.broker_role == BrokerRole::Slave || settings.elects_master();
         Role {
-            is_elected: settings.store.enable_dleger_commit_log,
+            is_elected: settings.elects_master(),
+            sends_await_quorum: replicas::sends_await_quorum(settings),
             is_slave: is_slave.into(),
             is_writable: (!is_slave).into(),
             is_sync: is_sync(settings).into(),
@@ -51,9 +53,14 @@ impl Role {
         }
     }
 
-    /// Whether the broker runs in DLedger mode.
+    /// Whether the broker runs in DLedger or controller mode.
     pub(crate) fn is_elected(&self) -> bool {
         self.is_elected
+    }
+
+    /// See [`replicas::sends_await_quorum`].
+    pub(crate) fn sends_await_quorum(&self) -> bool {
+        self.sends_await_quorum
     }
 
     pub(crate) fn is_slave(&self) -> bool {
@@ -123,14 +130,14 @@ impl Role {
 
 /// Whether sends may have to wait for slaves.
 pub(crate) fn is_sync(settings: &BrokerSettings) -> bool {
-    settings.store.broker_role == BrokerRole::SyncMaster || settings.store.enable_dleger_commit_log
+    settings.store.broker_role == BrokerRole::SyncMaster || settings.elects_master()
 }
 
 /// Applies changed, validated settings. The thread `broker-ha` changes the role between two writes of a slave.
 pub(crate) fn apply_settings(core: &Core, new: &BrokerSettings) {
     let role = &core.role;
     role.is_sync.store(is_sync(new), Ordering::Relaxed);
-    if new.store.enable_dleger_commit_log || new.broker.broker_id == role.broker_id() {
+    if new.elects_master() || new.broker.broker_id == role.broker_id() {
         return;
     }
     let (done, waiting) = mpsc::channel();

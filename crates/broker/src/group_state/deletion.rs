@@ -121,7 +121,7 @@ impl QueueEnds {
     }
 }
 
-/// Deletes a topic at once or, in DLedger mode, queues it in `deletions` until a majority has confirmed the deletion.
+/// Deletes a topic at once or, with elections, queues it in `deletions` until a quorum has confirmed the deletion.
 fn delete_or_announce(pops: &Pops, deletions: Option<&Deletions>, name: &str) -> io::Result<()> {
     match deletions {
         Some(deletions) => deletions.announce(name),

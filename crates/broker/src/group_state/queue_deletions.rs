@@ -1,6 +1,6 @@
-//! Deletes a topic at all members of a DLedger group. Queues cannot be restored, so the master deletes its own only
-//! once a majority knows of the intent; a successor can then finish the deletion. The other members learn at which log
-//! offset it happened, and delete the queues that have nothing newer.
+//! Deletes a topic at all members of a group with elections. Queues cannot be restored, so the master deletes its own
+//! only once a quorum knows of the intent; a successor can then finish the deletion. The other members learn at which
+//! log offset it happened, and delete the queues that have nothing newer.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,7 +28,7 @@ pub(crate) struct Deletion {
 }
 
 impl Deletions {
-    /// Schedules the deletion for when a majority has confirmed the next metadata changes.
+    /// Schedules the deletion for when a quorum has confirmed the next metadata changes.
     pub(crate) fn announce(&self, topic: &str) {
         self.0.lock().entry(topic.to_owned()).or_default().is_pending = true;
     }

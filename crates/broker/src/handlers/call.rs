@@ -16,7 +16,7 @@ use crate::base::responses::{reject, reject_pending, write_body, write_success};
 use crate::broker::Broker;
 use crate::consume::read_pools::ReadPool;
 use crate::core::Core;
-use crate::core::majority::{self, Scope};
+use crate::core::quorum::{self, Scope};
 
 /// A request, and what a handler needs to respond to it.
 pub(crate) struct Call<'c, 'r> {
@@ -90,16 +90,16 @@ impl<'c, 'r> Call<'c, 'r> {
         Ok(self.success_body(json::to_vec(body).map_err(Failure::encoding)?))
     }
 
-    /// Responds with SUCCESS once the change would survive a DLedger failover.
+    /// Responds with SUCCESS once the change would survive a failover.
     pub(crate) fn success_when_replicated(&self, core: &Core) -> Reply {
-        majority::respond_when_confirmed(core, Scope::Metadata, self.responder(), write_success);
+        quorum::respond_when_confirmed(core, Scope::Metadata, self.responder(), write_success);
         Reply::Done
     }
 
     /// Like [`Call::success_when_replicated`], with a JSON body.
     pub(crate) fn json_when_replicated(&self, core: &Core, body: &impl Serialize) -> Result<Reply, Failure> {
         let body = json::to_vec(body).map_err(Failure::encoding)?;
-        majority::respond_when_confirmed(core, Scope::Metadata, self.responder(), |to, out| {
+        quorum::respond_when_confirmed(core, Scope::Metadata, self.responder(), |to, out| {
             write_body(body.into(), to, out)
         });
         Ok(Reply::Done)
@@ -123,10 +123,10 @@ impl<'c, 'r> Call<'c, 'r> {
     ) -> Reply {
         let responder = self.responder();
         let permit = core.limits.admin.acquire();
-        let shared = majority::metadata_replicated(core);
+        let shared = quorum::metadata_replicated(core);
         tokio::task::spawn_local(async move {
             let _permit = permit;
-            if let Err(failure) = shared.await.unwrap_or_else(|_| Err(majority::unconfirmed())) {
+            if let Err(failure) = shared.await.unwrap_or_else(|_| Err(quorum::unconfirmed())) {
                 return reject_pending(responder, &failure);
             }
             match persisted.await {

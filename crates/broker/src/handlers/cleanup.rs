@@ -48,7 +48,8 @@ fn has_queue(core: &Core, queue: &Queue) -> bool {
 
 /// Deletes queues on a thread that may wait for the disk, then responds.
 fn delete(broker: &Broker, call: &mut Call<'_, '_>, queues: DoomedQueues) -> Reply {
-    // A DLedger slave may have messages of topics that it has not yet read from the journal, and may become master.
+    // With elections, a slave may have messages of topics that it has not yet read from the journal, and may become
+    // master.
     if broker.core.role.is_elected() && broker.core.is_slave() {
         return call.success();
     }

@@ -21,7 +21,7 @@ use crate::base::failure::Failure;
 use crate::base::responses::{self, reject_pending};
 use crate::broker::Broker;
 use crate::core::Core;
-use crate::core::majority::{self, Scope};
+use crate::core::quorum::{self, Scope};
 use crate::deferred::redelivery;
 use crate::deferred::transaction::End;
 use crate::deferred::transaction::checker::immunity_ms;
@@ -245,7 +245,7 @@ pub(crate) fn finish(broker: &Broker, responder: Responder, slot: Option<Slot>, 
     let status = slot.map_or(PutStatus::PutOk, |slot| staging.placed(slot).status);
     let failure = match status {
         PutStatus::PutOk => {
-            return majority::respond_when_confirmed(&broker.core, Scope::Log, responder, responses::write_success);
+            return quorum::respond_when_confirmed(&broker.core, Scope::Log, responder, responses::write_success);
         }
         PutStatus::CreateMappedFileFailed => Failure::system("Create mapped file failed."),
         PutStatus::ServiceNotAvailable => {
@@ -269,7 +269,7 @@ pub(crate) fn resume(
     let sender = Sender::of(&broker.core, call.incoming())?;
     Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
         restore_half_message(broker, &sender, message_id.log_offset)?;
-        majority::wait_until_replicated(&broker.core)?;
+        quorum::wait_until_replicated(&broker.core)?;
         Ok(|to: Exchange, out: &mut Output| out.respond(to, ResponseCode::SUCCESS, None))
     }))
 }

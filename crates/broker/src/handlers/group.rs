@@ -14,7 +14,7 @@ use super::offset;
 use super::topic::Page;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
-use crate::cluster::dledger::forwarding;
+use crate::cluster::elected::forwarding;
 use crate::core::Core;
 use crate::group_state::deletion;
 use crate::metadata::persister::Table;

@@ -1,14 +1,18 @@
-//! Replication status (907) and discovery of the master (905, 906). Java: `processor/AdminBrokerProcessor.java`.
+//! Replication status (907, 1007) and discovery of the master (905, 906, 1008).
+//! Java: `processor/AdminBrokerProcessor.java`.
 
-use raptormq_protocol::body::{HAClientRuntimeInfo, HAConnectionRuntimeInfo, HARuntimeInfo};
+use raptormq_protocol::body::{
+    EpochEntryCache, EpochRange, HAClientRuntimeInfo, HAConnectionRuntimeInfo, HARuntimeInfo,
+};
 use raptormq_protocol::header::{
-    ExchangeHAInfoRequestHeader, ExchangeHAInfoResponseHeader, NotifyMinBrokerIdChangeRequestHeader,
+    ExchangeHAInfoRequestHeader, ExchangeHAInfoResponseHeader, FieldValue, NotifyMinBrokerIdChangeRequestHeader,
 };
 use raptormq_replication::SlaveStatus;
 
 use super::call::{Call, Reply};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
+use crate::cluster::elected::controlled::STREAM_FIELD;
 use crate::cluster::membership;
 
 /// GET_BROKER_HA_STATUS (907).
@@ -54,6 +58,34 @@ fn saturating(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
+/// GET_BROKER_EPOCH_CACHE (1007).
+pub(crate) fn epochs(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+    let (core, settings) = (&*broker.core, broker.core.settings());
+    if !core.role.is_elected() {
+        return Err(Failure::system("this request only for controllerMode "));
+    }
+    let entries = core.store.epochs();
+    let ends = entries.iter().skip(1).map(|next| next.start).chain([i64::MAX]);
+    let ranges = entries.iter().zip(ends);
+    call.success_json(&EpochEntryCache {
+        broker_id: core.role.broker_id(),
+        broker_name: settings.broker.broker_name.clone(),
+        cluster_name: settings.broker.broker_cluster_name.clone(),
+        epoch_list: ranges
+            .map(|(entry, end_offset)| EpochRange { epoch: entry.epoch, start_offset: entry.start, end_offset })
+            .collect(),
+        max_offset: core.store.log_max_offset(),
+    })
+}
+
+/// NOTIFY_BROKER_ROLE_CHANGED (1008). Anyone can send it, so the broker ignores its content and asks the controllers.
+pub(crate) fn role_changed(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+    if let Some(controlled) = broker.cluster.controlled() {
+        controlled.refresh();
+    }
+    Ok(call.success())
+}
+
 /// NOTIFY_MIN_BROKER_ID_CHANGE (905): a name server reports that a broker joined or left the group.
 pub(crate) fn smallest_id(
     broker: &Broker,
@@ -73,7 +105,7 @@ pub(crate) fn exchange(
     header: ExchangeHAInfoRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     if let Some(ha_address) = header.master_ha_address {
-        if broker.core.is_slave() {
+        if broker.core.is_slave() && !broker.core.role.is_elected() {
             broker.cluster.registrar.set_log_master(
                 &broker.cluster,
                 header.master_address.unwrap_or_default(),
@@ -81,6 +113,19 @@ pub(crate) fn exchange(
             );
         }
         return Ok(call.success());
+    }
+    // An elected master takes id 0 only after its slaves have connected, so it responds in any role.
+    if broker.cluster.controlled().is_some() {
+        let registrar = &broker.cluster.registrar;
+        let (ha_address, address) = (registrar.ha_server_addr(), registrar.broker_addr());
+        return Ok(call.success_fields_body(
+            |field| {
+                field("masterHaAddress", FieldValue::Text(&ha_address));
+                field("masterAddress", FieldValue::Text(&address));
+                field(STREAM_FIELD, FieldValue::Boolean(true));
+            },
+            Vec::new(),
+        ));
     }
     if broker.core.is_slave() {
         return Ok(call.success());

@@ -80,7 +80,7 @@ pub(crate) fn recall(
 
 /// Responds to a recall whose marker has been appended. `code` is the result that a send would get.
 pub(crate) fn respond(core: &Core, responder: Responder, code: ResponseCode, key: &str) {
-    // RocketMQ treats a flush or slave timeout as success. In DLedger mode, however, the marker may still be truncated.
+    // RocketMQ treats a flush or slave timeout as success. With elections, however, the marker may still be truncated.
     if code != ResponseCode::SUCCESS && core.store.confirmed().is_some() {
         return reject_pending(responder, &not_stored());
     }

@@ -21,7 +21,7 @@ use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::consume::clients::Member;
 use crate::consume::recreated_topics;
-use crate::core::{Core, majority};
+use crate::core::{Core, quorum};
 use crate::group_state::history;
 use crate::group_state::reset::Reset;
 use crate::metadata::names;
@@ -81,7 +81,7 @@ fn on_broker(broker: &Broker, header: &ResetOffsetRequestHeader<'_>) -> Result<B
     }
     let time_ms = requested.is_none().then_some(if header.timestamp < 0 { i64::MAX } else { header.timestamp });
     Reset { group, topic: name, offsets: &offsets, time_ms }.apply(&broker.pops).map_err(offset::disk_failure)?;
-    majority::wait_until_replicated(core)?;
+    quorum::wait_until_replicated(core)?;
     let broker_name = &core.settings().broker.broker_name;
     Ok(offsets.into_iter().map(|(id, offset)| (names::message_queue(name, broker_name, id), offset)).collect())
 }

@@ -21,7 +21,7 @@ use crate::base::failure::Failure;
 use crate::base::responses;
 use crate::broker::Broker;
 use crate::core::Core;
-use crate::core::majority::{self, Scope};
+use crate::core::quorum::{self, Scope};
 use crate::deferred::redelivery;
 use crate::metadata::names;
 use crate::metadata::topics::UNIT_SUB;
@@ -250,7 +250,7 @@ pub(crate) fn finish(broker: &Broker, responder: Responder, staged: Staged, stag
         PutStatus::PutOk => {
             broker.stats.note(Event::SendBack, &staged.topic, &staged.group, 1);
             let permit = broker.core.limits.sends.acquire();
-            return majority::on_confirmation(&broker.core, Scope::Log, move |outcome| {
+            return quorum::on_confirmation(&broker.core, Scope::Log, move |outcome| {
                 drop(permit);
                 staged.respond(responder, outcome);
             });

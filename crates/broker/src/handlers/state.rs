@@ -16,7 +16,7 @@ use crate::base::failure::Failure;
 use crate::base::responses;
 use crate::broker::Broker;
 use crate::consume::read_pools::ReadPool;
-use crate::core::majority;
+use crate::core::quorum;
 use crate::group_state::blocking;
 use crate::message_state;
 
@@ -97,7 +97,7 @@ pub(crate) fn skip(
             reset::notify_clients(broker, &group, &topic, queue_id, offset + 1)?;
         }
         drop(skipping);
-        majority::wait_until_replicated(core)?;
+        quorum::wait_until_replicated(core)?;
         Ok(SkipOutcome::Skipped)
     })
 }

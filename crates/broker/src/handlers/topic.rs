@@ -17,7 +17,7 @@ use super::call::{Call, Reply};
 use super::offset;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
-use crate::cluster::dledger::forwarding;
+use crate::cluster::elected::forwarding;
 use crate::core::Core;
 use crate::group_state::{deletion, queue_count};
 use crate::metadata::attributes::{self, Changes, MESSAGE_TYPE};
@@ -92,7 +92,7 @@ fn validated(core: &Core, mut config: TopicConfig, changes: &Changes) -> Result<
     // If the topic were deleted and recreated, a lagging slave would keep the old type and skip the new messages.
     if known.is_none() && core.role.is_elected() && is_batch(&config) {
         return Err(Failure::system(
-            "queue.type=BatchCQ is not supported in DLedger mode; batches can be sent to any topic",
+            "queue.type=BatchCQ is not supported in DLedger or controller mode; batches can be sent to any topic",
         ));
     }
     Ok(config)

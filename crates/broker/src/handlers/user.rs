@@ -13,8 +13,8 @@ use crate::access::sender::Sender;
 use crate::base::failure::{self, Failure};
 use crate::base::responses::{write_body, write_success};
 use crate::broker::Broker;
-use crate::cluster::dledger::forwarding;
-use crate::core::{Core, majority};
+use crate::cluster::elected::forwarding;
+use crate::core::{Core, quorum};
 
 const ONLY_SUPER_CREATES: &str = "The super user can only be create by super user";
 const ONLY_SUPER_UPDATES: &str = "The super user can only be update by super user";
@@ -172,7 +172,7 @@ fn may_repeat(core: &Core) -> bool {
     core.role.is_elected() || core.is_slave()
 }
 
-/// Applies a change atomically, and responds once it is on disk and, in DLedger mode, replicated to a majority.
+/// Applies a change atomically, and responds once it is on disk and, with elections, replicated to a quorum.
 fn change(
     broker: &Broker,
     call: &Call<'_, '_>,
@@ -198,15 +198,15 @@ fn change(
                 }
             })
         };
-        match broker.cluster.dledger {
+        match broker.cluster.elected {
             None => carry_out()?,
             Some(_) => {
                 let shared = broker.core.role.as_master(|_| {
                     carry_out()
                         .inspect(|()| broker.core.persister.rules_changed())
-                        .map(|()| majority::metadata_replicated(&broker.core))
+                        .map(|()| quorum::metadata_replicated(&broker.core))
                 });
-                shared.ok_or_else(failure::not_master)??.blocking_recv().map_err(|_| majority::unconfirmed())??;
+                shared.ok_or_else(failure::not_master)??.blocking_recv().map_err(|_| quorum::unconfirmed())??;
             }
         }
         let effect = if is_changed { "were changed" } else { "were already as requested" };

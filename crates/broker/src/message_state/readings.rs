@@ -81,7 +81,7 @@ impl<'a> Readings<'a> {
         let history = offsets.histories.get(group, &copy.origin);
         let subject = Subject { pops, group, copy, progress: progress.as_deref(), history, passage };
         let mut reading = subject.reading(log)?;
-        // A slave does not see pulls and pops. Outside DLedger mode it can also have an offset before it has the retry
+        // A slave does not see pulls and pops. Without elections it can also have an offset before it has the retry
         // that the offset depends on.
         let is_stale = matches!(reading.state, Waiting | InFlight | Retrying)
             || (reading.state == Consumed && !pops.core.role.is_elected());

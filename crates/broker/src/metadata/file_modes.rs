@@ -11,10 +11,10 @@ use raptormq_store::{Store, StoreOptions};
 use super::names::{JOURNAL_QUEUE_ID, METADATA_TOPIC};
 
 /// Removes other users' access to the user files, which may have been copied into the store, and to the commit log
-/// directories if the log contains, or may come to contain, the journal of a DLedger group. A slave that manages users
-/// can replicate such a journal from a master that has left its group.
+/// directories if the log contains, or may come to contain, the journal of a group with elections. A slave that manages
+/// users can replicate such a journal from a master that has left its group.
 pub(crate) fn restrict(settings: &BrokerSettings, disk: &dyn Disk, store: &Store, options: &StoreOptions) {
-    let may_have_journal = settings.store.enable_dleger_commit_log
+    let may_have_journal = settings.elects_master()
         || settings.auth.keeps_users()
         || store.queue(METADATA_TOPIC, JOURNAL_QUEUE_ID).is_some();
     let read_only = &options.read_only_log_folders;

@@ -10,7 +10,7 @@ pub(crate) use raptormq_protocol::names::*;
 
 use crate::base::failure::Failure;
 
-/// The queue of the metadata topic with the journal of a DLedger group, which includes the users' passwords.
+/// The queue of the metadata topic with the journal of a group with elections, which includes the users' passwords.
 pub(crate) const JOURNAL_QUEUE_ID: i32 = 0;
 
 /// The built-in groups. Java: `SubscriptionGroupManager.init`.

@@ -28,7 +28,7 @@ const HOW_TO_EXPORT: &str = "users and policies are in RocksDB, which RaptorMQ d
 pub(crate) struct UserFile {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    /// The users from the settings and `plain_acl.yml`, until the DLedger group is known to have them.
+    /// The users from the settings and `plain_acl.yml`, until the group is known to have them.
     initial: Mutex<Users>,
     /// Whether the active users differ from the file. Locked while they change.
     is_unsaved: Mutex<bool>,
@@ -76,7 +76,7 @@ impl UserFile {
         self.follow(control, |users| users.add_missing(&initial));
     }
 
-    /// Called when the active users are those of the DLedger group. If they include the initial users, the initial
+    /// Called when the active users are those of the group. If they include the initial users, the initial
     /// users are forgotten: an election must not restore a user that is deleted later.
     pub(crate) fn note_initial(&self, control: &AccessControl) {
         let (mut initial, users) = (self.initial.lock(), control.users().unwrap_or_default());

@@ -57,10 +57,8 @@ fn io_threads(sample: &StallSample) -> Finding {
 
 fn role(broker: &Broker) -> Finding {
     let core = &*broker.core;
-    match &broker.cluster.dledger {
-        Some(dledger) if dledger.master_addr().is_none() => {
-            (NotReady, "no master that a majority of the DLedger group follows".into())
-        }
+    match &broker.cluster.elected {
+        Some(elected) if elected.master_addr().is_none() => (NotReady, elected.why_no_master()),
         _ if !core.members.is_online() => (NotReady, "waiting for the other brokers of this name".into()),
         _ if core.members.is_acting_master() => (Status::Ok, "slave, acting as master".into()),
         _ if core.is_slave() => (Status::Ok, "slave".into()),
@@ -81,6 +79,14 @@ fn following(broker: &Broker) -> Finding {
             "not connected to a master".into(),
         );
     }
+    // A rolling restart must not go on to the master before this slave can replace it.
+    if let Some(controlled) = broker.cluster.controlled()
+        && !controlled.is_in_sync()
+        && !broker.core.settings().store.async_learner
+    {
+        controlled.refresh();
+        return (NotReady, "not in the sync state set".into());
+    }
     let max = broker.core.settings().store.ha_max_gap_not_in_sync;
     let behind = *broker.cluster.slave_lag.lock();
     match behind {
@@ -96,7 +102,7 @@ fn tables(broker: &Broker, sample: &StallSample) -> Finding {
     if !broker.core.is_slave() || !broker.cluster.following.status().is_connected {
         return (Status::Ok, "no master to copy from".into());
     }
-    // A slave without authentication does not depend on users. In DLedger mode they are among the other tables.
+    // A slave without authentication does not depend on users. With elections they are among the other tables.
     let needs_users =
         !broker.core.role.is_elected() && matches!(broker.core.access.control.authority(), Authority::Users(..));
     let users =

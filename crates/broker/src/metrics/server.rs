@@ -65,7 +65,7 @@ pub(super) fn store(broker: &Broker, out: &mut Snapshot) {
 }
 
 const MASTER: Metric = Metric::gauge("raptormq_master", "1 if the broker is a master that accepts messages, else 0.");
-const EPOCH: Metric = Metric::gauge("raptormq_master_epoch", "Master epoch; increases with each DLedger election.");
+const EPOCH: Metric = Metric::gauge("raptormq_master_epoch", "Master epoch; increases with each election.");
 const IN_SYNC: Metric = Metric::gauge("raptormq_slaves_in_sync", "Connected slaves within haMaxGapNotInSync.");
 const BEHIND: Metric = Metric::gauge("raptormq_slave_behind", "Replication lag of this slave.").unit("bytes");
 

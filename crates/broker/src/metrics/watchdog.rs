@@ -89,8 +89,8 @@ impl Timers {
         let sync_time = store.long_sync().map(|(_, took)| took);
         let is_following = broker.core.is_slave() && broker.cluster.following.status().is_connected;
         let copy = |timer: &mut StallTimer, status: &CopyStatus| {
-            // DLedger members copy when the log grows, other slaves at intervals.
-            let (is_due, pause) = match broker.cluster.dledger {
+            // A slave reads the journal when the log grows; otherwise it copies at intervals.
+            let (is_due, pause) = match broker.cluster.elected {
                 Some(_) => (status.failure().is_some(), Duration::ZERO),
                 None => (true, slave::INTERVAL),
             };

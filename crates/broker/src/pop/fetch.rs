@@ -21,7 +21,7 @@ use super::{Pops, retry};
 use crate::base::failure::Failure;
 use crate::consume::pop_polling::Kind;
 use crate::consume::start_offsets;
-use crate::core::majority::{self, Scope};
+use crate::core::quorum::{self, Scope};
 use crate::metadata::offsets::ReadActivity;
 use crate::metadata::persister::Table;
 use crate::stats::Counters;
@@ -267,7 +267,7 @@ impl<'a> Pass<'a> {
         cursor.begin(&pops.core.offsets, offset, pops.core.now_ms());
         // After a crash or an election the group must not start again at a later offset than it has popped.
         pops.core.persister.changed(Table::Offsets);
-        majority::on_confirmation(&pops.core, Scope::Metadata, drop);
+        quorum::on_confirmation(&pops.core, Scope::Metadata, drop);
         Ok(())
     }
 

@@ -291,8 +291,8 @@ fn require_master(pops: &Pops) -> Result<(), Failure> {
     if is_served(pops) { Ok(()) } else { Err(not_master(&pops.core)) }
 }
 
-/// Like [`require_master`], for acks. The other members of a DLedger group forward those to the master, as they do
-/// sends.
+/// Like [`require_master`], for acks. The other members of a group with elections forward those to the master, as they
+/// do sends.
 pub(crate) fn require_master_to_ack(pops: &Pops) -> Result<(), Failure> {
     if is_served(pops) {
         Ok(())
@@ -305,7 +305,7 @@ pub(crate) fn require_master_to_ack(pops: &Pops) -> Result<(), Failure> {
 
 #[cold]
 fn not_master(core: &Core) -> Failure {
-    let role = if core.is_slave() { "is a slave" } else { "has lost its majority or is handing its role over" };
+    let role = if core.is_slave() { "is a slave" } else { "has lost its quorum or is handing its role over" };
     let remark = format!("this broker {role}; pop and ack at the master of {}", core.settings().broker.broker_name);
     Failure::new(ResponseCode::SLAVE_NOT_AVAILABLE, remark)
 }

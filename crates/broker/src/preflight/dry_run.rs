@@ -15,7 +15,7 @@ use raptormq_store::{
 
 use super::disk::{DryRunDisk, ignore_missing};
 use super::{LoadedState, Network, Preflight};
-use crate::cluster::dledger;
+use crate::cluster::elected::{controlled, dledger};
 use crate::error::StartError;
 use crate::metrics;
 use crate::options;
@@ -83,11 +83,15 @@ fn check_store(settings: &BrokerSettings, state: &LoadedState, disk: &Arc<dyn Di
     let root = &state.store_options.root;
     let accept = |store: &StorePreflight<'_>| {
         takeover::check(settings, store, &**disk, root)?;
-        let fence = state.group.is_some().then_some("raptormq.fence");
+        let fence = settings.elects_master().then_some("raptormq.fence");
         for path in WRITTEN_IN_PLACE.into_iter().chain(fence).map(|name| root.join(name)) {
             ignore_missing(disk.open(&path).map(drop)).map_err(|error| LayoutError::Io { path, error })?;
         }
-        if state.group.is_some() { store.check_epochs() } else { Ok(()) }
+        match state.group {
+            Some(_) => store.check_epochs(),
+            None if settings.elects_master() => store.check_controller_epochs(controlled::epoch_file(settings)),
+            None => Ok(()),
+        }
     };
     let mut verdict = None;
     let stopped = Store::open_if(state.store_options.clone(), Arc::clone(disk), Arc::new(SystemClock), |store| {

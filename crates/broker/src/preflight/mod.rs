@@ -22,8 +22,9 @@ use raptormq_remoting::{Acceptor, Client, ServerOptions};
 use raptormq_store::disk::Disk;
 use raptormq_store::{OpenError, QueueNameError, StoreOptions};
 
+use crate::cluster::elected::{controlled, dledger};
 use crate::cluster::ha_tls::HaTls;
-use crate::cluster::{dledger, ha, registration};
+use crate::cluster::{ha, registration};
 use crate::core::access_control::Access;
 use crate::core::identity::Identity;
 use crate::core::settings_change::SettingsChange;
@@ -101,6 +102,7 @@ impl LoadedState {
     ) -> Result<LoadedState, StartError> {
         let identity = Identity::new(settings)?;
         let group = dledger::group(settings)?;
+        controlled::check(settings)?;
         let ha_tls = HaTls::new(settings)?;
         let access = Access::open(settings, Arc::clone(disk), now_ms)?;
         let root = settings.store.store_path_root_dir.as_ref();

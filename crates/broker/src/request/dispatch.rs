@@ -8,7 +8,7 @@ use super::unsupported::unsupported_failure;
 use crate::access::{self, Requirement};
 use crate::base::failure::{self, Failure};
 use crate::broker::Broker;
-use crate::cluster::dledger::forwarding;
+use crate::cluster::elected::forwarding;
 use crate::handlers::call::{Call, Reply};
 use crate::handlers::send::response;
 use crate::options::VIP_LISTENER;
@@ -147,6 +147,8 @@ requests! {
     GET_BROKER_RUNTIME_INFO => admin::runtime_info, Admin, Account;
     VIEW_BROKER_STATS_DATA(ViewBrokerStatsDataRequestHeader) => admin::stats, Admin, Account;
     EXCHANGE_BROKER_HA_INFO(ExchangeHAInfoRequestHeader) => ha::exchange, Admin, Replica("masterHaAddress");
+    GET_BROKER_EPOCH_CACHE => ha::epochs, Admin, Account;
+    NOTIFY_BROKER_ROLE_CHANGED => ha::role_changed, Client, Account;
     GET_BROKER_HA_STATUS => ha::status, Admin, Account;
     NOTIFY_MIN_BROKER_ID_CHANGE(NotifyMinBrokerIdChangeRequestHeader) => ha::smallest_id, Admin, Replica("minBrokerAddr");
     RESET_MASTER_FLUSH_OFFSET => admin::nothing_to_do, Admin, Account;

@@ -10,7 +10,7 @@ use raptormq_store::Staging;
 
 use super::dispatch;
 use crate::broker::Broker;
-use crate::cluster::dledger::forwarding;
+use crate::cluster::elected::forwarding;
 use crate::consume::{long_polling, rebalance};
 use crate::handlers::call::{Call, Reply};
 use crate::handlers::send::response::{self, AppendedSend};

@@ -1,6 +1,6 @@
 //! The request codes that have no handler, and the response to each.
 
-use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::code::RequestCode;
 
 use crate::base::failure::Failure;
 
@@ -12,8 +12,6 @@ pub(super) enum Unsupported {
     InRocketMq,
     /// A RocketMQ feature that is not implemented yet.
     NotImplemented(&'static str),
-    /// The feature is disabled, and the response is the one that RocketMQ gives in that case.
-    Disabled(ResponseCode, &'static str),
 }
 
 /// Every known request code without a handler. Together with the dispatch table, this covers all of `RequestCode.java`.
@@ -81,8 +79,6 @@ pub(super) const UNSUPPORTED: &[(RequestCode, Unsupported)] = &[
     (RequestCode::CHECK_ROCKSDB_CQ_WRITE_PROGRESS, Unsupported::NotImplemented("RocksDB")),
     (RequestCode::EXPORT_ROCKSDB_CONFIG_TO_JSON, Unsupported::NotImplemented("RocksDB")),
     (RequestCode::UPDATE_AND_CREATE_STATIC_TOPIC, Unsupported::NotImplemented("static topics")),
-    (RequestCode::GET_BROKER_EPOCH_CACHE, Unsupported::Disabled(ResponseCode::SYSTEM_ERROR, "this request only for controllerMode ")),
-    (RequestCode::NOTIFY_BROKER_ROLE_CHANGED, Unsupported::NotImplemented("controller mode")),
     (RequestCode::UPDATE_COLD_DATA_FLOW_CTR_CONFIG, Unsupported::NotImplemented("flow control of cold reads")),
     (RequestCode::REMOVE_COLD_DATA_FLOW_CTR_CONFIG, Unsupported::NotImplemented("flow control of cold reads")),
     (RequestCode::GET_COLD_DATA_FLOW_CTR_INFO, Unsupported::NotImplemented("flow control of cold reads")),
@@ -94,6 +90,5 @@ pub(super) fn unsupported_failure(code: RequestCode) -> Failure {
     match found.map_or(Unsupported::InRocketMq, |(_, why)| *why) {
         Unsupported::InRocketMq => Failure::not_supported(code.0),
         Unsupported::NotImplemented(feature) => Failure::not_yet(code.0, feature),
-        Unsupported::Disabled(code, remark) => Failure::new(code, remark),
     }
 }

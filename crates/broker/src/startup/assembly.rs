@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use raptormq_config::BrokerSettings;
-use raptormq_controller::{Bound, PeerPort};
+use raptormq_controller::PeerPort;
 use raptormq_protocol::body::DelayOffsetSerializeWrapper;
 use raptormq_replication::Slaves;
 use raptormq_store::disk::Disk;
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use crate::base::budget::Budget;
 use crate::base::limits::RequestLimits;
 use crate::broker::Broker;
-use crate::cluster::dledger::Dledger;
+use crate::cluster::elected::{Candidacy, controlled, dledger};
 use crate::cluster::registration::Registrar;
 use crate::cluster::{Cluster, ha};
 use crate::consume::filter::registry::ConsumerFilters;
@@ -49,13 +49,14 @@ impl Broker {
         Ok(Broker::open(settings, state, disk, clock)?.0)
     }
 
-    /// Like [`Broker::new`], after the preflight. In DLedger mode it also returns the port for the other members.
+    /// Like [`Broker::new`], after the preflight. With elections it also returns what the thread `broker-ha` needs for
+    /// them.
     pub(crate) fn open(
         settings: BrokerSettings,
         state: LoadedState,
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,
-    ) -> Result<(Arc<Broker>, Option<Bound>), LaunchError> {
+    ) -> Result<(Arc<Broker>, Option<Candidacy>), LaunchError> {
         let LoadedState {
             identity,
             group,
@@ -98,9 +99,13 @@ impl Broker {
         let transactions = Transactions::new(&store, &consumer_offsets)?;
         let topic_changes = watch::Sender::new(0);
         let registrar = Registrar::new(&settings, topic_changes.clone());
-        let member = group.map(|group| Dledger::open(&settings, group, early_port, &store, registrar.broker_addr()));
+        let address = registrar.broker_addr();
+        let member = match group {
+            Some(group) => Some(dledger::open(&settings, group, early_port, &store, disk, address)),
+            None => settings.broker.enable_controller_mode.then(|| controlled::open(&settings, &store, disk, address)),
+        };
         let member = member.transpose().map_err(LaunchError::already_checked);
-        let (dledger, peer_port) = member.inspect_err(|_| drop(store.close()))?.unzip();
+        let (elected, candidacy) = member.inspect_err(|_| drop(store.close()))?.unzip();
 
         let stats = Arc::new(Stats::new(&settings.broker));
         let timer = Timer::new(&settings.store);
@@ -120,7 +125,7 @@ impl Broker {
             role: Role::new(&settings),
             members: Members::new(&settings),
             slaves: Slaves::new(ha::options(&settings)),
-            majority: ArcSwapOption::empty(),
+            quorum: ArcSwapOption::empty(),
             settings: SharedSettings::new(settings),
         });
         let consumers = Consumers::new(Arc::clone(&core), Arc::clone(&stats), filters, budget);
@@ -134,7 +139,7 @@ impl Broker {
             alarm: Alarm::default(),
         });
         let pops = Arc::new(Pops::new(Arc::clone(&deferred), order));
-        let cluster = Arc::new(Cluster::new(Arc::clone(&pops), registrar, dledger, ha_tls));
+        let cluster = Arc::new(Cluster::new(Arc::clone(&pops), registrar, elected, ha_tls));
         if !core.is_slave() {
             start_log::restore(&core);
         }
@@ -148,6 +153,6 @@ impl Broker {
             watchdog_sample: ArcSwap::default(),
             this: this.clone(),
         });
-        Ok((broker, peer_port))
+        Ok((broker, candidacy))
     }
 }

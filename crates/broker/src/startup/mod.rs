@@ -23,6 +23,7 @@ use raptormq_store::{Clock, StoreOptions, SystemClock};
 use self::housekeeping::run_housekeeping;
 use self::thread::Thread;
 use crate::broker::Broker;
+use crate::cluster::elected::{controlled, dledger};
 use crate::cluster::ha;
 use crate::deferred::timer;
 use crate::error::StartError;
@@ -87,7 +88,7 @@ fn launch(
         settings.store.ha_listen_port = address.port();
     }
     let (exporter, monitor) = metrics::start(&settings);
-    let (broker, peer_port) = Broker::open(settings, state, disk, clock)?;
+    let (broker, candidacy) = Broker::open(settings, state, disk, clock)?;
     let server = {
         let broker = Arc::clone(&broker);
         Server::start(options, move |thread| BrokerService::new(Arc::clone(&broker), thread))
@@ -99,7 +100,7 @@ fn launch(
     };
     let replication = {
         let cluster = Arc::clone(&broker.cluster);
-        Thread::spawn("broker-ha", move |stop| ha::run(cluster, master_client, slaves, peer_port, stop))?
+        Thread::spawn("broker-ha", move |stop| ha::run(cluster, master_client, slaves, candidacy, stop))?
     };
     let persister = {
         let broker = Arc::clone(&broker);
@@ -137,7 +138,8 @@ fn launch(
 pub fn check(settings: &BrokerSettings) -> Result<StoreOptions, StartError> {
     Network::new(settings)?;
     crate::cluster::ha_tls::HaTls::new(settings)?;
-    crate::cluster::dledger::group(settings)?;
+    dledger::group(settings)?;
+    controlled::check(settings)?;
     let broker = &settings.broker;
     if broker.acl_enable {
         raptormq_auth::PlainAcl::open(
@@ -199,8 +201,8 @@ impl RunningBroker {
     /// connections, and flushes everything to disk.
     pub async fn shutdown(self) {
         self.monitor.stopping();
-        if let Some(dledger) = &self.broker.cluster.dledger {
-            dledger.leave().await;
+        if let Some(elected) = &self.broker.cluster.elected {
+            elected.leave().await;
         }
         self.housekeeping.end().await;
         self.server.shutdown().await;

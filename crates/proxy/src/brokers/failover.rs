@@ -42,10 +42,10 @@ const REPEATABLE: [RequestCode; 6] = [
 /// They are part of the wire protocol: proxies and brokers of different releases run side by side, so neither side may
 /// reword them.
 mod remarks {
-    /// SERVICE_NOT_AVAILABLE from a DLedger member that has no master to forward the request to. That remark also
+    /// SERVICE_NOT_AVAILABLE from a broker that has no elected master to forward the request to. That remark also
     /// contains [`DLEDGER_GROUP`], so this fragment must be checked first.
     pub(super) const NO_MASTER: &str = "reaches no master";
-    /// SERVICE_NOT_AVAILABLE from a DLedger master that could not get the request confirmed by a majority.
+    /// SERVICE_NOT_AVAILABLE from an elected master that could not get the request confirmed, in controller mode too.
     pub(super) const DLEDGER_GROUP: &str = "DLedger group";
     /// SYSTEM_BUSY from a RaptorMQ slave that does not serve reads. That remark also contains [`REJECTED`], so this
     /// fragment must be checked first.
@@ -59,7 +59,7 @@ mod remarks {
 enum Symptom {
     /// The broker is not the master, or is unreachable. The request had no effect.
     Rejected,
-    /// The connection was lost, or a DLedger master could not confirm the request. It may have taken effect.
+    /// The connection was lost, or an elected master could not confirm the request. It may have taken effect.
     Interrupted,
     /// A slave responds like this, but so does a master that is busy or has a full disk. The name servers decide.
     Ambiguous,

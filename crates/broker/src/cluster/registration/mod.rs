@@ -120,7 +120,7 @@ impl Registrar {
             master_addr: Mutex::new(None),
             log_master_addr: Mutex::new(None),
             other_master: Mutex::new(None),
-            learns_ha_address: !ha::names_master(settings) && !settings.store.enable_dleger_commit_log,
+            learns_ha_address: !ha::names_master(settings) && !settings.elects_master(),
             period: Duration::from_millis(broker.register_name_server_period).clamp(PERIOD_MIN, PERIOD_MAX),
             changes,
             attempts: watch::Sender::new(vec![0; name_servers.names.len()]),

@@ -46,8 +46,8 @@ pub(super) enum NotRegistered {
          above 0"
     )]
     OtherMaster(String),
-    /// This DLedger master has no majority, and the name server already shows its successor.
-    #[error("it has lost the majority of its DLedger group, and the name server shows the master at {0}")]
+    /// This elected master has no quorum, and the name server already shows its successor.
+    #[error("it has lost its role as the elected master, and the name server shows the master at {0}")]
     Superseded(String),
 }
 
@@ -224,7 +224,9 @@ fn rejection(response: &Response) -> String {
 
 /// Applies the master's addresses and the ordered topics from a response, if it has them.
 fn apply_response(cluster: &Cluster, response: &Response) {
+    // An election names the master earlier, and more reliably.
     if cluster.core.is_slave()
+        && !cluster.core.role.is_elected()
         && let Ok(header) = response.header::<RegisterBrokerResponseHeader<'_>>()
     {
         let (address, ha_address) = (header.master_addr, header.ha_server_addr);

@@ -125,7 +125,7 @@ impl Task {
         Ok(connection)
     }
 
-    /// Name servers of 4.x do not compare epochs, so a DLedger master without a majority must not take id 0 back
+    /// Name servers of 4.x do not compare epochs, so an elected master without a quorum must not take id 0 back
     /// itself.
     async fn check_not_superseded(&self) -> Result<(), NotRegistered> {
         let cluster = &self.cluster;

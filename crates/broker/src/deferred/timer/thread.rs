@@ -1,6 +1,6 @@
 //! The thread `broker-timer`, and `broker-wheel`, which flushes so that no delivery waits for a sync.
 //!
-//! The wheel is loaded when there is a timer message, and again after each term as master: deliveries that no majority
+//! The wheel is loaded when there is a timer message, and again after each term as master: deliveries that no quorum
 //! has confirmed are not in the checkpoint, and may be truncated.
 
 use std::io;
@@ -67,7 +67,7 @@ fn serve(deferred: &Deferred, wheel: Arc<Wheel>) -> io::Result<()> {
 struct Shared<'a> {
     deferred: &'a Deferred,
     wheel: &'a Wheel,
-    /// Set before the first step as master: the broker's term and, in DLedger mode, the store's.
+    /// Set before the first step as master: the broker's term and, with elections, the store's.
     term: OnceLock<(u64, Option<Arc<Term>>)>,
     flusher: Alarm,
 }
@@ -181,7 +181,7 @@ impl Shared<'_> {
         }
     }
 
-    /// Whether the deliveries before `log_end` would survive a failover. Waits briefly for the majority.
+    /// Whether the deliveries before `log_end` would survive a failover. Waits briefly for the quorum.
     fn is_final(&self, log_end: i64) -> bool {
         let Some((_, Some(term))) = self.term.get() else { return true };
         // The log may have been truncated before its end was read.

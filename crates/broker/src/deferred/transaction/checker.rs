@@ -22,7 +22,7 @@ use super::{COPIES_MAX, GROUP, done, parse_op_body};
 use crate::consume::clients::Member;
 use crate::consume::long_polling;
 use crate::core::Core;
-use crate::core::majority::{self, Scope};
+use crate::core::quorum::{self, Scope};
 use crate::deferred::Deferred;
 use crate::metadata::names;
 use crate::metadata::offsets::QueueOffset;
@@ -368,7 +368,7 @@ impl Checker {
         self.producer_index = self.producer_index.wrapping_add(1);
         let (group, producer_index) = (group.to_owned(), self.producer_index);
         // The producer's reply names a log offset, which the next master must not reuse for another half message.
-        majority::on_confirmation(&deferred.core, Scope::Log, move |confirmed| {
+        quorum::on_confirmation(&deferred.core, Scope::Log, move |confirmed| {
             if confirmed.is_ok() {
                 send_check(&producers, producer_index, &group, &request);
             }

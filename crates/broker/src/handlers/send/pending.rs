@@ -21,7 +21,7 @@ use crate::base::limits::Permit;
 use crate::base::responses::reject_pending;
 use crate::broker::Broker;
 use crate::core::replicas::{self, SyncRule};
-use crate::core::{Core, majority};
+use crate::core::{Core, quorum};
 use crate::handlers::recall;
 use crate::metadata::persister::Table;
 use crate::stats::Unconfirmed;
@@ -42,7 +42,7 @@ pub(super) struct PendingSend {
     pub(super) code: ResponseCode,
     pub(super) flush: Flush,
     pub(super) slaves: Option<SyncRule>,
-    /// In DLedger mode, the term in which a majority must have the message, regardless of its `WAIT` property.
+    /// With elections, the term in which a quorum must have the message, regardless of its `WAIT` property.
     pub(super) term: Option<Arc<Term>>,
     pub(super) _permit: Permit,
 }
@@ -88,16 +88,18 @@ struct Deadlines {
     replicated: Instant,
     /// The metadata version to wait for. Later topic changes are not awaited.
     rules: u64,
+    sync_state_size_min: usize,
 }
 
 impl Deadlines {
     fn of(core: &Core) -> Deadlines {
-        let store = &core.settings().store;
-        let now = Instant::now();
+        let settings = core.settings();
+        let (store, now) = (&settings.store, Instant::now());
         Deadlines {
             flushed: now + Duration::from_millis(store.sync_flush_timeout),
             replicated: now + Duration::from_millis(store.slave_timeout),
             rules: core.persister.rules(),
+            sync_state_size_min: replicas::sync_state_size_min(&settings),
         }
     }
 }
@@ -119,12 +121,17 @@ impl PendingSend {
         let core = &*broker.core;
         if let Some(term) = &self.term {
             if let Err(failure) =
-                majority::has_message(core, term, self.log_end, deadlines.rules, deadlines.replicated).await
+                quorum::has_message(core, term, self.log_end, deadlines.rules, deadlines.replicated).await
             {
                 broker.stats.counters.count_unconfirmed(Unconfirmed::NoMajority);
                 return reject_pending(self.responder, &failure);
             }
-            // Under SYNC_FLUSH the majority has it on disk.
+            // The wait also ends when a lagging slave is removed from the set.
+            if let Err(failure) = replicas::check_sync_state_size(core, deadlines.sync_state_size_min) {
+                broker.stats.counters.count_unconfirmed(Unconfirmed::InSyncReplicasNotEnough);
+                return reject_pending(self.responder, &failure);
+            }
+            // Under SYNC_FLUSH the quorum has it on disk.
             self.flush = Flush::Done;
         }
         let flushed = self.flushed(core, deadlines.flushed);

@@ -91,12 +91,8 @@ pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: AppendedSend
             }
         });
     let is_of_timer = matches!(staged_response.kind, SendKind::Timed | SendKind::Recall);
-    if is_of_timer
-        || flush == Flush::Waited
-        || staged_response.waits_for_topic
-        || slaves.is_some()
-        || staging.term().is_some()
-    {
+    let term = staging.term().filter(|_| core.role.sends_await_quorum());
+    if is_of_timer || flush == Flush::Waited || staged_response.waits_for_topic || slaves.is_some() || term.is_some() {
         let pending_send = PendingSend {
             responder: peer.responder(staged_response.to),
             message_id: message_ids(core, staging, &staged_response, text).to_owned(),
@@ -112,7 +108,7 @@ pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: AppendedSend
             code,
             flush,
             slaves,
-            term: staging.term().cloned(),
+            term: term.cloned(),
             _permit: core.limits.sends.acquire(),
         };
         if staged_response.waits_for_topic {

@@ -1,16 +1,17 @@
-//! The broker's work in each role that the DLedger group assigns to it.
+//! The broker's work in each role that an election assigns to it.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_controller::{Epoch, Role};
+use raptormq_remoting::Client;
 use raptormq_store::{Store, Term};
 use tokio::time::sleep;
 
-use super::{Context, metadata_writer};
+use super::{Context, metadata_writer, rocketmq_master};
 use crate::cluster::role_change;
-use crate::core::majority::{Destination, Majority};
+use crate::core::quorum::{Destination, Quorum};
 use crate::metadata::names;
 
 /// Pause after the metadata could not be read.
@@ -21,9 +22,9 @@ const READ_INTERVAL: Duration = Duration::from_millis(100);
 const TERM_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Follows the role changes until the future is dropped.
-pub(super) async fn run(context: &Context) {
-    let Context { cluster, dledger } = context;
-    let mut roles = dledger.member.role();
+pub(super) async fn run(context: &Context, client: &Client) {
+    let Context { cluster, elected } = context;
+    let mut roles = elected.elector.role();
     loop {
         let role = roles.borrow_and_update().clone();
         let is_over = |now: &Role| match (now, &role) {
@@ -33,7 +34,7 @@ pub(super) async fn run(context: &Context) {
         let acting = async {
             match &role {
                 Role::Master { epoch, .. } => lead(context, *epoch).await,
-                Role::Slave { epoch, master_address, .. } => follow(context, *epoch, master_address).await,
+                Role::Slave { epoch, master_address, .. } => follow(context, client, *epoch, master_address).await,
                 Role::None => {}
             }
             std::future::pending().await
@@ -45,7 +46,7 @@ pub(super) async fn run(context: &Context) {
         };
         context.pause();
         if !cluster.core.is_slave() {
-            role_change::demote(cluster, dledger.slave_id());
+            context.demote();
         }
         if !continues {
             return;
@@ -56,8 +57,15 @@ pub(super) async fn run(context: &Context) {
 impl Context {
     /// Stops storing messages, and holds requests for the next master.
     fn pause(&self) {
-        self.dledger.forwarder.hold();
+        self.elected.forwarder.hold();
         role_change::pause(&self.cluster);
+    }
+
+    fn demote(&self) {
+        // A broker gets its id before its first role.
+        if let Some(id) = self.elected.elector.slave_id() {
+            role_change::demote(&self.cluster, id);
+        }
     }
 
     /// Registers in the role that the broker has now. Name servers prefer the master of the higher epoch.
@@ -76,7 +84,7 @@ async fn lead(context: &Context, epoch: Epoch) {
         tracing::warn!(target: raptormq_config::TERMINAL, "this broker cannot be the master: cannot read its metadata: {error}");
         // Pause first, because this broker may be elected again at once.
         sleep(FAILURE_PAUSE).await;
-        context.dledger.member.resign(epoch);
+        context.elected.elector.resign(epoch);
     }
 }
 
@@ -89,11 +97,11 @@ async fn begun(store: &Store, epoch: Epoch) -> Arc<Term> {
     }
 }
 
-/// Loads the metadata, and serves clients once a majority has everything from earlier terms.
+/// Loads the metadata, and serves clients once a quorum has everything from earlier terms.
 async fn serve(context: &Context, term: &Arc<Term>) -> io::Result<()> {
-    let Context { cluster, dledger } = context;
+    let Context { cluster, elected } = context;
     let (epoch, own_term) = (term.epoch, Arc::clone(term));
-    let majority = Arc::new(Majority::new(Arc::clone(term), dledger.forwarder.destination.clone()));
+    let quorum = Arc::new(Quorum::new(Arc::clone(term), elected.forwarder.destination.clone()));
     // Skip the wait if the journal is empty: the first master must write its topics at once, because a successor that
     // has its messages needs them.
     if cluster
@@ -104,35 +112,35 @@ async fn serve(context: &Context, term: &Arc<Term>) -> io::Result<()> {
     {
         term.confirmed().reached(term.start).await.map_err(io::Error::other)?;
     }
-    context.blocking(move |context, journal| journal.take_over(&context.cluster, &own_term)).await?;
+    context.blocking(move |context, journal| journal.take_over(context, &own_term)).await?;
     // A master with a full disk still serves consumers, and tries again.
-    let _ = metadata_writer::write_changes(&majority, context).await;
+    let _ = metadata_writer::write_changes(&quorum, context).await;
     term.confirmed().reached(term.start).await.map_err(io::Error::other)?;
-    dledger.deletions.repeat(&cluster.core)?;
-    cluster.core.majority.store(Some(Arc::clone(&majority)));
+    elected.deletions.repeat(&cluster.core)?;
+    cluster.core.quorum.store(Some(Arc::clone(&quorum)));
     // No name server may see the id 0 with an earlier epoch.
     cluster.core.topics.set_state_version(epoch.into());
     role_change::promote(cluster);
     context.register(epoch);
     tracing::info!(epoch, "this broker is the master");
-    dledger.member.ready(epoch);
-    tokio::join!(accept_while_allowed(context), metadata_writer::run(&majority, context));
+    elected.elector.ready(epoch);
+    tokio::join!(accept_while_allowed(context), metadata_writer::run(&quorum, context));
     Ok(())
 }
 
-/// Accepts messages while the master is in contact with a majority and is not handing over its role.
+/// Accepts messages while the master is in contact with a quorum and is not handing over its role.
 async fn accept_while_allowed(context: &Context) {
-    let Context { cluster, dledger } = context;
-    let mut roles = dledger.member.role();
+    let Context { cluster, elected } = context;
+    let mut roles = elected.elector.role();
     loop {
         let role = roles.borrow_and_update().clone();
         match role {
             Role::Master { is_accepting: true, .. } => {
                 role_change::resume(cluster);
-                dledger.forwarder.aim(Destination::Master(cluster.registrar.broker_addr()));
+                elected.forwarder.aim(Destination::Master(cluster.registrar.broker_addr()));
             }
             Role::Master { is_handing_over: false, .. } => {
-                dledger.forwarder.aim(Destination::Nowhere);
+                elected.forwarder.aim(Destination::Nowhere);
                 role_change::pause(cluster);
             }
             _ => context.pause(),
@@ -143,21 +151,26 @@ async fn accept_while_allowed(context: &Context) {
     }
 }
 
-async fn follow(context: &Context, epoch: Epoch, master_address: &str) {
-    role_change::demote(&context.cluster, context.dledger.slave_id());
+async fn follow(context: &Context, client: &Client, epoch: Epoch, master_address: &str) {
+    context.demote();
+    context.cluster.registrar.set_master(&context.cluster, master_address, "");
     context.register(epoch);
-    context.dledger.forwarder.aim(Destination::Master(master_address.to_owned()));
+    context.elected.forwarder.aim(Destination::Master(master_address.to_owned()));
     tracing::info!(epoch, master = master_address, "this broker is a slave");
-    follow_metadata(context).await;
+    tokio::select! {
+        biased;
+        () = rocketmq_master::located(context, epoch) => rocketmq_master::copy_tables(context, client).await,
+        () = follow_journal(context) => {}
+    }
 }
 
-async fn follow_metadata(context: &Context) {
+async fn follow_journal(context: &Context) {
     let Some(confirmed) = context.cluster.core.store.confirmed() else { return };
     loop {
         let seen = confirmed.value();
-        let taken = match context.blocking(|context, journal| journal.catch_up(&context.cluster)).await {
+        let taken = match context.blocking(|context, journal| journal.catch_up(context)).await {
             // Repeat the master's topic deletions on this thread, because it also copies the log.
-            Ok(true) => context.dledger.deletions.repeat(&context.cluster.core),
+            Ok(true) => context.elected.deletions.repeat(&context.cluster.core),
             other => other.map(drop),
         };
         context.cluster.table_copies.tables.record(&taken);

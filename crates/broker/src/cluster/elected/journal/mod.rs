@@ -5,6 +5,7 @@
 //! Everything here may wait for the disk.
 
 mod entry;
+pub(super) mod floor;
 pub(crate) mod handover;
 mod tables;
 
@@ -12,11 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
+use raptormq_controller::Epoch;
 use raptormq_store::{Queue, Term};
 use serde_json::value::RawValue;
 
 use self::entry::{Entry, Kind};
-use self::tables::{HISTORY, OFFSETS, Rows, TABLES};
+use self::tables::{HISTORY, OFFSETS, Rows, TABLES, UNKNOWN_TO_ROCKETMQ};
+use super::Context;
 use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::metadata::names;
@@ -40,40 +43,51 @@ pub(super) struct Journal {
     rules: Option<u64>,
     /// The version of the consumer history that was last written.
     history_version: Option<i64>,
-    /// The tables were written as master, and may contain changes that no majority has confirmed.
+    /// The tables were written as master, and may contain changes that no quorum has confirmed.
     is_of_master: bool,
 }
 
 impl Journal {
     /// Applies the confirmed entries at a slave. Returns whether there were any.
-    pub(super) fn catch_up(&mut self, cluster: &Cluster) -> io::Result<bool> {
+    pub(super) fn catch_up(&mut self, context: &Context) -> io::Result<bool> {
+        let cluster = &context.cluster;
         if !cluster.core.is_slave() {
             return Ok(false);
         }
         let queue = queue(&cluster.core)?;
-        self.read(&cluster.core, &queue, cluster.core.store.visible_end(&queue)?)?;
+        self.read(context, &queue, cluster.core.store.visible_end(&queue)?)?;
         self.take(cluster)
     }
 
     /// Applies the whole journal at a newly elected master, replacing any local changes that it made as a slave.
-    pub(super) fn take_over(&mut self, cluster: &Cluster, term: &Term) -> io::Result<()> {
+    pub(super) fn take_over(&mut self, context: &Context, term: &Term) -> io::Result<()> {
+        let cluster = &context.cluster;
         if term.is_over() {
             return Ok(());
         }
         let queue = queue(&cluster.core)?;
-        let read = self.read(&cluster.core, &queue, queue.max_offset());
+        let read = self.read(context, &queue, queue.max_offset());
         self.is_of_master = true;
         read?;
         if self.snapshot.is_none() {
-            tracing::info!(
-                "the commit log has no metadata; using this broker's topics, groups and offsets for the DLedger group"
-            );
+            tracing::info!("the commit log has no current metadata; using this broker's topics, groups and offsets");
         }
         self.untaken = self.tables.keys().cloned().collect();
         self.take(cluster)?;
         // The journal's users have replaced those that this broker created at its start.
         cluster.core.access.file.add_initial(&cluster.core.access.control);
         Ok(())
+    }
+
+    /// Discards the journal, because RocketMQ is the master of this epoch. The tables that cannot be copied from it are
+    /// emptied: a pending reset or deletion must not be carried out much later.
+    pub(super) fn supersede(&mut self, context: &Context, epoch: Epoch) -> io::Result<()> {
+        if !context.cluster.core.is_slave() || !context.elected.floor.raise_above(epoch)? {
+            return Ok(());
+        }
+        *self = Journal::default();
+        let mut lost = TABLES.iter().filter(|table| UNKNOWN_TO_ROCKETMQ.contains(&table.name));
+        Ok(lost.try_for_each(|table| (table.take)(&context.cluster, &Rows::new()))?)
     }
 
     /// Appends what has changed at the master, if anything has.
@@ -110,11 +124,17 @@ impl Journal {
         Ok(())
     }
 
-    fn read(&mut self, core: &Core, queue: &Arc<Queue>, end: i64) -> io::Result<()> {
+    fn read(&mut self, context: &Context, queue: &Arc<Queue>, end: i64) -> io::Result<()> {
+        let core = &context.cluster.core;
         if self.is_of_master || !(queue.min_offset()..=end).contains(&self.next) {
             *self = Journal { next: queue.min_offset(), ..Journal::default() };
         }
-        for last in entry::since_snapshot(&core.store, queue, self.next..end)? {
+        let entries = entry::since_snapshot(&core.store, queue, self.next..end)?;
+        if entries.last().is_some_and(|last| context.elected.floor.is_above(&core.store, last.log_offset)) {
+            // `next` stays: if the same master goes on writing, its later changes build on these entries.
+            return Ok(());
+        }
+        for last in entries {
             match entry::read(&core.store, queue, last)? {
                 Some(mut entry) if last.kind == Kind::Snapshot || self.snapshot.is_some() => {
                     self.check_history(last.kind, &mut entry);
@@ -128,8 +148,8 @@ impl Journal {
         Ok(())
     }
 
-    /// A master that keeps a consumer history names it in every entry with offsets. An older master moves offsets without
-    /// recording why, so its entries delete the history.
+    /// A master that keeps a consumer history names it in every entry with offsets. An older master moves offsets
+    /// without recording why, so its entries delete the history.
     fn check_history(&self, kind: Kind, entry: &mut Entry) {
         match entry.get(HISTORY) {
             Some(changes) if changes.is_empty() && kind == Kind::Changes => drop(entry.remove(HISTORY)),

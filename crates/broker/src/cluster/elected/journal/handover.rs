@@ -1,4 +1,4 @@
-//! The journal outside DLedger mode, where an operator changes the roles.
+//! The journal of a group without elections, where an operator changes the roles.
 //!
 //! A master that is demoted appends one snapshot of its consumers' progress, and the next slave to be promoted loads
 //! it. Each master then ends the journal with an empty snapshot.
@@ -44,15 +44,15 @@ pub(crate) fn take(cluster: &Cluster) -> io::Result<()> {
     Ok(())
 }
 
-/// Ends the journal, if the log has one. If the broker later joins a DLedger group, its files then take precedence over
-/// the old journal entries.
+/// Ends the journal, if the log has one. If the broker later joins a group with elections, its files then take
+/// precedence over the old journal entries.
 pub(crate) fn end(core: &Core) {
     let has_ended = || matches!(last_snapshot(core), Ok(Some((_, entry))) if entry.is_empty());
     if let Some(queue) = used_queue(core)
         && !has_ended()
         && let Err(error) = entry::append(core, &queue, Kind::Snapshot, &Entry::new())
     {
-        tracing::warn!(%error, "cannot close the DLedger metadata journal; its old contents apply if DLedger mode is enabled again");
+        tracing::warn!(%error, "cannot close the metadata journal; its old contents apply if DLedger or controller mode is enabled again");
     }
 }
 

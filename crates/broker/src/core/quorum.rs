@@ -1,4 +1,5 @@
-//! Waits until a DLedger majority has replicated the master's log records and metadata changes.
+//! Waits until a quorum has replicated an elected master's log records and metadata changes. The quorum is a majority
+//! of a DLedger group, or the whole sync state set in controller mode.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -15,7 +16,7 @@ use super::Core;
 use crate::base::failure::Failure;
 use crate::base::responses::reject_pending;
 
-/// What a majority must have before the response is sent.
+/// What a quorum must have before the response is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
     /// The log, and the topics and groups that its messages need.
@@ -24,21 +25,21 @@ pub(crate) enum Scope {
     Metadata,
 }
 
-/// The majority of one term.
-pub(crate) struct Majority {
+/// The quorum of one term.
+pub(crate) struct Quorum {
     pub(crate) term: Arc<Term>,
     destination: watch::Sender<Destination>,
     runtime: Handle,
-    /// Count the requests to replicate the metadata immediately, and those that a majority has confirmed.
+    /// Count the requests to replicate the metadata immediately, and those that a quorum has confirmed.
     pub(crate) metadata_request_count: AtomicI64,
     pub(crate) metadata_confirmed: Watermark,
     pub(crate) metadata_requested: Notify,
-    /// The value of [`Persister::rules`](crate::metadata::persister::Persister::rules) that a majority has confirmed.
+    /// The value of [`Persister::rules`](crate::metadata::persister::Persister::rules) that a quorum has confirmed.
     pub(crate) rules: AtomicU64,
 }
 
-/// Responds once the request would survive a failover, or with code 14 if that is uncertain. Responds at once outside
-/// DLedger mode.
+/// Responds once the request would survive a failover, or with code 14 if that is uncertain. Responds at once
+/// without elections.
 pub(crate) fn respond_when_confirmed(
     core: &Core,
     scope: Scope,
@@ -69,20 +70,20 @@ pub(crate) fn wait_until_replicated(core: &Core) -> Result<(), Failure> {
 }
 
 /// Calls `next`, which must not block, with whether everything done so far would survive a failover. Calls it at once
-/// outside DLedger mode.
+/// without elections.
 pub(crate) fn on_confirmation(core: &Core, scope: Scope, next: impl FnOnce(Result<(), Failure>) + Send + 'static) {
     if !core.role.is_elected() {
         return next(Ok(()));
     }
     let log_end = core.store.log_max_offset();
-    let majority = core.majority.load_full().filter(|majority| !majority.term.is_over());
-    let Some(majority) = majority else { return next(Err(unconfirmed())) };
+    let quorum = core.quorum.load_full().filter(|quorum| !quorum.term.is_over());
+    let Some(quorum) = quorum else { return next(Err(unconfirmed())) };
     let rules = if scope == Scope::Log { core.persister.rules() } else { u64::MAX };
     let deadline = Instant::now() + Duration::from_millis(core.settings().store.slave_timeout);
-    majority.runtime.clone().spawn(async move { next(majority.has(log_end, rules, deadline).await) });
+    quorum.runtime.clone().spawn(async move { next(quorum.has(log_end, rules, deadline).await) });
 }
 
-/// Waits until a majority has a message that was appended in `term`, and its topic, which existed at version `rules`.
+/// Waits until a quorum has a message that was appended in `term`, and its topic, which existed at version `rules`.
 pub(crate) async fn has_message(
     core: &Core,
     term: &Term,
@@ -90,21 +91,23 @@ pub(crate) async fn has_message(
     rules: u64,
     deadline: Instant,
 ) -> Result<(), Failure> {
-    let majority = core.majority.load_full();
-    let majority = majority.filter(|majority| majority.term.epoch == term.epoch).ok_or_else(unconfirmed)?;
-    majority.has(log_end, rules, deadline).await
+    let quorum = core.quorum.load_full();
+    let quorum = quorum.filter(|quorum| quorum.term.epoch == term.epoch).ok_or_else(unconfirmed)?;
+    quorum.has(log_end, rules, deadline).await
 }
 
 /// The error for a request that was executed, but may be undone by a failover.
 pub(crate) fn unconfirmed() -> Failure {
-    let remark = "no majority of the DLedger group has confirmed the request; it may or may not take effect";
+    // Proxies look for "DLedger group".
+    let remark = "too few replicas of the DLedger group or sync state set have confirmed the request; it may or may not \
+                  take effect";
     Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark)
 }
 
-impl Majority {
+impl Quorum {
     /// Must be called on a Tokio runtime, which then runs the waits that other threads start.
-    pub(crate) fn new(term: Arc<Term>, destination: watch::Sender<Destination>) -> Majority {
-        Majority {
+    pub(crate) fn new(term: Arc<Term>, destination: watch::Sender<Destination>) -> Quorum {
+        Quorum {
             term,
             destination,
             runtime: Handle::current(),
@@ -135,7 +138,7 @@ impl Majority {
         }
     }
 
-    /// Triggers an immediate write of the metadata, and waits until a majority has it.
+    /// Triggers an immediate write of the metadata, and waits until a quorum has it.
     pub(crate) async fn has_metadata(&self) -> bool {
         let request_number = self.metadata_request_count.fetch_add(1, Ordering::AcqRel) + 1;
         self.metadata_requested.notify_one();

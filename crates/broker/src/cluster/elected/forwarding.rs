@@ -1,5 +1,5 @@
-//! Forwards master-only requests from other DLedger members to the master. Clients refresh their routes every 30 s and
-//! use the former master until then, so it forwards their requests, and holds them briefly during a failover.
+//! Forwards master-only requests from the other members of a group to the master. Clients refresh their routes every 30
+//! s and use the former master until then, so it forwards their requests, and holds them briefly during a failover.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::access::{self, Incoming};
 use crate::base::failure::{Failure, NOT_MASTER, not_master};
 use crate::cluster::{Cluster, membership};
 use crate::core::Core;
-use crate::core::majority::Destination;
+use crate::core::quorum::Destination;
 use crate::metadata::names::TIMER_TOPIC;
 
 /// How long requests wait for a new master after the old one is lost. Clients time out after 3 s.
@@ -39,8 +39,8 @@ pub(super) struct Forwarder {
     last_request: Mutex<Instant>,
 }
 
-/// Fails with [`not_master`] at a DLedger member that cannot write. Tools send some changes to every member of a group,
-/// and such a member forwards them to the master.
+/// Fails with [`not_master`] at a member of a group with elections that cannot write. Tools send some changes to every
+/// member of a group, and such a member forwards them to the master.
 pub(crate) fn require_elected(core: &Core) -> Result<(), Failure> {
     if core.role.is_elected() && !core.role.is_writable() { Err(not_master()) } else { Ok(()) }
 }
@@ -61,28 +61,34 @@ pub(crate) fn is_for_master(core: &Core, code: i32) -> bool {
 /// Forwards a request that failed with [`not_master`]. Returns `false` for any other failure.
 #[cold]
 pub(crate) fn try_forward(cluster: &Cluster, call: Incoming<'_, '_>, failure: &Failure) -> bool {
-    let Some(dledger) = cluster.dledger.clone().filter(|_| failure.is_for_master) else { return false };
+    let Some(elected) = cluster.elected.clone().filter(|_| failure.is_for_master) else { return false };
     let code = RequestCode(call.request.code);
     // These handlers check the sender's permissions themselves, and the master may have this broker on its white list.
     let is_checked_later = matches!(code, RequestCode::CONSUMER_SEND_MSG_BACK | RequestCode::END_TRANSACTION)
         || call.request.fields.iter().any(|(_, value)| value == TIMER_TOPIC);
     let signed = access::sign_for_forwarding(&cluster.core, call);
-    let is_allowed =
-        !(cluster.core.limits.sends.is_full() || (is_checked_later && cluster.core.access.is_on && signed.is_none()));
+    let needs_check = is_checked_later && cluster.core.access.is_on;
+    let is_allowed = !(cluster.core.limits.sends.is_full() || (needs_check && signed.is_none()));
     let bytes = call.request.body.len() + call.request.fields.iter().map(|(_, value)| value.len()).sum::<usize>();
-    let capacity = Arc::clone(&dledger.forwarder.capacity).try_acquire_many_owned(bytes.min(BYTES_MAX) as u32).ok();
+    let capacity = Arc::clone(&elected.forwarder.capacity).try_acquire_many_owned(bytes.min(BYTES_MAX) as u32).ok();
     let request = signed.unwrap_or_else(|| {
         let request = Request::new(code).body(call.request.body.to_vec());
         call.request.fields.iter().fold(request, |request, (key, value)| request.field(key, value))
     });
     let (responder, is_oneway, permit) =
         (call.peer.responder(call.request), call.request.is_oneway(), cluster.core.limits.sends.acquire());
-    *dledger.forwarder.last_request.lock() = Instant::now();
+    *elected.forwarder.last_request.lock() = Instant::now();
     let (fallback_response, ignores_errors) =
         (fallback_response(&cluster.core, call), send_back::ignores_errors(call.request));
+    let own_address = cluster.registrar.broker_addr();
     tokio::task::spawn_local(async move {
-        let reply =
-            if is_allowed && capacity.is_some() { dledger.forwarder.forward(request, is_oneway).await } else { None };
+        let master = if is_allowed && capacity.is_some() { elected.forwarder.master().await } else { None };
+        // RocketMQ would check the permissions of this broker instead of the sender's.
+        let reply = match master.filter(|master| !needs_check || *master == own_address || elected.is_raptormq(master))
+        {
+            Some(master) => elected.forwarder.forward(master, request, is_oneway).await,
+            None => None,
+        };
         if let Some(response) = reply.filter(|reply| may_relay(code, reply.code)).or(fallback_response)
             && !(ignores_errors && send_back::is_temporary(response.code))
         {
@@ -156,8 +162,7 @@ impl Forwarder {
     }
 
     /// Returns the master's response, if one arrives in time.
-    async fn forward(&self, request: Request, is_oneway: bool) -> Option<Response> {
-        let master = self.master().await?;
+    async fn forward(&self, master: String, request: Request, is_oneway: bool) -> Option<Response> {
         if is_oneway {
             return self.client.oneway(&master, &request).await.ok().and(None);
         }

@@ -20,6 +20,9 @@ pub(super) type Rows = BTreeMap<String, Box<RawValue>>;
 pub(super) const OFFSETS: &str = "offsets";
 pub(super) const HISTORY: &str = "history";
 
+/// The tables that a slave cannot copy from a RocketMQ master.
+pub(super) const UNKNOWN_TO_ROCKETMQ: [&str; 4] = ["resets", "popOrder", "locks", "deletedQueues"];
+
 pub(super) struct Table {
     pub(super) name: &'static str,
     /// Whether the table changes only when [`Persister::rules`](crate::metadata::persister::Persister::rules) does.
@@ -152,10 +155,10 @@ pub(super) const TABLES: &[Table] = &[
         name: "deletedQueues",
         is_rule: false,
         read: |cluster| {
-            encode(cluster.dledger.iter().flat_map(|dledger| dledger.deletions.snapshot(&cluster.core.store)))
+            encode(cluster.elected.iter().flat_map(|elected| elected.deletions.snapshot(&cluster.core.store)))
         },
         take: |cluster, rows| {
-            cluster.dledger.iter().try_for_each(|dledger| decode(rows).map(|all| dledger.deletions.replace(all)))
+            cluster.elected.iter().try_for_each(|elected| decode(rows).map(|all| elected.deletions.replace(all)))
         },
     },
 ];

@@ -1,0 +1,199 @@
+//! Controller mode: the controllers elect the master, and the sync state set is the quorum.
+
+use std::io;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raptormq_config::BrokerSettings;
+use raptormq_controller::agent::{self, Agent, AgentOptions, BoundAgent};
+use raptormq_controller::{Controllers as _, Elector as _, Epoch, Error, Running};
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::header::ExchangeHAInfoResponseHeader;
+use raptormq_remoting::Request;
+use raptormq_replication::{ControlledHost, ControlledOptions, MasterEndpoint, replicate_controlled};
+use raptormq_store::disk::Disk;
+use raptormq_store::{OpenError, Store};
+use tokio::sync::watch;
+
+use super::journal::floor::Floor;
+use super::{Candidacy, Context, Elected, registered_master, rocketmq_master, start_error};
+use crate::cluster::ha::Replica;
+use crate::cluster::{registration, slave};
+use crate::error::StartError;
+
+/// The field of the response to EXCHANGE_BROKER_HA_INFO by which a master says that it runs RaptorMQ.
+pub(crate) const STREAM_FIELD: &str = "raptormqStream";
+
+/// How long a restarted broker waits for the name servers before it contacts the controllers.
+const NAME_SERVER_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The broker's link to its controllers.
+pub(crate) struct Controlled {
+    agent: Agent,
+    /// The current `controllerAddr`.
+    addresses: Arc<Mutex<String>>,
+    /// The last master that this broker has located as its slave.
+    pub(super) master: watch::Sender<Option<LocatedMaster>>,
+}
+
+pub(super) struct LocatedMaster {
+    pub(super) epoch: Epoch,
+    address: String,
+    pub(super) is_raptormq: bool,
+}
+
+impl Controlled {
+    /// Asks the controllers for this broker's role.
+    pub(crate) fn refresh(&self) {
+        self.agent.refresh();
+    }
+
+    pub(crate) fn apply_settings(&self, settings: &BrokerSettings) {
+        self.addresses.lock().clone_from(&settings.broker.controller_addr);
+        self.refresh();
+    }
+
+    /// Whether the broker is in the sync state set, as far as it knows.
+    pub(crate) fn is_in_sync(&self) -> bool {
+        let id = self.agent.slave_id().and_then(|id| id.try_into().ok());
+        id.is_some_and(|id| self.agent.sync_state().borrow().members.contains(&id))
+    }
+
+    pub(super) fn why_no_master(&self) -> String {
+        self.agent.problem().unwrap_or_else(|| "no master that the controllers have elected".to_owned())
+    }
+
+    pub(super) fn is_raptormq(&self, address: &str) -> bool {
+        self.master.borrow().as_ref().is_some_and(|master| master.is_raptormq && master.address == address)
+    }
+}
+
+/// Checks the settings and the identity file, and changes nothing.
+pub(crate) fn check(settings: &BrokerSettings) -> Result<(), StartError> {
+    let broker = &settings.broker;
+    if !broker.enable_controller_mode {
+        return Ok(());
+    }
+    check_addresses(settings)
+        .and_then(|()| {
+            agent::check_identity(&identity_path(settings), &broker.broker_cluster_name, &broker.broker_name)
+        })
+        .map_err(|error| start_error(settings, error))
+}
+
+/// Checks the syntax of `controllerAddr`, if it is used.
+pub(crate) fn check_addresses(settings: &BrokerSettings) -> Result<(), Error> {
+    let broker = &settings.broker;
+    if broker.enable_controller_mode { agent::check_addresses(&broker.controller_addr) } else { Ok(()) }
+}
+
+/// `storePathEpochFile`, if it is set.
+pub(crate) fn epoch_file(settings: &BrokerSettings) -> Option<&Path> {
+    Some(settings.store.store_path_epoch_file.trim()).filter(|path| !path.is_empty()).map(Path::new)
+}
+
+fn identity_path(settings: &BrokerSettings) -> PathBuf {
+    match settings.store.store_path_broker_identity.trim() {
+        "" => Path::new(&settings.store.store_path_root_dir).join("brokerIdentity"),
+        path => path.into(),
+    }
+}
+
+/// Restricts appends to master terms, and prepares the client of the controllers.
+pub(crate) fn open(
+    settings: &BrokerSettings,
+    store: &Store,
+    disk: Arc<dyn Disk>,
+    broker_address: String,
+) -> Result<(Arc<Elected>, Candidacy), StartError> {
+    let broker = &settings.broker;
+    let options = AgentOptions {
+        cluster_name: broker.broker_cluster_name.clone(),
+        broker_name: broker.broker_name.clone(),
+        broker_address,
+        identity_path: identity_path(settings),
+        heartbeat_interval: Duration::from_millis(broker.broker_heartbeat_interval),
+        heartbeat_timeout: Duration::from_millis(broker.controller_heart_beat_timeout_mills),
+        poll_interval: Duration::from_millis(broker.sync_broker_metadata_period),
+        election_priority: broker.broker_election_priority.try_into().unwrap_or(i32::MAX),
+        is_learner: settings.store.async_learner,
+    };
+    let addresses = Arc::new(Mutex::new(broker.controller_addr.clone()));
+    let current = {
+        let addresses = Arc::clone(&addresses);
+        Box::new(move || addresses.lock().clone())
+    };
+    let bound =
+        BoundAgent::new(options, registration::client(settings)?, current, broker.fetch_controller_addr_by_dns_lookup)
+            .map_err(|error| start_error(settings, error))?;
+    let was_rocketmq = store.enable_controller_epochs(epoch_file(settings)).map_err(OpenError::from)?;
+    let root = Path::new(&settings.store.store_path_root_dir);
+    let floor = Floor::open(disk, root, store).map_err(OpenError::from)?;
+    if was_rocketmq {
+        floor.raise_to_log_end(store).map_err(|error| OpenError::Io { root: root.to_owned(), error })?;
+    }
+    let controlled = Controlled { agent: bound.agent(), addresses, master: watch::Sender::new(None) };
+    let elected = Elected::new(settings, Arc::new(bound.agent()), Some(controlled), floor)?;
+    Ok((elected, Candidacy::Controlled(bound)))
+}
+
+/// Starts the agent's thread. Also returns the future that replicates the log.
+pub(super) async fn join(
+    replica: Arc<Replica>,
+    bound: BoundAgent,
+    listeners: Vec<TcpListener>,
+) -> Result<(Running, impl Future<Output = ()>), Error> {
+    let defers_first_election = joins_running_master(&replica).await;
+    let settings = Arc::clone(&replica.cluster.core.settings());
+    let store = &settings.store;
+    let options = ControlledOptions {
+        cluster_name: settings.broker.broker_cluster_name.clone(),
+        broker_name: settings.broker.broker_name.clone(),
+        is_learner: store.async_learner,
+        starts_at_last_file: store.sync_from_last_file,
+        lag_max: Duration::from_millis(store.ha_max_time_slave_not_catchup),
+    };
+    let (host, replicating) = replicate_controlled(replica, Arc::new(bound.agent()), options, listeners);
+    Ok((bound.start(host, defers_first_election)?, replicating))
+}
+
+/// Whether another master of this name is running. It may not use the controllers yet, and must be their first choice
+/// when it does, because it has the newest messages.
+async fn joins_running_master(replica: &Replica) -> bool {
+    let Replica { cluster, client, .. } = replica;
+    // A broker that the controllers know must not be delayed by a name server that is down.
+    let is_new = !identity_path(&cluster.core.settings()).exists();
+    let timeout = if is_new { Duration::MAX } else { NAME_SERVER_TIMEOUT };
+    let master = tokio::time::timeout(timeout, registered_master(cluster, client)).await.ok().flatten();
+    master.is_some_and(|master| master != cluster.registrar.broker_addr())
+}
+
+impl ControlledHost for Replica {
+    async fn locate_master(&self, epoch: Epoch, master_address: &str) -> io::Result<MasterEndpoint> {
+        let request = Request::new(RequestCode::EXCHANGE_BROKER_HA_INFO);
+        let response = self.client.call(master_address, request, slave::TIMEOUT).await.map_err(io::Error::other)?;
+        if !response.is_success() {
+            let (code, remark) = (response.code, response.remark.unwrap_or_default());
+            return Err(io::Error::other(format!(
+                "the master rejected the request for its replication address with {code}: {remark}"
+            )));
+        }
+        let header: ExchangeHAInfoResponseHeader<'_> = response.header().map_err(io::Error::other)?;
+        let ha_address = header.master_ha_address.ok_or_else(|| io::Error::other("it is not the master yet"))?;
+        let is_raptormq = response.fields.get(STREAM_FIELD) == Some("true");
+        if let Some((elected, controlled)) = self.cluster.elected.clone().zip(self.cluster.controlled()) {
+            if !is_raptormq {
+                rocketmq_master::prepare(&Context { cluster: Arc::clone(&self.cluster), elected }, epoch).await?;
+            }
+            controlled.master.send_replace(Some(LocatedMaster {
+                epoch,
+                address: master_address.to_owned(),
+                is_raptormq,
+            }));
+        }
+        Ok(MasterEndpoint { ha_address: ha_address.to_owned(), is_raptormq })
+    }
+}

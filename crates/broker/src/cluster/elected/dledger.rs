@@ -1,0 +1,93 @@
+//! DLedger mode: the brokers of a group elect their master, and a majority is the quorum.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raptormq_config::BrokerSettings;
+use raptormq_controller::{Bound, Error, Group, Options, PeerPort, Running};
+use raptormq_protocol::code::RequestCode;
+use raptormq_remoting::{Client, Request};
+use raptormq_replication::replicate;
+use raptormq_store::disk::Disk;
+use raptormq_store::{OpenError, Store};
+
+use super::journal::floor::Floor;
+use super::{Candidacy, Elected, registered_master, start_error};
+use crate::cluster::ha::Replica;
+use crate::cluster::{Cluster, slave};
+use crate::error::StartError;
+
+/// How often to check whether a master outside the group has stopped.
+const OUTSIDER_PAUSE: Duration = Duration::from_secs(1);
+
+/// The group that the settings describe; `None` outside DLedger mode.
+pub(crate) fn group(settings: &BrokerSettings) -> Result<Option<Group>, StartError> {
+    let store = &settings.store;
+    let parse =
+        || Group::parse(&store.dleger_group, &store.dleger_peers, &store.dleger_self_id, &store.preferred_leader_id);
+    store.enable_dleger_commit_log.then(parse).transpose().map_err(|error| start_error(settings, error))
+}
+
+/// Opens the peer port unless `port` is given, and restricts appends to master terms.
+pub(crate) fn open(
+    settings: &BrokerSettings,
+    group: Group,
+    port: Option<PeerPort>,
+    store: &Store,
+    disk: Arc<dyn Disk>,
+    broker_address: String,
+) -> Result<(Arc<Elected>, Candidacy), StartError> {
+    let options = Options {
+        group,
+        broker_name: settings.broker.broker_name.clone(),
+        broker_address,
+        secret: settings.store.ha_shared_secret.clone(),
+        resolve: |address| Box::pin(async move { raptormq_remoting::resolve(&address).await }),
+    };
+    let directory = Path::new(&settings.store.store_path_root_dir);
+    let bound = Bound::with_port(options, directory, port).map_err(|error| start_error(settings, error))?;
+    store.enable_epochs().map_err(OpenError::from)?;
+    let floor = Floor::open(disk, directory, store).map_err(OpenError::from)?;
+    Ok((Elected::new(settings, Arc::new(bound.member()), None, floor)?, Candidacy::Dledger(bound)))
+}
+
+/// Starts the member's threads. Also returns the future that replicates the log.
+pub(super) async fn join(
+    replica: Arc<Replica>,
+    mut bound: Bound,
+) -> Result<(Running, impl Future<Output = ()>), Error> {
+    let (cluster, member) = (&replica.cluster, bound.member());
+    if let Some(tls) = cluster.ha_tls.clone() {
+        bound = bound.with_tls(tls);
+    }
+    if cluster.core.store.epochs().is_empty() {
+        outlast_other_master(cluster, &replica.client, member.group()).await;
+    }
+    let (host, replicating) = replicate(replica, member);
+    Ok((bound.start(host)?, replicating))
+}
+
+/// Waits while a broker outside the group is the master for this broker name. The first epoch would replace it at the
+/// name servers and make its messages unreachable.
+async fn outlast_other_master(cluster: &Cluster, client: &Client, group: &Group) {
+    let Some(other) = other_master(cluster, client, group).await else { return };
+    tracing::warn!(
+        target: raptormq_config::TERMINAL,
+        "the master at {other} has the same brokerName and is not in this DLedger group; this broker waits until it has \
+         stopped. Stop it, or choose another brokerName"
+    );
+    while other_master(cluster, client, group).await.is_some() {
+        tokio::time::sleep(OUTSIDER_PAUSE).await;
+    }
+}
+
+async fn other_master(cluster: &Cluster, client: &Client, group: &Group) -> Option<String> {
+    let master = registered_master(cluster, client).await?;
+    let response = client.call(&master, Request::new(RequestCode::GET_BROKER_CONFIG), slave::TIMEOUT).await.ok()?;
+    let config = String::from_utf8_lossy(&response.body);
+    // Members report other configuration mismatches to each other.
+    let is_member =
+        config.contains("enableDLegerCommitLog=true") && group.peers.iter().any(|peer| config.contains(&peer.address));
+    (response.is_success() && !is_member).then_some(master)
+}

@@ -1,0 +1,60 @@
+//! The task of an elected master that appends its metadata to the [journal](super::journal).
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::Context;
+use crate::core::quorum::Quorum;
+
+/// How often changed offsets are appended. They can fall back by this much when the master fails.
+const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Writes the metadata periodically and on request, until the future is dropped.
+pub(super) async fn run(quorum: &Quorum, context: &Context) {
+    let mut was_written = true;
+    loop {
+        let written = write(quorum, context).await;
+        if let Err(error) = &written
+            && was_written
+            && !context.cluster.core.is_fenced()
+        {
+            tracing::warn!(%error, "cannot replicate topics, groups and offsets to the slaves; retrying");
+        }
+        was_written = written.is_ok();
+        // Wait for a request or for the interval, whichever comes first.
+        let _ = timeout(WRITE_INTERVAL, quorum.metadata_requested.notified()).await;
+    }
+}
+
+/// Writes the changes, carries out pending topic deletions, and releases the requests that waited for them.
+async fn write(quorum: &Quorum, context: &Context) -> io::Result<()> {
+    let metadata_request_count = quorum.metadata_request_count.load(Ordering::Acquire);
+    let doomed = context.elected.deletions.pending();
+    write_changes(quorum, context).await?;
+    if !doomed.is_empty() {
+        let term = Arc::clone(&quorum.term);
+        let deleting = context.blocking(move |Context { cluster, elected }, _| {
+            let delete = |topic: &String| elected.deletions.carry_out(&cluster.pops, topic);
+            let deleted =
+                cluster.core.role.as_master(|_| (!term.is_over()).then(|| doomed.iter().try_for_each(delete)));
+            deleted.flatten().unwrap_or_else(|| Err(io::Error::other("the master term has ended")))
+        });
+        deleting.await?;
+        write_changes(quorum, context).await?;
+    }
+    quorum.metadata_confirmed.advance(metadata_request_count);
+    Ok(())
+}
+
+/// Appends the changed metadata and waits until a quorum has it.
+pub(super) async fn write_changes(quorum: &Quorum, context: &Context) -> io::Result<()> {
+    let (rules, term) = (context.cluster.core.persister.rules(), Arc::clone(&quorum.term));
+    context.blocking(move |context, journal| journal.write(&context.cluster, &term)).await?;
+    quorum.term.confirmed().reached(context.cluster.core.store.log_max_offset()).await.map_err(io::Error::other)?;
+    quorum.rules.store(rules, Ordering::Release);
+    Ok(())
+}

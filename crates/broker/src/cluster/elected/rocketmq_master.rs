@@ -1,0 +1,46 @@
+//! A slave of a RocketMQ master in controller mode. Such a master writes no [journal](super::journal), so the slave
+//! copies its tables with requests, as a slave with a configured role does.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raptormq_controller::Epoch;
+use raptormq_remoting::Client;
+
+use super::Context;
+use crate::cluster::{slave, timer_sync, user_sync};
+
+/// The interval between copies. Changes of this last period are missing when the slave takes over.
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// Ends the use of the journal, before any record of the master's epoch is copied.
+pub(super) async fn prepare(context: &Context, epoch: Epoch) -> io::Result<()> {
+    let Context { cluster, elected } = context;
+    if context.blocking(|context, journal| journal.catch_up(context)).await? {
+        elected.deletions.repeat(&cluster.core)?;
+    }
+    context.blocking(move |context, journal| journal.supersede(context, epoch)).await
+}
+
+/// Waits until the master of this epoch turns out to be RocketMQ's, which may never happen.
+pub(super) async fn located(context: &Context, epoch: Epoch) {
+    let Some(controlled) = &context.elected.controlled else { return std::future::pending().await };
+    let mut masters = controlled.master.subscribe();
+    // The sender lives as long as `context`.
+    drop(
+        masters
+            .wait_for(|master| master.as_ref().is_some_and(|master| master.epoch == epoch && !master.is_raptormq))
+            .await,
+    );
+}
+
+/// Copies the master's tables until the future is dropped.
+pub(super) async fn copy_tables(context: &Context, client: &Client) {
+    let cluster = &context.cluster;
+    tokio::join!(
+        slave::run(Arc::clone(cluster), client.clone(), INTERVAL),
+        timer_sync::run(Arc::clone(cluster), client.clone()),
+        user_sync::run(Arc::clone(cluster), client.clone()),
+    );
+}
