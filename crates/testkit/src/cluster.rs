@@ -14,12 +14,13 @@ use raptormq_store::disk::real::RealDisk;
 use raptormq_store::{Clock as _, SystemClock};
 use tempfile::TempDir;
 
+use crate::controllers::Controllers;
 use crate::ports::free_broker_port;
 
 /// How many ports are tried when other processes keep binding them first.
 const PORT_ATTEMPTS: usize = 20;
 
-const LOOPBACK: &str = "127.0.0.1";
+pub(crate) const LOOPBACK: &str = "127.0.0.1";
 
 /// Broker defaults that a test's settings override. The files are small, so that a store is created quickly.
 const SMALL_STORE: &[(&str, &str)] = &[
@@ -234,6 +235,17 @@ impl Cluster {
         ])
     }
 
+    /// Starts a broker in controller mode. It has the broker's name unless `pairs` sets another.
+    ///
+    /// # Errors
+    /// The start fails.
+    pub fn controlled(&self, controllers: &Controllers, pairs: &[(&str, &str)]) -> anyhow::Result<Slave> {
+        let addresses = controllers.addresses();
+        self.start_replica(
+            &[&[("enableControllerMode", "true"), ("controllerAddr", addresses.as_str())][..], pairs].concat(),
+        )
+    }
+
     /// Starts another broker of the same name.
     fn start_replica(&self, pairs: &[(&str, &str)]) -> anyhow::Result<Slave> {
         let directory = tempfile::tempdir().context("cannot create a temporary directory")?;
@@ -304,7 +316,7 @@ impl Slave {
 }
 
 /// An environment that refers to nothing outside `home`.
-fn environment(home: &Path, namesrv_addr: &str) -> Environment {
+pub(crate) fn environment(home: &Path, namesrv_addr: &str) -> Environment {
     Environment {
         home: home.to_string_lossy().into_owned(),
         namesrv_addr: namesrv_addr.to_owned(),
@@ -312,12 +324,12 @@ fn environment(home: &Path, namesrv_addr: &str) -> Environment {
     }
 }
 
-fn properties<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Properties {
+pub(crate) fn properties<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Properties {
     Properties::from_pairs("the test's settings", pairs)
 }
 
 /// Turns configuration warnings into errors: a test that sets an unknown key tests nothing.
-fn reject_warnings(remarks: LoadWarnings) -> anyhow::Result<()> {
+pub(crate) fn reject_warnings(remarks: LoadWarnings) -> anyhow::Result<()> {
     let lines: Vec<&str> = remarks.lines().collect();
     ensure!(lines.is_empty(), "{}", lines.join("; "));
     Ok(())

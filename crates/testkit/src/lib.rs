@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod cluster;
+mod controllers;
 mod impostor;
 mod machine;
 pub mod peer;
@@ -22,6 +23,7 @@ mod wait;
 use std::time::Duration;
 
 pub use self::cluster::{Cluster, ClusterBuilder, Slave};
+pub use self::controllers::Controllers;
 pub use self::impostor::Impostor;
 pub use self::machine::{is_ci, signal, skip};
 pub use self::peer::Peer;

@@ -10,7 +10,7 @@ use raptormq_store::disk::Usage;
 use raptormq_store::disk::memory::MemoryDisk;
 
 use crate::acl;
-use crate::dledger::{Group, about, commit, create};
+use crate::group::{Group, about, commit, create};
 use crate::support::*;
 use crate::users::{CREATE_APP, ROOT, checking};
 

@@ -9,7 +9,7 @@ use raptormq_protocol::code::ResponseCode;
 use raptormq_testkit::rejections;
 
 use crate::acl::{call, request};
-use crate::dledger::Group;
+use crate::group::Group;
 use crate::support::{Rig, until};
 use crate::users::{APP, CREATE_APP, ROOT, SEND, allow, checking, ok, rejected, rig};
 

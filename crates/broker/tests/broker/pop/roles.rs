@@ -3,7 +3,7 @@
 use raptormq_config::BrokerRole;
 
 use super::*;
-use crate::dledger::{Group, about, commit, create};
+use crate::group::{Group, about, commit, create};
 
 fn request(header: &PopMessageRequestHeader<'_>) -> Request {
     Request::new(RequestCode::POP_MESSAGE).header(header)

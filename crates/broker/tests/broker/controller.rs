@@ -1,0 +1,150 @@
+//! Controller mode: the sync state set, its settings, and the broker's part of the protocol.
+
+use std::path::Path;
+
+use raptormq_config::{BrokerSettings, Properties};
+use raptormq_protocol::body::EpochEntryCache;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::header::*;
+use raptormq_protocol::json;
+use raptormq_remoting::Request;
+
+use crate::group::{Group, Mode, about, commit, create};
+use crate::metrics;
+use crate::support::*;
+
+fn pair(change: impl Fn(&mut BrokerSettings)) -> Group {
+    Group::in_mode(Mode::Controller, 2, change)
+}
+
+/// Runs `electMaster` until this member is the master.
+async fn elect(group: &Group, member: usize) {
+    until("the member is the master", async || {
+        if group.settled().await == member {
+            return true;
+        }
+        let replicas = group.replicas().await.unwrap().in_sync_replicas;
+        let address = group.rigs[member].broker().broker_addr();
+        let header = ElectMasterRequestHeader {
+            cluster_name: "DefaultCluster",
+            broker_name: "broker-a",
+            broker_id: replicas.iter().find(|replica| replica.broker_address == address).map_or(-1, |it| it.broker_id),
+            designate_elect: true,
+            ..Default::default()
+        };
+        group.controller().call(Request::new(RequestCode::CONTROLLER_ELECT_MASTER).header(&header)).await;
+        false
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn two_brokers_fail_over_and_the_survivor_serves_alone() {
+    let mut group = pair(|_| ());
+    group.ok(Message::new("T").request("first")).await;
+    let master = group.settled().await;
+    group.rigs[master].kill();
+    group.ok(Message::new("T").request("second")).await;
+    assert_eq!(group.bodies("T", 0).await, ["first", "second"]);
+
+    let response = group.ok(Request::new(RequestCode::GET_BROKER_EPOCH_CACHE)).await;
+    let cache: EpochEntryCache = json::from_slice(&response.body).unwrap();
+    let [.., before, last] = &cache.epoch_list[..] else { panic!("{cache:?}") };
+    assert_eq!((cache.broker_id, before.end_offset, last.end_offset), (0, last.start_offset, i64::MAX));
+    assert!(before.epoch < last.epoch && last.start_offset < cache.max_offset);
+}
+
+#[tokio::test]
+async fn an_operators_election_moves_current_offsets_and_locks() {
+    let group = pair(|_| ());
+    for body in ["first", "second"] {
+        group.ok(Message::new("T").request(body)).await;
+    }
+    assert!(group.is_locked_for("first").await);
+    let master = group.settled().await;
+    group.ok(commit(2)).await;
+    elect(&group, 1 - master).await;
+    assert_eq!(offset(&group.ok(about(RequestCode::QUERY_CONSUMER_OFFSET, "T")).await), 2);
+    assert!(!group.is_locked_for("second").await);
+}
+
+#[tokio::test]
+async fn below_min_in_sync_replicas_sends_are_rejected_and_consumers_go_on() {
+    let mut group = pair(|settings| settings.store.min_in_sync_replicas = 2);
+    let send = async |group: &Group, body| group.master().await.call(Message::new("T").request(body)).await;
+    until("a send succeeds", async || send(&group, "first").await.is_success()).await;
+    let slave = 1 - group.settled().await;
+    group.rigs[slave].stop().await;
+    for wait in ["true", "false"] {
+        let request = Message::new("T").property("WAIT", wait).request("rejected");
+        let response = group.response_with(ResponseCode::SYSTEM_ERROR, request).await;
+        assert_eq!(response.remark.as_deref(), Some("in-sync replicas not enough"));
+    }
+    assert!(group.is_locked_for("consumer").await);
+    group.rigs[slave].start();
+    until("a send succeeds again", async || send(&group, "second").await.is_success()).await;
+    assert_eq!(group.bodies("T", 0).await, ["first", "second"]);
+}
+
+#[tokio::test]
+async fn without_controllers_a_group_serves_but_its_set_does_not_shrink() {
+    let mut group =
+        pair(|settings| (settings.store.slave_timeout, settings.store.ha_max_time_slave_not_catchup) = (500, 60_000));
+    group.ok(create("T")).await;
+    let master = group.settled().await;
+    group.controllers.as_mut().unwrap().stop(0).await;
+    let peer = group.rigs[master].peer();
+    until("a send succeeds", async || peer.send("T", "kept").await.is_success()).await;
+    group.rigs[1 - master].kill();
+    assert_eq!(peer.call(Message::new("T").queue(1).request("held")).await.code, ResponseCode::SERVICE_NOT_AVAILABLE);
+    assert_eq!(peer.pull(Pull { queue_id: 1, ..Pull::new("T", 0) }).await.code, ResponseCode::PULL_NOT_FOUND);
+    group.controllers.as_mut().unwrap().restart(0).await.unwrap();
+    assert_eq!(group.bodies("T", 1).await, ["held"]);
+}
+
+#[tokio::test]
+async fn with_all_ack_turned_off_sends_do_not_wait_but_consumers_do() {
+    let mut group = pair(|settings| {
+        settings.load(&Properties::from_pairs("test", [("allAckInSyncStateSet", "false")])).unwrap();
+    });
+    group.ok(create("T")).await;
+    let master = group.settled().await;
+    group.controllers.as_mut().unwrap().stop(0).await;
+    group.rigs[1 - master].kill();
+    let peer = group.rigs[master].peer();
+    assert!(peer.send("T", "unconfirmed").await.is_success());
+    assert_eq!(peer.pull(Pull::new("T", 0)).await.code, ResponseCode::PULL_NOT_FOUND);
+}
+
+#[tokio::test]
+async fn a_forged_notification_changes_no_role() {
+    let group = pair(metrics::serve);
+    let slave = &group.rigs[1 - group.settled().await];
+    metrics::probe(slave, "/readyz", 200, "[ok] replication").await;
+    for id in [1, 2] {
+        let header = ElectedMasterHeader { master_broker_id: Some(id), master_epoch: Some(99), ..Default::default() };
+        assert!(
+            slave.peer().call(Request::new(RequestCode::NOTIFY_BROKER_ROLE_CHANGED).header(&header)).await.is_success()
+        );
+    }
+    let info = group.master().await.runtime().await;
+    assert!(info["masterEpoch"].parse::<i32>().unwrap() < 99);
+}
+
+/// RocketMQ would have changed the files in `config/`, and left no `raptormq.fence`.
+#[tokio::test]
+async fn the_journal_does_not_overwrite_tables_that_rocketmq_has_changed_since() {
+    let mut group = Group::in_mode(Mode::Controller, 1, |_| ());
+    group.ok(create("Older")).await;
+    let rig = &mut group.rigs[0];
+    rig.stop().await;
+    let store = Path::new(&rig.settings.store.store_path_root_dir);
+    std::fs::write(store.join("config/topics.json"), rig.persisted("topics.json").replace("Older", "Newer")).unwrap();
+    std::fs::remove_file(store.join("raptormq.fence")).unwrap();
+    rig.start();
+    for _ in 0..2 {
+        group.ok(about(RequestCode::GET_TOPIC_CONFIG, "Newer")).await;
+        group.response_with(ResponseCode::TOPIC_NOT_EXIST, about(RequestCode::GET_TOPIC_CONFIG, "Older")).await;
+        group.rigs[0].restart().await;
+    }
+}
