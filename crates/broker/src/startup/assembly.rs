@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use crate::base::budget::Budget;
 use crate::base::limits::RequestLimits;
 use crate::broker::Broker;
-use crate::cluster::elected::{Candidacy, controlled, dledger};
+use crate::cluster::elected::{Candidacy, Opening, controlled, dledger};
 use crate::cluster::registration::Registrar;
 use crate::cluster::{Cluster, ha};
 use crate::consume::filter::registry::ConsumerFilters;
@@ -99,10 +99,10 @@ impl Broker {
         let transactions = Transactions::new(&store, &consumer_offsets)?;
         let topic_changes = watch::Sender::new(0);
         let registrar = Registrar::new(&settings, topic_changes.clone());
-        let address = registrar.broker_addr();
+        let opening = Opening { settings: &settings, store: &store, disk, broker_address: registrar.broker_addr() };
         let member = match group {
-            Some(group) => Some(dledger::open(&settings, group, early_port, &store, disk, address)),
-            None => settings.broker.enable_controller_mode.then(|| controlled::open(&settings, &store, disk, address)),
+            Some(group) => Some(dledger::open(opening, group, early_port)),
+            None => settings.broker.enable_controller_mode.then(|| controlled::open(opening)),
         };
         let member = member.transpose().map_err(LaunchError::already_checked);
         let (elected, candidacy) = member.inspect_err(|_| drop(store.close()))?.unzip();

@@ -14,12 +14,11 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::ExchangeHAInfoResponseHeader;
 use raptormq_remoting::Request;
 use raptormq_replication::{ControlledHost, ControlledOptions, MasterEndpoint, replicate_controlled};
-use raptormq_store::disk::Disk;
-use raptormq_store::{OpenError, Store};
+use raptormq_store::OpenError;
 use tokio::sync::watch;
 
 use super::journal::floor::Floor;
-use super::{Candidacy, Context, Elected, registered_master, rocketmq_master, start_error};
+use super::{Candidacy, Context, Elected, Opening, registered_master, rocketmq_master, start_error};
 use crate::cluster::ha::Replica;
 use crate::cluster::{registration, slave};
 use crate::error::StartError;
@@ -103,12 +102,8 @@ fn identity_path(settings: &BrokerSettings) -> PathBuf {
 }
 
 /// Restricts appends to master terms, and prepares the client of the controllers.
-pub(crate) fn open(
-    settings: &BrokerSettings,
-    store: &Store,
-    disk: Arc<dyn Disk>,
-    broker_address: String,
-) -> Result<(Arc<Elected>, Candidacy), StartError> {
+pub(crate) fn open(broker: Opening<'_>) -> Result<(Arc<Elected>, Candidacy), StartError> {
+    let Opening { settings, store, disk, broker_address } = broker;
     let broker = &settings.broker;
     let options = AgentOptions {
         cluster_name: broker.broker_cluster_name.clone(),

@@ -9,11 +9,10 @@ use raptormq_controller::{Bound, Error, Group, Options, PeerPort, Running};
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::{Client, Request};
 use raptormq_replication::replicate;
-use raptormq_store::disk::Disk;
-use raptormq_store::{OpenError, Store};
+use raptormq_store::OpenError;
 
 use super::journal::floor::Floor;
-use super::{Candidacy, Elected, registered_master, start_error};
+use super::{Candidacy, Elected, Opening, registered_master, start_error};
 use crate::cluster::ha::Replica;
 use crate::cluster::{Cluster, slave};
 use crate::error::StartError;
@@ -31,13 +30,11 @@ pub(crate) fn group(settings: &BrokerSettings) -> Result<Option<Group>, StartErr
 
 /// Opens the peer port unless `port` is given, and restricts appends to master terms.
 pub(crate) fn open(
-    settings: &BrokerSettings,
+    broker: Opening<'_>,
     group: Group,
     port: Option<PeerPort>,
-    store: &Store,
-    disk: Arc<dyn Disk>,
-    broker_address: String,
 ) -> Result<(Arc<Elected>, Candidacy), StartError> {
+    let Opening { settings, store, disk, broker_address } = broker;
     let options = Options {
         group,
         broker_name: settings.broker.broker_name.clone(),

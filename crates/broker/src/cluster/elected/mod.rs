@@ -24,7 +24,8 @@ use raptormq_controller::agent::BoundAgent;
 use raptormq_controller::{Bound, Elector, Running};
 use raptormq_remoting::Client;
 use raptormq_replication::MemberHost;
-use raptormq_store::OpenError;
+use raptormq_store::disk::Disk;
+use raptormq_store::{OpenError, Store};
 use tokio::sync::{Notify, watch};
 
 use self::controlled::Controlled;
@@ -50,6 +51,15 @@ pub(crate) struct Elected {
     /// Notified when the broker shuts down.
     is_leaving: Notify,
     has_left: watch::Sender<bool>,
+}
+
+/// A broker that has opened its store and does not run yet.
+pub(crate) struct Opening<'a> {
+    pub(crate) settings: &'a BrokerSettings,
+    pub(crate) store: &'a Store,
+    pub(crate) disk: Arc<dyn Disk>,
+    /// The address that clients use.
+    pub(crate) broker_address: String,
 }
 
 /// What [`run`] needs to take part in elections.
