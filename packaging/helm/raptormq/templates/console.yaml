@@ -1,5 +1,6 @@
 {{- if .Values.console.enabled }}
 {{- $component := dict "root" . "role" "console" "path" "console" "values" .Values.console
+  "defaults" (dict "rocketmq.config.controllerAddr" (include "raptormq.controllerAddr" .))
   "fixed" (dict "server.port" 8080 "rocketmq.config.loginRequired" true "rocketmq.config.dataPath" "/data/console")
   "secrets" (list "admin-password" "console-password")
   "ports" (dict "http" 8080)
