@@ -1,4 +1,4 @@
-"""Starts name servers, brokers and proxies, ours and Java's, in a job's namespaces."""
+"""Starts name servers, controllers, brokers and proxies, ours and Java's, in a job's namespaces."""
 
 import json
 from pathlib import Path
@@ -78,6 +78,9 @@ class Cluster:
 
     def namesrv(self, *options: Word, **settings: Word) -> None:
         self._start("namesrv", {"listenPort": NAMESRV_PORT, **settings}, "namesrv", *options)
+
+    def controller(self, id: str, **settings: Word) -> None:
+        self._start(id, {"controllerDLegerSelfId": id, **settings}, "controller")
 
     def broker(self, name: str, *options: Word, **settings: Word) -> None:
         store = self.home(name) / "store"

@@ -15,6 +15,8 @@ pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.2, minutes=1.5, needs
 PAGE = (ROOT / "docs/operating/security.md").read_text()
 SECRETS = ["ADMIN_PASSWORD", "SERVER_PASSWORD", "APP_PASSWORD", "REPLICATION_SECRET"]
 MEMBERS = {f"n{index}": (PORT_B + 10 * index, 20011 + index) for index in range(3)}
+CONTROLLERS = {f"controller{index}": 20021 + index for index in range(3)}
+CONTROLLED = {"c0": 23911, "c1": 23921}
 BROKERS = {
     "slave": {"listenPort": PORT_SLAVE, "brokerId": 1, "brokerRole": "SLAVE", "brokerIP2": "127.0.0.1"},
     "a": {"listenPort": PORT_A, "brokerRole": "SYNC_MASTER", "brokerIP2": "127.0.0.1", "metricsExporterType": "PROM"},
@@ -30,13 +32,25 @@ BROKERS = {
         }
         for name, (port, _) in MEMBERS.items()
     },
+    **{
+        name: {
+            "brokerName": "broker-c",
+            "listenPort": port,
+            "brokerIP2": "127.0.0.1",
+            "enableControllerMode": "true",
+            "controllerAddr": ";".join(f"127.0.0.1:{controller}" for controller in CONTROLLERS.values()),
+            "forwardSendsOnStopMillis": 0,
+        }
+        for name, port in CONTROLLED.items()
+    },
 }
 # Each port of the table: its probe in unauthenticated.py, and the ports of this cluster that it represents.
 PORTS = {
     9876: ("name_server", [NAMESRV_PORT]),
+    9878: ("controller", list(CONTROLLERS.values())),
     10911: ("broker", [settings["listenPort"] for settings in BROKERS.values()]),
     10909: ("broker", [settings["listenPort"] - 2 for settings in BROKERS.values()]),
-    10912: ("replication", [PORT_A + 1, PORT_SLAVE + 1]),
+    10912: ("replication", [port + 1 for port in [PORT_A, PORT_SLAVE, *CONTROLLED.values()]]),
     40911: ("dledger", [peer_port for _, peer_port in MEMBERS.values()]),
     8080: ("proxy_remoting", [8080]),
     8081: ("proxy_grpc", [8081]),
@@ -52,6 +66,8 @@ class Checklist:
         self.job = job
         self.values = {name: secrets.token_hex(24) for name in SECRETS}
         self.values |= {"SERVER_NAMES": "IP:127.0.0.1", "/etc/rocketmq": str(job.directory)}
+        # The inner credentials that a rotation is about to switch to.
+        self.next_credentials = []
         self.shell_prelude = f'mqadmin() {{ sh {job.directory}/dist/bin/mqadmin "$@" -n {NAMESRV}; }}\n'
 
     def block(self, start):
@@ -75,11 +91,18 @@ class Checklist:
 
     def start(self, cluster, name):
         if name == "namesrv":
-            cluster.namesrv(**self.keys("every server", "name servers"))
+            cluster.namesrv(**self.with_next_credentials(self.keys("every server", "name servers"), "namesrvWriteCredentials"))
+        elif name in CONTROLLERS:
+            keys = self.with_next_credentials(self.keys("every server", "controllers"), "controllerWriteCredentials")
+            peers = ";".join(f"{peer}-127.0.0.1:{port}" for peer, port in CONTROLLERS.items())
+            cluster.controller(name, controllerDLegerGroup="c", controllerDLegerPeers=peers, **keys)
         elif name == "proxy":
             cluster.proxy(name, remotingAccessAddr="127.0.0.1", **self.keys("every server"), **json.loads(self.block("{")))
         else:
             cluster.broker(name, **BROKERS[name], **self.keys("every server", "brokers"))
+
+    def with_next_credentials(self, keys, key):
+        return keys | {key: json.dumps([*json.loads(keys[key]), *self.next_credentials])}
 
     def restart(self, cluster, *names):
         for name in names:
@@ -87,8 +110,8 @@ class Checklist:
             self.start(cluster, name)
 
     def wait_until_served(self):
-        """Both groups store a message of the application's user with all required copies, and the proxy accepts that user."""
-        for broker in ["broker-a", "broker-b"]:
+        """Each group stores a message of the application's user with all required copies, and the proxy accepts that user."""
+        for broker in ["broker-a", "broker-b", "broker-c"]:
             send = f"sendMessage -t Orders -b {broker} -i 0 -p hello"
             until(send, lambda send=send: "SEND_OK" in self.mqadmin(send, "shop", "APP_PASSWORD").output)
         route = "topicRoute -t Orders -n 127.0.0.1:8080 #"
@@ -113,7 +136,9 @@ def check_ports(job, checklist):
     listening = {int(port) for port in re.findall(r":(\d+) ", job.run("ss", "ss", "-Hltun").output)}
     assert listening == {port for _, ports in PORTS.values() for port in ports}
     program = [CACHE / "python-grpc/bin/python", "-B", INTEROP / "programs/python/unauthenticated.py", job.directory / "ca.pem"]
-    probes = [f"{probe}:{port}" for probe, ports in PORTS.values() for port in ports]
+    kinds = {port: probe for probe, ports in PORTS.values() for port in ports}
+    kinds |= {port - offset: "controlled_broker" for port in CONTROLLED.values() for offset in [0, 2]}
+    probes = [f"{probe}:{port}" for port, probe in kinds.items()]
     job.count(job.start("unauthenticated", *program, ",".join(checklist.values[name] for name in SECRETS), *probes))
 
 
@@ -124,7 +149,7 @@ def check_files(job, cluster, checklist):
             with open(path, "rb") as file:
                 content = file.read(1 << 20)
             assert not any(checklist.values[name].encode() in content for name in SECRETS), path
-    for name, log in [("namesrv", "namesrv"), ("a", "broker"), ("proxy", "proxy")]:
+    for name, log in [("namesrv", "namesrv"), ("controller0", "controller"), ("a", "broker"), ("proxy", "proxy")]:
         text = (cluster.home(name) / f"logs/rocketmqlogs/{log}.log").read_text()
         job.check(1 <= text.count("rejected a request") < 100, Failure(f"{name} must log between 1 and 99 rejections"))
 
@@ -132,15 +157,14 @@ def check_files(job, cluster, checklist):
 def rotate_inner_credentials(job, cluster, checklist):
     password = secrets.token_hex(24)
     job.succeeds(checklist.mqadmin(f"createUser -c DefaultCluster -u servers2 -p {password} -t Super"))
-    cluster.stop("namesrv")
-    keys = checklist.keys("every server", "name servers")
-    both = [*json.loads(keys["namesrvWriteCredentials"]), {"accessKey": "servers2", "secretKey": password}]
-    cluster.namesrv(**keys | {"namesrvWriteCredentials": json.dumps(both)})
+    checklist.next_credentials = [{"accessKey": "servers2", "secretKey": password}]
+    checklist.restart(cluster, "namesrv", *CONTROLLERS)
+    checklist.next_credentials = []
     checklist.values |= {'"servers': '"servers2', "SERVER_PASSWORD": password}
     checklist.restart(cluster, *BROKERS, "proxy")
     checklist.wait_until_served()
     job.succeeds(checklist.mqadmin("deleteUser -c DefaultCluster -u servers"))
-    checklist.restart(cluster, "namesrv")
+    checklist.restart(cluster, "namesrv", *CONTROLLERS)
     checklist.wait_until_served()
 
 
@@ -150,7 +174,7 @@ def test_hardened(job):
     job.succeeds(job.start("dist", RAPTORMQ, "dist", job.directory / "dist"))
     job.succeeds(checklist.shell(checklist.block("# certificates")))
     with Cluster(job) as cluster:
-        for name in ["namesrv", *BROKERS, "proxy"]:
+        for name in ["namesrv", *CONTROLLERS, *BROKERS, "proxy"]:
             checklist.start(cluster, name)
         until("all brokers are registered", lambda: checklist.mqadmin("clusterList").output.count(" 127.0.0.1:") == len(BROKERS))
         checklist.log_in("admin", "ADMIN_PASSWORD")
