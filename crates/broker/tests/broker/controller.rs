@@ -60,6 +60,7 @@ async fn an_operators_election_moves_current_offsets_and_locks() {
     for body in ["first", "second"] {
         group.ok(Message::new("T").request(body)).await;
     }
+    assert_eq!(group.bodies("T", 0).await, ["first", "second"]);
     assert!(group.is_locked_for("first").await);
     let master = group.settled().await;
     group.ok(commit(2)).await;

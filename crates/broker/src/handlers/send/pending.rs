@@ -42,7 +42,7 @@ pub(super) struct PendingSend {
     pub(super) code: ResponseCode,
     pub(super) flush: Flush,
     pub(super) slaves: Option<SyncRule>,
-    /// With elections, the term in which a quorum must have the message, regardless of its `WAIT` property.
+    /// The elected master's term. Its quorum must have the message, regardless of its `WAIT` property.
     pub(super) term: Option<Arc<Term>>,
     pub(super) _permit: Permit,
 }
@@ -119,7 +119,7 @@ impl PendingSend {
 
     async fn respond(mut self, broker: &Broker, deadlines: &Deadlines) {
         let core = &*broker.core;
-        if let Some(term) = &self.term {
+        if let Some(term) = self.term.as_ref().filter(|_| core.role.sends_await_quorum()) {
             if let Err(failure) =
                 quorum::has_message(core, term, self.log_end, deadlines.rules, deadlines.replicated).await
             {
@@ -137,6 +137,10 @@ impl PendingSend {
         let flushed = self.flushed(core, deadlines.flushed);
         let replicated = self.replicated(core, deadlines.replicated);
         let (flushed, replicated) = tokio::join!(flushed, replicated);
+        // What slaves have acknowledged since may be another master's records.
+        if self.slaves.is_some() && self.term.as_ref().is_some_and(|term| term.is_over()) {
+            return reject_pending(self.responder, &quorum::unconfirmed());
+        }
         // If both failed, RocketMQ reports the replication failure.
         let confirmed = replicated.and(flushed).inspect_err(|code| broker.stats.counters.count_response(*code));
         let code = confirmed.err().unwrap_or(ResponseCode::SUCCESS);

@@ -91,8 +91,8 @@ pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: AppendedSend
             }
         });
     let is_of_timer = matches!(staged_response.kind, SendKind::Timed | SendKind::Recall);
-    let term = staging.term().filter(|_| core.role.sends_await_quorum());
-    if is_of_timer || flush == Flush::Waited || staged_response.waits_for_topic || slaves.is_some() || term.is_some() {
+    let awaits_quorum = staging.term().is_some() && core.role.sends_await_quorum();
+    if is_of_timer || flush == Flush::Waited || staged_response.waits_for_topic || slaves.is_some() || awaits_quorum {
         let pending_send = PendingSend {
             responder: peer.responder(staged_response.to),
             message_id: message_ids(core, staging, &staged_response, text).to_owned(),
@@ -108,7 +108,7 @@ pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: AppendedSend
             code,
             flush,
             slaves,
-            term: term.cloned(),
+            term: staging.term().cloned(),
             _permit: core.limits.sends.acquire(),
         };
         if staged_response.waits_for_topic {
