@@ -37,6 +37,28 @@ def test_record_mqadmin4(job):
     job.succeeds(scenario(job, "record4"))
 
 
+@pytest.mark.parametrize("pairing", ["ours", "java", pytest.param("abroad", marks=ON_REQUEST)])
+def test_mqadmin_controller(job, pairing):
+    """The commands of controller mode, on a cluster of their own."""
+    judge(job, controller_scenario(job, pairing).wait())
+
+
+@ON_REQUEST
+@pytest.mark.parametrize("pairing", ["ours", "java", "abroad"])
+def test_record_mqadmin_controller(job, pairing):
+    process = controller_scenario(job, pairing, ACTION="record").wait()
+    judge(job, process)
+    check_scenario(job, process)
+
+
+@ON_REQUEST
+def test_record_mqadmin_controller_reference(job):
+    """Rewrites the record of Java's mqadmin on Java's servers."""
+    process = controller_scenario(job, "reference")
+    job.succeeds(process)
+    check_scenario(job, process)
+
+
 def compare(job, pairing, action):
     with Cluster(job) as cluster:
         if pairing != "abroad":
@@ -48,8 +70,16 @@ def compare(job, pairing, action):
         process = scenario(job, pairing, ACTION=action).wait()
         judge(job, process)
         if action == "record":
-            errors = re.findall(r"^SCENARIO .*", process.output, re.M)
-            job.check(not errors, Failure("\n".join(["the scenario failed, so do not commit this record:", *errors])))
+            check_scenario(job, process)
+
+
+def check_scenario(job, process):
+    errors = re.findall(r"^SCENARIO .*", process.output, re.M)
+    job.check(not errors, Failure("\n".join(["the scenario failed, so do not commit this record:", *errors])))
+
+
+def controller_scenario(job, pairing, **env):
+    return job.start("compared", INTEROP / "mqadmin/controller.sh", pairing, job.directory, LIB=JARS, **env)
 
 
 def scenario(job, pairing, **env):

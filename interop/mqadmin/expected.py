@@ -1,10 +1,11 @@
 """Checks a run of scenario.sh against Java's recorded output and our recorded differences from it.
 
-Usage: expected.py check|record PAIRING LIST JAVA_DIR RUN_DIR
+Usage: expected.py check|record PAIRING LIST JAVA_DIR RUN_DIR [NAME]
 
 A line that golden/mqadmin/differences.tsv lists for the pairing must differ from Java's output exactly as recorded in
-golden/mqadmin/expected/PAIRING.diff, on both streams and in its exit status. Every other line must equal Java's output.
-`record` first rewrites that file from the run. Prints PASS or FAIL for each line, with a diff after each FAIL.
+golden/mqadmin/expected/NAME.diff, on both streams and in its exit status. NAME defaults to the pairing. Every other line
+must equal Java's output. `record` first rewrites that file from the run. Prints PASS or FAIL for each line, with a diff
+after each FAIL.
 """
 
 import difflib
@@ -65,9 +66,9 @@ def problems(comparison: Comparison, line: str, mode: str, expected: list[str] |
     return [signs[row[:2]] + row[2:] for row in changes if row[:2] in signs] or changes
 
 
-def main(action: str, pairing: str, list_file: str, java: str, run: str) -> None:
+def main(action: str, pairing: str, list_file: str, java: str, run: str, name: str = "") -> None:
     comparison = Comparison(Path(java), Path(run), mask.read_list(list_file))
-    listed, path = listed_differences(pairing), GOLDEN / f"expected/{pairing}.diff"
+    listed, path = listed_differences(pairing), GOLDEN / f"expected/{name or pairing}.diff"
     differing = [line for line in comparison.flags if line in listed]
     if missing := [line for line in comparison.flags if not Path(run, f"{line}.txt").exists()]:
         sys.exit(f"the scenario did not run {len(missing)} lines, the first of which is {missing[0]}")
@@ -88,6 +89,6 @@ def main(action: str, pairing: str, list_file: str, java: str, run: str) -> None
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 6 or sys.argv[1] not in ("check", "record"):
+    if len(sys.argv) not in (6, 7) or sys.argv[1] not in ("check", "record"):
         sys.exit(__doc__)
     main(*sys.argv[1:])

@@ -7,7 +7,7 @@ from pathlib import Path
 
 def pack(directory: Path, record: Path) -> None:
     with open(record, "wb") as out:
-        for path in [*directory.glob("skipped"), directory / "vars", *sorted(directory.glob("*/*.txt"))]:
+        for path in [directory / "vars", *sorted(directory.glob("*/*.txt"))]:
             text = path.read_bytes().replace(bytes(directory.parent), b"/WORK")
             if path.name == "vars":
                 # Paths are hidden already.

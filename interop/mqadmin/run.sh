@@ -11,20 +11,19 @@ mkdir -p "$work/bin"
 
 if [[ $pairing = abroad || $pairing = record4 ]]; then
   trap '"$kit/java-cluster.sh" down "$work/java"' EXIT
-  JAVA_HEAP=${JAVA_HEAP:-256m} "$kit/java-cluster.sh" up "$work/java" "$namesrv" "$a" "$b" "$slave" "$((slave + 7))"
+  JAVA_HEAP=${JAVA_HEAP:-256m} "$kit/java-cluster.sh" up "$work/java" "$namesrv" "$a" "$b" "$slave"
 fi
 
-# Skip the lines that need a controller. Of unimplemented commands, run only the help and missing-option lines.
+# Of unimplemented commands, run only the help and missing-option lines.
 # Users and policies are compared with golden/access instead, on a broker that enforces them.
 absent='addBroker|removeBroker|updateStaticTopic|remappingStaticTopic|exportMetadataInRocksDB'
-absent+='|getSyncStateSet|getBrokerEpoch|\w+Controller\w+|electMaster|cleanBrokerMetadata'
 absent+='|\w+ColdData\w+|\w+User|\w+Acl|rocksDBConfigToJson|checkRocksdbCqWriteProgress'
-grep -vP "^($absent)/(?!\d+-(help|missing)\b)|need=CTRL" "$kit/list.txt" > "$work/list"
+grep -vP "^($absent)/(?!\d+-(help|missing)\b)" "$kit/list.txt" > "$work/list"
 # Skipped for Java's mqadmin: option errors, which reach no server, and commands that never exit, which each need a JVM.
 for_java='^_main/|/[0-9]+-(help|missing)|^[^|]* t=|^getConsumerStatus/'
 # The commands that 4.9.8 lacks, or that run until they are stopped.
 absent4='updateTopicList|updateSubGroupList|setConsumeMode|resetMasterFlushOffset|export\w+|haStatus|clusterRT|startMonitoring'
-absent4+='|setCommitLogReadAheadMode|dumpCompactionLog'
+absent4+='|setCommitLogReadAheadMode|dumpCompactionLog|getBrokerEpoch|getControllerMetaData'
 # Long listings of settings and stack traces, which differ throughout.
 long4='^(getBrokerConfig/0[123]|consumerStatus/10)-'
 opens=()
