@@ -35,6 +35,7 @@ launch() {
     name=$(basename "$server" .conf)
     name=${name#broker-}
     log=$output/$name.log
+    names="$names $name"
     [ -z "$(running "$server")" ] || { echo "$name is already running."; continue; }
     : > "$log"
     if [ "$server" = namesrv ]; then
@@ -50,7 +51,7 @@ launch() {
 }
 
 # await WHAT PATTERN ARGUMENT...: waits up to 15 s for mqadmin to print PATTERN, because the next step in the guides
-# needs it. Exits if a server has failed to start.
+# needs it, and otherwise prints the servers' warnings. Exits if a server has failed to start.
 await() {
   [ -z "$has_failed" ] || exit 1
   what=$1 pattern=$2
@@ -60,6 +61,9 @@ await() {
     sleep 0.2
   done
   echo "No $what yet; see the logs in $output." >&2
+  for name in $names; do
+    sed -n "s/^warning:/$name:/p" "$output/$name.log" >&2
+  done
 }
 
 # value KEY FILE: prints the key's value.
@@ -95,7 +99,7 @@ end() {
 
 # main ARGUMENT...: runs `start` or `stop`.
 main() {
-  has_failed=
+  has_failed='' names=''
   case ${1:-} in
     start) start ;;
     stop) stop ;;
