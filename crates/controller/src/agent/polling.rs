@@ -102,9 +102,9 @@ impl Session<'_> {
         match step? {
             Step::Nothing => return Ok(()),
             Step::AskForElection => leader.ask_for_election(id).await.map_err(|failure| match failure {
-                Failure::Rejected { code: ResponseCode::CONTROLLER_ELECT_MASTER_FAILED, remark, .. } => {
-                    Problem::NoElection(remark)
-                }
+                Failure::Rejected { code: ResponseCode::CONTROLLER_ELECT_MASTER_FAILED, remark, .. } => remark
+                    .split_once(": ")
+                    .map_or(Problem::NoMaster, |(_, reason)| Problem::NoElection(reason.to_owned())),
                 failure => failure.into(),
             })?,
             Step::EndEpoch => leader.end_epoch().await.inspect_err(|_| {

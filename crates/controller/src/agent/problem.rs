@@ -65,12 +65,10 @@ pub(super) enum Problem {
          mode; if it is gone for good, run `mqadmin electMaster` for this broker"
     )]
     Deferring,
-    #[error("the group has no master, and this broker is not a candidate; start a member of the sync state set")]
+    #[error("the group has no master; start a member of the sync state set, which `mqadmin getSyncStateSet` lists")]
     NoMaster,
-    #[error(
-        "the group has no master, and the controller elects none ({0}); start a member of the sync state set, which \
-         `mqadmin getSyncStateSet` lists"
-    )]
+    /// With the reason that RaptorMQ's controller gives.
+    #[error("the group has no master: {0}")]
     NoElection(String),
     #[error(
         "this broker's store lacks messages that it may have acknowledged, so it will not be the master; start another \

@@ -125,7 +125,8 @@ impl Leader<'_> {
         let members = set.sync_state_set.iter().map(|id| self.id(*id)).collect::<Result<_, _>>()?;
         let master = match (header.master_broker_id, header.master_address) {
             (Some(id), Some(address)) if master_epoch > 0 && !address.is_empty() => {
-                Some(Master { id: self.id(id)?, address: address.to_owned() })
+                let boot = response.fields.get("masterBoot").and_then(|boot| boot.parse().ok());
+                Some(Master { id: self.id(id)?, address: address.to_owned(), boot })
             }
             _ => None,
         };

@@ -28,6 +28,8 @@ pub(super) struct GroupState {
 pub(super) struct Master {
     pub id: MemberId,
     pub address: String,
+    /// The process that was elected, which only RaptorMQ's controller tells.
+    pub boot: Option<u64>,
 }
 
 impl GroupState {
@@ -185,8 +187,9 @@ impl View {
             self.is_founder = false;
         }
         let is_first = self.reported.replace(state.clone()).is_none();
-        if is_first && self.lacks_records() && state.master_id() == self.id {
-            // The controller has elected the previous process, which had the records.
+        let is_previous = |master: &Master| master.boot.map_or(is_first && self.lacks_records(), |it| it != self.boot);
+        if state.master.as_ref().is_some_and(|master| self.is_me(master) && is_previous(master)) {
+            // The controller has elected an earlier process, whose log this one may no longer have.
             self.resign(state.epoch());
         }
     }
@@ -246,7 +249,7 @@ impl View {
             None if is_rocketmq && self.is_only_member(state) && !self.is_leaving => Ok(Step::AskForElection),
             None if state.epoch() < self.group.epoch() => Err(behind()),
             None if self.is_learner || self.is_leaving => Err(Problem::NoMaster),
-            None if state.epoch() == 0 && self.defers_first_election => Err(Problem::Deferring),
+            None if state.epoch() == 0 && self.is_new && self.defers_first_election => Err(Problem::Deferring),
             None if state.epoch() == 0 && is_rocketmq && !self.is_new => Err(behind()),
             None if state.epoch() > 0 && is_rocketmq && self.lacks_records() => Err(Problem::NoMaster),
             None => Ok(Step::AskForElection),
@@ -288,9 +291,16 @@ impl View {
 
     /// The controllers have committed this set.
     pub(super) fn commit(&mut self, state: SyncState) {
-        if state.master_epoch == self.group.epoch() && state.epoch > self.group.sync_state.epoch {
-            self.group.sync_state = state;
+        let known = &mut self.group.sync_state;
+        if state.master_epoch != known.master_epoch {
+            return;
+        }
+        if state.epoch > known.epoch {
+            *known = state;
             self.pending.clear();
+        } else if state.epoch == known.epoch && state.members.is_subset(&known.members) {
+            // RocketMQ's `cleanBrokerMetadata` removes members without raising the epoch.
+            known.members = state.members;
         }
     }
 
