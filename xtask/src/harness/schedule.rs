@@ -180,7 +180,7 @@ mod tests {
                 format!("{count} controllers, jRaft {}", control.is_jraft),
                 format!("{} voters, at least {}", control.voter_count, control.min_in_sync_replicas),
                 format!("learner {}", control.has_learner),
-                format!("short timeout {}", control.has_short_timeout),
+                format!("long timeout {}", control.has_long_timeout),
                 format!("converted from {:?}", control.converted_from),
             ]);
             // The events that only controller mode has do the most with three controllers.

@@ -40,8 +40,8 @@ pub(super) struct Control {
     /// One more broker, the last, has `asyncLearner`.
     pub(super) has_learner: bool,
     pub(super) min_in_sync_replicas: usize,
-    /// A silent master is replaced within many events' pauses, and not only in those that wait for it.
-    pub(super) has_short_timeout: bool,
+    /// Many pauses and partitions end before a silent master is replaced.
+    pub(super) has_long_timeout: bool,
     /// What the first broker name is before the first event converts it.
     pub(super) converted_from: Option<Shape>,
 }
@@ -219,7 +219,7 @@ impl Control {
             },
             has_learner: converted_from.is_none() && random.one_in(4),
             min_in_sync_replicas: random.pick(&[1, 1, 2]),
-            has_short_timeout: random.one_in(2),
+            has_long_timeout: random.one_in(2),
             converted_from,
         }
     }
@@ -252,7 +252,7 @@ impl Control {
             self.min_in_sync_replicas,
             member >= self.voter_count,
         );
-        keys.extend(self.has_short_timeout.then_some("controllerHeartBeatTimeoutMills=3000\n"));
+        keys.extend(self.has_long_timeout.then_some("controllerHeartBeatTimeoutMills=8000\n"));
         keys
     }
 }
