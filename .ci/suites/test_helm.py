@@ -57,6 +57,8 @@ def test_helm_kit(job):
 
 @pytest.mark.job(cores=0.5, minutes=2, needs=["release", "kits", "helm_kit"])
 def test_helm(job):
+    # The controllers that `grow_and_open` starts before it adds them.
+    job.expected_errors.append("to add it, run `raptormq controllers add`")
     chart = Chart(job)
     cases = {case.__name__: case for case in [lint, bad_values, pod_options, cluster, own_secrets]}
     for name in job.cases or cases:
