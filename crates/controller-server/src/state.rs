@@ -37,7 +37,7 @@ pub(crate) struct State {
 pub(crate) struct Group {
     pub name: String,
     pub cluster: String,
-    /// Assigned by [`State::apply`]; never used twice, even if the group is removed and created again.
+    /// Assigned by [`State::apply`]; 0 before that. Never used twice, even if the group is removed and created again.
     pub revision: u64,
     pub phase: Phase,
     pub replicas: BTreeMap<BrokerId, Replica>,

@@ -20,6 +20,8 @@ use crate::state::Command;
 
 /// How long a majority of blank controllers waits for the rest, which may have data.
 const FOUNDING_DELAY: Duration = Duration::from_secs(2);
+/// How long even a complete set of blank controllers waits for a call from a group that has grown beyond their list.
+const CLAIM_DELAY: Duration = Duration::from_millis(800);
 /// The timeout for committing one change, and for a new controller to catch up.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay after a step that failed.
@@ -46,9 +48,9 @@ impl Consensus {
         let names = roster.names();
         let founders: Vec<&Status> = situation.statuses().filter(|other| other.configured == names).collect();
         let (count, total) = (founders.len() + 1, roster.peers.len());
-        let is_enough = count == total || (count > total / 2 && waited >= FOUNDING_DELAY);
+        let is_enough = count > total / 2 && waited >= if count == total { CLAIM_DELAY } else { FOUNDING_DELAY };
         let is_first = founders.iter().all(|other| other.peer.name > roster.me.name);
-        if !is_enough || !is_first || situation.contacts.values().any(may_have_data) {
+        if !is_enough || !is_first || self.peers.is_claimed() || situation.contacts.values().any(may_have_data) {
             return;
         }
         let node = |(absent_id, peer): (NodeId, &Peer)| match founders.iter().find(|other| other.peer.name == peer.name)

@@ -29,8 +29,8 @@ use crate::machine::Machine;
 use crate::roster::{Peer, Roster};
 use crate::state::{Command, State};
 
-/// How long a proposal waits for a majority. Brokers wait 3 s for a response.
-const COMMIT_TIMEOUT: Duration = Duration::from_millis(2500);
+/// How long a proposal waits for a majority.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Raft's lease, which a leader needs for a write: ten years, since no heartbeats renew it.
 const LEASE_MS: u64 = 10 * 365 * 24 * 3600 * 1000;
 /// Raft's timeout for a call. The transport's is shorter.
@@ -140,10 +140,15 @@ impl Consensus {
         match tokio::time::timeout(COMMIT_TIMEOUT, self.raft.client_write(command)).await {
             Ok(Ok(response)) => Ok(response.data),
             Ok(Err(_)) => Err("the controllers' leader has changed".to_owned()),
-            Err(_) => Err(match self.storage.failure() {
-                Some(failure) => format!("the controller cannot save its state: {failure}"),
-                None => format!("no majority of the controllers has responded within {COMMIT_TIMEOUT:?}"),
-            }),
+            Err(_) => Err(self.delay_reason()),
+        }
+    }
+
+    /// Why a proposal is not committed yet.
+    pub(crate) fn delay_reason(&self) -> String {
+        match self.storage.failure() {
+            Some(failure) => format!("the controller cannot save its state: {failure}"),
+            None => "no majority of the controllers has saved the change in time".to_owned(),
         }
     }
 

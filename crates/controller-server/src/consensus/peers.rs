@@ -42,6 +42,20 @@ pub(super) struct Peers {
     announced: Mutex<BTreeMap<String, String>>,
     /// Notified when a controller that is out of contact calls.
     returned: Notify,
+    /// When a controller last called whose group counts this one as a member.
+    claimed_at: Mutex<Option<Instant>>,
+}
+
+/// A poll for a controller's status.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Watch {
+    group: String,
+    from: Peer,
+    /// The receiver's name, if it is a member of the sender's group.
+    member: Option<String>,
+    /// If the status still has this version, the response waits for a change.
+    seen: Option<u64>,
 }
 
 /// What a controller tells the others.
@@ -99,8 +113,8 @@ impl Peers {
             configured: roster.names(),
             progress: Progress::default(),
         };
-        let (wanted, contacts, announced, returned) = Default::default();
-        Peers { roster, network, own: watch::Sender::new(own), wanted, contacts, announced, returned }
+        let (wanted, contacts, announced, returned, claimed_at) = Default::default();
+        Peers { roster, network, own: watch::Sender::new(own), wanted, contacts, announced, returned, claimed_at }
     }
 
     pub(super) fn publish(&self, progress: Progress) {
@@ -144,8 +158,16 @@ impl Peers {
         }
     }
 
+    /// Whether a running group counts this controller as a member. Its configuration may not name that group's others.
+    pub(super) fn is_claimed(&self) -> bool {
+        self.claimed_at.lock().is_some_and(|claimed_at| claimed_at.elapsed() < SILENCE_WARNING)
+    }
+
     /// Responds to another controller's poll.
-    pub(super) async fn respond(&self, group: &str, from: Peer, seen: Option<u64>) -> Status {
+    pub(super) async fn respond(&self, Watch { group, from, member, seen }: Watch) -> Status {
+        if group == self.roster.group && member.as_ref() == Some(&self.roster.me.name) {
+            *self.claimed_at.lock() = Some(Instant::now());
+        }
         let is_wanted = group == self.roster.group && self.wanted.borrow().contains_key(&from.name);
         if is_wanted && from.check().is_ok() && !self.contacts.borrow().contains_key(&from.name) {
             self.announced.lock().insert(from.name, from.peer_address);
@@ -178,7 +200,8 @@ impl Peers {
 
     /// Calls the controller `name` once. `None` if nothing responds.
     pub(super) async fn contact(&self, name: &str, address: &str, seen: Option<u64>) -> Option<Contact> {
-        let call = Call::Watch { group: self.roster.group.clone(), from: self.roster.me.clone(), seen };
+        let member = self.own.borrow().progress.members.values().find(|member| *member == name).cloned();
+        let call = Call::Watch(Watch { group: self.roster.group.clone(), from: self.roster.me.clone(), member, seen });
         let limit = if seen.is_some() { POLL_TIMEOUT } else { CONTACT_TIMEOUT };
         let response = self.network.call(address, call.request(), limit).await.ok()?;
         let (problem, may_have_data) = match response.code {

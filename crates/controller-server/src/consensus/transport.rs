@@ -13,7 +13,7 @@ use raptormq_remoting::Request;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::peers::Peers;
+use super::peers::{Peers, Watch};
 use super::storage::{Applied, Snapshot};
 use super::{Consensus, NodeId, Types};
 use crate::roster::Peer;
@@ -26,8 +26,8 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub(super) enum Call {
-    /// Asks for the receiver's status. If that still has the version `seen`, the response waits for a change.
-    Watch { group: String, from: Peer, seen: Option<u64> },
+    /// Asks for the receiver's status.
+    Watch(Watch),
     /// A Raft message for one node of one group.
     Raft { to: NodeId, group_id: Option<u64>, message: Box<Message> },
 }
@@ -51,7 +51,7 @@ impl Consensus {
     /// Handles the body of a call from another controller, and returns the body of the response.
     pub(crate) async fn respond(&self, body: &[u8]) -> Result<Vec<u8>, String> {
         match serde_json::from_slice(body).map_err(|error| format!("invalid call from a controller: {error}"))? {
-            Call::Watch { group, from, seen } => encode(Ok::<_, String>(self.peers.respond(&group, from, seen).await)),
+            Call::Watch(watch) => encode(Ok::<_, String>(self.peers.respond(watch).await)),
             Call::Raft { to, group_id, message } => {
                 let own_group_id = self.read(|state| state.group_id);
                 if to != self.storage.node_id() || group_id.zip(own_group_id).is_some_and(|(one, other)| one != other) {

@@ -1,6 +1,7 @@
 //! The requests of `mqadmin`, the console and `raptormq controllers`.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -67,7 +68,7 @@ impl Controller {
     }
 
     /// CLEAN_BROKER_DATA (1011).
-    pub(super) async fn clean_broker_data(&self, request: &Request) -> Handled {
+    pub(super) async fn clean_broker_data(self: &Arc<Self>, request: &Request) -> Handled {
         let fields: CleanControllerBrokerDataRequestHeader<'_> = header(request)?;
         let ids = fields.broker_controller_ids_to_clean.filter(|ids| !ids.trim().is_empty());
         let (name, ids) = (fields.broker_name, ids.map(parse_ids).transpose()?);
@@ -83,7 +84,7 @@ impl Controller {
     }
 
     /// IMPORT_CONTROLLER_STATE (29006). Nothing is imported if a group is invalid.
-    pub(super) async fn import(&self, request: &Request) -> Handled {
+    pub(super) async fn import(self: &Arc<Self>, request: &Request) -> Handled {
         let groups: Vec<BrokerGroupStatus> = json::from_slice(&request.body)?;
         if groups.len() > GROUPS_MAX {
             return reject(ResponseCode::CONTROLLER_INVALID_REQUEST, format!("expected at most {GROUPS_MAX} groups"));

@@ -1,10 +1,12 @@
 //! The requests with which brokers get an id, register, report and follow their group.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use raptormq_config::TERMINAL;
 use raptormq_controller::ReplicaReport;
 use raptormq_protocol::body::SyncStateSet;
-use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{
     AlterSyncStateSetRequestHeader, AlterSyncStateSetResponseHeader, ApplyBrokerIdRequestHeader,
     BrokerHeartbeatRequestHeader, ElectedMasterHeader, GetReplicaInfoRequestHeader, NextBrokerIdHeader,
@@ -26,6 +28,8 @@ const TIMEOUT_MS: (i64, i64) = (100, 24 * 3600 * 1000);
 const REPORT_BYTES_MAX: usize = 8 << 10;
 /// How long a request for a new group's first id is held while the controller listens for running brokers.
 const HOLD_MAX: Duration = Duration::from_secs(2);
+/// How many different rejections are logged in the life of the process.
+const LOGGED_MAX: usize = 1024;
 
 impl Controller {
     /// BROKER_HEARTBEAT (904), at every controller.
@@ -81,7 +85,7 @@ impl Controller {
     }
 
     /// CONTROLLER_APPLY_BROKER_ID (1013).
-    pub(super) async fn apply_broker_id(&self, request: &Request) -> Handled {
+    pub(super) async fn apply_broker_id(self: &Arc<Self>, request: &Request) -> Handled {
         let ApplyBrokerIdRequestHeader { cluster_name, broker_name, applied_broker_id, register_check_code } =
             header(request)?;
         self.admit(cluster_name, broker_name, request).await?;
@@ -95,7 +99,7 @@ impl Controller {
     }
 
     /// CONTROLLER_REGISTER_BROKER (1003).
-    pub(super) async fn register(&self, request: &Request) -> Handled {
+    pub(super) async fn register(self: &Arc<Self>, request: &Request) -> Handled {
         let fields: RegisterBrokerToControllerRequestHeader<'_> = header(request)?;
         let (cluster, name) = (fields.cluster_name, fields.broker_name);
         check_names(cluster, name)?;
@@ -122,11 +126,16 @@ impl Controller {
         };
         let hand_over_to = self.requested_successor(&group);
         let fields = ElectedMasterHeader { sync_state_set_epoch: None, hand_over_to, ..master_header(&group) };
-        Ok(success_with(&sync_state_set(&group))?.with_header(&fields))
+        let response = success_with(&sync_state_set(&group))?.with_header(&fields);
+        // A broker that has restarted since must not take the role: it may have lost the log that it was elected for.
+        Ok(match group.master_boot {
+            Some(boot) => response.field("masterBoot", &boot.to_string()),
+            None => response,
+        })
     }
 
     /// CONTROLLER_ALTER_SYNC_STATE_SET (1001).
-    pub(super) async fn alter_sync_state_set(&self, request: &Request) -> Handled {
+    pub(super) async fn alter_sync_state_set(self: &Arc<Self>, request: &Request) -> Handled {
         let fields: AlterSyncStateSetRequestHeader<'_> = header(request)?;
         let wanted: SyncStateSet = json::from_slice(&request.body)?;
         let sender = (fields.master_broker_id, fields.master_epoch.unwrap_or(0));
@@ -137,6 +146,24 @@ impl Controller {
         let group = decided.group;
         let fields = AlterSyncStateSetResponseHeader { new_sync_state_set_epoch: group.sync_state_set_epoch };
         Ok(success_with(&sync_state_set(&group))?.with_header(&fields))
+    }
+
+    /// Logs why a broker cannot join, once. It keeps trying, and RocketMQ's reports the reason only in its own log.
+    pub(super) fn log_rejection(&self, request: RequestCode, rejection: &Rejection) {
+        let needs_operator = match request {
+            RequestCode::CONTROLLER_REGISTER_BROKER => {
+                [ResponseCode::CONTROLLER_INVALID_REQUEST, ResponseCode::CONTROLLER_BROKER_ID_INVALID]
+                    .contains(&rejection.code)
+            }
+            RequestCode::CONTROLLER_GET_NEXT_BROKER_ID | RequestCode::CONTROLLER_APPLY_BROKER_ID => {
+                rejection.code == ResponseCode::CONTROLLER_INVALID_REQUEST
+            }
+            _ => false,
+        };
+        let mut logged = self.logged.lock();
+        if needs_operator && logged.len() < LOGGED_MAX && logged.insert(rejection.remark.clone()) {
+            tracing::error!(target: TERMINAL, "rejected a broker: {}", rejection.remark);
+        }
     }
 
     /// Checks that a new broker may get an id. A group that is unknown may be running all the same, if the controllers

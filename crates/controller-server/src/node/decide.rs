@@ -21,6 +21,8 @@ use crate::state::{Command, Group, Phase};
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for notifying one broker, including connecting.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a request waits for its commit. Brokers wait 3 s for the response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(2500);
 /// How often a decision is made again because another one about the same group came first.
 const ATTEMPTS_MAX: usize = 16;
 
@@ -69,7 +71,7 @@ impl Controller {
     /// Decides about the group `name` and commits the decision. If the group does not exist, `absent` is the empty
     /// group to decide about, or the rejection.
     pub(super) async fn decide(
-        &self,
+        self: &Arc<Self>,
         name: &str,
         absent: Result<Group, Rejection>,
         policy: Policy<'_>,
@@ -77,8 +79,7 @@ impl Controller {
         let absent = absent.map(Arc::new);
         for _ in 0..ATTEMPTS_MAX {
             self.ensure_leader().await?;
-            let existing = self.group(name);
-            let before = existing.clone().map_or_else(|| absent.clone(), Ok)?;
+            let before = self.group(name).map_or_else(|| absent.clone(), Ok)?;
             let decision = self.observe(&before, |view, context| policy(&before, view, context))?;
             if decision == Decision::Keep {
                 return Ok(Decided { group: before, is_changed: false });
@@ -86,14 +87,11 @@ impl Controller {
             self.check_limits(&before, &decision)?;
             let election = self.record_of(&before, &decision);
             let group = decision.group().cloned().map(Arc::new);
-            let revision = existing.map(|group| group.revision);
-            let command =
-                Command::Replace { name: name.to_owned(), revision, group: group.clone(), election: election.clone() };
-            let proposed_at = Instant::now();
-            let result = self.consensus.propose(command).await;
-            self.counters.commit(result.is_ok(), proposed_at.elapsed());
+            // In its own task, so that a commit that comes too late for the request is announced all the same.
+            let commit = tokio::spawn(self.clone().commit(before.clone(), group.clone(), election));
+            let result = timeout(RESPONSE_TIMEOUT, commit).await.ok().and_then(Result::ok);
+            let result = result.unwrap_or_else(|| Err(self.consensus.delay_reason()));
             if result.map_err(|reason| system_error(format!("{reason}; the request may still take effect")))? {
-                self.announce(&before, group.as_deref(), election.as_ref());
                 return Ok(Decided { group: group.unwrap_or(before), is_changed: true });
             }
         }
@@ -120,6 +118,24 @@ impl Controller {
                 }
             });
         }
+    }
+
+    /// Replaces `before` with `after`, and returns whether the group was still unchanged.
+    async fn commit(
+        self: Arc<Self>,
+        before: Arc<Group>,
+        after: Option<Arc<Group>>,
+        election: Option<ElectionRecord>,
+    ) -> Result<bool, String> {
+        let (name, revision) = (before.name.clone(), Some(before.revision).filter(|revision| *revision > 0));
+        let (command, proposed_at) =
+            (Command::Replace { name, revision, group: after.clone(), election: election.clone() }, Instant::now());
+        let result = self.consensus.propose(command).await;
+        self.counters.commit(result.is_ok(), proposed_at.elapsed());
+        if result == Ok(true) {
+            self.announce(&before, after.as_deref(), election.as_ref());
+        }
+        result
     }
 
     fn check_limits(&self, before: &Group, decision: &Decision) -> Result<(), Rejection> {

@@ -1,5 +1,6 @@
 //! CONTROLLER_ELECT_MASTER (1002), from a broker without a master, a master that hands over, or an operator.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_controller::Epoch;
@@ -20,7 +21,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 const HEARTBEAT_WAIT: Duration = Duration::from_secs(1);
 
 impl Controller {
-    pub(super) async fn elect_master(&self, request: &Request) -> Handled {
+    pub(super) async fn elect_master(self: &Arc<Self>, request: &Request) -> Handled {
         let fields: ElectMasterRequestHeader<'_> = header(request)?;
         let (name, id) = (fields.broker_name, fields.broker_id);
         let decided = match (fields.drained_epoch, fields.designate_elect) {
@@ -60,7 +61,7 @@ impl Controller {
         (Instant::now() < deadline).then_some(id)
     }
 
-    async fn elect_if_needed(&self, name: &str, asker: BrokerId) -> Result<Decided, Rejection> {
+    async fn elect_if_needed(self: &Arc<Self>, name: &str, asker: BrokerId) -> Result<Decided, Rejection> {
         let is_new = |group: &Group| group.phase == Phase::Active && group.master_epoch == 0 && asker != -1;
         self.ensure_leader().await?;
         self.wait_until(name, Instant::now() + HEARTBEAT_WAIT, |group| {
@@ -79,7 +80,12 @@ impl Controller {
         .await
     }
 
-    async fn hand_over(&self, name: &str, epoch: Epoch, successor: Option<BrokerId>) -> Result<Decided, Rejection> {
+    async fn hand_over(
+        self: &Arc<Self>,
+        name: &str,
+        epoch: Epoch,
+        successor: Option<BrokerId>,
+    ) -> Result<Decided, Rejection> {
         let requested = self.group(name).and_then(|group| self.requested_successor(&group));
         let is_requested = requested.is_some() && requested == successor;
         let cause = if is_requested { ElectionCause::Operator } else { ElectionCause::Handover };
@@ -92,7 +98,7 @@ impl Controller {
     }
 
     /// A RaptorMQ master is first asked to hand over, so that no send in flight fails.
-    async fn designate(&self, name: &str, id: BrokerId) -> Result<Decided, Rejection> {
+    async fn designate(self: &Arc<Self>, name: &str, id: BrokerId) -> Result<Decided, Rejection> {
         self.ensure_leader().await?;
         let serving = self.group(name).filter(|group| {
             self.observe(group, |view, context| {

@@ -8,7 +8,7 @@ mod decide;
 mod elections;
 mod supervisor;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -54,6 +54,8 @@ struct Controller {
     allows_unclean: AtomicBool,
     notifies_brokers: AtomicBool,
     counters: Counters,
+    /// The rejections of misconfigured brokers that have been logged.
+    logged: Mutex<BTreeSet<String>>,
 }
 
 /// What only this controller knows of a group's epoch.
@@ -95,6 +97,7 @@ impl Node {
             allows_unclean: AtomicBool::default(),
             notifies_brokers: AtomicBool::default(),
             counters: Counters::new(settings),
+            logged: Mutex::default(),
         }));
         node.configure(&settings.controller);
         Ok(node)
@@ -114,6 +117,9 @@ impl Node {
                 Some(handled) => handled,
                 None => controller.dispatch(&request).await,
             };
+            if let Err(rejection) = &handled {
+                controller.log_rejection(request.code, rejection);
+            }
             let response = handled.unwrap_or_else(|rejection| Response::new(rejection.code).remark(rejection.remark));
             controller.counters.request(request.code, response.code, started_at.elapsed());
             response
@@ -179,7 +185,7 @@ pub(crate) fn is_write(code: RequestCode) -> bool {
 }
 
 impl Controller {
-    fn dispatch<'a>(&'a self, request: &'a Request) -> BoxFuture<'a, Handled> {
+    fn dispatch<'a>(self: &'a Arc<Self>, request: &'a Request) -> BoxFuture<'a, Handled> {
         match request.code {
             RequestCode::CONTROLLER_GET_NEXT_BROKER_ID => self.next_broker_id(request).boxed(),
             RequestCode::CONTROLLER_APPLY_BROKER_ID => self.apply_broker_id(request).boxed(),

@@ -1,6 +1,7 @@
 //! What the leader does without being asked: it reviews every group whenever there is news, and at each tick.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -32,11 +33,11 @@ type Problems = BTreeMap<String, (Instant, Option<String>)>;
 
 impl Controller {
     /// Runs until the future is dropped.
-    pub(super) async fn supervise(&self) {
+    pub(super) async fn supervise(self: &Arc<Self>) {
         tokio::join!(biased; self.review_groups(), self.keep_house());
     }
 
-    async fn review_groups(&self) {
+    async fn review_groups(self: &Arc<Self>) {
         let (mut standing, mut led_term) = (self.consensus.standing(), None);
         let (mut busy, mut decisions, mut problems) = (BTreeSet::new(), FuturesUnordered::new(), Problems::new());
         loop {
@@ -81,7 +82,7 @@ impl Controller {
     }
 
     /// Commits what the group needs, and returns its name.
-    async fn review(&self, name: String) -> String {
+    async fn review(self: &Arc<Self>, name: String) -> String {
         let absent = reject(ResponseCode::CONTROLLER_BROKER_METADATA_NOT_EXIST, "the group was removed");
         let decided = self
             .decide(&name, absent, &|group, view, context| {
