@@ -322,3 +322,48 @@ impl RaftSnapshotBuilder<Types> for Storage {
         Ok(self.with(|saved| saved.snapshot.insert(saved.applied.clone()).clone()).into_snapshot())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use openraft::StorageError;
+    use openraft::testing::log::{StoreBuilder, Suite};
+    use raptormq_config::{ControllerSettings, Environment};
+    use raptormq_controller::BoxFuture;
+
+    use super::*;
+
+    /// Checks that everything that is written can be read again.
+    struct Rereading;
+
+    fn roster() -> Roster {
+        let mut settings = ControllerSettings::new(&Environment::example());
+        settings.controller.controller_type = "jRaft".to_owned();
+        Roster::parse(&settings).unwrap()
+    }
+
+    impl Disk for Rereading {
+        fn write(&self, content: Vec<u8>) -> BoxFuture<'_, io::Result<()>> {
+            assert_eq!(serde_json::to_vec(&Saved::parse(&roster(), &content).unwrap()).unwrap(), content);
+            Box::pin(async { Ok(()) })
+        }
+    }
+
+    impl StoreBuilder<Types, Storage, Storage> for Rereading {
+        async fn build(&self) -> Result<((), Storage, Storage), StorageError<Types>> {
+            let storage = Storage::new(&roster(), Arc::new(Rereading), None, 1).unwrap();
+            Ok(((), storage.clone(), storage))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn passes_the_suite_of_openraft() {
+        Suite::test_all(Rereading).await.unwrap();
+    }
+
+    #[test]
+    fn data_of_a_later_release_is_not_taken_for_corrupt() {
+        let error = |content: &str| Saved::parse(&roster(), content.as_bytes()).err().unwrap();
+        assert_eq!(error(r#"{"version":2}"#), "it has format version 2, and this release reads 1; upgrade RaptorMQ");
+        assert!(error(r#"{"version":1}"#).starts_with("it is corrupt"));
+    }
+}

@@ -1,0 +1,72 @@
+//! The requests of a broker, and the settings of a controller.
+
+use raptormq_config::{ControllerSettings, Environment};
+use raptormq_controller::ReplicaReport;
+use raptormq_protocol::body::SyncStateSet;
+use raptormq_protocol::code::RequestCode;
+use raptormq_remoting::Request;
+
+pub(crate) fn settings(id: &str, peers: &str) -> ControllerSettings {
+    let mut settings = ControllerSettings::new(&Environment::example());
+    settings.controller.controller_dleger_group = "group1".to_owned();
+    settings.controller.controller_dleger_self_id = id.to_owned();
+    settings.controller.controller_dleger_peers = peers.to_owned();
+    settings.server.bind_address = "127.0.0.1".to_owned();
+    settings
+}
+
+/// A replica of `broker-a` in the cluster `East`.
+#[derive(Clone)]
+pub(crate) struct Broker {
+    pub id: i64,
+    pub address: String,
+    /// The last epoch of its log.
+    pub epoch: i32,
+    /// `None` for a RocketMQ broker.
+    pub report: Option<ReplicaReport>,
+}
+
+impl Broker {
+    pub(crate) fn java(id: i64) -> Broker {
+        Broker { id, address: format!("127.0.0.{id}:1"), epoch: -1, report: None }
+    }
+
+    pub(crate) fn ours(id: i64) -> Broker {
+        Broker { report: Some(ReplicaReport { boot: 1, is_writable: true, ..Default::default() }), ..Broker::java(id) }
+    }
+
+    /// A request with the fields that name this broker.
+    pub(crate) fn request(&self, code: RequestCode) -> Request {
+        let request = Request::new(code).field("clusterName", "East").field("brokerName", "broker-a");
+        let request = request.field("brokerId", &self.id.to_string()).field("brokerAddress", &self.address);
+        request.body(self.report.as_ref().map(|report| serde_json::to_vec(report).unwrap()).unwrap_or_default())
+    }
+
+    pub(crate) fn apply(&self) -> Request {
+        let request = self.request(RequestCode::CONTROLLER_APPLY_BROKER_ID);
+        request
+            .field("appliedBrokerId", &self.id.to_string())
+            .field("registerCheckCode", &format!("{};7", self.address))
+    }
+
+    pub(crate) fn register(&self) -> Request {
+        self.request(RequestCode::CONTROLLER_REGISTER_BROKER)
+    }
+
+    pub(crate) fn heartbeat(&self) -> Request {
+        let request = self.request(RequestCode::BROKER_HEARTBEAT).field("brokerAddr", &self.address);
+        request.field("epoch", &self.epoch.to_string()).field("maxOffset", "0").field("heartbeatTimeoutMills", "10000")
+    }
+
+    pub(crate) fn elect(&self) -> Request {
+        self.request(RequestCode::CONTROLLER_ELECT_MASTER)
+    }
+
+    pub(crate) fn alter(&self, master_epoch: i32, set: &[i64], sync_state_set_epoch: i32) -> Request {
+        let body = SyncStateSet { sync_state_set: set.iter().copied().collect(), sync_state_set_epoch };
+        let request = self.request(RequestCode::CONTROLLER_ALTER_SYNC_STATE_SET);
+        let request =
+            request.field("masterBrokerId", &self.id.to_string()).field("masterEpoch", &master_epoch.to_string());
+        request.body(serde_json::to_vec(&body).unwrap())
+    }
+}

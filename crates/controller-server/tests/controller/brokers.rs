@@ -1,0 +1,254 @@
+//! What brokers and tools see.
+
+use std::time::Duration;
+
+use raptormq_controller::{Mastership, ReplicaReport};
+use raptormq_protocol::body::{ElectionCause, EpochEntryCache, EpochRange};
+use raptormq_protocol::code::{RequestCode as Code, ResponseCode};
+use raptormq_remoting::{Request, Response};
+use tokio::time::{Instant, advance, sleep};
+
+use crate::broker::Broker;
+use crate::world::{ALL, World, until};
+
+const ONE: &str = "n0-n0:1";
+
+async fn one() -> World {
+    let world = World::new();
+    world.start("n0", ONE).await;
+    world
+}
+
+async fn lose_data(world: &World) {
+    world.wipe("n0");
+    world.start("n0", ONE).await;
+}
+
+/// The code, then the fields, the remark and the body.
+fn text(response: &Response) -> String {
+    let fields: Vec<String> = response.fields.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let (remark, body) = (response.remark.clone().unwrap_or_default(), String::from_utf8_lossy(&response.body));
+    [response.code.0.to_string(), fields.join(" "), remark, body.into_owned()].join("|")
+}
+
+fn last_cause(world: &World) -> ElectionCause {
+    world.node("n0").status().recent_elections[0].cause
+}
+
+/// Broker 1 as the master of epoch 1 with broker 2 in its set.
+fn running_master() -> Broker {
+    let mastership =
+        Some(Mastership { epoch: 1, sync_state_set: [1, 2].into(), sync_state_set_epoch: 2, ..Default::default() });
+    let report = Broker::ours(1).report.map(|report| ReplicaReport { fence: 1, mastership, ..report });
+    Broker { epoch: 1, report, ..Broker::ours(1) }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_java_pair_gets_rocketmqs_responses() {
+    let (world, first, second) = (one().await, Broker::java(1), Broker::java(2));
+    let info = first.request(Code::CONTROLLER_GET_REPLICA_INFO);
+    let expect = async |request: Request, expected: &str| assert_eq!(text(&world.call(request).await), expected);
+    let names = "clusterName=East brokerName=broker-a";
+    let master = "masterBrokerId=1 masterAddress=127.0.0.1:1 masterEpoch=1";
+    sleep(Duration::from_secs(5)).await;
+
+    expect(info.clone(), "2008||Broker metadata is not existed|").await;
+    expect(first.elect(), "2010||Broker hasn't been registered|").await;
+    expect(first.request(Code::CONTROLLER_GET_NEXT_BROKER_ID), &format!("0|{names} nextBrokerId=1||")).await;
+    expect(first.apply(), &format!("0|{names}||")).await;
+    expect(first.apply(), &format!("0|{names}||")).await;
+    expect(second.apply().field("appliedBrokerId", "1"), "2014||Fail to apply brokerId: 1 in broker-set: broker-a|")
+        .await;
+    expect(first.register(), &format!(r#"0|{names}||{{"syncStateSet":[],"syncStateSetEpoch":0}}"#)).await;
+    world.run_broker(&first);
+    let members = r#"{"brokerAddrs":{1:"127.0.0.1:1"},"brokerName":"broker-a","cluster":"East"}"#;
+    let body = format!(r#"{{"brokerMemberGroup":{members},"syncStateSet":[1]}}"#);
+    expect(first.elect(), &format!("0|{master} syncStateSetEpoch=1||{body}")).await;
+
+    world.ok(second.apply()).await;
+    let set = r#"{"syncStateSet":[1],"syncStateSetEpoch":1}"#;
+    expect(second.register(), &format!("0|{names} {master} syncStateSetEpoch=1||{set}")).await;
+    let remark = "The old master 1 is still alive, not need to elect new master for broker broker-a";
+    expect(second.elect(), &format!(r#"2011|{master} syncStateSetEpoch=1|{remark}|{{"syncStateSet":[1]}}"#)).await;
+    world.run_broker(&second);
+    let set = r#"{"syncStateSet":[1,2],"syncStateSetEpoch":2}"#;
+    expect(first.alter(1, &[1, 2], 1), &format!("0|newSyncStateSetEpoch=2||{set}")).await;
+    expect(info.clone(), &format!("0|{master}||{set}")).await;
+
+    world.kill_broker(1);
+    world.master_becomes(Some(2)).await;
+    let (address, notice) = world.with(|hosts| hosts.notices.pop().unwrap());
+    assert_eq!((&*address, notice.code), ("127.0.0.2:1", Code::NOTIFY_BROKER_ROLE_CHANGED));
+    assert_eq!((notice.fields.get("masterBrokerId"), notice.fields.get("masterEpoch")), (Some("2"), Some("2")));
+    assert_eq!(&notice.body[..], br#"{"syncStateSet":[2],"syncStateSetEpoch":3}"#);
+
+    let replica = |alive, id| {
+        format!(r#"[{{"alive":{alive},"brokerAddress":"127.0.0.{id}:1","brokerId":{id},"brokerName":"broker-a"}}]"#)
+    };
+    let expected = format!(
+        r#"0|||{{"replicasInfoTable":{{"broker-a":{{"inSyncReplicas":{},{},"notInSyncReplicas":{},"syncStateSetEpoch":3}}}}}}"#,
+        replica(true, 2),
+        r#""masterAddress":"127.0.0.2:1","masterBrokerId":2,"masterEpoch":2"#,
+        replica(false, 1)
+    );
+    expect(Request::new(Code::CONTROLLER_GET_SYNC_STATE_DATA).body(r#"["broker-a","other"]"#), &expected).await;
+    world.kill_broker(2);
+    world.master_becomes(None).await;
+    expect(info, r#"0|masterEpoch=3||{"syncStateSet":[2],"syncStateSetEpoch":3}"#).await;
+    expect(Request::new(Code(10)), "3|| request type 10 not supported|").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_names_the_leader_and_decides_nothing() {
+    let world = World::three().await;
+    let leader = world.leader().await;
+    let follower = world.node(ALL.into_iter().find(|host| *host != leader).unwrap());
+    let metadata = text(&follower.handle(0, Request::new(Code::CONTROLLER_GET_METADATA_INFO)).await);
+    let expected =
+        format!("0|group=group1 controllerLeaderId={leader} controllerLeaderAddress={leader}:1 isLeader=false");
+    assert!(metadata.starts_with(&format!("{expected} peers=n0:n0:1;n1:n1:1;n2:n2:1; raptormqVersion=")), "{metadata}");
+    for request in [Broker::java(1).apply(), Broker::java(1).register(), Broker::java(1).elect()] {
+        assert_eq!(text(&follower.handle(0, request).await), "2007||The controller is not in leader state|");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_master_is_replaced_after_its_timeout() {
+    let world = one().await;
+    world.pair(Broker::ours).await;
+    world.silence_broker(1);
+    assert!((9900..10_300).contains(&world.master_becomes(Some(2)).await.as_millis()));
+    assert_eq!(last_cause(&world), ElectionCause::HeartbeatTimeout);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_controller_deposes_nobody() {
+    let world = one().await;
+    world.pair(Broker::ours).await;
+    world.silence_broker(1);
+    advance(Duration::from_secs(60)).await;
+    world.node("n0").closed(1);
+    sleep(Duration::from_secs(2)).await;
+    world.run_broker(&Broker::ours(1));
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(world.roles().await, (Some(1), 1, vec![1, 2]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_master_that_died_while_the_controller_was_down_is_replaced_after_its_timeout() {
+    let world = one().await;
+    world.pair(Broker::ours).await;
+    world.kill("n0");
+    world.kill_broker(1);
+    world.start("n0", ONE).await;
+    assert!((9900..10_300).contains(&world.master_becomes(Some(2)).await.as_millis()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operators_election_lets_our_master_hand_over_first() {
+    let world = one().await;
+    world.pair(Broker::ours).await;
+    let designate = |id| Broker::java(id).elect().field("designateElect", "true");
+    let operator = tokio::spawn(world.node("n0").handle(0, designate(2)));
+    sleep(Duration::from_millis(500)).await;
+    let info = world.ok(Broker::ours(1).request(Code::CONTROLLER_GET_REPLICA_INFO)).await;
+    assert_eq!((info.fields.get("masterBrokerId"), info.fields.get("handOverTo")), (Some("1"), Some("2")));
+    world.ok(designate(2).field("drainedEpoch", "1")).await;
+    assert!(operator.await.unwrap().is_success());
+    assert_eq!((world.roles().await, last_cause(&world)), ((Some(2), 2, vec![1, 2]), ElectionCause::Operator));
+
+    let repeated = world.call(designate(1).field("drainedEpoch", "1")).await;
+    assert_eq!(repeated.code, ResponseCode::CONTROLLER_MASTER_STILL_EXIST);
+    let since = Instant::now();
+    world.ok(designate(1)).await;
+    assert_eq!((world.roles().await.0, since.elapsed().as_secs()), (Some(1), 2), "the master did not hand over");
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_data_is_rebuilt_from_our_running_master_and_a_blank_broker_waits() {
+    let world = one().await;
+    world.pair(Broker::ours).await;
+    world.run_broker(&running_master());
+    lose_data(&world).await;
+    let blank = Broker { address: "blank:1".to_owned(), ..Broker::ours(1) };
+    for _ in 0..3 {
+        assert_eq!(world.call(blank.apply()).await.code, ResponseCode::SYSTEM_BUSY);
+    }
+    let heartbeat = world.node("n0").handle(1, running_master().heartbeat()).await;
+    assert_eq!(heartbeat.code, ResponseCode::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED);
+    world.ok(running_master().register()).await;
+    world.master_becomes(Some(1)).await;
+    assert_eq!((world.roles().await, last_cause(&world)), ((Some(1), 1, vec![1, 2]), ElectionCause::Adopted));
+    assert_eq!(world.call(blank.apply()).await.code, ResponseCode::CONTROLLER_BROKER_ID_INVALID);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_data_is_rebuilt_from_a_running_java_master() {
+    let world = one().await;
+    for (id, broker_id) in [(1, 1), (2, 0)] {
+        let broker = Broker { epoch: 7, ..Broker::java(id) };
+        let epoch_list = vec![EpochRange { epoch: 7, ..Default::default() }];
+        let cache = EpochEntryCache { broker_id, broker_name: "broker-a".to_owned(), epoch_list, ..Default::default() };
+        let response = Response::new(ResponseCode::SUCCESS).body(serde_json::to_vec(&cache).unwrap());
+        world.with(|hosts| hosts.servers.insert(broker.address.clone(), response));
+        world.run_broker(&broker);
+    }
+    world.ok(Broker::java(1).register()).await;
+    assert_eq!(world.call(Broker::java(1).elect()).await.code, ResponseCode::CONTROLLER_ELECT_MASTER_FAILED);
+    world.master_becomes(Some(2)).await;
+    assert_eq!(world.roles().await, (Some(2), 7, vec![2]));
+    assert!(world.group().unwrap().sync_state_set_epoch >= 1_000_000, "the master takes only a higher one");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_import_works_before_and_after_the_brokers_have_registered() {
+    for registers_first in [false, true] {
+        let world = one().await;
+        world.pair(Broker::java).await;
+        let state = serde_json::to_vec(&[world.group().unwrap()]).unwrap();
+        let import = Request::new(Code::IMPORT_CONTROLLER_STATE).body(state);
+        world.silence_broker(1);
+        lose_data(&world).await;
+        if registers_first {
+            world.ok(Broker::java(2).register()).await;
+        }
+        assert_eq!(world.ok(import.clone()).await.remark.unwrap(), "broker groups imported: 1; already up to date: 0");
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(world.roles().await, (Some(1), 1, vec![1, 2]), "the master may be under the earlier controllers");
+        assert_eq!(world.group().unwrap().next_broker_id, 3);
+
+        world.run_broker(&Broker::java(1));
+        world.kill_broker(1);
+        world.master_becomes(Some(2)).await;
+        assert_eq!(world.ok(import).await.remark.unwrap(), "broker groups imported: 0; already up to date: 1");
+        assert_eq!(world.roles().await, (Some(2), 2, vec![2]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_requests_are_rejected_and_change_nothing() {
+    let world = one().await;
+    world.pair(Broker::ours).await;
+    let (before, broker) = (until("the group", || world.group()).await, Broker::ours(1));
+    let clean = Broker::java(1).request(Code::CLEAN_BROKER_DATA);
+    for (request, expected) in [
+        (broker.register().field("clusterName", "West"), "2005||brokerName=broker-a belongs to the cluster East"),
+        (broker.apply().field("clusterName", "West"), "2005||brokerName=broker-a belongs to the cluster East"),
+        (broker.register().field("brokerAddress", "copy:1"), "2014||broker 1 of broker-a is running at 127.0.0.1:1"),
+        (broker.register().field("brokerName", &"x".repeat(999)), "2005||brokerName: expected 1 to 260 bytes"),
+        (broker.register().field("brokerId", &i64::MAX.to_string()), "2010||BrokerId: "),
+        (broker.heartbeat().field("epoch", &i32::MAX.to_string()), "2005||expected epochs below"),
+        (broker.heartbeat().body("{"), "1||"),
+        (broker.alter(1, &[1], 2).body("x"), "1||"),
+        (clean.clone(), "2009||Broker broker-a is still alive, clean up failure"),
+        (clean.clone().field("brokerControllerIdsToClean", "2"), "2009||Broker [broker-a,  2] is still alive"),
+        (clean.field("brokerControllerIdsToClean", "1,2"), "2009||Please set the option"),
+        (Request::new(Code::IMPORT_CONTROLLER_STATE).body("[{}]"), "2005||brokerName: expected"),
+        (Request::new(Code::CHANGE_CONTROLLER_PEERS), "2005||the field action is missing"),
+        (Request::new(Code::CONTROLLER_PEER_CALL).body("[]"), "1||invalid call from a controller"),
+    ] {
+        let response = text(&world.call(request).await);
+        assert!(response.starts_with(expected), "{response}");
+    }
+    assert_eq!(world.group(), Some(before));
+}
