@@ -57,12 +57,6 @@ async fn serve(node: &Node, epoch: Epoch) {
 }
 
 async fn hand_over_when_needed(node: &Node, epoch: Epoch) {
-    // RocketMQ's controller also elects brokers that cannot write. Two of them would pass the role back and forth.
-    let is_rocketmq = || node.links.read(|links| links.leader().is_some_and(|(_, it)| it == Vendor::RocketMq));
-    let was_elected_unwritable = is_rocketmq() && !node.view().read(View::is_writable);
-    if was_elected_unwritable {
-        node.view().until(View::is_writable).await;
-    }
     loop {
         let has_others = |view: &View| view.group.sync_state.members.len() > 1;
         node.view().until(|view| view.group.hand_over_to.is_some() || !view.is_writable() && has_others(view)).await;

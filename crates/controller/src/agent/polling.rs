@@ -13,7 +13,7 @@ use super::problem::Problem;
 use super::requests::{Failure, Leader};
 use super::view::Step;
 use super::{Node, registration, retry_delay};
-use crate::{MemberId, Role};
+use crate::{Epoch, MemberId, Role};
 
 /// The shortest time between the starts of two rounds, however many notifications arrive.
 const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(5);
@@ -21,10 +21,14 @@ const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(5);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 /// A problem that lasts this long is logged. Shorter ones are part of every start and election.
 const WARNING_DELAY: Duration = Duration::from_secs(2);
+/// The same for a busy controller, which is what a new one is while it listens for running brokers.
+const BUSY_WARNING_DELAY: Duration = Duration::from_secs(10);
+/// A member that wants to be the master asks within this time. RocketMQ's brokers poll every 5 s.
+const VACANCY_TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(super) async fn run(node: &Node) {
     let application = node.shared.identity.application.clone();
-    let mut session = Session { node, application, registered_with: None, is_admitted: false };
+    let mut session = Session { node, application, registered_with: None, is_admitted: false, vacancy: None };
     let mut problem_since: Option<(Discriminant<Problem>, Instant)> = None;
     let mut woken_at = Instant::now();
     loop {
@@ -33,7 +37,7 @@ pub(super) async fn run(node: &Node) {
         let kind = problem.as_ref().map(discriminant);
         problem_since = kind.map(|kind| problem_since.filter(|(last, _)| *last == kind).unwrap_or((kind, began)));
         if let (Some(problem), Some((_, since))) = (&problem, problem_since)
-            && since.elapsed() >= WARNING_DELAY
+            && since.elapsed() >= warning_delay(problem)
         {
             node.warn(problem);
         }
@@ -50,6 +54,13 @@ pub(super) async fn run(node: &Node) {
     }
 }
 
+fn warning_delay(problem: &Problem) -> Duration {
+    match problem {
+        Problem::Request(failure) if failure.code() == Some(ResponseCode::SYSTEM_BUSY) => BUSY_WARNING_DELAY,
+        _ => WARNING_DELAY,
+    }
+}
+
 struct Session<'a> {
     node: &'a Node,
     application: Option<Application>,
@@ -58,6 +69,8 @@ struct Session<'a> {
     registered_with: Option<u64>,
     /// Whether the group at the controllers is known to be this broker's.
     is_admitted: bool,
+    /// The current epoch if it has no master, and when it was first seen.
+    vacancy: Option<(Epoch, Instant)>,
 }
 
 impl Session<'_> {
@@ -90,7 +103,13 @@ impl Session<'_> {
         }
         let state = state?;
         node.read_replica();
-        node.shared.change(|view| view.note(&state));
+        let vacancy = self.vacancy.filter(|(epoch, _)| *epoch == state.epoch());
+        self.vacancy = state.master.is_none().then(|| vacancy.unwrap_or((state.epoch(), Instant::now())));
+        node.shared.change(|view| {
+            view.note(&state);
+            view.long_vacant =
+                self.vacancy.filter(|(_, since)| since.elapsed() >= VACANCY_TIMEOUT).map(|(epoch, _)| epoch);
+        });
         if !self.is_admitted {
             registration::check_cluster(leader, id).await?;
             self.is_admitted = true;

@@ -80,6 +80,8 @@ pub(super) enum Problem {
          member of the set, or remove that key"
     )]
     LearnerInSet,
+    #[error("this broker cannot write to its store, so it leaves the master role to the others; check its disk")]
+    Unwritable,
     #[error("this broker cannot take a role until its store can be written: {0}")]
     Fence(String),
     #[error("cannot hand over the master role: {0}")]

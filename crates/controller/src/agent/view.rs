@@ -78,6 +78,8 @@ pub(super) struct View {
     pub handover: Handover,
     /// An epoch that RocketMQ's controller did not end on request. It will when the heartbeats stop.
     pub unended: Option<Epoch>,
+    /// An epoch that has had no master for a while, so that no better candidate is to be expected.
+    pub long_vacant: Option<Epoch>,
     /// What went wrong in the last round of requests.
     pub problem: Option<Problem>,
     address: String,
@@ -110,6 +112,7 @@ impl View {
             is_leaving: false,
             handover: Handover::None,
             unended: None,
+            long_vacant: None,
             problem: None,
             address: options.broker_address.clone(),
             boot,
@@ -174,7 +177,9 @@ impl View {
     /// has to appear dead.
     pub(super) fn sends_heartbeats(&self, vendor: Vendor) -> bool {
         let is_hiding = |state: &GroupState| {
-            self.is_unfit() && self.is_member(state) || self.is_elected(state) && self.unended == Some(state.epoch())
+            self.is_unfit() && self.is_member(state)
+                || self.gives_way(state)
+                || self.is_elected(state) && self.unended == Some(state.epoch())
         };
         self.is_registered && (vendor == Vendor::RaptorMq || self.reported.as_ref().is_some_and(|it| !is_hiding(it)))
     }
@@ -242,6 +247,7 @@ impl View {
                 Ok(Step::Nothing)
             }
             _ if is_rocketmq && self.is_unfit() && self.is_member(state) => Err(self.unfitness()),
+            _ if is_rocketmq && self.gives_way(state) => Err(Problem::Unwritable),
             Some(_) if is_rocketmq && state.epoch() <= self.resigned.max(self.forgotten) => Ok(Step::EndEpoch),
             Some(_) if self.is_behind(state) => Err(behind()),
             Some(_) => Ok(Step::Nothing),
@@ -329,6 +335,13 @@ impl View {
 
     fn is_unfit(&self) -> bool {
         self.is_learner || self.lacks_records()
+    }
+
+    /// A member that cannot write leaves the next election to the others. It can still serve reads if none of them comes.
+    fn gives_way(&self, state: &GroupState) -> bool {
+        let is_serving = self.is_elected(state) && state.epoch() > self.resigned;
+        let is_last_resort = self.long_vacant == Some(state.epoch()) && self.fence_error.is_none();
+        !self.is_writable() && self.is_member(state) && !self.is_only_member(state) && !is_serving && !is_last_resort
     }
 
     fn unfitness(&self) -> Problem {
