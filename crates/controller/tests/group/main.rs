@@ -1,9 +1,12 @@
 //! Whole groups: the real election, log stream and store, on a simulated clock, network and disk; and over TCP.
+//! `controlled` has the tests of controller mode, and the other modules those of DLedger mode.
 #![cfg(test)]
 
 mod bad_input;
+mod controlled;
 mod incomplete;
 mod schedules;
 mod simulation;
+mod steps;
 mod switches;
 mod tcp;

@@ -1,65 +1,11 @@
-//! Random faults under load. `RAPTORMQ_GROUP_SEED` is the first seed, and `RAPTORMQ_GROUP_SEEDS` is the number of seeds.
+//! Random faults under load, in DLedger mode.
 
-use raptormq_controller::Role;
-use raptormq_store::disk::memory::Fault;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::sleep;
 
-use self::Step::*;
-use self::Target::*;
-use crate::simulation::{Defect, Quality, Transcript, World, ms, note, play};
-
-/// `Master`, `First` and `Second` are the master and two slaves when the schedule begins.
-#[derive(Clone, Copy, Debug)]
-enum Target {
-    Master,
-    First,
-    Second,
-    /// The most recently elected master.
-    Elected,
-    Any,
-    All,
-}
-
-/// Times are upper bounds in milliseconds; the actual time is random.
-#[derive(Clone, Copy, Debug)]
-enum Step {
-    Wait(u64),
-    /// Sends must be acknowledged in spite of a fault at one member, if the group has three or more.
-    Served,
-    /// Waits until that member has deleted log files.
-    Deleted(Target),
-    /// No master has served without the first log file, if the group has three or more.
-    BacklogKept,
-    Start(Target),
-    StartDoomed(Target),
-    Kill(Target),
-    Terminate(Target),
-    PowerOff(Target),
-    /// Applies to a stopped broker, also under ASYNC_FLUSH.
-    LoseUnsynced(Target),
-    Wipe(Target),
-    /// Applies to a stopped broker.
-    LoseConfirmed(Target),
-    DeleteGroupFile(Target),
-    Stop(Target, u64),
-    StallLog(Target, u64),
-    Isolate(Target),
-    /// One direction.
-    Cut(Target, Target),
-    Reset(Target),
-    BadNetwork,
-    WrongMtu(Target),
-    Heal,
-    SetClock(Target),
-    FillDisk(Target),
-    /// To 88 %, with `cleanFileForciblyEnable`.
-    CrowdDisk(Target),
-    FreeDisk(Target),
-    FailVotes(Target),
-    SlowDisk(Target, u64),
-    FailDisk(Target),
-    ExpireFiles(Target),
-}
+use crate::simulation::{Defect, Transcript, World, ms, note, play};
+use crate::steps::Step::{self, *};
+use crate::steps::Target::*;
+use crate::steps::{check_seeds, follow, number, repair, take};
 
 #[rustfmt::skip]
 const SCHEDULES: &[(&str, &[Step])] = &[
@@ -138,20 +84,9 @@ const ANYTHING: &[Step] = &[
     StallLog(Any, 1000), Isolate(Elected), Cut(Any, Any), Reset(Any), Heal, Heal, SlowDisk(Any, 50), BadNetwork,
 ];
 
-fn number(variable: &str) -> Option<u64> {
-    std::env::var(variable).ok().map(|text| text.parse().expect(variable))
-}
-
 #[test]
 fn no_schedule_loses_a_message_or_leaves_the_group_without_a_master() {
-    let first = number("RAPTORMQ_GROUP_SEED").unwrap_or(0);
-    let count = number("RAPTORMQ_GROUP_SEEDS").unwrap_or(3 * SCHEDULES.len() as u64);
-    let fails = |seed: &u64| {
-        let Transcript { lines, failure, .. } = play_seed(*seed, None);
-        failure.inspect(|failure| println!("{}\nseed {seed} {failure}\n", lines.join("\n"))).is_some()
-    };
-    let failed: Vec<_> = (first..first + count).filter(fails).take(10).collect();
-    assert!(failed.is_empty(), "RAPTORMQ_GROUP_SEEDS=1 RAPTORMQ_GROUP_SEED=N repeats each of {failed:?}");
+    check_seeds(3 * SCHEDULES.len() as u64, |seed| play_seed(seed, None));
 }
 
 /// Two members on a slow network once took Raft leadership from each other forever.
@@ -204,15 +139,7 @@ fn play_schedule(seed: u64, count: usize, at: usize, defect: Option<Defect>) -> 
         (world.defect, world.is_sync_flush) = (defect, world.random.bool());
         note(format!("{name}, SYNC_FLUSH: {}", world.is_sync_flush));
         found(world).await;
-        let mut steps = steps.to_vec();
-        // Some seeds continue with random steps after their schedule.
-        let more = if steps.is_empty() { 20 } else { world.random.usize(..16).saturating_sub(10) };
-        steps.extend((0..more).flat_map(|_| [ANYTHING[world.random.usize(..ANYTHING.len())], Wait(400)]));
-        let (master, mut cast) = (world.served().await, world.all());
-        cast.sort_by_key(|machine| *machine != master);
-        for step in steps {
-            take(world, &cast, step).await;
-        }
+        follow(world, steps, ANYTHING).await;
         repair(world).await;
         world.verify().await;
     })
@@ -238,134 +165,4 @@ async fn found(world: &mut World) {
     }
     world.verify().await;
     sleep(ms(world.random.u64(..400))).await;
-}
-
-/// Does what an operator would: ends every fault, and restarts the brokers that are down or have a failed disk.
-async fn repair(world: &mut World) {
-    note("repair".to_owned());
-    world.net.heal();
-    for machine in world.all() {
-        if world.brokers().any(|(at, broker)| at == machine && broker.store.failure().is_some()) {
-            world.cut_power(machine).await;
-        }
-        world.set_free_bytes(machine, 1 << 40);
-        let mut hardware = world.machines[machine].hardware.lock();
-        (hardware.refuses_votes, hardware.sync_ms) = (false, 0);
-    }
-    world.start_all();
-}
-
-fn targets(world: &mut World, cast: &[usize], who: Target) -> Vec<usize> {
-    let epoch = |role| if let Role::Master { epoch, .. } = role { epoch } else { 0 };
-    match who {
-        Master | First | Second => vec![cast[(who as usize).min(cast.len() - 1)]],
-        Elected => world.brokers().max_by_key(|(_, broker)| epoch(broker.role())).map(|it| it.0).into_iter().collect(),
-        Any => vec![world.all()[0]],
-        All => world.all(),
-    }
-}
-
-async fn take(world: &mut World, cast: &[usize], step: Step) {
-    note(format!("{step:?}"));
-    match step {
-        Wait(most) => sleep(ms(world.random.u64(..=most))).await,
-        Served if cast.len() < 3 => sleep(ms(600)).await,
-        Served => _ = world.served().await,
-        Deleted(who) => {
-            let machines = targets(world, cast, who);
-            let has_deleted = |world: &World| machines.iter().all(|at| world.broker(*at).store.log_min_offset() > 0);
-            world.until("log files are deleted", has_deleted).await;
-        }
-        BacklogKept => {
-            let start = world.ledger.lock().served_from;
-            assert!(
-                start == 0 || cast.len() < 3,
-                "a message is lost: a master has served a log that starts at {start}"
-            );
-        }
-        Heal => world.net.heal(),
-        BadNetwork => {
-            let [delay_ms, loss_percent] = [[0, 20, 200], [1, 5, 20]].map(|it| world.random.choice(it).unwrap());
-            *world.net.quality.lock() = Quality { delay_ms, loss_percent, bytes_per_ms: Some(125) };
-        }
-        Cut(from, to) => {
-            for from in targets(world, cast, from) {
-                targets(world, cast, to).into_iter().for_each(|to| world.net.cut((from, to)));
-            }
-        }
-        Start(who)
-        | StartDoomed(who)
-        | Kill(who)
-        | Terminate(who)
-        | PowerOff(who)
-        | LoseUnsynced(who)
-        | Wipe(who)
-        | LoseConfirmed(who)
-        | WrongMtu(who)
-        | CrowdDisk(who)
-        | FreeDisk(who)
-        | DeleteGroupFile(who)
-        | Stop(who, _)
-        | StallLog(who, _)
-        | Isolate(who)
-        | Reset(who)
-        | SetClock(who)
-        | FillDisk(who)
-        | FailVotes(who)
-        | SlowDisk(who, _)
-        | FailDisk(who)
-        | ExpireFiles(who) => {
-            let machines = targets(world, cast, who);
-            note(format!("  at {machines:?}"));
-            for machine in machines {
-                strike(world, machine, step).await;
-            }
-        }
-    }
-}
-
-async fn strike(world: &mut World, machine: usize, step: Step) {
-    let (mut random, at) = (world.random.fork(), &world.machines[machine]);
-    let (hardware, disk) = (at.hardware.clone(), at.disk.clone());
-    match (step, at.process.as_ref().map(|process| process.broker.clone())) {
-        (Start(_), _) => world.start(machine),
-        (StartDoomed(_), None) => world.start_doomed(machine, random.usize(..40)),
-        (Kill(_), _) => world.kill(machine).await,
-        (PowerOff(_), _) => world.cut_power(machine).await,
-        (LoseUnsynced(_), None) => world.lose_unsynced(machine),
-        (Wipe(_), _) => world.wipe(machine).await,
-        (LoseConfirmed(_), None) => world.lose_confirmed(machine),
-        (WrongMtu(_), _) => _ = world.net.wrong_mtus.lock().insert(machine),
-        (CrowdDisk(_), Some(_)) => world.crowd_disk(machine),
-        (FreeDisk(_), _) => world.set_free_bytes(machine, 1 << 40),
-        (DeleteGroupFile(_), _) => {
-            world.kill(machine).await;
-            hardware.lock().saved = None;
-        }
-        (Terminate(_), Some(broker)) => {
-            let is_clean = timeout(ms(1000), broker.member.leave()).await.is_ok() && broker.store.close().is_ok();
-            note(format!("  clean: {is_clean}"));
-            world.kill(machine).await;
-        }
-        (Stop(_, most), _) => hardware.lock().stopped_until = Some(Instant::now() + ms(random.u64(..most))),
-        (StallLog(_, most), _) => hardware.lock().stalled_until = Some(Instant::now() + ms(random.u64(..most))),
-        (Isolate(_), _) => world.isolate(machine),
-        (Reset(_), _) => world.net.reset(machine),
-        (SetClock(_), Some(broker)) => broker.clock.advance(random.i64(-3_600_000..3_600_000)),
-        (FillDisk(_), _) => world.set_free_bytes(machine, 0),
-        (FailVotes(_), _) => hardware.lock().refuses_votes = true,
-        (SlowDisk(_, most), _) => hardware.lock().sync_ms = random.u64(..most),
-        (FailDisk(_), _) => {
-            disk.fail_next(if random.bool() { Fault::Sync } else { Fault::Write { after: 50 } });
-            // The fault must occur before the repair.
-            sleep(ms(300)).await;
-        }
-        (ExpireFiles(_), Some(broker)) => {
-            world.has_expired_files = true;
-            disk.files().keys().for_each(|path| disk.set_modified(path, 0));
-            broker.store.delete_expired_files();
-        }
-        // The step needs a running process.
-        _ => {}
-    }
 }

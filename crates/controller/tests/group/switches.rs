@@ -29,7 +29,7 @@ fn a_killed_or_leaving_master_is_replaced_without_waiting_for_a_timeout() {
         for round in 0..12 {
             let master = running(world).await;
             if round % 2 == 0 {
-                world.broker(master).member.leave().await;
+                world.broker(master).elector.leave().await;
                 assert!(matches!(world.broker(master).role(), Role::Slave { .. }));
             }
             world.kill(master).await;
@@ -135,7 +135,7 @@ fn a_group_of_one_serves_again_after_each_start() {
     check(1, async |world| {
         for _ in 0..3 {
             running(world).await;
-            world.broker(0).member.leave().await;
+            world.broker(0).elector.leave().await;
             world.kill(0).await;
         }
         assert_eq!(epoch_count(world), 3);

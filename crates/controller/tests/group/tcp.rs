@@ -13,9 +13,9 @@ use raptormq_controller::{
 
 /// A broker without messages.
 #[derive(Default)]
-struct Empty {
+pub(crate) struct Empty {
     fence: Mutex<Epoch>,
-    warnings: Mutex<String>,
+    pub warnings: Mutex<String>,
 }
 
 impl Host for Empty {
@@ -40,7 +40,7 @@ impl Host for Empty {
 }
 
 /// Outgoing connections come from 127.0.0.1, so a port of another loopback address stays free.
-fn port(host: u8) -> TcpListener {
+pub(crate) fn port(host: u8) -> TcpListener {
     TcpListener::bind(format!("127.0.26.{host}:0")).unwrap()
 }
 
@@ -53,7 +53,7 @@ fn bind(name: &str, peers: &str, me: usize, root: &Path) -> Result<Bound, String
     Bound::new(Options { group, ..crate::simulation::options(me, 3) }, root).map_err(|error| error.to_string())
 }
 
-fn until<T>(mut find: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn until<T>(mut find: impl FnMut() -> Option<T>) -> T {
     let began = Instant::now();
     loop {
         if let Some(found) = find() {

@@ -1,61 +1,44 @@
-//! A simulated broker: a store and a member, with a producer and a consumer on its own machine.
+//! A simulated broker: a store and its elector, with a producer and a consumer on its own machine.
 
-use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
-use std::sync::{Arc, Weak};
-use std::task::ready;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use raptormq_controller::agent::Agent;
 use raptormq_controller::{
-    self as controller, BoxFuture, Connection, Coverage, Epoch, Member, MemberId, Replica, Role,
+    self as controller, BoxFuture, Connection, Coverage, Elector, Epoch, Member, MemberId, Replica, Role,
 };
 use raptormq_replication::{Following, Host, MemberHost, Slaves, replicate};
 use raptormq_store::clock::ManualClock;
 use raptormq_store::disk::Disk;
 use raptormq_store::{Arrival, Clock as _, GetLimits, NewMessage, PutResult, PutStatus, Staging, Store, StoreOptions};
-use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
+use super::agent::{self, Controlled};
+use super::hardware::{Hardware, Threads, VoteFile};
 use super::ledger::{Ledger, Send};
-use super::network::Interface;
+use super::roster::Roster;
 use super::{Defect, ROOT, START_MS, World, ms, note};
-
-/// A machine's state that survives restarts, apart from the store's disk, and its injected faults.
-#[derive(Default)]
-pub(crate) struct Hardware {
-    /// The content of `raptormq.group`.
-    pub saved: Option<Vec<u8>>,
-    /// `store/config` was copied from an earlier broker.
-    pub has_copied_config: bool,
-    /// `mappedFileSizeCommitLog` as the member reports it, if not the store's.
-    pub log_file_bytes: Option<u64>,
-    pub refuses_votes: bool,
-    pub sync_ms: u64,
-    /// SIGSTOP.
-    pub stopped_until: Option<Instant>,
-    /// The thread that writes the log hangs, while heartbeats continue.
-    pub stalled_until: Option<Instant>,
-}
 
 pub(crate) struct Process {
     pub broker: Arc<Broker>,
-    pub(super) threads: JoinSet<()>,
-    _life: Arc<()>,
+    pub(super) threads: Threads,
 }
 
 pub(crate) struct Broker {
     pub store: Store,
-    pub member: Member,
+    pub elector: Arc<dyn Elector>,
     pub clock: Arc<ManualClock>,
     slaves: Slaves,
     following: Following,
-    machine: usize,
+    pub(super) controlled: Option<Controlled>,
+    pub(super) machine: usize,
     boot: u64,
-    hardware: Arc<Mutex<Hardware>>,
+    pub(super) hardware: Arc<Mutex<Hardware>>,
+    roster: Arc<Mutex<Roster>>,
     ledger: Arc<Mutex<Ledger>>,
     defect: Option<Defect>,
 }
@@ -89,18 +72,27 @@ pub(super) fn append(store: &Store, staging: &mut Staging, id: i32) -> Option<Pu
 
 impl Process {
     pub(super) fn start(world: &mut World, machine: usize, disk: impl Disk) -> Process {
-        let (boot, life, at) = (world.random.u64(..), Arc::new(()), &world.machines[machine]);
-        let parts = controller::Machine {
-            network: Arc::new(Interface { net: world.net.clone(), machine, life: Arc::downgrade(&life) }),
-            disk: Arc::new(VoteFile { hardware: at.hardware.clone(), life: Arc::downgrade(&life), turn: ().into() }),
-            saved: at.hardware.lock().saved.clone(),
-            boot,
+        let (boot, at) = (world.random.u64(..), &world.machines[machine]);
+        let mut threads = Threads::new(machine, at.hardware.clone());
+        let member = at.agent.is_none().then(|| {
+            let parts = controller::Machine {
+                network: Arc::new(threads.interface(&world.net)),
+                disk: Arc::new(VoteFile::new(&threads, 16 << 10)),
+                saved: at.hardware.lock().saved.clone(),
+                boot,
+            };
+            Member::new(at.options.clone(), parts).unwrap()
+        });
+        let controlled = at.agent.is_some().then(|| Controlled::new(world, machine, boot, &mut threads));
+        let elector: Arc<dyn Elector> = match &controlled {
+            Some(controlled) => Arc::new(controlled.agent.clone()),
+            None => Arc::new(member.clone().unwrap()),
         };
         // Clocks differ by minutes.
         let clock = Arc::new(ManualClock::new(START_MS + world.random.i64(0..600_000)));
         let broker = Arc::new(Broker {
             store: open_store(disk, clock.clone(), world.is_sync_flush),
-            member: Member::new(at.options.clone(), parts).unwrap(),
+            elector,
             clock,
             slaves: Slaves::new(raptormq_replication::Options {
                 heartbeat_interval: ms(100),
@@ -114,31 +106,38 @@ impl Process {
                 sends_wait: true,
             }),
             following: Following::new(None),
+            controlled,
             machine,
             boot,
             hardware: at.hardware.clone(),
+            roster: world.roster.clone(),
             ledger: world.ledger.clone(),
             defect: world.defect,
         });
-        broker.store.enable_epochs().unwrap();
-        let (log, replication) = replicate(broker.clone(), broker.member.clone());
-        let election = broker.member.run(Arc::new(Observed { log, broker: broker.clone() }), world.net.listen(machine));
-        let stopped: fn(&Hardware) -> _ = |it| it.stopped_until;
-        let mut threads = JoinSet::new();
-        threads.spawn(broker.clone().thread(stopped, election));
-        threads.spawn(broker.clone().thread(|it| it.stopped_until.max(it.stalled_until), Box::pin(replication)));
-        threads.spawn(broker.clone().thread(stopped, Box::pin(broker.clone().produce(world.send_period))));
-        threads.spawn(broker.clone().thread(stopped, Box::pin(broker.clone().keep())));
-        if world.is_sync_flush {
-            threads.spawn(broker.clone().thread(stopped, Box::pin(broker.clone().flush())));
+        if let Some(member) = member {
+            broker.store.enable_epochs().unwrap();
+            let (log, replication) = replicate(broker.clone(), member.clone());
+            threads.spawn(member.run(Arc::new(Observed { log, broker: broker.clone() }), world.net.listen(machine)));
+            threads.spawn_log_writer(replication);
+        } else {
+            agent::start(world, &broker, &mut threads);
         }
-        Process { broker, threads, _life: life }
+        threads.spawn(broker.clone().produce(world.send_period));
+        threads.spawn(broker.clone().keep());
+        if world.is_sync_flush {
+            threads.spawn(broker.clone().flush());
+        }
+        Process { broker, threads }
     }
 }
 
 impl Broker {
     pub(crate) fn role(&self) -> Role {
-        self.member.role().borrow().clone()
+        self.elector.role().borrow().clone()
+    }
+
+    pub(crate) fn agent(&self) -> &Agent {
+        &self.controlled.as_ref().unwrap().agent
     }
 
     /// Reads all visible messages from a queue offset on, and returns the next offset.
@@ -153,19 +152,6 @@ impl Broker {
             self.ledger.lock().seen(next, i32::from_be_bytes(flag.try_into().unwrap()));
             next += 1;
         }
-    }
-
-    /// Runs the work, except while it is paused.
-    async fn thread(self: Arc<Self>, paused_until: fn(&Hardware) -> Option<Instant>, mut work: BoxFuture<'static, ()>) {
-        let mut hold = pin!(sleep_until(Instant::now()));
-        let running = poll_fn(|context| {
-            if let Some(until) = paused_until(&self.hardware.lock()).filter(|until| *until > Instant::now()) {
-                hold.as_mut().reset(until);
-                ready!(hold.as_mut().poll(context));
-            }
-            work.as_mut().poll(context)
-        });
-        running.await;
     }
 
     /// Sends whenever the store accepts appends, regardless of the role.
@@ -194,7 +180,11 @@ impl Broker {
                         machine: broker.machine,
                         is_late,
                     });
-                    broker.member.ready(epoch);
+                    broker.elector.ready(epoch);
+                    // A planted defect must show as a lost message.
+                    if broker.controlled.is_some() && broker.defect.is_none() {
+                        broker.roster.lock().check_members(log_end);
+                    }
                 }
             });
         }
@@ -265,9 +255,9 @@ impl MemberHost for Broker {
 }
 
 /// Wraps the host in order to simulate the duration of a sync, record warnings and plant defects.
-struct Observed {
-    log: Arc<dyn controller::Host>,
-    broker: Arc<Broker>,
+pub(super) struct Observed {
+    pub log: Arc<dyn controller::Host>,
+    pub broker: Arc<Broker>,
 }
 
 impl controller::Host for Observed {
@@ -325,31 +315,5 @@ impl controller::Host for Observed {
 
     fn log_file_bytes(&self) -> Option<u64> {
         self.broker.hardware.lock().log_file_bytes.or(self.log.log_file_bytes())
-    }
-}
-
-struct VoteFile {
-    hardware: Arc<Mutex<Hardware>>,
-    life: Weak<()>,
-    turn: tokio::sync::Mutex<()>,
-}
-
-impl controller::Disk for VoteFile {
-    fn write(&self, content: Vec<u8>) -> BoxFuture<'_, io::Result<()>> {
-        let takes = ms(2 + 2 * self.hardware.lock().sync_ms);
-        Box::pin(async move {
-            assert!(content.len() < 16 << 10, "Raft's log grows");
-            let _turn = self.turn.lock().await;
-            sleep(takes).await;
-            if self.life.strong_count() == 0 {
-                return std::future::pending().await;
-            }
-            let mut hardware = self.hardware.lock();
-            if hardware.refuses_votes {
-                return Err(io::ErrorKind::StorageFull.into());
-            }
-            hardware.saved = Some(content);
-            Ok(())
-        })
     }
 }

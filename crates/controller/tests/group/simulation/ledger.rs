@@ -13,6 +13,8 @@ pub(crate) struct Ledger {
     pub masters: BTreeMap<Epoch, u64>,
     /// The highest start of the log with which a master has taken a send.
     pub served_from: i64,
+    /// How many messages masters have appended.
+    pub appended_count: usize,
     /// When sends were acknowledged.
     pub acks: Vec<Instant>,
     /// The highest epoch that has acknowledged one, and its master's machine.
@@ -33,6 +35,7 @@ pub(super) struct Send {
 
 impl Ledger {
     pub(super) fn appended(&mut self, epoch: Epoch, process: u64, log_start: i64) {
+        self.appended_count += 1;
         self.served_from = self.served_from.max(log_start);
         assert_eq!(*self.masters.entry(epoch).or_insert(process), process, "two masters in epoch {epoch}");
     }

@@ -1,8 +1,14 @@
-//! A group on one thread and tokio's paused clock. A seed determines everything that happens.
+//! A group, with its controllers in controller mode, on one thread and tokio's paused clock. A seed determines everything that happens.
 
+mod agent;
 mod broker;
+mod controllers;
+mod hardware;
 mod ledger;
 mod network;
+mod remoting;
+mod rocketmq;
+mod roster;
 
 use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
@@ -11,7 +17,7 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raptormq_controller::{Group, Options, Role};
+use raptormq_controller::{Controllers as _, Group, Options, Role};
 use raptormq_store::CleanOptions;
 use raptormq_store::clock::ManualClock;
 use raptormq_store::disk::faulty::{FaultKind, FaultPlan, FaultyDisk};
@@ -19,10 +25,17 @@ use raptormq_store::disk::memory::{Fate, MemoryDisk};
 use raptormq_store::disk::{Disk as _, Usage};
 use tokio::time::{Instant, sleep};
 
-use self::broker::{Broker, Hardware, Process, append, open_store};
+use self::agent::AgentSettings;
+pub(crate) use self::agent::{BROKER_NAME, CLUSTER};
+use self::broker::{Broker, Process, append, open_store};
+use self::controllers::ControllerMachine;
+pub(crate) use self::controllers::{FIRST_CONTROLLER, Vendor};
+use self::hardware::Hardware;
 use self::ledger::Ledger;
 use self::network::Net;
 pub(crate) use self::network::Quality;
+pub(crate) use self::remoting::address_of;
+use self::roster::Roster;
 
 const ROOT: &str = "/store";
 const START_MS: i64 = 1_800_000_000_000;
@@ -34,6 +47,8 @@ pub(crate) enum Defect {
     AcknowledgesUnflushed,
     IgnoresEnds,
     IgnoresStarts,
+    /// A master stops waiting for a member of the sync state set as soon as it asks for its removal.
+    ShrinksBeforeCommit,
     /// An emptied member joins without recovering its votes from the others.
     SkipsJoin,
     TrustsEmptied,
@@ -104,6 +119,8 @@ pub(crate) fn options(me: usize, count: usize) -> Options {
 
 pub(crate) struct Machine {
     pub options: Options,
+    /// Set in controller mode.
+    pub agent: Option<AgentSettings>,
     pub disk: MemoryDisk,
     pub hardware: Arc<Mutex<Hardware>>,
     pub process: Option<Process>,
@@ -113,7 +130,9 @@ pub(crate) struct World {
     pub random: fastrand::Rng,
     pub net: Arc<Net>,
     pub machines: Vec<Machine>,
+    pub controllers: Vec<ControllerMachine>,
     pub ledger: Arc<Mutex<Ledger>>,
+    pub roster: Arc<Mutex<Roster>>,
     pub is_sync_flush: bool,
     /// Whether log files were made to expire, after which the logs need not start at the same offset.
     pub has_expired_files: bool,
@@ -125,13 +144,15 @@ impl World {
     fn new(seed: u64, count: usize) -> World {
         let machine = |me| {
             let (disk, hardware, process) = Default::default();
-            Machine { options: options(me, count), disk, hardware, process }
+            Machine { options: options(me, count), agent: None, disk, hardware, process }
         };
         World {
             random: fastrand::Rng::with_seed(seed),
             net: Net::new(seed),
             machines: (0..count).map(machine).collect(),
+            controllers: Vec::new(),
             ledger: Arc::default(),
+            roster: Arc::default(),
             is_sync_flush: false,
             has_expired_files: false,
             send_period: ms(37),
@@ -139,7 +160,7 @@ impl World {
         }
     }
 
-    /// The machines, in a random order.
+    /// The brokers' machines, in a random order.
     pub(crate) fn all(&mut self) -> Vec<usize> {
         let mut all: Vec<_> = (0..self.machines.len()).collect();
         self.random.shuffle(&mut all);
@@ -163,33 +184,44 @@ impl World {
         store.close().unwrap();
     }
 
-    /// Starts a machine's broker, unless it runs.
+    /// Starts a machine's broker or controller, unless it runs.
     pub(crate) fn start(&mut self, machine: usize) {
-        if self.machines[machine].process.is_none() {
+        if machine >= FIRST_CONTROLLER {
+            self.start_controller(machine);
+        } else if self.machines[machine].process.is_none() {
             let disk = self.machines[machine].disk.clone();
             self.machines[machine].process = Some(Process::start(self, machine, disk));
         }
     }
 
     pub(crate) fn start_all(&mut self) {
-        self.all().into_iter().for_each(|machine| self.start(machine));
+        [self.all_controllers(), self.all()].concat().into_iter().for_each(|machine| self.start(machine));
     }
 
     /// Starts a broker whose disk fails after `calls` calls once the store is open, as if it were killed there.
     pub(crate) fn start_doomed(&mut self, machine: usize, calls: usize) {
         let disk = self.machines[machine].disk.clone();
         let trial = FaultyDisk::new(disk.after_kill(), None);
-        open_store(trial.clone(), Arc::default(), self.is_sync_flush).enable_epochs().unwrap();
+        let store = open_store(trial.clone(), Arc::default(), self.is_sync_flush);
+        if self.controllers.is_empty() {
+            store.enable_epochs().unwrap();
+        } else {
+            store.enable_controller_epochs(None).unwrap();
+        }
+        drop(store);
         let plan = FaultPlan { first: trial.calls() + calls, goes_on: true, kind: FaultKind::Device };
         self.machines[machine].process = Some(Process::start(self, machine, FaultyDisk::new(disk, Some(plan))));
     }
 
     pub(crate) async fn kill(&mut self, machine: usize) {
+        if machine >= FIRST_CONTROLLER {
+            return self.kill_controller(machine).await;
+        }
         let at = &mut self.machines[machine];
-        if let Some(mut process) = at.process.take() {
+        if let Some(process) = at.process.take() {
             at.disk = at.disk.after_kill();
             self.net.reset(machine);
-            process.threads.shutdown().await;
+            process.threads.kill().await;
         }
     }
 
@@ -207,6 +239,9 @@ impl World {
     }
 
     pub(crate) async fn wipe(&mut self, machine: usize) {
+        if machine >= FIRST_CONTROLLER {
+            return self.wipe_controller(machine).await;
+        }
         self.kill(machine).await;
         self.machines[machine].disk = MemoryDisk::default();
         if self.defect != Some(Defect::SkipsJoin) {
@@ -216,6 +251,7 @@ impl World {
 
     pub(crate) fn isolate(&self, machine: usize) {
         (0..self.machines.len())
+            .chain(self.all_controllers())
             .flat_map(|other| [(machine, other), (other, machine)])
             .for_each(|route| self.net.cut(route));
     }
@@ -255,7 +291,10 @@ impl World {
         let began = Instant::now();
         while !holds(self) {
             if began.elapsed() > ms(60_000) || STORY.with_borrow(|transcript| transcript.failure.is_some()) {
-                self.brokers().for_each(|(at, it)| note(format!("n{at}: {:?}, {:?}", it.role(), it.store.position())));
+                for (at, it) in self.brokers() {
+                    let problem = it.controlled.as_ref().and_then(|it| it.agent.problem()).unwrap_or_default();
+                    note(format!("n{at}: {:?}, {:?} {problem}", it.role(), it.store.position()));
+                }
                 panic!("timed out waiting until {what}");
             }
             sleep(ms(10)).await;
@@ -270,10 +309,29 @@ impl World {
         self.ledger.lock().newest.1
     }
 
+    /// Waits until the sync state set consists of the running brokers that are not learners, and its master knows that.
+    pub(crate) async fn synced(&self) {
+        let is_full = |world: &World| {
+            let voters =
+                || world.brokers().filter(|(at, _)| !world.machines[*at].agent.as_ref().unwrap().options.is_learner);
+            let ids = voters().map(|(_, broker)| broker.elector.slave_id().unwrap_or(0) as u32).collect();
+            let newest = world.roster.lock().sync_state().clone();
+            let knows =
+                |it: &Broker| matches!(it.role(), Role::Master { .. }) && *it.agent().sync_state().borrow() == newest;
+            newest.members == ids
+                && voters().any(|(_, it)| knows(it))
+                && voters().all(|(_, it)| !it.store.position().is_filling)
+        };
+        self.until("the sync state set is complete", is_full).await;
+    }
+
     /// Waits until all running brokers have caught up, and checks that each has all messages, byte for byte.
     pub(crate) async fn verify(&self) {
         // In a group of two, no majority remains while one refills.
-        if !self.has_expired_files && self.brokers().count() > self.machines.len() / 2 + 1 {
+        if !self.has_expired_files
+            && self.controllers.is_empty()
+            && self.brokers().count() > self.machines.len() / 2 + 1
+        {
             self.until("all refill", |world| world.log_starts().windows(2).all(|pair| pair[0] == pair[1])).await;
         }
         let master = &self.broker(self.served().await).store;

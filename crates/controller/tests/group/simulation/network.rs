@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use super::ms;
+use super::remoting::Parcel;
 
 /// After this time TCP sends a lost packet again.
 const RETRANSMISSION_MS: u64 = 200;
@@ -23,6 +24,8 @@ const MTU_BYTES: usize = 1400;
 
 /// From one machine to another.
 pub(crate) type Route = (usize, usize);
+
+type Port = mpsc::UnboundedSender<Box<dyn Connection>>;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Quality {
@@ -38,7 +41,11 @@ pub(crate) struct Net {
     cuts: Mutex<BTreeSet<Route>>,
     /// Machines whose large packets are lost.
     pub wrong_mtus: Mutex<BTreeSet<usize>>,
-    ports: Mutex<BTreeMap<usize, mpsc::UnboundedSender<Box<dyn Connection>>>>,
+    /// Until when nothing arrives on the replication connections of a machine.
+    holds: Mutex<BTreeMap<usize, Instant>>,
+    /// By machine and port number.
+    ports: Mutex<BTreeMap<(usize, u16), Port>>,
+    pub(super) parcels: Mutex<BTreeMap<u64, Parcel>>,
     pipes: Mutex<Vec<Weak<Mutex<Pipe>>>>,
 }
 
@@ -46,6 +53,7 @@ pub(crate) struct Net {
 #[derive(Default)]
 struct Pipe {
     route: Route,
+    port: u16,
     /// With the time of arrival; an empty one is the end.
     packets: VecDeque<(Instant, Bytes)>,
     is_closed: bool,
@@ -54,12 +62,17 @@ struct Pipe {
 
 impl Net {
     pub(super) fn new(seed: u64) -> Arc<Net> {
-        let (quality, cuts, wrong_mtus, ports, pipes) = Default::default();
-        Arc::new(Net { seed, began: Instant::now(), quality, cuts, wrong_mtus, ports, pipes })
+        let (quality, cuts, wrong_mtus, holds, ports, parcels, pipes) = Default::default();
+        Arc::new(Net { seed, began: Instant::now(), quality, cuts, wrong_mtus, holds, ports, parcels, pipes })
     }
 
     pub(crate) fn cut(&self, route: Route) {
         self.cuts.lock().insert(route);
+    }
+
+    /// Stands in for pausing the tasks that replication spawns for its connections in controller mode.
+    pub(crate) fn hold_replication(&self, machine: usize, until: Instant) {
+        self.holds.lock().insert(machine, until);
     }
 
     pub(crate) fn heal(&self) {
@@ -81,20 +94,29 @@ impl Net {
 
     /// Opens the port at `hostN:1`.
     pub(crate) fn listen(&self, machine: usize) -> Box<dyn Listener> {
+        self.listen_on(machine, 1)
+    }
+
+    pub(super) fn listen_on(&self, machine: usize, number: u16) -> Box<dyn Listener> {
         let (port, backlog) = mpsc::unbounded_channel();
-        self.ports.lock().insert(machine, port);
+        self.ports.lock().insert((machine, number), port);
         Box::new(Backlog(backlog))
     }
 
     pub(crate) async fn connect(self: &Arc<Net>, route: Route) -> io::Result<Box<dyn Connection>> {
+        self.connect_to(route, 1).await
+    }
+
+    async fn connect_to(self: &Arc<Net>, route: Route, number: u16) -> io::Result<Box<dyn Connection>> {
         let back = (route.1, route.0);
         sleep_until(self.arrival(route)).await;
         while self.is_cut(route) || self.is_cut(back) {
             sleep(ms(5 * RETRANSMISSION_MS)).await;
         }
-        let port = self.ports.lock().get(&route.1).filter(|port| !port.is_closed()).cloned();
+        let port = self.ports.lock().get(&(route.1, number)).filter(|port| !port.is_closed()).cloned();
         let port = port.ok_or(io::ErrorKind::ConnectionRefused)?;
-        let [there, here] = [route, back].map(|route| Arc::new(Mutex::new(Pipe { route, ..Pipe::default() })));
+        let [there, here] =
+            [route, back].map(|route| Arc::new(Mutex::new(Pipe { route, port: number, ..Pipe::default() })));
         self.pipes.lock().extend([&there, &here].map(Arc::downgrade));
         let end = |input, output| Box::new(Socket { net: self.clone(), input, output, timer: Box::pin(sleep(ms(0))) });
         port.send(end(there.clone(), here.clone())).unwrap();
@@ -122,6 +144,8 @@ impl Net {
     fn send(&self, pipe: &mut Pipe, bytes: &[u8]) {
         if !pipe.is_closed {
             let first = self.arrival(pipe.route).max(pipe.packets.back().map_or(self.began, |last| last.0));
+            let holds = [pipe.route.0, pipe.route.1].map(|machine| self.holds.lock().get(&machine).copied());
+            let first = holds.into_iter().flatten().filter(|_| pipe.port == 1).fold(first, Instant::max);
             let takes_ms = self.quality.lock().bytes_per_ms.map_or(0, |rate| bytes.len() as u64 / rate);
             pipe.packets.push_back((first + ms(takes_ms), Bytes::copy_from_slice(bytes)));
             pipe.is_closed = bytes.is_empty();
@@ -139,9 +163,9 @@ pub(super) struct Interface {
 
 impl Network for Interface {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
-        let to = address.trim_start_matches("host").trim_end_matches(":1").parse().unwrap();
+        let (to, port) = address.trim_start_matches("host").split_once(':').unwrap();
         Box::pin(async move {
-            let connection = self.net.connect((self.machine, to)).await;
+            let connection = self.net.connect_to((self.machine, to.parse().unwrap()), port.parse().unwrap()).await;
             self.life.upgrade().ok_or(io::ErrorKind::NetworkDown)?;
             connection
         })

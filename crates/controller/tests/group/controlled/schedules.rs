@@ -1,0 +1,188 @@
+//! Random faults under load, in controller mode.
+
+use tokio::time::sleep;
+
+use crate::simulation::{Defect, Transcript, Vendor, World, ms, note, play};
+use crate::steps::Step::{self, *};
+use crate::steps::Target::*;
+use crate::steps::{check_seeds, follow, number, repair, take};
+
+/// A store is wiped only while another member of the sync state set is intact, because a set of one is one copy.
+#[rustfmt::skip]
+const SCHEDULES: &[(&str, &[Step])] = &[
+    ("master killed", &[Kill(Master), Served, LoseUnsynced(Master), Wait(1000)]),
+    ("master restarted", &[Kill(Master), Wait(30), Start(Master)]),
+    ("master restarted unnoticed", &[Isolate(Master), Kill(Master), Start(Master), Wait(300), Heal]),
+    ("slave, then master", &[Kill(First), Wait(60), Kill(Master), Start(First), Wait(1000)]),
+    ("each new master", &[
+        Kill(Elected), Wait(100), Start(All), Kill(Elected), Wait(100), Start(All), Kill(Elected), Wait(100),
+    ]),
+    ("all together", &[Isolate(First), Wait(3000), Kill(All), Kill(Controllers), Heal, Start(Any), Wait(500)]),
+    ("killed in a truncation", &[
+        Isolate(Master), Wait(400), Kill(Master), Heal, Served, StartDoomed(Master), Wait(600), PowerOff(Master),
+    ]),
+    ("rolling restart", &[
+        Terminate(Master), Served, Start(All), Wait(300), Terminate(First), Start(All), Terminate(Leader),
+        Start(Controllers), Wait(300), Terminate(Elected),
+    ]),
+    ("all stop", &[Terminate(All), Terminate(Controllers), Start(All), Wait(500)]),
+    ("operator moves the master", &[
+        ElectMaster(First), Wait(300), ElectMaster(Master), Wait(100), ElectMaster(Any), Kill(Elected),
+    ]),
+    ("operator replaces a deaf master", &[Cut(Controllers, Master), ElectMaster(First), Served]),
+    ("master stopped", &[Stop(Master, 6000), Served]),
+    ("slave stopped", &[Stop(First, 5000), Served, Kill(Master), Wait(500)]),
+    ("all stopped", &[Stop(All, 4000), Stop(Controllers, 4000), Wait(4000)]),
+    ("log hangs", &[StallLog(First, 4000), Wait(3000), Isolate(Master), StallLog(Any, 1000), Wait(3000)]),
+    ("master cut off", &[Isolate(Master), Wait(100), Served]),
+    ("master without controllers", &[Cut(Master, Controllers), Cut(Controllers, Master), Wait(5000), Served]),
+    ("master without slaves", &[Cut(Master, All), Wait(100), Served, Kill(Master), Wait(1000)]),
+    ("master deaf to controllers", &[Cut(Controllers, Master), Reset(First), Wait(3000), Kill(Master), Wait(500)]),
+    ("newcomer's response lost", &[
+        Kill(First), Served, Start(First), Wait(60), Cut(Controllers, Master), Wait(100), Cut(Master, First),
+        Wait(3000), Kill(Master), Heal, Wait(500),
+    ]),
+    ("newcomer's request delayed", &[
+        Kill(First), Served, Cut(Master, Controllers), Start(First), Wait(300), Cut(Master, First), Wait(1500), Heal,
+        Wait(20), Kill(Master), Wait(500),
+    ]),
+    ("one way cut", &[Cut(Any, Any), Cut(Any, AnyController), Cut(AnyController, AnyController), Wait(4000)]),
+    ("bad network", &[BadNetwork, Reset(All), Wait(1000), Kill(Master), Wait(500), Reset(Controllers), Wait(1000)]),
+    ("clocks jump", &[SetClock(All), Wait(500), Kill(Master), SetClock(All), Served]),
+    ("master full", &[FillDisk(Master), Wait(500), Served]),
+    ("all full", &[FillDisk(All), Wait(4000)]),
+    ("slow disks", &[SlowDisk(All, 300), SlowDisk(Controllers, 200), Kill(Master), Served]),
+    ("disk fails", &[FailDisk(Any), Wait(600), Served]),
+    ("power loss", &[Isolate(First), Wait(300), PowerOff(Master), PowerOff(Any), Heal, Start(Second), Wait(500)]),
+    ("power loss of all", &[PowerOff(All), Kill(Controllers)]),
+    ("master replaced", &[Wipe(Master), Wait(50), Start(Master), Synced]),
+    ("master emptied", &[WipeStore(Master), Wait(50), Start(Master), Synced]),
+    ("master emptied unnoticed", &[Kill(Controllers), WipeStore(Master), Start(Master), Start(Controllers), Synced]),
+    ("slave emptied without a master", &[
+        Kill(Controllers), Kill(All), WipeStore(First), Start(Controllers), Start(First), Wait(6000), Start(All), Synced,
+    ]),
+    ("emptied in an election", &[
+        SlowDisk(Controllers, 300), Kill(Master), Wait(30), WipeStore(First), Start(First), Wait(3000), Start(All),
+        Wait(3000), ElectNewest,
+    ]),
+    ("leader and master", &[Kill(Leader), Wait(20), Kill(Master), Wait(300), Start(Controllers), Served]),
+    ("leader in an election", &[Kill(Master), Wait(20), Kill(Leader), Start(Master), Wait(1000)]),
+    ("leader in a removal", &[Kill(First), Wait(20), Kill(Leader), Wait(500), Start(Controllers), Served]),
+    ("leader stopped", &[Stop(Leader, 5000), Wait(500), Kill(Master), Served]),
+    ("leader cut off with the master", &[
+        Cut(Leader, Controllers), Cut(Controllers, Leader), Cut(Master, Follower), Cut(Master, All), Wait(5000),
+    ]),
+    ("no controllers", &[Kill(Controllers), Wait(3000), Served, Kill(Any), Wait(500)]),
+    ("no votes written", &[FailVotes(AnyController), Kill(Master), Wait(300), Start(Master), Wait(2000)]),
+    ("controller emptied", &[
+        Kill(Follower), ElectMaster(First), Synced, Wipe(Leader), Start(Controllers), Wait(4000), ElectNewest, Synced,
+    ]),
+    ("all controllers emptied", &[Wipe(Controllers), Start(Controllers), Served, Wait(5000), ElectNewest, Synced]),
+    ("all controllers emptied beside an old master", &[
+        Isolate(Master), Wait(100), Served, Wipe(Controllers), Heal, Isolate(Elected), Start(Controllers), Wait(6000), Heal,
+        Wait(1000), ElectNewest, Synced,
+    ]),
+    ("all controllers emptied and a broker replaced", &[
+        Wipe(Controllers), Wipe(First), Start(First), Start(Controllers), Wait(6000), ElectNewest, Synced,
+    ]),
+    ("all controllers emptied and all restarted", &[
+        Kill(First), Served, Kill(All), Wipe(Controllers), Start(Controllers), Start(First), Wait(5000), Start(All),
+        ElectNewest, Synced,
+    ]),
+    ("anything", &[]),
+    ("anything else", &[]),
+];
+
+/// The steps from which a fully random schedule chooses.
+#[rustfmt::skip]
+const ANYTHING: &[Step] = &[
+    Kill(Elected), PowerOff(Any), Terminate(Elected), Start(All), Start(All), Start(Any), Stop(Any, 3000),
+    StallLog(Any, 3000), Isolate(Elected), Cut(Any, Any), Reset(Any), Heal, Heal, SlowDisk(Any, 50), BadNetwork,
+    Kill(Leader), Start(Controllers), Start(Controllers), Stop(AnyController, 3000), Isolate(AnyController),
+    Cut(AnyController, Any), Cut(Any, AnyController), Reset(AnyController), ElectMaster(Any),
+];
+
+/// The controllers and the number of brokers, which change with each schedule and each round.
+const TOPOLOGIES: [(Vendor, usize); 5] = [
+    (Vendor::RaptorMq(3), 2),
+    (Vendor::RaptorMq(1), 3),
+    (Vendor::RocketMq, 2),
+    (Vendor::RaptorMq(3), 3),
+    (Vendor::RocketMq, 3),
+];
+
+#[test]
+fn no_schedule_loses_a_message_or_leaves_the_group_without_a_master() {
+    check_seeds(SCHEDULES.len() as u64, |seed| play_seed(seed, None));
+}
+
+#[test]
+fn a_seed_repeats() {
+    for seed in 0..number("RAPTORMQ_GROUP_SEEDS").unwrap_or(3) {
+        let [once, again] = [(); 2].map(|()| play_seed(seed, None).lines.join("\n"));
+        assert!(once == again, "{once}\n\n{again}");
+    }
+}
+
+#[test]
+fn planted_defects_are_found() {
+    for (defect, name) in [
+        (Defect::AcknowledgesAlone, "master cut off"),
+        (Defect::ShrinksBeforeCommit, "master cut off"),
+        (Defect::AcknowledgesUnflushed, "power loss of all"),
+        (Defect::TrustsEmptied, "slave emptied without a master"),
+    ] {
+        let first = SCHEDULES.iter().position(|schedule| schedule.0 == name).unwrap() as u64;
+        let mut seeds = (first..).step_by(SCHEDULES.len()).take(20);
+        let loses =
+            |seed: &u64| play_seed(*seed, Some(defect)).failure.is_some_and(|it| it.contains("a message is lost"));
+        let seed = seeds.find(loses).unwrap_or_else(|| panic!("{defect:?} is not found"));
+        assert_eq!(play_seed(seed, None).failure, None);
+    }
+}
+
+fn play_seed(seed: u64, defect: Option<Defect>) -> Transcript {
+    let (round, at) = (seed as usize / SCHEDULES.len(), seed as usize % SCHEDULES.len());
+    let ((name, steps), (vendor, count)) = (SCHEDULES[at], TOPOLOGIES[(round + at) % TOPOLOGIES.len()]);
+    play(seed, count, async |world| {
+        (world.defect, world.is_sync_flush, world.send_period) = (defect, world.random.bool(), ms(73));
+        note(format!("{name}, under {vendor:?}, SYNC_FLUSH: {}", world.is_sync_flush));
+        world.add_controllers(vendor);
+        found(world).await;
+        follow(world, steps, ANYTHING).await;
+        repair(world).await;
+        world.verify().await;
+        world.synced().await;
+    })
+}
+
+/// Starts a group, sometimes with a learner, from a classic master's store, or with a kill in the middle.
+async fn found(world: &mut World) {
+    let mut machines = world.all();
+    if machines.len() > 2 && world.random.u8(..4) == 0 {
+        world.settings(machines[2]).options.is_learner = true;
+    }
+    if world.random.u8(..4) == 0 {
+        let count = world.random.i32(1..40);
+        world.give_store(machines[0], count);
+        machines[1..].iter().for_each(|slave| world.settings(*slave).defers_first_election = true);
+    }
+    machines.extend(world.all_controllers());
+    world.random.shuffle(&mut machines);
+    for machine in machines {
+        world.start(machine);
+        sleep(ms(world.random.u64(..30))).await;
+    }
+    if world.random.u8(..3) == 0 {
+        let has_applied =
+            |world: &World| world.machines.iter().any(|it| !it.hardware.lock().identity.application.is_empty());
+        world.until("a broker applies for an id", has_applied).await;
+        sleep(ms(world.random.u64(..80))).await;
+        take(world, &[], PowerOff(Any)).await;
+        world.start_all();
+    }
+    world.synced().await;
+    // As they would at their next start, when the name servers list a master.
+    world.all().into_iter().for_each(|machine| world.settings(machine).defers_first_election = true);
+    sleep(ms(world.random.u64(..400))).await;
+}

@@ -1,0 +1,205 @@
+//! When the master changes, and when it does not. Times are the simulated clock's.
+
+use std::time::Duration;
+
+use raptormq_controller::Role;
+use raptormq_protocol::code::RequestCode;
+use raptormq_remoting::Request;
+use tokio::time::sleep;
+
+use super::{VENDORS, check, running, warned};
+use crate::simulation::{BROKER_NAME, CLUSTER, FIRST_CONTROLLER, Vendor, World, address_of, ms};
+use crate::switches::epoch_count;
+
+fn longest_pause(world: &World) -> Duration {
+    world.ledger.lock().acks.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap()
+}
+
+fn epoch_of(world: &World, machine: usize) -> Option<i32> {
+    match world.broker(machine).role() {
+        Role::Master { epoch, .. } | Role::Slave { epoch, .. } => Some(epoch),
+        Role::None => None,
+    }
+}
+
+#[test]
+fn a_killed_master_is_replaced_without_waiting_for_a_timeout_or_a_silent_controller() {
+    for vendor in VENDORS {
+        check(vendor, 2, async |world| {
+            running(world).await;
+            if let Some(follower) = world.all_controllers().into_iter().find(|it| Some(*it) != world.leader()) {
+                world.isolate(follower);
+            }
+            for _ in 0..4 {
+                let master = running(world).await;
+                world.kill(master).await;
+                assert_ne!(world.served().await, master);
+            }
+            assert!(longest_pause(world) < ms(150), "{:?}", longest_pause(world));
+            assert_eq!((epoch_count(world), &*world.ledger.lock().warnings), (5, &[][..]));
+        });
+    }
+}
+
+#[test]
+fn a_planned_stop_or_an_operators_election_leaves_no_send_unacknowledged() {
+    for (vendor, is_stop) in [(Vendor::RaptorMq(3), true), (Vendor::RaptorMq(3), false), (Vendor::RocketMq, true)] {
+        check(vendor, 2, async |world| {
+            world.send_period = ms(5);
+            for _ in 0..3 {
+                let master = running(world).await;
+                if is_stop {
+                    world.broker(master).elector.leave().await;
+                    assert!(matches!(world.broker(1 - master).role(), Role::Master { .. }));
+                    world.kill(master).await;
+                } else {
+                    assert!(world.elect_master(1 - master).await.unwrap().is_success());
+                }
+                world.until("the other serves", |world| world.ledger.lock().newest.1 != master).await;
+            }
+            let appended_count = world.ledger.lock().appended_count;
+            world.set_free_bytes(0, 0);
+            world.set_free_bytes(1, 0);
+            sleep(ms(1000)).await;
+            let ledger = world.ledger.lock();
+            assert!(ledger.acks.len() >= appended_count && ledger.acks.len() == ledger.appended_count);
+        });
+    }
+}
+
+#[test]
+fn a_full_master_does_not_hand_over_to_a_full_slave() {
+    for vendor in VENDORS {
+        check(vendor, 2, async |world| {
+            let master = running(world).await;
+            let epoch = epoch_of(world, master);
+            for machine in [1 - master, master] {
+                world.set_free_bytes(machine, 0);
+                world.until("the disk is full", |world| !world.broker(machine).store.is_writeable()).await;
+                sleep(ms(150)).await;
+            }
+            sleep(ms(5000)).await;
+            assert_eq!(epoch_of(world, master), epoch);
+            world.set_free_bytes(1 - master, 1 << 40);
+            world.until("the slave takes over", |world| world.ledger.lock().newest.1 != master).await;
+        });
+    }
+}
+
+#[test]
+fn without_controllers_roles_stay_and_a_broker_that_starts_says_why_it_has_none() {
+    for vendor in VENDORS {
+        check(vendor, 2, async |world| {
+            let master = running(world).await;
+            for controller in world.all_controllers() {
+                world.kill(controller).await;
+            }
+            warned(world, master, "no controller responds").await;
+            assert_eq!((world.served().await, world.broker(master).agent().problem()), (master, None));
+            world.kill(master).await;
+            world.start(master);
+            sleep(ms(100)).await;
+            assert!(world.broker(master).agent().problem().unwrap().contains("cannot connect to host8:2"));
+            running(world).await;
+            world.verify().await;
+        });
+    }
+}
+
+#[test]
+fn one_follower_in_controller_addr_is_enough_and_a_changed_value_applies() {
+    check(Vendor::RaptorMq(3), 1, async |world| {
+        let addresses = world.settings(0).controllers.clone();
+        *addresses.lock() = vec![address_of(7)];
+        world.start_all();
+        world.until("there is a leader", |world| world.leader().is_some()).await;
+        let follower = world.all_controllers().into_iter().find(|it| Some(*it) != world.leader()).unwrap();
+        *addresses.lock() = vec![address_of(follower)];
+        world.verify().await;
+    });
+}
+
+#[test]
+fn our_controllers_rebuild_their_data_from_the_running_brokers() {
+    check(Vendor::RaptorMq(3), 2, async |world| {
+        let master = running(world).await;
+        for controller in world.all_controllers() {
+            world.wipe(controller).await;
+        }
+        world.start_all();
+        sleep(ms(8000)).await;
+        assert_eq!((world.served().await, epoch_count(world)), (master, 1));
+        world.kill(master).await;
+        assert_ne!(world.served().await, master);
+    });
+}
+
+#[test]
+fn after_rocketmqs_controller_has_lost_its_data_an_operator_names_the_master() {
+    check(Vendor::RocketMq, 2, async |world| {
+        for _ in 0..3 {
+            let master = running(world).await;
+            world.kill(master).await;
+        }
+        let master = running(world).await;
+        let epoch = epoch_of(world, master);
+        world.wipe(FIRST_CONTROLLER).await;
+        world.start_all();
+        warned(world, master, "run `mqadmin electMaster` for the broker that was the master last").await;
+        assert_eq!((world.served().await, epoch_of(world, master)), (master, epoch));
+        world.elect_master(master).await;
+        world.until("the epoch is raised", |world| epoch_of(world, master) > epoch).await;
+        world.verify().await;
+    });
+}
+
+#[test]
+fn under_rocketmqs_controller_an_emptied_master_waits_for_the_operator() {
+    check(Vendor::RocketMq, 1, async |world| {
+        running(world).await;
+        sleep(ms(200)).await;
+        world.kill(0).await;
+        (world.machines[0].disk, *world.ledger.lock()) = Default::default();
+        world.start(0);
+        warned(world, 0, "lacks messages that it may have acknowledged").await;
+        assert_eq!(world.broker(0).role(), Role::None);
+        let clean =
+            Request::new(RequestCode::CLEAN_BROKER_DATA).field("clusterName", CLUSTER).field("brokerName", BROKER_NAME);
+        *world.roster.lock() = Default::default();
+        world.ask_leader(clean).await.unwrap();
+        sleep(ms(3000)).await;
+        assert_eq!(world.broker(0).role(), Role::None);
+        world.elect_master(0).await;
+        world.verify().await;
+    });
+}
+
+#[test]
+fn a_dledger_group_is_converted_with_its_master_last_and_continues_its_epochs() {
+    for vendor in VENDORS {
+        check(vendor, 3, async |world| {
+            let (controllers, settings) = (std::mem::take(&mut world.controllers), world.machines.iter_mut());
+            let settings: Vec<_> = settings.map(|machine| machine.agent.take()).collect();
+            for _ in 0..2 {
+                let master = crate::switches::running(world).await;
+                world.kill(master).await;
+            }
+            let master = crate::switches::running(world).await;
+            let epoch = epoch_of(world, master);
+            world.controllers = controllers;
+            for machine in [(master + 1) % 3, (master + 2) % 3, master] {
+                world.kill(machine).await;
+                world.machines[machine].agent.clone_from(&settings[machine]);
+                world.settings(machine).defers_first_election = machine != master;
+                world.start_all();
+                if machine != master {
+                    let defers = |it: String| it.contains("waiting for the group's current master");
+                    world.until("it defers", |world| world.broker(machine).agent().problem().is_some_and(defers)).await;
+                }
+            }
+            assert_eq!(running(world).await, master);
+            assert!(epoch_of(world, master) > epoch);
+            world.verify().await;
+        });
+    }
+}

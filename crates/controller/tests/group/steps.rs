@@ -1,0 +1,293 @@
+//! The faults of which schedules consist, in both modes.
+
+use raptormq_controller::Role;
+use raptormq_protocol::code::ResponseCode;
+use raptormq_store::disk::memory::{Fault, MemoryDisk};
+use tokio::time::{Instant, sleep, timeout};
+
+use self::Step::*;
+use self::Target::*;
+use crate::simulation::{FIRST_CONTROLLER, Quality, Transcript, World, ms, note};
+
+/// `Master`, `First` and `Second` are the master and two slaves when the schedule begins.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Target {
+    Master,
+    First,
+    Second,
+    /// The most recently elected master.
+    Elected,
+    Any,
+    All,
+    /// The leader of the controllers, if they have one.
+    Leader,
+    /// Another controller, if there is one.
+    Follower,
+    AnyController,
+    Controllers,
+}
+
+/// Times are upper bounds in milliseconds; the actual time is random.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Step {
+    Wait(u64),
+    /// Sends must be acknowledged in spite of a fault at one member; in DLedger mode, if the group has three or more.
+    Served,
+    /// Waits until all running brokers are in the sync state set.
+    Synced,
+    /// `mqadmin electMaster`, which may fail.
+    ElectMaster(Target),
+    /// What an operator does for controllers that have lost their data: elects the broker with the newest log.
+    ElectNewest,
+    /// Waits until that member has deleted log files.
+    Deleted(Target),
+    /// No master has served without the first log file, if the group has three or more.
+    BacklogKept,
+    Start(Target),
+    StartDoomed(Target),
+    Kill(Target),
+    Terminate(Target),
+    PowerOff(Target),
+    /// Applies to a stopped broker, also under ASYNC_FLUSH.
+    LoseUnsynced(Target),
+    Wipe(Target),
+    /// Keeps the identity file.
+    WipeStore(Target),
+    /// Applies to a stopped broker.
+    LoseConfirmed(Target),
+    DeleteGroupFile(Target),
+    Stop(Target, u64),
+    StallLog(Target, u64),
+    Isolate(Target),
+    /// One direction.
+    Cut(Target, Target),
+    Reset(Target),
+    BadNetwork,
+    WrongMtu(Target),
+    Heal,
+    SetClock(Target),
+    FillDisk(Target),
+    /// To 88 %, with `cleanFileForciblyEnable`.
+    CrowdDisk(Target),
+    FreeDisk(Target),
+    FailVotes(Target),
+    SlowDisk(Target, u64),
+    FailDisk(Target),
+    ExpireFiles(Target),
+}
+
+/// Plays the seeds that `RAPTORMQ_GROUP_SEED` and `RAPTORMQ_GROUP_SEEDS` select: the first, and their number.
+pub(crate) fn check_seeds(default_count: u64, play_seed: impl Fn(u64) -> Transcript) {
+    let first = number("RAPTORMQ_GROUP_SEED").unwrap_or(0);
+    let count = number("RAPTORMQ_GROUP_SEEDS").unwrap_or(default_count);
+    let fails = |seed: &u64| {
+        let Transcript { lines, failure, .. } = play_seed(*seed);
+        failure.inspect(|failure| println!("{}\nseed {seed} {failure}\n", lines.join("\n"))).is_some()
+    };
+    let failed: Vec<_> = (first..first + count).filter(fails).take(10).collect();
+    assert!(failed.is_empty(), "RAPTORMQ_GROUP_SEEDS=1 RAPTORMQ_GROUP_SEED=N repeats each of {failed:?}");
+}
+
+pub(crate) fn number(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok().map(|text| text.parse().expect(variable))
+}
+
+/// Takes the steps. Some seeds continue with steps from `anything`, and an empty schedule has only those.
+pub(crate) async fn follow(world: &mut World, steps: &[Step], anything: &[Step]) {
+    let mut steps = steps.to_vec();
+    let more = if steps.is_empty() { 20 } else { world.random.usize(..16).saturating_sub(10) };
+    steps.extend((0..more).flat_map(|_| [anything[world.random.usize(..anything.len())], Wait(400)]));
+    let (master, mut cast) = (world.served().await, world.all());
+    cast.sort_by_key(|machine| *machine != master);
+    for step in steps {
+        take(world, &cast, step).await;
+    }
+}
+
+/// Does what an operator would: ends every fault, and restarts the brokers that are down or have a failed disk.
+pub(crate) async fn repair(world: &mut World) {
+    note("repair".to_owned());
+    world.net.heal();
+    for machine in world.all() {
+        if world.brokers().any(|(at, broker)| at == machine && broker.store.failure().is_some()) {
+            world.cut_power(machine).await;
+        }
+        world.set_free_bytes(machine, 1 << 40);
+        let mut hardware = world.machines[machine].hardware.lock();
+        (hardware.refuses_votes, hardware.sync_ms) = (false, 0);
+    }
+    for machine in &world.controllers {
+        let mut hardware = machine.hardware.lock();
+        (hardware.refuses_votes, hardware.sync_ms) = (false, 0);
+    }
+    world.start_all();
+}
+
+fn targets(world: &mut World, cast: &[usize], who: Target) -> Vec<usize> {
+    let epoch = |role| if let Role::Master { epoch, .. } = role { epoch } else { 0 };
+    match who {
+        Master | First | Second => vec![cast[(who as usize).min(cast.len() - 1)]],
+        Elected => world.brokers().max_by_key(|(_, broker)| epoch(broker.role())).map(|it| it.0).into_iter().collect(),
+        Any => vec![world.all()[0]],
+        All => world.all(),
+        Leader => world.leader().into_iter().collect(),
+        Follower => world.all_controllers().into_iter().filter(|it| Some(*it) != world.leader()).take(1).collect(),
+        AnyController => vec![FIRST_CONTROLLER + world.random.usize(..world.controllers.len())],
+        Controllers => world.all_controllers(),
+    }
+}
+
+pub(crate) async fn take(world: &mut World, cast: &[usize], step: Step) {
+    note(format!("{step:?}"));
+    match step {
+        Wait(most) => sleep(ms(world.random.u64(..=most))).await,
+        Served if cast.len() < 3 && world.controllers.is_empty() => sleep(ms(600)).await,
+        Served => _ = world.served().await,
+        Synced => world.synced().await,
+        ElectMaster(who) => {
+            for machine in targets(world, cast, who) {
+                world.elect_master(machine).await;
+            }
+        }
+        ElectNewest => {
+            let logs = world.brokers().map(|(at, broker)| (broker.store.position(), at));
+            let (_, newest) = logs.max_by_key(|(log, _)| (log.epoch, log.end)).unwrap();
+            for _ in 0..20 {
+                if world
+                    .elect_master(newest)
+                    .await
+                    .is_some_and(|it| it.is_success() || it.code == ResponseCode::CONTROLLER_MASTER_STILL_EXIST)
+                {
+                    break;
+                }
+                sleep(ms(500)).await;
+            }
+        }
+        Deleted(who) => {
+            let machines = targets(world, cast, who);
+            let has_deleted = |world: &World| machines.iter().all(|at| world.broker(*at).store.log_min_offset() > 0);
+            world.until("log files are deleted", has_deleted).await;
+        }
+        BacklogKept => {
+            let start = world.ledger.lock().served_from;
+            assert!(
+                start == 0 || cast.len() < 3,
+                "a message is lost: a master has served a log that starts at {start}"
+            );
+        }
+        Heal => world.net.heal(),
+        BadNetwork => {
+            let [delay_ms, loss_percent] = [[0, 20, 200], [1, 5, 20]].map(|it| world.random.choice(it).unwrap());
+            *world.net.quality.lock() = Quality { delay_ms, loss_percent, bytes_per_ms: Some(125) };
+        }
+        Cut(from, to) => {
+            for from in targets(world, cast, from) {
+                targets(world, cast, to).into_iter().for_each(|to| world.net.cut((from, to)));
+            }
+        }
+        Start(who)
+        | StartDoomed(who)
+        | Kill(who)
+        | Terminate(who)
+        | PowerOff(who)
+        | LoseUnsynced(who)
+        | Wipe(who)
+        | WipeStore(who)
+        | LoseConfirmed(who)
+        | WrongMtu(who)
+        | CrowdDisk(who)
+        | FreeDisk(who)
+        | DeleteGroupFile(who)
+        | Stop(who, _)
+        | StallLog(who, _)
+        | Isolate(who)
+        | Reset(who)
+        | SetClock(who)
+        | FillDisk(who)
+        | FailVotes(who)
+        | SlowDisk(who, _)
+        | FailDisk(who)
+        | ExpireFiles(who) => {
+            let machines = targets(world, cast, who);
+            note(format!("  at {machines:?}"));
+            for machine in machines {
+                if machine < FIRST_CONTROLLER {
+                    strike(world, machine, step).await;
+                } else {
+                    strike_controller(world, machine, step).await;
+                }
+            }
+        }
+    }
+}
+
+async fn strike(world: &mut World, machine: usize, step: Step) {
+    let (mut random, at) = (world.random.fork(), &world.machines[machine]);
+    let (hardware, disk) = (at.hardware.clone(), at.disk.clone());
+    match (step, at.process.as_ref().map(|process| process.broker.clone())) {
+        (Start(_), _) => world.start(machine),
+        (StartDoomed(_), None) => world.start_doomed(machine, random.usize(..40)),
+        (Kill(_), _) => world.kill(machine).await,
+        (PowerOff(_), _) => world.cut_power(machine).await,
+        (LoseUnsynced(_), None) => world.lose_unsynced(machine),
+        (Wipe(_), _) => world.wipe(machine).await,
+        (WipeStore(_), _) => {
+            world.kill(machine).await;
+            world.machines[machine].disk = MemoryDisk::default();
+        }
+        (LoseConfirmed(_), None) => world.lose_confirmed(machine),
+        (WrongMtu(_), _) => _ = world.net.wrong_mtus.lock().insert(machine),
+        (CrowdDisk(_), Some(_)) => world.crowd_disk(machine),
+        (FreeDisk(_), _) => world.set_free_bytes(machine, 1 << 40),
+        (DeleteGroupFile(_), _) => {
+            world.kill(machine).await;
+            hardware.lock().saved = None;
+        }
+        (Terminate(_), Some(broker)) => {
+            let is_clean = timeout(ms(1000), broker.elector.leave()).await.is_ok() && broker.store.close().is_ok();
+            note(format!("  clean: {is_clean}"));
+            world.kill(machine).await;
+        }
+        (Stop(_, most) | StallLog(_, most), _) => {
+            let (until, hardware) = (Instant::now() + ms(random.u64(..most)), &mut *hardware.lock());
+            *if let Stop(..) = step { &mut hardware.stopped_until } else { &mut hardware.stalled_until } = Some(until);
+            if !world.controllers.is_empty() {
+                world.net.hold_replication(machine, until);
+            }
+        }
+        (Isolate(_), _) => world.isolate(machine),
+        (Reset(_), _) => world.net.reset(machine),
+        (SetClock(_), Some(broker)) => broker.clock.advance(random.i64(-3_600_000..3_600_000)),
+        (FillDisk(_), _) => world.set_free_bytes(machine, 0),
+        (FailVotes(_), _) => hardware.lock().refuses_votes = true,
+        (SlowDisk(_, most), _) => hardware.lock().sync_ms = random.u64(..most),
+        (FailDisk(_), _) => {
+            disk.fail_next(if random.bool() { Fault::Sync } else { Fault::Write { after: 50 } });
+            // The fault must occur before the repair.
+            sleep(ms(300)).await;
+        }
+        (ExpireFiles(_), Some(broker)) => {
+            world.has_expired_files = true;
+            disk.files().keys().for_each(|path| disk.set_modified(path, 0));
+            broker.store.delete_expired_files();
+        }
+        // The step needs a running process.
+        _ => {}
+    }
+}
+
+async fn strike_controller(world: &mut World, machine: usize, step: Step) {
+    let (mut random, hardware) = (world.random.fork(), world.controller(machine).hardware.clone());
+    match step {
+        Start(_) => world.start(machine),
+        Kill(_) => world.kill(machine).await,
+        Terminate(_) => world.stop_controller(machine).await,
+        Wipe(_) => world.wipe(machine).await,
+        Stop(_, most) => hardware.lock().stopped_until = Some(Instant::now() + ms(random.u64(..most))),
+        Isolate(_) => world.isolate(machine),
+        Reset(_) => world.net.reset(machine),
+        FailVotes(_) => hardware.lock().refuses_votes = true,
+        SlowDisk(_, most) => hardware.lock().sync_ms = random.u64(..most),
+        _ => unreachable!("{step:?} does not apply to a controller"),
+    }
+}
