@@ -3,6 +3,7 @@
 
 mod bodies;
 mod changes;
+mod controllers;
 mod dead_letters;
 mod find;
 mod findings;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::support::{Caller, TestConsole, column, row};
 
 /// Waits until the members of the only replica group have these roles and states, and returns the group.
-async fn members(caller: &Caller, expected: Value) -> Value {
+pub(crate) async fn members(caller: &Caller, expected: Value) -> Value {
     let described = |member: &Value| json!([member["role"], member["state"], member["inSync"]]);
     let is_expected = |all: &Value| {
         all["rows"][0]["members"].as_array().is_some_and(|all| Value::from_iter(all.iter().map(described)) == expected)
@@ -17,7 +17,7 @@ async fn members(caller: &Caller, expected: Value) -> Value {
     caller.until("replicas", is_expected).await["rows"][0].take()
 }
 
-async fn finding(caller: &Caller, kind: &str) -> Value {
+pub(crate) async fn finding(caller: &Caller, kind: &str) -> Value {
     let find = |all: &Value| all["findings"].as_array()?.iter().find(|finding| finding["kind"] == kind).cloned();
     find(&caller.until("overview", |all| find(all).is_some()).await).unwrap()
 }
