@@ -20,8 +20,10 @@ use crate::roster::Peer;
 /// How often the situation is assessed if nothing happens, with a leader and without one.
 const SETTLED_INTERVAL: Duration = Duration::from_millis(500);
 const UNSETTLED_INTERVAL: Duration = Duration::from_millis(50);
-/// The time that an election is given before the next. It doubles with each attempt, up to eightfold.
+/// The time that an election is given before the next. It doubles with each attempt, up to 16 times.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
+/// Attempts are forgotten when there is a leader this long after the last.
+const STABLE_PERIOD: Duration = Duration::from_secs(10);
 /// A problem is logged when it has lasted this long. Most pass while a controller starts or joins.
 const PROBLEM_DELAY: Duration = Duration::from_secs(2);
 
@@ -32,6 +34,15 @@ pub(super) struct Situation {
     pub contacts: BTreeMap<String, Contact>,
 }
 
+/// Decides when this controller stands for election.
+#[derive(Default)]
+struct Candidacy {
+    vacancy: Option<Vacancy>,
+    /// How often it has stood recently, also in earlier vacancies, and when it last did.
+    attempts: u32,
+    attempted_at: Option<Instant>,
+}
+
 /// A period in which a majority has no leader.
 struct Vacancy {
     /// The last vote of this controller, and when it was first seen.
@@ -39,7 +50,6 @@ struct Vacancy {
     since: Instant,
     /// Whether anybody has stood for election in this period.
     has_voted: bool,
-    attempts: u32,
 }
 
 impl Consensus {
@@ -47,7 +57,7 @@ impl Consensus {
     pub(super) async fn steer(&self) {
         let (mut raft, mut contacts) = (self.raft.metrics(), self.peers.contacts());
         let mut is_leaving = self.is_leaving.subscribe();
-        let (started_at, mut vacancy, mut heartbeat_at) = (Instant::now(), None, Instant::now());
+        let (started_at, mut candidacy, mut heartbeat_at) = (Instant::now(), Candidacy::default(), Instant::now());
         let (mut problem_since, mut logged) = (Instant::now(), None);
         loop {
             let situation = self.situation();
@@ -75,7 +85,7 @@ impl Consensus {
                 heartbeat_at = Instant::now();
                 let _ = self.raft.trigger().heartbeat().await;
             }
-            if is_due(&mut vacancy, situation.rank(&progress), situation.raft.vote, self.storage.is_writing()) {
+            if candidacy.is_due(situation.rank(&progress), situation.raft.vote, self.storage.is_writing()) {
                 let _ = self.raft.trigger().elect(false).await;
             }
             tokio::select! {
@@ -108,6 +118,7 @@ impl Consensus {
         let progress = Progress {
             group_id,
             members: members.nodes().map(|(id, peer)| (*id, peer.name.clone())).collect(),
+            reached: situation.statuses().map(|other| other.node_id).collect(),
             vote: Some(raft.vote),
             last_log_id: self.storage.last_log_id(),
             applied: raft.last_applied.index(),
@@ -151,23 +162,29 @@ impl Consensus {
     }
 }
 
-/// Whether to stand for election now. `rank` is the number of better candidates, or `None` if no election is needed.
-fn is_due(vacancy: &mut Option<Vacancy>, rank: Option<u32>, vote: VoteOf<Types>, is_writing: bool) -> bool {
-    let now = Instant::now();
-    let Some(rank) = rank else {
-        *vacancy = None;
-        return false;
-    };
-    let vacancy = vacancy.get_or_insert(Vacancy { vote, since: now, has_voted: false, attempts: 0 });
-    if vacancy.vote != vote {
-        (vacancy.vote, vacancy.since, vacancy.has_voted) = (vote, now, true);
+impl Candidacy {
+    /// Whether to stand now. `rank` is the number of better candidates, or `None` if no election is needed.
+    fn is_due(&mut self, rank: Option<u32>, vote: VoteOf<Types>, is_writing: bool) -> bool {
+        let now = Instant::now();
+        let Some(rank) = rank else {
+            self.vacancy = None;
+            if self.attempted_at.is_some_and(|attempted_at| now > attempted_at + STABLE_PERIOD) {
+                self.attempts = 0;
+            }
+            return false;
+        };
+        let vacancy = self.vacancy.get_or_insert(Vacancy { vote, since: now, has_voted: false });
+        if vacancy.vote != vote {
+            *vacancy = Vacancy { vote, since: now, has_voted: true };
+        }
+        let timeout = ELECTION_TIMEOUT * (1 << self.attempts.saturating_sub(1).min(4));
+        let is_due = !is_writing && now >= vacancy.since + timeout * (rank + u32::from(vacancy.has_voted));
+        if is_due {
+            *vacancy = Vacancy { vote, since: now, has_voted: true };
+            (self.attempts, self.attempted_at) = (self.attempts.saturating_add(1), Some(now));
+        }
+        is_due
     }
-    let timeout = ELECTION_TIMEOUT * (1 << vacancy.attempts.saturating_sub(1).min(3));
-    let is_due = !is_writing && now >= vacancy.since + timeout * (rank + u32::from(vacancy.has_voted));
-    if is_due {
-        (vacancy.since, vacancy.has_voted, vacancy.attempts) = (now, true, vacancy.attempts.saturating_add(1));
-    }
-    is_due
 }
 
 impl Situation {

@@ -97,7 +97,7 @@ impl Consensus {
         if *name == self.roster().me.name {
             return if peer == self.roster().me { Ok(()) } else { Err(format!("{name} is the leader's id")) };
         }
-        let status = match self.peers.contact(name, peer_address, None).await {
+        let status = match self.peers.contact(name, peer_address, None, CHANGE_TIMEOUT / 2).await {
             Some(Contact::Reached { status, .. }) => status,
             Some(Contact::Rejected { reason, .. }) => return Err(reason),
             None => return Err(format!("the controller {name} at {peer_address} does not respond; start it first")),
@@ -160,18 +160,22 @@ impl Consensus {
         let roster = self.roster();
         let (name, key, directory) = (&roster.me.name, roster.kind.peers_key(), roster.directory.display());
         if let Some(leader) = situation.leader() {
-            let members = &leader.progress.members;
-            if members.contains_key(&situation.node_id) {
-                return None;
-            }
-            return Some(match members.values().any(|member| member == name) {
-                true => format!("another controller with the id {name} is in the group; stop one, or correct {key}"),
-                false => format!(
+            let Progress { members, reached, .. } = &leader.progress;
+            let namesakes: Vec<&NodeId> =
+                members.iter().filter(|(_, member)| *member == name).map(|(id, _)| id).collect();
+            // The leader is about to add a blank controller with its own list, and to replace a node that it cannot reach.
+            if namesakes.is_empty() && (own.last_log_id.is_some() || leader.configured != roster.names()) {
+                return Some(format!(
                     "this controller is not a member of its group, which has {}; to add it, run `raptormq controllers \
                      add` with the id {name}",
                     list(members.values().collect::<BTreeSet<_>>())
-                ),
-            });
+                ));
+            }
+            let has_twin = namesakes
+                .into_iter()
+                .any(|id| *id != situation.node_id && (*id == leader.node_id || reached.contains(id)));
+            return has_twin
+                .then(|| format!("another controller with the id {name} is in the group; stop one, or correct {key}"));
         }
         if let Some(reason) = situation.contacts.values().find_map(Contact::rejection).filter(|_| !own.has_leader) {
             return Some(reason.clone());

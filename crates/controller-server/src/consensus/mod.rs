@@ -11,6 +11,7 @@
 mod leadership;
 mod membership;
 mod peers;
+mod poll_timeout;
 mod storage;
 mod transport;
 

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::poll_timeout::PollTimeout;
 use super::transport::Call;
 use super::{NodeId, Types};
 use crate::machine::Network;
@@ -21,9 +22,7 @@ use crate::roster::{Kind, Peer, Roster};
 
 /// The longest wait for a change of status.
 const POLL: Duration = Duration::from_millis(200);
-/// A controller whose response takes longer is out of contact.
-const POLL_TIMEOUT: Duration = Duration::from_millis(800);
-/// The timeout of a first call, which includes resolving and connecting.
+/// The shortest timeout of a first call, which includes resolving and connecting.
 const CONTACT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The delay after a failed call.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -80,6 +79,8 @@ pub(super) struct Progress {
     pub group_id: Option<u64>,
     /// The voters and learners in its log.
     pub members: BTreeMap<NodeId, String>,
+    /// The other nodes that it is in contact with.
+    pub reached: BTreeSet<NodeId>,
     pub vote: Option<VoteOf<Types>>,
     pub last_log_id: Option<LogIdOf<Types>>,
     pub applied: Option<u64>,
@@ -199,10 +200,16 @@ impl Peers {
     }
 
     /// Calls the controller `name` once. `None` if nothing responds.
-    pub(super) async fn contact(&self, name: &str, address: &str, seen: Option<u64>) -> Option<Contact> {
+    pub(super) async fn contact(
+        &self,
+        name: &str,
+        address: &str,
+        seen: Option<u64>,
+        limit: Duration,
+    ) -> Option<Contact> {
         let member = self.own.borrow().progress.members.values().find(|member| *member == name).cloned();
         let call = Call::Watch(Watch { group: self.roster.group.clone(), from: self.roster.me.clone(), member, seen });
-        let limit = if seen.is_some() { POLL_TIMEOUT } else { CONTACT_TIMEOUT };
+
         let response = self.network.call(address, call.request(), limit).await.ok()?;
         let (problem, may_have_data) = match response.code {
             ResponseCode::SUCCESS => match serde_json::from_slice::<Status>(&response.body) {
@@ -229,13 +236,23 @@ impl Peers {
     /// Polls a controller for as long as it is wanted, and returns its name.
     async fn watch(&self, name: String) -> String {
         let (mut attempt, mut seen, mut logged, mut reached_at) = (0, None, None, Instant::now());
+        let mut poll_timeout = PollTimeout::new(Instant::now());
         while let Some(addresses) = self.addresses(&name) {
             let known = self.contacts.borrow().get(&name).cloned();
             let address = match known {
                 Some(Contact::Reached { address, .. }) => address,
                 _ => addresses[attempt % addresses.len()].clone(),
             };
-            let contact = self.contact(&name, &address, seen).await;
+            let limit = if seen.is_some() { poll_timeout.get() } else { poll_timeout.get().max(CONTACT_TIMEOUT) };
+            let called_at = Instant::now();
+            let contact = self.contact(&name, &address, seen, limit).await;
+            if seen.take().is_some() {
+                poll_timeout.record(called_at.elapsed(), Instant::now());
+                // A timeout that fires this late says that this controller was stalled, not the other.
+                if contact.is_none() && called_at.elapsed() > limit + POLL {
+                    continue;
+                }
+            }
             seen = contact.as_ref().and_then(Contact::status).map(|status| status.version);
             match &contact {
                 Some(Contact::Reached { .. }) => {

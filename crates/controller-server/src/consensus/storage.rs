@@ -27,7 +27,7 @@ const VERSION: u32 = 1;
 /// The delay after a failed write.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// A write that takes longer counts as failed until it returns.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What to do about data that cannot be used.
 pub(crate) const REMEDY: &str = "delete that directory, and this controller will copy the state from \

@@ -19,9 +19,10 @@ use super::{Consensus, NodeId, Types};
 use crate::roster::Peer;
 use crate::state::State;
 
-/// The timeout of a vote or an append, which includes a write to the disk.
+/// The timeout of an append. Raft repeats it, and the second attempt finds the entries written.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15);
+/// The timeout of a vote or a snapshot, which must allow for a slow disk.
+const LONG_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
@@ -121,7 +122,7 @@ impl RaftNetworkV2<Types> for Client {
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         // This flag makes a voter disregard the last leader's lease, and nothing else.
-        Ok(self.call(Message::Vote(VoteRequest { leadership_transfer: true, ..request }), CALL_TIMEOUT).await?)
+        Ok(self.call(Message::Vote(VoteRequest { leadership_transfer: true, ..request }), LONG_TIMEOUT).await?)
     }
 
     async fn full_snapshot(
@@ -132,6 +133,6 @@ impl RaftNetworkV2<Types> for Client {
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let applied = Box::new(Applied { meta: snapshot.meta, state: snapshot.snapshot });
-        Ok(self.call(Message::Snapshot(vote, applied), SNAPSHOT_TIMEOUT).await?)
+        Ok(self.call(Message::Snapshot(vote, applied), LONG_TIMEOUT).await?)
     }
 }

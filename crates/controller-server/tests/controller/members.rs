@@ -64,6 +64,18 @@ async fn an_isolated_leader_is_replaced_commits_nothing_and_returns_as_a_followe
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leader_lasts_on_a_machine_that_is_slower_than_the_first_timeout() {
+    let world = World::three().await;
+    world.with(|hosts| hosts.delay = Duration::from_millis(700));
+    sleep(Duration::from_secs(30)).await;
+    let leader = world.leader().await;
+    for _ in 0..600 {
+        sleep(Duration::from_millis(100)).await;
+        assert_eq!(world.current_leader().as_ref(), Some(&leader));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stopping_leader_has_a_successor_and_deposes_nobody() {
     let world = World::three().await;
     world.pair(Broker::ours).await;

@@ -38,6 +38,8 @@ pub(crate) struct Hosts {
     pub notices: Vec<(String, Request)>,
     /// The brokers that send heartbeats, by id, which is also their connection's.
     brokers: BTreeMap<i64, Broker>,
+    /// Added to the time that each message and each write takes.
+    pub delay: Duration,
     starts: u64,
 }
 
@@ -220,7 +222,7 @@ pub(crate) fn change_peers(action: &str, id: &str) -> Request {
 impl Process {
     /// Passes a message between this host and another. It never arrives if either is isolated, or this one is dead.
     async fn transmit(&self, other: &str) {
-        sleep(LATENCY).await;
+        sleep(LATENCY + self.world.with(|hosts| hosts.delay)).await;
         let is_cut = self.world.with(|hosts| hosts.isolated.contains(other) || hosts.isolated.contains(&self.host));
         if is_cut || self.is_alive.has_changed().is_err() {
             std::future::pending::<()>().await;
@@ -261,7 +263,7 @@ impl Network for Process {
 impl Disk for Process {
     fn write(&self, content: Vec<u8>) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async {
-            sleep(LATENCY).await;
+            sleep(LATENCY + self.world.with(|hosts| hosts.delay)).await;
             if self.is_alive.has_changed().is_err() {
                 std::future::pending::<()>().await;
             }
