@@ -66,8 +66,8 @@ class Checklist:
         self.job = job
         self.values = {name: secrets.token_hex(24) for name in SECRETS}
         self.values |= {"SERVER_NAMES": "IP:127.0.0.1", "/etc/rocketmq": str(job.directory)}
-        # The inner credentials that a rotation is about to switch to.
-        self.next_credentials = []
+        # The inner credentials that are also accepted during a rotation.
+        self.other_credentials = []
         self.shell_prelude = f'mqadmin() {{ sh {job.directory}/dist/bin/mqadmin "$@" -n {NAMESRV}; }}\n'
 
     def block(self, start):
@@ -91,9 +91,9 @@ class Checklist:
 
     def start(self, cluster, name):
         if name == "namesrv":
-            cluster.namesrv(**self.with_next_credentials(self.keys("every server", "name servers"), "namesrvWriteCredentials"))
+            cluster.namesrv(**self.with_other_credentials(self.keys("every server", "name servers"), "namesrvWriteCredentials"))
         elif name in CONTROLLERS:
-            keys = self.with_next_credentials(self.keys("every server", "controllers"), "controllerWriteCredentials")
+            keys = self.with_other_credentials(self.keys("every server", "controllers"), "controllerWriteCredentials")
             peers = ";".join(f"{peer}-127.0.0.1:{port}" for peer, port in CONTROLLERS.items())
             cluster.controller(name, controllerDLegerGroup="c", controllerDLegerPeers=peers, **keys)
         elif name == "proxy":
@@ -101,8 +101,8 @@ class Checklist:
         else:
             cluster.broker(name, **BROKERS[name], **self.keys("every server", "brokers"))
 
-    def with_next_credentials(self, keys, key):
-        return keys | {key: json.dumps([*json.loads(keys[key]), *self.next_credentials])}
+    def with_other_credentials(self, keys, key):
+        return keys | {key: json.dumps([*json.loads(keys[key]), *self.other_credentials])}
 
     def restart(self, cluster, *names):
         for name in names:
@@ -157,12 +157,13 @@ def check_files(job, cluster, checklist):
 def rotate_inner_credentials(job, cluster, checklist):
     password = secrets.token_hex(24)
     job.succeeds(checklist.mqadmin(f"createUser -c DefaultCluster -u servers2 -p {password} -t Super"))
-    checklist.next_credentials = [{"accessKey": "servers2", "secretKey": password}]
+    checklist.other_credentials = [{"accessKey": "servers2", "secretKey": password}]
     checklist.restart(cluster, "namesrv", *CONTROLLERS)
-    checklist.next_credentials = []
+    checklist.other_credentials = [{"accessKey": "servers", "secretKey": checklist.values["SERVER_PASSWORD"]}]
     checklist.values |= {'"servers': '"servers2', "SERVER_PASSWORD": password}
-    checklist.restart(cluster, *BROKERS, "proxy")
+    checklist.restart(cluster, *CONTROLLERS, *BROKERS, "proxy")
     checklist.wait_until_served()
+    checklist.other_credentials = []
     job.succeeds(checklist.mqadmin("deleteUser -c DefaultCluster -u servers"))
     checklist.restart(cluster, "namesrv", *CONTROLLERS)
     checklist.wait_until_served()
