@@ -65,6 +65,8 @@ TopicConfig [topicName=Orders, readQueueNums=8, writeQueueNums=8, perm=RW-, topi
   `queryMsgById` with an offset message id and no `-t`, `consumeMessage -d` (as `-e`), `resetOffsetByTime -c` without a value, and
   `consumerList` (as `consumerProgress`).
 - `consumerProgress -t` without `-g` lists the groups of that topic. An unknown lag is shown as `N/A`.
+- `-a` takes several controllers in every command. With a RocketMQ controller, `cleanBrokerMetadata` rejects `-l` together with `-b`, because
+  that controller would remove the whole broker group.
 - `-Dtls.enable=true`, on the command line or in `JAVA_OPT`, turns on [TLS](../operating/tls.md).
 - Each distinct failure prints one line on standard error, with the cause, the address or name, and what to do. It contains the words
   that scripts search for in Java's stack trace, such as `SubCommandException` and `Caused by:`.

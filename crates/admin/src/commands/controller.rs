@@ -121,9 +121,12 @@ async fn sync_state_sets(session: &Session<'_>, arguments: &Arguments) -> Result
         for (name, group) in &groups {
             print_sync_state_set(session, name, group)?;
         }
-        // RocketMQ prints nothing, and a script may wait that way for a group to appear.
         if groups.is_empty() {
-            session.report(&format!("the controllers do not know {}; no such broker has registered", names.join(", ")));
+            let names = names.join(", ");
+            let text = format!(
+                "the controllers do not know {names}; no broker in controller mode has registered with that name"
+            );
+            session.report_failure(&Failure::argument(text));
         }
         if !session.wait_for_next_round(interval).await? {
             return Ok(());
@@ -228,7 +231,7 @@ async fn update_config(session: &Session<'_>, arguments: &Arguments) -> Result<(
     let (value, controllers) = (settings::masked(key, value), controllers(session, arguments)?);
     // Nothing changes unless every controller responds. RocketMQ's would accept a misspelt key.
     for address in controllers.addresses() {
-        if !session.admin.controller_config(address).await?.contains_key(key) && !raptormq_config::is_declared(key) {
+        if !session.admin.controller_config(address).await?.contains_key(key) && !raptormq_config::is_secret(key) {
             return Err(Failure::argument(format!("{address} has no setting {key}; see getControllerConfig")));
         }
     }
@@ -251,10 +254,13 @@ async fn elect_master(session: &Session<'_>, arguments: &Arguments) -> Result<()
     let work = async { controllers.elect_master(cluster, name, id).await.map(Some) };
     let elected = session.change(format_args!("make broker {id} the master of {name}"), work).await;
     let elected = elected.map_err(|failure| match failure.code() {
-        Some(code @ ResponseCode::CONTROLLER_ELECT_MASTER_FAILED) => Failure::Coded(
-            code,
-            format!("{failure}; -b takes the id of a live InSyncReplica, as getSyncStateSet shows it"),
-        ),
+        Some(
+            code @ (ResponseCode::CONTROLLER_ELECT_MASTER_FAILED
+            | ResponseCode::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED),
+        ) => {
+            let advice = format!("-b takes the id of a live InSyncReplica of {name} in {cluster}; see getSyncStateSet");
+            Failure::Coded(code, format!("{failure}; {advice}"))
+        }
         _ => failure,
     });
     let Some(master) = elected? else { return Ok(()) };

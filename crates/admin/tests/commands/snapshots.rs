@@ -9,7 +9,9 @@ use std::time::Duration;
 use raptormq_admin::{Invocation, Style, run_on};
 use raptormq_client::{Client, Message};
 use raptormq_protocol::message::record::{self, Placement, RecordParts};
-use raptormq_testkit::{Cluster, TIMEOUT};
+use raptormq_testkit::{Cluster, Controllers, TIMEOUT, until};
+
+use crate::cluster::call;
 
 /// A standard output that reports a broken pipe after some lines, which stops commands that run forever.
 struct LimitedOutput {
@@ -147,6 +149,27 @@ const REMOVING: &[Step] = &[
     all("deleteTopic -c DefaultCluster -t Orders"),
 ];
 
+/// With a controller, and the first broker of `broker-b` in controller mode.
+const CONTROLLED: &[Step] = &[
+    all("getControllerMetaData -a {controller}"),
+    some("getControllerConfig -a {controller}", &["====", "controllerDLeger", "enableElectUncleanMaster"]),
+    all("updateControllerConfig -a {controller} -k notifyBrokerRoleChanged -v true"),
+    all("getBrokerEpoch -b broker-b"),
+];
+
+/// With the second broker in the sync state set.
+const REPLICATED: &[Step] = &[
+    all("getSyncStateSet -a {controller} -b broker-b"),
+    all("electMaster -a {controller} -c DefaultCluster -bn broker-b -b 2"),
+];
+
+/// With the first broker stopped.
+const RETIRED: &[Step] = &[all("cleanBrokerMetadata -a {controller} -c DefaultCluster -bn broker-b -b 1")];
+
+/// The addresses that replace those of the controller and its brokers.
+const SHOWN_ADDRESSES: [(&str, &str); 3] =
+    [("controller", "10.0.0.9:9878"), ("first", "10.0.0.1:10911"), ("second", "10.0.0.2:10911")];
+
 /// The state of the scenario, including the commands run so far.
 struct Scenario<'c> {
     cluster: &'c Cluster,
@@ -209,10 +232,40 @@ impl Scenario<'_> {
         }
     }
 
+    async fn play_controller_mode(&mut self) {
+        let (cluster, controllers) = (self.cluster, Controllers::start(1).unwrap());
+        let start = || {
+            // The long timeouts keep a busy machine from changing the group.
+            let pairs = ["controllerHeartBeatTimeoutMills", "haMaxTimeSlaveNotCatchup"].map(|key| (key, "60000"));
+            cluster.controlled(&controllers, &[&pairs[..], &[("brokerName", "broker-b")]].concat()).unwrap()
+        };
+        let prints = async |line: &str, text: &str| {
+            let line = line.replace("{controller}", &controllers.addresses());
+            until(text, async || call(cluster, &line).await.out.contains(text)).await;
+        };
+        let sync_state = "getSyncStateSet -a {controller} -b broker-b";
+        let mut first = start();
+        self.names.extend([("controller", controllers.addresses()), ("first", first.addr())]);
+        prints("getBrokerEpoch -b broker-b", "#brokerId\t0\n#Epoch").await;
+        self.play(CONTROLLED).await;
+        let mut second = start();
+        self.names.insert("second", second.addr());
+        prints(sync_state, "#SyncStateSetNums\t2").await;
+        self.play(REPLICATED).await;
+        first.stop().await;
+        prints(sync_state, &format!("NotInSyncReplica:\tReplicaIdentity{{brokerName='broker-b', brokerId=1, brokerAddress='{}', alive=false", first.addr())).await;
+        self.play(RETIRED).await;
+        second.stop().await;
+    }
+
     /// Replaces addresses, ids, times and measurements with constants of the same length.
     fn masked(&self, text: &str) -> String {
         let mut text = text.replace(self.cluster.broker_addr(), "127.0.0.1:10911").replace(&self.directory, "/data");
         text = text.replace(self.cluster.namesrv_addr(), "127.0.0.1:9876");
+        for (address, shown) in SHOWN_ADDRESSES.iter().filter_map(|(name, shown)| Some((self.names.get(name)?, shown)))
+        {
+            text = text.replace(address, shown);
+        }
         text = text.replace(self.cluster.broker_addr().trim_start_matches("127.0.0.1:"), "10911");
         // This machine's address may have any length, so a column with a client id is padded again.
         let column = regex::Regex::new(r"\b[0-9.]+@reporter {2,}").unwrap();
@@ -237,6 +290,7 @@ const MASKS: &[(&str, &str)] = &[
     (r"\b[0-9A-F]{32}\b", "C0000202330030946E0969AC7E2F0000"),
     (r"\b[0-9.]+@reporter", "10.0.0.7@reporter"),
     (r"\b0\.\d{4}\b", "0.1600"),
+    (r"(EpochEntry.*endOffset=)\d+", "${1}4096"),
     (r"rt=\d+ms", "rt=1ms"),
     (r"(?m)(true {17,})\d+$", "${1}1"),
     (r"(?m)(Avg RT: )\d+\.\d\d", "${1}0.42"),
@@ -351,6 +405,7 @@ async fn every_command_matches_its_snapshot() {
     client.shutdown().await;
     scenario.play(USERS).await;
     scenario.play(REMOVING).await;
+    scenario.play_controller_mode().await;
 
     let declared: BTreeSet<String> = raptormq_admin::working_commands().into_iter().map(str::to_owned).collect();
     assert_eq!(scenario.seen, declared, "every command has its snapshot");

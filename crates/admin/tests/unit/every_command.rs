@@ -10,7 +10,7 @@ use raptormq_protocol::body::{RegisterBrokerBody, TopicConfig};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::RegisterBrokerRequestHeader;
 use raptormq_remoting::Request;
-use raptormq_testkit::{Cluster, Peer};
+use raptormq_testkit::{Cluster, Controllers, Peer, until_blocking};
 
 use crate::cli::start::{CLEAR, Ending, Extras, Invocation, Style, run_on, run_with, status};
 use crate::command::{Command, DRY_RUN, Extra, JSON, NUMBER, Run, TIME, WATCH};
@@ -70,6 +70,8 @@ const MAY_BE_NEW: &[(&str, &str)] = &[
     ("skipAccumulatedMessage", "c"),
     // The offline group is reported first.
     ("getConsumerStatus", "t"),
+    // The unknown broker group is reported first.
+    ("cleanBrokerMetadata", "c"),
 ];
 
 /// A standard output that reports a broken pipe after some lines, which stops commands that run forever.
@@ -179,22 +181,25 @@ fn entity(option: &Known) -> Entity {
 struct Fixture {
     namesrv: String,
     broker: String,
+    controller: String,
     directory: tempfile::TempDir,
 }
 
 impl Fixture {
+    /// The controller has the broker's address, so that it is unavailable in the same way.
     fn new(namesrv: &str, broker: &str) -> Fixture {
         let directory = tempfile::tempdir().unwrap();
         let list = r#"[{"topicName":"Orders","groupName":"readers"}]"#;
         std::fs::write(directory.path().join("list.json"), list).unwrap();
         std::fs::write(directory.path().join("records"), crate::commands::dump::tests::record()).unwrap();
-        Fixture { namesrv: namesrv.to_owned(), broker: broker.to_owned(), directory }
+        Fixture { namesrv: namesrv.to_owned(), broker: broker.to_owned(), controller: broker.to_owned(), directory }
     }
 
     /// A valid value for an option.
     fn good(&self, option: &Known) -> String {
         let in_directory = |name: &str| self.directory.path().join(name).to_str().unwrap().to_owned();
         let text = match (entity(option), option.long.trim_end()) {
+            (Entity::Address, "controllerAddress") => self.controller.as_str(),
             (Entity::Address, _) => &self.broker,
             (Entity::Topic, _) => "Orders",
             (Entity::Group, "destGroup") => "heirs",
@@ -478,6 +483,7 @@ const CHANGING: &[(&str, &str)] = &[
     ("deleteKvConfig", "-s Places -k office"),
     ("updateBrokerConfig", "-k waitTimeMillsInSendQueue -v 321"),
     ("updateNamesrvConfig", "-k scanNotActiveBrokerInterval -v 6000"),
+    ("updateControllerConfig", "-k notifyBrokerRoleChanged -v false"),
 ];
 
 /// A command line that changes something.
@@ -507,6 +513,7 @@ fn state(fixture: &Fixture) -> Vec<String> {
         "consumerProgress -g readers",
         "getNamesrvConfig",
         &format!("getBrokerConfig -b {broker}"),
+        &format!("getControllerConfig -a {}", fixture.controller),
         "printMsg -t Orders",
         "listUser -c DefaultCluster",
         "listAcl -c DefaultCluster",
@@ -601,7 +608,12 @@ fn with_cluster(test: impl FnOnce(&Fixture)) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let provider = "org.apache.rocketmq.auth.authentication.provider.LocalAuthenticationMetadataProvider";
     let cluster = runtime.block_on(Cluster::builder().set("authenticationMetadataProvider", provider).start()).unwrap();
-    let fixture = Fixture::new(cluster.namesrv_addr(), cluster.broker_addr());
+    let controllers = Controllers::start(1).unwrap();
+    let fixture =
+        Fixture { controller: controllers.addresses(), ..Fixture::new(cluster.namesrv_addr(), cluster.broker_addr()) };
+    until_blocking("the controller leads", || {
+        call(["getControllerMetaData", "-a", &fixture.controller].map(str::to_owned).into()).out.contains("Id\tn0")
+    });
     fixture.prepare("updateTopic -c DefaultCluster -t Orders -r 1 -w 1");
     fixture.prepare("updateSubGroup -c DefaultCluster -g readers");
     fixture.prepare(&format!("resetOffsetByTime -g readers -t Orders -s 0 -b {} -q 0 -o 0", fixture.broker));
