@@ -32,7 +32,8 @@ pub enum Space {
 
 impl Coverage {
     /// Whether the other log has unexpired records that this one lacks. Never true in both directions.
-    pub(crate) fn lacks_records_of(&self, other: &Coverage) -> bool {
+    #[doc(hidden)]
+    pub fn lacks_records_of(&self, other: &Coverage) -> bool {
         other.unexpired_from.is_some_and(|from| from.max(other.intact_from) < self.intact_from)
     }
 }

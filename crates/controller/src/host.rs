@@ -30,7 +30,7 @@ pub struct Replica {
 }
 
 /// The broker, as its elector sees it. These methods run on the heartbeat thread, so they must not block. Only DLedger
-/// mode compares, refills and connects logs through them.
+/// mode refills and connects logs through them.
 pub trait Host: Send + Sync + 'static {
     /// The current state of its log.
     fn replica(&self) -> Replica;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Epoch, MemberId};
+use crate::{Coverage, Epoch, MemberId};
 
 /// The JSON body of a heartbeat and of a registration. RocketMQ's brokers send no body, and its controllers ignore it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +29,8 @@ pub struct ReplicaReport {
     pub defers_first_election: bool,
     /// Set at a master, so that controllers that have lost their data can rebuild it.
     pub mastership: Option<Mastership>,
+    /// Which older records it has. Set only in heartbeats, and a change does not make one due.
+    pub coverage: Option<Coverage>,
 }
 
 /// What a running master knows of its group.

@@ -123,8 +123,10 @@ impl Leader<'_> {
         let set: SyncStateSet = json::from_slice(&response.body).map_err(|error| self.invalid(error))?;
         let master_epoch = header.master_epoch.filter(|it| *it >= 0).ok_or_else(|| self.invalid("no masterEpoch"))?;
         let members = set.sync_state_set.iter().map(|id| self.id(*id)).collect::<Result<_, _>>()?;
-        let master = match (header.master_broker_id, header.master_address) {
-            (Some(id), Some(address)) if master_epoch > 0 && !address.is_empty() => {
+        let master = match header.master_broker_id {
+            Some(id) if master_epoch > 0 => {
+                let address = header.master_address.filter(|it| !it.is_empty());
+                let address = address.ok_or_else(|| self.invalid(format!("the master {id} is not registered")))?;
                 let boot = response.fields.get("masterBoot").and_then(|boot| boot.parse().ok());
                 Some(Master { id: self.id(id)?, address: address.to_owned(), boot })
             }
@@ -269,10 +271,10 @@ pub(super) async fn metadata(node: &Node, address: &str) -> Result<Metadata, Fai
     })
 }
 
-/// A heartbeat, and the report in it.
+/// A heartbeat, and the view's report in it.
 pub(super) fn heartbeat(node: &Node) -> (Request, ReplicaReport) {
-    // Read first, so that it does not exceed the end of the log.
-    let confirm_offset = node.host.confirm_offset();
+    // Read before the log's state: the offset must not exceed its end, and a dropped log must not look complete.
+    let (confirm_offset, coverage) = (node.host.confirm_offset(), node.host.coverage());
     node.read_replica();
     let (id, log, report) = node.view().read(|view| (view.id, view.replica.log, view.report()));
     let options = node.options();
@@ -288,7 +290,8 @@ pub(super) fn heartbeat(node: &Node) -> (Request, ReplicaReport) {
         heartbeat_timeout_mills: options.heartbeat_timeout.as_millis().try_into().ok(),
         election_priority: Some(options.election_priority),
     };
-    (Request::new(RequestCode::BROKER_HEARTBEAT).header(&header).body(body(&report)), report)
+    let body = body(&ReplicaReport { coverage, ..report.clone() });
+    (Request::new(RequestCode::BROKER_HEARTBEAT).header(&header).body(body), report)
 }
 
 /// Whether the broker at `address` has taken the master role: only a master tells its replication address.

@@ -170,6 +170,7 @@ impl View {
                 sync_state_set_epoch: *sync_state_set_epoch,
                 pending: self.pending.clone(),
             }),
+            coverage: None,
         }
     }
 
