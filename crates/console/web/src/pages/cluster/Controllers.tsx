@@ -124,6 +124,8 @@ const MEMBERS: Column<Member>[] = [
   text("version", memberVersion, 150),
 ];
 
+/** Marked, so that an id is not mistaken for a count. */
+const replicaId = (id: number) => `#${id}`;
 const master = (group: ControlledGroup) => group.replicas.find((replica) => replica.id === group.masterId);
 const syncStateSet = (group: ControlledGroup) => group.replicas.filter((one) => one.inSync).map((one) => one.id);
 
@@ -136,7 +138,7 @@ const GROUPS: Column<ControlledGroup>[] = [
     (row) => (master(row) ? undefined : <Badge tone="bad">{t("controller.noMaster")}</Badge>),
   ),
   text("controller.masterEpoch", (row) => row.masterEpoch, 125),
-  text("syncStateSet", (row) => syncStateSet(row).join(", "), 130),
+  text("syncStateSet", (row) => syncStateSet(row).map(replicaId).join(", "), 130),
   text("controller.setEpoch", (row) => row.syncStateSetEpoch, 150),
   text("cluster", (row) => row.cluster, 125),
 ];
@@ -155,7 +157,7 @@ function membership({ inSync, learner }: Replica): Tone | undefined {
 
 const REPLICAS: Column<Replica>[] = [
   text("broker", (row) => row.group.name, 110),
-  text("replica.id", (row) => row.id, 95),
+  text("replica.id", (row) => replicaId(row.id), 95),
   badge("role", replicaRole, (row) => (isMaster(row) ? "info" : undefined), 90),
   badge(
     "status",
@@ -170,14 +172,14 @@ const REPLICAS: Column<Replica>[] = [
 
 function outcome({ masterId, unclean }: Election) {
   if (masterId === null) return t("controller.noMaster");
-  return unclean ? t("election.unclean", { id: masterId }) : String(masterId);
+  return unclean ? t("election.unclean", { id: replicaId(masterId) }) : replicaId(masterId);
 }
 
 const ELECTIONS: Column<Election>[] = [
   moment("time", (row) => row.time),
   text("broker", (row) => row.broker, 100),
   text("election.why", (row) => word("election.cause", row.cause), 260),
-  text("election.from", (row) => row.previousMasterId ?? undefined, 100),
+  text("election.from", ({ previousMasterId: id }) => (id === null ? undefined : replicaId(id)), 100),
   text("election.to", outcome, 125, (row) =>
     row.unclean || row.masterId === null ? <Badge tone="bad">{outcome(row)}</Badge> : undefined,
   ),
