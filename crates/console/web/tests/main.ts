@@ -6,6 +6,7 @@ import { browser, browserErrors, page } from "./browser";
 import { changes } from "./changes";
 import { TIMEOUT_MS, stored, until } from "./cluster";
 import { closeConsumerHosts, stopConsumers } from "./consumers";
+import { controllers } from "./controllers";
 import { finding } from "./find";
 import { guarded } from "./guarded";
 import { lag } from "./lag";
@@ -19,7 +20,7 @@ import { start } from "./start";
 const wanted = process.argv.slice(2);
 await until("the shop has its dead letters", () => stored("%DLQ%billing").length >= 3, 3 * TIMEOUT_MS);
 
-const suites = [changes, messages, shell, start, looks, finding, lag, letters, outages, guarded];
+const suites = [changes, messages, shell, start, looks, finding, lag, letters, outages, controllers, guarded];
 for (const [name, run] of suites.flatMap((cases) => Object.entries(cases))) {
   if (wanted.length && !wanted.some((prefix) => name.startsWith(prefix))) continue;
   try {

@@ -19,6 +19,8 @@ export interface OwnCluster {
   url: string;
   /** Returns once the console lists the broker. */
   broker(settings: Settings): Promise<{ address: string; kill(): Promise<void> }>;
+  /** Starts a group of one controller. */
+  controller(): Promise<{ address: string; kill(): Promise<void> }>;
   /** Runs a tool. `line` is split at spaces. */
   run(line: string): string;
   /** Waits until a response of the console contains `text`. */
@@ -79,12 +81,22 @@ export async function withCluster(run: (cluster: OwnCluster) => Promise<void>) {
     await returns("brokers", address);
     return { address, kill: () => kill(child) };
   }
+  async function controller() {
+    const address = `127.0.0.1:${await freePort()}`;
+    const group = {
+      controllerDLegerGroup: "group1",
+      controllerDLegerPeers: `n0-${address}`,
+      controllerDLegerSelfId: "n0",
+    };
+    const child = start("controller", { ...group, bindAddress: "127.0.0.1" });
+    return { address, kill: () => kill(child) };
+  }
   const tool = (line: string) => spawnSync(BINARY, [...line.split(" "), "-n", names], { encoding: "utf8" }).stdout;
   try {
     start("namesrv", { listenPort: namesPort, bindAddress: "127.0.0.1" });
     start("console", { "rocketmq.config.timeoutMillis": 60_000 }, "-n", names, "--port", String(consolePort));
     await returns("overview", "noBroker");
-    await run({ url, broker, run: tool, returns });
+    await run({ url, broker, controller, run: tool, returns });
     // The page would keep polling the console.
     await page.goto("about:blank");
   } finally {
