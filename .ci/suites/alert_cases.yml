@@ -43,7 +43,6 @@ tests:
       - {series: 'raptormq_controller_has_leader{group="electing", peer_id="n0"}', values: 1 0 1x8}
       - {series: 'raptormq_controller_has_leader{group="split", peer_id="n0"}', values: 1x10}
       - {series: 'raptormq_controller_has_leader{group="split", peer_id="n1"}', values: 0x10}
-      - {series: 'raptormq_health_check{group="split", peer_id="n1", check="leader"}', values: 0x10}
       - {series: 'raptormq_controller_is_leader{group="split", peer_id="n0"}', values: 1x10}
       - {series: 'raptormq_controller_peers{group="split", peer_id="n0"}', values: 3x10}
       - {series: 'raptormq_controller_peers_reachable{group="split", peer_id="n0"}', values: 2x10}
@@ -55,8 +54,20 @@ tests:
         eval_time: 10m
         exp_samples:
           - {labels: '{alertname="RaptorMQControllerNoLeader", group="lost"}', value: 1}
-          - {labels: '{alertname="RaptorMQControllerNotReady", group="split"}', value: 1}
           - {labels: '{alertname="RaptorMQControllerUnreachable", group="split"}', value: 1}
+
+  - name: a controller that fails a check fires its own alert, and a broker does not
+    interval: 1m
+    input_series:
+      - {series: 'raptormq_health_check{instance="controller", check="disk"}', values: 0x6}
+      - {series: 'raptormq_controller_peers{instance="controller"}', values: 3x6}
+      - {series: 'raptormq_health_check{instance="broker", node_type="broker", check="disk"}', values: 0x6}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="RaptorMQControllerNotReady", instance="controller"}', value: 1}
+          - {labels: '{alertname="RaptorMQBrokerNotReady", instance="broker"}', value: 1}
 
   - name: a lost master or replica fires, also across a change of leader, and a restart does not
     interval: 1m

@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.2, minutes=1, needs=[
 JAVA_PAGE = (ROOT / "golden/vectors/metrics.txt").read_text()
 MONITORING = ROOT / "distribution/monitoring"
 PROMETHEUS, PROMTOOL = CACHE / "prometheus/usr/bin/prometheus", CACHE / "prometheus/usr/bin/promtool"
-MASTER, SLAVE, MEMBER, PROXY, API = (f"127.0.0.1:{port}" for port in (5557, 5558, 5559, 5560, 9090))
+MASTER, SLAVE, MEMBER, PROXY, CONTROLLER, API = (f"127.0.0.1:{port}" for port in (5557, 5558, 5559, 5560, 5561, 9090))
 PROM = {"metricsExporterType": "PROM", "brokerIP2": "127.0.0.1"}
 PROXY_PROM = {"metricsExporterType": "PROM", "metricsPromExporterPort": 5560}
 # The settings of the recorded broker.
@@ -96,7 +96,7 @@ def dashboard_queries():
     for file in MONITORING.glob("grafana-*.json"):
         dashboard = json.loads(file.read_text().replace("$__rate_interval", "1m"))
         variables = [variable for variable in dashboard["templating"]["list"] if variable["type"] == "query"]
-        queries = [target["expr"] for panel in dashboard["panels"] for target in panel["targets"]]
+        queries = [target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", [])]
         queries += [re.sub(r"label_values\((.*)\}, (\w+)\)", r'count(\1, \2!=""})', each["query"]) for each in variables]
         names = "|".join(variable["name"] for variable in variables)
         yield from (re.sub(rf"\$({names})\b", ".*", query) for query in queries)
@@ -134,6 +134,8 @@ def check_queries(job):
     rules = api(job, "rules")["groups"][0]["rules"]
     # Without its threshold a rule has a value on a healthy broker.
     queries = [*dashboard_queries(), *(re.sub(r" (>|==) \S+$", "", rule["query"]) for rule in rules)]
+    # No election here is unclean.
+    queries = [query.replace('unclean="true"', 'unclean="false"') for query in queries]
     queries += [
         "sum by (topic) (rocketmq_producer_offset) - on (topic) group_right rocketmq_consumer_offset{group='billing'} == 8",
         "rocketmq_group_diff{group='billing', countOfOnlineConsumers='1'} == 8",
@@ -173,7 +175,11 @@ def test_metrics(job):
         group = {"enableDLegerCommitLog": "true", "dLegerGroup": "b", "dLegerPeers": "n0-127.0.0.1:20011", "dLegerSelfId": "n0"}
         cluster.broker("b", **PROM, **group, brokerName="broker-b", listenPort=PORT_B, metricsPromExporterPort=5559)
         cluster.proxy("proxy", **PROXY_PROM)
-        start_prometheus(job, MASTER, SLAVE, MEMBER, PROXY)
+        peers = {"controllerDLegerGroup": "controllers", "controllerDLegerPeers": "n0-127.0.0.1:9878"}
+        cluster.controller("n0", **peers, metricsExporterType="PROM", metricsPromExporterPort=5561)
+        controlled = {"enableControllerMode": "true", "controllerAddr": "127.0.0.1:9878"}
+        cluster.broker("c", **controlled, brokerName="broker-c", listenPort=PORT_B + 100)
+        start_prometheus(job, MASTER, SLAVE, MEMBER, PROXY, CONTROLLER)
         play(job)
         check_pages(job)
         check_queries(job)

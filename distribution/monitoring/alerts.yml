@@ -65,11 +65,11 @@ groups:
           summary: "The controllers of {{ $labels.group }} have no leader, so no broker can fail over"
 
       - alert: RaptorMQControllerNotReady
-        expr: raptormq_health_check{peer_id!=""} == 0
+        expr: (raptormq_health_check and on (instance) raptormq_controller_peers) == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The controller {{ $labels.peer_id }} at {{ $labels.instance }} fails the check {{ $labels.check }}; see /readyz for the reason"
+          summary: "The controller at {{ $labels.instance }} fails the check {{ $labels.check }}; see /readyz for the reason"
 
       - alert: RaptorMQControllerUnreachable
         expr: >-
