@@ -210,12 +210,18 @@ fn is_willing(heartbeat: &Heartbeat) -> bool {
     !heartbeat.reports(|report| report.is_leaving || !report.is_writable)
 }
 
-/// RocketMQ's order, after two of ours: a replica that can serve, and one other than the master that has just failed.
+/// RocketMQ's order, after three of ours: a replica that can serve, one that has not deleted records that another still
+/// has, and one other than the master that has just failed.
 fn best<'a>(group: &Group, candidates: impl Iterator<Item = (BrokerId, &'a Heartbeat)>) -> Option<BrokerId> {
-    let rank = |(id, heartbeat): &(BrokerId, &Heartbeat)| {
-        (is_willing(heartbeat), Some(*id) != group.master, heartbeat.position(), Reverse((heartbeat.priority, *id)))
+    let candidates: Vec<_> = candidates.collect();
+    let coverage = |heartbeat: &Heartbeat| heartbeat.report.as_ref()?.coverage;
+    let rank = |&&(id, heartbeat): &&(BrokerId, &Heartbeat)| {
+        let mut others = candidates.iter().filter_map(|(_, other)| coverage(other));
+        let is_complete = coverage(heartbeat).is_none_or(|own| !others.any(|other| own.lacks_records_of(&other)));
+        let ours = (is_willing(heartbeat), is_complete, Some(id) != group.master);
+        (ours, heartbeat.position(), Reverse((heartbeat.priority, id)))
     };
-    candidates.max_by_key(rank).map(|(id, _)| id)
+    candidates.iter().max_by_key(rank).map(|(id, _)| *id)
 }
 
 fn elect(group: &Group, view: &View<'_>, winner: BrokerId, cause: ElectionCause) -> Decision {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use raptormq_controller::{Mastership, ReplicaReport};
+use raptormq_controller::{Coverage, Mastership, ReplicaReport, Space};
 use raptormq_protocol::body::{BrokerGroupStatus, ReplicaStatus, SyncStateSet};
 use tokio::time::Instant;
 
@@ -174,6 +174,22 @@ fn the_successor_is_the_best_member_of_the_set() {
         leader.hear(3, third.clone());
         leader.kill(1);
         assert_eq!(leader.roles(), (Some(winner), 6, set), "{third:?}");
+    }
+}
+
+#[test]
+fn a_member_that_has_deleted_unexpired_records_loses_to_one_that_has_them() {
+    let log = |start, unexpired_from| {
+        let coverage =
+            Coverage { start, intact_from: start, unexpired_from: Some(unexpired_from), space: Space::Enough };
+        ours(|report| report.coverage = Some(coverage))
+    };
+    for (unexpired_from, winner) in [(0, 3), (50, 2)] {
+        let mut leader = Leader::running(&[1, 2, 3]);
+        leader.hear(2, log(50, 50));
+        leader.hear(3, log(0, unexpired_from));
+        leader.kill(1);
+        assert_eq!(leader.roles(), (Some(winner), 6, vec![2, 3]));
     }
 }
 
