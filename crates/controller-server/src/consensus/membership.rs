@@ -163,7 +163,7 @@ impl Consensus {
             let Progress { members, reached, .. } = &leader.progress;
             let namesakes: Vec<&NodeId> =
                 members.iter().filter(|(_, member)| *member == name).map(|(id, _)| id).collect();
-            // The leader is about to add a blank controller with its own list, and to replace a node that it cannot reach.
+            // The leader is about to add a blank controller with its own list, or to replace an unreachable node.
             if namesakes.is_empty() && (own.last_log_id.is_some() || leader.configured != roster.names()) {
                 return Some(format!(
                     "this controller is not a member of its group, which has {}; to add it, run `raptormq controllers \

@@ -46,11 +46,11 @@ impl Files {
         }
         if let Some(store_path) = directory.parent().filter(|parent| valid.is_none() && has_java_data(parent)) {
             tracing::warn!(
-                            target: TERMINAL,
-                            "{} has the data of a RocketMQ controller, which is neither read nor changed; to take over its broker \
-                             groups, use `raptormq controllers import`",
-            store_path.display()
-                        );
+                target: TERMINAL,
+                "{} has the data of a RocketMQ controller, which is neither read nor changed; to take over its broker \
+                 groups, use `raptormq controllers import`",
+                store_path.display()
+            );
         }
         let files =
             Files { directory: directory.to_owned(), first: valid.map_or(0, |(index, _)| 1 - index), _lock: lock };

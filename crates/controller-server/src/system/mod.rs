@@ -52,6 +52,7 @@ struct Core {
 /// The source of metrics and health checks.
 struct Probe {
     node: Node,
+    identity: raptormq_metrics::Node,
     roster: Roster,
 
     /// Closed when the controller's thread has exited.
@@ -93,7 +94,8 @@ pub fn start(mut settings: ControllerSettings) -> Result<RunningController, Star
 
     warn_of_settings(&settings, &roster);
     requests.serve(Loaded::new((node.clone(), runtime), disk, (&roster, settings), writers));
-    let probe = Arc::new(Probe { node, roster, is_running });
+    let identity = raptormq_metrics::Node::new(&roster.group, "controller", &roster.me.name, roster.me.address.clone());
+    let probe = Arc::new(Probe { node, identity, roster, is_running });
     exporter.add(probe.clone());
     Ok(RunningController { core, server, probe, _exporter: exporter })
 }
@@ -173,6 +175,10 @@ impl Source for Probe {
         snapshot.set_node(&[("address", &me.address), ("group", group), ("peer_id", &me.name)]);
         snapshot.add(metrics::DISK_USAGE, &[], files::usage_bytes(directory) as f64);
         self.node.collect(snapshot);
+    }
+
+    fn node(&self) -> Option<&raptormq_metrics::Node> {
+        Some(&self.identity)
     }
 
     fn check(&self, health: &mut Health) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raptormq_controller::{Mastership, ReplicaReport};
-use raptormq_protocol::body::{ElectionCause, EpochEntryCache, EpochRange};
+use raptormq_protocol::body::{BrokerGroupStatus, ElectionCause, EpochEntryCache, EpochRange, ReplicaStatus};
 use raptormq_protocol::code::{RequestCode as Code, ResponseCode};
 use raptormq_remoting::{Request, Response};
 use tokio::time::{Instant, advance, sleep};
@@ -86,10 +86,11 @@ async fn a_java_pair_gets_rocketmqs_responses() {
         format!(r#"[{{"alive":{alive},"brokerAddress":"127.0.0.{id}:1","brokerId":{id},"brokerName":"broker-a"}}]"#)
     };
     let expected = format!(
-        r#"0|||{{"replicasInfoTable":{{"broker-a":{{"inSyncReplicas":{},{},"notInSyncReplicas":{},"syncStateSetEpoch":3}}}}}}"#,
+        r#"0|||{{"replicasInfoTable":{{"broker-a":{{"inSyncReplicas":{},{},"notInSyncReplicas":{},{}}}}}}}"#,
         replica(true, 2),
         r#""masterAddress":"127.0.0.2:1","masterBrokerId":2,"masterEpoch":2"#,
-        replica(false, 1)
+        replica(false, 1),
+        r#""syncStateSetEpoch":3"#
     );
     expect(Request::new(Code::CONTROLLER_GET_SYNC_STATE_DATA).body(r#"["broker-a","other"]"#), &expected).await;
     world.kill_broker(2);
@@ -251,4 +252,23 @@ async fn bad_requests_are_rejected_and_change_nothing() {
         assert!(response.starts_with(expected), "{response}");
     }
     assert_eq!(world.group(), Some(before));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_has_a_limited_number_of_replicas() {
+    let world = one().await;
+    let replica = |broker_id| ReplicaStatus { broker_id, broker_address: "a:1".to_owned(), ..Default::default() };
+    let (broker_name, cluster_name) = ("broker-a".to_owned(), "East".to_owned());
+    let group = BrokerGroupStatus {
+        broker_name,
+        cluster_name,
+        replicas: (1..=127).map(replica).collect(),
+        ..Default::default()
+    };
+    world.ok(Request::new(Code::IMPORT_CONTROLLER_STATE).body(serde_json::to_vec(&[group]).unwrap())).await;
+    world.ok(Broker::java(128).apply()).await;
+    for request in [Broker::java(129).apply(), Broker::java(129).register()] {
+        let response = text(&world.call(request).await);
+        assert!(response.starts_with("2005||the controllers manage at most 128 brokers with one name"), "{response}");
+    }
 }

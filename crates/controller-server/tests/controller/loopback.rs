@@ -196,6 +196,7 @@ async fn settings_change_at_runtime_and_metrics_are_served() {
     stream.read_to_string(&mut page).unwrap();
     for (name, label, value) in [
         ("role", r#"peer_id="n0""#, "3"),
+        ("raptormq_health_check", r#"node_id="n0""#, "1"),
         ("raptormq_controller_master_epoch", r#"broker_set="broker-a""#, "5"),
         ("raptormq_controller_elections_total", r#"cause="adopted""#, "1"),
         ("request_total", r#"request_type="CONTROLLER_GET_CONTROLLER_CONFIG""#, "1"),
