@@ -305,6 +305,11 @@ impl Node {
     async fn alter_sync_state(&self, current: &SyncState, members: BTreeSet<MemberId>) -> Result<(), AlterError> {
         let rejected = |reason: &str| AlterError::Rejected(reason.to_owned());
         let leader = self.leader().await.map_err(|problem| rejected(&problem.to_string()))?;
+        self.read_replica();
+        // A failed disk also ends the slaves' connections. Removing them would leave no healthy broker to elect.
+        if !members.is_superset(&current.members) && !self.view().read(View::is_writable) {
+            return Err(rejected("this broker cannot write, so the other members stay as its successors"));
+        }
         let proposal = self.shared.change(|view| view.propose(current, &members));
         let (id, added) = proposal.ok_or_else(|| rejected("the master or the sync state set has changed"))?;
         match leader.alter_sync_state(id, current, &members).await {

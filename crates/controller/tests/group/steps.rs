@@ -152,7 +152,15 @@ pub(crate) async fn take(world: &mut World, cast: &[usize], step: Step) {
         ElectNewest => {
             let logs = world.brokers().map(|(at, broker)| (broker.store.position(), at));
             let (_, newest) = logs.max_by_key(|(log, _)| (log.epoch, log.end)).unwrap();
-            for _ in 0..20 {
+            for attempt in 0..20 {
+                let says_clean = |problem: String| problem.contains("cleanBrokerMetadata -l");
+                if attempt == 10 && world.brokers().any(|(_, broker)| broker.agent().problem().is_some_and(says_clean))
+                {
+                    // For RocketMQ's only controller, that is the same as deleting its data.
+                    world.wipe(FIRST_CONTROLLER).await;
+                    world.start(FIRST_CONTROLLER);
+                    sleep(ms(2000)).await;
+                }
                 if world
                     .elect_master(newest)
                     .await

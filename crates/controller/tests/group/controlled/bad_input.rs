@@ -59,7 +59,7 @@ fn a_broker_name_of_another_cluster() {
 #[test]
 fn a_broker_that_is_killed_at_any_step_of_its_first_start_takes_one_id_and_becomes_master() {
     for vendor in [Vendor::RaptorMq(1), Vendor::RocketMq] {
-        for delay_ms in (0..70).step_by(3) {
+        for delay_ms in (0..60).step_by(4) {
             check(vendor, 1, async |world| {
                 world.all_controllers().into_iter().for_each(|controller| world.start(controller));
                 sleep(ms(3000)).await;

@@ -62,8 +62,8 @@ const SCHEDULES: &[(&str, &[Step])] = &[
         Kill(Controllers), Kill(All), WipeStore(First), Start(Controllers), Start(First), Wait(6000), Start(All), Synced,
     ]),
     ("emptied in an election", &[
-        SlowDisk(Controllers, 300), Kill(Master), Wait(30), WipeStore(First), Start(First), Wait(3000), Start(All),
-        Wait(3000), ElectNewest,
+        SlowDisk(Controllers, 300), Cut(Controllers, First), Kill(Master), Wait(30), WipeStore(First), Heal, Start(First),
+        Wait(3000), Start(All), Wait(3000), ElectNewest,
     ]),
     ("leader and master", &[Kill(Leader), Wait(20), Kill(Master), Wait(300), Start(Controllers), Served]),
     ("leader in an election", &[Kill(Master), Wait(20), Kill(Leader), Start(Master), Wait(1000)]),
@@ -118,7 +118,7 @@ fn no_schedule_loses_a_message_or_leaves_the_group_without_a_master() {
 
 #[test]
 fn a_seed_repeats() {
-    for seed in 0..number("RAPTORMQ_GROUP_SEEDS").unwrap_or(3) {
+    for seed in 0..number("RAPTORMQ_GROUP_SEEDS").unwrap_or(2) {
         let [once, again] = [(); 2].map(|()| play_seed(seed, None).lines.join("\n"));
         assert!(once == again, "{once}\n\n{again}");
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use raptormq_controller::Role;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
+use raptormq_store::disk::memory::Fault;
 use tokio::time::sleep;
 
 use super::{VENDORS, check, running, warned};
@@ -81,6 +82,18 @@ fn a_full_master_does_not_hand_over_to_a_full_slave() {
             sleep(ms(5000)).await;
             assert_eq!(epoch_of(world, master), epoch);
             world.set_free_bytes(1 - master, 1 << 40);
+            world.until("the slave takes over", |world| world.ledger.lock().newest.1 != master).await;
+        });
+    }
+}
+
+#[test]
+fn a_master_whose_disk_has_failed_leaves_its_slave_in_the_set() {
+    for vendor in VENDORS {
+        check(vendor, 2, async |world| {
+            world.is_sync_flush = true;
+            let master = running(world).await;
+            world.machines[master].disk.fail_next(Fault::Sync);
             world.until("the slave takes over", |world| world.ledger.lock().newest.1 != master).await;
         });
     }

@@ -16,8 +16,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::agent::BROKER_NAME;
-use super::ms;
 use super::remoting::{Client, Service, address_of};
+use super::{ms, note};
 
 const NOBODY: i64 = -1;
 
@@ -121,9 +121,8 @@ impl RocketMq {
                 ensure(!group.replicas.is_empty(), Code::CONTROLLER_BROKER_METADATA_NOT_EXIST)?;
                 let mut response = success.field("masterEpoch", &group.epoch.to_string());
                 if let Some(id) = group.master {
-                    response = response
-                        .field("masterBrokerId", &id.to_string())
-                        .field("masterAddress", &group.replicas[&id].0);
+                    let address = group.replicas.get(&id).map_or("", |replica| &replica.0);
+                    response = response.field("masterBrokerId", &id.to_string()).field("masterAddress", address);
                 }
                 Ok(response.body(serde_json::to_vec(&group.set).unwrap()))
             }
@@ -204,6 +203,7 @@ impl RocketMq {
 
 impl Service for RocketMq {
     fn handle(&self, connection: u64, request: Request) -> BoxFuture<'static, Response> {
+        let before = self.sync_state();
         let response = self.respond(connection, &request).unwrap_or_else(|code| {
             // Replication looks for these words.
             Response::new(code).remark(match code {
@@ -212,6 +212,9 @@ impl Service for RocketMq {
                 _ => "",
             })
         });
+        if self.sync_state() != before {
+            note(format!("request {} results in {:?}", request.code, self.sync_state()));
+        }
         Box::pin(async { response })
     }
 
