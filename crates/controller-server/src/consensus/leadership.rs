@@ -37,19 +37,14 @@ pub(super) struct Situation {
 /// Decides when this controller stands for election.
 #[derive(Default)]
 struct Candidacy {
-    vacancy: Option<Vacancy>,
+    /// Since when a majority has had no leader.
+    vacant_since: Option<Instant>,
+    /// This controller's last vote, and when it was cast, until its winner is known to lead.
+    vote: Option<VoteOf<Types>>,
+    voted_at: Option<Instant>,
     /// How often it has stood recently, also in earlier vacancies, and when it last did.
     attempts: u32,
     attempted_at: Option<Instant>,
-}
-
-/// A period in which a majority has no leader.
-struct Vacancy {
-    /// The last vote of this controller, and when it was first seen.
-    vote: VoteOf<Types>,
-    since: Instant,
-    /// Whether anybody has stood for election in this period.
-    has_voted: bool,
 }
 
 impl Consensus {
@@ -85,7 +80,7 @@ impl Consensus {
                 heartbeat_at = Instant::now();
                 let _ = self.raft.trigger().heartbeat().await;
             }
-            if candidacy.is_due(situation.rank(&progress), situation.raft.vote, self.storage.is_writing()) {
+            if candidacy.is_due(&situation, &progress, self.storage.is_writing()) {
                 let _ = self.raft.trigger().elect(false).await;
             }
             tokio::select! {
@@ -134,12 +129,13 @@ impl Consensus {
         let is_reachable = |peer: &&Peer| peer.name == self.roster().me.name || situation.status(&peer.name).is_some();
         let is_current = raft.last_applied.is_some_and(|applied| applied.leader_id == raft.vote.leader_id);
         let is_listed = situation.leader().is_none_or(|leader| leader.progress.members.contains_key(node_id));
+        let leader_vote = situation.leader().filter(|_| !is_leader).and_then(|other| other.progress.vote);
         let standing = Standing {
             leader: leader.cloned(),
             is_leader,
             is_deciding: is_leader && is_current && group_id.is_some(),
             is_member: is_voter && is_committed_voter && group_id.is_some() && is_listed,
-            term: raft.current_term,
+            term: leader_vote.map_or(raft.current_term, |vote| vote.leader_id.term),
             reachable_count: voters.iter().filter(is_reachable).count(),
             members: voters,
             problem: self.problem(situation, &progress),
@@ -163,25 +159,32 @@ impl Consensus {
 }
 
 impl Candidacy {
-    /// Whether to stand now. `rank` is the number of better candidates, or `None` if no election is needed.
-    fn is_due(&mut self, rank: Option<u32>, vote: VoteOf<Types>, is_writing: bool) -> bool {
-        let now = Instant::now();
-        let Some(rank) = rank else {
-            self.vacancy = None;
+    /// Whether to stand now.
+    fn is_due(&mut self, situation: &Situation, own: &Progress, is_writing: bool) -> bool {
+        let (now, vote) = (Instant::now(), situation.raft.vote);
+        if self.vote.replace(vote).is_some_and(|before| before != vote) {
+            self.voted_at = Some(now);
+        }
+        let leader_vote =
+            if own.is_leader { Some(vote) } else { situation.leader().and_then(|other| other.progress.vote) };
+        if leader_vote.is_some_and(|leader| leader.leader_id >= vote.leader_id) {
+            self.voted_at = None;
             if self.attempted_at.is_some_and(|attempted_at| now > attempted_at + STABLE_PERIOD) {
                 self.attempts = 0;
             }
+        }
+        let Some(rank) = situation.rank(own) else {
+            self.vacant_since = None;
             return false;
         };
-        let vacancy = self.vacancy.get_or_insert(Vacancy { vote, since: now, has_voted: false });
-        if vacancy.vote != vote {
-            *vacancy = Vacancy { vote, since: now, has_voted: true };
-        }
+        // Each better candidate gets its turn first, and so does one that may be winning at this moment.
+        let vacant_since = *self.vacant_since.get_or_insert(now);
+        let since = self.voted_at.map_or(vacant_since, |voted_at| voted_at.max(vacant_since));
         let timeout = ELECTION_TIMEOUT * (1 << self.attempts.saturating_sub(1).min(4));
-        let is_due = !is_writing && now >= vacancy.since + timeout * (rank + u32::from(vacancy.has_voted));
+        let is_due = !is_writing && now >= since + timeout * (rank + u32::from(self.voted_at.is_some()));
         if is_due {
-            *vacancy = Vacancy { vote, since: now, has_voted: true };
-            (self.attempts, self.attempted_at) = (self.attempts.saturating_add(1), Some(now));
+            (self.voted_at, self.attempted_at) = (Some(now), Some(now));
+            self.attempts = self.attempts.saturating_add(1);
         }
         is_due
     }
