@@ -193,6 +193,47 @@ fn mqshutdown_broker_stops_a_proxy_in_local_mode_and_no_other() {
 }
 
 #[test]
+fn the_controller_guide_starts_its_servers_and_stops_no_others() {
+    let home = tempfile::tempdir().unwrap();
+    installation(home.path());
+    let lines = r#"
+        cd rocketmq
+        for file in conf/controller/quick-start/broker-n?.conf; do
+          sed -i "s|/tmp/rmqstore|$HOME/store|" $file
+          printf 'mappedFileSizeCommitLog=4194304\nmaxHashSlotNum=10000\nmaxIndexNum=40000\n' >> $file
+        done
+        echo listenPort=19876 > namesrv.conf
+        sh bin/mqnamesrv -c namesrv.conf > /dev/null &
+        servers() { grep -lszxE 'mq(broker|namesrv|controller)' /proc/[0-9]*/cmdline | wc -l; }
+        shows() { pattern=$1; shift; until sh bin/mqadmin "$@" 2> /dev/null | grep "$pattern"; do sleep 0.1; done; }
+        shows '^#Cluster' clusterList -n 127.0.0.1:19876
+        for script in fast-try fast-try-namesrv-plugin fast-try-independent-deployment; do
+          sh bin/controller/$script.sh start || exit 9
+          echo "$script runs $(servers)"
+          case $script in
+            fast-try) shows 'Nums.2' getSyncStateSet -a 127.0.0.1:9878 -b broker-a ;;
+            *) shows 'LeaderId.n' getControllerMetaData -a 127.0.0.1:9858 ;;
+          esac
+          [ $script != fast-try-independent-deployment ] || { sh bin/mqshutdown controller; until [ $(servers) = 1 ]; do sleep 0.1; done; }
+          sh bin/controller/$script.sh stop
+          echo "$script leaves $(servers)"
+          rm -r ../DLedgerController
+        done
+        grep warning ../logs/rocketmqlogs/fast-try/namesrv*.log ../logs/rocketmqlogs/fast-try/controller*.log
+    "#;
+    let Some(ended) = in_namespaces(home.path(), lines) else { return };
+    for script in ["fast-try", "fast-try-namesrv-plugin", "fast-try-independent-deployment"] {
+        let has = |text: &str| ended.stdout.contains(&format!("\n{script} {text}\n"));
+        assert!(has("runs 4") && has("leaves 1"), "{script}: {ended:?}");
+    }
+    assert_eq!(ended.stdout.matches("The Controller Server boot success").count(), 3, "{ended:?}");
+    assert!(
+        ended.stdout.contains("Send shutdown request to mqcontroller(") && !ended.stdout.contains("warning"),
+        "{ended:?}"
+    );
+}
+
+#[test]
 fn system_tuning_scripts_print_what_they_would_do() {
     let home = tempfile::tempdir().unwrap();
     installation(home.path());

@@ -5,6 +5,7 @@ mod admin;
 mod command_line;
 mod common;
 mod console;
+mod controller;
 mod deployment;
 mod diagnosis;
 mod environment;

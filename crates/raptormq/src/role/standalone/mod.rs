@@ -133,6 +133,9 @@ impl Standalone {
         let is_used_by_broker = self.broker.broker.namesrv_addr == on_loopback(&self.namesrv);
         let (file, mut warnings) = self.namesrv.read(path)?;
         warnings.extend(self.namesrv.load(&file)?.lines().map(str::to_owned));
+        if self.namesrv.namesrv.enable_controller_in_namesrv {
+            warnings.push("enableControllerInNamesrv=true has no effect in standalone; use mqnamesrv".to_owned());
+        }
         raptormq_namesrv::check_settings(&self.namesrv)?;
         if is_used_by_broker {
             self.broker.broker.namesrv_addr = on_loopback(&self.namesrv);
