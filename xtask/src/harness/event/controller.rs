@@ -234,23 +234,28 @@ fn fail_over(scene: &mut Scene<'_>) -> Result<()> {
 }
 
 pub(super) fn elect_back_and_forth(scene: &mut Scene<'_>) -> Result<()> {
-    scene.allow(hand_over(scene));
     for _ in 0..4 {
-        let replicas = scene.replicas();
-        replicas.settle()?;
-        replicas.elections.plan(&replicas.load, 1);
-        let (master, voters) = (replicas.master, replicas.voter_count());
-        let (next, begun) = ((master + 1 + scene.random.below(voters - 1)) % voters, Instant::now());
-        elect(scene, next)?;
-        if begun.elapsed() >= HAND_OVER_MAX {
-            scene.log("the master may not have handed over");
-            let crash = scene.crash(scene.broker);
-            scene.allow(Allowance { reach: crash.reach + begun.elapsed(), ..crash });
-        }
-        scene.replicas().serves()?;
+        scene.replicas().settle()?;
+        let (master, voters) = (scene.replicas().master, scene.replicas().voter_count());
+        let next = (master + 1 + scene.random.below(voters - 1)) % voters;
+        switch_to(scene, next)?;
         scene.wait(0..2_000);
     }
     Ok(())
+}
+
+/// Elects another member while the master is healthy.
+fn switch_to(scene: &mut Scene<'_>, member: usize) -> Result<()> {
+    scene.allow(hand_over(scene));
+    let (replicas, begun) = (scene.replicas(), Instant::now());
+    replicas.elections.plan(&replicas.load, 1);
+    elect(scene, member)?;
+    if begun.elapsed() >= HAND_OVER_MAX {
+        scene.log("the master may not have handed over");
+        let crash = scene.crash(scene.broker);
+        scene.allow(Allowance { reach: crash.reach + begun.elapsed(), ..crash });
+    }
+    scene.replicas().serves().map(drop)
 }
 
 /// `mqadmin electMaster`.
@@ -295,8 +300,7 @@ pub(super) fn replace_replica(scene: &mut Scene<'_>) -> Result<()> {
         Ok(fs::remove_dir_all(node.store())?)
     })?;
     if is_removed && victim < scene.replicas().voter_count() {
-        scene.allow_crash();
-        elect(scene, victim)?;
+        switch_to(scene, victim)?;
     }
     Ok(())
 }
