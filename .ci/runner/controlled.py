@@ -15,7 +15,7 @@ from runner.machine import Process, until
 from runner.remoting import CONTROLLER_METADATA, EPOCHS, ROUTE, SEND, SYNC_STATE, Connection, call
 from runner.result import Failure
 
-PORTS = {"a": 20911, "b": 21911, "c": 22911, "d": 23911}
+PORTS = {"a": 20911, "b": 21911, "c": 22911, "d": 23911, "e": 24911}
 CONTROLLER_PORTS = {"n0": 29878, "n1": 29868, "n2": 29858, "n3": 29848}
 PROXY_PORT = 8080
 # A store that changes hands must have the same file sizes as in interop/java-cluster/run.sh.
@@ -95,7 +95,7 @@ class GroupState:
 
 
 class ControlledCluster(Cluster):
-    """The brokers a, b, c and d are replicas of broker-a. Each has one store, whichever implementation runs on it."""
+    """The brokers of `PORTS` are replicas of broker-a. Each has one store, whichever implementation runs on it."""
 
     def __init__(self, job: Job, controllers: str = "n0", controller_type: str = "DLedger", jars: Path = JARS) -> None:
         super().__init__(job)

@@ -149,6 +149,7 @@ def test_controller_peers_disagree(job: Job) -> None:
     with ControlledCluster(job, "n0 n1 n2") as cluster:
         cluster.controller("n0")
         cluster.controller("n1", **dledger_keys("n1", ["n0", "n1", "n3"]))
+        job.expected_errors.append("controllerDLegerPeers names n0, n1, n3 here, but n0, n1, n2")
         with reported_once(cluster, "n0", "controllerDLegerPeers names n0, n1, n2 here, but n0, n1, n3"):
             cluster.replica("c")
             with reported_once(cluster, "c", "the controllers have no leader"):

@@ -98,7 +98,9 @@ def check_java_mqadmin(guide: Guide) -> None:
         f"getSyncStateSet -a {CONTROLLER} -b broker-a": "#SyncStateSetNums\t2",
     }.items():
         theirs, ours = guide.check_java_prints(words, pattern), guide.mqadmin(words)
-        guide.job.check(theirs == ours, Failure(f"{words}: Java's mqadmin printed\n{theirs}\nand ours\n{ours}"))
+        # Java prints settings in the order of a hash table.
+        is_equal = sorted(theirs.splitlines()) == sorted(ours.splitlines()) if "Config" in words else theirs == ours
+        guide.job.check(is_equal, Failure(f"{words}: Java's mqadmin printed\n{theirs}\nand ours\n{ours}"))
     guide.check_java_prints(f"getBrokerEpoch -n {NAMESRV} -b broker-a", r"#Epoch: EpochEntry\{epoch=1, startOffset=0, ")
 
     shown = guide.mqadmin(f"getSyncStateSet -a {CONTROLLER} -b broker-a")

@@ -36,7 +36,14 @@ def test_controller_replicas(job: Job) -> None:
             cluster.elect("b")
             check_step(cluster, ledger, "electMaster", "abc", "b")
 
-            remove(cluster, "c", "ab")
+            id = cluster.state().ids["c"]
+            cluster.stop("c")
+            (cluster.home("c") / "store").rename(cluster.home("e") / "store")
+            cluster.replica("e")
+            check_step(cluster, ledger, "moving a replica", "abe", "b")
+            job.check(cluster.state().ids["e"] == id, Failure(f"the moved replica has lost its id {id}: {cluster.state()}"))
+
+            remove(cluster, "e", "ab")
             check_step(cluster, ledger, "removing a slave", "ab", "b")
 
             remove(cluster, "b", "a")
