@@ -179,7 +179,12 @@ impl<H: Host> SetMaster<H> {
 
     /// Must follow [`SetMaster::review`], after which the confirm offset includes what the master has confirmed alone.
     fn propose(&self) -> Option<(SyncState, BTreeSet<MemberId>)> {
-        let confirmed = self.host().store().confirmed()?.value();
+        let store = self.host().store();
+        // A master whose disk has failed closes the connections itself, and needs one of those slaves as its successor.
+        if store.failure().is_some() {
+            return None;
+        }
+        let confirmed = store.confirmed()?.value();
         self.set.lock().propose(confirmed, Instant::now())
     }
 }

@@ -6,8 +6,10 @@ mod rocketmq;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use raptormq_controller::AlterError;
 use raptormq_replication::ControlledOptions;
+use raptormq_store::disk::memory::{Fault, MemoryDisk};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -77,6 +79,26 @@ async fn a_lost_member_holds_up_confirmations_until_its_removal_is_committed() {
     *a.agent.error.lock() = None;
     until("it is confirmed", || a.visible() == 1).await;
     assert_eq!(a.node.slaves.sync_state_size(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_master_whose_disk_has_failed_keeps_its_successor_in_the_set() {
+    let (net, disk) = (Net::default(), MemoryDisk::default());
+    let node = node_on(Arc::new(disk.clone()), None, |options| options.is_sync_flush = true);
+    node.store.enable_controller_epochs(None).unwrap();
+    let (a, b) = (net.start(1, Arc::new(node)), net.start(2, store(0)));
+    a.lead(1, &[1, 2]).await;
+    b.follow(1, &a.address).await;
+    until("the slave is connected", || !a.node.slaves.status(0).is_empty()).await;
+    // The store's threads run in real time, and not every sync that fails is fatal.
+    while a.node.store.watermarks().flushed.reached(i64::MAX).now_or_never().is_none() {
+        disk.fail_next(Fault::Sync);
+        a.put(1);
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    sleep(SETTLED).await;
+    assert!(*b.agent.refresh_count.lock() > 0, "the master has closed the connection");
+    assert!(a.agent.proposals.lock().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
