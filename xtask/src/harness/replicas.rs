@@ -96,6 +96,10 @@ impl Replicas {
         (0..self.members.len()).find(|member| self.is_master(*member))
     }
 
+    pub(super) fn master_besides(&self, member: usize) -> Option<usize> {
+        (0..self.members.len()).find(|other| *other != member && self.is_master(*other))
+    }
+
     /// The members that can become the master. They come first.
     pub(super) fn voter_count(&self) -> usize {
         self.controllers.as_ref().map_or(self.members.len(), |controllers| controllers.control.voter_count)
@@ -128,7 +132,7 @@ impl Replicas {
     /// sync state set, which nobody may replace.
     pub(super) fn successor(&self, member: usize) -> Result<Option<usize>> {
         until(&format!("{} has another master than {member}", broker_name(self.broker)), || {
-            Ok(match (0..self.members.len()).find(|other| *other != member && self.is_master(*other)) {
+            Ok(match self.master_besides(member) {
                 Some(master) => Some(Some(master)),
                 None => self.has_sync_state_set([member].into_iter()).then_some(None),
             })

@@ -280,13 +280,7 @@ pub(super) fn replace_replica(scene: &mut Scene<'_>) -> Result<()> {
     let id = scene.replicas().wait_for_id(victim)?;
     scene.log(&format!("member {victim} with id {id} is removed"));
     scene.allow(Allowance { loses_index: true, ..Allowance::default() });
-    let mut is_removed = false;
     restart(scene, victim, |node| {
-        // The set must not depend on it: on a busy machine a master can be alone in it, and cannot hand over.
-        let group = until("the controllers report the group", || Ok(controllers.group(broker)))?;
-        if !group.replicas.iter().any(|replica| replica.in_sync && replica.broker_id != id) {
-            return Ok(());
-        }
         let header = CleanControllerBrokerDataRequestHeader {
             cluster_name: Some(CLUSTER),
             broker_name: broker_name(broker),
@@ -296,10 +290,9 @@ pub(super) fn replace_replica(scene: &mut Scene<'_>) -> Result<()> {
         };
         let is_gone = || controllers.group(broker).is_some_and(|it| it.replicas.iter().all(|it| it.broker_id != id));
         controllers.command(&Request::new(RequestCode::CLEAN_BROKER_DATA).header(&header), |_| is_gone())?;
-        is_removed = true;
         Ok(fs::remove_dir_all(node.store())?)
     })?;
-    if is_removed && victim < scene.replicas().voter_count() {
+    if victim < scene.replicas().voter_count() {
         switch_to(scene, victim)?;
     }
     Ok(())

@@ -57,7 +57,7 @@ fn fill_one(scene: &mut Scene<'_>, victim: usize, percent: u64) -> Result<()> {
     if !scene.shape().elects() {
         return scene.member(victim).free_disk();
     }
-    let master = if percent == DELETING { scene.replicas().serves()? } else { scene.serve_without(victim)? };
+    let master = if percent == DELETING { scene.replicas().serves()? } else { scene.serve_after_hand_over(victim)? };
     if master != victim && scene.random.one_in(2) {
         // An election in which one of the two voters has a full disk.
         scene.allow_crash();
@@ -243,7 +243,7 @@ pub(super) fn kill_disk(scene: &mut Scene<'_>) -> Result<()> {
     scene.pause_with_full_set(paused)?;
     runtime.block_on(scene.member(victim).device()?.shut_down(None))?;
     paused.iter().try_for_each(|victim| scene.member(*victim).signal("CONT"))?;
-    scene.serve_without(victim)?;
+    scene.serve_after_hand_over(victim)?;
     scene.member(victim).kill()?;
     scene.member(victim).device()?.mount_again()
 }
@@ -277,8 +277,11 @@ pub(super) fn fail_syncs(scene: &mut Scene<'_>) -> Result<()> {
         scene.replicas().serves()?;
     }
     drop(slow);
+    if scene.shape() == Shape::Controlled {
+        scene.replicas().settle()?;
+    }
     let failing = scene.member(victim).inject("error=EIO")?;
-    scene.serve_without(victim)?;
+    scene.serve_after_hand_over(victim)?;
     drop(failing);
     scene.member(victim).kill()
 }

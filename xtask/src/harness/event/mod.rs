@@ -18,7 +18,6 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use raptormq_testkit::Random;
 
-use super::Draw as _;
 use super::controllers::Controllers;
 use super::ledger::Allowance;
 use super::net::Host;
@@ -27,6 +26,7 @@ use super::oracle::Kind;
 use super::replicas::Replicas;
 use super::stage::Stage;
 use super::topology::Shape::{self, Controlled, Group, Pair, Single};
+use super::{Draw as _, timeout, until};
 
 pub(super) struct Event {
     pub(super) name: &'static str,
@@ -238,6 +238,18 @@ impl Scene<'_> {
         Ok(replicas.master)
     }
 
+    /// Like [`Scene::serve_without`], for a member that has stopped or cannot write. A master must then hand over, and
+    /// not shrink the sync state set to itself.
+    fn serve_after_hand_over(&mut self, member: usize) -> Result<usize> {
+        if self.shape() == Controlled {
+            let replicas = self.replicas();
+            until(&format!("member {member} leaves the master role to another"), || {
+                Ok(replicas.master_besides(member))
+            })?;
+        }
+        self.serve_without(member)
+    }
+
     fn serve_controlled_without(&mut self, member: usize) -> Result<usize> {
         let Some(master) = self.replicas().successor(member)? else {
             self.log(&format!("member {member} is alone in the sync state set"));
@@ -282,6 +294,6 @@ impl Scene<'_> {
             signal(self, "CONT")?;
             self.replicas().settle()?;
         }
-        Err(super::timeout("the sync state set stays full"))
+        Err(timeout("the sync state set stays full"))
     }
 }

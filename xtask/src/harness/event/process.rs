@@ -63,7 +63,7 @@ pub(super) fn restart(
         Shape::Group | Shape::Controlled => scene.allow(hand_over(scene)),
     }
     scene.member(member).stop()?;
-    scene.serve_without(member)?;
+    scene.serve_after_hand_over(member)?;
     change(scene.member(member))?;
     scene.replicas().settle().map(drop)
 }
