@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::identity::Application;
 use super::problem::Problem;
 use super::requests::{Failure, Leader};
-use super::view::Step;
+use super::view::{Step, Vendor};
 use super::{Node, registration, retry_delay};
 use crate::{Epoch, MemberId, Role};
 
@@ -25,10 +25,13 @@ const WARNING_DELAY: Duration = Duration::from_secs(2);
 const BUSY_WARNING_DELAY: Duration = Duration::from_secs(10);
 /// A member that wants to be the master asks within this time. RocketMQ's brokers poll every 5 s.
 const VACANCY_TIMEOUT: Duration = Duration::from_secs(6);
+/// The longest time that a new broker leaves running ones to claim their ids.
+const ID_WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(node: &Node) {
     let application = node.shared.identity.application.clone();
-    let mut session = Session { node, application, registered_with: None, is_admitted: false, vacancy: None };
+    let mut session =
+        Session { node, application, registered_with: None, is_admitted: false, vacancy: None, id_wait_began: None };
     let mut problem_since: Option<(Discriminant<Problem>, Instant)> = None;
     let mut woken_at = Instant::now();
     loop {
@@ -71,11 +74,13 @@ struct Session<'a> {
     is_admitted: bool,
     /// The current epoch if it has no master, and when it was first seen.
     vacancy: Option<(Epoch, Instant)>,
+    id_wait_began: Option<Instant>,
 }
 
 impl Session<'_> {
     async fn round(&mut self) -> Result<(), Problem> {
         let leader = self.node.leader().await?;
+        self.wait_for_earlier_ids(&leader).await?;
         let id = registration::obtain_id(&leader, &mut self.application).await?;
         let registered = self.register(&leader, id).await;
         if registered.is_err() && !self.is_admitted {
@@ -84,6 +89,24 @@ impl Session<'_> {
         // A broker that cannot register again must still learn that it was deposed.
         let followed = self.follow(&leader, id).await;
         registered.and(followed)
+    }
+
+    /// If the group has a master that RocketMQ's controller does not know, that may have lost its data, and would give a
+    /// new broker the id of a running one. So the running brokers get the time to claim theirs first.
+    async fn wait_for_earlier_ids(&mut self, leader: &Leader<'_>) -> Result<(), Problem> {
+        let is_newcomer = self.node.view().read(|view| view.id.is_none() && view.defers_first_election);
+        if leader.vendor == Vendor::RaptorMq || !is_newcomer {
+            return Ok(());
+        }
+        if self.id_wait_began.is_none() {
+            match leader.group_state().await {
+                Ok(state) if state.epoch() > 0 => return Ok(()),
+                Err(failure) if !failure.is_unknown_broker() => return Err(failure.into()),
+                _ => self.id_wait_began = Some(Instant::now()),
+            }
+        }
+        let wait = self.node.options().poll_interval.saturating_mul(2).min(ID_WAIT_MAX);
+        if self.id_wait_began.is_some_and(|began| began.elapsed() < wait) { Err(Problem::Deferring) } else { Ok(()) }
     }
 
     async fn register(&mut self, leader: &Leader<'_>, id: MemberId) -> Result<(), Problem> {

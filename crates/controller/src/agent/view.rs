@@ -74,6 +74,8 @@ pub(super) struct View {
     pub is_registered: bool,
     /// Whether the id has not yet served in any epoch, and so has acknowledged nothing.
     pub is_new: bool,
+    /// Whether the group had a master at the start, and this process has not seen an epoch yet.
+    pub defers_first_election: bool,
     pub is_leaving: bool,
     pub handover: Handover,
     /// An epoch that RocketMQ's controller did not end on request. It will when the heartbeats stop.
@@ -85,7 +87,6 @@ pub(super) struct View {
     address: String,
     boot: u64,
     is_learner: bool,
-    defers_first_election: bool,
     /// The last response, which is older than `group` if it is stale or the controllers have lost their data.
     reported: Option<GroupState>,
     /// Whether no other broker has been in the sync state set since the group or this id was new.
@@ -231,10 +232,14 @@ impl View {
             || state.epoch() == self.group.epoch() && state.master_id() != self.group.master_id()
     }
 
+    pub(super) fn behind(&self, state: &GroupState, vendor: Vendor) -> Problem {
+        Problem::EpochBehind { vendor, reported: state.epoch(), own: self.highest_epoch() }
+    }
+
     /// What to do after [`View::adopt`], or what the operator has to do.
     pub(super) fn next_step(&self, state: &GroupState, vendor: Vendor) -> Result<Step, Problem> {
         let is_rocketmq = vendor == Vendor::RocketMq;
-        let behind = || Problem::EpochBehind { vendor, reported: state.epoch(), own: self.highest_epoch() };
+        let behind = || self.behind(state, vendor);
         if let Some(error) = &self.fence_error {
             return Err(Problem::Fence(error.clone()));
         }

@@ -150,7 +150,7 @@ pub(crate) async fn take(world: &mut World, cast: &[usize], step: Step) {
             }
         }
         ElectNewest => {
-            let logs = world.brokers().map(|(at, broker)| (broker.store.position(), at));
+            let logs = world.voters().map(|(at, broker)| (broker.store.position(), at));
             let (_, newest) = logs.max_by_key(|(log, _)| (log.epoch, log.end)).unwrap();
             for attempt in 0..20 {
                 let says_clean = |problem: String| problem.contains("cleanBrokerMetadata -l");

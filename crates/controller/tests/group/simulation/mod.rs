@@ -175,6 +175,11 @@ impl World {
         self.machines.iter().enumerate().filter_map(|(at, machine)| Some((at, &*machine.process.as_ref()?.broker)))
     }
 
+    /// The running brokers in controller mode, other than learners.
+    pub(crate) fn voters(&self) -> impl Iterator<Item = (usize, &Broker)> {
+        self.brokers().filter(|(at, _)| !self.machines[*at].agent.as_ref().unwrap().options.is_learner)
+    }
+
     /// Gives a machine the store of a classic broker, with that broker's first `count` messages.
     pub(crate) fn give_store(&mut self, machine: usize, count: i32) {
         let store = open_store(self.machines[machine].disk.clone(), Arc::new(ManualClock::new(START_MS)), false);
@@ -312,15 +317,13 @@ impl World {
     /// Waits until the sync state set consists of the running brokers that are not learners, and its master knows that.
     pub(crate) async fn synced(&self) {
         let is_full = |world: &World| {
-            let voters =
-                || world.brokers().filter(|(at, _)| !world.machines[*at].agent.as_ref().unwrap().options.is_learner);
-            let ids = voters().map(|(_, broker)| broker.elector.slave_id().unwrap_or(0) as u32).collect();
+            let ids = world.voters().map(|(_, broker)| broker.elector.slave_id().unwrap_or(0) as u32).collect();
             let newest = world.roster.lock().sync_state().clone();
             let knows =
                 |it: &Broker| matches!(it.role(), Role::Master { .. }) && *it.agent().sync_state().borrow() == newest;
             newest.members == ids
-                && voters().any(|(_, it)| knows(it))
-                && voters().all(|(_, it)| !it.store.position().is_filling)
+                && world.voters().any(|(_, it)| knows(it))
+                && world.voters().all(|(_, it)| !it.store.position().is_filling)
         };
         self.until("the sync state set is complete", is_full).await;
     }
