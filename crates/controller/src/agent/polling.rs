@@ -143,12 +143,16 @@ impl Session<'_> {
         });
         match step? {
             Step::Nothing => return Ok(()),
-            Step::AskForElection => leader.ask_for_election(id).await.map_err(|failure| match failure {
-                Failure::Rejected { code: ResponseCode::CONTROLLER_ELECT_MASTER_FAILED, remark, .. } => remark
-                    .split_once(": ")
-                    .map_or(Problem::NoMaster, |(_, reason)| Problem::NoElection(reason.to_owned())),
-                failure => failure.into(),
-            })?,
+            Step::AskForElection => match leader.ask_for_election(id).await {
+                Err(Failure::Rejected { code: ResponseCode::CONTROLLER_ELECT_MASTER_FAILED, remark, .. }) => {
+                    return Err(node.view().read(|view| match remark.split_once(": ") {
+                        Some((_, reason)) => Problem::NoElection(reason.to_owned()),
+                        None if view.is_behind(&state) => view.behind(&state, leader.vendor),
+                        None => Problem::NoMaster,
+                    }));
+                }
+                result => result?,
+            },
             Step::EndEpoch => leader.end_epoch().await.inspect_err(|_| {
                 node.shared.change(|view| view.unended = Some(state.epoch()));
             })?,
