@@ -10,12 +10,14 @@ from runner.controlled import ControlledCluster, until_served
 from runner.guide import NAMESRV, Installation, check_all_received, reported, wait_for_more
 from runner.job import Job
 from runner.kits import JARS, java
-from runner.machine import until
+from runner.machine import Process, until
 from runner.result import Failure
 
 pytestmark = pytest.mark.job(needs=["release", "kits"])
 CONTROLLER = "localhost:9878"
 CONFS = {port: f"./conf/controller/quick-start/broker-n{number}.conf" for number, port in enumerate([30911, 30921])}
+# The first is thrown if the time passes before the request has been written.
+CLIENT_TIMEOUT = "RemotingSendRequestException|RemotingTimeoutException"
 PEERS = ["n0:127.0.0.1:9878", "n1:127.0.0.1:9868", "n2:127.0.0.1:9858"]
 
 
@@ -50,7 +52,7 @@ class Guide(Installation):
     def java_mqadmin(self, words: str) -> str:
         command: list[Word] = [INTEROP / "java-cluster/run.sh", "mqadmin", *words.split()]
         output = self.job.run("java-mqadmin", *command, LIB=JARS, DATA=self.job.directory / "client", JAVA_HEAP="64m").output
-        if "RemotingTimeoutException" in output:
+        if re.search(CLIENT_TIMEOUT, output):
             raise TimeoutError(output)
         return output
 
@@ -72,7 +74,7 @@ def test_controller_quick_start(job: Job) -> None:
 
     until("a topic is created", partial(is_created, "java", 2))
     until("a topic is created", partial(is_created, "java_ordered", 1))
-    client = job.start("java", *java(job.directory), "Switches", NAMESRV, "java", "java_ordered")
+    client = until_served("the client has started", partial(start_client, job))
     wait_for_more([client], "got")
     for signal in ["KILL", "TERM", "KILL"]:
         guide.switch(signal)
@@ -85,6 +87,16 @@ def test_controller_quick_start(job: Job) -> None:
     guide.check_stopped()
     for number in range(len(CONFS)):
         job.succeeds(job.start("store-check", RAPTORMQ, "store", "check", f"/tmp/rmqstore/node0{number}"))
+
+
+def start_client(job: Job) -> Process | None:
+    """A JVM on a busy machine may need more than the client's 3 s for its first request, and then exits."""
+    client = job.start("java", *java(job.directory), "Switches", NAMESRV, "java", "java_ordered")
+    until("the client sends or exits", lambda: client.status is not None or "sent " in client.output)
+    if client.status is None:
+        return client
+    assert re.search(CLIENT_TIMEOUT, client.output), client.ending()
+    return None
 
 
 def check_java_mqadmin(guide: Guide) -> None:

@@ -39,7 +39,8 @@ class Metadata:
         """Waits until the slave has the change, because a group with a Java member copies its tables periodically."""
         if self.number:
             self.cluster.change("deleteTopic", "-t", f"Probe{self.number}")
-            self.cluster.change("deleteSubGroup", "-g", f"Probe{self.number}")
+            # Without -r, RocketMQ 5.5.0 creates the group again while it deletes it.
+            self.cluster.change("deleteSubGroup", "-g", f"Probe{self.number}", "-r", "true")
         else:
             self.cluster.change("updateSubGroup", "-g", "progress")
         self.number, self.offset = self.number + 1, self.ledger.acknowledged[-1][0]
