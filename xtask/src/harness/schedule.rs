@@ -51,7 +51,7 @@ impl Preset {
         match self {
             Preset::Any => &[1629, 2632, 4370, 5858],
             Preset::Failover => &[138, 1654, 2652, 4780, 6203, 7064, 7976],
-            Preset::Controller => &[1224, 1470, 4087, 4177, 4391, 4901],
+            Preset::Controller => &[1224, 1470, 2928, 4087, 4177, 4391, 4901],
             Preset::Pair => &[7037, 7511],
             Preset::Cluster => &[1831],
             Preset::Upgrade => &[],
