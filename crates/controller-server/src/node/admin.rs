@@ -62,9 +62,20 @@ impl Controller {
         }
         let names: BTreeSet<String> = json::from_slice(&request.body)?;
         self.ensure_leader().await?;
-        let groups = names.iter().filter_map(|name| self.group(name));
-        let replicas_info_table = groups.map(|group| (group.name.clone(), self.replicas_info(&group))).collect();
-        success_with(&BrokerReplicasInfo { replicas_info_table })
+        self.report(|| {
+            let groups = names.iter().filter_map(|name| self.group(name));
+            let replicas_info_table = groups.map(|group| (group.name.clone(), self.replicas_info(&group))).collect();
+            success_with(&BrokerReplicasInfo { replicas_info_table })
+        })
+        .await
+    }
+
+    /// Makes one report at a time, and lets other work go first. A burst of them would otherwise delay the polls of the
+    /// other controllers until they elect a new leader.
+    pub(super) async fn report(&self, make: impl FnOnce() -> Handled) -> Handled {
+        let _turn = self.reporting.lock().await;
+        tokio::task::yield_now().await;
+        make()
     }
 
     /// CLEAN_BROKER_DATA (1011).

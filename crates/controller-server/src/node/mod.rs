@@ -56,6 +56,8 @@ struct Controller {
     counters: Counters,
     /// The rejections of misconfigured brokers that have been logged.
     logged: Mutex<BTreeSet<String>>,
+    /// Held while a report of many groups is made.
+    reporting: tokio::sync::Mutex<()>,
 }
 
 /// What only this controller knows of a group's epoch.
@@ -98,6 +100,7 @@ impl Node {
             notifies_brokers: AtomicBool::default(),
             counters: Counters::new(settings),
             logged: Mutex::default(),
+            reporting: Default::default(),
         }));
         node.configure(&settings.controller);
         Ok(node)
@@ -196,7 +199,7 @@ impl Controller {
             RequestCode::CONTROLLER_GET_METADATA_INFO => async { Ok(self.metadata()) }.boxed(),
             RequestCode::CONTROLLER_GET_SYNC_STATE_DATA => self.sync_state_data(request).boxed(),
             RequestCode::CLEAN_BROKER_DATA => self.clean_broker_data(request).boxed(),
-            RequestCode::GET_CONTROLLER_STATUS => async { success_with(&self.status()) }.boxed(),
+            RequestCode::GET_CONTROLLER_STATUS => self.report(|| success_with(&self.status())).boxed(),
             RequestCode::IMPORT_CONTROLLER_STATE => self.import(request).boxed(),
             RequestCode::CHANGE_CONTROLLER_PEERS => self.change_peers(request).boxed(),
             RequestCode::CONTROLLER_PEER_CALL => self.peer_call(request).boxed(),

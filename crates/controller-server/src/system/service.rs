@@ -23,7 +23,9 @@ use crate::roster::{Roster, split_address};
 const PENDING_MAX: usize = crate::policy::REPLICAS_TOTAL_MAX;
 /// The calls of other controllers that may be in progress. They have their own limit, so that load cannot starve them.
 const PEER_CALLS_MAX: usize = 256;
-/// The size of the requests in progress, for each of those two kinds.
+/// The requests for a report of many groups that may be in progress. They need no credentials, and take milliseconds.
+const REPORTS_MAX: usize = 256;
+/// The size of the requests in progress, for each of those three kinds.
 const PENDING_BYTES_MAX: usize = 64 << 20;
 
 /// The service of the I/O thread. It is listening before the controller has loaded its state.
@@ -41,6 +43,7 @@ pub(super) struct Loaded {
     /// One permit for each byte.
     capacity: Arc<Semaphore>,
     peer_capacity: Arc<Semaphore>,
+    report_capacity: Arc<Semaphore>,
     /// The warning for a remote broker, if brokers are given a loopback address.
     loopback_warning: Option<(Once, String)>,
 }
@@ -72,6 +75,7 @@ impl Loaded {
             rejections: RejectionLog::default(),
             capacity: Arc::new(Semaphore::new(PENDING_BYTES_MAX)),
             peer_capacity: Arc::new(Semaphore::new(PENDING_BYTES_MAX)),
+            report_capacity: Arc::new(Semaphore::new(PENDING_BYTES_MAX)),
             loopback_warning: warning.map(|warning| (Once::new(), warning)),
         }
     }
@@ -81,6 +85,9 @@ impl Loaded {
         self.check_credentials(peer, command)?;
         let (capacity, count_max) = match code {
             RequestCode::CONTROLLER_PEER_CALL => (&self.peer_capacity, PEER_CALLS_MAX),
+            RequestCode::GET_CONTROLLER_STATUS | RequestCode::CONTROLLER_GET_SYNC_STATE_DATA => {
+                (&self.report_capacity, REPORTS_MAX)
+            }
             _ => (&self.capacity, PENDING_MAX),
         };
         let field_bytes: usize = command.fields.iter().map(|(key, value)| key.len() + value.len()).sum();
