@@ -40,6 +40,12 @@ fn try_update(current: &Mutex<ControllerSettings>, node: &Node, body: &[u8]) -> 
     if listed.chain(BLACK_LIST).any(|key| changes.get(key).is_some()) {
         return Err(failure(ResponseCode::NO_PERMISSION, &"Can not update config in black list."));
     }
+    // Inside a name server, the key in their common file is the name server's port.
+    if changes.get("listenPort").is_some() {
+        let remark = "listenPort: a controller listens on the port of its own entry in controllerDLegerPeers or \
+                      jRaftControllerRPCAddr; change that in the config file";
+        return Err(failure(ResponseCode::INVALID_PARAMETER, &remark));
+    }
     let changed = settings.update(&changes).map_err(|error| failure(ResponseCode::INVALID_PARAMETER, &error))?;
     if changes.entries.is_empty() {
         return Ok(None);
