@@ -11,7 +11,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::type_config::alias::VoteOf;
 use openraft::{LogIdOptionExt as _, Membership, RaftMetrics};
 use raptormq_config::TERMINAL;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::peers::{Contact, Progress, Status};
 use super::{Consensus, NodeId, Standing, Types};
@@ -73,15 +73,16 @@ impl Consensus {
             let is_settled = standing.leader.is_some() && !situation.needs_heartbeat();
             self.publish(standing);
 
-            // Raft's calls fail only if it has stopped, which the health check reports.
+            // Raft's calls fail only if it has stopped, which the health check reports. While it waits for the disk its
+            // queue fills up, and this loop must go on publishing who leads.
             if progress.last_log_id.is_none() {
                 self.found_group(&situation, started_at.elapsed()).await;
             } else if situation.needs_heartbeat() && heartbeat_at.elapsed() >= UNSETTLED_INTERVAL {
                 heartbeat_at = Instant::now();
-                let _ = self.raft.trigger().heartbeat().await;
+                let _ = timeout(UNSETTLED_INTERVAL, self.raft.trigger().heartbeat()).await;
             }
             if candidacy.is_due(&situation, &progress, self.storage.is_writing()) {
-                let _ = self.raft.trigger().elect(false).await;
+                let _ = timeout(UNSETTLED_INTERVAL, self.raft.trigger().elect(false)).await;
             }
             tokio::select! {
                 biased;
@@ -105,7 +106,9 @@ impl Consensus {
         let is_voter = members.voter_ids().any(|id| id == *node_id);
         // A lone controller with a failing disk can at least respond to queries.
         let is_able = raft.running_state.is_ok() && (self.storage.failure().is_none() || members.nodes().count() == 1);
-        let can_lead = (is_voter || is_committed_voter) && is_able && !*self.is_leaving.borrow();
+        // Of two groups, each would elect a master of its own.
+        let is_willing = !*self.is_leaving.borrow() && self.peers.rival().is_none();
+        let can_lead = (is_voter || is_committed_voter) && is_able && is_willing;
         let is_outvoted = situation.member_statuses().any(|other| other.progress.vote > Some(raft.vote));
         let is_leader = raft.state.is_leader() && can_lead && !is_outvoted && situation.has_majority(|_| true);
         let leader = if is_leader { Some(&self.roster().me) } else { situation.leader().map(|other| &other.peer) };

@@ -35,22 +35,19 @@ pub(super) fn new_node_id(seed: u64) -> NodeId {
 }
 
 impl Consensus {
-    /// Founds the group if this blank controller is the first of a blank majority, and nobody in contact has data.
+    /// Founds the group if this blank controller is the first of a blank majority, and nobody is known to have data.
     ///
     /// Two founders that do not see each other do no harm: their memberships have the same names, so their majorities
-    /// share a controller, and that has only one vote and one log.
+    /// share a controller, and that has only one vote and one log. A smaller group that none of the founders has ever
+    /// reached cannot be told from an absent founder; it makes way when it returns ([`super::peers::Peers::rival`]).
     pub(super) async fn found_group(&self, situation: &Situation, waited: Duration) {
         let roster = self.roster();
-        let may_have_data = |contact: &Contact| match contact {
-            Contact::Reached { status, .. } => status.progress.last_log_id.is_some(),
-            Contact::Rejected { may_have_data, .. } => *may_have_data,
-        };
         let names = roster.names();
         let founders: Vec<&Status> = situation.statuses().filter(|other| other.configured == names).collect();
         let (count, total) = (founders.len() + 1, roster.peers.len());
         let is_enough = count > total / 2 && waited >= if count == total { CLAIM_DELAY } else { FOUNDING_DELAY };
         let is_first = founders.iter().all(|other| other.peer.name > roster.me.name);
-        if !is_enough || !is_first || self.peers.is_claimed() || situation.contacts.values().any(may_have_data) {
+        if !is_enough || !is_first || self.peers.is_claimed() || !self.peers.with_data().is_empty() {
             return;
         }
         let node = |(absent_id, peer): (NodeId, &Peer)| match founders.iter().find(|other| other.peer.name == peer.name)
@@ -98,9 +95,13 @@ impl Consensus {
             return if peer == self.roster().me { Ok(()) } else { Err(format!("{name} is the leader's id")) };
         }
         let status = match self.peers.contact(name, peer_address, None, CHANGE_TIMEOUT / 2).await {
-            Some(Contact::Reached { status, .. }) => status,
-            Some(Contact::Rejected { reason, .. }) => return Err(reason),
-            None => return Err(format!("the controller {name} at {peer_address} does not respond; start it first")),
+            Ok(Contact::Reached { status, .. }) => status,
+            Ok(Contact::Rejected { reason, .. }) => return Err(reason),
+            Err(error) => {
+                return Err(format!(
+                    "the controller {name} at {peer_address} does not respond; start it first ({error})"
+                ));
+            }
         };
         if status.peer != peer {
             let key = self.roster().kind.address_key();
@@ -159,6 +160,13 @@ impl Consensus {
     pub(super) fn problem(&self, situation: &Situation, own: &Progress) -> Option<String> {
         let roster = self.roster();
         let (name, key, directory) = (&roster.me.name, roster.kind.peers_key(), roster.directory.display());
+        if let Some(rival) = self.peers.rival() {
+            return Some(format!(
+                "the controller {rival} leads a new group, founded while this controller was out of contact, so this \
+                 one decides nothing; to join that group, stop this controller, delete {directory}, start it with the \
+                 same {key} as {rival}, and list all controllers in the brokers' controllerAddr"
+            ));
+        }
         if let Some(leader) = situation.leader() {
             let Progress { members, reached, .. } = &leader.progress;
             let namesakes: Vec<&NodeId> =
@@ -181,6 +189,14 @@ impl Consensus {
             return Some(reason.clone());
         }
         if own.last_log_id.is_none() {
+            let with_data = self.peers.with_data();
+            if !with_data.is_empty() && with_data.iter().all(|other| !situation.contacts.contains_key(other)) {
+                return Some(format!(
+                    "this controller has no data, and waits for {}, whose data may be that of a group; if that is \
+                     lost, restart all controllers to begin a new group",
+                    list(with_data)
+                ));
+            }
             let other = situation.statuses().find(|other| other.configured != roster.names())?;
             return Some(format!(
                 "{key} names {} here, but {} at the controller {}; use the same list on all",
@@ -204,12 +220,24 @@ impl Consensus {
             other.is_some_and(|other| other.node_id != *id)
         };
         let wiped: Vec<NodeId> = members.voter_ids().filter(is_wiped).collect();
-        (!own.has_leader && 2 * wiped.len() >= members.voter_ids().count()).then(|| {
+        if own.has_leader || wiped.is_empty() || situation.has_majority(|_| true) {
+            return None;
+        }
+        let blank = list(wiped.iter().filter_map(|id| members.get_node(id)).map(|peer| &peer.name));
+        let remedy = format!(
+            "stop all controllers, delete the data of each (this one's is in {directory}), and start them: they \
+             rebuild their state from the running brokers"
+        );
+        Some(if 2 * wiped.len() >= members.voter_ids().count() {
             format!(
-                "the controllers {} have lost their data, so the group can never have a majority again; stop all \
-                 controllers, delete the data of each (this one's is in {directory}), and start them: they rebuild \
-                 their state from the running brokers",
-                list(wiped.iter().filter_map(|id| members.get_node(id)).map(|peer| &peer.name))
+                "the controllers {blank} have lost their data, so the group can never have a majority again; {remedy}"
+            )
+        } else {
+            let absent = names.iter().filter(|other| *other != name && situation.status(other).is_none());
+            format!(
+                "{blank} has no data of this group, and cannot vote before the group has had a leader; start {}, or if \
+                 that data is lost too, {remedy}",
+                list(absent)
             )
         })
     }

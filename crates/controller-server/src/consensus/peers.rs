@@ -43,6 +43,10 @@ pub(super) struct Peers {
     returned: Notify,
     /// When a controller last called whose group counts this one as a member.
     claimed_at: Mutex<Option<Instant>>,
+    /// The leader of another group that counts this controller as a member, and when it last called.
+    rival: Mutex<Option<(String, Instant)>>,
+    /// The controllers that had data, or may have had some, when they last responded.
+    with_data: Mutex<BTreeSet<String>>,
 }
 
 /// A poll for a controller's status.
@@ -53,6 +57,8 @@ pub(super) struct Watch {
     from: Peer,
     /// The receiver's name, if it is a member of the sender's group.
     member: Option<String>,
+    /// The id of the sender's group, if the sender leads it.
+    led_group_id: Option<u64>,
     /// If the status still has this version, the response waits for a change.
     seen: Option<u64>,
 }
@@ -96,7 +102,7 @@ pub(super) enum Contact {
         address: String,
         status: Arc<Status>,
     },
-    /// Something else responds at its address. If that may have this group's data, no new group is founded.
+    /// Something else responds at its address.
     Rejected {
         reason: String,
         may_have_data: bool,
@@ -114,8 +120,9 @@ impl Peers {
             configured: roster.names(),
             progress: Progress::default(),
         };
-        let (wanted, contacts, announced, returned, claimed_at) = Default::default();
-        Peers { roster, network, own: watch::Sender::new(own), wanted, contacts, announced, returned, claimed_at }
+        let (wanted, contacts, announced, returned, claimed_at, rival, with_data) = Default::default();
+        let own = watch::Sender::new(own);
+        Peers { roster, network, own, wanted, contacts, announced, returned, claimed_at, rival, with_data }
     }
 
     pub(super) fn publish(&self, progress: Progress) {
@@ -164,10 +171,24 @@ impl Peers {
         self.claimed_at.lock().is_some_and(|claimed_at| claimed_at.elapsed() < SILENCE_WARNING)
     }
 
+    /// The leader of a second group, which was founded with this controller's name while this one was out of contact.
+    pub(super) fn rival(&self) -> Option<String> {
+        let (name, called_at) = self.rival.lock().clone()?;
+        (called_at.elapsed() < SILENCE_WARNING).then_some(name)
+    }
+
+    /// The controllers that may have a group's data. One that has stopped responding is still among them.
+    pub(super) fn with_data(&self) -> BTreeSet<String> {
+        self.with_data.lock().clone()
+    }
+
     /// Responds to another controller's poll.
-    pub(super) async fn respond(&self, Watch { group, from, member, seen }: Watch) -> Status {
+    pub(super) async fn respond(&self, Watch { group, from, member, led_group_id, seen }: Watch) -> Status {
         if group == self.roster.group && member.as_ref() == Some(&self.roster.me.name) {
             *self.claimed_at.lock() = Some(Instant::now());
+            if led_group_id.zip(self.group_id()).is_some_and(|(other, own)| other != own) && from.check().is_ok() {
+                *self.rival.lock() = Some((from.name.clone(), Instant::now()));
+            }
         }
         let is_wanted = group == self.roster.group && self.wanted.borrow().contains_key(&from.name);
         if is_wanted && from.check().is_ok() && !self.contacts.borrow().contains_key(&from.name) {
@@ -199,22 +220,23 @@ impl Peers {
         }
     }
 
-    /// Calls the controller `name` once. `None` if nothing responds.
+    /// Calls the controller `name` once. The error says why there is no response.
     pub(super) async fn contact(
         &self,
         name: &str,
         address: &str,
         seen: Option<u64>,
         limit: Duration,
-    ) -> Option<Contact> {
+    ) -> Result<Contact, String> {
         let member = self.own.borrow().progress.members.values().find(|member| *member == name).cloned();
-        let call = Call::Watch(Watch { group: self.roster.group.clone(), from: self.roster.me.clone(), member, seen });
-
-        let response = self.network.call(address, call.request(), limit).await.ok()?;
+        let led_group_id = self.group_id().filter(|_| self.own.borrow().progress.is_leader);
+        let (group, from) = (self.roster.group.clone(), self.roster.me.clone());
+        let call = Call::Watch(Watch { group, from, member, led_group_id, seen });
+        let response = self.network.call(address, call.request(), limit).await.map_err(|error| error.to_string())?;
         let (problem, may_have_data) = match response.code {
             ResponseCode::SUCCESS => match serde_json::from_slice::<Status>(&response.body) {
                 Ok(status) => match self.disagreement(name, &status) {
-                    None => return Some(Contact::Reached { address: address.to_owned(), status: Arc::new(status) }),
+                    None => return Ok(Contact::Reached { address: address.to_owned(), status: Arc::new(status) }),
                     Some(problem) => (problem, false),
                 },
                 Err(error) => (format!("sent an invalid status ({error}); check its version"), true),
@@ -228,9 +250,9 @@ impl Peers {
                 let problem = "rejects this controller; give all controllers the same controllerWriteCredentials";
                 (problem.to_owned(), true)
             }
-            _ => return None,
+            _ => return Err(response.remark.unwrap_or_default().escape_debug().to_string()),
         };
-        Some(Contact::Rejected { reason: format!("the controller {name} at {address} {problem}"), may_have_data })
+        Ok(Contact::Rejected { reason: format!("the controller {name} at {address} {problem}"), may_have_data })
     }
 
     /// Polls a controller for as long as it is wanted, and returns its name.
@@ -249,27 +271,31 @@ impl Peers {
             if seen.take().is_some() {
                 poll_timeout.record(called_at.elapsed(), Instant::now());
                 // A timeout that fires this late says that this controller was stalled, not the other.
-                if contact.is_none() && called_at.elapsed() > limit + POLL {
+                if contact.is_err() && called_at.elapsed() > limit + POLL {
                     continue;
                 }
             }
-            seen = contact.as_ref().and_then(Contact::status).map(|status| status.version);
+            seen = contact.as_ref().ok().and_then(Contact::status).map(|status| status.version);
             match &contact {
-                Some(Contact::Reached { .. }) => {
+                Ok(Contact::Reached { .. }) => {
                     reached_at = Instant::now();
                     if logged.take().is_some() {
                         tracing::info!("the controller {name} at {address} is in contact again");
                     }
                 }
-                Some(Contact::Rejected { reason, .. }) if logged.as_ref() != Some(reason) => {
+                Ok(Contact::Rejected { reason, .. }) if logged.as_ref() != Some(reason) => {
                     tracing::error!(target: TERMINAL, "{}", logged.insert(reason.clone()));
                 }
-                None if logged.is_none() && reached_at.elapsed() > SILENCE_WARNING => {
-                    tracing::warn!("{}", logged.insert(format!("the controller {name} at {address} does not respond")));
+                Err(error) if logged.is_none() && reached_at.elapsed() > SILENCE_WARNING => {
+                    tracing::warn!(
+                        error,
+                        "{}",
+                        logged.insert(format!("the controller {name} at {address} does not respond"))
+                    );
                 }
                 _ => {}
             }
-            self.set_contact(&name, contact);
+            self.set_contact(&name, contact.ok());
             if seen.is_none() {
                 attempt += 1;
                 // Either outcome means that it is time for the next attempt. The sleep limits the rate of attempts
@@ -296,6 +322,11 @@ impl Peers {
     }
 
     fn set_contact(&self, name: &str, contact: Option<Contact>) {
+        match contact.as_ref().map(Contact::may_have_data) {
+            Some(true) => drop(self.with_data.lock().insert(name.to_owned())),
+            Some(false) => drop(self.with_data.lock().remove(name)),
+            None => {}
+        }
         self.contacts.send_if_modified(|contacts| {
             let before = match &contact {
                 Some(contact) => contacts.insert(name.to_owned(), contact.clone()),
@@ -345,6 +376,13 @@ impl Contact {
         match self {
             Contact::Reached { status, .. } => Some(status),
             Contact::Rejected { .. } => None,
+        }
+    }
+
+    fn may_have_data(&self) -> bool {
+        match self {
+            Contact::Reached { status, .. } => status.progress.last_log_id.is_some(),
+            Contact::Rejected { may_have_data, .. } => *may_have_data,
         }
     }
 }

@@ -58,13 +58,19 @@ impl Consensus {
                 if to != self.storage.node_id() || group_id.zip(own_group_id).is_some_and(|(one, other)| one != other) {
                     return Err("the call is meant for another controller, or for this one's earlier data".to_owned());
                 }
-                match *message {
-                    Message::Append(request) => encode(self.raft.append_entries(request).await),
-                    Message::Vote(request) => encode(self.raft.vote(request).await),
-                    Message::Snapshot(vote, applied) => {
-                        encode(self.raft.install_full_snapshot(vote, applied.into_snapshot()).await)
-                    }
-                }
+                // The sender has given up by then. While the disk fails, its calls would crowd out the polls.
+                let delivered = tokio::time::timeout(LONG_TIMEOUT, self.deliver(*message)).await;
+                delivered.unwrap_or_else(|_| Err(self.delay_reason()))
+            }
+        }
+    }
+
+    async fn deliver(&self, message: Message) -> Result<Vec<u8>, String> {
+        match message {
+            Message::Append(request) => encode(self.raft.append_entries(request).await),
+            Message::Vote(request) => encode(self.raft.vote(request).await),
+            Message::Snapshot(vote, applied) => {
+                encode(self.raft.install_full_snapshot(vote, applied.into_snapshot()).await)
             }
         }
     }

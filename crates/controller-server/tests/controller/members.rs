@@ -128,6 +128,7 @@ async fn a_wiped_controller_does_not_vote_until_it_has_caught_up() {
     world.start(behind, THREE).await;
     sleep(A_WHILE).await;
     assert_eq!(world.current_leader(), None, "only the old leader has the last commit");
+    assert_reports(&world, behind, &format!("cannot vote before the group has had a leader; start {leader},"));
 
     world.start(&leader, THREE).await;
     world.ready(&ALL).await;
@@ -204,6 +205,60 @@ async fn a_longer_list_on_all_controllers_adds_the_blank_ones_but_a_shorter_one_
 }
 
 #[tokio::test(start_paused = true)]
+async fn new_controllers_wait_for_the_old_one_while_it_restarts() {
+    let world = World::new();
+    world.start("n0", "n0-n0:1").await;
+    world.pair(Broker::ours).await;
+    world.start("n1", THREE).await;
+    world.start("n2", THREE).await;
+    sleep(A_WHILE).await;
+    world.kill("n0");
+    sleep(A_WHILE).await;
+    assert_eq!(world.current_leader(), None);
+    assert_reports(&world, "n1", "waits for n0");
+    world.start("n0", THREE).await;
+    world.ready(&ALL).await;
+    assert_eq!(world.roles().await, (Some(1), 1, vec![1, 2]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_controller_makes_way_for_a_group_that_was_founded_in_its_absence() {
+    for list in ["n0-n0:1", THREE] {
+        let world = World::new();
+        world.start("n0", "n0-n0:1").await;
+        world.ready(&["n0"]).await;
+        sleep(A_WHILE).await;
+        world.kill("n0");
+        world.start("n1", THREE).await;
+        world.start("n2", THREE).await;
+        world.ready(&["n1", "n2"]).await;
+        world.start("n0", list).await;
+        for _ in 0..15 {
+            sleep(Duration::from_secs(1)).await;
+            assert!(!world.node("n0").is_leader() && world.current_leader().is_some());
+        }
+        assert_reports(&world, "n0", "leads a new group");
+        world.wipe("n0");
+        world.start("n0", THREE).await;
+        world.ready(&ALL).await;
+        ALL.into_iter().for_each(|host| world.kill(host));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_reports_does_not_delay_other_requests() {
+    let world = World::three().await;
+    let node = world.node(&world.leader().await);
+    let request = |code| tokio::spawn(node.handle(0, Request::new(code)));
+    let reports: Vec<_> = (0..100).map(|_| request(RequestCode::GET_CONTROLLER_STATUS)).collect();
+    assert!(request(RequestCode::CONTROLLER_GET_METADATA_INFO).await.unwrap().is_success());
+    assert!(reports.iter().filter(|report| report.is_finished()).count() < 10);
+    for report in reports {
+        assert!(report.await.unwrap().is_success());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_controller_moves_to_another_host_without_a_restart_of_the_others() {
     let world = World::three().await;
     world.kill("n2");
@@ -259,6 +314,13 @@ async fn a_leader_with_a_full_disk_makes_way() {
     })
     .await;
     assert_reports(&world, &full, "no storage space");
+
+    // Long enough for Raft's queue to fill up. RocketMQ's brokers believe the first controller that names a leader.
+    sleep(Duration::from_secs(70)).await;
+    let successor = world.leader().await;
+    world.kill(&successor);
+    until("no leader", || world.node(&full).status().leader_id.is_none().then_some(())).await;
+    world.start(&successor, THREE).await;
     world.with(|hosts| hosts.full_disks.clear());
     world.ready(&ALL).await;
 }
