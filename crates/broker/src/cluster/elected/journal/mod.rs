@@ -11,6 +11,7 @@ mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use raptormq_controller::Epoch;
@@ -45,6 +46,8 @@ pub(super) struct Journal {
     history_version: Option<i64>,
     /// The tables were written as master, and may contain changes that no quorum has confirmed.
     is_of_master: bool,
+    /// The connections of the slaves when the tables were last written, in controller mode.
+    slaves: Vec<SocketAddr>,
 }
 
 impl Journal {
@@ -90,7 +93,7 @@ impl Journal {
         Ok(lost.try_for_each(|table| (table.take)(&context.cluster, &Rows::new()))?)
     }
 
-    /// Appends what has changed at the master, if anything has.
+    /// Appends what has changed at the master, if anything has or a slave has connected.
     pub(super) fn write(&mut self, cluster: &Cluster, term: &Term) -> io::Result<()> {
         // Retention never deletes the last file, so that file must contain a snapshot.
         let is_old = self.snapshot.is_none_or(|log_offset| log_offset < cluster.core.store.log_last_file_start());
@@ -116,11 +119,14 @@ impl Journal {
         if term.is_over() {
             return Err(io::Error::other("the master term has ended"));
         }
-        if !entry.is_empty() {
+        // A slave whose store comes from RocketMQ ignores the journal until there is an entry above its floor.
+        let slaves = if cluster.controlled().is_some() { cluster.core.slaves.status(0) } else { Vec::new() };
+        let slaves: Vec<_> = slaves.iter().map(|slave| slave.address).collect();
+        if !entry.is_empty() || slaves.iter().any(|slave| !self.slaves.contains(slave)) {
             let log_offset = entry::append(&cluster.core, &queue(&cluster.core)?, kind, &entry)?;
             self.apply(kind, entry, log_offset);
         }
-        (self.rules, self.history_version) = (rules, history_version);
+        (self.rules, self.history_version, self.slaves) = (rules, history_version, slaves);
         Ok(())
     }
 
