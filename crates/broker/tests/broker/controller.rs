@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
-use raptormq_config::{BrokerSettings, Properties};
+use raptormq_config::{BrokerRole, BrokerSettings, Properties};
 use raptormq_protocol::body::EpochEntryCache;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::*;
 use raptormq_protocol::json;
 use raptormq_remoting::Request;
+use raptormq_testkit::Controllers;
 
 use crate::group::{Group, Mode, about, commit, create};
 use crate::metrics;
@@ -132,20 +133,49 @@ async fn a_forged_notification_changes_no_role() {
     assert!(info["masterEpoch"].parse::<i32>().unwrap() < 99);
 }
 
-/// RocketMQ would have changed the files in `config/`, and left no `raptormq.fence`.
 #[tokio::test]
-async fn the_journal_does_not_overwrite_tables_that_rocketmq_has_changed_since() {
-    let mut group = Group::in_mode(Mode::Controller, 1, |_| ());
-    group.ok(create("Older")).await;
-    let rig = &mut group.rigs[0];
+async fn a_converted_slave_that_reaches_no_name_server_leaves_the_first_election_to_its_master() {
+    let controllers = Controllers::start(1).unwrap();
+    let mut rig = Rig::with(metrics::serve);
+    assert!(rig.peer().send("T", "first").await.is_success());
+    let BrokerSettings { broker, store, .. } = &mut rig.settings;
+    (broker.enable_controller_mode, broker.controller_addr) = (true, controllers.addresses());
+    store.broker_role = BrokerRole::Slave;
+    for _ in 0..2 {
+        rig.restart().await;
+        metrics::probe(&rig, "/readyz", 503, "in controller mode").await;
+    }
+}
+
+/// Restarts a broker on a store as RocketMQ leaves it: with changed files in `config/`, and no `raptormq.fence`. The
+/// topic Older has become Newer.
+async fn restart_after_rocketmq(rig: &mut Rig) {
     rig.stop().await;
     let store = Path::new(&rig.settings.store.store_path_root_dir);
     std::fs::write(store.join("config/topics.json"), rig.persisted("topics.json").replace("Older", "Newer")).unwrap();
     std::fs::remove_file(store.join("raptormq.fence")).unwrap();
     rig.start();
+}
+
+#[tokio::test]
+async fn the_journal_does_not_overwrite_tables_that_rocketmq_has_changed_since() {
+    let mut group = Group::in_mode(Mode::Controller, 1, |_| ());
+    group.ok(create("Older")).await;
+    restart_after_rocketmq(&mut group.rigs[0]).await;
     for _ in 0..2 {
         group.ok(about(RequestCode::GET_TOPIC_CONFIG, "Newer")).await;
         group.response_with(ResponseCode::TOPIC_NOT_EXIST, about(RequestCode::GET_TOPIC_CONFIG, "Older")).await;
         group.rigs[0].restart().await;
     }
+}
+
+#[tokio::test]
+async fn a_slave_that_replaces_rocketmqs_gets_the_tables_of_an_idle_master() {
+    let mut group = pair(|_| ());
+    group.ok(create("Older")).await;
+    let slave = 1 - group.settled().await;
+    let has_topic = async |rig: &Rig| rig.peer().call(about(RequestCode::GET_TOPIC_CONFIG, "Older")).await.is_success();
+    until("the slave has the topic", async || has_topic(&group.rigs[slave]).await).await;
+    restart_after_rocketmq(&mut group.rigs[slave]).await;
+    until("the slave has the topic again", async || has_topic(&group.rigs[slave]).await).await;
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raptormq_config::BrokerSettings;
+use raptormq_config::{BrokerRole, BrokerSettings};
 use raptormq_controller::agent::{self, Agent, AgentOptions, BoundAgent};
 use raptormq_controller::{Controllers as _, Elector as _, Epoch, Error, Running};
 use raptormq_protocol::code::RequestCode;
@@ -18,9 +18,10 @@ use raptormq_store::OpenError;
 use tokio::sync::watch;
 
 use super::journal::floor::Floor;
-use super::{Candidacy, Context, Elected, Opening, registered_master, rocketmq_master, start_error};
+use super::{Candidacy, Context, Elected, Opening, rocketmq_master, start_error};
 use crate::cluster::ha::Replica;
-use crate::cluster::{registration, slave};
+use crate::cluster::{membership, registration, slave};
+use crate::core::members::MASTER_ID;
 use crate::error::StartError;
 
 /// The field of the response to EXCHANGE_BROKER_HA_INFO by which a master says that it runs RaptorMQ.
@@ -155,15 +156,23 @@ pub(super) async fn join(
     Ok((bound.start(host, defers_first_election)?, replicating))
 }
 
-/// Whether another master of this name is running. It may not use the controllers yet, and must be their first choice
-/// when it does, because it has the newest messages.
+/// Whether another master of this name may be running. If it does not use the controllers yet, it must be their
+/// first choice when it does, because it has the newest messages.
 async fn joins_running_master(replica: &Replica) -> bool {
     let Replica { cluster, client, .. } = replica;
     // A broker that the controllers know must not be delayed by a name server that is down.
     let is_new = !identity_path(&cluster.core.settings()).exists();
     let timeout = if is_new { Duration::MAX } else { NAME_SERVER_TIMEOUT };
-    let master = tokio::time::timeout(timeout, registered_master(cluster, client)).await.ok().flatten();
-    master.is_some_and(|master| master != cluster.registrar.broker_addr())
+    match tokio::time::timeout(timeout, membership::members_of(cluster, client)).await {
+        Ok(Ok(group)) => {
+            group.broker_addrs.get(&MASTER_ID).is_some_and(|master| *master != cluster.registrar.broker_addr())
+        }
+        // No name server can tell. A former master would have been elected at its first start.
+        _ => {
+            let was_slave = !is_new || cluster.core.settings().store.broker_role == BrokerRole::Slave;
+            was_slave && cluster.core.store.log_max_offset() > 0
+        }
+    }
 }
 
 impl ControlledHost for Replica {

@@ -12,9 +12,10 @@ use raptormq_replication::replicate;
 use raptormq_store::OpenError;
 
 use super::journal::floor::Floor;
-use super::{Candidacy, Elected, Opening, registered_master, start_error};
+use super::{Candidacy, Elected, Opening, start_error};
 use crate::cluster::ha::Replica;
-use crate::cluster::{Cluster, slave};
+use crate::cluster::{Cluster, membership, slave};
+use crate::core::members::MASTER_ID;
 use crate::error::StartError;
 
 /// How often to check whether a master outside the group has stopped.
@@ -80,7 +81,7 @@ async fn outlast_other_master(cluster: &Cluster, client: &Client, group: &Group)
 }
 
 async fn other_master(cluster: &Cluster, client: &Client, group: &Group) -> Option<String> {
-    let master = registered_master(cluster, client).await?;
+    let master = membership::members_of(cluster, client).await.ok()?.broker_addrs.remove(&MASTER_ID)?;
     let response = client.call(&master, Request::new(RequestCode::GET_BROKER_CONFIG), slave::TIMEOUT).await.ok()?;
     let config = String::from_utf8_lossy(&response.body);
     // Members report other configuration mismatches to each other.

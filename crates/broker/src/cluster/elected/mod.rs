@@ -33,8 +33,7 @@ use self::forwarding::Forwarder;
 use self::journal::Journal;
 use self::journal::floor::Floor;
 use super::ha::Replica;
-use super::{Cluster, membership, registration, role_change};
-use crate::core::members::MASTER_ID;
+use super::{Cluster, registration, role_change};
 use crate::core::quorum::Destination;
 use crate::error::StartError;
 use crate::group_state::queue_deletions::Deletions;
@@ -200,9 +199,4 @@ async fn serve(
         elected.has_left.send_replace(true);
     };
     tokio::join!(biased; replicating, roles::run(context, client), leaving);
-}
-
-/// The master of this broker name, according to the name servers.
-async fn registered_master(cluster: &Cluster, client: &Client) -> Option<String> {
-    membership::members_of(cluster, client).await.ok()?.broker_addrs.remove(&MASTER_ID)
 }
