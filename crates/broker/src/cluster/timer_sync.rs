@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raptormq_protocol::body::{DelayOffsetSerializeWrapper, KVTable};
+use raptormq_protocol::body::{DelayOffsetSerializeWrapper, EpochEntryCache, KVTable};
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::{Client, Request};
 use raptormq_store::timer::{Progress, TimerCheckpoint};
@@ -55,7 +55,7 @@ async fn fetch(cluster: &Cluster, client: &Client) -> Option<(Progress, i64)> {
     let checkpoint = TimerCheckpoint::decode(&response.body).filter(|_| response.is_success())?;
     let log_end = match response.fields.get(LOG_END_FIELD) {
         Some(text) => text.parse().ok()?,
-        None => log_end_of(client, &master).await.ok()?,
+        None => log_end_of(&cluster.core, client, &master).await.ok()?,
     };
     Some((checkpoint.progress, log_end))
 }
@@ -70,7 +70,8 @@ pub(super) async fn take_delays(
     let is_known = |(level, offset): (&i32, &i64)| {
         cluster.deferred.schedule.progress().any(|of| (of.0, of.1) == (*level, *offset))
     };
-    let log_end = if delays.offset_table.iter().all(is_known) { 0 } else { log_end_of(client, master).await? };
+    let log_end =
+        if delays.offset_table.iter().all(is_known) { 0 } else { log_end_of(&cluster.core, client, master).await? };
     wait_for_log(&cluster.core, log_end).await;
     cluster.deferred.schedule.follow_master(delays, log_end, cluster.core.settled_log_end());
     Ok(())
@@ -78,7 +79,7 @@ pub(super) async fn take_delays(
 
 /// Whether the local commit log reaches the master's current end offset within [`CATCH_UP_TIMEOUT`].
 pub(super) async fn has_log_of(core: &Core, client: &Client, master: &str) -> bool {
-    let Ok(log_end) = log_end_of(client, master).await else { return false };
+    let Ok(log_end) = log_end_of(core, client, master).await else { return false };
     wait_for_log(core, log_end).await;
     core.settled_log_end() >= log_end
 }
@@ -91,7 +92,12 @@ async fn wait_for_log(core: &Core, log_end: i64) {
 }
 
 /// Queries the end offset of the master's commit log. All deliveries that the master has reported precede it.
-async fn log_end_of(client: &Client, master: &str) -> Result<i64, String> {
+async fn log_end_of(core: &Core, client: &Client, master: &str) -> Result<i64, String> {
+    // RocketMQ reads its whole timer wheel for the runtime information, but outside controller mode it has no epochs.
+    if core.role.is_elected() {
+        let epochs: EpochEntryCache = slave::fetch(client, master, RequestCode::GET_BROKER_EPOCH_CACHE).await?;
+        return Ok(epochs.max_offset);
+    }
     let info: KVTable = slave::fetch(client, master, RequestCode::GET_BROKER_RUNTIME_INFO).await?;
     let log_end = info.table.get(LOG_END_FIELD).and_then(|text| text.parse().ok());
     log_end.ok_or_else(|| format!("the master's runtime information has no {LOG_END_FIELD}"))
