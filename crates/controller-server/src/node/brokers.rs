@@ -57,8 +57,14 @@ impl Controller {
             let sender = Sender { cluster: fields.cluster_name.to_owned(), id, address: fields.broker_addr.to_owned() };
             let group = self.group(fields.broker_name);
             let is_stale = |replica: &Replica| replica.address == sender.address && !heartbeat.is_of(replica.boot);
+            // A broker whose id another has taken meanwhile learns that when it registers.
+            let is_displaced = |group: &Group| {
+                group.address_of(id) != Some(&sender.address) && self.observe(group, |view, _| view.alive(id).is_some())
+            };
             let must_register = heartbeat.report.is_some()
-                && group.as_ref().is_none_or(|group| group.replicas.get(&id).is_some_and(is_stale));
+                && group
+                    .as_ref()
+                    .is_none_or(|group| group.replicas.get(&id).is_some_and(is_stale) || is_displaced(group));
             let group = (fields.broker_name, group.as_deref());
             if self.liveness(|liveness| liveness.record(group, sender, connection, heartbeat)) {
                 self.news.notify_one();
