@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::identity::Application;
 use super::problem::Problem;
 use super::requests::{Failure, Leader};
-use super::view::{Step, Vendor};
+use super::view::{Step, Vendor, View};
 use super::{Node, registration, retry_delay};
 use crate::{Epoch, MemberId, Role};
 
@@ -30,8 +30,16 @@ const ID_WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(node: &Node) {
     let application = node.shared.identity.application.clone();
-    let mut session =
-        Session { node, application, registered_with: None, is_admitted: false, vacancy: None, id_wait_began: None };
+    let mut session = Session {
+        node,
+        application,
+        registered_with: None,
+        is_admitted: false,
+        vacancy: None,
+        id_wait_began: None,
+        id_in_use_since: None,
+        lost_id: None,
+    };
     let mut problem_since: Option<(Discriminant<Problem>, Instant)> = None;
     let mut woken_at = Instant::now();
     loop {
@@ -75,14 +83,27 @@ struct Session<'a> {
     /// The current epoch if it has no master, and when it was first seen.
     vacancy: Option<(Epoch, Instant)>,
     id_wait_began: Option<Instant>,
+    /// When a registration was first rejected because a live broker has the id.
+    id_in_use_since: Option<Instant>,
+    /// Why this process takes no further part in its group.
+    lost_id: Option<Problem>,
 }
 
 impl Session<'_> {
     async fn round(&mut self) -> Result<(), Problem> {
+        if let Some(problem) = &self.lost_id {
+            return Err(problem.clone());
+        }
         let leader = self.node.leader().await?;
         self.wait_for_earlier_ids(&leader).await?;
         let id = registration::obtain_id(&leader, &mut self.application).await?;
         let registered = self.register(&leader, id).await;
+        if let Err(problem) = &registered
+            && problem.is_id_in_use()
+        {
+            self.note_id_in_use(problem);
+            return registered;
+        }
         if registered.is_err() && !self.is_admitted {
             return registered;
         }
@@ -107,6 +128,17 @@ impl Session<'_> {
         }
         let wait = self.node.options().poll_interval.saturating_mul(2).min(ID_WAIT_MAX);
         if self.id_wait_began.is_some_and(|began| began.elapsed() < wait) { Err(Problem::Deferring) } else { Ok(()) }
+    }
+
+    /// A broker that has moved waits for its earlier process to time out. If the holder outlives that, there are two
+    /// stores with one id, and this one must not take it when the other pauses or restarts: it lacks the newer records.
+    fn note_id_in_use(&mut self, problem: &Problem) {
+        let since = *self.id_in_use_since.get_or_insert_with(Instant::now);
+        let has_outlived = since.elapsed() > self.node.options().heartbeat_timeout.saturating_mul(2);
+        if has_outlived || self.node.view().read(|view| view.is_registered) {
+            self.node.shared.change(View::give_up_id);
+            self.lost_id = Some(problem.clone());
+        }
     }
 
     async fn register(&mut self, leader: &Leader<'_>, id: MemberId) -> Result<(), Problem> {

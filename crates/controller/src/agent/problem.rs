@@ -3,6 +3,7 @@
 use std::mem::{Discriminant, discriminant};
 use std::time::Duration;
 
+use raptormq_protocol::code::ResponseCode;
 use tokio::time::Instant;
 
 use super::requests::Failure;
@@ -44,8 +45,8 @@ pub(super) enum Problem {
     #[error("cannot write {path}: {error}; this broker needs the file to join its group")]
     IdentityFile { path: String, error: String },
     #[error(
-        "this broker's id {id} is in use by the broker at {address}; if the file brokerIdentity was copied from that \
-         broker, stop this one and delete the file"
+        "this broker's id {id} is in use by the broker at {address}; stop the one whose store is a copy, and delete \
+         its brokerIdentity file. If this one is the original, restart it afterwards"
     )]
     IdInUse { id: MemberId, address: String },
     #[error(
@@ -93,6 +94,16 @@ fn remedy(vendor: Vendor, reported: Epoch) -> String {
         Vendor::RocketMq if reported > 0 => format!("To go on with these controllers, {START_OVER}"),
         _ => {
             "To go on with these controllers, run `mqadmin electMaster` for the broker that was the master last".into()
+        }
+    }
+}
+
+impl Problem {
+    /// Whether a registration has failed because a live broker has the id.
+    pub(super) fn is_id_in_use(&self) -> bool {
+        match self {
+            Problem::Request(failure) => failure.code() == Some(ResponseCode::CONTROLLER_BROKER_ID_INVALID),
+            problem => matches!(problem, Problem::IdInUse { .. }),
         }
     }
 }

@@ -135,7 +135,7 @@ impl View {
 
     pub(super) fn role(&self) -> Role {
         let epoch = self.group.epoch();
-        match self.group.master.as_ref().filter(|_| self.fenced >= epoch) {
+        match self.group.master.as_ref().filter(|_| self.is_registered && self.fenced >= epoch) {
             Some(master) if Some(master.id) != self.id => {
                 Role::Slave { epoch, master: master.id, master_address: master.address.clone() }
             }
@@ -270,6 +270,12 @@ impl View {
 
     pub(super) fn resign(&mut self, epoch: Epoch) {
         self.resigned = self.resigned.max(epoch);
+    }
+
+    /// Another broker has this one's id, so this one has no role and sends no heartbeats.
+    pub(super) fn give_up_id(&mut self) {
+        self.is_registered = false;
+        self.resign(self.group.epoch());
     }
 
     pub(super) fn fence_succeeded(&mut self, epoch: Epoch) {

@@ -49,6 +49,46 @@ fn a_copied_identity_file() {
     }
 }
 
+/// Starts a running group, and gives the stopped newcomer the identity of its slave, which it returns.
+async fn copy_slaves_identity(world: &mut World) -> usize {
+    let newcomer = world.machines.pop().unwrap();
+    let slave = 1 - running(world).await;
+    world.machines.push(newcomer);
+    let identity = world.machines[slave].hardware.lock().identity.clone();
+    world.machines[NEWCOMER].hardware.lock().identity = identity;
+    slave
+}
+
+#[test]
+fn a_rejected_copy_does_not_take_the_id_when_the_original_stops() {
+    for vendor in VENDORS {
+        check(vendor, 3, async |world| {
+            let original = copy_slaves_identity(world).await;
+            world.start(NEWCOMER);
+            warned(world, NEWCOMER, "brokerIdentity").await;
+            sleep(ms(2000)).await;
+            world.kill(original).await;
+            sleep(ms(5000)).await;
+            assert_eq!(world.broker(NEWCOMER).role(), Role::None);
+            world.kill(NEWCOMER).await;
+        });
+    }
+}
+
+#[test]
+fn a_broker_whose_id_was_taken_while_it_was_cut_off_gives_up_its_role() {
+    check(Vendor::RaptorMq(1), 3, async |world| {
+        let original = copy_slaves_identity(world).await;
+        world.isolate(original);
+        world.start(NEWCOMER);
+        world.until("the copy follows", |world| world.broker(NEWCOMER).role() != Role::None).await;
+        world.net.heal();
+        world.until("the original gives up", |world| world.broker(original).role() == Role::None).await;
+        assert!(world.broker(original).agent().problem().unwrap().contains("brokerIdentity"));
+        world.kill(original).await;
+    });
+}
+
 #[test]
 fn a_broker_name_of_another_cluster() {
     for vendor in VENDORS {
