@@ -96,6 +96,8 @@ pub(crate) struct Observation<'a> {
     pub presence: Presence,
     /// The last one, even if the replica is dead.
     pub heartbeat: Option<&'a Heartbeat>,
+    /// Whether it has been silent for more than half of its timeout.
+    pub is_overdue: bool,
     /// Whether its log ends before records that were confirmed.
     pub is_short: bool,
     /// The epoch in which a RocketMQ broker says that it is the master.
@@ -176,7 +178,9 @@ impl Liveness {
         });
         let (required_offset, master_claim) =
             same_run.map_or((required_offset, None), |old| (old.required_offset, old.master_claim));
+        // A master has no confirm offset while it begins its epoch or hands over.
         if let (Some(group), Some(mastership)) = (group, heartbeat.mastership())
+            && heartbeat.confirm_offset > 0
             && (group.master, group.master_epoch) == (Some(sender.id), mastership.epoch)
             && group.master_address() == Some(&sender.address)
         {
@@ -239,6 +243,7 @@ impl Liveness {
             Observation {
                 presence,
                 heartbeat: session.map(|session| &session.heartbeat),
+                is_overdue: session.is_some_and(|session| now > session.heard_at + session.heartbeat.timeout / 2),
                 is_short: session.zip(confirmed).is_some_and(|(session, (_, offset))| {
                     session.heartbeat.max_offset < session.required_offset.min(offset)
                 }),

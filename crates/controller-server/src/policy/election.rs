@@ -175,15 +175,18 @@ fn drop_dead_members(group: &Group, view: &View<'_>, context: Context) -> Option
 }
 
 fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: ElectionCause) -> Result<Decision, String> {
-    if let Some(winner) = best(group, candidates(group, view)) {
+    // Electing a member that has failed together with the master would leave a group that waits for that one alone.
+    if let Some(winner) = best(group, candidates(group, view).filter(|(id, _)| !view.replicas[id].is_overdue)) {
         return Ok(elect(group, view, winner, cause));
     }
-    if group.sync_state_set.iter().any(|id| view.presence(*id) == Presence::Unknown) {
+    let has_overdue = candidates(group, view).next().is_some();
+    if has_overdue || group.sync_state_set.iter().any(|id| view.presence(*id) == Presence::Unknown) {
         return Ok(Decision::Keep);
     }
     let fullest = fullest(view);
-    // Nobody can have more than a group's only replica.
-    let is_alone = group.replicas.len() == 1 && !group.sync_state_set.is_empty();
+    // Nobody can have more than a group's only replica, unless that is a copy.
+    let has_moved = group.replicas.values().any(|replica| replica.has_moved);
+    let is_alone = group.replicas.len() == 1 && !group.sync_state_set.is_empty() && !has_moved;
     match fullest {
         Some(winner) if context.allows_unclean || is_alone => Ok(elect_unclean(group, view, winner, cause)),
         _ if group.master.is_some() => Ok(vacate(group, cause)),
@@ -236,6 +239,8 @@ fn elect(group: &Group, view: &View<'_>, winner: BrokerId, cause: ElectionCause)
 
 fn next_epoch(group: &Group, view: &View<'_>, master: BrokerId, sync_state_set: BTreeSet<BrokerId>) -> Group {
     let reported = view.replicas.values().filter_map(|seen| seen.heartbeat).map(Heartbeat::highest_epoch);
+    let mut group = group.clone();
+    group.replicas.entry(master).and_modify(|replica| replica.has_moved = false);
     Group {
         phase: Phase::Active,
         master: Some(master),
@@ -244,6 +249,6 @@ fn next_epoch(group: &Group, view: &View<'_>, master: BrokerId, sync_state_set: 
         sync_state_set,
         sync_state_set_epoch: group.sync_state_set_epoch + 1,
         is_set_inherited: false,
-        ..group.clone()
+        ..group
     }
 }

@@ -73,13 +73,14 @@ pub(crate) fn register(
     }
     if presence == Presence::Alive {
         let remark = format!(
-            "broker {id} of {} is running at {}, so {address} cannot use that id; if its store was copied, stop it and \
-             delete its brokerIdentity file",
+            "broker {id} of {} is running at {}, so {address} cannot use that id; stop the one whose store is a \
+             copy, and delete its brokerIdentity file. If {address} is the original, restart it afterwards",
             group.name, known.address
         );
         return reject(ResponseCode::CONTROLLER_BROKER_ID_INVALID, remark);
     }
-    let moved = registered(group.clone());
+    let mut moved = registered(group.clone());
+    moved.replicas.entry(id).and_modify(|replica| replica.has_moved = true);
     // Two processes must never be master in one epoch.
     Ok(match group.master == Some(id) {
         true => election::vacate(&moved, ElectionCause::MasterResigned),

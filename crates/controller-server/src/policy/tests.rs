@@ -237,6 +237,32 @@ fn an_old_heartbeat_is_no_short_log_but_one_after_a_restart_is() {
 }
 
 #[test]
+fn a_master_without_a_confirm_offset_does_not_erase_the_last_one() {
+    let mut leader = Leader::running(&[1]);
+    leader.hear(1, master(&[1], &[]));
+    leader.hear(1, Heartbeat { confirm_offset: 0, ..master(&[1], &[]) });
+    leader.hear(1, Heartbeat { max_offset: 99, ..ours(|report| (report.boot, report.resigned) = (2, 5)) });
+    assert_eq!(leader.roles(), (None, 6, vec![1]));
+}
+
+#[test]
+fn an_only_replica_that_has_lost_data_is_elected_unless_it_has_also_moved() {
+    for (has_moved, is_filling, expected) in [(false, true, Some(1)), (true, false, Some(1)), (true, true, None)] {
+        let mut leader = Leader::running(&[1]);
+        (1..=3).for_each(|id| leader.kill(id));
+        leader.clean(&[2, 3], false).unwrap();
+        if has_moved {
+            leader.group.insert(1, "old:1", Some("code"));
+            leader.pass(Duration::from_secs(1001));
+        }
+        leader.register(1, &address(1), None).unwrap();
+        leader.hear(1, ours(|report| (report.resigned, report.is_filling) = (5, is_filling)));
+        assert_eq!(leader.roles().0, expected);
+        assert_eq!(leader.group.replicas[&1].has_moved, expected.is_none());
+    }
+}
+
+#[test]
 fn an_operator_can_elect_when_every_member_has_lost_data() {
     let mut leader = Leader::running(&[1, 2]);
     leader.hear(2, ours(|report| report.is_filling = true));
@@ -259,6 +285,21 @@ fn a_member_that_dies_with_the_master_leaves_the_set_but_a_later_one_is_the_mast
         leader.kill(3);
         assert_eq!(leader.roles(), (Some(2), 6, set));
     }
+}
+
+#[test]
+fn members_that_fall_silent_together_all_stay_in_the_set() {
+    let mut leader = Leader::new(&[1, 2]);
+    leader.pass(Duration::from_secs(60));
+    for id in [1, 2] {
+        leader.hear(id, Heartbeat { timeout: Duration::from_secs(3), ..ours(|_| {}) });
+        leader.pass(Duration::from_secs(1));
+    }
+    leader.pass(Duration::from_millis(1400));
+    assert_eq!((leader.view().is_dead(1), leader.view().is_dead(2)), (true, false));
+    assert_eq!(leader.roles(), (Some(1), 5, vec![1, 2]));
+    leader.pass(Duration::from_secs(1));
+    assert_eq!(leader.roles(), (None, 6, vec![1, 2]));
 }
 
 #[test]
