@@ -73,8 +73,8 @@ pub(crate) fn register(
     }
     if presence == Presence::Alive {
         let remark = format!(
-            "broker {id} of {} is running at {}, so {address} cannot use that id; stop the one whose store is a \
-             copy, and delete its brokerIdentity file. If {address} is the original, restart it afterwards",
+            "broker {id} of {} is running at {}, so {address} cannot use that id; stop the one with the copied \
+             store, and delete its brokerIdentity file. If {address} is the original, restart it afterwards",
             group.name, known.address
         );
         return reject(ResponseCode::CONTROLLER_BROKER_ID_INVALID, remark);

@@ -45,7 +45,7 @@ pub(super) enum Problem {
     #[error("cannot write {path}: {error}; this broker needs the file to join its group")]
     IdentityFile { path: String, error: String },
     #[error(
-        "this broker's id {id} is in use by the broker at {address}; stop the one whose store is a copy, and delete \
+        "this broker's id {id} is in use by the broker at {address}; stop the one with the copied store, and delete \
          its brokerIdentity file. If this one is the original, restart it afterwards"
     )]
     IdInUse { id: MemberId, address: String },
