@@ -206,6 +206,32 @@ async fn a_former_slave_keeps_its_log() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slave_drops_the_padding_of_a_file_in_which_the_new_master_has_written_records() {
+    const FILE_END: i64 = 64 << 10;
+    let net = Net::default();
+    let a = net.start(1, store(0));
+    a.lead(1, &[1]).await;
+    a.put(1);
+    let record_end = a.end();
+    put(&a.node.store, 1, 65_000);
+    let slave_until = |id, end: i64| {
+        let (node, master) = (store(0), &a.node.store);
+        let log = raptormq_store::MasterLog { entries: master.epochs(), min: 0, end: a.end() };
+        let mut copy = node.store.log_copy_in(node.store.follow(&log, &[]).unwrap());
+        node.store.append_copy(&mut copy, 0, &master.log_part(0, end as usize).unwrap().unwrap(), &mut |_| ()).unwrap();
+        assert_eq!(node.store.log_max_offset(), end);
+        net.start(id, node)
+    };
+    let (b, c) = (slave_until(2, record_end), slave_until(3, FILE_END));
+    b.lead(2, &[2]).await;
+    b.put(100);
+    c.follow(2, &b.address).await;
+    b.until_set_is(&[2, 3]).await;
+    until("the slave shows it", || c.visible() == 101).await;
+    assert_same(&b.node.store, &c.node.store);
+}
+
+#[tokio::test(start_paused = true)]
 async fn brokers_of_other_groups_and_classic_slaves_are_rejected() {
     let net = Net::default();
     let a = net.start(1, store(1));

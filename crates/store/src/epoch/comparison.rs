@@ -92,7 +92,7 @@ impl Comparison<'_> {
         if let Resumption::At { log_offset, .. } = resumption
             && log_offset < self.confirmed
         {
-            // The confirm offset is inside the first record that is dropped.
+            // The confirm offset is inside the first record that is dropped, or at the end of dropped padding.
             epochs.confirmed.reset(log_offset);
             let fence = epochs.state.lock().fence;
             epochs.set_fence(&files, fence)?;
@@ -115,6 +115,12 @@ impl Comparison<'_> {
             return Ok(None);
         }
         let is_comparable = last_record >= self.comparable_from.max(min);
+        // The record proves nothing about the padding of its file, where the master may have records instead.
+        let log_offset = if is_comparable && shared.options.is_segment_start(log_offset) {
+            shared.log.try_probe_record(last_record, |record| last_record + record.size as i64)?.unwrap_or(log_offset)
+        } else {
+            log_offset
+        };
         let resumption =
             if log_offset < self.master.min { Resumption::Refill } else { Resumption::At { log_offset, last_record } };
         Ok((is_comparable || is_vouched_for).then_some(resumption))
