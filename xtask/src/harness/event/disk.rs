@@ -214,7 +214,9 @@ pub(super) fn damage_group_file(scene: &mut Scene<'_>) -> Result<()> {
         let path = scene.member(victim).store().join(name);
         let whole = fs::read(&path)?;
         let flipped: Vec<u8> = whole.iter().map(|byte| byte ^ 1).collect();
-        fs::write(&path, &flipped[..scene.random.below(2) * whole.len()])?;
+        // RocketMQ can leave an empty identity, which counts as none.
+        let is_emptied = scene.random.below(2) == 0 && name != "brokerIdentity";
+        fs::write(&path, if is_emptied { &[][..] } else { &flipped })?;
         let failure = scene.member(victim).start().err().map(|error| error.to_string());
         let detail = format!("the start with a damaged {name} must fail and name the file; it gave {failure:?}");
         ensure!(failure.is_some_and(|failure| failure.contains(name)), Violation::new(Kind::Store, detail));
