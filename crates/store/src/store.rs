@@ -222,6 +222,9 @@ impl Shared {
         if let Some(epochs) = self.epochs.get() {
             epochs.persist_confirmed(self.flushed_as_promised());
         }
+        if let Err(error) = self.drop_unreached_epochs() {
+            tracing::warn!(%error, "cannot write the epoch file; do not start RocketMQ on this store");
+        }
         self.log.flushed.stop();
         self.dispatched.stop();
         self.log.appended.stop();

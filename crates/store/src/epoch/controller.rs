@@ -3,6 +3,7 @@
 //! RocketMQ keeps its epochs in `epochFileCheckpoint` and its confirm offset in `checkpoint`. It ignores
 //! `raptormq.fence`, which is therefore stale once RocketMQ has run. Java: `common/utils/CheckpointFile.java`.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use super::files::{self, ADVICE, ENTRIES_FILE, EpochFiles, FENCE_FILE, Fence, are_in_order};
@@ -88,6 +89,15 @@ impl Shared {
             || confirmed <= self.log.min_offset()
             || matches!(self.log.try_probe_record(confirmed, |_| ()), Ok(Some(())));
         is_boundary.then_some(confirmed)
+    }
+
+    /// Before a stop in controller mode. RocketMQ would take an epoch that the log has not reached for complete,
+    /// acknowledge its end, and so join the sync state set without the records.
+    pub(crate) fn drop_unreached_epochs(&self) -> io::Result<()> {
+        let Some(epochs) = self.epochs.get().filter(|epochs| epochs.is_controlled) else { return Ok(()) };
+        let files = epochs.files.lock();
+        let reached = epochs.state.lock().reached(self.log.appended.value()).to_vec();
+        epochs.set_entries(&files, reached)
     }
 }
 

@@ -91,6 +91,19 @@ fn rocketmq_is_never_given_a_confirm_offset_inside_a_record() {
 }
 
 #[test]
+fn rocketmq_is_never_given_an_epoch_that_the_log_has_not_reached() {
+    let (disk, ends) = classic();
+    let store = reopen(&disk, false);
+    let master = MasterLog { entries: entries(&[(1, 0), (3, ends[5] + 1000)]), min: 0, end: ends[5] + 2000 };
+    let mut comparison = store.compare_with(3, &master, 0).unwrap();
+    comparison.propose().unwrap();
+    comparison.follow(&[]).unwrap();
+    store.close().unwrap();
+    let text = String::from_utf8(disk.read(Path::new(EPOCHS), 1000).unwrap()).unwrap();
+    assert!(text.starts_with("1\n") && text.ends_with("\n1-0\n"), "{text}");
+}
+
+#[test]
 fn a_torn_epoch_file_is_replaced_by_its_backup_and_a_lone_master_has_confirmed_everything() {
     let (disk, ends) = classic();
     run_rocketmq(&disk, &[(1, 0), (2, ends[0])], 0);
