@@ -66,7 +66,8 @@ async fn hand_over_when_needed(node: &Node, epoch: Epoch) {
         if let Err(reason) = hand_over(node, epoch, wanted).await {
             node.warn(&Problem::Handover(reason));
         }
-        node.shared.change(|view| view.handover = Handover::None);
+        // An operator's request lapses, even if no controller is left to say so.
+        node.shared.change(|view| (view.handover, view.group.hand_over_to) = (Handover::None, None));
         sleep(RETRY_DELAY).await;
     }
 }
