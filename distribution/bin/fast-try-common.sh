@@ -26,9 +26,11 @@ require() {
   done
 }
 
-# launch SCRIPT SERVER...: starts those that are not running. Prints each one's boot lines, or its output if it exits.
+# launch 'SCRIPT [OPTION]' SERVER...: starts those that are not running. Prints each one's boot lines, or its output if
+# it exits.
+# shellcheck disable=SC2086 # the option is a word of its own
 launch() {
-  script=bin/$1
+  command=bin/$1
   shift
   mkdir -p "$output" || exit 1
   for server; do
@@ -39,9 +41,9 @@ launch() {
     [ -z "$(running "$server")" ] || { echo "$name is already running."; continue; }
     : > "$log"
     if [ "$server" = namesrv ]; then
-      nohup env "RAPTORMQ_FAST_TRY=$home" sh "$script" < /dev/null >> "$log" 2>&1 &
+      nohup env "RAPTORMQ_FAST_TRY=$home" sh $command < /dev/null >> "$log" 2>&1 &
     else
-      nohup sh "$script" -c "$server" < /dev/null >> "$log" 2>&1 &
+      nohup sh $command -c "$server" < /dev/null >> "$log" 2>&1 &
     fi
     until grep 'boot success' "$log"; do
       kill -0 $! 2> /dev/null || { cat "$log" >&2; has_failed=true; break; }

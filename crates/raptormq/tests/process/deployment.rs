@@ -198,8 +198,8 @@ fn the_controller_guide_starts_its_servers_and_stops_no_others() {
     installation(home.path());
     let lines = r#"
         cd rocketmq
+        sed -i "s|/tmp/rmqstore|$HOME/store|" conf/controller/quick-start/*
         for file in conf/controller/quick-start/broker-n?.conf; do
-          sed -i "s|/tmp/rmqstore|$HOME/store|" $file
           printf 'mappedFileSizeCommitLog=4194304\nmaxHashSlotNum=10000\nmaxIndexNum=40000\n' >> $file
         done
         echo listenPort=19876 > namesrv.conf
@@ -207,17 +207,19 @@ fn the_controller_guide_starts_its_servers_and_stops_no_others() {
         servers() { grep -lszxE 'mq(broker|namesrv|controller)' /proc/[0-9]*/cmdline | wc -l; }
         shows() { pattern=$1; shift; until sh bin/mqadmin "$@" 2> /dev/null | grep "$pattern"; do sleep 0.1; done; }
         shows '^#Cluster' clusterList -n 127.0.0.1:19876
-        for script in fast-try fast-try-namesrv-plugin fast-try-independent-deployment; do
+        for script in fast-try fast-try-namesrv-plugin fast-try-independent-deployment fast-try; do
           sh bin/controller/$script.sh start || exit 9
           echo "$script runs $(servers)"
           case $script in
-            fast-try) shows 'Nums.2' getSyncStateSet -a 127.0.0.1:9878 -b broker-a ;;
+            fast-try)
+              shows 'Nums.2' getSyncStateSet -a 127.0.0.1:9878 -b broker-a
+              shows 'brokerId=1, .*:30911' getSyncStateSet -a 127.0.0.1:9878 -b broker-a
+              grep -lsz '^-Djava' /proc/[0-9]*/cmdline | grep -q . || exit 8 ;;
             *) shows 'LeaderId.n' getControllerMetaData -a 127.0.0.1:9858 ;;
           esac
           [ $script != fast-try-independent-deployment ] || { sh bin/mqshutdown controller; until [ $(servers) = 1 ]; do sleep 0.1; done; }
           sh bin/controller/$script.sh stop
           echo "$script leaves $(servers)"
-          rm -r ../DLedgerController
         done
         grep warning ../logs/rocketmqlogs/fast-try/namesrv*.log ../logs/rocketmqlogs/fast-try/controller*.log
     "#;
