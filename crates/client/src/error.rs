@@ -231,6 +231,9 @@ impl Error {
     }
 }
 
+pub(crate) const CONNECT_ADVICE: &str =
+    "check that the server is running and reachable from this machine (brokers advertise brokerIP1)";
+
 /// The suggested fix for a failed call. The remaining variants include one in their own text.
 fn advice(error: &CallError) -> Option<&'static str> {
     match error {
@@ -238,9 +241,7 @@ fn advice(error: &CallError) -> Option<&'static str> {
             "renew the server's certificate or trust its issuer (tls.client.trustCertPath); certificates are verified \
              only if tls.client.authServer is set",
         ),
-        CallError::Connect { .. } => {
-            Some("check that the server is running and reachable from this machine (brokers advertise brokerIP1)")
-        }
+        CallError::Connect { .. } => Some(CONNECT_ADVICE),
         CallError::Timeout { sent: true, .. } => Some(
             "the request may still have been processed: check the server's log and load, increase the timeout, or \
              verify the port",

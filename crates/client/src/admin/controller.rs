@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::{Admin, read_header, read_settings, settings_text};
 use crate::clock::now_ms;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{CONNECT_ADVICE, Error, ErrorKind, Result};
 use crate::name_server::read_body;
 
 /// The pause between two searches for the leader while the controllers elect one.
@@ -74,13 +74,14 @@ impl Admin {
     /// The broker groups and recent elections, as one controller knows them. RocketMQ's controllers respond with
     /// REQUEST_CODE_NOT_SUPPORTED.
     pub async fn controller_status(&self, address: &str) -> Result<ControllerStatus> {
-        self.fetch(address, Request::new(RequestCode::GET_CONTROLLER_STATUS), "a controller's status").await
+        let response = self.call_controller(address, Request::new(RequestCode::GET_CONTROLLER_STATUS)).await?;
+        read_body(&response, address, "a controller's status")
     }
 
     /// The settings of one controller.
     #[doc(alias = "getControllerConfig")]
     pub async fn controller_config(&self, address: &str) -> Result<BTreeMap<String, String>> {
-        let response = self.call(address, Request::new(RequestCode::GET_CONTROLLER_CONFIG)).await?;
+        let response = self.call_controller(address, Request::new(RequestCode::GET_CONTROLLER_CONFIG)).await?;
         Ok(read_settings(&response.body))
     }
 
@@ -92,13 +93,22 @@ impl Admin {
         settings: &BTreeMap<String, String>,
     ) -> Result<Option<String>> {
         let request = Request::new(RequestCode::UPDATE_CONTROLLER_CONFIG).body(settings_text(settings));
-        Ok(self.call(address, request).await?.remark.filter(|remark| !remark.is_empty()))
+        Ok(self.call_controller(address, request).await?.remark.filter(|remark| !remark.is_empty()))
     }
 
     /// The epochs in the log of a broker whose master is elected.
     #[doc(alias = "getBrokerEpochCache")]
     pub async fn broker_epochs(&self, address: &str) -> Result<EpochEntryCache> {
         self.fetch(address, Request::new(RequestCode::GET_BROKER_EPOCH_CACHE), "a list of epochs").await
+    }
+
+    async fn call_controller(&self, address: &str, request: Request) -> Result<Response> {
+        self.call(address, request).await.map_err(|error| match error.advice() {
+            Some(CONNECT_ADVICE) => {
+                error.with_advice("check that the controller is running and reachable from this machine")
+            }
+            _ => error,
+        })
     }
 }
 
@@ -191,8 +201,8 @@ impl ControllerAdmin {
         self.change(Request::new(RequestCode::IMPORT_CONTROLLER_STATE).body(json(groups)?)).await
     }
 
-    /// Adds a running controller to a group of RaptorMQ's, and returns the leader's remark. With `controllerType=jRaft`, `peer_address` is its address in
-    /// `jRaftInitConf`.
+    /// Adds a running controller to a group of RaptorMQ's, and returns the leader's remark. With
+    /// `controllerType=jRaft`, `peer_address` is its address in `jRaftInitConf`.
     pub async fn add_peer(&self, id: &str, address: &str, peer_address: Option<&str>) -> Result<Option<String>> {
         let mut request = peer_change("add", id).field("address", address);
         if let Some(peer_address) = peer_address {
@@ -226,7 +236,7 @@ impl ControllerAdmin {
 
     async fn ask<'a>(&self, address: &'a str) -> Result<(&'a str, ControllerMetadata)> {
         let request = Request::new(RequestCode::CONTROLLER_GET_METADATA_INFO);
-        let response = self.admin.call(address, request).await.map_err(|error| match error.code() {
+        let response = self.admin.call_controller(address, request).await.map_err(|error| match error.code() {
             Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => {
                 error.with_advice("that is not a controller's port; one inside a name server has a port of its own")
             }
@@ -251,7 +261,7 @@ impl ControllerAdmin {
             let (responder, metadata) = self.locate().await?;
             // The address that has just worked may be forwarded, so that the leader's own is unreachable from here.
             let error = match if metadata.is_leader { Some(responder) } else { metadata.leader() } {
-                Some(leader) => match self.admin.call(leader, request.clone()).await {
+                Some(leader) => match self.admin.call_controller(leader, request.clone()).await {
                     Ok(response) => return Ok((leader.to_owned(), response)),
                     Err(error) if error.code() == Some(ResponseCode::CONTROLLER_NOT_LEADER) => error,
                     Err(error) if error.is_refused_connection() => error,

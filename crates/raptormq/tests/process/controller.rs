@@ -121,6 +121,7 @@ fn a_name_server_runs_a_jraft_controller_with_its_credentials() {
 fn a_controller_is_added_and_another_removed() {
     let (homes, addresses) = ([(); 2].map(|()| tempfile::tempdir().unwrap()), [(); 2].map(|()| free_address()));
     let (home, [old, new]) = (homes[0].path(), addresses.each_ref().map(String::as_str));
+    assert_ends(&call(home, &format!("controllers status -a {old}")), 1, "check that the controller is running");
     let first = start_role(home, "controller", &member(0, &[old]));
     until_prints(home, &format!("controllers status -a {old}"), "leader");
     let _second = start_role(homes[1].path(), "controller", &member(1, &[old, new]));
