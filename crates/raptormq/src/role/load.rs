@@ -176,8 +176,9 @@ pub(super) fn resolve_tls(
     tls.resolve(&explicit, environment, uses_tls)
 }
 
-/// Like [`resolve_tls`], for a broker, name server or controller. RocketMQ starts them without a usable TLS file or certificate. If
-/// plaintext is accepted anyway and no connection needs TLS, turning TLS off removes no protection, so they start here too.
+/// Like [`resolve_tls`], for a broker, name server or controller. RocketMQ starts them without a usable TLS file or
+/// certificate. If plaintext is accepted anyway and no connection needs TLS, turning TLS off removes no protection, so
+/// they start here too.
 fn resolve_server_tls(
     tls: &mut TlsConfig,
     uses_tls: bool,

@@ -60,7 +60,7 @@ enum Options {
         /// The address at which brokers reach it
         #[arg(long, value_name = "HOST:PORT")]
         address: String,
-        /// With controllerType=jRaft, the address at which the other controllers reach it
+        /// With controllerType=jRaft, the address at which the other controllers reach it [default: its id]
         #[arg(long, value_name = "HOST:PORT")]
         peer_address: Option<String>,
     },
@@ -128,12 +128,12 @@ async fn execute(admin: &Admin, addresses: &str, options: &Options) -> anyhow::R
         }
         Options::Add { id, address, peer_address, .. } => {
             require_raptormq(&controllers, "change their members").await?;
-            patient.add_peer(id, address, peer_address.as_deref()).await?.inspect(|remark| say!("{remark}"));
+            patient.add_peer(id, address, peer_address.as_deref()).await?;
             say!("added {id}; add it to the file of each controller, and {address} to controllerAddr of each broker");
         }
         Options::Remove { id, .. } => {
             require_raptormq(&controllers, "change their members").await?;
-            patient.remove_peer(id).await?.inspect(|remark| say!("{remark}"));
+            patient.remove_peer(id).await?;
             say!(
                 "removed {id}; stop it, and remove it from the file of each controller and from controllerAddr of each broker"
             );

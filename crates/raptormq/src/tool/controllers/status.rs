@@ -23,7 +23,9 @@ pub(super) async fn print(admin: &Admin, controllers: &ControllerAdmin, is_json:
     } else {
         print_text(admin, &status).await;
     }
-    ensure!(metadata.leader().is_some(), "there is no leader; a majority of the controllers must reach each other");
+    // An election may have ended since the first request.
+    let has_leader = metadata.leader().is_some() || controllers.metadata().await?.leader().is_some();
+    ensure!(has_leader, "there is no leader; a majority of the controllers must reach each other");
     Ok(())
 }
 
