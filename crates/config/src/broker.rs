@@ -187,8 +187,7 @@ config! {
         pub update_name_server_addr_period: u64 = "updateNameServerAddrPeriod" => 120_000;
         /// Interval in milliseconds between heartbeats to the controllers, and to the name servers if those are enabled.
         pub broker_heartbeat_interval: u64 = "brokerHeartbeatInterval" => 1000;
-        /// Milliseconds without a heartbeat after which a name server considers this broker offline. If the key
-        /// is not set, RaptorMQ uses three times brokerHeartbeatInterval.
+        /// Milliseconds without a heartbeat after which a name server considers this broker offline.
         pub broker_not_active_timeout_millis: u64 = "brokerNotActiveTimeoutMillis" => 10_000;
         /// Throttle network traffic based on machine load.
         pub enable_network_flow_control: bool = "enableNetWorkFlowControl" => false, no_effect;
