@@ -62,6 +62,10 @@ case $role in
     printf '%s\n' "${secrets[console-password]}" | raptormq console --data-dir /data/console --add-user admin --role admin
     ;;
 esac
+# The probes connect to the pod's address, which may be IPv6.
+case $role in controller | broker | proxy)
+  [[ $POD_IP == *:* ]] && settings[metricsPromExporterHost]=:: || settings[metricsPromExporterHost]=0.0.0.0 ;;
+esac
 for file in /etc/raptormq/config-secret/*; do settings[${file##*/}]=$(read_secret "$file"); done
 
 if [[ $role == proxy ]]; then

@@ -136,6 +136,5 @@ exec: {command: [raptormq, health]}
 {{/* The settings that open the metrics port. With another exporter type, it still serves the probes. */}}
 {{- define "raptormq.metricsSettings" -}}
 healthCheckEnable: true
-metricsPromExporterHost: 0.0.0.0
 metricsPromExporterPort: 5557
 {{- end -}}

@@ -5,7 +5,7 @@
 {{- if gt (len $name) 52 -}}
 {{- fail (printf "the name %s is longer than 52 characters; set a shorter fullnameOverride" $name) -}}
 {{- end -}}
-{{- $perPod := list "brokerIP1" "brokerIP2" "brokerId" "brokerRole" "controllerDLegerSelfId" "namesrvAddr" -}}
+{{- $perPod := list "brokerIP1" "brokerIP2" "brokerId" "brokerRole" "controllerDLegerSelfId" "metricsPromExporterHost" "namesrvAddr" -}}
 {{- range $key, $_ := .values.config -}}
 {{- if regexMatch "(?i)(password|secret|secretkey|credentials|AuthenticationUser|ExporterHeader|socksProxyConfig)$" $key -}}
 {{- fail (printf "%s.config.%s would be stored in a ConfigMap; put it into a Secret and name that in %s.configSecret" $.path $key $.path) -}}
