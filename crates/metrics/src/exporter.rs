@@ -49,6 +49,16 @@ impl Exporter {
         Ok(Exporter { sources, local_addr, thread: Some(thread.map_err(StartError::Thread)?) })
     }
 
+    /// Validates the options without opening a port or starting a thread.
+    ///
+    /// # Errors
+    /// A value with which [`Exporter::start`] would fail.
+    pub fn check(options: &Options) -> Result<(), StartError> {
+        let kind = options.parse_type()?;
+        options.parse_labels(kind)?;
+        Push::new(options, kind).map(drop)
+    }
+
     /// Adds a source. The server reports that it is not ready until it has one.
     pub fn add(&self, source: Arc<dyn Source>) {
         self.sources.add(source);

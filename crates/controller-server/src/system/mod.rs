@@ -64,7 +64,8 @@ struct Probe {
 /// # Errors
 /// [`StartError::Key`], which names the key.
 pub fn check_settings(settings: &ControllerSettings) -> Result<(), StartError> {
-    Roster::parse(settings)?;
+    server_options(settings, &Roster::parse(settings)?)?;
+    Exporter::check(&metrics::options(settings))?;
     writers(settings).map(drop)
 }
 

@@ -50,6 +50,8 @@ fn try_update(current: &Mutex<ControllerSettings>, node: &Node, body: &[u8]) -> 
     if changes.entries.is_empty() {
         return Ok(None);
     }
+    // Never persist settings that the controller could not start with.
+    super::check_settings(&settings).map_err(|error| failure(ResponseCode::INVALID_PARAMETER, &error))?;
     let remark = persist_changes(&settings.controller.config_store_path, &changes, &changed)
         .map_err(|error| failure(ResponseCode::SYSTEM_ERROR, &error))?;
     for key in changed {

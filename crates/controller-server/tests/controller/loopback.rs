@@ -182,8 +182,9 @@ async fn settings_change_at_runtime_and_metrics_are_served() {
 
     assert!(update("enableElectUncleanMaster=true").await.is_success());
     assert_eq!(update("configStorePath=/x").await.remark.unwrap(), "Can not update config in black list.");
-    assert_eq!(update("controllerDLegerSelfId=n1").await.code, ResponseCode::INVALID_PARAMETER);
-    assert_eq!(update("listenPort=9878").await.code, ResponseCode::INVALID_PARAMETER);
+    for invalid in ["controllerDLegerSelfId=n1", "listenPort=9878", "metricsExporterType=bogus"] {
+        assert_eq!(update(invalid).await.code, ResponseCode::INVALID_PARAMETER, "{invalid}");
+    }
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "# mine\nenableElectUncleanMaster=true\n");
     let shown = call(&client, &controller[0], Request::new(Code::GET_CONTROLLER_CONFIG)).await.body;
     let port = format!("listenPort={}", controller[0].local_addr().port());
