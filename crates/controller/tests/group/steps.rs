@@ -150,25 +150,26 @@ pub(crate) async fn take(world: &mut World, cast: &[usize], step: Step) {
             }
         }
         ElectNewest => {
-            let logs = world.voters().map(|(at, broker)| (broker.store.position(), at));
-            let (_, newest) = logs.max_by_key(|(log, _)| (log.epoch, log.end)).unwrap();
+            let logs = world.voters().map(|(at, broker)| (broker.store.position(), broker.store.term().is_some(), at));
+            let (.., newest) = logs.max_by_key(|(log, is_master, _)| (log.epoch, *is_master, log.end)).unwrap();
+            let mut has_cleaned = false;
             for attempt in 0..20 {
-                let says_clean = |problem: String| problem.contains("cleanBrokerMetadata -l");
-                if attempt == 10 && world.brokers().any(|(_, broker)| broker.agent().problem().is_some_and(says_clean))
-                {
+                let response = world.elect_master(newest).await;
+                let is_elected = response
+                    .is_some_and(|it| it.is_success() || it.code == ResponseCode::CONTROLLER_MASTER_STILL_EXIST);
+                // The brokers take a few seconds to report an election that came too early.
+                sleep(ms(if is_elected { 4000 } else { 500 })).await;
+                let says_clean =
+                    world.ledger.lock().warnings.iter().any(|(_, line)| line.contains("cleanBrokerMetadata -l"));
+                if says_clean && !has_cleaned && (is_elected || attempt >= 9) {
                     // For RocketMQ's only controller, that is the same as deleting its data.
                     world.wipe(FIRST_CONTROLLER).await;
                     world.start(FIRST_CONTROLLER);
                     sleep(ms(2000)).await;
-                }
-                if world
-                    .elect_master(newest)
-                    .await
-                    .is_some_and(|it| it.is_success() || it.code == ResponseCode::CONTROLLER_MASTER_STILL_EXIST)
-                {
+                    has_cleaned = true;
+                } else if is_elected {
                     break;
                 }
-                sleep(ms(500)).await;
             }
         }
         Deleted(who) => {
