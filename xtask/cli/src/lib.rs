@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn documented_command_lines_are_parsed() {
         assert!(matches!(parse("docs --check"), Ok(Task::Docs { check: true })));
-        assert!(matches!(parse("campaign --seed 7"), Ok(Task::Campaign { minutes: 120, seed }) if seed.or_now() == 7));
+        assert!(matches!(parse("campaign --seed 7"), Ok(Task::Campaign { minutes: 135, seed }) if seed.or_now() == 7));
         assert!(matches!(parse("campaign 5 --seed 7"), Ok(Task::Campaign { minutes: 5, .. })));
         assert!(matches!(parse("crash --images 9"), Ok(Task::Crash { images: 9, seed: None })));
         assert!(matches!(parse("mqadmin ours java4 abroad"), Ok(Task::Mqadmin { pairings }) if pairings.len() == 3));
