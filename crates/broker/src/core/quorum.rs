@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
-use super::Core;
+use super::{Core, replicas};
 use crate::base::failure::Failure;
 use crate::base::responses::reject_pending;
 
@@ -96,6 +96,17 @@ pub(crate) async fn has_message(
     quorum.has(log_end, rules, deadline).await
 }
 
+/// Whether a send that was just appended in `term` can be acknowledged without [waiting](has_message).
+#[inline(never)]
+pub(crate) fn has_message_now(core: &Core, term: &Term, log_end: i64) -> bool {
+    let has_topic = |quorum: &Arc<Quorum>| {
+        quorum.term.epoch == term.epoch && quorum.rules.load(Ordering::Acquire) >= core.persister.rules()
+    };
+    term.confirmed().value() >= log_end
+        && core.quorum.load().as_ref().is_some_and(has_topic)
+        && replicas::check_sync_state_size(core, replicas::sync_state_size_min(&core.settings())).is_ok()
+}
+
 /// The error for a request that was executed, but may be undone by a failover.
 pub(crate) fn unconfirmed() -> Failure {
     // Proxies look for "DLedger group".
@@ -121,13 +132,17 @@ impl Quorum {
     async fn has(&self, log_end: i64, rules: u64, deadline: Instant) -> Result<(), Failure> {
         let confirmed = async {
             self.term.confirmed().reached(log_end).await.is_ok()
-                && (self.rules.load(Ordering::Acquire) >= rules || self.has_metadata().await)
+                && (self.rules.load(Ordering::Acquire) >= rules
+                    || tokio::select! {
+                        biased;
+                        has_metadata = self.has_metadata() => has_metadata,
+                        () = self.term.over() => false,
+                    })
         };
         let aborted = async {
             let mut destination = self.destination.subscribe();
             tokio::select! {
                 _ = destination.wait_for(|destination| *destination == Destination::Nowhere) => {}
-                () = self.term.over() => {}
                 () = sleep_until(deadline) => {}
             }
         };

@@ -14,8 +14,8 @@ use super::pending::{Flush, PendingSend, PendingSends};
 use crate::base::failure::{self, Failure};
 use crate::base::responses;
 use crate::broker::Broker;
-use crate::core::Core;
 use crate::core::replicas::{self, SyncRule};
+use crate::core::{Core, quorum};
 use crate::handlers::recall;
 
 /// A send whose message is staged.
@@ -91,7 +91,9 @@ pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: AppendedSend
             }
         });
     let is_of_timer = matches!(staged_response.kind, SendKind::Timed | SendKind::Recall);
-    let awaits_quorum = staging.term().is_some() && core.role.sends_await_quorum();
+    let awaits_quorum = staging.term().is_some_and(|term| {
+        core.role.sends_await_quorum() && !(flush == Flush::Done && quorum::has_message_now(core, term, placed.log_end))
+    });
     if is_of_timer || flush == Flush::Waited || staged_response.waits_for_topic || slaves.is_some() || awaits_quorum {
         let pending_send = PendingSend {
             responder: peer.responder(staged_response.to),
