@@ -170,7 +170,8 @@ def rotate_inner_credentials(job, cluster, checklist):
 
 
 def test_hardened(job):
-    job.expected_errors += ["haTlsMode=enforcing", "haSharedSecret"]
+    # The probes include a request for a broker id without any field.
+    job.expected_errors += ["haTlsMode=enforcing", "haSharedSecret", "rejected a broker: clusterName: expected"]
     checklist = Checklist(job)
     job.succeeds(job.start("dist", RAPTORMQ, "dist", job.directory / "dist"))
     job.succeeds(checklist.shell(checklist.block("# certificates")))
