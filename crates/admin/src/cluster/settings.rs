@@ -1,4 +1,4 @@
-//! Validation of server settings and of topic and group attributes.
+//! Shows and validates server settings, and validates topic and group attributes.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,18 @@ use raptormq_config::{is_secret, may_reveal_secret};
 use raptormq_protocol::body::TopicConfig;
 
 use crate::failure::{Failure, Result};
+use crate::session::{Session, line, record};
+
+/// Prints the settings of a name server or a controller, or reports why they could not be read.
+pub(crate) fn show(session: &Session<'_>, address: &str, settings: Result<BTreeMap<String, String>>) -> Result<()> {
+    let Some(settings) = session.or_default(settings.map(Some)) else { return Ok(()) };
+    record!(session, "address": address, "settings": settings);
+    line!(session, "============{address}============");
+    for (key, value) in settings {
+        line!(session, "{key:<50}=  {value}");
+    }
+    Ok(())
+}
 
 /// Masks a value that could reveal a secret.
 pub(crate) fn masked<'v>(key: &str, value: &'v str) -> &'v str {

@@ -214,13 +214,7 @@ async fn metadata(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
 
 async fn get_config(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     for address in controllers(session, arguments)?.addresses() {
-        let settings = session.admin.controller_config(address).await.map(Some).map_err(Failure::from);
-        let Some(settings) = session.or_default(settings) else { continue };
-        record!(session, "address": address, "settings": settings);
-        line!(session, "============{address}============");
-        for (key, value) in settings {
-            line!(session, "{key:<50}=  {value}");
-        }
+        settings::show(session, address, session.admin.controller_config(address).await.map_err(Failure::from))?;
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::cluster::settings;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
-use crate::session::{Session, line, record};
+use crate::session::{Session, line};
 
 const NAMESPACE: Opt = Opt::value("s", "namespace", "Namespace of the key").required();
 const KEY: Opt = Opt::value("k", "key", "The key").required();
@@ -130,13 +130,7 @@ async fn change_perm(session: &Session<'_>, arguments: &Arguments, adds: bool) -
 
 async fn get_config(session: &Session<'_>) -> Result<()> {
     for server in &servers(session)? {
-        let settings = session.admin.name_server_config(server).await.map(Some).map_err(Failure::from);
-        let Some(settings) = session.or_default(settings) else { continue };
-        record!(session, "address": server, "settings": settings);
-        line!(session, "============{server}============");
-        for (key, value) in settings {
-            line!(session, "{key:<50}=  {value}");
-        }
+        settings::show(session, server, session.admin.name_server_config(server).await.map_err(Failure::from))?;
     }
     Ok(())
 }

@@ -204,7 +204,7 @@ impl Controllers for Agent {
     }
 }
 
-/// A call of [`Controllers::alter_sync_state`], on its way to the agent's thread.
+/// A call of [`Controllers::alter_sync_state`], queued for the agent's thread.
 struct Alteration {
     current: SyncState,
     members: BTreeSet<MemberId>,

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::{ReplicaIdentity, ReplicasInfo};
+
 /// The response to GET_CONTROLLER_STATUS (29005), which every controller answers from its own state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -69,6 +71,25 @@ pub struct ReplicaStatus {
     /// The end of its log at its last heartbeat.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_offset: Option<i64>,
+}
+
+impl ReplicasInfo {
+    /// Its replicas by rising id, as far as RocketMQ's controller describes them.
+    pub fn statuses(&self) -> Vec<ReplicaStatus> {
+        let status = |in_sync| {
+            move |replica: &ReplicaIdentity| ReplicaStatus {
+                alive: replica.alive,
+                broker_address: replica.broker_address.clone(),
+                broker_id: replica.broker_id,
+                in_sync,
+                ..ReplicaStatus::default()
+            }
+        };
+        let others = self.not_in_sync_replicas.iter().map(status(false));
+        let mut replicas: Vec<_> = self.in_sync_replicas.iter().map(status(true)).chain(others).collect();
+        replicas.sort_by_key(|replica| replica.broker_id);
+        replicas
+    }
 }
 
 /// A change of a group's master epoch.

@@ -80,11 +80,12 @@ pub(crate) fn try_forward(cluster: &Cluster, call: Incoming<'_, '_>, failure: &F
     *elected.forwarder.last_request.lock() = Instant::now();
     let (fallback_response, ignores_errors) =
         (fallback_response(&cluster.core, call), send_back::ignores_errors(call.request));
-    let own_address = cluster.registrar.broker_addr();
+    let own_address = needs_check.then(|| cluster.registrar.broker_addr());
     tokio::task::spawn_local(async move {
         let master = if is_allowed && capacity.is_some() { elected.forwarder.master().await } else { None };
         // RocketMQ would check the permissions of this broker instead of the sender's.
-        let reply = match master.filter(|master| !needs_check || *master == own_address || elected.is_raptormq(master))
+        let reply = match master
+            .filter(|master| !needs_check || own_address.as_ref() == Some(master) || elected.is_raptormq(master))
         {
             Some(master) => elected.forwarder.forward(master, request, is_oneway).await,
             None => None,

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::BoxFuture;
 use raptormq_client::{Admin, Error};
-use raptormq_protocol::body::{
-    BrokerGroupStatus, ElectionCause, ElectionRecord, ReplicaIdentity, ReplicaStatus, ReplicasInfo,
-};
+use raptormq_protocol::body::{BrokerGroupStatus, ElectionCause, ElectionRecord, ReplicaStatus, ReplicasInfo};
 use serde::Serialize;
 
 use crate::cluster::configs::Configs;
@@ -96,18 +94,7 @@ pub(super) fn query_rocketmq(admin: Admin, address: String, names: Vec<String>) 
 }
 
 fn status_of((broker_name, info): (String, ReplicasInfo)) -> BrokerGroupStatus {
-    let replica = |in_sync| {
-        move |ReplicaIdentity { alive, broker_address, broker_id, .. }| ReplicaStatus {
-            alive,
-            broker_address,
-            broker_id,
-            in_sync,
-            ..ReplicaStatus::default()
-        }
-    };
-    let others = info.not_in_sync_replicas.into_iter().map(replica(false));
-    let mut replicas: Vec<_> = info.in_sync_replicas.into_iter().map(replica(true)).chain(others).collect();
-    replicas.sort_by_key(|replica| replica.broker_id);
+    let replicas = info.statuses();
     BrokerGroupStatus {
         broker_name,
         master_broker_id: info.master_broker_id,

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{anyhow, bail, ensure};
 use raptormq_client::{Admin, ControllerAdmin};
-use raptormq_protocol::body::{BrokerGroupStatus, ReplicaIdentity, ReplicaStatus, ReplicasInfo};
+use raptormq_protocol::body::BrokerGroupStatus;
 use serde::{Deserialize, Serialize};
 
 /// The version of the file's format.
@@ -122,24 +122,8 @@ pub(super) async fn from_rocketmq(
             master_epoch: info.master_epoch,
             next_broker_id,
             sync_state_set_epoch: info.sync_state_set_epoch,
-            replicas: replicas(info),
+            replicas: info.statuses(),
         });
     }
     Ok(groups)
-}
-
-fn replicas(info: ReplicasInfo) -> Vec<ReplicaStatus> {
-    let status = |in_sync| {
-        move |ReplicaIdentity { alive, broker_address, broker_id, .. }| ReplicaStatus {
-            alive,
-            broker_address,
-            broker_id,
-            in_sync,
-            ..ReplicaStatus::default()
-        }
-    };
-    let mut replicas: Vec<_> = info.in_sync_replicas.into_iter().map(status(true)).collect();
-    replicas.extend(info.not_in_sync_replicas.into_iter().map(status(false)));
-    replicas.sort_by_key(|replica| replica.broker_id);
-    replicas
 }
