@@ -453,6 +453,79 @@ config! {
         pub enable_split_metadata: bool = "enableSplitMetadata" => true, later;
         /// Number of entries per page of metadata (5.4).
         pub split_metadata_size: u32 = "splitMetadataSize" => 2000, later;
+        /// In a priority topic, a higher number means a higher priority. If false, 0 is the highest (5.4).
+        pub priority_order_asc: bool = "priorityOrderAsc" => true, dynamic, later;
+        /// Percentage of the pops of a priority topic that read retries first. With 0, retries wait until every level
+        /// is empty (5.4).
+        pub pop_from_retry_probability_for_priority: u32 = "popFromRetryProbabilityForPriority" [0..=100] => 0, dynamic, later;
+        /// Give a pop retry topic as many queues as its topic, so that a retried message keeps its priority. Applies to
+        /// all topics (5.4).
+        pub use_separate_retry_queue: bool = "useSeparateRetryQueue" => false, dynamic, later;
+        /// Apply the filter of a notification request before reporting that messages are available (5.5).
+        pub use_message_filter_for_notification: bool = "useMessageFilterForNotification" => true, dynamic, later;
+        /// Backlog of a queue from which a notification reports messages without applying its filter (5.5).
+        pub max_message_filter_num_for_notification: u32 = "maxMessageFilterNumForNotification" => 64, dynamic, later;
+        /// RocksDB pop service: do not retry the messages of a deleted group (5.5).
+        pub pop_revive_skip_if_group_absent: bool = "popReviveSkipIfGroupAbsent" => true, later, no_effect;
+        /// RocksDB pop service: messages that are revived at once (5.5).
+        pub pop_revive_concurrency: u32 = "popReviveConcurrency" => 32, later, no_effect;
+        /// Resolution in milliseconds of the timer that unblocks ordered queues (5.5).
+        pub pop_order_lock_timer_tick_ms: u64 = "popOrderLockTimerTickMs" => 100, later, no_effect;
+        /// Slots of the timer that unblocks ordered queues (5.5).
+        pub pop_order_lock_timer_ticks_per_wheel: u32 = "popOrderLockTimerTicksPerWheel" => 512, later, no_effect;
+        /// Maximum number of lite topic subscriptions of all clients together (5.5).
+        pub max_lite_subscription_count: u64 = "maxLiteSubscriptionCount" => 100_000, dynamic, later;
+        /// Interval in milliseconds between checks for expired lite topic subscriptions (5.5).
+        pub lite_subscription_check_interval: u64 = "liteSubscriptionCheckInterval" [1..=2147483647] => 120_000, dynamic, later;
+        /// Milliseconds after which the lite topic subscriptions of a client expire unless it repeats them (5.5).
+        pub lite_subscription_check_timeout_mills: u64 = "liteSubscriptionCheckTimeoutMills" => 180_000, dynamic, later;
+        /// Interval in milliseconds between checks for expired lite topics (5.5).
+        pub lite_ttl_check_interval: u64 = "liteTtlCheckInterval" [1..=2147483647] => 120_000, dynamic, later;
+        /// Milliseconds after its last message, and after the broker's start, during which a lite topic does not expire
+        /// (5.5).
+        pub min_lite_ttl: u64 = "minLiteTTl" => 900_000, dynamic, later;
+        /// Length of a client's list of lite topics with messages (5.5). RaptorMQ needs no limit.
+        pub max_client_event_count: u32 = "maxClientEventCount" => 100, later, no_effect;
+        /// Interval in milliseconds between checks of the clients' lists of lite topics (5.5).
+        pub lite_event_check_interval: u64 = "liteEventCheckInterval" => 10_000, later, no_effect;
+        /// Milliseconds after which a full list of lite topics is rebuilt (5.5).
+        pub lite_event_full_dispatch_delay_time: u64 = "liteEventFullDispatchDelayTime" => 10_000, later, no_effect;
+        /// Like liteEventFullDispatchDelayTime, for wildcard groups (5.5).
+        pub lite_event_full_dispatch_delay_time_for_wildcard_group: u64 = "liteEventFullDispatchDelayTimeForWildcardGroup" => 10_000, later, no_effect;
+        /// Milliseconds for which the capacity of a list of lite topics is cached (5.5).
+        pub lite_event_capacity_cache_ttl_ms: u64 = "liteEventCapacityCacheTtlMs" => 5000, later, no_effect;
+        /// Log each pop of lite topics (5.5).
+        pub enable_lite_pop_log: bool = "enableLitePopLog" => false, later, no_effect;
+        /// Track the oldest unconsumed message of lite groups (5.5). RaptorMQ finds it on request.
+        pub lite_lag_latency_collect_enable: bool = "liteLagLatencyCollectEnable" => false, later, no_effect;
+        /// Export the age of the oldest unconsumed message of each lite group (5.5).
+        pub lite_lag_latency_metrics_enable: bool = "liteLagLatencyMetricsEnable" => false, dynamic, later;
+        /// Export the lag of each lite group (5.5).
+        pub lite_lag_count_metrics_enable: bool = "liteLagCountMetricsEnable" => false, dynamic, later;
+        /// Number of lite topics per group whose lag is tracked (5.5).
+        pub lite_lag_latency_top_k: u32 = "liteLagLatencyTopK" => 50, later, no_effect;
+        /// Topics that a batch deletion deletes per second (5.5). RaptorMQ needs no limit.
+        pub batch_delete_topic_max_rate: f64 = "batchDeleteTopicMaxRate" => 10.0, later, no_effect;
+        /// Groups that a batch deletion deletes per second (5.5). RaptorMQ needs no limit.
+        pub batch_delete_subscription_group_max_rate: f64 = "batchDeleteSubscriptionGroupMaxRate" => 10.0, later, no_effect;
+        /// RocksDB store: write only the consumer offsets that changed (5.5).
+        pub persist_consumer_offset_incrementally: bool = "persistConsumerOffsetIncrementally" => false, later, no_effect;
+        /// RocksDB store: use one database for all metadata (5.4).
+        pub use_single_rocksdb_for_all_configs: bool = "useSingleRocksDBForAllConfigs" => false, later, no_effect;
+        /// RocksDB store: threads that check transactions (5.4).
+        pub transaction_check_rocksdb_core_threads: u32 = "transactionCheckRocksdbCoreThreads" => 2, later, no_effect;
+        /// RocksDB store: maximum number of threads that check transactions (5.4).
+        pub transaction_check_rocksdb_max_threads: u32 = "transactionCheckRocksdbMaxThreads" => 5, later, no_effect;
+        /// RocksDB store: queue capacity for transaction checks (5.4).
+        pub transaction_check_rocksdb_queue_capacity: u32 = "transactionCheckRocksdbQueueCapacity" => 2000, later, no_effect;
+        /// Split large OTLP exports (5.5).
+        pub metrics_export_batch_split_enabled: bool = "metricsExportBatchSplitEnabled" => true, later, no_effect;
+        /// Data points per OTLP request (5.5).
+        pub metrics_export_batch_max_data_points: u32 = "metricsExportBatchMaxDataPoints" => 1000, later, no_effect;
+        /// Maximum number of OTLP requests in flight (5.5).
+        pub metrics_export_batch_max_concurrent: u32 = "metricsExportBatchMaxConcurrent" => 4, later, no_effect;
+        /// Memory mode of the OpenTelemetry SDK (5.5).
+        pub metrics_export_otel_memory_mode: String = "metricsExportOtelMemoryMode" => "IMMUTABLE_DATA", later, no_effect;
         /// The address server, as host or host:port. The default port is 8080.
         pub rmq_address_server_domain: String = "rmqAddressServerDomain" (env) => env.address_server_domain.clone(), fixed, later, address;
         /// The part of the address server's URL path after /rocketmq/.

@@ -259,7 +259,8 @@ config! {
         pub enable_lmq: bool = "enableLmq" => false;
         /// Allow one message to be dispatched to several queues. Requires enableLmq.
         pub enable_multi_dispatch: bool = "enableMultiDispatch" => false;
-        /// Maximum number of LMQs. Messages that would create another one are rejected.
+        /// Maximum number of LMQs. Messages that would create another one are rejected. Lite topics count only with
+        /// enableLmqQuota.
         pub max_lmq_consume_queue_num: u32 = "maxLmqConsumeQueueNum" => 20_000, dynamic;
         /// Deliver delayed messages without waiting for each.
         pub enable_schedule_async_deliver: bool = "enableScheduleAsyncDeliver" => false, no_effect;
@@ -426,6 +427,79 @@ config! {
         pub enable_accelerated_recovery: bool = "enableAcceleratedRecovery" => false, later, no_effect;
         /// Log entries built twice in a recovery (5.4).
         pub enable_log_consume_queue_repeatedly_build_when_recover: bool = "enableLogConsumeQueueRepeatedlyBuildWhenRecover" => false, later, no_effect;
+        /// Name the recalled timer message by topic and key, as RocketMQ 5.3.3 does. If false, by key alone, as
+        /// RocketMQ 5.5 does by default. RaptorMQ honors both forms (5.5).
+        pub append_topic_for_timer_delete_key: bool = "appendTopicForTimerDeleteKey" => true, dynamic, later;
+        /// Count lite topics against maxLmqConsumeQueueNum (5.5).
+        pub enable_lmq_quota: bool = "enableLmqQuota" => false, dynamic, later;
+        /// Maximum number of lite topics on this broker. Messages that would create another one are rejected.
+        pub lite_topics_max: u32 = "liteTopicsMax" [1..=2147483647] => 5_000_000, dynamic, hidden, own;
+        /// Index the tag of each message, for queries by tag. RocketMQ 5.5 always does.
+        pub index_tags_enable: bool = "indexTagsEnable" => false, hidden, own;
+        /// Write the index to files (5.4).
+        pub index_file_write_enable: bool = "indexFileWriteEnable" => true, later, no_effect;
+        /// Read the index from files (5.4).
+        pub index_file_read_enable: bool = "indexFileReadEnable" => true, later, no_effect;
+        /// Store the index in RocksDB (5.4).
+        pub index_rocksdb_enable: bool = "indexRocksDBEnable" => false, later, no_effect;
+        /// RocksDB store: days that a query searches (5.4).
+        pub max_rocksdb_index_query_days: u32 = "maxRocksDBIndexQueryDays" => 7, later, no_effect;
+        /// Track open transactions in RocksDB (5.4).
+        pub trans_rocksdb_enable: bool = "transRocksDBEnable" => false, later, no_effect;
+        /// Write half messages to RMQ_SYS_TRANS_HALF_TOPIC (5.4). RaptorMQ always does.
+        pub trans_write_origin_trans_half_enable: bool = "transWriteOriginTransHalfEnable" => true, later, no_effect;
+        /// Store timers in RocksDB (5.4).
+        pub timer_rocksdb_enable: bool = "timerRocksDBEnable" => false, later, no_effect;
+        /// RocksDB timers: stop reading new timer messages (5.4).
+        pub timer_rocksdb_stop_scan: bool = "timerRocksDBStopScan" => false, later, no_effect;
+        /// RocksDB timers: precision in milliseconds (5.4).
+        pub timer_rocksdb_precision_ms: u64 = "timerRocksDBPrecisionMs" => 1000, later, no_effect;
+        /// RocksDB timers: hours between rewrites of distant messages (5.4).
+        pub timer_rocksdb_roll_interval_hours: u32 = "timerRocksDBRollIntervalHours" => 1, later, no_effect;
+        /// RocksDB timers: hours that one rewrite covers (5.4).
+        pub timer_rocksdb_roll_range_hours: u32 = "timerRocksDBRollRangeHours" => 2, later, no_effect;
+        /// RocksDB timers: rewrites per second (5.4).
+        pub timer_rocksdb_roll_max_tps: f64 = "timerRocksDBRollMaxTps" => 8000.0, later, no_effect;
+        /// RocksDB timers: deliveries per second (5.4).
+        pub timer_rocksdb_time_expired_max_tps: f64 = "timerRocksDBTimeExpiredMaxTps" => 200_000.0, later, no_effect;
+        /// RocksDB timers: also apply recalls to the timer wheel (5.4).
+        pub timer_recall_to_time_wheel_enable: bool = "timerRecallToTimeWheelEnable" => true, later, no_effect;
+        /// RocksDB timers: also apply the timer wheel's recalls (5.4).
+        pub timer_recall_to_timeline_enable: bool = "timerRecallToTimelineEnable" => true, later, no_effect;
+        /// RocksDB timers: threads that deliver messages (5.4).
+        pub timer_reput_service_core_pool_size: u32 = "timerReputServiceCorePoolSize" => 6, later, no_effect;
+        /// RocksDB timers: maximum number of threads that deliver messages (5.4).
+        pub timer_reput_service_max_pool_size: u32 = "timerReputServiceMaxPoolSize" => 6, later, no_effect;
+        /// RocksDB timers: queue capacity for deliveries (5.4).
+        pub timer_reput_service_queue_capacity: u32 = "timerReputServiceQueueCapacity" => 10_000, later, no_effect;
+        /// Persist the timer wheel as snapshots (5.4).
+        pub timer_wheel_snapshot_flush: bool = "timerWheelSnapshotFlush" => false, later, no_effect;
+        /// Interval in milliseconds between snapshots of the timer wheel (5.4).
+        pub timer_wheel_snapshot_interval_ms: u64 = "timerWheelSnapshotIntervalMs" => 10_000, later, no_effect;
+        /// RocksDB store: keep consume queues in consumequeue_rocksdb (5.5).
+        pub use_separate_store_path_for_rocksdb_cq: bool = "useSeparateStorePathForRocksdbCQ" => false, later, no_effect;
+        /// RocksDB store: keep only LMQs in RocksDB (5.5).
+        pub combine_cq_use_rocksdb_for_lmq: bool = "combineCQUseRocksdbForLmq" => false, later, no_effect;
+        /// RocksDB store: write both kinds of consume queue for some topics only (5.5).
+        pub rocksdb_cq_selective_double_write_enable: bool = "rocksdbCQSelectiveDoubleWriteEnable" => false, later, no_effect;
+        /// RocksDB store: read consume queues with an iterator (5.4).
+        pub iterator_when_use_rocksdb_consume_queue: bool = "iteratorWhenUseRocksdbConsumeQueue" => true, later, no_effect;
+        /// RocksDB store: size amplification in percent that starts a compaction (5.5).
+        pub rocksdb_max_size_amplification_percent: u32 = "rocksdbMaxSizeAmplificationPercent" => 25, later, no_effect;
+        /// RocksDB pop service: size of the block cache in bytes (5.5).
+        pub pop_rocksdb_block_cache_size: u64 = "popRocksdbBlockCacheSize" => 268_435_456, later, no_effect;
+        /// RocksDB pop service: size of the write buffer in bytes (5.5).
+        pub pop_rocksdb_write_buffer_size: u64 = "popRocksdbWriteBufferSize" => 33_554_432, later, no_effect;
+        /// During recovery, compare each record's offset with its position (5.5).
+        pub check_commit_log_offset_on_recover: bool = "checkCommitLogOffsetOnRecover" => false, later, no_effect;
+        /// Maximum number of commit log files that recovery reads (5.5).
+        pub commit_log_recover_max_num: u32 = "commitLogRecoverMaxNum" => 10, later, no_effect;
+        /// Size in bytes of the buffer that recovery reuses (5.5).
+        pub max_check_message_reuse_buffer_size: u32 = "maxCheckMessageReuseBufferSize" => 1_048_576, later, no_effect;
+        /// Disable read-ahead while the queues' minimum offsets are corrected (5.5).
+        pub correct_min_offset_madvise_enable: bool = "correctMinOffsetMadviseEnable" => false, later, no_effect;
+        /// Number of write buffers for writeWithoutMmap (5.4).
+        pub shared_byte_buffer_num: u32 = "sharedByteBufferNum" => 16, later, no_effect;
         /// Address that haListenPort is bound to. Defaults to bindAddress. If that is the wildcard address and
         /// brokerIP2 is an address of this machine, defaults to brokerIP2 and loopback.
         pub ha_bind_address: String = "haBindAddress" => "", address, fixed, own;

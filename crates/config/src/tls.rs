@@ -68,6 +68,10 @@ config! {
         pub server_trust_cert_path: String = "tls.server.trustCertPath" => "", fixed, hidden;
         /// Timeout in milliseconds for a client's TLS handshake with this server.
         pub server_handshake_timeout_millis: u64 = "tls.server.handshakeTimeoutMillis" [1..=2147483647] => 10_000, fixed, hidden, own;
+        /// Comma-separated cipher suites, by their IANA names. If empty, all supported suites are used.
+        pub ciphers: String = "tls.ciphers" => "", fixed, hidden;
+        /// Comma-separated protocol versions: TLSv1.2, TLSv1.3. If empty, both are used.
+        pub protocols: String = "tls.protocols" => "", fixed, hidden;
         /// PEM file with the private key for outgoing connections.
         pub client_key_path: String = "tls.client.keyPath" => "", fixed, hidden;
         /// Password of the client's private key; empty when it is not encrypted.

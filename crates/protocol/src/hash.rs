@@ -61,6 +61,22 @@ pub fn sort_as_java_map<T>(items: &mut [T], name: impl Fn(&T) -> &str) {
 /// The initial number of buckets of a `HashMap`. It doubles whenever the map is three quarters full.
 const JAVA_TABLE_SIZE: usize = 16;
 
+/// Jump consistent hash (Lamping and Veach). RocketMQ's proxy uses it too, so a message group or a lite topic keeps its
+/// queue while both kinds of proxy run side by side.
+#[doc(hidden)]
+pub fn jump_hash(key: i32, count: usize) -> usize {
+    let (mut state, mut bucket) = (i64::from(key).cast_unsigned(), 0);
+    loop {
+        state = state.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
+        let fraction = f64::from(((state >> 33) as i32).wrapping_add(1)) / f64::from(1_u32 << 31);
+        let next = (bucket + 1) as f64 / fraction;
+        if !(0.0..count as f64).contains(&next) {
+            return bucket;
+        }
+        bucket = next as usize;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,6 +8,8 @@
 #![forbid(unsafe_code)]
 
 pub mod allocate;
+#[doc(hidden)]
+pub mod attributes;
 pub mod body;
 pub mod code;
 pub mod command;
@@ -17,6 +19,8 @@ pub mod hash;
 pub mod header;
 pub mod heartbeat;
 pub mod json;
+#[doc(hidden)]
+pub mod lite;
 mod marks;
 pub mod message;
 pub mod names;

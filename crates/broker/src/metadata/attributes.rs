@@ -4,6 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(crate) use raptormq_protocol::attributes::MESSAGE_TYPE;
+use raptormq_protocol::attributes::{self as name, LITE, PRIORITY};
+
 use crate::base::failure::Failure;
 
 /// The definition of an attribute.
@@ -14,31 +17,45 @@ pub(crate) struct Attribute {
     values: Values,
 }
 
+impl Attribute {
+    const fn changeable(name: &'static str, values: Values) -> Attribute {
+        Attribute { name, is_changeable: true, values }
+    }
+}
+
 /// Values that an attribute may have.
 enum Values {
     /// One of these, in the order in which RocketMQ lists them.
     OneOf(&'static [&'static str]),
-    /// A number that is at least -1.
-    Number,
+    /// A number from the first to the second.
+    Range(i64, i64),
+    Boolean,
+    Text,
 }
-
-/// The attribute with a topic's message type.
-pub(crate) const MESSAGE_TYPE: &str = "message.type";
 
 /// The attributes of topics. The queue type `RocksDBCQ` is not supported.
 pub(crate) const OF_TOPICS: &[Attribute] = &[
     Attribute { name: "queue.type", is_changeable: false, values: Values::OneOf(&["SimpleCQ", "BatchCQ"]) },
     Attribute { name: "cleanup.policy", is_changeable: false, values: Values::OneOf(&["DELETE", "COMPACTION"]) },
-    Attribute {
-        name: MESSAGE_TYPE,
-        is_changeable: true,
-        values: Values::OneOf(&["UNSPECIFIED", "TRANSACTION", "FIFO", "MIXED", "DELAY", "NORMAL"]),
-    },
-    Attribute { name: "reserve.time", is_changeable: true, values: Values::Number },
+    Attribute::changeable(
+        MESSAGE_TYPE,
+        Values::OneOf(&["UNSPECIFIED", "TRANSACTION", "FIFO", PRIORITY, "MIXED", "DELAY", LITE, "NORMAL"]),
+    ),
+    Attribute::changeable("reserve.time", Values::Range(-1, i64::MAX)),
+    Attribute::changeable(name::LITE_EXPIRATION, Values::Range(-1, name::LITE_EXPIRATION_MINUTES_MAX)),
 ];
 
-/// The attributes of groups: there are none up to 5.3.
-pub(crate) const OF_GROUPS: &[Attribute] = &[];
+/// The attributes of groups.
+pub(crate) const OF_GROUPS: &[Attribute] = &[
+    Attribute::changeable(name::PRIORITY_FACTOR, Values::Range(0, 100)),
+    Attribute::changeable(name::LITE_BIND_TOPIC, Values::Text),
+    Attribute::changeable(name::LITE_MODEL, Values::OneOf(&["Exclusive", "Shared"])),
+    Attribute::changeable(name::LITE_WILDCARD, Values::Text),
+    Attribute::changeable(name::LITE_CLIENT_QUOTA, Values::Range(-1, i64::MAX)),
+    Attribute::changeable(name::LITE_CLIENT_EVENTS_MAX, Values::Range(10, i64::MAX)),
+    Attribute::changeable(name::LITE_RESET_ON_EXCLUSIVE, Values::Boolean),
+    Attribute::changeable(name::LITE_RESET_ON_UNSUBSCRIBE, Values::Boolean),
+];
 
 /// Requested changes: keys with their sign, and values.
 pub(crate) type Changes = BTreeMap<String, String>;
@@ -111,12 +128,16 @@ fn check(all: &[Attribute], key: &str, value: Option<&str>, is_new: bool) -> Res
         return Err(Failure::system(format!("attempt to update an unchangeable attribute. key: {key}")));
     }
     match (&attribute.values, value) {
-        (_, None) => Ok(()),
+        (_, None) | (Values::Text, _) => Ok(()),
         (Values::OneOf(values), Some(value)) if values.contains(&value) => Ok(()),
         (Values::OneOf(values), _) => Err(Failure::system(format!("value is not in set: [{}]", values.join(", ")))),
-        (Values::Number, Some(value)) => match value.parse::<i64>() {
-            Ok(-1..) => Ok(()),
-            Ok(_) => Err(Failure::system(format!("value is not in range(-1, {})", i64::MAX))),
+        (Values::Boolean, Some(value)) if ["true", "false"].iter().any(|word| value.eq_ignore_ascii_case(word)) => {
+            Ok(())
+        }
+        (Values::Boolean, _) => Err(Failure::system("boolean attribute format is wrong.")),
+        (Values::Range(min, max), Some(value)) => match value.parse::<i64>() {
+            Ok(number) if (*min..=*max).contains(&number) => Ok(()),
+            Ok(_) => Err(Failure::system(format!("value is not in range({min}, {max})"))),
             Err(_) => Err(Failure::system(format!("For input string: \"{value}\""))),
         },
     }

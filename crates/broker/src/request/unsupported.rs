@@ -76,6 +76,8 @@ pub(super) const UNSUPPORTED: &[(RequestCode, Unsupported)] = &[
     (RequestCode::GET_BROKER_LIVE_INFO_REQUEST, Unsupported::InRocketMq),
     (RequestCode::GET_SYNC_STATE_DATA_REQUEST, Unsupported::InRocketMq),
     (RequestCode::RAFT_BROKER_HEART_BEAT_EVENT_REQUEST, Unsupported::InRocketMq),
+    (RequestCode::ACK_LITE_MESSAGE, Unsupported::InRocketMq),
+    (RequestCode::NOTIFY_UNSUBSCRIBE_LITE, Unsupported::InRocketMq),
     (RequestCode::CHECK_ROCKSDB_CQ_WRITE_PROGRESS, Unsupported::NotImplemented("RocksDB")),
     (RequestCode::EXPORT_ROCKSDB_CONFIG_TO_JSON, Unsupported::NotImplemented("RocksDB")),
     (RequestCode::UPDATE_AND_CREATE_STATIC_TOPIC, Unsupported::NotImplemented("static topics")),

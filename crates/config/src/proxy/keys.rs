@@ -72,6 +72,20 @@ config! {
         pub enable_acl: bool = "enableACL" => false;
         /// Sign requests to brokers with conf/tools.yml, unless innerClientAuthenticationCredentials is set.
         pub enable_acl_rpc_hook_for_cluster_mode: bool = "enableAclRpcHookForClusterMode" => false;
+        /// Interval in milliseconds between checks for a new certificate (5.5). RaptorMQ checks every few seconds.
+        pub tls_cert_watch_interval_ms: u64 = "tlsCertWatchIntervalMs" => 3_600_000, later, no_effect;
+        /// Maximum length of a lite topic's name in bytes (5.5).
+        pub max_lite_topic_size: u32 = "maxLiteTopicSize" [1..=64] => 64, later;
+        /// Number of lite topic messages being renewed for a client above which its receives are rejected (5.5).
+        pub max_lite_renew_num_per_channel: u32 = "maxLiteRenewNumPerChannel" => 100, later;
+        /// Maximum number of requests per second that add lite topic subscriptions (5.5).
+        pub max_sync_lite_subscription_rate: u32 = "maxSyncLiteSubscriptionRate" [1..=2147483647] => 5000, later;
+        /// Maximum number of cached users (5.5).
+        pub user_cache_max_num: u32 = "userCacheMaxNum" => 20_000, later, no_effect;
+        /// Maximum number of cached policies (5.5).
+        pub acl_cache_max_num: u32 = "aclCacheMaxNum" => 20_000, later, no_effect;
+        /// Threads that release the messages of a client that has left (5.5).
+        pub return_handle_group_thread_pool_nums: u32 = "returnHandleGroupThreadPoolNums" => 2, later, no_effect;
         /// Seconds to wait for open calls at shutdown.
         pub grpc_shutdown_time_seconds: u64 = "grpcShutdownTimeSeconds" [0..=2147483647] => 30;
         /// Milliseconds without an open call after which a gRPC connection is closed.

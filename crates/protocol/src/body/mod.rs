@@ -11,8 +11,10 @@ mod client;
 mod cluster;
 mod controller;
 mod controller_status;
+mod deletion;
 mod filter;
 mod group;
+mod lite;
 mod offset;
 mod proxy;
 mod queue;
@@ -27,8 +29,12 @@ pub use cluster::*;
 pub use controller::*;
 #[doc(hidden)]
 pub use controller_status::*;
+#[doc(hidden)]
+pub use deletion::*;
 pub use filter::*;
 pub use group::*;
+#[doc(hidden)]
+pub use lite::*;
 pub use offset::*;
 pub use proxy::*;
 pub use queue::*;

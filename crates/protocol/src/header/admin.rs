@@ -3,6 +3,13 @@
 use super::headers;
 
 headers! {
+    /// SWITCH_TIMER_ENGINE (5001).
+    #[doc(hidden)]
+    struct SwitchTimerEngineRequestHeader<'a> {
+        /// `F` for files, `R` for RocksDB.
+        engine: &'a str = "E_T",
+    }
+
     /// UPDATE_AND_CREATE_TOPIC (17).
     struct CreateTopicRequestHeader<'a> {
         /// Name of the topic.

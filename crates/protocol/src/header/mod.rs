@@ -6,9 +6,11 @@
 mod admin;
 mod client;
 mod controller;
+mod lite;
 mod message;
 mod namesrv;
 mod offset;
+mod paging;
 mod pop;
 mod state;
 
@@ -18,9 +20,13 @@ pub use self::admin::*;
 pub use self::client::*;
 #[doc(hidden)]
 pub use self::controller::*;
+#[doc(hidden)]
+pub use self::lite::*;
 pub use self::message::*;
 pub use self::namesrv::*;
 pub use self::offset::*;
+#[doc(hidden)]
+pub use self::paging::*;
 pub use self::pop::*;
 #[doc(hidden)]
 pub use self::state::*;
@@ -168,6 +174,19 @@ impl<'a, T: Field<'a>> Field<'a> for Option<T> {
     }
     fn value(&self) -> Option<FieldValue<'_>> {
         self.as_ref().and_then(T::value)
+    }
+}
+
+/// Two headers as one. RocketMQ has added fields to requests whose header types are released and cannot grow.
+impl<'a, A: Header<'a>, B: Header<'a>> Header<'a> for (A, B) {
+    fn decode(fields: impl Iterator<Item = (&'a str, &'a str)>) -> Result<Self, HeaderError> {
+        let fields: Vec<_> = fields.collect();
+        Ok((A::decode(fields.iter().copied())?, B::decode(fields.into_iter())?))
+    }
+
+    fn encode(&self, sink: &mut impl FieldSink) {
+        self.0.encode(sink);
+        self.1.encode(sink);
     }
 }
 

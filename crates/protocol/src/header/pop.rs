@@ -66,6 +66,13 @@ headers! {
         invisible_time: Option<i64> = "invisibleTime",
     }
 
+    /// The field that RocketMQ 5.5 added to 200053.
+    #[doc(hidden)]
+    struct SuspendHeader {
+        /// The next delivery does not count as a retry.
+        suspend: bool = "suspend",
+    }
+
     /// The response to 200053: the parts of the next receipt handle.
     struct ChangeInvisibleTimeResponseHeader {
         /// Ms since 1970.

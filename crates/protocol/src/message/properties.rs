@@ -89,6 +89,11 @@ pub mod name {
         BORN_TIMESTAMP = "BORN_TIMESTAMP",
     }
 
+    // RocketMQ 5.4 and 5.5 added these. They are not in `ALL`, because programs may already set them as user properties.
+    pub const PRIORITY: &str = "_SYS_MSG_PRIORITY_";
+    pub const LITE_TOPIC: &str = "__LITE_TOPIC";
+    pub const ORIGIN_GROUP: &str = "ORIGIN_GROUP";
+
     /// Properties with this prefix are dropped before a message is stored.
     pub const TRANSIENT_PREFIX: &str = "__RMQ.TRANSIENT.";
 }

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
+use raptormq_protocol::hash::jump_hash;
+
 use crate::brokers::{Brokers, Queue, Route};
 
 /// A message group stays on its queue as long as the route has it, even while that broker is failing. Other messages
@@ -19,21 +21,6 @@ pub(super) fn choose<'r>(brokers: &Brokers, route: &'r Route, group_hash: Option
     }
     let working: Vec<_> = queues.iter().filter(|queue| !brokers.is_failing(&queue.broker)).collect();
     turn.checked_rem(working.len()).map_or(next, |index| working[index])
-}
-
-/// Jump consistent hash (Lamping and Veach). RocketMQ's proxy uses it too, so a message group keeps its order while
-/// both kinds of proxy run side by side.
-fn jump_hash(key: i32, count: usize) -> usize {
-    let (mut state, mut bucket) = (i64::from(key).cast_unsigned(), 0);
-    loop {
-        state = state.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
-        let fraction = f64::from(((state >> 33) as i32).wrapping_add(1)) / f64::from(1_u32 << 31);
-        let next = (bucket + 1) as f64 / fraction;
-        if !(0.0..count as f64).contains(&next) {
-            return bucket;
-        }
-        bucket = next as usize;
-    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,95 @@
+//! The attributes of topics and groups that select priority messages and lite topics.
+//!
+//! Java: `common/TopicAttributes.java`, `common/SubscriptionGroupAttributes.java`.
+
+use std::collections::BTreeMap;
+
+use crate::body::{SubscriptionGroupConfig, TopicConfig};
+
+/// Topic attribute: the type of the topic's messages.
+pub const MESSAGE_TYPE: &str = "message.type";
+/// The message type of a topic whose queues are priority levels.
+pub const PRIORITY: &str = "PRIORITY";
+/// The message type of a parent of lite topics.
+pub const LITE: &str = "LITE";
+/// Topic attribute: minutes after its last message at which a lite topic is deleted.
+pub const LITE_EXPIRATION: &str = "lite.topic.expiration";
+/// The largest value of [`LITE_EXPIRATION`]: 30 days.
+pub const LITE_EXPIRATION_MINUTES_MAX: i64 = 43_200;
+
+/// Group attribute: the percentage of pops that read by priority.
+pub const PRIORITY_FACTOR: &str = "priority.factor";
+/// Group attribute: the parent topic of a lite group.
+pub const LITE_BIND_TOPIC: &str = "lite.bind.topic";
+/// Group attribute: `Shared` or `Exclusive`.
+pub const LITE_MODEL: &str = "lite.sub.model";
+/// Group attribute: if present with any value, the group reads all lite topics of its parent.
+pub const LITE_WILDCARD: &str = "lite.sub.wildcard";
+/// Group attribute: the number of lite topics that one client may subscribe to.
+pub const LITE_CLIENT_QUOTA: &str = "lite.sub.client.quota";
+/// Group attribute without effect: the length of a client's event queue in RocketMQ.
+pub const LITE_CLIENT_EVENTS_MAX: &str = "lite.sub.client.max.event.cnt";
+/// Group attribute: a lite topic is read from its start again when another client takes it over.
+pub const LITE_RESET_ON_EXCLUSIVE: &str = "lite.sub.reset.offset.exclusive";
+/// Group attribute: a lite topic is read from its start again after a client unsubscribes.
+pub const LITE_RESET_ON_UNSUBSCRIBE: &str = "lite.sub.reset.offset.unsubscribe";
+
+const DEFAULT_CLIENT_QUOTA: i64 = 2000;
+
+/// Whether the topic's queues are priority levels.
+pub fn is_priority_topic(topic: &TopicConfig) -> bool {
+    topic.attributes.get(MESSAGE_TYPE).is_some_and(|value| value == PRIORITY)
+}
+
+/// Whether the topic is a parent of lite topics.
+pub fn is_lite_parent(topic: &TopicConfig) -> bool {
+    topic.attributes.get(MESSAGE_TYPE).is_some_and(|value| value == LITE)
+}
+
+/// The minutes after which the lite topics of this parent expire; `None` if they never do.
+pub fn lite_expiration_minutes(topic: &TopicConfig) -> Option<i64> {
+    number(&topic.attributes, LITE_EXPIRATION).filter(|minutes| *minutes > 0)
+}
+
+/// The percentage of the group's pops that read a priority topic by priority.
+pub fn priority_factor(group: &SubscriptionGroupConfig) -> u32 {
+    number(&group.attributes, PRIORITY_FACTOR).map_or(100, |factor| factor.clamp(0, 100) as u32)
+}
+
+/// The settings of a group that consumes lite topics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LiteGroup<'a> {
+    /// See [`LITE_BIND_TOPIC`].
+    pub parent: &'a str,
+    /// Whether a lite topic has at most one subscriber in the group.
+    pub is_exclusive: bool,
+    /// See [`LITE_WILDCARD`].
+    pub is_wildcard: bool,
+    /// See [`LITE_CLIENT_QUOTA`].
+    pub client_quota: i64,
+    /// See [`LITE_RESET_ON_EXCLUSIVE`].
+    pub resets_on_takeover: bool,
+    /// See [`LITE_RESET_ON_UNSUBSCRIBE`].
+    pub resets_on_unsubscribe: bool,
+}
+
+impl<'a> LiteGroup<'a> {
+    /// Returns `None` for an ordinary group.
+    pub fn of(group: &'a SubscriptionGroupConfig) -> Option<LiteGroup<'a>> {
+        let attributes = &group.attributes;
+        let is = |name: &str, word: &str| attributes.get(name).is_some_and(|value| value.eq_ignore_ascii_case(word));
+        Some(LiteGroup {
+            parent: attributes.get(LITE_BIND_TOPIC).filter(|parent| !parent.is_empty())?,
+            is_exclusive: is(LITE_MODEL, "Exclusive"),
+            is_wildcard: attributes.contains_key(LITE_WILDCARD),
+            client_quota: number(attributes, LITE_CLIENT_QUOTA).unwrap_or(DEFAULT_CLIENT_QUOTA),
+            resets_on_takeover: is(LITE_RESET_ON_EXCLUSIVE, "true"),
+            resets_on_unsubscribe: is(LITE_RESET_ON_UNSUBSCRIBE, "true"),
+        })
+    }
+}
+
+fn number(attributes: &BTreeMap<String, String>, name: &str) -> Option<i64> {
+    attributes.get(name)?.parse().ok()
+}
