@@ -109,6 +109,8 @@ pub use raptormq_protocol::message::MessageExt;
 pub use raptormq_protocol::message::compress::Compression;
 pub use raptormq_remoting::{ClientTls, TlsError};
 
+#[doc(hidden)]
+pub use self::admin::IndexType;
 pub use self::admin::state;
 pub use self::admin::{
     AclConfig, AclInfo, Admin, HealthCheck, KeyQuery, KeyQueryResult, PolicyEntryInfo, PolicyInfo, PullFrom,

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use raptormq_protocol::body::{BrokerStatsData, ConsumeStatsList, HARuntimeInfo, KVTable, ProxyTable};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::{
-    GetConsumeStatsInBrokerHeader, ResetMasterFlushOffsetHeader, ViewBrokerStatsDataRequestHeader,
+    GetConsumeStatsInBrokerHeader, ResetMasterFlushOffsetHeader, SwitchTimerEngineRequestHeader,
+    ViewBrokerStatsDataRequestHeader,
 };
 use raptormq_remoting::Request;
 
@@ -101,6 +102,13 @@ impl Admin {
     #[doc(alias = "exportPopRecords")]
     pub async fn export_pop_records(&self, address: &str) -> Result<()> {
         self.call(address, Request::new(RequestCode::POP_ROLLBACK)).await.map(drop)
+    }
+
+    /// Selects where a broker keeps new timer messages: `F` for files, or `R` for RocksDB, which only RocketMQ has.
+    #[doc(hidden)]
+    pub async fn switch_timer_engine(&self, address: &str, engine: &str) -> Result<()> {
+        let header = SwitchTimerEngineRequestHeader { engine };
+        self.call(address, Request::new(RequestCode::SWITCH_TIMER_ENGINE).header(&header)).await.map(drop)
     }
 
     /// Deletes a broker's expired commit log files.

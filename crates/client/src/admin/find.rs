@@ -1,4 +1,4 @@
-//! Finds messages by id and by key, on all brokers of their topic.
+//! Finds messages by id, key and tag, on all brokers of their topic.
 
 use futures_util::future::join_all;
 use raptormq_protocol::code::ResponseCode;
@@ -7,7 +7,7 @@ use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::id::OffsetMessageId;
 use raptormq_protocol::route::BrokerData;
 
-use super::{Admin, any_member};
+use super::{Admin, IndexType, any_member};
 use crate::error::{Error, Result};
 
 /// A query for messages by key.
@@ -15,7 +15,7 @@ use crate::error::{Error, Result};
 pub struct KeyQuery<'a> {
     /// The topic.
     pub topic: &'a str,
-    /// A message key, or the id that the producer assigned.
+    /// A message key, a tag, or the id that the producer assigned.
     pub key: &'a str,
     /// The maximum number of messages per broker.
     pub max: i32,
@@ -95,6 +95,24 @@ impl Admin {
         query: &KeyQuery<'_>,
         unique: bool,
     ) -> Result<KeyQueryResult> {
+        self.query_index(cluster, query, IndexType::of_key(unique), None).await
+    }
+
+    /// Like [`Admin::query_messages`], for the messages whose tag is the query's key. It finds only messages that were
+    /// stored while their broker indexed tags: RaptorMQ does with `indexTagsEnable=true`, and RocketMQ since 5.4.
+    pub async fn query_messages_by_tag(&self, cluster: Option<&str>, query: &KeyQuery<'_>) -> Result<KeyQueryResult> {
+        self.query_index(cluster, query, IndexType::Tag, None).await
+    }
+
+    /// Queries any index. RocketMQ's RocksDB index continues after the entry `last_key`.
+    #[doc(hidden)]
+    pub async fn query_index(
+        &self,
+        cluster: Option<&str>,
+        query: &KeyQuery<'_>,
+        index: IndexType,
+        last_key: Option<&str>,
+    ) -> Result<KeyQueryResult> {
         let mut brokers = self.topic_route(query.topic).await?.broker_datas;
         brokers.retain(|broker| cluster.is_none_or(|cluster| cluster == broker.cluster));
         if let (Some(cluster), true) = (cluster, brokers.is_empty()) {
@@ -110,14 +128,13 @@ impl Admin {
         let targets: Vec<_> =
             brokers.iter().filter_map(|broker| Some((&broker.broker_name, any_member(broker)?))).collect();
         let responses =
-            join_all(targets.iter().map(|(_, address)| self.messages_by_key(address, &header, unique))).await;
-        let matches = |message: &MessageExt| {
-            if unique {
-                return message.unique_key() == Some(query.key) || message.msg_id == query.key;
-            }
-            // Index slots are shared by keys of the same hash.
-            let has_key = message.keys().is_some_and(|keys| keys.split(' ').any(|key| key == query.key));
-            has_key && message.topic == query.topic
+            join_all(targets.iter().map(|(_, address)| self.indexed_messages(address, &header, index, last_key))).await;
+        // Index slots are shared by keys of the same hash, and brokers without an index of tags look up a key instead.
+        let matches = |message: &MessageExt| match index {
+            IndexType::UniqueKey => message.unique_key() == Some(query.key) || message.msg_id == query.key,
+            _ if message.topic != query.topic => false,
+            IndexType::Key => message.keys().is_some_and(|keys| keys.split(' ').any(|key| key == query.key)),
+            IndexType::Tag => message.tags() == Some(query.key),
         };
         let mut found = KeyQueryResult::default();
         for (response, &(name, _)) in responses.into_iter().zip(&targets) {

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use raptormq_protocol::body::{
-    ConsumeMessageDirectlyResult, ConsumeStats, ConsumerConnection, ConsumerRunningInfo, GetConsumerStatusBody,
-    MessageQueue, ProducerConnection, ProducerTableInfo, ResetOffsetBody, SetMessageRequestModeRequestBody,
-    SubscriptionGroupConfig, SubscriptionGroupList, SubscriptionGroupWrapper,
+    ConsumeMessageDirectlyResult, ConsumeStats, ConsumerConnection, ConsumerRunningInfo,
+    DeleteSubscriptionGroupListRequestBody, GetConsumerStatusBody, MessageQueue, ProducerConnection, ProducerTableInfo,
+    ResetOffsetBody, SetMessageRequestModeRequestBody, SubscriptionGroupConfig, SubscriptionGroupList,
+    SubscriptionGroupWrapper,
 };
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::{
@@ -44,6 +45,15 @@ impl Admin {
     pub async fn delete_group(&self, address: &str, group_name: &str, clean_offset: bool) -> Result<()> {
         let header = DeleteSubscriptionGroupRequestHeader { group_name, clean_offset };
         self.call(address, Request::new(RequestCode::DELETE_SUBSCRIPTIONGROUP).header(&header)).await.map(drop)
+    }
+
+    /// Deletes several groups on a broker in one request. Requires RaptorMQ or RocketMQ 5.5.1.
+    #[doc(alias = "deleteSubscriptionGroupList")]
+    pub async fn delete_groups(&self, address: &str, groups: Vec<String>, clean_offset: bool) -> Result<()> {
+        let unwritable = |error| Error::invalid("cannot encode the groups").with_source(error);
+        let list = DeleteSubscriptionGroupListRequestBody { clean_offset, group_name_list: groups };
+        let body = json::to_vec(&list).map_err(unwritable)?;
+        self.call(address, Request::new(RequestCode::DELETE_SUBSCRIPTION_GROUP_LIST).body(body)).await.map(drop)
     }
 
     /// A group's settings on a broker, or `None` if it does not exist. This lists all groups, because querying a single

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use raptormq_protocol::body::{MessageQueue, QueryConsumeQueueResponseBody};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{
-    GetMinOffsetRequestHeader, OffsetResponseHeader, PullMessageRequestHeader, PullMessageResponseHeader,
-    QueryConsumeQueueRequestHeader, QueryMessageRequestHeader, ViewMessageRequestHeader,
+    GetMinOffsetRequestHeader, IndexTypeHeader, OffsetResponseHeader, PullMessageRequestHeader,
+    PullMessageResponseHeader, QueryConsumeQueueRequestHeader, QueryMessageRequestHeader, ViewMessageRequestHeader,
 };
 use raptormq_protocol::heartbeat::EXPRESSION_TAG;
 use raptormq_protocol::message::MessageExt;
@@ -27,6 +27,26 @@ const PULL_FILTERS: i32 = 0x4;
 const PULL_BYTES_MAX: i32 = i32::MAX;
 /// Field that marks a query as one by unique key.
 const UNIQUE_KEY_MARK: &str = "_UNIQUE_KEY_QUERY";
+/// Field with the index entry after which a query continues. Only RocketMQ's RocksDB index uses it.
+const LAST_KEY: &str = "lastKey";
+
+/// What the key of a query is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum IndexType {
+    /// One of a message's keys.
+    Key,
+    /// The id that the producer assigned.
+    UniqueKey,
+    /// A message's tag.
+    Tag,
+}
+
+impl IndexType {
+    pub(super) fn of_key(unique: bool) -> IndexType {
+        if unique { IndexType::UniqueKey } else { IndexType::Key }
+    }
+}
 
 /// The result of [`Admin::pull`].
 #[derive(Clone, Debug)]
@@ -117,7 +137,23 @@ impl Admin {
         query: &QueryMessageRequestHeader<'_>,
         unique: bool,
     ) -> Result<Vec<MessageExt>> {
-        let request = Request::new(RequestCode::QUERY_MESSAGE).header(query);
+        self.indexed_messages(address, query, IndexType::of_key(unique), None).await
+    }
+
+    pub(super) async fn indexed_messages(
+        &self,
+        address: &str,
+        query: &QueryMessageRequestHeader<'_>,
+        index: IndexType,
+        last_key: Option<&str>,
+    ) -> Result<Vec<MessageExt>> {
+        // Brokers infer the other two types from the mark.
+        let index_type = IndexTypeHeader { index_type: (index == IndexType::Tag).then_some("T") };
+        let mut request = Request::new(RequestCode::QUERY_MESSAGE).header(&(query.clone(), index_type));
+        if let Some(last_key) = last_key {
+            request = request.field(LAST_KEY, last_key);
+        }
+        let unique = index == IndexType::UniqueKey;
         let marked = request.clone().field(UNIQUE_KEY_MARK, if unique { "true" } else { "false" });
         let response = match self.call(address, marked).await {
             // RocketMQ versions disagree on whether this field is signed. It only affects the maximum number of

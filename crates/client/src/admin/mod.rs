@@ -1,7 +1,7 @@
 //! [`Admin`]: administrative requests to name servers, brokers and controllers, one method each.
 //!
-//! `name_server` has the name server requests, `broker` covers configuration and statistics, `topic`, `group` and
-//! `message` cover those resources, and `acl` covers access control, and `controller` covers controller mode.
+//! `name_server` has the name server requests, `broker` covers configuration and statistics, `topic`, `group`,
+//! `message` and `lite` cover those resources, `acl` covers access control, and `controller` covers controller mode.
 //! `progress`, `find`, `state`, `track` and `traces`
 //! combine the responses of several servers. Java: `tools/admin/MQAdminExt.java`.
 
@@ -11,6 +11,7 @@ mod broker;
 mod controller;
 mod find;
 mod group;
+mod lite;
 mod message;
 mod name_server;
 mod progress;
@@ -38,7 +39,7 @@ pub use self::acl::{AclConfig, AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 pub use self::broker::HealthCheck;
 pub use self::controller::{ControllerAdmin, ControllerMetadata, ElectedMaster};
 pub use self::find::{KeyQuery, KeyQueryResult};
-pub use self::message::{PullFrom, PullResult, PullStatus, QueueRange};
+pub use self::message::{IndexType, PullFrom, PullResult, PullStatus, QueueRange};
 pub use self::progress::QueueReset;
 pub use self::role::{ClientRole, RoleChange, RolePlan, UserError};
 pub use self::traces::{TraceKind, TraceRecord};

@@ -1,7 +1,8 @@
 //! Topics on brokers.
 
 use raptormq_protocol::body::{
-    CreateTopicListRequestBody, GroupList, TopicConfig, TopicConfigSerializeWrapper, TopicList, TopicStatsTable,
+    CreateTopicListRequestBody, DeleteTopicListRequestBody, GroupList, TopicConfig, TopicConfigSerializeWrapper,
+    TopicList, TopicStatsTable,
 };
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::{
@@ -53,6 +54,14 @@ impl Admin {
     pub async fn delete_topic_in_broker(&self, address: &str, topic: &str) -> Result<()> {
         let request = Request::new(RequestCode::DELETE_TOPIC_IN_BROKER).header(&DeleteTopicRequestHeader { topic });
         self.call(address, request).await.map(drop)
+    }
+
+    /// Deletes several topics on a broker in one request. Requires RaptorMQ or RocketMQ 5.5.1.
+    #[doc(alias = "deleteTopicInBrokerList")]
+    pub async fn delete_topics_in_broker(&self, address: &str, topics: Vec<String>) -> Result<()> {
+        let unwritable = |error| Error::invalid("cannot encode the topics").with_source(error);
+        let body = json::to_vec(&DeleteTopicListRequestBody { topic_list: topics }).map_err(unwritable)?;
+        self.call(address, Request::new(RequestCode::DELETE_TOPIC_IN_BROKER_LIST).body(body)).await.map(drop)
     }
 
     /// A topic's settings on a broker.
