@@ -1,0 +1,155 @@
+//! The write-ahead logs. Each record is a batch of writes, which take consecutive sequence numbers.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crate::block::DeletedRange;
+use crate::error::{Error, Problem};
+use crate::input::{Input, kind};
+use crate::manifest::Manifest;
+use crate::{HELD_BYTES_MAX, numbered_files, records};
+
+/// The kinds of write that have a column family's ID before the key.
+const DELETE_IN_FAMILY: u8 = 4;
+const PUT_IN_FAMILY: u8 = 5;
+const DELETE_RANGE_IN_FAMILY: u8 = 14;
+
+/// Sequence numbers share 64 bits with the kind of write.
+const SEQUENCE_MAX: u64 = u64::MAX >> 8;
+
+/// The logs that are not obsolete.
+#[derive(Debug)]
+pub(crate) struct Logs {
+    files: Vec<(u64, PathBuf)>,
+    /// That of the last write, or 0.
+    pub(crate) last_sequence: u64,
+    torn_offset: Option<u64>,
+}
+
+/// One family's writes in the logs.
+#[derive(Default)]
+pub(crate) struct Memtable {
+    /// The last write to each key: its sequence number, and the value unless it is a deletion.
+    pub(crate) writes: BTreeMap<Vec<u8>, (u64, Option<Vec<u8>>)>,
+    pub(crate) deleted_ranges: Vec<DeletedRange>,
+    pub(crate) held_bytes: u64,
+}
+
+impl Logs {
+    /// Reads the logs, and checks that they continue the tables without a gap.
+    pub(crate) fn verify(directory: &Path, manifest: &Manifest) -> Result<Self, Error> {
+        let incomplete = |missing: String| Error::Incomplete { path: directory.to_owned(), missing };
+        let first = manifest.first_log();
+        let mut files = numbered_files(directory, "log")?;
+        files.retain(|(number, _)| *number >= first);
+        let newest = manifest.families.values().map(|family| family.first_log).fold(first, u64::max);
+        if files.last().is_none_or(|(number, _)| *number < newest) {
+            return Err(incomplete(format!("a write-ahead log, {newest:06}.log or later,")));
+        }
+        if first < manifest.log_of_last_flush && files[0].0 >= manifest.log_of_last_flush {
+            return Err(incomplete(format!("the write-ahead log before {:06}.log", files[0].0)));
+        }
+
+        let (mut last_sequence, mut torn_offset) = (None, None);
+        for (index, (_, path)) in files.iter().enumerate() {
+            let end = records::read(path, |batch| {
+                parse_batch(Input(batch), |write| {
+                    check_continuity(manifest, last_sequence, &write)?;
+                    last_sequence = Some(write.sequence);
+                    Ok(())
+                })
+            })?;
+            if end.is_torn && index + 1 < files.len() {
+                return Err(Error::damaged(path, end.offset, "a complete record, as a newer log exists"));
+            }
+            torn_offset = end.is_torn.then_some(end.offset);
+        }
+        let flushed = manifest.tables().map(|table| table.last_sequence).max().unwrap_or(0);
+        if let Some(last) = last_sequence.filter(|&last| last < flushed) {
+            return Err(incomplete(format!("the part of the write-ahead log after write {last}")));
+        }
+        Ok(Self { files, last_sequence: last_sequence.unwrap_or(0), torn_offset })
+    }
+
+    pub(crate) fn torn_write(&self) -> Option<(&Path, u64)> {
+        Some((&self.files.last()?.1, self.torn_offset?))
+    }
+
+    /// Collects a family's writes from its first log on.
+    pub(crate) fn replay(&self, family: u64, first_log: u64) -> Result<Memtable, Error> {
+        let mut memtable = Memtable::default();
+        for (_, path) in self.files.iter().filter(|(number, _)| *number >= first_log) {
+            records::read(path, |batch| {
+                parse_batch(Input(batch), |write| if write.family == family { memtable.apply(&write) } else { Ok(()) })
+            })?;
+        }
+        Ok(memtable)
+    }
+}
+
+fn check_continuity(manifest: &Manifest, previous: Option<u64>, write: &Write) -> Result<(), Problem> {
+    if write.family > manifest.last_family {
+        let (manifest, family) = (manifest.path.display(), write.family);
+        return Err(Problem::expected(format!("a column family that is in {manifest}, found number {family}")));
+    }
+    // The first log also has writes that are in tables already.
+    let next = previous.unwrap_or(manifest.last_sequence).saturating_add(1);
+    if write.sequence > next || (previous.is_some() && write.sequence < next) {
+        return Err(Problem::expected(format!(
+            "write {next}, found {}; an earlier log or the end of the manifest may be missing",
+            write.sequence
+        )));
+    }
+    Ok(())
+}
+
+impl Memtable {
+    fn apply(&mut self, write: &Write) -> Result<(), Problem> {
+        /// What the collections and the allocator add to an entry.
+        const OVERHEAD_BYTES: usize = 128;
+        let size = |value: &[u8]| (OVERHEAD_BYTES + write.key.len() + value.len()) as u64;
+        self.held_bytes += size(write.value);
+        if write.kind == kind::DELETE_RANGE {
+            let (start, end) = (write.key.to_vec(), write.value.to_vec());
+            self.deleted_ranges.push(DeletedRange { start, end, sequence: write.sequence });
+        } else {
+            let value = (write.kind == kind::PUT).then(|| write.value.to_vec());
+            if let Some((_, replaced)) = self.writes.insert(write.key.to_vec(), (write.sequence, value)) {
+                self.held_bytes -= size(&replaced.unwrap_or_default());
+            }
+        }
+        if self.held_bytes > HELD_BYTES_MAX {
+            return Err(Problem::unsupported(format!("more than {HELD_BYTES_MAX} bytes of unflushed writes")));
+        }
+        Ok(())
+    }
+}
+
+struct Write<'a> {
+    family: u64,
+    sequence: u64,
+    kind: u8,
+    key: &'a [u8],
+    /// For a range, its end.
+    value: &'a [u8],
+}
+
+fn parse_batch(mut input: Input, mut visit: impl FnMut(Write) -> Result<(), Problem>) -> Result<(), Problem> {
+    let (first, count) = (input.fixed(8)?, input.fixed(4)?);
+    if first > SEQUENCE_MAX {
+        return Err(Problem::expected(format!("a sequence number of 56 bits, found {first}")));
+    }
+    for sequence in first..first + count {
+        let (kind, family) = match input.byte()? {
+            kind @ (kind::DELETE | kind::PUT | kind::DELETE_RANGE) => (kind, 0),
+            DELETE_IN_FAMILY => (kind::DELETE, input.varint()?),
+            PUT_IN_FAMILY => (kind::PUT, input.varint()?),
+            DELETE_RANGE_IN_FAMILY => (kind::DELETE_RANGE, input.varint()?),
+            other => return Err(kind::unsupported(other)),
+        };
+        let key = input.string()?;
+        let value = if kind == kind::DELETE { &[] } else { input.string()? };
+        visit(Write { family, sequence, kind, key, value })?;
+    }
+    if input.0.is_empty() { Ok(()) } else { Err(Problem::expected(format!("a batch to end after {count} writes"))) }
+}
