@@ -8,6 +8,7 @@ mod material;
 mod peer;
 mod session;
 mod stream;
+mod suites;
 mod trust;
 
 use std::fmt;
@@ -29,6 +30,7 @@ use self::peer::MasterProbe;
 pub use self::peer::PeerTls;
 pub(crate) use self::session::{HANDSHAKE_BYTE, Session};
 pub use self::stream::PeerStream;
+use self::suites::Allowed;
 
 /// An error in the TLS configuration.
 #[derive(Debug, Error)]
@@ -94,6 +96,7 @@ impl ServerTls {
             return Ok(None);
         }
         material::warn_of_version_1(keys);
+        suites::warn_of_unsupported(keys);
         Ok(Some(ServerTls {
             is_enforcing: keys.server_mode == TlsMode::Enforcing,
             handshake_timeout: Duration::from_millis(keys.server_handshake_timeout_millis),
@@ -211,11 +214,11 @@ impl ClientTls {
 
     /// For a server's outgoing connections, whose keys have already been resolved.
     fn of_server(keys: &TlsConfig) -> Result<ClientTls, TlsError> {
-        let (provider, roots, verifies_hostname) =
-            (provider(), trust::server_roots(keys)?, keys.client_verify_hostname);
+        let Allowed { provider, versions } = Allowed::of(keys)?;
+        let (roots, verifies_hostname) = (trust::server_roots(keys)?, keys.client_verify_hostname);
         let verifier = trust::server_verifier(roots.clone(), verifies_hostname, provider.clone())?;
         let builder =
-            rustls::ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
+            rustls::ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(&versions)?;
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
         let config = match material::client_identity(keys, &provider)? {
             Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
@@ -267,13 +270,12 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 fn server_config(keys: &TlsConfig, protocols: &[&str]) -> Result<rustls::ServerConfig, TlsError> {
-    let provider = provider();
+    let Allowed { provider, versions } = Allowed::of(keys)?;
     let identity = match keys.test_mode_enable {
         true => material::self_signed(&provider)?,
         false => material::server_identity(keys, &provider)?,
     };
-    let builder =
-        rustls::ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
+    let builder = rustls::ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(&versions)?;
     let builder = match trust::client_verifier(keys, &provider)? {
         Some(verifier) => builder.with_client_cert_verifier(verifier),
         None => builder.with_no_client_auth(),

@@ -119,6 +119,23 @@ fn tls_1_2_and_1_3_are_supported() {
     }
 }
 
+#[tokio::test]
+async fn a_client_needs_a_protocol_and_a_cipher_that_the_server_allows() {
+    let keys = |ciphers: &str, protocols: &str| TlsConfig {
+        ciphers: ciphers.into(),
+        protocols: protocols.into(),
+        ..TlsConfig::default()
+    };
+    let server = server_with(keys("TLS_AES_256_GCM_SHA384,TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384", "TLSv1.3"));
+    for (keys, is_accepted) in
+        [(keys("", ""), true), (keys("", "TLSv1.2"), false), (keys("TLS_AES_128_GCM_SHA256", ""), false)]
+    {
+        let served = is_served(&client(Some(&keys)), &server, b"hello".to_vec()).await;
+        assert_eq!(served.is_ok(), is_accepted, "{keys:?}: {served:?}");
+    }
+    server.shutdown().await;
+}
+
 /// A directory of certificates, each signed by the authority of the same name.
 pub(crate) struct Files {
     directory: tempfile::TempDir,
