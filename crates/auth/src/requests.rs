@@ -4,8 +4,9 @@
 //! permission in 5.3.3; here they need the permissions that releases after 5.5.0 require.
 
 use raptormq_protocol::body::{
-    CheckClientRequestBody, CreateTopicListRequestBody, LockBatchRequestBody, QueryAssignmentRequestBody,
-    SetMessageRequestModeRequestBody, SubscriptionGroupConfig, SubscriptionGroupList,
+    CheckClientRequestBody, CreateTopicListRequestBody, DeleteSubscriptionGroupListRequestBody,
+    DeleteTopicListRequestBody, LockBatchRequestBody, QueryAssignmentRequestBody, SetMessageRequestModeRequestBody,
+    SubscriptionGroupConfig, SubscriptionGroupList,
 };
 use raptormq_protocol::code::RequestCode as Code;
 use raptormq_protocol::command::Command;
@@ -92,6 +93,8 @@ fn needs(code: Code) -> &'static [Need] {
         Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => &[Custom(new_groups)],
         Code::DELETE_TOPIC_IN_BROKER => &[Field(Topic, TOPIC, &[Delete])],
         Code::DELETE_SUBSCRIPTIONGROUP => &[Field(Group, "groupName", &[Delete])],
+        Code::DELETE_TOPIC_IN_BROKER_LIST => &[Custom(deleted_topics)],
+        Code::DELETE_SUBSCRIPTION_GROUP_LIST => &[Custom(deleted_groups)],
         Code::SET_MESSAGE_REQUEST_MODE => &[Custom(request_mode)],
         Code::INVOKE_BROKER_TO_RESET_OFFSET | Code::UPDATE_AND_GET_GROUP_FORBIDDEN
             => &[Field(Group, GROUP, &[Update]), Field(Topic, TOPIC, &[Update])],
@@ -218,4 +221,14 @@ fn new_group(principal: &Principal, request: &Command<'_>) -> Checked {
 fn new_groups(principal: &Principal, request: &Command<'_>) -> Checked {
     let body: SubscriptionGroupList = body(request)?;
     body.group_config_list.iter().try_for_each(|group| principal.may(Want::new(Group, &group.group_name, &[Create])))
+}
+
+fn deleted_topics(principal: &Principal, request: &Command<'_>) -> Checked {
+    let body: DeleteTopicListRequestBody = body(request)?;
+    body.topic_list.iter().try_for_each(|topic| principal.may(Want::new(Topic, topic, &[Delete])))
+}
+
+fn deleted_groups(principal: &Principal, request: &Command<'_>) -> Checked {
+    let body: DeleteSubscriptionGroupListRequestBody = body(request)?;
+    body.group_name_list.iter().try_for_each(|group| principal.may(Want::new(Group, group, &[Delete])))
 }

@@ -121,23 +121,7 @@ impl<'c, 'r> Call<'c, 'r> {
         persisted: oneshot::Receiver<Result<(), String>>,
         then: impl Future<Output = ()> + 'static,
     ) -> Reply {
-        let responder = self.responder();
-        let permit = core.limits.admin.acquire();
-        let shared = quorum::metadata_replicated(core);
-        tokio::task::spawn_local(async move {
-            let _permit = permit;
-            if let Err(failure) = shared.await.unwrap_or_else(|_| Err(quorum::unconfirmed())) {
-                return reject_pending(responder, &failure);
-            }
-            match persisted.await {
-                Ok(Ok(())) => {
-                    then.await;
-                    responder.respond(ResponseCode::SUCCESS, None);
-                }
-                Ok(Err(reason)) => responder.respond(ResponseCode::SYSTEM_ERROR, Some(&reason)),
-                Err(_) => responder.respond(ResponseCode::SYSTEM_ERROR, Some("the broker is shutting down")),
-            }
-        });
+        respond_when_persisted(core, self.responder(), persisted, then);
         Reply::Done
     }
 
@@ -178,4 +162,29 @@ impl<'c, 'r> Call<'c, 'r> {
     pub(crate) fn reject(&mut self, failure: &Failure) {
         reject(self.out, self.request.into(), failure);
     }
+}
+
+/// See [`Call::success_when_persisted_and`].
+pub(super) fn respond_when_persisted(
+    core: &Core,
+    responder: Responder,
+    persisted: oneshot::Receiver<Result<(), String>>,
+    then: impl Future<Output = ()> + 'static,
+) {
+    let permit = core.limits.admin.acquire();
+    let shared = quorum::metadata_replicated(core);
+    tokio::task::spawn_local(async move {
+        let _permit = permit;
+        if let Err(failure) = shared.await.unwrap_or_else(|_| Err(quorum::unconfirmed())) {
+            return reject_pending(responder, &failure);
+        }
+        match persisted.await {
+            Ok(Ok(())) => {
+                then.await;
+                responder.respond(ResponseCode::SUCCESS, None);
+            }
+            Ok(Err(reason)) => responder.respond(ResponseCode::SYSTEM_ERROR, Some(&reason)),
+            Err(_) => responder.respond(ResponseCode::SYSTEM_ERROR, Some("the broker is shutting down")),
+        }
+    });
 }

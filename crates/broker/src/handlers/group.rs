@@ -1,6 +1,8 @@
 //! Creating, deleting and listing subscription groups (200, 201, 207, 225, 352, 353). Java:
 //! `processor/AdminBrokerProcessor.java`.
 
+use std::net::SocketAddr;
+
 use raptormq_protocol::body::{DataVersion, GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{
@@ -89,12 +91,7 @@ pub(crate) fn delete(
     header: DeleteSubscriptionGroupRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     let core = &*broker.core;
-    forwarding::require_elected(core)?;
-    tracing::info!(group = header.group_name, by = %call.peer.peer_addr(), "deleting subscription group");
-    core.groups.remove(header.group_name, core.now_ms());
-    if header.clean_offset
-        && deletion::group(&broker.pops, broker.cluster.deletions(), header.group_name).map_err(offset::disk_failure)?
-    {
+    if delete_one(broker, header.group_name, header.clean_offset, call.peer.peer_addr())? {
         // Tables are written in the order of `Table`, so the topics are on disk once the groups are.
         return Ok(call.success_when_persisted_and(
             core,
@@ -103,6 +100,15 @@ pub(crate) fn delete(
         ));
     }
     Ok(call.success_when_persisted(core, core.persister.persist(Table::Groups)))
+}
+
+/// Returns whether retry topics were deleted with the group.
+pub(super) fn delete_one(broker: &Broker, name: &str, with_offsets: bool, by: SocketAddr) -> Result<bool, Failure> {
+    let core = &*broker.core;
+    forwarding::require_elected(core)?;
+    tracing::info!(group = name, %by, "deleting subscription group");
+    core.groups.remove(name, core.now_ms());
+    Ok(with_offsets && deletion::group(&broker.pops, broker.cluster.deletions(), name).map_err(offset::disk_failure)?)
 }
 
 /// GET_ALL_SUBSCRIPTIONGROUP_CONFIG (201): all groups or, for 5.x clients, one page.

@@ -7,6 +7,7 @@ pub(crate) mod ack;
 pub(crate) mod acl;
 pub(crate) mod admin;
 pub(crate) mod assignment;
+pub(crate) mod batch_deletion;
 pub(crate) mod call;
 pub(crate) mod cleanup;
 pub(crate) mod client;

@@ -1,6 +1,7 @@
-//! Timer state that slaves request from their master (60, 61).
+//! Timer state that slaves request from their master (60, 61), and the choice of the timer's engine (5001).
 
-use raptormq_protocol::header::FieldValue;
+use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::header::{FieldValue, SwitchTimerEngineRequestHeader};
 use raptormq_store::timer::TimerCheckpoint;
 
 use super::call::{Call, Reply};
@@ -31,4 +32,23 @@ pub(crate) fn metrics(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply,
         return Err(Failure::system("The timer message store is null"));
     }
     call.success_json(&broker.deferred.timer.wheel.load_full().map(|wheel| wheel.metrics()).unwrap_or_default())
+}
+
+/// SWITCH_TIMER_ENGINE (5001). Timers are always stored in files.
+pub(crate) fn switch_engine(
+    broker: &Broker,
+    call: &mut Call<'_, '_>,
+    header: SwitchTimerEngineRequestHeader<'_>,
+) -> Result<Reply, Failure> {
+    match header.engine {
+        _ if !broker.core.settings().store.timer_wheel_enable => {
+            Err(Failure::invalid("broker timerWheelEnable is false"))
+        }
+        "F" => {
+            call.out.respond(call.request, ResponseCode::SUCCESS, Some("switch timer engine success"));
+            Ok(Reply::Done)
+        }
+        "R" => Err(Failure::invalid("RaptorMQ has no RocksDB timer engine; its timers are always stored in files (F)")),
+        _ => Err(Failure::invalid("param error: the timer engine must be F (files) or R (RocksDB)")),
+    }
 }

@@ -1,6 +1,7 @@
 //! Creating, deleting and listing topics (17, 18, 21, 202, 215, 305, 351). Java: `processor/AdminBrokerProcessor.java`.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use raptormq_protocol::body::{
     CreateTopicListRequestBody, TopicConfig, TopicConfigAndMappingSerializeWrapper, TopicConfigAndQueueMapping,
@@ -132,7 +133,7 @@ fn put_all(broker: &Broker, call: &mut Call<'_, '_>, configs: Vec<TopicConfig>, 
 }
 
 /// Rejects invalid names and system topics.
-fn check_own(core: &Core, name: &str) -> Result<(), Failure> {
+pub(super) fn check_own(core: &Core, name: &str) -> Result<(), Failure> {
     names::check_topic(name)?;
     let is_checked = core.settings().broker.validate_system_topic_when_update_topic || name == names::METADATA_TOPIC;
     if is_checked && core.topics.system.contains(name) {
@@ -148,16 +149,19 @@ pub(crate) fn delete(
     header: DeleteTopicRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     let core = &*broker.core;
-    let name = header.topic;
-    check_own(core, name)?;
-    forwarding::require_elected(core)?;
-    tracing::info!(topic = name, by = %call.peer.peer_addr(), "deleting topic");
-    deletion::topic(&broker.pops, broker.cluster.deletions(), name).map_err(offset::disk_failure)?;
+    check_own(core, header.topic)?;
+    delete_one(broker, header.topic, call.peer.peer_addr())?;
     Ok(call.success_when_persisted_and(
         core,
         core.persister.persist(Table::Topics),
         broker.cluster.registrar.topics_registered(),
     ))
+}
+
+pub(super) fn delete_one(broker: &Broker, name: &str, by: SocketAddr) -> Result<(), Failure> {
+    forwarding::require_elected(&broker.core)?;
+    tracing::info!(topic = name, %by, "deleting topic");
+    deletion::topic(&broker.pops, broker.cluster.deletions(), name).map_err(offset::disk_failure)
 }
 
 /// GET_ALL_TOPIC_CONFIG (21): all topics or, for 5.x clients, one page.

@@ -110,6 +110,7 @@ requests! {
     GET_ALL_DELAY_OFFSET => offset::all_delay_offsets, Admin, Account;
     GET_TIMER_CHECK_POINT => timer::checkpoint, Admin, Account;
     GET_TIMER_METRICS => timer::metrics, Admin, Account;
+    SWITCH_TIMER_ENGINE(SwitchTimerEngineRequestHeader) => timer::switch_engine, Admin, Admin;
     RECALL_MESSAGE(RecallMessageRequestHeader) => recall::recall, Client, Publish("topic");
     HEART_BEAT => client::heartbeat, Client, Heartbeat;
     UNREGISTER_CLIENT(UnregisterClientRequestHeader) => client::unregister, Client, Group("consumerGroup");
@@ -128,6 +129,7 @@ requests! {
     UPDATE_AND_CREATE_TOPIC(CreateTopicRequestHeader) => topic::create, Admin, Admin;
     UPDATE_AND_CREATE_TOPIC_LIST => topic::create_list, Admin, Admin;
     DELETE_TOPIC_IN_BROKER(DeleteTopicRequestHeader) => topic::delete, Admin, Admin;
+    DELETE_TOPIC_IN_BROKER_LIST => batch_deletion::topics, Admin, Admin;
     GET_ALL_TOPIC_CONFIG(GetAllTopicConfigRequestHeader) => topic::all, Admin, Account;
     GET_TOPIC_CONFIG(GetTopicConfigRequestHeader) => topic::get, Admin, Account;
     GET_TOPIC_STATS_INFO(GetTopicStatsInfoRequestHeader) => topic::stats, Admin, Account;
@@ -136,6 +138,7 @@ requests! {
     UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => group::create_list, Admin, Admin;
     UPDATE_AND_GET_GROUP_FORBIDDEN(UpdateGroupForbiddenRequestHeader) => group::forbidden, Admin, Admin;
     DELETE_SUBSCRIPTIONGROUP(DeleteSubscriptionGroupRequestHeader) => group::delete, Admin, Admin;
+    DELETE_SUBSCRIPTION_GROUP_LIST => batch_deletion::groups, Admin, Admin;
     GET_ALL_SUBSCRIPTIONGROUP_CONFIG(GetAllSubscriptionGroupRequestHeader) => group::all, Admin, Account;
     GET_SUBSCRIPTIONGROUP_CONFIG(GetSubscriptionGroupConfigRequestHeader) => group::get, Admin, Account;
     CLEAN_EXPIRED_CONSUMEQUEUE => cleanup::expired_queues, Admin, Admin;

@@ -4,6 +4,7 @@
 mod acl;
 mod addresses;
 mod admin;
+mod batch_deletion;
 mod busy;
 mod clean;
 mod clients;
