@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::header::{AckMessageRequestHeader, ChangeInvisibleTimeResponseHeader};
+use raptormq_protocol::header::{AckMessageRequestHeader, ChangeInvisibleTimeResponseHeader, SuspendHeader};
 use raptormq_protocol::json;
 use raptormq_protocol::state::RENEWAL_FIELD;
 use serde::Deserialize;
@@ -13,7 +13,7 @@ use crate::access::sender::Sender;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::metadata::retry_topics;
-use crate::pop::ack::Acker;
+use crate::pop::ack::{Acker, Change};
 use crate::pop::record::Receipt;
 
 #[derive(Default, Deserialize)]
@@ -67,9 +67,12 @@ pub(crate) fn change(
 ) -> Result<Reply, Failure> {
     let acker = acker(broker, call, &header)?;
     let missing = || Failure::system("invisibleTime is missing or not a number; expected milliseconds");
-    let is_renewal = call.request.fields.get(RENEWAL_FIELD).is_some();
-    let receipt =
-        acker.change(header.extra_info, header.offset, header.invisible_time.ok_or_else(missing)?, is_renewal)?;
+    let change = match call.request.header()? {
+        SuspendHeader { suspend: true } => Change::Suspension,
+        _ if call.request.fields.get(RENEWAL_FIELD).is_some() => Change::Renewal,
+        _ => Change::Postponement,
+    };
+    let receipt = acker.change(header.extra_info, header.offset, header.invisible_time.ok_or_else(missing)?, change)?;
     Ok(call.success_with(&ChangeInvisibleTimeResponseHeader {
         pop_time: receipt.pop_time_ms,
         invisible_time: receipt.invisible_ms,

@@ -70,7 +70,9 @@ pub(crate) fn notification(
     call: &mut Call<'_, '_>,
     header: PopMessageRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
-    let pop = Pop::new(&broker.pops, Request { count: 0, ..request(Kind::Notification, call, &header)? }, "", "")?;
+    let request = Request { count: 0, ..request(Kind::Notification, call, &header)? };
+    let expression = header.exp.filter(|_| broker.core.settings().broker.use_message_filter_for_notification);
+    let pop = Pop::new(&broker.pops, request, header.exp_type.unwrap_or_default(), expression.unwrap_or_default())?;
     run(broker, call, pop, left_ms(&broker.core, &header))
 }
 

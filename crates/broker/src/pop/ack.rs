@@ -15,6 +15,17 @@ use crate::base::failure::Failure;
 /// The maximum lead of a pop time over the clock, which repeated changes of the invisible time can build up.
 const AHEAD_MS_MAX: i64 = 10_000;
 
+/// Why the invisible time of a message changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// The consumer needs more time, or wants a retry.
+    Postponement,
+    /// The consumer wants the message again later, without that counting as a retry.
+    Suspension,
+    /// A proxy's consumer still has the message.
+    Renewal,
+}
+
 /// A group and the queue whose messages it acknowledges.
 pub(crate) struct Acker<'a> {
     pops: &'a Pops,
@@ -100,13 +111,13 @@ impl<'a> Acker<'a> {
     }
 
     /// Makes a message invisible for `invisible_ms` from now, and returns its new receipt. An acknowledged message is
-    /// not redelivered. A renewal comes from a proxy whose consumer still has the message.
+    /// not redelivered.
     pub(crate) fn change(
         &self,
         handle: &str,
         offset: i64,
         invisible_ms: i64,
-        is_renewal: bool,
+        change: Change,
     ) -> Result<Receipt, Failure> {
         let (pops, now_ms) = (self.pops, self.pops.core.now_ms());
         if !(self.queue.min_offset()..self.queue.max_offset()).contains(&offset) {
@@ -141,7 +152,8 @@ impl<'a> Acker<'a> {
             }
             state.open(&pops.buffer, new, vec![offset], held_since_ms);
             if let Some(checkpoint) = state.checkpoints.get_mut(&new.key()) {
-                checkpoint.is_postponed = !is_renewal;
+                checkpoint.is_postponed = change != Change::Renewal;
+                checkpoint.is_suspended = change == Change::Suspension;
             }
             Ok(new)
         })

@@ -99,7 +99,15 @@ pub(super) struct Buffered {
     held_since_ms: Option<i64>,
     /// See [`Unacked::is_postponed`].
     pub(super) is_postponed: bool,
+    /// See [`Record::is_suspended`].
+    pub(super) is_suspended: bool,
     _counted: Buffer,
+}
+
+impl Buffered {
+    fn new(buffer: &Buffer, receipt: Receipt, offsets: Vec<i64>, held_since_ms: Option<i64>) -> Buffered {
+        Buffered { receipt, offsets, held_since_ms, is_postponed: false, is_suspended: false, _counted: buffer.clone() }
+    }
 }
 
 /// An offset that may be stored once the records that were drained with it are durable.
@@ -207,7 +215,8 @@ impl Cursor {
         let Receipt { start_offset, pop_time_ms, revive_queue_id, .. } = buffered.receipt;
         let (topic, group) = (self.topic.to_string(), self.group.to_string());
         let id = PopId { topic, group, queue_id: self.queue_id, start_offset, pop_time_ms };
-        Record { id, is_ack: false, due_ms: buffered.receipt.due_ms(), offsets: buffered.offsets, revive_queue_id }
+        let Buffered { receipt, offsets, is_suspended, .. } = buffered;
+        Record { id, is_ack: false, due_ms: receipt.due_ms(), offsets, revive_queue_id, is_suspended }
     }
 
     /// Stores the offset, unless another one was set in the meantime.
@@ -291,10 +300,7 @@ impl State {
     pub(super) fn open(&mut self, buffer: &Buffer, receipt: Receipt, offsets: Vec<i64>, held_since_ms: Option<i64>) {
         self.in_flight += offsets.len();
         self.uncounted.checkpoints += 1;
-        self.checkpoints.insert(
-            receipt.key(),
-            Buffered { receipt, offsets, held_since_ms, is_postponed: false, _counted: buffer.clone() },
-        );
+        self.checkpoints.insert(receipt.key(), Buffered::new(buffer, receipt, offsets, held_since_ms));
     }
 
     /// For an acting master, which writes no records: drops the acks of the master's checkpoints, and returns the
@@ -370,13 +376,7 @@ impl State {
         self.in_flight = self.in_flight.saturating_sub(1);
         let Some(checkpoint) = self.checkpoints.get_mut(&receipt.key()) else {
             self.written.ack(receipt, offset);
-            let new = || Buffered {
-                receipt,
-                offsets: Vec::new(),
-                held_since_ms: None,
-                is_postponed: false,
-                _counted: buffer.clone(),
-            };
+            let new = || Buffered::new(buffer, receipt, Vec::new(), None);
             let acked = &mut self.acks.entry(receipt.key()).or_insert_with(new).offsets;
             if let Err(at) = acked.binary_search(&offset)
                 && acked.len() < ACKS_MAX

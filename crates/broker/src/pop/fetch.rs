@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use super::record::{ORDER_QUEUE_ID, Receipt};
 use super::request::{Pop, Selector, Source};
 use super::{Pops, retry};
 use crate::base::failure::Failure;
+use crate::consume::filter::TagFilter;
 use crate::consume::pop_polling::Kind;
 use crate::consume::start_offsets;
 use crate::core::quorum::{self, Scope};
@@ -95,7 +97,7 @@ impl<'a> Pass<'a> {
     }
 
     fn run(mut self) -> Result<Option<Popped>, Failure> {
-        let (pops, Pop { request, allowed, .. }) = (self.pops, self.pop);
+        let (pops, Pop { request, .. }) = (self.pops, self.pop);
         super::require_master(pops)?;
         let number = pops.count.fetch_add(1, Ordering::Relaxed);
         if request.kind == Kind::Pop {
@@ -112,13 +114,7 @@ impl<'a> Pass<'a> {
             };
             pops.poppers.note(&request.target.group, self.popped.receipt.pop_time_ms);
         }
-        // Scatter the starting queue, or groups that pop alternately would each always start at the same queues.
-        let scattered = number.wrapping_mul(0x9E37_79B9) >> 8;
-        let (before, from) = allowed.queues.split_at((scattered / 100) as usize % allowed.queues.len().max(1));
-        let mut parts = [from, before, &allowed.retries];
-        if scattered % 100 < pops.core.settings().broker.pop_from_retry_probability {
-            parts.rotate_right(1);
-        }
+        let (parts, is_by_priority) = self.pop.allowed.reading_order(number, &pops.core.settings().broker);
         let mut failed = None;
         for source in parts.into_iter().flatten() {
             match self.visit(source) {
@@ -129,6 +125,10 @@ impl<'a> Pass<'a> {
                 }
                 Err(error) => failed = Some(error),
                 Ok(()) => {}
+            }
+            // Lower priorities must not overtake messages that were too large for this response, or not in memory.
+            if is_by_priority && self.popped.rest > 0 && !self.popped.batches.is_empty() {
+                self.remaining.count = 0;
             }
         }
         if let Some(error) = failed.filter(|_| self.popped.batches.is_empty()) {
@@ -160,6 +160,9 @@ impl<'a> Pass<'a> {
                     continue;
                 }
             };
+            if !is_pop && self.is_filtered_out(queue, from..end)? {
+                break end;
+            }
             if from == end || self.remaining.count == 0 || self.remaining.bytes == 0 {
                 break from;
             }
@@ -178,6 +181,19 @@ impl<'a> Pass<'a> {
         };
         self.popped.rest += (end - next).max(0);
         Ok(())
+    }
+
+    /// Whether a notification's tag filter matches none of these messages. A long backlog is assumed to have a match.
+    #[cold]
+    fn is_filtered_out(&self, queue: &Arc<Queue>, backlog: Range<i64>) -> io::Result<bool> {
+        let searched_max = i64::from(self.pops.core.settings().broker.max_message_filter_num_for_notification);
+        if !matches!(self.pop.selector, Selector::Tags(TagFilter::Codes(_)))
+            || !(1..searched_max).contains(&(backlog.end - backlog.start))
+        {
+            return Ok(false);
+        }
+        let result = self.read(queue, backlog.start, GetLimits { count: 1, bytes: BYTES_MAX })?;
+        Ok(result.count == 0 && result.next_offset >= backlog.end)
     }
 
     /// Records in the group's history how and from where it reads the queue.

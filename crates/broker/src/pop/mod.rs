@@ -18,6 +18,7 @@ pub(crate) mod inspect;
 pub(crate) mod order;
 pub(crate) mod polling;
 pub(crate) mod pull_retries;
+mod queue_order;
 pub(crate) mod record;
 pub(crate) mod request;
 pub(crate) mod retry;

@@ -218,8 +218,7 @@ fn stage(
             let (topic, group) = (topic.to_owned(), group.to_owned());
             let id = PopId { topic, group, queue_id: 0, start_offset: 0, pop_time_ms: core.now_ms() };
             // The failed attempt was counted when the message was sent back.
-            let uncounted = RecordView { reconsume_times: view.reconsume_times.saturating_sub(1), ..view };
-            return retry::stage(pops, staging, &id, &uncounted).map(Some);
+            return retry::stage(pops, staging, &id, &view, false).map(Some);
         }
         Some((_, Destination::SameQueue)) => Arc::clone(source),
         Some((topic, Destination::DeadLetters)) => {

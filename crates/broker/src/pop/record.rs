@@ -89,6 +89,8 @@ pub(super) struct Record {
     /// When the invisible time of these messages ends.
     pub(super) due_ms: i64,
     pub(super) revive_queue_id: i32,
+    /// The consumer has suspended the message, so its redelivery does not count as a retry.
+    pub(super) is_suspended: bool,
 }
 
 /// The JSON body of a checkpoint, an ack or a batch ack, with Java's names in Java's order; `docs/internals/formats.md`
@@ -121,6 +123,8 @@ struct Body {
     ro: Option<i64>,
     #[serde(alias = "startOffset")]
     so: i64,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    sp: bool,
     #[serde(alias = "topic")]
     t: String,
 }
@@ -148,7 +152,7 @@ impl Record {
             _ => return None,
         };
         let id = PopId { topic: body.t, group: body.c, queue_id: body.q, start_offset: body.so, pop_time_ms: body.pt };
-        Some(Record { id, is_ack: tags != CHECKPOINT_TAG, offsets, due_ms, revive_queue_id })
+        Some(Record { id, is_ack: tags != CHECKPOINT_TAG, offsets, due_ms, revive_queue_id, is_suspended: body.sp })
     }
 
     fn encode(&self, broker_name: &str) -> Encoded {
@@ -171,6 +175,7 @@ impl Record {
             n: Some(self.offsets.len()),
             revive_time: Some(self.due_ms),
             ro: Some(0),
+            sp: self.is_suspended,
             ..common
         };
         Encoded { tags: CHECKPOINT_TAG, unique_key: key(so, "ck"), body, deliver_ms: self.due_ms - CHECKPOINT_LEAD_MS }

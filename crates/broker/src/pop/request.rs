@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use raptormq_protocol::attributes;
 use raptormq_protocol::body::{PERM_READ, SubscriptionGroupConfig};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::hash::java_hash;
@@ -54,8 +55,11 @@ pub(super) struct Allowed {
     /// The [`Persister::rules`](crate::metadata::persister::Persister::rules) under which it was validated.
     pub(super) rules: u64,
     pub(super) group: Arc<SubscriptionGroupConfig>,
+    /// In a priority topic, `queues` and `retries` begin with the highest priority.
     pub(super) queues: Vec<Source>,
     pub(super) retries: Vec<Source>,
+    /// The percentage of passes that read the queues in that order.
+    pub(super) priority_percent: u32,
 }
 
 /// A queue and the group's cursor in it.
@@ -135,7 +139,12 @@ fn allow(pops: &Pops, request: &Request) -> Result<Allowed, Failure> {
     let queues = queue_ids.filter_map(|id| topic.queue(&core.store, id).cloned()).map(source).collect();
     // Ordered pops store no retries, but a dead letter that is resent to their group arrives as one.
     let retries = retry::queues(pops, group_name, name);
-    Ok(Allowed { rules, group, queues, retries: retries.into_iter().map(source).collect() })
+    let retries = retries.into_iter().map(source).collect();
+    let mut allowed = Allowed { rules, group, queues, retries, priority_percent: 0 };
+    if attributes::is_priority_topic(&topic.config) && !request.is_order {
+        allowed.prioritize(&core.settings().broker);
+    }
+    Ok(allowed)
 }
 
 fn check_broker(pops: &Pops, request: &Request) -> Result<(), Failure> {

@@ -13,9 +13,11 @@ use raptormq_store::{NewMessage, Queue, Slot, Staging};
 use super::Pops;
 use super::record::PopId;
 use crate::metadata::retry_topics::{V1, V2, kind_of, topic};
+use crate::metadata::topics::{QUEUES_MAX, Topic};
 
 /// Properties that have already taken effect when a message is popped, and must not do so again.
-const SPENT: [&str; 4] = [name::DELAY, name::INNER_MULTI_DISPATCH, name::INNER_MULTI_QUEUE_OFFSET, name::INNER_NUM];
+const SPENT: [&str; 5] =
+    [name::DELAY, name::ORIGIN_GROUP, name::INNER_MULTI_DISPATCH, name::INNER_MULTI_QUEUE_OFFSET, name::INNER_NUM];
 
 /// The existing retry queues of a group for a topic.
 pub(super) fn queues(pops: &Pops, group: &str, origin: &str) -> Vec<Arc<Queue>> {
@@ -27,52 +29,72 @@ pub(super) fn queues(pops: &Pops, group: &str, origin: &str) -> Vec<Arc<Queue>> 
     let there = names.filter(|name| core.store.queue(name, 0).is_some() || core.topics.get(name).is_some());
     let mut queues = Vec::new();
     for name in there {
-        queues.extend(queue_or_create(pops, group, &name));
-        // The broker writes to the first queue only, but an administrator may have added more.
-        let Some(topic) = core.topics.get(&name) else { continue };
-        queues.extend((1..topic.readable_count() as i32).filter_map(|id| topic.queue(&core.store, id).cloned()));
+        // It may also have left them in queues that the topic does not have yet.
+        let last = config.use_separate_retry_queue.then(|| core.store.queues_of(&name).pop()).flatten();
+        let Some(topic) = topic_with_queue(pops, group, &name, last.map_or(0, |queue| queue.queue_id)) else {
+            continue;
+        };
+        let ids = 0..topic.readable_count().max(1) as i32;
+        queues.extend(ids.filter_map(|id| topic.queue(&core.store, id).cloned()));
     }
     queues
 }
 
-fn queue_or_create(pops: &Pops, group: &str, name: &str) -> Option<Arc<Queue>> {
+/// Returns the retry topic, after creating it or adding queues to it if it lacks this one.
+fn topic_with_queue(pops: &Pops, group: &str, name: &str, queue_id: i32) -> Option<Arc<Topic>> {
     let core = &*pops.core;
-    if core.topics.get(name).is_none() {
-        // Start the group at offset 0, so that it finds these retries if it switches to pull.
-        pops.cursor(&core.offsets, group, name, 0).begin(&core.offsets, 0, core.now_ms());
-        core.topics.create_for_group(name, 1, 0, core.now_ms())?;
-        core.topics_changed();
+    let known = core.topics.get(name);
+    let known_count = known.as_ref().map_or(0, |topic| topic.config.read_queue_nums.max(1));
+    if queue_id < known_count {
+        return known;
     }
-    core.queue_for_redelivery(name, 0)
+    let count = queue_id.saturating_add(1).min(QUEUES_MAX);
+    // Start the group at offset 0, so that it finds these retries if it switches to pull.
+    (known_count..count)
+        .for_each(|id| pops.cursor(&core.offsets, group, name, id).begin(&core.offsets, 0, core.now_ms()));
+    core.topics.create_for_group(name, count, 0, core.now_ms())?;
+    let topic = core.topics.grow(name, count, core.now_ms());
+    core.topics_changed();
+    topic
 }
 
-/// Stages a copy of the message `view` for the retry topic of the group and topic in `id`, with its reconsume count
-/// incremented.
-pub(super) fn stage(pops: &Pops, staging: &mut Staging, id: &PopId, view: &RecordView<'_>) -> Result<Slot, String> {
+/// Stages a copy of the message `view` for the retry topic of the group and topic in `id`. `is_failure` increments its
+/// reconsume count.
+pub(super) fn stage(
+    pops: &Pops,
+    staging: &mut Staging,
+    id: &PopId,
+    view: &RecordView<'_>,
+    is_failure: bool,
+) -> Result<Slot, String> {
+    let config = &pops.core.settings().broker;
     let kind = match kind_of(&id.topic) {
-        0 if pops.core.settings().broker.enable_retry_topic_v2 => V2,
+        0 if config.enable_retry_topic_v2 => V2,
         0 => V1,
         _ => 0,
     };
-    let queue = queue_or_create(pops, &id.group, &topic(kind, &id.group, &id.topic));
-    let queue = queue.ok_or("cannot create the retry topic")?;
+    let queue_id = if config.use_separate_retry_queue { id.queue_id.min(QUEUES_MAX - 1) } else { 0 };
+    let name = topic(kind, &id.group, &id.topic);
+    let queue = topic_with_queue(pops, &id.group, &name, queue_id)
+        .and_then(|_| pops.core.queue_for_redelivery(&name, queue_id))
+        .ok_or("cannot create the retry topic")?;
     let retained = properties::changed(&view.properties(), &SPENT.map(|name| (name, None)));
-    let first = properties::encode([(name::FIRST_POP_TIME, id.pop_time_ms.to_string().as_str())]);
+    let mut added = properties::encode([(name::ORIGIN_GROUP, &*id.group)]);
+    if Properties(&retained).get(name::FIRST_POP_TIME).is_none() {
+        properties::append(&mut added, name::FIRST_POP_TIME, &id.pop_time_ms.to_string());
+    }
     let mut put = |pieces: &[&str]| {
         let message = NewMessage {
             sys_flag: view.sys_flag & !sys_flag::INNER_BATCH,
             born_host: pops.core.identity.store_host,
             store_host: pops.core.identity.store_host,
-            reconsume_times: view.reconsume_times.saturating_add(1),
+            reconsume_times: view.reconsume_times.saturating_add(is_failure.into()),
             ..NewMessage::again(view, pieces)
         };
         staging.put(&queue, &message).map_err(|error| error.to_string())
     };
-    match Properties(&retained).get(name::FIRST_POP_TIME) {
-        Some(_) => put(&[&retained]),
-        // If the added property makes the properties too long, store the message without it.
-        None => put(&[&retained, &first]).or_else(|_| put(&[&retained])),
-    }
+    // If the added properties make the properties too long, store the message without them.
+    put(&[&retained, &added]).or_else(|_| put(&[&retained]))
 }
 
 /// A record of a retry topic as consumers receive it: under the requested topic, and with its receipt handle, which

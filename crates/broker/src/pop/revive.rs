@@ -196,7 +196,7 @@ fn is_of_deleted_topic(core: &Core, checkpoint: &Record, first_log_offset: Optio
 /// again later.
 fn revive(pops: &Pops, staging: &mut Staging, checkpoint: &Record, offset: i64) -> Result<Option<Slot>, String> {
     let id = &checkpoint.id;
-    stage_retry(pops, staging, id, offset).or_else(|reason| {
+    stage_retry(pops, staging, checkpoint, offset).or_else(|reason| {
         tracing::error!(?id, offset, reason, "cannot revive an unacknowledged message; will retry in a minute");
         let id = PopId { start_offset: offset, ..id.clone() };
         let later = Record { id, offsets: vec![offset], due_ms: pops.core.now_ms() + POSTPONE_MS, ..*checkpoint };
@@ -208,8 +208,8 @@ fn revive(pops: &Pops, staging: &mut Staging, checkpoint: &Record, offset: i64) 
 /// reset has skipped it.
 ///
 /// A group that was reset to before the message gets it twice: the reset may be undone before it pops that far.
-fn stage_retry(pops: &Pops, staging: &mut Staging, id: &PopId, offset: i64) -> Result<Option<Slot>, String> {
-    let core = &*pops.core;
+fn stage_retry(pops: &Pops, staging: &mut Staging, checkpoint: &Record, offset: i64) -> Result<Option<Slot>, String> {
+    let (core, id) = (&*pops.core, &checkpoint.id);
     // A group that was deleted without its offsets continues after this message when it is recreated.
     let is_wanted =
         core.groups.get(&id.group).is_some() || core.offsets.get(&id.group, &id.topic, id.queue_id).is_some();
@@ -231,7 +231,7 @@ fn stage_retry(pops: &Pops, staging: &mut Staging, id: &PopId, offset: i64) -> R
         return Ok(None);
     };
     let view = RecordView::parse(&bytes).map_err(|error| error.to_string())?;
-    let slot = retry::stage(pops, staging, id, &view)?;
+    let slot = retry::stage(pops, staging, id, &view, !checkpoint.is_suspended)?;
     pops.stats.events.revived(&id.group, &id.topic);
     Ok(Some(slot))
 }

@@ -4,6 +4,7 @@ mod crashes;
 mod group_state;
 mod lag;
 mod life;
+mod priority;
 mod recorded;
 mod revival;
 mod roles;

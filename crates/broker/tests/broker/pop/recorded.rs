@@ -51,6 +51,8 @@ fn masked(mut response: Value) -> Value {
         }
     }
     for message in response.get_mut("messages").and_then(Value::as_array_mut).into_iter().flatten() {
+        // RocketMQ 5.3.3 does not set this property yet.
+        message["properties"].as_object_mut().unwrap().remove("ORIGIN_GROUP");
         for (name, value) in message["properties"].as_object_mut().unwrap() {
             let text = value.as_str().unwrap().replace(&format!("{time} {invisible} {queue}"), "POP");
             *value = if name == "1ST_POP_TIME" { text.len().into() } else { text.into() };

@@ -84,3 +84,21 @@ async fn a_checkpoint_keeps_the_file_of_its_message() {
     .await;
     assert_eq!(names(&popper.after(INVISIBLE_MS).await), "fails");
 }
+
+#[tokio::test]
+async fn a_suspension_does_not_count_as_a_retry_even_after_a_restart() {
+    let mut popper = Popper::new(2, |_| ()).await;
+    let suspended = &popper.pop(2).await[0];
+    let header = (suspended.header(Some(INVISIBLE_MS)), SuspendHeader { suspend: true });
+    assert!(popper.peer.get(RequestCode::CHANGE_MESSAGE_INVISIBLETIME, &header).await.is_success());
+    popper.restart().await;
+    until("the retries are stored", async || {
+        popper.clock.advance(1000);
+        popper.end_of(RETRY).await == 2
+    })
+    .await;
+    let mut retries = messages(&popper.peer.get(RequestCode::POP_MESSAGE, &wanted(2)).await);
+    retries.sort_by_key(|retry| retry.body.clone());
+    let facts: Vec<_> = retries.iter().map(|retry| (retry.reconsume_times, retry.property("ORIGIN_GROUP"))).collect();
+    assert_eq!(facts, [(0, Some("g")), (1, Some("g"))]);
+}

@@ -1,0 +1,50 @@
+//! The order in which one pass reads a topic's queues and its retry queues.
+//!
+//! Ordinarily a pass starts at a pseudo-random queue. In a priority topic it starts at the highest priority, except in
+//! the share of passes that the group's `priority.factor` leaves to the ordinary order, so that no level starves.
+
+use std::cmp::Reverse;
+
+use raptormq_config::BrokerConfig;
+use raptormq_protocol::attributes;
+
+use super::request::{Allowed, Source};
+
+impl Allowed {
+    /// Sorts the queues of a priority topic.
+    #[cold]
+    pub(super) fn prioritize(&mut self, config: &BrokerConfig) {
+        self.priority_percent = attributes::priority_factor(&self.group);
+        for sources in [&mut self.queues, &mut self.retries] {
+            match config.priority_order_asc {
+                true => sources.sort_by_key(|source| Reverse(source.queue.queue_id)),
+                false => sources.sort_by_key(|source| source.queue.queue_id),
+            }
+        }
+    }
+
+    /// The queues for the broker's pass with this number, and whether they are in the order of priority.
+    #[inline]
+    pub(super) fn reading_order(&self, number: u32, config: &BrokerConfig) -> ([&[Source]; 4], bool) {
+        // Scatter the numbers, or groups that pop alternately would each always start at the same queues.
+        let scattered = number.wrapping_mul(0x9E37_79B9) >> 8;
+        let (retry_draw, priority_draw) = (scattered % 100, (number.wrapping_mul(0x6A09_E667) >> 8) % 100);
+        let is_by_priority = priority_draw < self.priority_percent;
+        let (start, retry_percent) = match is_by_priority {
+            true => (0, config.pop_from_retry_probability_for_priority),
+            false => (scattered as usize / 100, config.pop_from_retry_probability),
+        };
+        let ([first, second], [first_retries, second_retries]) =
+            (rotated(&self.queues, start), rotated(&self.retries, start));
+        let order = match retry_draw < retry_percent {
+            true => [first_retries, second_retries, first, second],
+            false => [first, second, first_retries, second_retries],
+        };
+        (order, is_by_priority)
+    }
+}
+
+fn rotated(sources: &[Source], start: usize) -> [&[Source]; 2] {
+    let (before, from) = sources.split_at(start.checked_rem(sources.len()).unwrap_or(0));
+    [from, before]
+}
