@@ -22,6 +22,8 @@ ROOT = HERE.parents[1]
 # Rustdoc's JSON output is unstable. This is the format of Rust 1.95. Checking a recorded file does not depend on it.
 FORMAT_VERSION = 57
 UNPUBLISHED = ["xtask*", "raptormq", "raptormq-testkit"]
+# This module follows the gRPC protocol, and is documented as exempt.
+UNSTABLE_MODULE = re.compile(r"raptormq_grpc::unstable\b")
 # Traits that cannot be used as bounds on stable Rust.
 UNSTABLE_TRAITS = {"Freeze", "UnsafeUnpin", "StructuralPartialEq", "TrivialClone", "Drop"}
 # These structs have one field for each configuration key, so they gain fields. Programs must not list all of their fields.
@@ -374,6 +376,7 @@ def program(version: str, commit: str, documentation: Path) -> str:
     if (found := {crate.json["format_version"] for crate in crates.values()}) != {FORMAT_VERSION}:
         raise SystemExit(f"rustdoc wrote JSON format {found}; this script reads format {FORMAT_VERSION}")
     exports = {name: sorted(crate.exports(crate.item(crate.json["root"]), name)) for name, crate in crates.items()}
+    exports = {name: [item for item in items if not UNSTABLE_MODULE.match(item[0])] for name, items in exports.items()}
     public_paths: dict[str, str] = {}
     for name, crate in crates.items():
         for path, item_id in exports[name]:

@@ -12,6 +12,8 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
+use crate::{released, unstable};
+
 const INITIAL_BYTES: usize = 256;
 /// Messages of a stream that are ready at the same time are written together, up to this size.
 const CHUNK_BYTES: usize = 32 * 1024;
@@ -61,13 +63,20 @@ impl<U: prost::Message + Default + 'static> Decoder for Bounded<U> {
 
 /// The field numbers that lead from a message to a body.
 fn path_to_body<U: 'static>() -> &'static [u32] {
-    let paths: [(TypeId, &[u32]); 4] = [
-        (TypeId::of::<crate::SendMessageRequest>(), &[1, 4]),
-        (TypeId::of::<crate::ReceiveMessageResponse>(), &[2, 4]),
-        (TypeId::of::<crate::PullMessageResponse>(), &[2, 4]),
-        (TypeId::of::<crate::TelemetryCommand>(), &[5, 1, 4]),
-    ];
-    paths.iter().find(|(id, _)| *id == TypeId::of::<U>()).map_or(&[], |(_, path)| path)
+    macro_rules! is {
+        ($message:ident) => {
+            [TypeId::of::<unstable::$message>(), TypeId::of::<released::$message>()].contains(&TypeId::of::<U>())
+        };
+    }
+    if is!(SendMessageRequest) {
+        &[1, 4]
+    } else if is!(ReceiveMessageResponse) || is!(PullMessageResponse) {
+        &[2, 4]
+    } else if is!(TelemetryCommand) {
+        &[5, 1, 4]
+    } else {
+        &[]
+    }
 }
 
 /// The size of an encoded message without the bodies at `path`. `None` if it is malformed.

@@ -148,6 +148,9 @@ pub struct SystemProperties {
     pub dead_letter_queue: ::core::option::Option<DeadLetterQueue>,
     #[prost(string, optional, tag = "21")]
     pub lite_topic: ::core::option::Option<::prost::alloc::string::String>,
+    /// Counts from 0.
+    #[prost(int32, optional, tag = "22")]
+    pub priority: ::core::option::Option<i32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Digest {
@@ -284,6 +287,8 @@ pub struct AckMessageEntry {
     pub message_id: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub receipt_handle: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "3")]
+    pub lite_topic: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AckMessageResponse {
@@ -313,6 +318,11 @@ pub struct ChangeInvisibleDurationRequest {
     pub invisible_duration: ::core::option::Option<::prost_types::Duration>,
     #[prost(string, tag = "5")]
     pub message_id: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "6")]
+    pub lite_topic: ::core::option::Option<::prost::alloc::string::String>,
+    /// The next delivery does not count as a retry.
+    #[prost(bool, optional, tag = "7")]
+    pub suspend: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeInvisibleDurationResponse {
@@ -336,6 +346,8 @@ pub struct ForwardMessageToDeadLetterQueueRequest {
     pub delivery_attempt: i32,
     #[prost(int32, tag = "6")]
     pub max_delivery_attempts: i32,
+    #[prost(string, optional, tag = "7")]
+    pub lite_topic: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ForwardMessageToDeadLetterQueueResponse {
@@ -419,6 +431,88 @@ pub struct QueryOffsetResponse {
     pub offset: i64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SyncLiteSubscriptionRequest {
+    #[prost(enumeration = "LiteSubscriptionAction", tag = "1")]
+    pub action: i32,
+    /// The parent topic.
+    #[prost(message, optional, tag = "2")]
+    pub topic: ::core::option::Option<Resource>,
+    #[prost(message, optional, tag = "3")]
+    pub group: ::core::option::Option<Resource>,
+    #[prost(string, repeated, tag = "4")]
+    pub lite_topic_set: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(int64, optional, tag = "5")]
+    pub version: ::core::option::Option<i64>,
+    /// Only for PARTIAL_ADD.
+    #[prost(message, optional, tag = "6")]
+    pub offset_option: ::core::option::Option<OffsetOption>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SyncLiteSubscriptionResponse {
+    #[prost(message, optional, tag = "1")]
+    pub status: ::core::option::Option<Status>,
+}
+/// Where the group starts in a lite topic.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OffsetOption {
+    #[prost(oneof = "offset_option::OffsetType", tags = "1, 2, 3, 4")]
+    pub offset_type: ::core::option::Option<offset_option::OffsetType>,
+}
+/// Nested message and enum types in `OffsetOption`.
+pub mod offset_option {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Policy {
+        Last = 0,
+        Min = 1,
+        Max = 2,
+    }
+    impl Policy {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Last => "LAST",
+                Self::Min => "MIN",
+                Self::Max => "MAX",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "LAST" => Some(Self::Last),
+                "MIN" => Some(Self::Min),
+                "MAX" => Some(Self::Max),
+                _ => None,
+            }
+        }
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum OffsetType {
+        #[prost(enumeration = "Policy", tag = "1")]
+        Policy(i32),
+        #[prost(int64, tag = "2")]
+        Offset(i64),
+        #[prost(int64, tag = "3")]
+        TailN(i64),
+        /// Milliseconds since 1970.
+        #[prost(int64, tag = "4")]
+        Timestamp(i64),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HeartbeatRequest {
     #[prost(message, optional, tag = "1")]
     pub group: ::core::option::Option<Resource>,
@@ -445,7 +539,7 @@ pub struct NotifyClientTerminationResponse {
 pub struct TelemetryCommand {
     #[prost(message, optional, tag = "1")]
     pub status: ::core::option::Option<Status>,
-    #[prost(oneof = "telemetry_command::Command", tags = "2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "telemetry_command::Command", tags = "2, 3, 4, 5, 6, 7, 8, 9")]
     pub command: ::core::option::Option<telemetry_command::Command>,
 }
 /// Nested message and enum types in `TelemetryCommand`.
@@ -464,6 +558,10 @@ pub mod telemetry_command {
         PrintThreadStackTraceCommand(super::PrintThreadStackTraceCommand),
         #[prost(message, tag = "7")]
         VerifyMessageCommand(super::VerifyMessageCommand),
+        #[prost(message, tag = "8")]
+        ReconnectEndpointsCommand(super::ReconnectEndpointsCommand),
+        #[prost(message, tag = "9")]
+        NotifyUnsubscribeLiteCommand(super::NotifyUnsubscribeLiteCommand),
     }
 }
 /// A transaction check. The producer answers by calling EndTransaction.
@@ -497,6 +595,18 @@ pub struct VerifyMessageCommand {
 pub struct VerifyMessageResult {
     #[prost(string, tag = "1")]
     pub nonce: ::prost::alloc::string::String,
+}
+/// The proxy is about to stop. There is no result.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReconnectEndpointsCommand {
+    #[prost(string, tag = "1")]
+    pub nonce: ::prost::alloc::string::String,
+}
+/// Another member of an exclusive group has taken over the lite topic.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NotifyUnsubscribeLiteCommand {
+    #[prost(string, tag = "1")]
+    pub lite_topic: ::prost::alloc::string::String,
 }
 /// The client describes itself, and gets the same back with the proxy's limits filled in.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -547,6 +657,11 @@ pub struct Subscription {
     pub receive_batch_size: ::core::option::Option<i32>,
     #[prost(message, optional, tag = "5")]
     pub long_polling_timeout: ::core::option::Option<::prost_types::Duration>,
+    /// How many lite topics the client may subscribe to.
+    #[prost(int32, optional, tag = "6")]
+    pub lite_subscription_quota: ::core::option::Option<i32>,
+    #[prost(int32, optional, tag = "7")]
+    pub max_lite_topic_size: ::core::option::Option<i32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubscriptionEntry {
@@ -688,6 +803,8 @@ pub enum MessageType {
     Fifo = 2,
     Delay = 3,
     Transaction = 4,
+    Lite = 5,
+    Priority = 6,
 }
 impl MessageType {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -701,6 +818,8 @@ impl MessageType {
             Self::Fifo => "FIFO",
             Self::Delay => "DELAY",
             Self::Transaction => "TRANSACTION",
+            Self::Lite => "LITE",
+            Self::Priority => "PRIORITY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -711,6 +830,8 @@ impl MessageType {
             "FIFO" => Some(Self::Fifo),
             "DELAY" => Some(Self::Delay),
             "TRANSACTION" => Some(Self::Transaction),
+            "LITE" => Some(Self::Lite),
+            "PRIORITY" => Some(Self::Priority),
             _ => None,
         }
     }
@@ -894,6 +1015,38 @@ impl QueryOffsetPolicy {
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
+pub enum LiteSubscriptionAction {
+    PartialAdd = 0,
+    PartialRemove = 1,
+    CompleteAdd = 2,
+    CompleteRemove = 3,
+}
+impl LiteSubscriptionAction {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::PartialAdd => "PARTIAL_ADD",
+            Self::PartialRemove => "PARTIAL_REMOVE",
+            Self::CompleteAdd => "COMPLETE_ADD",
+            Self::CompleteRemove => "COMPLETE_REMOVE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "PARTIAL_ADD" => Some(Self::PartialAdd),
+            "PARTIAL_REMOVE" => Some(Self::PartialRemove),
+            "COMPLETE_ADD" => Some(Self::CompleteAdd),
+            "COMPLETE_REMOVE" => Some(Self::CompleteRemove),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
 pub enum ClientType {
     Unspecified = 0,
     Producer = 1,
@@ -1018,6 +1171,7 @@ pub enum Code {
     ClientIdRequired = 40017,
     IllegalPollingTime = 40018,
     IllegalOffset = 40019,
+    IllegalLiteTopic = 40020,
     Unauthorized = 40100,
     PaymentRequired = 40200,
     Forbidden = 40300,
@@ -1032,6 +1186,8 @@ pub enum Code {
     MessageBodyEmpty = 41302,
     PreconditionFailed = 42800,
     TooManyRequests = 42900,
+    LiteTopicQuotaExceeded = 42901,
+    LiteSubscriptionQuotaExceeded = 42902,
     RequestHeaderFieldsTooLarge = 43100,
     MessagePropertiesTooLarge = 43101,
     InternalError = 50000,
@@ -1078,6 +1234,7 @@ impl Code {
             Self::ClientIdRequired => "CLIENT_ID_REQUIRED",
             Self::IllegalPollingTime => "ILLEGAL_POLLING_TIME",
             Self::IllegalOffset => "ILLEGAL_OFFSET",
+            Self::IllegalLiteTopic => "ILLEGAL_LITE_TOPIC",
             Self::Unauthorized => "UNAUTHORIZED",
             Self::PaymentRequired => "PAYMENT_REQUIRED",
             Self::Forbidden => "FORBIDDEN",
@@ -1092,6 +1249,8 @@ impl Code {
             Self::MessageBodyEmpty => "MESSAGE_BODY_EMPTY",
             Self::PreconditionFailed => "PRECONDITION_FAILED",
             Self::TooManyRequests => "TOO_MANY_REQUESTS",
+            Self::LiteTopicQuotaExceeded => "LITE_TOPIC_QUOTA_EXCEEDED",
+            Self::LiteSubscriptionQuotaExceeded => "LITE_SUBSCRIPTION_QUOTA_EXCEEDED",
             Self::RequestHeaderFieldsTooLarge => "REQUEST_HEADER_FIELDS_TOO_LARGE",
             Self::MessagePropertiesTooLarge => "MESSAGE_PROPERTIES_TOO_LARGE",
             Self::InternalError => "INTERNAL_ERROR",
@@ -1135,6 +1294,7 @@ impl Code {
             "CLIENT_ID_REQUIRED" => Some(Self::ClientIdRequired),
             "ILLEGAL_POLLING_TIME" => Some(Self::IllegalPollingTime),
             "ILLEGAL_OFFSET" => Some(Self::IllegalOffset),
+            "ILLEGAL_LITE_TOPIC" => Some(Self::IllegalLiteTopic),
             "UNAUTHORIZED" => Some(Self::Unauthorized),
             "PAYMENT_REQUIRED" => Some(Self::PaymentRequired),
             "FORBIDDEN" => Some(Self::Forbidden),
@@ -1149,6 +1309,10 @@ impl Code {
             "MESSAGE_BODY_EMPTY" => Some(Self::MessageBodyEmpty),
             "PRECONDITION_FAILED" => Some(Self::PreconditionFailed),
             "TOO_MANY_REQUESTS" => Some(Self::TooManyRequests),
+            "LITE_TOPIC_QUOTA_EXCEEDED" => Some(Self::LiteTopicQuotaExceeded),
+            "LITE_SUBSCRIPTION_QUOTA_EXCEEDED" => {
+                Some(Self::LiteSubscriptionQuotaExceeded)
+            }
             "REQUEST_HEADER_FIELDS_TOO_LARGE" => Some(Self::RequestHeaderFieldsTooLarge),
             "MESSAGE_PROPERTIES_TOO_LARGE" => Some(Self::MessagePropertiesTooLarge),
             "INTERNAL_ERROR" => Some(Self::InternalError),
@@ -1608,6 +1772,35 @@ pub mod messaging_service_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        pub async fn sync_lite_subscription(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SyncLiteSubscriptionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SyncLiteSubscriptionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SmallBuffers::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/apache.rocketmq.v2.MessagingService/SyncLiteSubscription",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "apache.rocketmq.v2.MessagingService",
+                        "SyncLiteSubscription",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn heartbeat(
             &mut self,
             request: impl tonic::IntoRequest<super::HeartbeatRequest>,
@@ -1818,6 +2011,15 @@ pub mod messaging_service_server {
             request: tonic::Request<super::QueryOffsetRequest>,
         ) -> std::result::Result<
             tonic::Response<super::QueryOffsetResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        async fn sync_lite_subscription(
+            self: std::sync::Arc<Self>,
+            request: tonic::Request<super::SyncLiteSubscriptionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SyncLiteSubscriptionResponse>,
             tonic::Status,
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
@@ -2517,6 +2719,55 @@ pub mod messaging_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = QueryOffsetSvc(inner);
+                        let codec = crate::codec::SmallBuffers::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/apache.rocketmq.v2.MessagingService/SyncLiteSubscription" => {
+                    #[allow(non_camel_case_types)]
+                    struct SyncLiteSubscriptionSvc<T: MessagingService>(pub Arc<T>);
+                    impl<
+                        T: MessagingService,
+                    > tonic::server::UnaryService<super::SyncLiteSubscriptionRequest>
+                    for SyncLiteSubscriptionSvc<T> {
+                        type Response = super::SyncLiteSubscriptionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SyncLiteSubscriptionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MessagingService>::sync_lite_subscription(
+                                        inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SyncLiteSubscriptionSvc(inner);
                         let codec = crate::codec::SmallBuffers::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
