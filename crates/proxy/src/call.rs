@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raptormq_grpc::{self as pb, Code};
+use raptormq_grpc::unstable::{self as pb, Code};
 use raptormq_protocol::command::{Language, Version};
 use raptormq_remoting::Request;
 use tokio::time::Instant;
@@ -118,6 +118,7 @@ request_names! {
     pb::AckMessageRequest => "AckMessageRequest",
     pb::ChangeInvisibleDurationRequest => "ChangeInvisibleDurationRequest",
     pb::ForwardMessageToDeadLetterQueueRequest => "ForwardMessageToDeadLetterQueueRequest",
+    pb::SyncLiteSubscriptionRequest => "SyncLiteSubscriptionRequest",
     pb::HeartbeatRequest => "HeartbeatRequest",
     pb::NotifyClientTerminationRequest => "NotifyClientTerminationRequest",
     tonic::Streaming<pb::TelemetryCommand> => "TelemetryCommand",
@@ -145,6 +146,8 @@ fn timeout(text: &str) -> Option<Duration> {
 
 /// Converts a client's release to a remoting version, if there is one for it.
 fn version(text: &str) -> Option<Version> {
+    // C# appends `+commit`.
+    let text = text.split(['-', '+']).next()?;
     let [b'5', b'.', minor @ b'0'..=b'9', b'.', patch @ b'0'..=b'9'] = *text.as_bytes() else { return None };
     Some(Version::release(5, (minor - b'0').into(), (patch - b'0').into()))
 }
@@ -169,6 +172,7 @@ mod tests {
             ("AckMessage", pb::AckMessageRequest::NAME),
             ("ChangeInvisibleDuration", pb::ChangeInvisibleDurationRequest::NAME),
             ("ForwardMessageToDeadLetterQueue", pb::ForwardMessageToDeadLetterQueueRequest::NAME),
+            ("SyncLiteSubscription", pb::SyncLiteSubscriptionRequest::NAME),
             ("Heartbeat", pb::HeartbeatRequest::NAME),
             ("NotifyClientTermination", pb::NotifyClientTerminationRequest::NAME),
             ("Telemetry", tonic::Streaming::<pb::TelemetryCommand>::NAME),

@@ -8,6 +8,7 @@ use crate::access::Access;
 use crate::auto_create::AutoCreate;
 use crate::brokers::Brokers;
 use crate::consume::Consumers;
+use crate::lite;
 use crate::session::Sessions;
 
 /// Fully initialized at startup. Handlers are free functions that take it as their first parameter.
@@ -18,12 +19,14 @@ pub(crate) struct Proxy {
     pub(crate) sessions: Sessions,
     pub(crate) consumers: Consumers,
     pub(crate) auto_create: AutoCreate,
+    pub(crate) lite_limits: lite::Limits,
 }
 
 impl Proxy {
     pub(crate) fn new(config: ProxyConfig, brokers: Brokers, access: Access) -> Proxy {
         let (sessions, auto_create) = (Sessions::new(&config), AutoCreate::new(&config));
-        Proxy { sessions, consumers: Consumers::new(), auto_create, config, brokers, access }
+        let lite_limits = lite::Limits::new(&config);
+        Proxy { sessions, consumers: Consumers::new(), auto_create, lite_limits, config, brokers, access }
     }
 }
 

@@ -4,7 +4,8 @@
 //! The path of a gRPC call: `ports` accepts the connection, `service` dispatches the call, and `call` authenticates it
 //! with [`access`]. The handlers are in `route`, `produce`, `consume` and `session`. They send requests through
 //! `brokers`, convert messages with `message`, and report errors with `status`. A send to a missing topic goes through
-//! `auto_create`. The `remoting` module forwards the requests of remoting clients.
+//! `auto_create`, and `lite` keeps the subscriptions to lite topics. The `remoting` module forwards the requests of
+//! remoting clients.
 
 pub mod access;
 mod auto_create;
@@ -13,6 +14,7 @@ mod call;
 mod consume;
 mod context;
 mod health;
+mod lite;
 mod message;
 mod ports;
 mod produce;

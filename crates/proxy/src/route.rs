@@ -3,8 +3,10 @@
 //! Any proxy can serve every broker, so each queue is advertised at the endpoints that the client used. This also works
 //! behind port mappings and load balancers.
 
-use raptormq_grpc::{self as pb, Code, MessageType, Permission};
+use raptormq_grpc::unstable::{self as pb, Code, MessageType, Permission};
+use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE};
+use raptormq_protocol::command::Version;
 use raptormq_protocol::route::QueueData;
 
 use crate::access::Want;
@@ -30,8 +32,8 @@ pub(crate) async fn query_route(
     let route = auto_create::route_or_planned(proxy, topic).await?;
     // Clients cache this list and reject messages by it. If no broker reports the type, or the topic is yet to be
     // created, the check on each send must suffice.
-    let topic_type = proxy.brokers.topic_type(topic).await.unwrap_or(TopicType::Mixed);
-    template.accept_message_types = accepted(topic_type).iter().map(|&accepted| accepted.into()).collect();
+    let types = proxy.brokers.topic_type(topic).await.map_or_else(|_| known_to(call), accepted);
+    template.accept_message_types = types.iter().map(|&accepted| accepted.into()).collect();
 
     let mut message_queues = Vec::new();
     for queues in &route.data.queue_datas {
@@ -59,7 +61,9 @@ pub(crate) async fn query_assignment(
     let template = template(proxy, &request.topic, request.endpoints)?;
     let route = auto_create::route_or_planned(proxy, topic).await?;
     require!(!route.readable.is_empty(), Code::Forbidden, "no readable queue");
-    let is_fifo = proxy.brokers.group(group, Some(topic)).await?.is_some_and(|group| group.consume_message_orderly);
+    let group = proxy.brokers.group(group, Some(topic)).await?;
+    // Lite topics are ordered without the queues of their parent.
+    let is_fifo = group.is_some_and(|group| group.consume_message_orderly && LiteGroup::of(&group).is_none());
 
     let mut assignments = Vec::new();
     let is_readable = |queues: &&QueueData| route.readable.iter().any(|broker| **broker == *queues.broker_name);
@@ -126,6 +130,20 @@ fn accepted(topic_type: TopicType) -> &'static [MessageType] {
         TopicType::Fifo => &[MessageType::Fifo],
         TopicType::Delay => &[MessageType::Delay],
         TopicType::Transaction => &[MessageType::Transaction],
+        TopicType::Priority => &[MessageType::Priority],
+        TopicType::Lite => &[MessageType::Lite],
         TopicType::Mixed => &[MessageType::Normal, MessageType::Fifo, MessageType::Delay, MessageType::Transaction],
+    }
+}
+
+/// All types that the client can parse. Those for Java and C# reject a whole route that has a type they do not know.
+fn known_to(call: &Call) -> &'static [MessageType] {
+    use MessageType::{Delay, Fifo, Lite, Normal, Priority, Transaction};
+    let is_before = |minor, patch| call.version < Version::release(5, minor, patch);
+    match call.language.name() {
+        "JAVA" if is_before(1, 0) => accepted(TopicType::Mixed),
+        "JAVA" if is_before(2, 0) => &[Normal, Fifo, Delay, Transaction, Lite],
+        "DOTNET" if is_before(2, 1) => accepted(TopicType::Mixed),
+        _ => &[Normal, Fifo, Delay, Transaction, Lite, Priority],
     }
 }

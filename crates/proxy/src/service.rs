@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use raptormq_grpc as pb;
-use raptormq_grpc::messaging_service_server::{MessagingService, MessagingServiceServer};
+use raptormq_grpc::unstable as pb;
+use raptormq_grpc::unstable::messaging_service_server::{MessagingService, MessagingServiceServer};
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Streaming};
 
 use crate::call::Call;
-use crate::{Proxy, consume, produce, route, session};
+use crate::{Proxy, consume, lite, produce, route, session};
 
 type GrpcResult<T> = Result<Response<T>, tonic::Status>;
 
@@ -52,6 +52,7 @@ calls! {
             = consume::change_invisible_duration;
         forward_message_to_dead_letter_queue(ForwardMessageToDeadLetterQueueRequest)
             -> ForwardMessageToDeadLetterQueueResponse = consume::forward_to_dead_letters;
+        sync_lite_subscription(SyncLiteSubscriptionRequest) -> SyncLiteSubscriptionResponse = lite::sync;
         heartbeat(HeartbeatRequest) -> HeartbeatResponse = session::heartbeat;
         notify_client_termination(NotifyClientTerminationRequest) -> NotifyClientTerminationResponse
             = session::terminate;

@@ -26,6 +26,9 @@ use crate::{Proxy, auto_create, consume, session};
 /// How often the address server is polled, normally and after a failure.
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(120);
 const ADDRESS_RETRY: Duration = Duration::from_secs(10);
+/// How long clients have to act on the reconnect command before GOAWAY, and on GOAWAY before their long polls end.
+const RECONNECT_TIME: Duration = Duration::from_millis(500);
+const GOAWAY_TIME: Duration = Duration::from_millis(100);
 
 /// The broker that runs in the same process as the proxy, in local mode.
 pub struct Local {
@@ -158,7 +161,8 @@ impl RunningProxy {
         self.readiness.clone()
     }
 
-    /// Closes the ports, and blocks until open calls have finished or `grpcShutdownTimeSeconds` have passed.
+    /// Closes the ports, tells gRPC clients to reconnect, and blocks until open calls have finished or
+    /// `grpcShutdownTimeSeconds` have passed.
     pub fn stop(self) {}
 }
 
@@ -177,8 +181,9 @@ struct Serving {
     ports: Arc<Ports>,
     limits: Arc<RequestLimits>,
     readiness: Arc<Readiness>,
-    /// The tasks that accept connections and report readiness.
-    accept_tasks: JoinSet<()>,
+    /// The tasks that end first. They accept connections, report readiness, and renew messages: a renewal would make a
+    /// handle useless at the client's next proxy.
+    early_tasks: JoinSet<()>,
     _exporter: Option<Exporter>,
 }
 
@@ -209,24 +214,23 @@ impl Serving {
         }
         tokio::spawn(proxy.brokers.clone().watch_masters());
         tokio::spawn(session::run(proxy.clone(), from_brokers));
-        tokio::spawn(consume::renew(proxy.clone()));
+        let mut early_tasks = JoinSet::new();
+        early_tasks.spawn(consume::renew(proxy.clone()));
         if proxy.config.grpc_auto_create_topic_enable {
             tokio::spawn(auto_create::run(proxy.clone()));
         }
         tokio::spawn(async move { proxy.access.refresh().await });
-        let mut accept_tasks = JoinSet::new();
-        accept_tasks.spawn(readiness.clone().follow());
+        early_tasks.spawn(readiness.clone().follow());
         for (port, listener) in listeners {
-            accept_tasks
-                .spawn(ports.clone().accept(tokio::net::TcpListener::from_std(listener).map_err(Thread)?, port));
+            early_tasks.spawn(ports.clone().accept(tokio::net::TcpListener::from_std(listener).map_err(Thread)?, port));
         }
         exporter.iter().for_each(|exporter| exporter.add(readiness.clone()));
-        Ok(Serving { ports, limits, readiness, accept_tasks, _exporter: exporter })
+        Ok(Serving { ports, limits, readiness, early_tasks, _exporter: exporter })
     }
 
     async fn stop(mut self) {
         let proxy = &self.ports.proxy;
-        self.accept_tasks.shutdown().await;
+        self.early_tasks.shutdown().await;
         self.readiness.stop().await;
         let seconds = proxy.config.grpc_shutdown_time_seconds;
         if timeout(Duration::from_secs(seconds), self.drain()).await.is_err() {
@@ -235,16 +239,25 @@ impl Serving {
                 "shutdown timed out, aborting the open calls; grpcShutdownTimeSeconds sets the timeout"
             );
         }
+        // In case the timeout has cut the drain short.
+        proxy.consumers.close();
         consume::release_all(proxy).await;
         proxy.brokers.close();
         self.ports.remoting.shutdown().await;
     }
 
-    /// Cancels long polls and streams, and waits for the other calls.
+    /// Moves the clients away, and waits for their open calls. Everything is served until GOAWAY. Long polls and streams
+    /// end only after it, so that clients repeat them on a new connection.
     async fn drain(&self) {
-        self.ports.proxy.sessions.close();
-        self.ports.proxy.consumers.close();
-        tokio::join!(self.ports.drain(), self.limits.drain());
+        let Proxy { sessions, consumers, .. } = &*self.ports.proxy;
+        sessions.ask_to_reconnect();
+        self.ports.wait_for_departures(RECONNECT_TIME).await;
+        let end_polls = async {
+            self.ports.wait_for_departures(GOAWAY_TIME).await;
+            sessions.close();
+            consumers.close();
+        };
+        tokio::join!(self.ports.drain(), end_polls, self.limits.drain());
     }
 }
 

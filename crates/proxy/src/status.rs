@@ -1,6 +1,6 @@
 //! The errors of gRPC calls, and the status code for each cause. Clients decide by the code whether to retry.
 
-use raptormq_grpc::{self as pb, Code};
+use raptormq_grpc::unstable::{self as pb, Code};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_remoting::CallError;
 
@@ -64,6 +64,8 @@ impl From<BrokerError> for RpcError {
                 ResponseCode::REQUEST_CODE_NOT_SUPPORTED => Code::NotImplemented,
                 ResponseCode::TOPIC_NOT_EXIST => Code::TopicNotFound,
                 ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST => Code::ConsumerGroupNotFound,
+                ResponseCode::LMQ_QUOTA_EXCEEDED => Code::LiteTopicQuotaExceeded,
+                ResponseCode::LITE_SUBSCRIPTION_QUOTA_EXCEEDED => Code::LiteSubscriptionQuotaExceeded,
                 _ => Code::InternalServerError,
             },
             BrokerError::NoMaster(_) | BrokerError::NoNameServer | BrokerError::Malformed(_) => {
@@ -95,6 +97,8 @@ mod tests {
             (rejected(14), 50001),
             (rejected(17), 40402),
             (rejected(26), 40403),
+            (rejected(2017), 42901),
+            (rejected(2018), 42902),
             (CallError::Busy { address: address.clone(), what: "calls" }.into(), 42900),
             (CallError::Timeout { address, code, timeout: Duration::ZERO, sent: true }.into(), 50400),
         ] {

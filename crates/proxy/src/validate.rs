@@ -1,9 +1,9 @@
 //! Validates the names and filters in requests, with RocketMQ's codes and error texts.
 
 use raptormq_filter::Expression;
-use raptormq_grpc::{self as pb, Code};
+use raptormq_grpc::unstable::{self as pb, Code};
 use raptormq_protocol::heartbeat::{EXPRESSION_SQL92, EXPRESSION_TAG, SubscriptionData};
-use raptormq_protocol::names;
+use raptormq_protocol::{lite, names};
 
 use crate::status::{RpcError, require};
 
@@ -27,6 +27,19 @@ pub(crate) fn group(resource: &Option<pb::Resource>) -> Result<&str, RpcError> {
         "cannot use system consumer group"
     );
     Ok(name)
+}
+
+/// Checks the name of a lite topic.
+pub(crate) fn lite_topic(name: &str, bytes_max: u32) -> Result<(), RpcError> {
+    const CODE: Code = Code::IllegalLiteTopic;
+    require!(!name.trim().is_empty(), CODE, "lite topic cannot be the char sequence of whitespace");
+    require!(name.len() <= bytes_max as usize, CODE, "lite topic exceed the max size {bytes_max}");
+    require!(
+        lite::is_valid_name(name),
+        CODE,
+        "lite topic can only contain alphanumeric characters, hyphens(-), and underscores(_)"
+    );
+    Ok(())
 }
 
 /// Converts a filter to the form that brokers accept. Without a filter, all messages match.

@@ -28,8 +28,10 @@ const DRAIN_TIME: Duration = Duration::from_millis(500);
 
 /// Requests that store no message, so a repeat causes no duplicate. A broker that is stopping can interrupt several in
 /// a row.
-const REPEATABLE: [RequestCode; 6] = [
+const REPEATABLE: [RequestCode; 8] = [
     RequestCode::POP_MESSAGE,
+    RequestCode::POP_LITE_MESSAGE,
+    RequestCode::LITE_SUBSCRIPTION_CTL,
     RequestCode::NOTIFICATION,
     RequestCode::PULL_MESSAGE,
     RequestCode::LITE_PULL_MESSAGE,

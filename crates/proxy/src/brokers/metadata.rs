@@ -37,7 +37,11 @@ pub(crate) enum TopicType {
     Delay,
     /// Transactional messages.
     Transaction,
-    /// Messages of any type.
+    /// Messages with a priority.
+    Priority,
+    /// Messages for the lite topics of this parent topic.
+    Lite,
+    /// Messages of any type except `Priority` and `Lite`.
     Mixed,
 }
 
@@ -87,6 +91,11 @@ impl Brokers {
     pub(crate) fn expire_topic(&self, topic: &str) {
         self.shared.metadata.routes.expire(topic);
         self.shared.metadata.types.expire(topic);
+    }
+
+    /// Marks the cached config of a group as stale.
+    pub(crate) fn expire_group(&self, group: &str) {
+        self.shared.metadata.groups.expire(group);
     }
 
     /// Whether the master of `broker` has the topic. Not cached.
@@ -249,13 +258,20 @@ pub(super) fn body<T: DeserializeOwned>(response: Response) -> Result<T, BrokerE
 }
 
 impl TopicType {
-    const NAMES: [(TopicType, &str); 5] = [
+    const NAMES: [(TopicType, &str); 7] = [
         (TopicType::Normal, "NORMAL"),
         (TopicType::Fifo, "FIFO"),
         (TopicType::Delay, "DELAY"),
         (TopicType::Transaction, "TRANSACTION"),
+        (TopicType::Priority, "PRIORITY"),
+        (TopicType::Lite, "LITE"),
         (TopicType::Mixed, "MIXED"),
     ];
+
+    /// Whether a topic of this type accepts such a message.
+    pub(crate) fn accepts(self, message: TopicType) -> bool {
+        self == message || (self == TopicType::Mixed && !matches!(message, TopicType::Priority | TopicType::Lite))
+    }
 
     fn of(topic: TopicConfig) -> TopicType {
         let Some(value) = topic.attributes.get("message.type") else { return TopicType::Normal };

@@ -189,6 +189,12 @@ impl Brokers {
         self.shared.masters.all().into_iter().find(|(_, address)| leads_to(address)).map(|(name, _)| name)
     }
 
+    /// The open connection to the master of `broker`. It is another one after each restart or change of master.
+    pub(crate) fn connection(&self, broker: &str) -> Option<Connection> {
+        let address = self.shared.masters.address(broker).ok()?;
+        self.client(&address).connection(&address)
+    }
+
     /// Whether the broker's master has failed recently, so that another broker is preferable.
     pub(crate) fn is_failing(&self, broker: &str) -> bool {
         self.shared.masters.is_failing(broker)

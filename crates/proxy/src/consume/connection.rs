@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame};
-use raptormq_grpc::Code;
+use raptormq_grpc::unstable::Code;
 use tonic::Status;
 
 use super::Consumers;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raptormq_grpc as pb;
-use raptormq_grpc::receive_message_response::Content;
+use raptormq_grpc::unstable as pb;
+use raptormq_grpc::unstable::receive_message_response::Content;
 use raptormq_protocol::message::record::RecordView;
 
 use super::lease::Lease;
@@ -56,6 +56,9 @@ impl Delivery {
         let system = message.system_properties.get_or_insert_default();
         system.receipt_handle = Some(lease.location.handle(lease.first));
         system.delivery_attempt = Some(*attempt);
+        if let Some(name) = &lease.location.lite_topic {
+            (system.lite_topic, system.queue_offset) = (Some(name.to_string()), Some(lease.location.queue_offset));
+        }
         message
     }
 }

@@ -3,17 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raptormq_grpc::Code;
+use raptormq_grpc::unstable::Code;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{
-    AckMessageRequestHeader, ChangeInvisibleTimeResponseHeader, ConsumerSendMsgBackRequestHeader,
-    ViewMessageRequestHeader,
+    AckMessageRequestHeader, ChangeInvisibleTimeResponseHeader, ConsumerSendMsgBackRequestHeader, LiteTopicHeader,
+    SuspendHeader, ViewMessageRequestHeader,
 };
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::state::RENEWAL_FIELD;
 use raptormq_remoting::{Request, Response};
 use tokio::sync::Mutex;
 
+use super::lite;
 use super::receipt::{Location, Receipt};
 use crate::Proxy;
 use crate::brokers::{BrokerError, TIMEOUT, success};
@@ -44,6 +45,8 @@ enum Action {
     Ack,
     /// The client has requested a new invisible time, usually to retry the message after it.
     Release(i64),
+    /// Like `Release`, but the next delivery does not count as a retry.
+    Suspend(i64),
     /// The client is still processing the message.
     Renew(i64),
 }
@@ -75,10 +78,17 @@ impl Lease {
         timeout: Duration,
         invisible_ms: i64,
     ) -> Result<Receipt, RpcError> {
-        let mut state = self.state.lock().await;
-        self.change(proxy, timeout, &mut state, Action::Release(invisible_ms)).await?;
-        self.end(proxy, &mut state);
-        Ok(state.newest)
+        self.end_with(proxy, timeout, Action::Release(invisible_ms)).await
+    }
+
+    /// Like [`Lease::release`], but the message keeps its delivery attempt. Brokers before 5.5 ignore the difference.
+    pub(super) async fn suspend(
+        &self,
+        proxy: &Proxy,
+        timeout: Duration,
+        invisible_ms: i64,
+    ) -> Result<Receipt, RpcError> {
+        self.end_with(proxy, timeout, Action::Suspend(invisible_ms)).await
     }
 
     /// Keeps the message invisible for `invisible_ms` from now.
@@ -120,10 +130,21 @@ impl Lease {
                 Err(BrokerError::Rejected { code: ResponseCode::SYSTEM_ERROR, remark }) => return Err(invalid(remark)),
                 response => response?,
             };
+        let is_at_position = |view: &RecordView<'_>| match &self.location.lite_topic {
+            Some(name) => lite::position(&view.properties()) == Some((name, *queue_offset)),
+            None => (view.queue_id, view.queue_offset) == (*queue_id, *queue_offset),
+        };
         match RecordView::parse(&response.body) {
-            Ok(view) if (view.topic, view.queue_id, view.queue_offset) == (&*topic, *queue_id, *queue_offset) => Ok(()),
+            Ok(view) if view.topic == topic && is_at_position(&view) => Ok(()),
             _ => Err(invalid("the commit log offset in the receipt handle belongs to another message")),
         }
+    }
+
+    async fn end_with(&self, proxy: &Proxy, timeout: Duration, action: Action) -> Result<Receipt, RpcError> {
+        let mut state = self.state.lock().await;
+        self.change(proxy, timeout, &mut state, action).await?;
+        self.end(proxy, &mut state);
+        Ok(state.newest)
     }
 
     fn end(&self, proxy: &Proxy, state: &mut State) {
@@ -165,18 +186,23 @@ impl Lease {
         }
         let invisible_time = match action {
             Action::Ack => None,
-            Action::Release(invisible_ms) | Action::Renew(invisible_ms) => Some(invisible_ms),
+            Action::Release(ms) | Action::Suspend(ms) | Action::Renew(ms) => Some(ms),
         };
         let code = invisible_time.map_or(RequestCode::ACK_MESSAGE, |_| RequestCode::CHANGE_MESSAGE_INVISIBLETIME);
         let request = Request::new(code).header(&AckMessageRequestHeader {
             consumer_group: &location.source.group,
             topic: &location.stored_topic(),
             queue_id: location.queue_id,
-            extra_info: &location.handle(receipt),
+            extra_info: &location.extra_info(receipt),
             offset: location.queue_offset,
             invisible_time,
         });
-        let request = if matches!(action, Action::Renew(_)) { request.field(RENEWAL_FIELD, "true") } else { request };
+        let request = request.header(&LiteTopicHeader { lite_topic: location.lite_topic.as_deref() });
+        let request = match action {
+            Action::Renew(_) => request.field(RENEWAL_FIELD, "true"),
+            Action::Suspend(_) => request.header(&SuspendHeader { suspend: true }),
+            Action::Ack | Action::Release(_) => request,
+        };
         match self.call(proxy, timeout, request).await {
             Err(error @ BrokerError::Rejected { code, .. }) if FINAL_CODES.contains(&code) => {
                 Err(invalid(format!("the broker has no message for this receipt handle ({error})")))

@@ -3,12 +3,13 @@
 //! [`receive`](mod@receive) validates a request, [`pop`] sends it to the broker, and [`delivery`] streams the response.
 //! Each message has a [`lease`] until a call in [`settle`] ends it by its [`receipt`] handle. Push consumers specify no
 //! invisible time, so [`renewal`] extends their leases. Only the broker tracks which messages are due or acknowledged.
-//! A simple consumer waits for an [`arrival`] on any broker of its topic.
+//! A simple consumer waits for an [`arrival`] on any broker of its topic. [`lite`] has what differs for lite topics.
 
 mod arrival;
 mod connection;
 mod delivery;
 mod lease;
+mod lite;
 mod order_warning;
 mod pop;
 mod receipt;
@@ -19,7 +20,6 @@ mod settle;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use raptormq_grpc::Code;
 use tokio::sync::{Semaphore, SemaphorePermit, TryAcquireError, watch};
 
 use self::arrival::Arrivals;
@@ -51,6 +51,8 @@ pub(crate) struct Consumers {
     /// The unread bytes of all connections together.
     unread_bytes: Arc<AtomicUsize>,
     is_closed: watch::Sender<bool>,
+    /// Has a receiver for each task that may yet release messages.
+    tasks: watch::Sender<()>,
 }
 
 impl Consumers {
@@ -64,6 +66,7 @@ impl Consumers {
             pops: Semaphore::new(POPS_MAX),
             unread_bytes: Arc::default(),
             is_closed: watch::Sender::new(false),
+            tasks: watch::Sender::new(()),
         }
     }
 
@@ -71,14 +74,21 @@ impl Consumers {
     fn admit(&self) -> Result<SemaphorePermit<'_>, RpcError> {
         self.pops.try_acquire().map_err(|error| match error {
             TryAcquireError::NoPermits => pop::polling_full(),
-            TryAcquireError::Closed => RpcError::new(Code::TooManyRequests, "the proxy is stopping"),
+            // Not an error: the client has been sent GOAWAY, so its next receive goes to another proxy.
+            TryAcquireError::Closed => pop::no_new_message(),
         })
     }
 
-    /// Called at shutdown: completes the waiting receives and rejects new ones.
+    /// Called at shutdown: completes the waiting receives, and responds to new ones without messages.
     pub(crate) fn close(&self) {
         self.pops.close();
         self.is_closed.send_replace(true);
+    }
+
+    /// Waits for [`Consumers::close`].
+    async fn closed(&self) {
+        // The sender lives as long as `self`.
+        drop(self.is_closed.subscribe().wait_for(|is_closed| *is_closed).await);
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_all};
-use raptormq_grpc::{self as pb, Code};
+use raptormq_grpc::unstable::{self as pb, Code};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::PopMessageResponseHeader;
 use raptormq_protocol::message::properties::{Properties, name};
@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::delivery::{Delivery, Popped};
 use super::lease::Lease;
+use super::lite::{self, LiteConsumer};
 use super::receipt::{Location, Receipt, Source};
 use super::{Connection, arrival};
 use crate::Proxy;
@@ -40,6 +41,8 @@ pub(super) struct Pop {
     /// Set if the receive waits on all readable brokers of this route. In that case `request` is not a long poll.
     pub(super) route: Option<Arc<Route>>,
     pub(super) request: Request,
+    /// Set if `request` is a lite pop.
+    pub(super) lite: Option<Arc<LiteConsumer>>,
     pub(super) is_ordered: bool,
     pub(super) polling: Duration,
     /// Empty to accept all tags. Checked here because the broker compares only their hash codes.
@@ -56,6 +59,7 @@ enum Undeliverable {
 impl Pop {
     /// Runs in a separate task, since messages may still arrive after the client has cancelled the call.
     pub(super) async fn run(mut self, mut client: DeliverySender) {
+        let _task = self.proxy.consumers.tasks.subscribe();
         let result = self.deliver(&mut client).await;
         // If the client is no longer waiting, dropping the delivery releases its messages.
         drop(client.send(result));
@@ -64,7 +68,10 @@ impl Pop {
     async fn deliver(&mut self, client: &mut DeliverySender) -> Result<Delivery, RpcError> {
         let permit = self.proxy.consumers.admit()?;
         let response = match &self.route {
-            None => self.pop(client, &self.source, self.request.clone(), self.polling).await?,
+            None => {
+                let response = self.pop(client, &self.source, self.request.clone(), self.polling).await;
+                response.map_err(|error| self.error(error))?
+            }
             Some(route) => {
                 let (source, response) = Box::pin(self.pop_anywhere(client, route)).await?;
                 self.source = source;
@@ -78,7 +85,7 @@ impl Pop {
             ResponseCode::SUBSCRIPTION_PARSE_FAILED => {
                 return Err(RpcError::new(Code::IllegalFilterExpression, response.remark.unwrap_or_default()));
             }
-            _ => self.partition(&success(response)?)?,
+            _ => self.partition(&success(response).map_err(|error| self.error(error))?)?,
         };
         // Must precede the response, or a pop with the same attempt id would return them again.
         join_all(undeliverable.into_iter().map(|message| message.dispose(&self.proxy))).await;
@@ -99,17 +106,17 @@ impl Pop {
         let until = Instant::now() + self.polling;
         let mut last = self.pop(client, &self.source, self.request.clone(), Duration::ZERO).await;
         if !last.as_ref().is_ok_and(is_empty) && !is_master_failure(POP, &last) {
-            return Ok((self.source.clone(), last?));
+            return Ok((self.source.clone(), last.map_err(|error| self.error(error))?));
         }
         let Source { group, topic, .. } = &*self.source;
         let at = |broker: &Arc<str>| Source { group: group.clone(), topic: topic.clone(), broker: broker.clone() };
         let mut sources: Vec<_> = route.readable.iter().map(at).map(Arc::new).collect();
         while !sources.is_empty() {
-            let waits =
-                sources.iter().map(|source| Box::pin(arrival::wait(&self.proxy, source.clone(), self.is_ordered)));
+            let wait = |source| Box::pin(arrival::wait(&self.proxy, source, self.is_ordered, self.lite.as_ref()));
+            let waits = sources.iter().cloned().map(wait);
             let arrival = tokio::select! {
                 biased;
-                () = client.closed() => break,
+                () = self.cancelled(client) => break,
                 () = sleep_until(until) => break,
                 (arrival, ..) = select_all(waits) => arrival,
             };
@@ -139,34 +146,53 @@ impl Pop {
     ) -> Result<Response, BrokerError> {
         let (brokers, began, is_cancelled) = (&self.proxy.brokers, Instant::now(), AtomicBool::new(false));
         let gives_up = || is_cancelled.load(Relaxed) || began.elapsed() >= polling;
-        let mut response = pin!(brokers.call_unless(&source.broker, request, polling + TIMEOUT, gives_up));
+        let mut response = pin!(async {
+            match &self.lite {
+                None => brokers.call_unless(&source.broker, request, polling + TIMEOUT, gives_up).await,
+                Some(lite) => Box::pin(lite.pop(&source.broker, request, polling, gives_up)).await,
+            }
+        });
         tokio::select! {
             biased;
             response = &mut response => return response,
-            () = client.closed() => {}
+            () = self.cancelled(client) => {}
         }
         is_cancelled.store(true, Relaxed);
         // RaptorMQ brokers cancel the pop with this `pollId`. On Java brokers, or if this request is lost, the pop
         // keeps waiting. It is sent with the proxy's identity, because it needs a permission that consumers lack.
-        let fields = ["consumerGroup", "topic", "queueId", "pollId"].map(|key| (key, self.request.fields.get(key)));
-        let withdrawal = fields.into_iter().fold(Request::new(RequestCode::POLLING_INFO), |request, (key, value)| {
-            request.field(key, value.unwrap_or_default())
-        });
+        let keys = ["consumerGroup", "topic", "pollId", "clientId"];
+        let fields = self.request.fields.iter().filter(|(key, _)| keys.contains(key)).chain([("queueId", "-1")]);
+        let withdrawal =
+            fields.fold(Request::new(RequestCode::POLLING_INFO), |request, (key, value)| request.field(key, value));
         tokio::join!(response, Box::pin(brokers.oneway(&source.broker, &withdrawal))).0
+    }
+
+    /// Waits until the client cancels its call or the proxy stops.
+    async fn cancelled(&self, client: &mut DeliverySender) {
+        tokio::select! {
+            () = client.closed() => {}
+            () = self.proxy.consumers.closed() => {}
+        }
+    }
+
+    fn error(&self, error: BrokerError) -> RpcError {
+        if self.lite.is_some() { crate::lite::broker_error(&self.source.broker, error) } else { error.into() }
     }
 
     /// Splits a response into deliverable and undeliverable messages. The header lists them in the order of the body.
     /// Their POP_CK property is not used, because a producer can set it.
     fn partition(&self, response: &Response) -> Result<(Vec<Popped>, Vec<Undeliverable>), BrokerError> {
         let header: PopMessageResponseHeader<'_> = response.header().map_err(BrokerError::malformed)?;
-        let pop_entries = pop_entries(&header)
-            .ok_or_else(|| BrokerError::malformed("missing or invalid offsets in the pop response"))?;
+        let pop_entries =
+            if self.lite.is_some() { lite_entries(&header, &response.body) } else { pop_entries(&header) };
+        let pop_entries =
+            pop_entries.ok_or_else(|| BrokerError::malformed("missing or invalid offsets in the pop response"))?;
         let PopMessageResponseHeader { pop_time: pop_time_ms, invisible_time: invisible_ms, revive_qid, .. } = header;
         self.proxy.consumers.clocks.record(&self.source.broker, pop_time_ms);
         let (mut messages, mut undeliverable) = (Vec::with_capacity(pop_entries.len()), Vec::new());
         let body = self.connection.counted(response.body.clone());
         let mut rest = &body[..];
-        for PopEntry { retry, queue_id, start_offset, queue_offset, repeats } in pop_entries {
+        for PopEntry { retry, lite_topic, queue_id, start_offset, queue_offset, repeats } in pop_entries {
             let view = RecordView::parse(rest).map_err(BrokerError::malformed)?;
             let record = body.slice_ref(&rest[..view.size]);
             rest = &rest[view.size..];
@@ -175,7 +201,14 @@ impl Pop {
             let lease = Lease::new(
                 self.client_id.clone(),
                 property(name::UNIQ_KEY).to_owned(),
-                Location { source: self.source.clone(), retry, queue_id, queue_offset, log_offset: view.log_offset },
+                Location {
+                    source: self.source.clone(),
+                    retry,
+                    lite_topic,
+                    queue_id,
+                    queue_offset,
+                    log_offset: view.log_offset,
+                },
                 Receipt { start_offset, pop_time_ms, invisible_ms, revive_queue_id: revive_qid },
             );
             let retries = if repeats > 0 { repeats } else { view.reconsume_times };
@@ -219,9 +252,10 @@ pub(super) fn polling_full() -> RpcError {
     RpcError::new(Code::TooManyRequests, "polling full")
 }
 
-/// The information about one message in the header of a pop response.
+/// The position and the delivery count of one message in a pop response.
 struct PopEntry {
     retry: u8,
+    lite_topic: Option<Box<str>>,
     queue_id: i32,
     start_offset: i64,
     queue_offset: i64,
@@ -238,10 +272,37 @@ fn pop_entries(header: &PopMessageResponseHeader<'_>) -> Option<Vec<PopEntry>> {
         for offset in offsets.split_terminator(',') {
             let of_message = |counts| value(counts, &format!("{retry} qo{queue_id}%{offset}")).or(value(counts, queue));
             let repeats = header.order_count_info.and_then(of_message).unwrap_or("0").parse().ok()?;
-            pop_entries.push(PopEntry { retry, queue_id, start_offset, queue_offset: offset.parse().ok()?, repeats });
+            pop_entries.push(PopEntry {
+                retry,
+                lite_topic: None,
+                queue_id,
+                start_offset,
+                queue_offset: offset.parse().ok()?,
+                repeats,
+            });
         }
     }
     Some(pop_entries)
+}
+
+/// The header of a lite pop has no offsets. They are in properties, which the broker sets over those of the producer.
+fn lite_entries(header: &PopMessageResponseHeader<'_>, mut body: &[u8]) -> Option<Vec<PopEntry>> {
+    let mut positions = Vec::new();
+    while !body.is_empty() {
+        let view = RecordView::parse(body).ok()?;
+        positions.push(lite::position(&view.properties()).map(|(name, offset)| (Some(name.into()), offset))?);
+        body = &body[view.size..];
+    }
+    let repeats = lite::repeats(header.order_count_info.unwrap_or_default(), positions.len());
+    let entry = |((lite_topic, queue_offset), repeats)| PopEntry {
+        retry: 0,
+        lite_topic,
+        queue_id: 0,
+        start_offset: 0,
+        queue_offset,
+        repeats,
+    };
+    Some(positions.into_iter().zip(repeats).map(entry).collect())
 }
 
 /// Splits each entry of `retry queue value;…` into its first two words and the third.

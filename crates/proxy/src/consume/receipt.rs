@@ -1,11 +1,13 @@
 //! Receipt handles: the broker's eight fields, then the message's log offset. Java:
-//! `common/consumer/ReceiptHandle.java`.
+//! `common/consumer/ReceiptHandle.java`. Clients get the handle of a lite message with `$name` as a further field,
+//! because not all of them name the lite topic in every call.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use raptormq_protocol::lite;
 use raptormq_protocol::names::RETRY_PREFIX;
 
 use crate::context::now_ms;
@@ -27,6 +29,8 @@ pub(super) struct Location {
     pub(super) source: Arc<Source>,
     /// 0 for the topic itself, else the version of the group's retry topic.
     pub(super) retry: u8,
+    /// Set if the message was read from a lite topic. Queue id and offset are then those of the lite topic.
+    pub(super) lite_topic: Option<Box<str>>,
     pub(super) queue_id: i32,
     pub(super) queue_offset: i64,
     /// -1 in a handle that a remoting client created.
@@ -44,6 +48,10 @@ pub(super) struct Receipt {
 
 /// Parses a handle that was sent with this group and topic.
 pub(super) fn parse(handle: &str, group: &str, topic: &str) -> Option<(Location, Receipt)> {
+    let (handle, lite_topic) = match handle.rsplit_once(" $") {
+        Some((fields, name)) if lite::is_valid_name(name) => (fields, Some(name.into())),
+        _ => (handle, None),
+    };
     let mut fields = (handle.len() <= HANDLE_BYTES_MAX).then(|| handle.split(' '))?;
     let receipt = Receipt {
         start_offset: fields.next()?.parse().ok()?,
@@ -54,6 +62,7 @@ pub(super) fn parse(handle: &str, group: &str, topic: &str) -> Option<(Location,
     let location = Location {
         retry: fields.next()?.parse().ok().filter(|retry| *retry <= 2)?,
         source: Arc::new(Source { group: group.to_owned(), topic: topic.to_owned(), broker: fields.next()?.into() }),
+        lite_topic,
         queue_id: fields.next()?.parse().ok()?,
         queue_offset: fields.next()?.parse().ok()?,
         // Java's proxy in local mode inserts a 0 before it when it changes a handle.
@@ -63,9 +72,17 @@ pub(super) fn parse(handle: &str, group: &str, topic: &str) -> Option<(Location,
 }
 
 impl Location {
+    /// The handle for a client.
     pub(super) fn handle(&self, receipt: Receipt) -> String {
+        let mut handle = self.extra_info(receipt);
+        handle.extend(self.lite_topic.iter().flat_map(|name| [" $", name]));
+        handle
+    }
+
+    /// The handle for a broker.
+    pub(super) fn extra_info(&self, receipt: Receipt) -> String {
         let Receipt { start_offset, pop_time_ms, invisible_ms, revive_queue_id } = receipt;
-        let Location { source, retry, queue_id, queue_offset, log_offset } = self;
+        let Location { source, retry, queue_id, queue_offset, log_offset, .. } = self;
         format!(
             "{start_offset} {pop_time_ms} {invisible_ms} {revive_queue_id} {retry} {} {queue_id} {queue_offset} {log_offset}",
             source.broker
@@ -109,7 +126,8 @@ mod tests {
         assert_eq!(again("1 2 3 4 1 b 5 6 7").unwrap(), "1 2 3 4 1 b 5 6 7");
         assert_eq!(again("1 2 3 4 1 b 5 6 0 7").unwrap(), "1 2 3 4 1 b 5 6 7");
         assert_eq!(again("1 2 3 4 1 b 5 6").unwrap(), "1 2 3 4 1 b 5 6 -1");
-        for broken in ["", "1 2 3 4 1 b 5", "1 2 3 4 3 b 5 6 7", "1 x 3 4 1 b 5 6 7"] {
+        assert_eq!(again("0 2 3 999 0 b 0 6 7 $a-1").unwrap(), "0 2 3 999 0 b 0 6 7 $a-1");
+        for broken in ["", "0 2 3 999 0 b 0 6 7 $../a", "1 2 3 4 1 b 5", "1 2 3 4 3 b 5 6 7", "1 x 3 4 1 b 5 6 7"] {
             assert_eq!(again(broken), None, "{broken}");
         }
     }

@@ -6,14 +6,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raptormq_config::ProxyConfig;
-use raptormq_grpc::{self as pb, Code};
+use raptormq_grpc::unstable::{self as pb, Code};
+use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::PopMessageRequestHeader;
 use raptormq_remoting::Request;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::delivery::Delivery;
+use super::lite::LiteConsumer;
 use super::pop::{Pop, no_new_message};
 use super::receipt::Source;
 use super::{order_warning, renewal, settle, signed};
@@ -26,6 +28,8 @@ use crate::{Proxy, auto_create, validate};
 const BATCH_MAX: i32 = 32;
 /// A poll ends this long before the call's deadline, so that the response arrives in time.
 const MARGIN: Duration = Duration::from_millis(500);
+/// How long a stopping proxy waits for a pop that it has cancelled. Java's brokers do not respond to that.
+const CANCEL_WAIT: Duration = Duration::from_millis(500);
 /// The values of `initMode`: where a new group begins in a queue.
 const FROM_START: i32 = 0;
 const FROM_END: i32 = 1;
@@ -45,13 +49,16 @@ pub(crate) async fn receive(
     if let Some(attempt) = attempt.filter(|_| !pop.is_ordered) {
         renewal::release_attempt(proxy, &call.client_id, attempt);
     }
-    let mut is_closed = proxy.consumers.is_closed.subscribe();
+    let is_stopped = async {
+        proxy.consumers.closed().await;
+        sleep(CANCEL_WAIT).await;
+    };
     let (client, popped) = oneshot::channel();
     tokio::spawn(pop.run(client));
     let delivery = tokio::select! {
         biased;
         popped = popped => popped.map_err(|_| no_new_message())??,
-        _ = is_closed.changed() => return Err(no_new_message()),
+        () = is_stopped => return Err(no_new_message()),
     };
     if !proxy.sessions.contains(&call.client_id) {
         return Err(RpcError::new(Code::MessageNotFound, format!("The client [{}] is disconnected.", call.client_id)));
@@ -94,13 +101,23 @@ async fn prepare(proxy: &Arc<Proxy>, call: &Call, mut request: pb::ReceiveMessag
     };
     // A push consumer has a receive for each broker. A simple consumer has one for all.
     let waits_at_all = !request.auto_renew && route.readable.len() > 1;
-    let named = queue.broker.as_ref().filter(|named| !(waits_at_all && proxy.brokers.is_failing(&named.name)));
-    let broker = choose_broker(proxy, &route, named, number)?;
     let group_config = proxy.brokers.group(group, Some(topic)).await?.ok_or_else(|| {
         let text = format!("subscription group [{group}] does not exist; create it with mqadmin updateSubGroup");
         RpcError::new(Code::ConsumerGroupNotFound, text)
     })?;
-    if !group_config.consume_message_orderly {
+    // An ordinary pop would give a lite consumer the messages of all lite topics.
+    let is_lite = LiteGroup::of(&group_config).is_some() || proxy.sessions.subscriber(&call.client_id, group).is_some();
+    let lite = match is_lite {
+        true => Some(LiteConsumer::admit(proxy, call, group, &filter, polling.saturating_sub(began.elapsed())).await?),
+        false => None,
+    };
+    let named = queue.broker.as_ref().filter(|named| !(waits_at_all && proxy.brokers.is_failing(&named.name)));
+    let broker = match &lite {
+        // Lite simple consumers always name the first broker, whose backlog would starve the others.
+        Some(lite) if waits_at_all => choose_broker(proxy, &route, None, lite.subscriber.next_receive()),
+        _ => choose_broker(proxy, &route, named, number),
+    }?;
+    if !group_config.consume_message_orderly && !is_lite {
         order_warning::check(proxy, group, topic);
     }
     proxy.sessions.record_receive(call, group, &filter, request.auto_renew)?;
@@ -117,16 +134,20 @@ async fn prepare(proxy: &Arc<Proxy>, call: &Call, mut request: pb::ReceiveMessag
         init_mode: if auto_create::is_new(proxy, topic) { FROM_START } else { FROM_END },
         exp_type: Some(&filter.expression_type),
         exp: Some(&filter.sub_string),
-        order: group_config.consume_message_orderly,
+        order: group_config.consume_message_orderly || is_lite,
         attempt_id: request.attempt_id.as_deref().filter(|id| !id.is_empty()),
+    };
+    let pop = match &lite {
+        Some(lite) => lite.request(&header),
+        None => Request::new(RequestCode::POP_MESSAGE).header(&header),
     };
     Ok(Pop {
         proxy: proxy.clone(),
         client_id: call.client_id.as_str().into(),
         connection: call.connection.clone(),
         source: Arc::new(Source { group: group.to_owned(), topic: topic.to_owned(), broker }),
-        request: call
-            .on_behalf(Request::new(RequestCode::POP_MESSAGE).header(&header).field("pollId", &number.to_string())),
+        request: call.on_behalf(pop.field("pollId", &number.to_string())),
+        lite,
         route: waits_at_all.then_some(route),
         is_ordered: header.order,
         polling,
@@ -137,11 +158,10 @@ async fn prepare(proxy: &Arc<Proxy>, call: &Call, mut request: pb::ReceiveMessag
 
 /// Waits for the send that creates the topic, as a long poll waits for a message.
 async fn wait_for_topic(proxy: &Proxy, topic: &str, polling: Duration) -> Result<Arc<Route>, RpcError> {
-    let mut is_closed = proxy.consumers.is_closed.subscribe();
     let _permit = proxy.consumers.admit()?;
     tokio::select! {
         route = auto_create::wait_for(proxy, topic, polling) => route?.ok_or_else(no_new_message),
-        _ = is_closed.changed() => Err(no_new_message()),
+        () = proxy.consumers.closed() => Err(no_new_message()),
     }
 }
 

@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt as _, StreamExt, stream};
 use parking_lot::Mutex;
 use raptormq_config::ProxyConfig;
-use raptormq_grpc::Code;
+use raptormq_grpc::unstable::Code;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::lease::Lease;
@@ -30,6 +30,8 @@ use crate::session::Presence;
 const GROWTH_MAX: u64 = 10;
 /// A response that was sent this shortly before a Telemetry stream ended may have been lost with it.
 const TRANSIT_TIME: Duration = Duration::from_secs(3);
+/// Short, because Java's brokers keep a cancelled pop waiting.
+const CANCELLED_POPS_WAIT: Duration = Duration::from_millis(500);
 
 /// The leases that are renewed, at most `receiptHandlesMax`.
 #[derive(Default)]
@@ -124,9 +126,11 @@ pub(super) fn release_attempt(proxy: &Arc<Proxy>, client_id: &str, attempt: Atte
 }
 
 /// Called at shutdown: releases the messages whose newest handle only this proxy has. The others can be acknowledged at
-/// any proxy.
+/// any proxy. Also waits for the messages of cancelled pops to be released.
 pub(crate) async fn release_all(proxy: &Arc<Proxy>) {
-    if timeout(TIMEOUT, release(proxy.clone(), proxy.consumers.renewals.take_all_renewed())).await.is_err() {
+    let cancelled_pops = timeout(CANCELLED_POPS_WAIT, proxy.consumers.tasks.closed());
+    let renewed = timeout(TIMEOUT, release(proxy.clone(), proxy.consumers.renewals.take_all_renewed()));
+    if tokio::join!(renewed, cancelled_pops).0.is_err() {
         tracing::warn!(
             "timed out releasing the messages of push consumers; the rest will be redelivered after their invisible time"
         );
@@ -139,7 +143,8 @@ pub(super) fn spawn_release(proxy: &Arc<Proxy>, leases: Vec<Arc<Lease>>) {
     if !leases.is_empty()
         && let Ok(runtime) = tokio::runtime::Handle::try_current()
     {
-        runtime.spawn(release(proxy.clone(), leases));
+        let task = proxy.consumers.tasks.subscribe();
+        runtime.spawn(release(proxy.clone(), leases).map(|()| drop(task)));
     }
 }
 
@@ -154,7 +159,13 @@ async fn release(proxy: Arc<Proxy>, leases: Vec<Arc<Lease>>) {
 
 async fn release_at_broker(proxy: &Proxy, leases: Vec<Arc<Lease>>) {
     let release = |lease: Arc<Lease>| async move {
-        if let Err(error) = lease.release(proxy, TIMEOUT, signed(proxy.config.invisible_time_millis_when_clear)).await {
+        let invisible_ms = signed(proxy.config.invisible_time_millis_when_clear);
+        // A stop of the proxy is no failure of the consumer.
+        let result = match proxy.consumers.pops.is_closed() {
+            true => lease.suspend(proxy, TIMEOUT, invisible_ms).await,
+            false => lease.release(proxy, TIMEOUT, invisible_ms).await,
+        };
+        if let Err(error) = result {
             proxy.consumers.renewals.remove(&lease);
             tracing::debug!(message_id = lease.message_id, %error, "cannot release a message for redelivery");
         }
@@ -255,6 +266,10 @@ impl Renewals {
         let table = self.table.lock();
         let oldest = table.clients.values().flat_map(|client| client.entries.values()).map(|entry| entry.since).min();
         (table.count, oldest.map_or(Duration::ZERO, |since| since.elapsed()))
+    }
+
+    pub(super) fn count_of(&self, client_id: &str) -> usize {
+        self.with(client_id, |client| client.entries.len()).unwrap_or(0)
     }
 
     pub(super) fn get(&self, client_id: &str, location: &Location) -> Option<Arc<Lease>> {

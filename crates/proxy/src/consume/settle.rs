@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use raptormq_config::ProxyConfig;
-use raptormq_grpc::{self as pb, Code};
+use raptormq_grpc::unstable::{self as pb, Code};
 
 use super::lease::{Lease, invalid};
-use super::{CONCURRENT_CALLS_MAX, receipt, signed};
+use super::{CONCURRENT_CALLS_MAX, lite, receipt, signed};
 use crate::brokers::TIMEOUT;
 use crate::call::Call;
 use crate::status::RpcError;
@@ -27,8 +27,9 @@ pub(crate) async fn ack(
     if !(1..=ENTRIES_MAX).contains(&request.entries.len()) {
         return Err(RpcError::new(Code::BadRequest, format!("entries must have 1 to {ENTRIES_MAX} receipt handles")));
     }
-    let acks = stream::iter(request.entries).map(|pb::AckMessageEntry { message_id, receipt_handle, .. }| async move {
-        let status = consumer.ack(&message_id, &receipt_handle).await.map_or_else(Into::into, |()| pb::Status::ok());
+    let acks = stream::iter(request.entries).map(|entry| async move {
+        let status = consumer.ack(&entry).await.map_or_else(Into::into, |()| pb::Status::ok());
+        let pb::AckMessageEntry { message_id, receipt_handle, .. } = entry;
         pb::AckMessageResultEntry { message_id, receipt_handle, status: Some(status) }
     });
     let entries: Vec<_> = acks.buffered(CONCURRENT_CALLS_MAX).collect().await;
@@ -46,13 +47,16 @@ pub(crate) async fn change_invisible_duration(
     let consumer = Consumer::new(proxy, call, &request.group, &request.topic)?;
     let invisible_ms = invisible_ms(&proxy.config, request.invisible_duration, 0)?;
     let (ResolvedLease::Renewed(lease) | ResolvedLease::Claimed(lease)) =
-        consumer.find(&request.message_id, &request.receipt_handle)?;
-    let (proxy, timeout) = (proxy.clone(), consumer.timeout);
-    let receipt_handle =
-        run_to_completion(
-            async move { Ok(lease.location.handle(lease.release(&proxy, timeout, invisible_ms).await?)) },
-        )
-        .await?;
+        consumer.find(&request.message_id, &request.receipt_handle, request.lite_topic())?;
+    let (proxy, timeout, is_suspended) = (proxy.clone(), consumer.timeout, request.suspend());
+    let receipt_handle = run_to_completion(async move {
+        let receipt = match is_suspended {
+            true => lease.suspend(&proxy, timeout, invisible_ms).await?,
+            false => lease.release(&proxy, timeout, invisible_ms).await?,
+        };
+        Ok(lease.location.handle(receipt))
+    })
+    .await?;
     Ok(pb::ChangeInvisibleDurationResponse { status: Some(pb::Status::ok()), receipt_handle })
 }
 
@@ -63,7 +67,7 @@ pub(crate) async fn forward_to_dead_letters(
     request: pb::ForwardMessageToDeadLetterQueueRequest,
 ) -> Result<pb::ForwardMessageToDeadLetterQueueResponse, RpcError> {
     let consumer = Consumer::new(proxy, call, &request.group, &request.topic)?;
-    let lease = match consumer.find(&request.message_id, &request.receipt_handle)? {
+    let lease = match consumer.find(&request.message_id, &request.receipt_handle, request.lite_topic())? {
         ResolvedLease::Renewed(lease) => lease,
         ResolvedLease::Claimed(lease) => {
             lease.check_log_offset(proxy, consumer.timeout).await?;
@@ -121,7 +125,7 @@ impl<'a> Consumer<'a> {
         Ok(Consumer { proxy, client_id: &call.client_id, group, topic, timeout: call.timeout(TIMEOUT) })
     }
 
-    fn find(&self, message_id: &str, handle: &str) -> Result<ResolvedLease, RpcError> {
+    fn find(&self, message_id: &str, handle: &str, lite_topic: &str) -> Result<ResolvedLease, RpcError> {
         let malformed = || invalid("invalid receipt_handle; send the handle of the received message unchanged");
         let renewals = &self.proxy.consumers.renewals;
         if handle.is_empty() {
@@ -132,15 +136,16 @@ impl<'a> Consumer<'a> {
             };
             return renewals.search(self.client_id, matches).map(ResolvedLease::Renewed).ok_or_else(malformed);
         }
-        let (location, receipt) = receipt::parse(handle, self.group, self.topic).ok_or_else(malformed)?;
+        let (mut location, receipt) = receipt::parse(handle, self.group, self.topic).ok_or_else(malformed)?;
+        lite::complete_location(&mut location, receipt, lite_topic)?;
         Ok(match renewals.get(self.client_id, &location) {
             Some(lease) => ResolvedLease::Renewed(lease),
             None => ResolvedLease::Claimed(Lease::new(self.client_id.into(), message_id.to_owned(), location, receipt)),
         })
     }
 
-    async fn ack(&self, message_id: &str, handle: &str) -> Result<(), RpcError> {
-        match self.find(message_id, handle)? {
+    async fn ack(&self, entry: &pb::AckMessageEntry) -> Result<(), RpcError> {
+        match self.find(&entry.message_id, &entry.receipt_handle, entry.lite_topic())? {
             ResolvedLease::Claimed(lease) => {
                 lease.ack(self.proxy, self.timeout).await?;
                 // Another proxy delivered it, so that proxy may also receive the acks for messages delivered here.

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use raptormq_config::ProxyConfig;
-use raptormq_grpc::{self as pb, Code};
+use raptormq_grpc::unstable::{self as pb, Code};
 use raptormq_protocol::hash::java_hash;
 use raptormq_protocol::message::properties::{self, name};
 use raptormq_protocol::message::sys_flag;
@@ -14,6 +14,7 @@ use crate::brokers::TopicType;
 use crate::call::Call;
 use crate::context::now_ms;
 use crate::status::{RpcError, require};
+use crate::validate;
 
 /// A validated message that is ready to be sent to a broker.
 #[derive(Debug)]
@@ -21,7 +22,8 @@ pub(crate) struct PreparedMessage {
     pub(crate) message_id: String,
     /// Derived from the message's fields, regardless of its declared type.
     pub(crate) kind: TopicType,
-    /// The hash of the message group.
+    pub(crate) has_lite_topic: bool,
+    /// The hash of the lite topic, or else of the message group.
     pub(crate) group_hash: Option<i32>,
     pub(crate) sys_flag: i32,
     pub(crate) born_timestamp_ms: i64,
@@ -77,7 +79,12 @@ fn check_properties(
     require!(user.len() <= max, TOO_LARGE, "too many user properties, max is {max}");
     let mut bytes = system.tag().len();
     for (key, value) in user {
-        require!(!is_reserved(key), Code::IllegalMessagePropertyKey, "property is used by system: {key}");
+        let is_taken = match key.as_str() {
+            name::LITE_TOPIC => !system.lite_topic().is_empty(),
+            name::PRIORITY => system.priority.is_some(),
+            other => is_reserved(other),
+        };
+        require!(!is_taken, Code::IllegalMessagePropertyKey, "property is used by system: {key}");
         check_text(key, "the key of property", Code::IllegalMessagePropertyKey)?;
         check_text(value, "the value of property", Code::IllegalMessagePropertyKey)?;
         bytes += key.len() + value.len();
@@ -111,7 +118,10 @@ fn check_delivery(config: &ProxyConfig, system: &pb::SystemProperties, now_ms: i
     let fits = is_within(group.len() as i64 + 1, max);
     require!(fits, Code::IllegalMessageGroup, "message group exceed the max size {max}");
     check_word(group, "message group", Code::IllegalMessageGroup)?;
-    require!(system.lite_topic().is_empty(), Code::NotImplemented, "lite topics are not supported");
+    if !system.lite_topic().is_empty() {
+        validate::lite_topic(system.lite_topic(), config.max_lite_topic_size)?;
+    }
+    require!(system.priority() >= 0, Code::BadRequest, "priority must be 0 or greater, but is {}", system.priority());
     Ok(())
 }
 
@@ -151,7 +161,20 @@ fn convert(
         "" => message.user_properties.get(name::SHARDING_KEY).map_or("", String::as_str),
         group => group,
     };
-    let mut kind = if group.is_empty() { TopicType::Normal } else { TopicType::Fifo };
+    let lite_topic = system.lite_topic();
+    let kind = if is_transactional(system) {
+        TopicType::Transaction
+    } else if system.delivery_timestamp.is_some() {
+        TopicType::Delay
+    } else if !group.is_empty() {
+        TopicType::Fifo
+    } else if system.priority.is_some() {
+        TopicType::Priority
+    } else if !lite_topic.is_empty() {
+        TopicType::Lite
+    } else {
+        TopicType::Normal
+    };
 
     let (mut text, mut number) = (String::with_capacity(256), itoa::Buffer::new());
     let mut add = |name: &str, value: &str| {
@@ -164,6 +187,10 @@ fn convert(
     add(name::TAGS, system.tag());
     add(name::KEYS, &system.keys.join(" "));
     add(name::SHARDING_KEY, system.message_group());
+    add(name::LITE_TOPIC, lite_topic);
+    if let Some(priority) = system.priority {
+        add(name::PRIORITY, number.format(priority));
+    }
     add(name::TRACE_CONTEXT, system.trace_context());
     add(name::PGROUP, pb::name(&message.topic));
     add(name::BORN_TIMESTAMP, number.format(born_timestamp_ms));
@@ -173,14 +200,12 @@ fn convert(
         host => add(name::BORN_HOST, host),
     }
     if let Some(due_ms) = system.delivery_timestamp.map(pb::timestamp_ms) {
-        kind = TopicType::Delay;
         add(name::TIMER_DELIVER_MS, number.format(due_ms));
         if config.use_delay_level {
             add(name::DELAY, number.format(delay_level(&config.message_delay_level, due_ms.saturating_sub(now_ms))));
         }
     }
     if is_transactional(system) {
-        kind = TopicType::Transaction;
         add(name::TRAN_MSG, "true");
     }
     if let Some(seconds) = recovery_seconds(system) {
@@ -189,7 +214,8 @@ fn convert(
     PreparedMessage {
         message_id: system.message_id.clone(),
         kind,
-        group_hash: (!group.is_empty()).then(|| java_hash(group)),
+        has_lite_topic: !lite_topic.is_empty(),
+        group_hash: [lite_topic, group].into_iter().find(|key| !key.is_empty()).map(java_hash),
         sys_flag: if is_transactional(system) { sys_flag::TRANSACTION_PREPARED } else { 0 },
         born_timestamp_ms,
         properties: text,

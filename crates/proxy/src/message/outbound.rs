@@ -4,11 +4,12 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use md5::{Digest as _, Md5};
-use raptormq_grpc::{self as pb, Encoding, MessageType};
+use raptormq_grpc::unstable::{self as pb, Encoding, MessageType};
 use raptormq_protocol::message::id::OffsetMessageId;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::message::sys_flag;
+use raptormq_protocol::{lite, names};
 
 use super::{body, is_reserved};
 use crate::Proxy;
@@ -65,6 +66,16 @@ fn read_properties(record: &RecordView<'_>) -> (pb::SystemProperties, HashMap<St
             name::TRAN_MSG => is_transactional = value == "true",
             name::DLQ_ORIGIN_TOPIC => origin.topic = value.to_owned(),
             name::DLQ_ORIGIN_MESSAGE_ID => origin.message_id = value.to_owned(),
+            name::PRIORITY if let Ok(priority @ 0..) = value.parse() => {
+                system.priority = Some(priority);
+                continue;
+            }
+            name::LITE_TOPIC => {
+                system.lite_topic = Some(value.to_owned());
+                continue;
+            }
+            name::INNER_MULTI_DISPATCH if value.starts_with(lite::QUEUE_PREFIX) => continue,
+            name::ORIGIN_GROUP if record.topic.starts_with(names::RETRY_PREFIX) => continue,
             _ => {}
         }
         if !is_reserved(key) {
@@ -78,6 +89,10 @@ fn read_properties(record: &RecordView<'_>) -> (pb::SystemProperties, HashMap<St
         MessageType::Delay
     } else if system.message_group.is_some() {
         MessageType::Fifo
+    } else if system.priority.is_some() {
+        MessageType::Priority
+    } else if system.lite_topic.is_some() {
+        MessageType::Lite
     } else {
         MessageType::Normal
     });

@@ -95,6 +95,11 @@ impl Ports {
         }
     }
 
+    /// Waits until no gRPC connection is left, but no longer than `time`.
+    pub(crate) async fn wait_for_departures(&self, time: Duration) {
+        tokio::time::timeout(time, self.stopping.closed()).await.unwrap_or_default();
+    }
+
     /// Sends GOAWAY to gRPC clients, and waits until their connections have closed.
     pub(crate) async fn drain(&self) {
         self.stopping.send_replace(true);

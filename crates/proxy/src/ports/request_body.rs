@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use flate2::read::GzDecoder;
 use hyper::body::{Body, Frame, Incoming};
 use raptormq_config::ProxySettings;
-use raptormq_grpc::messaging_service_server::SERVICE_NAME;
+use raptormq_grpc::unstable::messaging_service_server::SERVICE_NAME;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Sleep, sleep};
 use tonic::Status;

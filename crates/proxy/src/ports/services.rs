@@ -31,7 +31,7 @@ impl Services {
     pub(crate) fn new(proxy: Arc<Proxy>, settings: &ProxySettings, health: HealthReporter) -> Services {
         let reflection = || {
             tonic_reflection::server::Builder::configure()
-                .register_encoded_file_descriptor_set(raptormq_grpc::FILE_DESCRIPTOR_SET)
+                .register_encoded_file_descriptor_set(raptormq_grpc::unstable::FILE_DESCRIPTOR_SET)
                 .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         };
         let entries = [

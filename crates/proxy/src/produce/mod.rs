@@ -7,18 +7,30 @@ mod transaction;
 
 use std::time::Duration;
 
-use raptormq_grpc::Code;
+use raptormq_grpc::unstable::Code;
 use raptormq_protocol::names;
 
 pub(crate) use self::recall::recall;
 pub(crate) use self::send::send;
 pub(crate) use self::transaction::{TransactionId, end_transaction};
-use crate::Proxy;
 use crate::brokers::TopicType;
 use crate::status::{RpcError, require};
+use crate::{Proxy, lite};
 
 /// How long a broker has to respond to a producer that sets no deadline.
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Checked even without `enableTopicMessageTypeCheck`: in another topic, no subscriber would ever get the message.
+async fn check_lite_parent(proxy: &Proxy, topic: &str) -> Result<(), RpcError> {
+    let actual = proxy.brokers.topic_type(topic).await?;
+    require!(
+        actual == TopicType::Lite,
+        Code::MessagePropertyConflictWithType,
+        "topic {topic} has the type {actual}, so it has no lite topics; send to a topic with +message.type=LITE, {}",
+        lite::BROKER_ADVICE
+    );
+    Ok(())
+}
 
 /// Checks that the topic accepts messages of this type.
 pub(crate) async fn check_type(proxy: &Proxy, topic: &str, actual: TopicType) -> Result<(), RpcError> {
@@ -27,7 +39,7 @@ pub(crate) async fn check_type(proxy: &Proxy, topic: &str, actual: TopicType) ->
     }
     let expected = proxy.brokers.topic_type(topic).await?;
     require!(
-        expected == actual || expected == TopicType::Mixed,
+        expected.accepts(actual),
         Code::MessagePropertyConflictWithType,
         "TopicMessageType validate failed, the expected type is {expected}, but actual type is {actual}"
     );

@@ -6,8 +6,8 @@ use raptormq_protocol::hash::jump_hash;
 
 use crate::brokers::{Brokers, Queue, Route};
 
-/// A message group stays on its queue as long as the route has it, even while that broker is failing. Other messages
-/// are distributed round-robin, skipping failing brokers. The route must have a writable queue.
+/// A message group or lite topic stays on its queue as long as the route has it, even while that broker is failing.
+/// Other messages are distributed round-robin, skipping failing brokers. The route must have a writable queue.
 pub(super) fn choose<'r>(brokers: &Brokers, route: &'r Route, group_hash: Option<i32>) -> &'r Queue {
     let queues = &route.writable;
     if let Some(hash) = group_hash {

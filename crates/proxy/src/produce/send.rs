@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raptormq_grpc::{self as pb, Code};
+use raptormq_grpc::unstable::{self as pb, Code};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{SendMessageRequestHeaderV2, SendMessageResponseHeader};
 use raptormq_protocol::message::batch::{self, InnerMessage};
@@ -10,7 +10,7 @@ use raptormq_protocol::message::id::OffsetMessageId;
 use raptormq_protocol::names;
 use raptormq_remoting::{Request, Response};
 
-use super::{TIMEOUT, TransactionId, check_type, queue};
+use super::{TIMEOUT, TransactionId, check_lite_parent, check_type, queue};
 use crate::access::Want;
 use crate::brokers::{BrokerError, Queue, Route, TopicType, is_master_failure, success};
 use crate::call::Call;
@@ -50,6 +50,11 @@ async fn create_and_store(
 ) -> Result<pb::SendMessageResponse, RpcError> {
     let kind = messages[0].kind;
     require!(
+        kind == TopicType::Lite || !messages.iter().any(|message| message.has_lite_topic),
+        Code::MessagePropertyConflictWithType,
+        "topic {topic} does not exist, and as a {kind} topic it would have no lite topics"
+    );
+    require!(
         !proxy.config.enable_topic_message_type_check || messages.iter().all(|message| message.kind == kind),
         Code::MessagePropertyConflictWithType,
         "topic {topic} does not exist, and the messages that would create it have different types"
@@ -68,6 +73,9 @@ async fn store(
     let route = auto_create::route(proxy, topic).await?;
     for same_kind in messages.chunk_by(|one, next| one.kind == next.kind) {
         check_type(proxy, topic, same_kind[0].kind).await?;
+    }
+    if messages.iter().any(|message| message.has_lite_topic) {
+        check_lite_parent(proxy, topic).await?;
     }
     require!(!route.writable.is_empty(), Code::Forbidden, "no writable queue");
     if messages.iter().any(|message| message.kind == TopicType::Transaction) {
@@ -119,11 +127,14 @@ async fn send_batch<'r>(
 }
 
 /// The leading messages that fit into one request, at least one. A batch has one queue, no system flag and no delay.
+/// Brokers ignore priorities and lite topics in it.
 fn next_batch<'m>(topic: &str, messages: &'m [PreparedMessage]) -> &'m [PreparedMessage] {
     let mut bytes = 0;
     let fits = |message: &&PreparedMessage| {
         bytes += RECORD_BYTES + message.properties.len() + message.body.len();
-        let is_plain = message.sys_flag == 0 && message.kind != TopicType::Delay && !names::is_group_topic(topic);
+        let needs_own_request =
+            matches!(message.kind, TopicType::Delay | TopicType::Priority) || message.has_lite_topic;
+        let is_plain = message.sys_flag == 0 && !needs_own_request && !names::is_group_topic(topic);
         is_plain && message.group_hash == messages[0].group_hash && bytes <= BATCH_BYTES_MAX
     };
     &messages[..messages.iter().take_while(fits).count().max(1)]

@@ -91,6 +91,10 @@ fn message_type(properties: Properties<'_>) -> Option<TopicType> {
         TopicType::Delay
     } else if has(name::SHARDING_KEY) {
         TopicType::Fifo
+    } else if has(name::PRIORITY) {
+        TopicType::Priority
+    } else if has(name::LITE_TOPIC) {
+        TopicType::Lite
     } else {
         TopicType::Normal
     })
@@ -100,8 +104,8 @@ fn message_type(properties: Properties<'_>) -> Option<TopicType> {
 async fn check_type(proxy: &Proxy, topic: &str, actual: TopicType) -> Result<(), Failure> {
     let Err(error) = crate::produce::check_type(proxy, topic, actual).await else { return Ok(()) };
     match error.code {
-        raptormq_grpc::Code::TopicNotFound => Ok(()),
-        raptormq_grpc::Code::MessagePropertyConflictWithType => {
+        raptormq_grpc::unstable::Code::TopicNotFound => Ok(()),
+        raptormq_grpc::unstable::Code::MessagePropertyConflictWithType => {
             Err(Failure::new(ResponseCode::MESSAGE_ILLEGAL, error.text))
         }
         _ => Err(Failure::system(error.text)),

@@ -17,7 +17,7 @@ mod telemetry;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raptormq_grpc::{self as pb, ClientType};
+use raptormq_grpc::unstable::{self as pb, ClientType};
 
 pub(crate) use self::relay::{FromBrokers, inbound};
 pub(crate) use self::table::{Presence, Sessions};
@@ -65,9 +65,13 @@ pub(crate) async fn terminate(
     request: pb::NotifyClientTerminationRequest,
 ) -> Result<pb::NotifyClientTerminationResponse, RpcError> {
     check_group(call, &request.group)?;
-    proxy.sessions.terminate(call)?;
+    let subscriber = proxy.sessions.terminate(call)?;
     tracing::debug!(client_id = call.client_id, "gRPC client terminated");
     consume::release_client(proxy, &call.client_id);
+    // Only here: a client that times out or loses its stream may have moved to another proxy.
+    if let Some(subscriber) = subscriber {
+        subscriber.leave(proxy, call).await;
+    }
     Ok(pb::NotifyClientTerminationResponse { status: Some(pb::Status::ok()) })
 }
 

@@ -1,17 +1,17 @@
 //! Relays brokers' requests as commands on Telemetry streams: transaction checks (39), a consumer's running info (307),
-//! and a message to consume directly (309).
+//! a message to consume directly (309), and the loss of a lite topic (200073).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raptormq_grpc::telemetry_command::Command;
-use raptormq_grpc::{self as pb, Code};
+use raptormq_grpc::unstable::telemetry_command::Command;
+use raptormq_grpc::unstable::{self as pb, Code};
 use raptormq_protocol::body::{CMResult, ConsumeMessageDirectlyResult, ConsumerRunningInfo};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{
     CheckTransactionStateRequestHeader, ConsumeMessageDirectlyResultRequestHeader, GetConsumerRunningInfoRequestHeader,
-    Header,
+    Header, NotifyUnsubscribeLiteRequestHeader,
 };
 use raptormq_protocol::heartbeat::ConsumeType;
 use raptormq_protocol::message::properties::{Properties, name};
@@ -29,10 +29,11 @@ use crate::{Proxy, message};
 
 /// The maximum number of requests waiting to be relayed. A broker repeats a check that is dropped.
 const REQUESTS_MAX: usize = 4096;
-const RELAYED: [RequestCode; 3] = [
+const RELAYED: [RequestCode; 4] = [
     RequestCode::CHECK_TRANSACTION_STATE,
     RequestCode::GET_CONSUMER_RUNNING_INFO,
     RequestCode::CONSUME_MESSAGE_DIRECTLY,
+    RequestCode::NOTIFY_UNSUBSCRIBE_LITE,
 ];
 
 /// Its text becomes the remark of the response.
@@ -87,7 +88,11 @@ impl Inbound for ToSessions {
 pub(super) async fn run(proxy: &Arc<Proxy>, mut requests: mpsc::Receiver<(Request, Responder)>) {
     let mut random = fastrand::Rng::with_seed(0);
     while let Some((request, responder)) = requests.recv().await {
-        if request.code != RequestCode::CHECK_TRANSACTION_STATE {
+        if request.code == RequestCode::NOTIFY_UNSUBSCRIBE_LITE {
+            if let Err(reason) = unsubscribe(proxy, &request) {
+                tracing::debug!(%reason, "cannot report a lost lite topic; the broker will repeat it at the next sync");
+            }
+        } else if request.code != RequestCode::CHECK_TRANSACTION_STATE {
             // These tasks are bounded: each ends within its timeout, and brokers limit how many tools may wait.
             tokio::spawn(respond(Arc::clone(proxy), request, responder));
         } else if let Err(reason) = check(proxy, &request, responder.connection(), &mut random) {
@@ -119,6 +124,20 @@ fn check(proxy: &Proxy, request: &Request, from: &Connection, random: &mut fastr
     match producers.iter().any(|one| one.caller.has(Want::publish(half.topic)) && one.send(command.clone())) {
         true => Ok(()),
         false => Err(format!("no producer of {} has a Telemetry stream", half.topic).into()),
+    }
+}
+
+fn unsubscribe(proxy: &Proxy, request: &Request) -> Result<(), Failure> {
+    const GONE: &str = "the client is no longer connected to the proxy";
+    let NotifyUnsubscribeLiteRequestHeader { client_id, consumer_group, lite_topic } =
+        Header::decode(request.fields.iter())?;
+    proxy.sessions.subscriber(client_id, consumer_group).ok_or(GONE)?.lose(lite_topic);
+    let (client, streams) = proxy.sessions.find(client_id).ok_or(GONE)?;
+    let command = pb::NotifyUnsubscribeLiteCommand { lite_topic: lite_topic.to_owned() };
+    let stream = streams.iter().rfind(|stream| client.roles.check(&stream.caller).is_ok());
+    match stream.is_some_and(|stream| stream.send(Command::NotifyUnsubscribeLiteCommand(command))) {
+        true => Ok(()),
+        false => Err("the client has no Telemetry stream".into()),
     }
 }
 

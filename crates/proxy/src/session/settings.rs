@@ -1,17 +1,19 @@
 //! The exchange of settings: a client sends its roles, and gets them back with limits and retry policy filled in.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use raptormq_config::{MetricCollectorMode, ProxyConfig};
-use raptormq_grpc::retry_policy::Strategy;
-use raptormq_grpc::settings::PubSub;
-use raptormq_grpc::{self as pb, AddressScheme, ClientType, Code};
+use raptormq_grpc::unstable::retry_policy::Strategy;
+use raptormq_grpc::unstable::settings::PubSub;
+use raptormq_grpc::unstable::{self as pb, AddressScheme, ClientType, Code};
+use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{GroupRetryPolicyType, SubscriptionGroupConfig};
 
 use super::table::{self, Roles};
 use crate::call::Call;
 use crate::status::{RpcError, require};
-use crate::{Proxy, validate};
+use crate::{Proxy, lite, validate};
 
 pub(super) async fn exchange(proxy: &Proxy, call: &Call, mut settings: pb::Settings) -> Result<pb::Settings, RpcError> {
     let roles = roles(&settings)?;
@@ -20,6 +22,7 @@ pub(super) async fn exchange(proxy: &Proxy, call: &Call, mut settings: pb::Setti
     proxy.sessions.apply_settings(call, roles)?;
 
     let config = &proxy.config;
+    let is_lite = matches!(settings.client_type(), ClientType::LitePushConsumer | ClientType::LiteSimpleConsumer);
     if let Some(PubSub::Publishing(publishing)) = &mut settings.pub_sub {
         // A client treats zero as a real limit, and would send nothing.
         publishing.max_body_size = config.max_message_size.try_into().ok().filter(|max| *max > 0).unwrap_or(i32::MAX);
@@ -27,10 +30,23 @@ pub(super) async fn exchange(proxy: &Proxy, call: &Call, mut settings: pb::Setti
         settings.backoff_policy = Some(producer_retries(config));
     }
     if let Some(PubSub::Subscription(subscription)) = &mut settings.pub_sub {
-        // Do not guess if the brokers are unreachable: a client decides only once whether it consumes in order.
-        let group = proxy.brokers.group(pb::name(&subscription.group), topic.as_deref()).await;
-        let group =
-            group.map_err(|error| RpcError::new(Code::InternalServerError, error.to_string()))?.unwrap_or_default();
+        let name = pb::name(&subscription.group);
+        let mut group = group_config(proxy, name, topic.as_deref()).await?;
+        if is_lite {
+            let parent = topic.as_deref().or(LiteGroup::of(&group).map(|group| group.parent)).unwrap_or_default();
+            let bound = lite::bound_group(proxy, name, parent).await?;
+            call.caller.may_consume(name, parent)?;
+            proxy.sessions.subscribe_lite(proxy, call, name, parent)?;
+            group = bound;
+            // Without a quota, clients refuse to subscribe.
+            subscription.lite_subscription_quota = Some(lite::quota(&group));
+            subscription.max_lite_topic_size = Some(config.max_lite_topic_size.cast_signed());
+        }
+        require!(
+            is_lite || LiteGroup::of(&group).is_none(),
+            Code::IllegalConsumerGroup,
+            "lite group must use LITE mode: {name}; use a lite consumer, or a group without lite.bind.topic"
+        );
         let polling_ms = config.grpc_client_consumer_max_long_polling_timeout_millis.cast_signed();
         subscription.fifo = Some(group.consume_message_orderly);
         subscription.receive_batch_size = Some(config.grpc_client_consumer_long_polling_batch_size.cast_signed());
@@ -48,11 +64,21 @@ pub(super) async fn exchange(proxy: &Proxy, call: &Call, mut settings: pb::Setti
 
 pub(super) fn check_type(client_type: i32) -> Result<(), RpcError> {
     require!(
-        (0..=ClientType::PullConsumer.into()).contains(&client_type),
+        ClientType::try_from(client_type).is_ok(),
         Code::UnrecognizedClientType,
-        "client type {client_type} is not supported: the proxy has no lite topics; use a push or simple consumer"
+        "client type {client_type} is not supported; use a producer, or a push, simple or lite consumer"
     );
     Ok(())
+}
+
+/// Does not guess if the brokers are unreachable: a client decides only once whether it consumes in order.
+async fn group_config(
+    proxy: &Proxy,
+    name: &str,
+    topic: Option<&str>,
+) -> Result<Arc<SubscriptionGroupConfig>, RpcError> {
+    let group = proxy.brokers.group(name, topic).await;
+    Ok(group.map_err(|error| RpcError::new(Code::InternalServerError, error.to_string()))?.unwrap_or_default())
 }
 
 fn roles(settings: &pb::Settings) -> Result<Roles, RpcError> {
@@ -75,8 +101,8 @@ fn roles(settings: &pb::Settings) -> Result<Roles, RpcError> {
             let mut subscriptions: Vec<_> = subscription.subscriptions.iter().map(read).collect::<Result<_, _>>()?;
             subscriptions.sort();
             subscriptions.shrink_to_fit();
-            roles.consumes =
-                Some(table::consumer(group, settings.client_type() == ClientType::PushConsumer, subscriptions));
+            let is_push = matches!(settings.client_type(), ClientType::PushConsumer | ClientType::LitePushConsumer);
+            roles.consumes = Some(table::consumer(group, is_push, subscriptions));
         }
         None => return Err(RpcError::new(Code::BadRequest, "there is no publishing or subscription data in settings")),
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_config::ProxyConfig;
-use raptormq_grpc::Code;
+use raptormq_grpc::unstable::Code;
 use raptormq_protocol::command::{Language, Version};
 use raptormq_protocol::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel, SubscriptionData};
 use tokio::sync::Notify;
@@ -18,7 +18,9 @@ use super::telemetry::Outbox;
 use crate::access::{Caller, Want};
 use crate::call::Call;
 use crate::context::now_ms;
+use crate::lite::Subscriber;
 use crate::status::{RpcError, require};
+use crate::{Proxy, validate};
 
 /// Size limits for the topics and subscriptions of one client, and of all clients.
 const ROLES_BYTES_MAX: usize = 1 << 20;
@@ -59,6 +61,8 @@ struct Session {
     last_call_at: Instant,
     /// When the client's last stream ended. Cleared when it opens another.
     streamless_since: Option<Instant>,
+    /// Set for a lite consumer.
+    subscriber: Option<Arc<Subscriber>>,
 }
 
 /// The evidence that a client is still using this proxy.
@@ -135,6 +139,34 @@ impl Sessions {
         })
     }
 
+    /// Records a call of a lite consumer, and returns its subscriptions. The caller must have checked the permissions.
+    pub(crate) fn subscribe_lite(
+        &self,
+        proxy: &Proxy,
+        call: &Call,
+        group: &str,
+        parent: &str,
+    ) -> Result<Arc<Subscriber>, RpcError> {
+        let all = validate::subscription(parent, None)?;
+        // The roles keep users without these permissions away from the session.
+        self.update(call, |roles| {
+            let is_known = roles.consumes.as_ref().is_some_and(|known| known.group_name == group)
+                && roles.subscriptions().iter().any(|known| known.topic == parent);
+            (!is_known).then(|| Roles { consumes: Some(consumer(group, true, vec![all])), ..roles.clone() })
+        })?;
+        let new = || Arc::new(Subscriber::new(proxy, &call.client_id, group, parent));
+        let subscriber = self.with(&call.client_id, |session| {
+            session.subscriber.take_if(|known| known.group != group || known.parent != parent);
+            session.subscriber.get_or_insert_with(new).clone()
+        });
+        Ok(subscriber.unwrap_or_else(new))
+    }
+
+    /// The subscriptions of a lite consumer in this group.
+    pub(crate) fn subscriber(&self, client_id: &str, group: &str) -> Option<Arc<Subscriber>> {
+        self.with(client_id, |session| session.subscriber.clone())?.filter(|subscriber| subscriber.group == group)
+    }
+
     /// The request timeout from the client's settings.
     pub(crate) fn request_timeout(&self, client_id: &str) -> Option<Duration> {
         self.table.lock().sessions.get(client_id)?.client.roles.request_timeout
@@ -156,6 +188,13 @@ impl Sessions {
             Session { .. } => Presence::Streaming,
         });
         presence.unwrap_or(Presence::Silent)
+    }
+
+    /// Tells the clients to connect again, which takes them to another proxy. Streams that are opened later are not
+    /// told, because the Node client responds by opening a stream on the same connection.
+    pub(crate) fn ask_to_reconnect(&self) {
+        let streams: Vec<_> = self.table.lock().sessions.values().flat_map(|one| one.streams.clone()).collect();
+        streams.iter().for_each(|stream| stream.ask_to_reconnect());
     }
 
     /// Ends all Telemetry streams, and those that are opened later.
@@ -182,11 +221,15 @@ impl Sessions {
         self.update(call, |_| None)
     }
 
-    pub(super) fn terminate(&self, call: &Call) -> Result<(), RpcError> {
+    /// Returns the subscriptions of a lite consumer.
+    pub(super) fn terminate(&self, call: &Call) -> Result<Option<Arc<Subscriber>>, RpcError> {
         self.check_user(call)?;
-        self.with(&call.client_id, |session| session.expires = None);
+        let subscriber = self.with(&call.client_id, |session| {
+            session.expires = None;
+            session.subscriber.clone()
+        });
         self.changed.notify_one();
-        Ok(())
+        Ok(subscriber.flatten())
     }
 
     /// Returns whether the stream continues an earlier one without a long gap.
@@ -275,6 +318,7 @@ impl Sessions {
                     streams: Vec::new(),
                     last_call_at: now,
                     streamless_since: None,
+                    subscriber: None,
                 })
             }
         };

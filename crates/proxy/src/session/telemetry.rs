@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 use futures_util::stream;
 use parking_lot::Mutex;
 use prost::Message as _;
-use raptormq_grpc::telemetry_command::Command;
-use raptormq_grpc::{self as pb, Code, TelemetryCommand};
+use raptormq_grpc::unstable::telemetry_command::Command;
+use raptormq_grpc::unstable::{self as pb, Code, TelemetryCommand};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tonic::Streaming;
 use tonic::codegen::BoxStream;
@@ -156,6 +156,10 @@ impl Outbox {
         state.waiters.push((nonce.clone(), sender));
         drop(state);
         self.send(with_nonce(nonce)).then_some(result)
+    }
+
+    pub(super) fn ask_to_reconnect(&self) {
+        self.call_client(|nonce| Command::ReconnectEndpointsCommand(pb::ReconnectEndpointsCommand { nonce }));
     }
 
     /// The Node client misses settings that arrive before its last route, so they are repeated at its first heartbeat.

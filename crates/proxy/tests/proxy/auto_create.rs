@@ -1,7 +1,7 @@
 //! Topics that their first send creates.
 
 use futures_util::future::join_all;
-use raptormq_grpc as pb;
+use raptormq_grpc::unstable as pb;
 use raptormq_protocol::body::{KVTable, TopicConfig};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;
@@ -64,7 +64,7 @@ async fn the_first_send_creates_its_topic_with_its_type() {
         let client = fixture.client("producer");
         for (index, kind) in TYPES.into_iter().enumerate() {
             let mut planned = route(&client, kind).await.message_queues;
-            assert_eq!(planned[0].accept_message_types, [1, 2, 3, 4]);
+            assert_eq!(planned[0].accept_message_types, [1, 2, 3, 4, 5, 6]);
             assert_eq!(config(&fixture.broker, kind).await, None);
 
             assert_eq!(send(&client, kind, kind).await, pb::Status::ok());

@@ -1,7 +1,7 @@
 //! No gRPC call bypasses the broker's access control, even though the proxy's own settings enable none.
 
-use raptormq_grpc as pb;
-use raptormq_grpc::telemetry_command::Command;
+use raptormq_grpc::unstable as pb;
+use raptormq_grpc::unstable::telemetry_command::Command;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
 use raptormq_testkit::{Peer, rejections};

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame};
-use raptormq_grpc::messaging_service_server::SERVICE_NAME;
+use raptormq_grpc::unstable::messaging_service_server::SERVICE_NAME;
 use raptormq_testkit::TIMEOUT;
 use tokio::time::timeout;
 use tonic::codegen::Service as _;
@@ -50,8 +50,8 @@ async fn connections_share_a_budget_that_fits_one_largest_request() {
     };
     assert_eq!(first, Some(Code::ResourceExhausted));
     let client = fixture.client("c");
-    let messages = vec![raptormq_grpc::Message { body: vec![0; 2_999_000].into(), ..plain("T", "long") }];
-    let request = raptormq_grpc::SendMessageRequest { messages };
+    let messages = vec![raptormq_grpc::unstable::Message { body: vec![0; 2_999_000].into(), ..plain("T", "long") }];
+    let request = raptormq_grpc::unstable::SendMessageRequest { messages };
     until("free capacity", async || client.stub().send_message(client.request(request.clone())).await.is_ok()).await;
 }
 
@@ -73,10 +73,12 @@ async fn a_compressed_request_is_accepted_within_the_limit_of_its_call() {
     let fixture = Fixture::start().await;
     let client = fixture.client("c");
     let mut stub = client.stub().send_compressed(tonic::codec::CompressionEncoding::Gzip);
-    let request = raptormq_grpc::SendMessageRequest { messages: vec![plain("T", "packed")] };
+    let request = raptormq_grpc::unstable::SendMessageRequest { messages: vec![plain("T", "packed")] };
     assert_eq!(code(stub.send_message(client.request(request)).await.unwrap().into_inner().status), 20000);
     assert_eq!(fixture.broker.pull("T", 0, 0).await.texts(), ["packed"]);
-    let request =
-        raptormq_grpc::HeartbeatRequest { group: raptormq_grpc::resource("G".repeat(5 << 20)), client_type: 0 };
+    let request = raptormq_grpc::unstable::HeartbeatRequest {
+        group: raptormq_grpc::unstable::resource("G".repeat(5 << 20)),
+        client_type: 0,
+    };
     assert_eq!(stub.heartbeat(client.request(request)).await.unwrap_err().code(), Code::ResourceExhausted);
 }

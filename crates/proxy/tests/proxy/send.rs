@@ -2,7 +2,7 @@
 
 use std::io::Read as _;
 
-use raptormq_grpc::{self as pb, Encoding, MessageType};
+use raptormq_grpc::unstable::{self as pb, Encoding, MessageType};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::SendMessageRequestHeaderV2;
 use raptormq_protocol::message::compress::{Compression, compress};
@@ -86,7 +86,10 @@ async fn each_bad_message_gets_its_code_and_nothing_is_stored() {
         (with(in_group(&"g".repeat(64))), 40006, "max size 64"),
         (with(in_group(" ")), 40006, "whitespace"),
         (with(in_group("g\0")), 40006, "control character"),
-        (with(|s| s.lite_topic = Some("lite".into())), 50100, "lite topics"),
+        (with(|s| s.lite_topic = Some("../a".into())), 40020, "can only contain"),
+        (with(|s| s.lite_topic = Some(" ".into())), 40020, "whitespace"),
+        (with(|s| s.lite_topic = Some("x".repeat(65))), 40020, "max size 64"),
+        (with(|s| s.priority = Some(-1)), 40000, "priority must be 0 or greater"),
         (compressed(b"\x1f\x8b and no more".into()), 40016, "not valid gzip"),
         (message("Normal", "id", in_group("g")), 40014, "expected type is NORMAL, but actual type is FIFO"),
         (message("Normal", "id", due_in(0)), 40014, "actual type is DELAY"),

@@ -1,9 +1,9 @@
 //! Settings, heartbeats, and what brokers and tools learn of gRPC clients.
 
-use raptormq_grpc as pb;
-use raptormq_grpc::retry_policy::Strategy;
-use raptormq_grpc::settings::PubSub;
-use raptormq_grpc::telemetry_command::Command;
+use raptormq_grpc::unstable as pb;
+use raptormq_grpc::unstable::retry_policy::Strategy;
+use raptormq_grpc::unstable::settings::PubSub;
+use raptormq_grpc::unstable::telemetry_command::Command;
 use raptormq_protocol::body::{CMResult, ConsumeMessageDirectlyResult, ConsumerConnection, ConsumerRunningInfo};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::json;
@@ -77,14 +77,15 @@ async fn invalid_settings_end_the_stream_with_the_reason() {
         (consumer("", "T", "*"), "group is blank"),
         (consumer("G", "T", "||"), "expression format is not correct"),
         (consumer("G", "T", &many_tags.join("||")), "too many topics and tags"),
-        (pb::Settings { client_type: Some(5), ..consumer("G", "T", "*") }, "lite topics"),
+        (pb::Settings { client_type: Some(5), ..consumer("G", "T", "*") }, "+lite.bind.topic=T"),
+        (pb::Settings { client_type: Some(7), ..consumer("G", "T", "*") }, "client type 7"),
     ] {
         let mut stream = client.telemetry().await;
         stream.send(Command::Settings(settings));
         let error = stream.next().await.unwrap_err();
         assert!(error.code() == tonic::Code::InvalidArgument && error.message().contains(text), "{error}");
     }
-    assert_eq!(code(call!(client.heartbeat(pb::HeartbeatRequest { group: None, client_type: 5 })).status), 40015);
+    assert_eq!(code(call!(client.heartbeat(pb::HeartbeatRequest { group: None, client_type: 7 })).status), 40015);
 }
 
 #[tokio::test]
