@@ -71,6 +71,8 @@ pub enum ErrorKind {
     Protocol,
     /// A local file could not be read or written.
     Storage,
+    /// The invisible time of a [`Delivery`](crate::Delivery) has ended, so the message is delivered again.
+    Expired,
 }
 
 /// Appears in a broker's remark when access control rejects a request.

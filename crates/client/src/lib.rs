@@ -67,11 +67,14 @@
 //! | send single, pipelined, one-way or batched messages | [`Producer`] |
 //! | send to a specific queue, or in order by key | [`Send::to_queue`], [`Send::ordering_key`], [`Send::select`] |
 //! | delay or schedule a message | [`Message::delay_level`], [`Message::deliver_after`], [`Message::deliver_at`] |
+//! | cancel a scheduled message | [`Producer::recall`] |
+//! | send with a priority, or to a lite topic | [`Message::priority`], [`Message::lite_topic`] |
 //! | send in a transaction | [`ProducerBuilder::start_transactional`], [`TransactionProducer`] |
 //! | send a request and wait for a reply | [`Producer::request`], [`Producer::reply`] |
 //! | inspect, modify or reject outgoing messages | [`ProducerHook`] |
 //! | consume in a group | [`Client::consumer`], [`Consumer`] |
 //! | consume by polling | [`Client::pull_consumer`], [`PullConsumer`] |
+//! | receive and acknowledge single messages (pop) | [`Client::simple_consumer`], [`SimpleConsumer`] |
 //! | skip duplicate messages | [`Once`] |
 //! | read without a group | [`Client::reader`], [`Reader`] |
 //! | administer a cluster | [`Client::admin`], [`Admin`] |
@@ -126,6 +129,7 @@ pub use self::client::{Client, ClientBuilder};
 pub use self::consumer::allocate::Allocation;
 pub use self::consumer::idempotence::{Claim, KeyStore, KeyStoreError, Once, RecentKeys};
 pub use self::consumer::pull_consumer::{PullConsumer, PullConsumerBuilder};
+pub use self::consumer::simple::{Delivery, SimpleConsumer, SimpleConsumerBuilder};
 pub use self::consumer::{ConsumeFrom, Consumer, ConsumerBuilder, Retry};
 pub use self::error::{Error, ErrorKind, Result};
 pub use self::message::{Message, MessageView};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use raptormq_protocol::lite;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::properties::{self, NAME_VALUE_SEPARATOR, PROPERTY_SEPARATOR, name};
 
@@ -118,6 +119,26 @@ impl Message {
         self.put(name::TIMER_DELIVER_MS, since.as_millis().to_string())
     }
 
+    /// Sets the priority, for a topic with `message.type=PRIORITY`. A [`SimpleConsumer`](crate::SimpleConsumer) receives
+    /// higher priorities first.
+    ///
+    /// The levels are the topic's queues, numbered from 0, and a larger number counts as the highest level. Brokers
+    /// ignore the priority of a delayed or transactional message. Requires RaptorMQ or RocketMQ 5.4.
+    #[doc(alias = "setPriority")]
+    pub fn priority(self, priority: u16) -> Message {
+        self.put(name::PRIORITY, priority.to_string())
+    }
+
+    /// Addresses the message to a lite topic of its topic, which must have `message.type=LITE`. The name has 1 to 64
+    /// letters, digits, `-` and `_`.
+    ///
+    /// The name selects the queue, and to preserve the order the send is not retried. Requires RaptorMQ or RocketMQ
+    /// 5.5. Only gRPC clients consume lite topics; other consumers get the message from its topic.
+    #[doc(alias = "setLiteTopic")]
+    pub fn lite_topic(self, name: impl Into<String>) -> Message {
+        self.put(name::LITE_TOPIC, name.into())
+    }
+
     /// Sets whether the broker responds only after it has flushed and replicated the message as it is configured to.
     /// Defaults to `true`.
     #[doc(alias = "setWaitStoreMsgOK")]
@@ -188,6 +209,12 @@ impl Message {
         for (name, value) in &self.properties {
             if let Some(name) = name.strip_prefix(FORBIDDEN_MARK) {
                 return Err(Error::invalid(format!("The Property<{name}> is used by system, input another please")));
+            }
+            if name == name::LITE_TOPIC && !lite::is_valid_name(value) {
+                return Err(Error::invalid(format!(
+                    "invalid lite topic {value:?}: expected 1 to {} letters, digits, - and _",
+                    lite::NAME_BYTES_MAX
+                )));
             }
             if name.trim().is_empty() || value.trim().is_empty() {
                 return Err(Error::invalid("The name or value of property can not be null or blank string!"));
@@ -309,6 +336,16 @@ impl MessageView {
         self.ext.property(name)
     }
 
+    /// The priority that the producer set.
+    pub fn priority(&self) -> Option<u32> {
+        self.property(name::PRIORITY)?.parse().ok()
+    }
+
+    /// The lite topic that the message was sent to.
+    pub fn lite_topic(&self) -> Option<&str> {
+        self.property(name::LITE_TOPIC)
+    }
+
     /// The id of the queue that the message was read from. For a redelivered message, this is a queue of the retry
     /// topic.
     pub fn queue_id(&self) -> i32 {
@@ -360,6 +397,10 @@ mod tests {
         assert_eq!(
             rejection(Message::new("T", "x").property("a\u{1}", "k")),
             "property \"a\\u{1}\" contains a reserved separator (0x01 or 0x02)"
+        );
+        assert_eq!(
+            rejection(Message::new("T", "x").lite_topic("../a")),
+            "invalid lite topic \"../a\": expected 1 to 64 letters, digits, - and _"
         );
         let late_check = Message::new("T", "x").property("CHECK_IMMUNITY_TIME_IN_SECONDS", "60");
         assert!(late_check.check(BODY_BYTES_MAX).is_ok());

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_protocol::body::MessageQueue;
+use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::message::id::UniqueIdGenerator;
 use raptormq_protocol::route::TopicRouteData;
 use raptormq_remoting::{Request, Response};
@@ -29,6 +30,7 @@ use crate::admin::Admin;
 use crate::clock::TIMEOUT_MAX;
 use crate::consumer::ConsumerBuilder;
 use crate::consumer::pull_consumer::PullConsumerBuilder;
+use crate::consumer::simple::SimpleConsumerBuilder;
 use crate::error::{Error, ErrorKind, Result};
 use crate::message::MessageView;
 use crate::name_server::{CALL_TIMEOUT, NameServers};
@@ -109,6 +111,13 @@ impl Client {
         PullConsumerBuilder::new(self.clone(), group.into())
     }
 
+    /// Returns a builder for a consumer that receives messages from all queues and acknowledges each one. Do not use
+    /// its group for other kinds of consumers.
+    #[doc(alias = "pop")]
+    pub fn simple_consumer(&self, group: impl Into<String>) -> SimpleConsumerBuilder {
+        SimpleConsumerBuilder::new(self.clone(), &group.into())
+    }
+
     /// Returns a builder for a reader, which reads a topic without joining a group or committing offsets.
     pub fn reader(&self, topic: impl Into<String>) -> ReaderBuilder {
         ReaderBuilder::new(self.clone(), topic.into())
@@ -172,8 +181,19 @@ impl Client {
 
     /// Like [`Client::call`], with a custom timeout.
     pub(crate) async fn call_within(&self, address: &str, request: Request, timeout: Duration) -> Result<Response> {
+        self.call_accepting(address, request, timeout, |_| false).await
+    }
+
+    /// Like [`Client::call_within`], but also returns a response with an accepted code other than success.
+    pub(crate) async fn call_accepting(
+        &self,
+        address: &str,
+        request: Request,
+        timeout: Duration,
+        accepts: fn(ResponseCode) -> bool,
+    ) -> Result<Response> {
         let response = self.shared.call(address, request, timeout.min(TIMEOUT_MAX)).await?;
-        if response.is_success() {
+        if response.is_success() || accepts(response.code) {
             return Ok(response);
         }
         Err(Error::from_response(response.code.0, response.remark.as_deref(), address))

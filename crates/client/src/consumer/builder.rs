@@ -41,7 +41,7 @@ pub enum ConsumeFrom {
 }
 
 impl ConsumeFrom {
-    fn on_wire(self) -> ConsumeFromWhere {
+    pub(super) fn on_wire(self) -> ConsumeFromWhere {
         match self {
             ConsumeFrom::Last => ConsumeFromWhere::ConsumeFromLastOffset,
             ConsumeFrom::First => ConsumeFromWhere::ConsumeFromFirstOffset,

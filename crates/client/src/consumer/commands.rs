@@ -146,7 +146,7 @@ pub(super) async fn serve(shared: Arc<Shared>, mut calls: mpsc::Receiver<GroupCa
     }
 }
 
-fn respond(responder: Responder, body: &impl Serialize) {
+pub(super) fn respond(responder: Responder, body: &impl Serialize) {
     match json::to_vec(body) {
         Ok(body) => responder.respond_with(&Response::new(ResponseCode::SUCCESS).body(body)),
         Err(error) => responder.respond(ResponseCode::SYSTEM_ERROR, Some(&error.to_string())),

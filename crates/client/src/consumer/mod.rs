@@ -8,6 +8,8 @@
 //! [`work`] and [`ordered`] run the [`handler`], and [`send_back`] returns failed messages to the broker.
 //! [`pull_consumer`] buffers messages for polling instead. [`commit`] and [`offsets`] persist progress, [`commands`]
 //! serves broker requests, and [`idempotence`] deduplicates messages.
+//!
+//! [`simple`] is the consumer that pops instead, and so needs no queues or offsets of its own.
 
 pub(crate) mod allocate;
 mod builder;
@@ -26,6 +28,7 @@ pub(crate) mod pull_consumer;
 mod rates;
 mod rebalance;
 mod send_back;
+pub(crate) mod simple;
 mod work;
 
 use std::collections::BTreeMap;

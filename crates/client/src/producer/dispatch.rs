@@ -11,6 +11,7 @@ use bytes::Bytes;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
+use raptormq_protocol::hash::jump_hash;
 use raptormq_protocol::header::Header;
 use raptormq_remoting::{CallError, CallbackRequest, NoResponse};
 use smallvec::SmallVec;
@@ -142,6 +143,8 @@ impl Shared {
             Target::Queue(queue) => return self.named(route, queue),
             // Matches Java's `%` and `abs`, so that a key selects the same queue.
             Target::Key(hash) => (hash % queues.len() as i32).unsigned_abs() as usize,
+            // Proxies and RocketMQ's brokers expect a lite topic in this queue.
+            Target::LiteTopic(hash) => jump_hash(hash, queues.len()),
             Target::Choice(choose) => {
                 let shown = |to: &Arc<PublishQueue>| self.client.queue_without_namespace(&to.queue);
                 choose(&queues.iter().map(shown).collect::<Vec<MessageQueue>>()) % queues.len()

@@ -2,8 +2,8 @@
 //!
 //! `send` holds the options of a send, and [`outgoing`] validates and encodes the message once. `dispatch` selects a
 //! queue, writes the request to the broker's connection, and retries on another broker if that may help. `fault` and
-//! `detect` track which brokers to avoid. `transaction` and `request` implement transactions and request-reply, and
-//! `hook` defines the application's hooks.
+//! `detect` track which brokers to avoid. `transaction` and `request` implement transactions and request-reply,
+//! `recall` cancels timer messages, and `hook` defines the application's hooks.
 
 mod builder;
 mod detect;
@@ -11,6 +11,7 @@ mod dispatch;
 mod fault;
 mod hook;
 mod outgoing;
+mod recall;
 mod receipt;
 mod request;
 mod send;

@@ -113,6 +113,10 @@ impl Outgoing {
                     "TimeDelayLevel is not supported for batching: send delayed messages individually",
                 ));
             }
+            // Brokers would ignore these.
+            if [name::PRIORITY, name::LITE_TOPIC].iter().any(|name| message.get(name).is_some()) {
+                return Err(Error::invalid("a batch cannot have priorities or lite topics: send them individually"));
+            }
             let id = message.original_id().unwrap_or_else(|| client.new_message_id(now_ms));
             encode_inner(message, &id, &mut body)?;
             if body.len() > settings.body_bytes_max {

@@ -24,7 +24,7 @@ pub struct SendReceipt {
     pub queue: MessageQueue,
     /// The message's position in its queue. For a batch, the position of the first message.
     pub queue_offset: i64,
-    /// The handle with which a timer message can be recalled.
+    /// The handle with which a timer message can be [recalled](crate::Producer::recall).
     pub recall_handle: Option<String>,
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::hash::java_hash;
+use raptormq_protocol::message::properties::name;
 use tokio::sync::oneshot;
 
 use super::outgoing::{Kind, Outgoing};
@@ -29,6 +30,8 @@ pub(super) enum Target {
     Queue(MessageQueue),
     /// By the hash of a key.
     Key(i32),
+    /// By the hash of a lite topic's name.
+    LiteTopic(i32),
     /// By a function of the application.
     Choice(Box<Choose>),
 }
@@ -114,9 +117,13 @@ impl<'a> Send<'a> {
     fn prepare(self) -> Result<(Outgoing, Target)> {
         self.producer.check_open()?;
         let shared = &self.producer.shared;
+        let mut target = self.target;
         let outgoing = match self.payload {
             Payload::One(mut message) => {
                 shared.before_send(&mut message)?;
+                if let (Target::RoundRobin, Some(lite_topic)) = (&target, message.get(name::LITE_TOPIC)) {
+                    target = Target::LiteTopic(java_hash(lite_topic));
+                }
                 Outgoing::of_kind(&shared.client, &shared.settings, message, self.kind)?
             }
             Payload::Batch(mut messages) => {
@@ -126,7 +133,7 @@ impl<'a> Send<'a> {
                 Outgoing::batch(&shared.client, &shared.settings, &messages)?
             }
         };
-        Ok((outgoing, self.target))
+        Ok((outgoing, target))
     }
 }
 

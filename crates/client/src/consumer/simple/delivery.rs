@@ -1,0 +1,239 @@
+//! A received message, and the requests that acknowledge it or change its invisible time.
+
+use std::fmt;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::header::{
+    AckMessageRequestHeader, ChangeInvisibleTimeResponseHeader, ConsumerSendMsgBackRequestHeader, SuspendHeader,
+};
+use raptormq_remoting::{Request, Response};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use super::Shared;
+use super::batch::{Place, Receipt};
+use super::sources::Source;
+use crate::clock::TIMEOUT_MAX;
+use crate::error::{Error, ErrorKind, Result};
+use crate::message::MessageView;
+use crate::name_server::CALL_TIMEOUT;
+use crate::names::RETRY_PREFIX;
+
+/// The pauses between the attempts of a request to an unavailable broker.
+const RETRY_PAUSES_MS: [u64; 4] = [100, 300, 600, 2000];
+/// The delay level that moves a message to the dead-letter topic.
+const DEAD_LETTER_LEVEL: i32 = -1;
+
+/// A message that a [`SimpleConsumer`](crate::SimpleConsumer) has received. It dereferences to the [`MessageView`].
+///
+/// Unless it is acknowledged, the message is delivered again when its invisible time ends. Dropping it changes nothing.
+///
+/// All methods retry for a few seconds while the broker is unavailable, and can be called again after an error. They
+/// fail with [`ErrorKind::Expired`] once the invisible time has ended.
+#[must_use = "the message is delivered again unless it is acknowledged"]
+pub struct Delivery {
+    message: MessageView,
+    lease: Arc<Lease>,
+    popped_at: Instant,
+}
+
+impl Delivery {
+    pub(super) fn new(message: MessageView, lease: Arc<Lease>) -> Delivery {
+        Delivery { message, lease, popped_at: Instant::now() }
+    }
+
+    pub(super) fn age(&self) -> Duration {
+        self.popped_at.elapsed()
+    }
+
+    /// The number of this delivery to the group, starting at 1.
+    #[doc(alias = "getDeliveryAttempt")]
+    pub fn attempt(&self) -> u32 {
+        u32::try_from(self.message.reconsume_times()).unwrap_or(0) + 1
+    }
+
+    /// Marks the message as consumed. Idempotent and cancel safe.
+    pub async fn ack(&self) -> Result<()> {
+        self.lease.ack().await
+    }
+
+    /// Keeps the message invisible for `time` from now: to get more time for it, or to have it redelivered after that
+    /// delay. It can still be acknowledged until then.
+    ///
+    /// Cancel safe: the change continues if the future is dropped, and a later call on this delivery waits for it.
+    #[doc(alias = "changeInvisibleDuration")]
+    #[doc(alias = "nack")]
+    pub async fn change_invisible_time(&self, time: Duration) -> Result<()> {
+        self.lease.change(time, false).await
+    }
+
+    /// Like [`change_invisible_time`](Delivery::change_invisible_time), but the next delivery does not count as another
+    /// attempt. Ordered groups and RocketMQ before 5.5 count it anyway.
+    pub async fn suspend(&self, time: Duration) -> Result<()> {
+        self.lease.change(time, true).await
+    }
+
+    /// Moves the message to the group's dead-letter topic without further attempts. Calling this again after an error
+    /// or a cancellation can store a second copy there.
+    pub async fn dead_letter(&self) -> Result<()> {
+        self.lease.dead_letter().await
+    }
+}
+
+impl Deref for Delivery {
+    type Target = MessageView;
+
+    fn deref(&self) -> &MessageView {
+        &self.message
+    }
+}
+
+impl fmt::Debug for Delivery {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Delivery").field("message", &self.message).finish_non_exhaustive()
+    }
+}
+
+/// The consumer's hold on a popped message.
+pub(super) struct Lease {
+    shared: Arc<Shared>,
+    source: Arc<Source>,
+    place: Place,
+    /// `None` once the message is acknowledged. Locked during each request, because a change replaces the receipt and
+    /// brokers ignore an ack with the previous one.
+    term: Arc<Mutex<Option<Term>>>,
+}
+
+#[derive(Clone, Copy)]
+struct Term {
+    receipt: Receipt,
+    /// Measured from the broker's response, so that the clocks of the two machines need not agree.
+    ends: Instant,
+}
+
+impl Lease {
+    pub(super) fn new(shared: Arc<Shared>, source: Arc<Source>, place: Place, receipt: Receipt) -> Lease {
+        let time = Duration::from_millis(receipt.invisible_ms.try_into().unwrap_or(0)).min(TIMEOUT_MAX);
+        let term = Term { receipt, ends: Instant::now() + time };
+        Lease { shared, source, place, term: Arc::new(Mutex::new(Some(term))) }
+    }
+
+    pub(super) async fn ack(&self) -> Result<()> {
+        self.end(&mut *self.term.lock().await).await
+    }
+
+    pub(super) async fn dead_letter(&self) -> Result<()> {
+        let mut held = self.term.lock().await;
+        let term = held.ok_or_else(already_acknowledged)?;
+        let header = ConsumerSendMsgBackRequestHeader {
+            offset: self.place.log_offset,
+            group: &self.shared.settings.group,
+            delay_level: DEAD_LETTER_LEVEL,
+            origin_msg_id: self.place.message_id.as_deref(),
+            origin_topic: Some(&self.stored_topic()),
+            unit_mode: false,
+            max_reconsume_times: Some(0),
+        };
+        self.call(term, Request::new(RequestCode::CONSUMER_SEND_MSG_BACK).header(&header)).await?;
+        self.end(&mut held).await
+    }
+
+    async fn end(&self, held: &mut Option<Term>) -> Result<()> {
+        let Some(term) = *held else { return Ok(()) };
+        self.call(term, self.request(RequestCode::ACK_MESSAGE, term.receipt, None)).await?;
+        *held = None;
+        self.unblock_queue();
+        Ok(())
+    }
+
+    async fn change(self: &Arc<Self>, time: Duration, suspend: bool) -> Result<()> {
+        let (lease, time, mut held) = (self.clone(), time.min(TIMEOUT_MAX), self.term.clone().lock_owned().await);
+        // In a task, so that the new receipt is not lost if the caller is cancelled.
+        let changing = self.shared.client.runtime().spawn(async move {
+            let term = held.ok_or_else(already_acknowledged)?;
+            let request = lease.request(RequestCode::CHANGE_MESSAGE_INVISIBLETIME, term.receipt, Some(time));
+            let request = if suspend { request.header(&SuspendHeader { suspend }) } else { request };
+            let response = lease.call(term, request).await?;
+            let invalid = |error| Error::protocol("invalid response to a change of invisible time").with_source(error);
+            let header: ChangeInvisibleTimeResponseHeader = response.header().map_err(invalid)?;
+            let receipt = Receipt {
+                start_offset: lease.place.queue_offset,
+                pop_time_ms: header.pop_time,
+                invisible_ms: header.invisible_time,
+                revive_queue_id: header.revive_qid,
+            };
+            *held = Some(Term { receipt, ends: Instant::now() + time });
+            lease.unblock_queue();
+            Ok(())
+        });
+        changing.await.map_err(|error| Error::closed("client's runtime").with_source(error))?
+    }
+
+    /// RocketMQ sends no notification when an ordered queue can be popped again.
+    fn unblock_queue(&self) {
+        let is_ordered = self.source.session.lock().is_ordered();
+        if is_ordered {
+            self.shared.update_sources(|sources| sources.set_ready(&self.source));
+        }
+    }
+
+    /// Builds an ack or a change.
+    fn request(&self, code: RequestCode, receipt: Receipt, invisible_time: Option<Duration>) -> Request {
+        let Receipt { start_offset, pop_time_ms, invisible_ms, revive_queue_id } = receipt;
+        let Place { retry_kind, queue_id, queue_offset, .. } = self.place;
+        let handle = format!(
+            "{start_offset} {pop_time_ms} {invisible_ms} {revive_queue_id} {retry_kind} {} {queue_id} {queue_offset}",
+            self.source.broker_name
+        );
+        Request::new(code).header(&AckMessageRequestHeader {
+            consumer_group: &self.shared.settings.group,
+            topic: &self.stored_topic(),
+            queue_id,
+            extra_info: &handle,
+            offset: queue_offset,
+            invisible_time: invisible_time.map(|time| time.as_millis() as i64),
+        })
+    }
+
+    /// The topic that stores the message. Java: `KeyBuilder.buildPopRetryTopic`.
+    fn stored_topic(&self) -> String {
+        let (group, topic) = (&self.shared.settings.group, &self.source.topic);
+        match self.place.retry_kind {
+            0 => topic.clone(),
+            _ if topic.starts_with(RETRY_PREFIX) => topic.clone(),
+            1 => format!("{RETRY_PREFIX}{group}_{topic}"),
+            _ => format!("{RETRY_PREFIX}{group}+{topic}"),
+        }
+    }
+
+    /// Calls the broker, unless the term has ended: brokers accept an expired receipt, and redeliver all the same.
+    async fn call(&self, term: Term, request: Request) -> Result<Response> {
+        // Repeating one of the other requests could duplicate the message.
+        let is_idempotent = request.code == RequestCode::ACK_MESSAGE;
+        let mut pauses = RETRY_PAUSES_MS.into_iter().map(Duration::from_millis);
+        let began = Instant::now();
+        loop {
+            if Instant::now() >= term.ends {
+                let id = self.place.message_id.as_deref().unwrap_or("without an id");
+                let text = format!("the invisible time of message {id} has ended, so it is delivered again");
+                let advice = "set a longer invisible_time, or call change_invisible_time before it ends";
+                return Err(Error::new(ErrorKind::Expired, text).with_advice(advice));
+            }
+            let response = self.shared.call(&self.source, request.clone(), CALL_TIMEOUT).await;
+            let may_retry = |error: &Error| error.is_retryable() && (is_idempotent || !error.outcome_unknown());
+            match pauses.next() {
+                Some(pause) if response.as_ref().is_err_and(may_retry) && began.elapsed() < 2 * CALL_TIMEOUT => {
+                    tokio::time::sleep(pause).await;
+                }
+                _ => return response,
+            }
+        }
+    }
+}
+
+fn already_acknowledged() -> Error {
+    Error::invalid("the message has already been acknowledged")
+}

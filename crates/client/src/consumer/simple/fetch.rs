@@ -1,0 +1,185 @@
+//! Pops from one source, and selects the messages that the application gets.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raptormq_protocol::body::SubscriptionGroupConfig;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::header::{GetSubscriptionGroupConfigRequestHeader, PopMessageRequestHeader};
+use raptormq_remoting::{Request, Response};
+use tokio::time::Instant;
+
+use super::Shared;
+use super::batch::{self, Popped};
+use super::delivery::{Delivery, Lease};
+use super::sources::{self, Outcome, Source};
+use crate::error::{Error, ErrorKind, Result};
+use crate::message::MessageView;
+use crate::name_server::{CALL_TIMEOUT, read_body};
+
+/// How long a group's settings are used before they are read again.
+const GROUP_REFRESH: Duration = Duration::from_secs(30);
+/// The values of `initMode`: where a new group begins in a queue.
+const FROM_FIRST: i32 = 0;
+const FROM_LAST: i32 = 1;
+
+/// What one pop from a source leaves for the next.
+#[derive(Default)]
+pub(super) struct Session {
+    group: Option<Group>,
+    /// The id of an ordered pop whose response was lost. The broker returns the same messages to a pop that repeats it,
+    /// instead of blocking their queues for the invisible time.
+    attempt_id: Option<String>,
+}
+
+/// The group's settings on a broker, overridden by those of the consumer.
+#[derive(Clone, Copy)]
+struct Group {
+    is_ordered: bool,
+    redeliveries_max: i32,
+    read_at: Instant,
+}
+
+impl Session {
+    pub(super) fn is_ordered(&self) -> bool {
+        self.group.is_some_and(|group| group.is_ordered)
+    }
+}
+
+/// Pops up to `count` messages into [`Shared::popped`].
+pub(super) async fn pop(shared: Arc<Shared>, source: Arc<Source>, count: usize) {
+    let popped = async {
+        let (group, response) = request(&shared, &source, count).await?;
+        if !response.is_success() {
+            let unread = response.fields.get("restNum").and_then(|count| count.parse().ok());
+            return Ok(Outcome::Empty { unread: unread.unwrap_or(0) });
+        }
+        let messages = batch::decode(&response)?;
+        let deliveries: Vec<_> = messages.into_iter().filter_map(|one| admit(&shared, &source, group, one)).collect();
+        shared.popped.lock().extend(deliveries);
+        Ok(Outcome::Served)
+    };
+    let outcome = popped.await.unwrap_or_else(Outcome::Failed);
+    shared.update_sources(|sources| {
+        if let Some(watch) = sources.end_pop(&source, outcome) {
+            shared.spawn_until_stopped(sources::watch(shared.clone(), source.clone(), watch));
+        }
+    });
+}
+
+/// Pops zero messages, and leaves the source ready.
+pub(super) async fn probe(shared: &Shared, source: &Arc<Source>) {
+    let outcome = request(shared, source, 0).await.map_or_else(Outcome::Failed, |_| Outcome::Served);
+    let mut sources = shared.sources.lock();
+    if sources.end_pop(source, outcome).is_some() {
+        sources.end_watch(source, false);
+    }
+}
+
+/// Sends a pop that does not wait. An unsuccessful response means that there are no messages.
+async fn request(shared: &Shared, source: &Source, count: usize) -> Result<(Group, Response)> {
+    let group = group(shared, source).await?;
+    let new_id = || format!("{:032x}", shared.client.random_number());
+    let attempt_id = group.is_ordered.then(|| source.session.lock().attempt_id.get_or_insert_with(new_id).clone());
+    let filter = &shared.subscriptions[&source.topic];
+    let header = PopMessageRequestHeader {
+        consumer_group: &shared.settings.group,
+        topic: &source.topic,
+        queue_id: -1,
+        max_msg_nums: count as i32,
+        invisible_time: shared.settings.invisible_time.as_millis() as i64,
+        poll_time: 0,
+        // With 0, the broker uses its own clock.
+        born_time: 0,
+        init_mode: if source.starts_at_first { FROM_FIRST } else { FROM_LAST },
+        exp_type: Some(&filter.expression_type),
+        exp: Some(&filter.sub_string),
+        order: group.is_ordered,
+        attempt_id: attempt_id.as_deref(),
+    };
+    let is_empty = |code| {
+        matches!(code, ResponseCode::POLLING_TIMEOUT | ResponseCode::POLLING_FULL | ResponseCode::PULL_NOT_FOUND)
+    };
+    let request = Request::new(RequestCode::POP_MESSAGE).header(&header);
+    let response = shared.call_accepting(source, request, CALL_TIMEOUT, is_empty).await.map_err(explain)?;
+    source.session.lock().attempt_id = None;
+    Ok((group, response))
+}
+
+fn explain(error: Error) -> Error {
+    match error.code() {
+        Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => error.with_advice(
+            "a simple consumer needs RaptorMQ or RocketMQ 5; with RocketMQ 4.x, use Client::consumer or pull_consumer",
+        ),
+        Some(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST) => error.with_advice("create it with mqadmin updateSubGroup"),
+        _ => error,
+    }
+}
+
+/// The group's settings, which are read from the broker if they are out of date.
+async fn group(shared: &Shared, source: &Source) -> Result<Group> {
+    let (settings, known) = (&shared.settings, source.session.lock().group);
+    if let Some(group) = known.filter(|group| group.read_at.elapsed() < GROUP_REFRESH) {
+        return Ok(group);
+    }
+    let header = GetSubscriptionGroupConfigRequestHeader { group: &settings.group };
+    let request = Request::new(RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG).header(&header);
+    let config: SubscriptionGroupConfig = match shared.call(source, request, CALL_TIMEOUT).await {
+        Ok(response) => read_body(&response, &source.broker_name, "a group")?,
+        Err(error) if error.kind() == ErrorKind::NotPermitted => {
+            if known.is_none() {
+                tracing::warn!(%error, "cannot read the group's settings; using the consumer's, or the defaults");
+            }
+            SubscriptionGroupConfig::default()
+        }
+        Err(error) => return Err(explain(error)),
+    };
+    let group = Group {
+        is_ordered: settings.is_ordered || config.consume_message_orderly,
+        redeliveries_max: settings.redeliveries_max.map_or(config.retry_max_times, i32::from),
+        read_at: Instant::now(),
+    };
+    source.session.lock().group = Some(group);
+    Ok(group)
+}
+
+/// Returns the message as a delivery, or disposes of it if the application must not get it.
+fn admit(shared: &Arc<Shared>, source: &Arc<Source>, group: Group, popped: Popped) -> Option<Delivery> {
+    let Popped { place, receipt, repeats, message } = popped;
+    let is_first_delivery = place.retry_kind == 0 && repeats == 0;
+    let lease = Arc::new(Lease::new(shared.clone(), source.clone(), place, receipt));
+    let mut message = match message {
+        Ok(message) => message,
+        Err(error) => {
+            tracing::error!(topic = source.topic, %error, "moving a corrupt message to the dead-letter topic");
+            dispose(shared, async move { lease.dead_letter().await });
+            return None;
+        }
+    };
+    if repeats > 0 {
+        message.reconsume_times = repeats;
+    }
+    // Brokers compare only the hash codes of tags.
+    let tags = &shared.subscriptions[&source.topic].tags_set;
+    if !tags.is_empty() && !message.tags().is_some_and(|tag| tags.contains(tag)) {
+        dispose(shared, async move { lease.ack().await });
+        return None;
+    }
+    // A dead letter keeps the count of the group that gave up on it. Its reader must still get it once.
+    if message.reconsume_times > group.redeliveries_max && !is_first_delivery {
+        dispose(shared, async move { lease.dead_letter().await });
+        return None;
+    }
+    message.broker_name.clone_from(&source.broker_name);
+    message.topic.clone_from(&source.topic);
+    shared.client.strip_namespace(&mut message.topic);
+    Some(Delivery::new(MessageView::new(message), lease))
+}
+
+fn dispose(shared: &Shared, work: impl Future<Output = Result<()>> + Send + 'static) {
+    shared.client.runtime().spawn(async move {
+        if let Err(error) = work.await {
+            tracing::warn!(%error, "cannot skip or dead-letter a message; retrying after its invisible time");
+        }
+    });
+}
