@@ -1,4 +1,4 @@
-//! Accepts unambiguous command lines that published guides show but RocketMQ 5.3.3 rejects.
+//! Accepts unambiguous command lines that RocketMQ rejects, but that published guides show or earlier releases accepted.
 
 use crate::command::{Arguments, Command, Run};
 use crate::commons_cli::{self, Need, OptionError};
@@ -18,6 +18,11 @@ pub(super) fn read(command: &Command, words: &[String], error: &OptionError) -> 
         // In 4.x, -c marked C++ consumers, which brokers now detect themselves.
         ("resetOffsetByTime", OptionError::MissingArgument(key)) if key == "c" => {
             words.retain(|word| word != "-c");
+            &[]
+        }
+        // This was short for --showAll before there was --startTime.
+        ("queryMsgByUniqueKey", OptionError::Ambiguous { option, .. }) if option == "--s" => {
+            words.iter_mut().filter(|word| *word == "--s").for_each(|word| "--showAll".clone_into(word));
             &[]
         }
         _ => return None,

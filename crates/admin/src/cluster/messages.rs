@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 pub(crate) use raptormq_client::KeyQuery as Query;
-use raptormq_client::ResponseCode;
+use raptormq_client::{IndexType, ResponseCode};
 use raptormq_protocol::message::MessageExt;
 
 use crate::failure::{Failure, Result};
@@ -29,7 +29,7 @@ pub(crate) async fn find(session: &Session<'_>, cluster: Option<&str>, topic: &s
         )));
     }
     let query = Query { topic, key: id, max: UNIQUE_MESSAGES_MAX, span: (text::now_ms() - UNIQUE_SPAN_MS, i64::MAX) };
-    let found = query_all(session, cluster, &query, true).await?;
+    let found = query_all(session, cluster, &query, IndexType::UniqueKey, None).await?;
     found.into_iter().next().ok_or_else(|| {
         Failure::Coded(
             ResponseCode::NO_MESSAGE,
@@ -38,14 +38,15 @@ pub(crate) async fn find(session: &Session<'_>, cluster: Option<&str>, topic: &s
     })
 }
 
-/// Queries all brokers for the messages with a key.
+/// Queries all brokers for the messages with a key, tag or id.
 pub(crate) async fn query_all(
     session: &Session<'_>,
     cluster: Option<&str>,
     query: &Query<'_>,
-    unique: bool,
+    index: IndexType,
+    last_key: Option<&str>,
 ) -> Result<Vec<MessageExt>> {
-    let found = session.admin.with_timeout(QUERY_TIMEOUT).query_messages(cluster, query, unique).await?;
+    let found = session.admin.with_timeout(QUERY_TIMEOUT).query_index(cluster, query, index, last_key).await?;
     // Report failures but continue: another broker may have the message.
     found.failures.into_iter().for_each(|failure| session.report_failure(&failure.into()));
     Ok(found.messages)

@@ -96,6 +96,12 @@ pub(crate) fn unread_queues(topic: &TopicConfig) -> Option<String> {
     })
 }
 
+/// Turns attributes, as exports and people list them, into the changes that a request needs to set them.
+pub(crate) fn as_changes(attributes: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let signed = |(key, value): (String, _)| (if key.starts_with(['+', '-']) { key } else { format!("+{key}") }, value);
+    attributes.into_iter().map(signed).collect()
+}
+
 /// Parses `+key=value,-key`. Java: `common/attribute/AttributeParser.java`.
 pub(crate) fn attributes(changes: &str) -> Result<BTreeMap<String, String>> {
     let mut read = BTreeMap::new();

@@ -96,13 +96,17 @@ pub(crate) fn brokers(route: &TopicRouteData) -> Vec<(&str, &str)> {
 
 /// Looks up the address of a broker by name in a topic's route.
 pub(crate) async fn address_of(session: &Session<'_>, topic: &str, broker_name: &str) -> Result<String> {
-    let route = session.admin.topic_route(topic).await?;
-    let found = brokers(&route).into_iter().find(|(name, _)| *name == broker_name);
+    address_in(&session.admin.topic_route(topic).await?, topic, broker_name).map(str::to_owned)
+}
+
+/// Like [`address_of`], in a route that is already known.
+pub(crate) fn address_in<'r>(route: &'r TopicRouteData, topic: &str, broker_name: &str) -> Result<&'r str> {
+    let found = brokers(route).into_iter().find(|(name, _)| *name == broker_name);
     let unknown = || {
         let names: Vec<_> = route.broker_datas.iter().map(|group| group.broker_name.as_str()).collect();
         Failure::argument(format!("topic {topic} is not on broker {broker_name}; it is on {}", names.join(", ")))
     };
-    Ok(found.ok_or_else(unknown)?.1.to_owned())
+    Ok(found.ok_or_else(unknown)?.1)
 }
 
 /// Sends a message to the given broker and queue, or else to any queue of its topic, trying another broker if one

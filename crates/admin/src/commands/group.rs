@@ -17,6 +17,11 @@ use crate::failure::{Failure, Result};
 use crate::output::text;
 use crate::session::{Session, line, print, record};
 
+/// The hint for an attribute that a broker rejects. Java: `common/SubscriptionGroupAttributes.java`.
+const ATTRIBUTES: &str = "groups have priority.factor, lite.bind.topic, lite.sub.model, lite.sub.wildcard, \
+     lite.sub.client.quota, lite.sub.reset.offset.exclusive and lite.sub.reset.offset.unsubscribe; they have none in \
+     RocketMQ 5.3 and earlier";
+
 const GROUP: Opt = Opt::value("g", "groupName", "Name of the group").required();
 const BROKER: Opt = Opt::value("b", "brokerAddr", "Only this broker, host:port");
 const CLUSTER: Opt = Opt::value("c", "clusterName", "All masters of this cluster");
@@ -47,7 +52,7 @@ pub(crate) const UPDATE: Command = Command {
             "notifyConsumerIdsChanged",
             "Whether members are notified of membership changes (default: true)",
         ),
-        Opt::value("", "attributes", "Attributes to set and to remove: +key=value,-key"),
+        Opt::value("", "attributes", "Attributes to set and to remove: +key=value,-key, such as +lite.bind.topic=T"),
     ],
     run: Run::Handler(|session, arguments| Box::pin(update(session, arguments))),
 };
@@ -189,9 +194,14 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let fallback = existing.iter().flatten().flatten().next().cloned().unwrap_or(new);
     for (address, existing) in addresses.iter().zip(existing) {
         let outcome = async {
-            let before = existing?.unwrap_or_else(|| fallback.clone());
+            let existing = existing?;
+            let is_new = existing.is_none();
+            let before = existing.unwrap_or_else(|| fallback.clone());
             let is_paused = !before.consume_enable;
             group = with_options(before, arguments)?;
+            if is_new {
+                inherit_attributes(&mut group, &fallback);
+            }
             put(session, address, &group).await?;
             line!(session, "create subscription group to {address} success.");
             if is_paused && !arguments.has("s") {
@@ -218,6 +228,15 @@ async fn existing_group(session: &Session<'_>, address: &str, name: &str) -> Res
             Ok(None)
         }
         group => Ok(group?),
+    }
+}
+
+/// Extends a new group's changes of attributes with the attributes that it has on another broker.
+fn inherit_attributes(group: &mut SubscriptionGroupConfig, elsewhere: &SubscriptionGroupConfig) {
+    for (key, value) in &elsewhere.attributes {
+        if group.attributes.remove(&format!("-{key}")).is_none() {
+            group.attributes.entry(format!("+{key}")).or_insert_with(|| value.clone());
+        }
     }
 }
 
@@ -252,7 +271,7 @@ async fn put(session: &Session<'_>, address: &str, group: &SubscriptionGroupConf
     let put = session.change(what, session.admin.put_group(address, group)).await;
     match group.attributes.is_empty() {
         true => put,
-        false => put.map_err(|failure| failure.advise("groups have no attributes up to release 5.3")),
+        false => put.map_err(|failure| failure.advise(ATTRIBUTES)),
     }
 }
 

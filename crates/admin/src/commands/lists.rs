@@ -39,10 +39,7 @@ async fn topics(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let Some(mut topics) = read::<TopicConfig>(session, arguments)? else { return Ok(()) };
     topics.iter().try_for_each(|topic| settings::perm(topic.perm).map(drop))?;
     for topic in &mut topics {
-        // A request lists changes of attributes, while exports and people list the attributes themselves.
-        let signed =
-            |(key, value): (String, _)| (if key.starts_with(['+', '-']) { key } else { format!("+{key}") }, value);
-        topic.attributes = std::mem::take(&mut topic.attributes).into_iter().map(signed).collect();
+        topic.attributes = settings::as_changes(std::mem::take(&mut topic.attributes));
     }
     topics.iter().filter_map(settings::unread_queues).for_each(|warning| session.report(&warning));
     for address in targets_of(session, arguments).await? {
@@ -59,7 +56,10 @@ async fn topics(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
 }
 
 async fn groups(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
-    let Some(groups) = read::<SubscriptionGroupConfig>(session, arguments)? else { return Ok(()) };
+    let Some(mut groups) = read::<SubscriptionGroupConfig>(session, arguments)? else { return Ok(()) };
+    for group in &mut groups {
+        group.attributes = settings::as_changes(std::mem::take(&mut group.attributes));
+    }
     for address in targets_of(session, arguments).await? {
         let names: Vec<_> = groups.iter().map(|group| group.group_name.as_str()).collect();
         let what = format_args!("create or update groups {} on broker {address}", names.join(", "));

@@ -1,7 +1,7 @@
 //! Commands that find messages by id, key or offset, and that list consume queue entries.
 
 use encoding_rs::Encoding;
-use raptormq_client::{Message, PullFrom, PullStatus, QueueRange, ResponseCode};
+use raptormq_client::{IndexType, Message, PullFrom, PullStatus, QueueRange, ResponseCode};
 use raptormq_protocol::body::{
     ConsumeMessageDirectlyResult, ConsumeQueueData, MessageQueue, QueryConsumeQueueResponseBody,
 };
@@ -24,6 +24,7 @@ use crate::session::{Session, line, print, record};
 const BODY_DIRECTORY: &str = "/tmp/rocketmq/msgbodys";
 /// Consume queue entries per request. The user may request millions.
 const ENTRIES_MAX: i32 = 1024;
+const HOUR_MS: i64 = 3_600_000;
 
 const TOPIC: Opt = Opt::value("t", "topic", "Name of the topic").required();
 const CLUSTER: Opt = Opt::value("c", "cluster", "Only the brokers of this cluster");
@@ -47,15 +48,17 @@ pub(crate) const BY_ID: Command = Command {
 
 pub(crate) const BY_KEY: Command = Command {
     name: "queryMsgByKey",
-    about: "Find messages by a key",
+    about: "Find messages by a key or a tag",
     kind: Kind::Shows,
     options: &[
         TOPIC,
-        Opt::value("k", "msgKey", "The key").required(),
+        Opt::value("k", "msgKey", "The key, or with -p T the tag").required(),
         Opt::number("b", "beginTimestamp", "Earliest store time, in milliseconds since 1970"),
         Opt::number("e", "endTimestamp", "Latest store time, in milliseconds since 1970"),
         Opt::number("m", "maxNum", "Maximum number of messages per broker (default: 64)"),
         CLUSTER,
+        Opt::value("p", "keyType", "K for a key (the default) or T for a tag; adds the column #IndexKey"),
+        Opt::value("l", "lastKey", "Continue after this #IndexKey; only RocketMQ's RocksDB index can"),
     ],
     run: Run::Handler(|session, arguments| Box::pin(by_key(session, arguments))),
 };
@@ -71,6 +74,8 @@ pub(crate) const BY_UNIQUE_KEY: Command = Command {
         TOPIC,
         Opt::flag("a", "showAll", "Show all messages with that id, not only the oldest"),
         CLUSTER,
+        Opt::number("s", "startTime", "Earliest store time, in milliseconds since 1970"),
+        Opt::number("e", "endTime", "Latest store time, in milliseconds since 1970"),
     ],
     run: Run::Handler(|session, arguments| Box::pin(by_unique_key(session, arguments))),
 };
@@ -85,6 +90,7 @@ pub(crate) const BY_OFFSET: Command = Command {
         Opt::number("i", "queueId", "The queue").required(),
         Opt::number("o", "offset", "The offset").required(),
         Opt::value("f", "bodyFormat", "Also print the body, decoded with this charset, such as UTF-8"),
+        Opt::value("r", "routeTopic", "For an LMQ or a lite topic: a topic on the same broker, such as its parent"),
     ],
     run: Run::Handler(|session, arguments| Box::pin(by_offset(session, arguments))),
 };
@@ -276,31 +282,46 @@ async fn by_key(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let (topic, key) = (arguments.require("t")?, arguments.require("k")?);
     let span = (arguments.number("b")?.unwrap_or(0), arguments.number("e")?.unwrap_or(i64::MAX));
     let query = Query { topic, key, max: arguments.number("m")?.unwrap_or(64), span };
-    let found = messages::query_all(session, arguments.get("c"), &query, false).await?;
+    let key_type = arguments.get("p").unwrap_or("K");
+    let (index, what, advice) = match key_type {
+        "K" => (IndexType::Key, "key", ""),
+        "T" => (IndexType::Tag, "tag", "; RaptorMQ indexes tags with indexTagsEnable=true, and RocketMQ since 5.4"),
+        _ => {
+            print!(session, "index type error, just support K for keys or T for tags");
+            return Err(Failure::argument(format!("-p {key_type}: expected K or T")));
+        }
+    };
+    let found = messages::query_all(session, arguments.get("c"), &query, index, arguments.get("l")).await?;
     if found.is_empty() {
         return Err(Failure::Coded(
             ResponseCode::NO_MESSAGE,
-            format!("no message of topic {topic} has key {key} in that time range"),
+            format!("no message of topic {topic} has {what} {key} in that time range{advice}"),
         ));
     }
-    line!(session, "{:<50} {:>4} {:>40}", "#Message ID", "#QID", "#Offset");
+    // RocketMQ 5.5 always prints this column, but scripts for earlier releases do not expect it.
+    let has_index_keys = arguments.has("p") || arguments.has("l");
+    let last_column = |text: &str| if has_index_keys { format!(" {text:<200}") } else { String::new() };
+    line!(session, "{:<50} {:>4} {:>40}{}", "#Message ID", "#QID", "#Offset", last_column("#IndexKey"));
     for message in &found {
         if session.is_json() {
             session.record(&fields_of(message))?;
         }
-        line!(session, "{:<50} {:>4} {:>40}", display_id(message), message.queue_id, message.queue_offset);
+        let (id, hour_ms) = (display_id(message), message.store_timestamp_ms / HOUR_MS * HOUR_MS);
+        let index_key = last_column(&format!("{hour_ms}@{topic}@{key_type}@{key}@{id}@{}", message.commit_log_offset));
+        line!(session, "{id:<50} {:>4} {:>40}{index_key}", message.queue_id, message.queue_offset);
     }
     Ok(())
 }
 
 async fn by_unique_key(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let (topic, id) = (arguments.require("t")?, arguments.require("i")?);
+    let span = (arguments.number("s")?.unwrap_or(0), arguments.number("e")?.unwrap_or(i64::MAX));
     if let Some((group, client)) = consumer(arguments) {
         let message = messages::find(session, arguments.get("c"), topic, id).await?;
         return consume_directly(session, group, client, &message).await;
     }
-    let query = Query { topic, key: id, max: UNIQUE_MESSAGES_MAX, span: (0, i64::MAX) };
-    let mut found = messages::query_all(session, arguments.get("c"), &query, true).await?;
+    let query = Query { topic, key: id, max: UNIQUE_MESSAGES_MAX, span };
+    let mut found = messages::query_all(session, arguments.get("c"), &query, IndexType::UniqueKey, None).await?;
     if found.is_empty() {
         return Err(Failure::Coded(ResponseCode::NO_MESSAGE, format!("no message {id} in topic {topic}")));
     }
@@ -324,7 +345,8 @@ async fn by_offset(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let queue_id: i32 = arguments.number("i")?.unwrap_or_default();
     let offset: i64 = arguments.number("o")?.unwrap_or_default();
     let format = arguments.get("f").map(charset).transpose()?;
-    let address = targets::address_of(session, topic, broker_name).await?;
+    let route_topic = arguments.get("r").filter(|topic| !topic.is_empty()).unwrap_or(topic);
+    let address = targets::address_of(session, route_topic, broker_name).await?;
     let queue = MessageQueue { broker_name: broker_name.to_owned(), queue_id, topic: topic.to_owned() };
     let from = PullFrom { queue: &queue, group: TOOLS_GROUP, expression: "*", offset, messages_max: 1 };
     let pulled = session.admin.pull(&address, from).await?;

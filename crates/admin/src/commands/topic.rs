@@ -20,8 +20,8 @@ use crate::session::{Session, line, print, record};
 /// Namespace of the settings of globally ordered topics. Java: `NamesrvUtil.NAMESPACE_ORDER_TOPIC_CONFIG`.
 const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 /// The hint for an attribute that a broker rejects. Java: `common/TopicAttributes.java`.
-const ATTRIBUTES: &str =
-    "topics have message.type and reserve.time; queue.type and cleanup.policy can be set only at creation";
+const ATTRIBUTES: &str = "topics have message.type, reserve.time and lite.topic.expiration; queue.type and \
+     cleanup.policy can be set only at creation";
 
 const TOPIC: Opt = Opt::value("t", "topic", "Name of the topic").required();
 const BROKER: Opt = Opt::value("b", "brokerAddr", "Only this broker, host:port");
@@ -34,7 +34,7 @@ pub(crate) const UPDATE: Command = Command {
     options: &[
         BROKER.one_of(),
         CLUSTER.one_of(),
-        Opt::value("a", "attributes", "Attributes to set and to remove: +key=value,-key"),
+        Opt::value("a", "attributes", "Attributes to set and to remove: +key=value,-key, such as +message.type=LITE"),
         TOPIC,
         Opt::number("r", "readQueueNums", "Number of read queues (default: 8)"),
         Opt::number("w", "writeQueueNums", "Number of write queues (default: 8)"),

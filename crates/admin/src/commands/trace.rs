@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raptormq_client::{TraceKind, TraceRecord};
+use raptormq_client::{IndexType, TraceKind, TraceRecord};
 use raptormq_protocol::names::TRACE_TOPIC;
 
 use crate::cluster::messages::{self, Query};
@@ -30,7 +30,7 @@ async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let span = (arguments.number("b")?.unwrap_or(0), arguments.number("e")?.unwrap_or(i64::MAX));
     let topic = arguments.get("t").unwrap_or(TRACE_TOPIC);
     let query = Query { topic, key: id, max: arguments.number("c")?.unwrap_or(64), span };
-    let records = messages::query_all(session, None, &query, false).await?;
+    let records = messages::query_all(session, None, &query, IndexType::Key, None).await?;
     if records.is_empty() {
         return Err(Failure::argument(format!(
             "no trace of {id} in {topic}: its clients have tracing disabled, or it is outside the time range"
