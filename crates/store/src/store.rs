@@ -20,6 +20,7 @@ use crate::epoch::Epochs;
 use crate::index::Index;
 use crate::maintenance::background::{self, Background};
 use crate::maintenance::checkpoint::CheckpointFile;
+use crate::maintenance::lite::LiteUpkeep;
 use crate::maintenance::retention::Clean;
 use crate::options::StoreOptions;
 use crate::options::limits::Limits;
@@ -37,7 +38,7 @@ pub struct Store {
 
 /// The state that the store shares with its background threads.
 ///
-/// Lock order: the log's tail, then `dispatch`, then a queue's tail or the index.
+/// Lock order: `maintenance`, then `lite`, then the log's tail, then `dispatch`, then a queue's tail or the index.
 pub(crate) struct Shared {
     pub(crate) options: Arc<StoreOptions>,
     pub(crate) limits: Arc<Limits>,
@@ -51,6 +52,7 @@ pub(crate) struct Shared {
     pub(crate) index: Index,
     pub(crate) checkpoint: CheckpointFile,
     pub(crate) tails: TailsFile,
+    pub(crate) lite: Mutex<LiteUpkeep>,
     pub(crate) dispatch: Mutex<Dispatch>,
     /// Everything before it is in its queue.
     pub(crate) dispatched: Watermark,
@@ -128,7 +130,7 @@ impl Store {
         self.shared.queues.set_type(topic, queue_type);
     }
 
-    /// Every queue, by topic and id.
+    /// Every queue except the lite topics, by topic and id.
     pub fn queues(&self) -> Vec<Arc<Queue>> {
         self.shared.queues.all()
     }

@@ -146,6 +146,13 @@ impl CommitLog {
         LogEnd { offset: tail.offset, last_record: tail.last_record, store_timestamp_ms: tail.store_timestamp_ms }
     }
 
+    /// Runs `work` with the offset of the log's end, while nothing is appended. Once `work` has the dispatch lock,
+    /// every record is in its queues.
+    pub(crate) fn between_appends<T>(&self, work: impl FnOnce(i64) -> T) -> T {
+        let tail = self.tail.lock();
+        work(tail.offset)
+    }
+
     /// Sets the directories that get no new files as long as others have more space.
     pub(crate) fn set_full_directories(&self, directories: BTreeSet<PathBuf>) {
         let mut full = self.full_directories.lock();

@@ -216,6 +216,20 @@ impl CommitLog {
         Ok(self.walk_with(from, false, visit)?.end)
     }
 
+    /// Visits the records from `from` on, in a log that recovery has checked. After a corrupt record it continues with
+    /// the next file. CRCs are not checked.
+    pub(crate) fn for_each_from(
+        &self,
+        mut from: i64,
+        mut visit: impl FnMut(&RecordView<'_>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        loop {
+            let end = self.walk_with(from, false, |record| visit(record).map(|()| Step::Next))?.end;
+            let Some(segment) = self.segment(end) else { return Ok(()) };
+            from = segment.end;
+        }
+    }
+
     fn walk_with(
         &self,
         from: i64,

@@ -21,20 +21,20 @@ impl Queue {
         let last_written = self.tail.lock().written - 1;
         let entries = files.entries_per_file(self.queue_type);
         let end = self.first().min(last_written) / entries;
-        let first = self.first_file.load(Ordering::Acquire) / entries;
+        let first = self.origin.load(Ordering::Acquire) / entries;
         let mut deleted = 0;
         for number in files.numbers(self, first..end)? {
             deleted += usize::from(files.delete(self, number)?);
-            self.first_file.store((number + 1) * entries, Ordering::Release);
+            self.origin.store((number + 1) * entries, Ordering::Release);
         }
-        self.first_file.fetch_max(end * entries, Ordering::AcqRel);
+        self.origin.fetch_max(end * entries, Ordering::AcqRel);
         Ok(deleted)
     }
 
     /// Bytes of its files.
     pub(crate) fn file_bytes(&self, files: &QueueFiles) -> u64 {
         let entries = files.entries_per_file(self.queue_type);
-        let (first, end) = (self.first_file.load(Ordering::Acquire), self.tail.lock().written);
+        let (first, end) = (self.origin.load(Ordering::Acquire), self.tail.lock().written);
         let count = (end + entries - 1) / entries - first / entries;
         count.max(0) as u64 * files.file_bytes(self.queue_type) as u64
     }

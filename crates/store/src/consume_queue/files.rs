@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use super::changes::Changes;
 use super::entry::QueueEntry;
+use super::lite::{self, links::LinkFiles};
 use super::{Queue, QueueType};
 use crate::disk::{Disk, LogFile, Space};
 use crate::options::StoreOptions;
@@ -36,6 +37,8 @@ pub(crate) struct QueueFiles {
     batch: Location,
     /// Extensions of simple queues. Their files are keyed by the queue's serial number with the [`EXT`] bit set.
     ext: Location,
+    /// The entries of all lite topics.
+    pub(crate) links: LinkFiles,
     open: Mutex<OpenFiles>,
     unsynced: Mutex<Unsynced>,
     /// Whether one sync of the file system can replace the syncs of many files.
@@ -89,7 +92,10 @@ impl QueueFiles {
             Location { directory: options.queues_directory(queue_type), file_bytes: file_bytes as i64 }
         };
         let directories = [QueueType::Simple, QueueType::Batch].map(|queue_type| options.queues_directory(queue_type));
+        let lite_directory = options.queues_directory(QueueType::Simple).join(lite::DIRECTORY);
+        let links_per_file = options.queue_file_bytes / QueueType::Simple.entry_bytes() as u64;
         QueueFiles {
+            links: LinkFiles::new(disk.clone(), lite_directory, links_per_file as i64),
             can_sync_all: directories.iter().all(|directory| disk.can_sync_all(directory)),
             disk,
             simple: location(QueueType::Simple, options.queue_file_bytes),
@@ -161,6 +167,9 @@ impl QueueFiles {
     /// Reads as many entries as fit into `into` and remain in the file, and returns their number. Returns `WouldBlock`
     /// if `mode` forbids a necessary disk read.
     pub(crate) fn read(&self, queue: &Queue, position: i64, into: &mut [u8], mode: ReadMode) -> io::Result<usize> {
+        if queue.is_lite {
+            return queue.read_links(&self.links, position, into, mode);
+        }
         let entry_bytes = queue.queue_type.entry_bytes();
         let (at, entries_left) = self.within_file(queue, position);
         let count = entries_left.min(into.len() / entry_bytes);
@@ -333,7 +342,7 @@ impl QueueFiles {
 
     /// Removes the directory of a topic whose queues were removed.
     pub(crate) fn remove_topic(&self, topic: &str) -> io::Result<()> {
-        if !super::table::is_directory_name(topic) {
+        if !super::table::is_directory_name(topic) || topic == lite::DIRECTORY {
             return Ok(());
         }
         self.disk.remove_folder(&self.simple.directory.join(topic))?;

@@ -12,6 +12,12 @@ pub(crate) fn may_have_lmqs(topic: &str) -> bool {
     topic != SCHEDULE_TOPIC && !topic.starts_with(RETRY_PREFIX) && !topic.starts_with(SYSTEM_TOPIC_PREFIX)
 }
 
+/// Whether a message of `topic` that lists these names is given offsets in them. Lite topics need no key.
+#[inline]
+pub(crate) fn is_dispatched(names: &str, topic: &str, has_lmqs: bool) -> bool {
+    (has_lmqs || super::lite::names::begins_with_own(names, topic)) && may_have_lmqs(topic)
+}
+
 /// The LMQs that a message has, with its offsets there.
 pub(crate) fn places<'a>(names: &'a str, offsets: &'a str) -> impl Iterator<Item = (&'a str, i64)> {
     let pairs = names.split(',').zip(offsets.split(','));

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use super::entry::{BATCH_ENTRY_BYTES, BatchQueueEntry, QueueEntry};
 use super::files::QueueFiles;
+use super::lite::{self, names::is_lite};
 use super::table::{QueueTable, is_directory_name};
 use super::{NewEntry, Queue, QueueType};
 use crate::disk::Disk;
@@ -59,6 +60,9 @@ pub(crate) fn load(
             warn_of_foreign(directory, &topic);
             continue;
         }
+        if topic.name == lite::DIRECTORY || is_lite(&topic.name) {
+            continue;
+        }
         let topic_directory = directory.join(&topic.name);
         for dir_entry in disk.list(&topic_directory).map_err(LayoutError::io(&topic_directory))? {
             let found = match queue_id(&dir_entry.name).filter(|_| is_directory_name(&topic.name)) {
@@ -77,6 +81,19 @@ pub(crate) fn load(
         }
     }
     Ok(())
+}
+
+/// The lite topics that have a directory of their own, as in RocketMQ, sorted by name.
+pub(crate) fn lite_directories(loading: &Loading<'_>) -> io::Result<Vec<String>> {
+    let listing = loading.disk.list(loading.files.directory(QueueType::Simple))?;
+    Ok(listing.into_iter().filter(|topic| topic.is_folder && is_lite(&topic.name)).map(|topic| topic.name).collect())
+}
+
+/// Loads the queue in one of the [`lite_directories`], without adding it to the table.
+pub(crate) fn load_detached(loading: &Loading<'_>, name: &str) -> Result<Queue, LayoutError> {
+    let queue = loading.table.detached(name);
+    queue.load(loading, &mut Vec::new())?;
+    Ok(queue)
 }
 
 /// Parses a directory name as a queue id.
@@ -186,7 +203,7 @@ impl Queue {
                 self.set_batch_range(positions, files, begin, walked.end).map_err(LayoutError::io(&directory))?;
             }
         }
-        self.first_file.store(begin, Ordering::Release);
+        self.origin.store(begin, Ordering::Release);
         self.settle_ext(files, walked.end).map_err(LayoutError::io(&directory))?;
         let first = self.entry(files, begin).map_err(LayoutError::io(&directory))?;
         match first {
@@ -245,7 +262,7 @@ impl Queue {
         tail.last = last.unwrap_or(QueueEntry::BLANK);
         tail.entries.clear();
         tail.done = 0;
-        self.first_file.fetch_min(end, Ordering::AcqRel);
+        self.origin.fetch_min(end, Ordering::AcqRel);
     }
 
     /// The last entry, unless the queue is empty or the entry is blank.
@@ -392,7 +409,7 @@ impl Queue {
     }
 
     /// Whether the log between the queue's last entry and the new one could hold the messages in between.
-    fn has_space(&self, new: &NewEntry<'_>, last: Option<QueueEntry>) -> bool {
+    pub(super) fn has_space(&self, new: &NewEntry<'_>, last: Option<QueueEntry>) -> bool {
         let (end, log_end) = last.map_or((0, 0), |entry| (self.max_offset(), entry.log_offset));
         let per_record = match self.queue_type {
             QueueType::Simple => 1,

@@ -2,7 +2,7 @@
 //!
 //! A queue consists of [`files`] and an in-memory tail that is written in runs ([`Queue::write_behind`]). Unwritten
 //! entries are rebuilt from the log after a crash. [`table`] finds a queue by topic and id; [`entry`] defines the
-//! format.
+//! format. [`lite`] topics share their files.
 //!
 //! An entry is addressed by its *position*, the number of entries before it. In a simple queue that is its message's
 //! queue offset. In a batch queue an entry describes a record of one or more messages, and [`batch`] finds it by any of
@@ -20,6 +20,7 @@ mod clean;
 pub(crate) mod entry;
 pub(crate) mod ext;
 pub(crate) mod files;
+pub(crate) mod lite;
 pub(crate) mod lmq;
 pub(crate) mod load;
 pub(crate) mod table;
@@ -28,6 +29,7 @@ mod truncate;
 
 use entry::{BATCH_ENTRY_BYTES, BatchQueueEntry, ENTRY_BYTES, QueueEntry};
 use files::QueueFiles;
+use lite::links::Chain;
 
 use crate::read::pull::ReadMode;
 
@@ -94,13 +96,16 @@ pub struct Queue {
     pub(crate) ext: Option<Box<ext::QueueExt>>,
     /// Whether this is an LMQ; see [`lmq`].
     pub(crate) is_lmq: bool,
+    /// Whether this is one of the LMQs that are [`lite`] topics.
+    is_lite: bool,
     /// Whether tags codes are times of delivery.
     pub(crate) is_schedule: bool,
     /// Offset of the next message; changes only under the log's lock.
     pub(crate) next_offset: AtomicI64,
     /// Whether the queue is in the list of queues to write. Changes only under the dispatch lock.
     pub(crate) is_dirty: AtomicBool,
-    /// Whether the queue is in the list of queues with new messages. Changes only under the dispatch lock.
+    /// Whether the queue is in the list of queues with new messages. Changes only under the dispatch lock. For a lite
+    /// topic, whether it was listed as newly created.
     pub(crate) is_filled: AtomicBool,
     is_deleted: AtomicBool,
     /// Messages up to here are in the queue.
@@ -110,8 +115,11 @@ pub struct Queue {
     batch: Option<Box<batch::Positions>>,
     /// A lower bound of the log offsets of the queue's messages; -1 if unknown.
     first_log_offset: AtomicI64,
-    /// No file begins before this position.
-    first_file: AtomicI64,
+    /// Where the queue begins: no file begins before this position. For a lite topic, which has no files of its own,
+    /// its [generation](Queue::lite_generation).
+    origin: AtomicI64,
+    /// Store timestamp of a lite topic's last message.
+    last_stored_ms: AtomicI64,
     tail: Mutex<Tail>,
 }
 
@@ -151,6 +159,8 @@ struct Tail {
     entries: Vec<u8>,
     /// How many bytes of `entries` are already written to the files.
     done: usize,
+    /// Where a lite topic's entries are. They all count as written.
+    chain: Chain,
 }
 
 /// The part of a queue that is in its files.
@@ -166,7 +176,7 @@ pub(crate) struct WrittenTail {
 
 impl Tail {
     /// A queue without entries.
-    const EMPTY: Tail = Tail { written: 0, last: QueueEntry::BLANK, entries: Vec::new(), done: 0 };
+    const EMPTY: Tail = Tail { written: 0, last: QueueEntry::BLANK, entries: Vec::new(), done: 0, chain: Chain::EMPTY };
 
     /// The last entry that is in the files, if it is known without reading it.
     fn last_written(&self) -> Option<QueueEntry> {

@@ -11,7 +11,10 @@ use smol_str::SmolStr;
 
 use super::entry::QueueEntry;
 use super::ext::QueueExt;
+use super::lite::names::is_lite;
+use super::lite::{self, table::LiteTable};
 use super::{Puts, Queue, QueueType, Tail, WrittenTail};
+use crate::options::limits::Limits;
 
 /// Longest topic: it is the name of a directory.
 const TOPIC_BYTES_MAX: usize = 255;
@@ -34,8 +37,10 @@ pub(crate) struct OtherType(pub(crate) QueueType);
 #[derive(Default)]
 pub(crate) struct QueueTable {
     topics: papaya::HashMap<SmolStr, Arc<Topic>, RandomState>,
+    /// The lite topics. They are found by name like any queue, but are in no list of queues.
+    pub(crate) lite: LiteTable,
     next_serial: AtomicU64,
-    /// Number of LMQs.
+    /// Number of LMQs, without lite topics.
     lmq_count: AtomicUsize,
     /// The size of an extension file in bytes; 0 if extensions are disabled.
     ext_file_bytes: i64,
@@ -93,6 +98,20 @@ impl QueueTable {
         known.or_else(|| self.get_or_create(name, 0).ok())
     }
 
+    /// The key and value of the limit that prevents another lite topic, if one does.
+    pub(crate) fn reached_lite_quota(&self, limits: &Limits) -> Option<(&'static str, usize)> {
+        let (count, lmqs_max) = (self.lite.count(), limits.light_queues_max.get());
+        if limits.lmq_quota_enabled.get() != 0 && count + self.lmq_count.load(Ordering::Relaxed) >= lmqs_max {
+            return Some(("maxLmqConsumeQueueNum", lmqs_max));
+        }
+        Some(("liteTopicsMax", limits.lite_topics_max.get())).filter(|(_, max)| count >= *max)
+    }
+
+    /// A queue for the directory that RocketMQ gives a lite topic. It is not in the table.
+    pub(crate) fn detached(&self, name: &str) -> Queue {
+        new_queue(&name.into(), QueueType::Simple, 0, self.next_serial.fetch_add(1, Ordering::Relaxed))
+    }
+
     fn new_queue(&self, topic: &SmolStr, queue_type: QueueType, queue_id: i32) -> Queue {
         let serial = self.next_serial.fetch_add(1, Ordering::Relaxed);
         let is_extended = queue_type == QueueType::Simple && !names::is_lmq(topic);
@@ -129,15 +148,23 @@ impl QueueTable {
 
     pub(crate) fn get(&self, topic: &str, queue_id: i32) -> Option<Arc<Queue>> {
         let topics = self.topics.pin();
-        let queues = topics.get(topic)?.queues.read();
-        queues.get(queue_id).cloned()
+        let Some(found) = topics.get(topic) else { return self.get_lite(topic, queue_id) };
+        found.queues.read().get(queue_id).cloned()
+    }
+
+    #[inline(never)]
+    fn get_lite(&self, topic: &str, queue_id: i32) -> Option<Arc<Queue>> {
+        if queue_id == 0 && names::is_lmq(topic) { self.lite.get(topic) } else { None }
     }
 
     pub(crate) fn get_or_create(&self, topic: &str, queue_id: i32) -> Result<Arc<Queue>, QueueNameError> {
         if let Some(queue) = self.get(topic, queue_id) {
             return Ok(queue);
         }
-        if !is_directory_name(topic) || queue_id < 0 {
+        if queue_id == 0 && is_lite(topic) {
+            return Ok(self.lite.get_or_create(topic));
+        }
+        if !has_directory(topic) || queue_id < 0 {
             return Err(QueueNameError { topic: topic.to_owned(), queue_id });
         }
         let _changing = self.changing.lock();
@@ -160,7 +187,7 @@ impl QueueTable {
         let name: SmolStr = name.into();
         let mut of_topic = TopicQueues::default();
         for (queue_id, min, max, last) in queues {
-            if !is_directory_name(&name) || queue_id < 0 || min < 0 || max < min {
+            if !has_directory(&name) || queue_id < 0 || min < 0 || max < min {
                 return Err(QueueNameError { topic: name.to_string(), queue_id });
             }
             let queue = of_topic.get_or_insert_with(queue_id, || self.new_queue(&name, QueueType::Simple, queue_id));
@@ -237,11 +264,12 @@ impl QueueTable {
 
     /// The queues of a topic, by id.
     pub(crate) fn of_topic(&self, topic: &str) -> Vec<Arc<Queue>> {
-        self.topics.pin().get(topic).map(|topic| topic.queues.read().all()).unwrap_or_default()
+        let queues = self.topics.pin().get(topic).map(|topic| topic.queues.read().all());
+        queues.unwrap_or_else(|| self.get_lite(topic, 0).into_iter().collect())
     }
 }
 
-fn new_queue(topic: &SmolStr, queue_type: QueueType, queue_id: i32, serial: u64) -> Queue {
+pub(super) fn new_queue(topic: &SmolStr, queue_type: QueueType, queue_id: i32, serial: u64) -> Queue {
     Queue {
         queue_id,
         queue_type,
@@ -259,11 +287,18 @@ fn new_queue(topic: &SmolStr, queue_type: QueueType, queue_id: i32, serial: u64)
         min_offset: AtomicI64::new(0),
         batch: (queue_type == QueueType::Batch).then(Box::default),
         first_log_offset: AtomicI64::new(-1),
-        first_file: AtomicI64::new(0),
+        origin: AtomicI64::new(0),
+        last_stored_ms: AtomicI64::new(0),
         is_lmq: names::is_lmq(topic),
+        is_lite: false,
         ext: None,
         tail: Mutex::new(Tail::EMPTY),
     }
+}
+
+/// Whether a topic's queues are stored in a directory of that name.
+fn has_directory(topic: &str) -> bool {
+    is_directory_name(topic) && topic != lite::DIRECTORY && !is_lite(topic)
 }
 
 /// Whether a topic is safe as a directory name, that is, cannot be interpreted as a path.

@@ -209,6 +209,14 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
+/// Ignores a full disk: the data stays in memory and is written later.
+pub(crate) fn unless_full(written: io::Result<()>) -> io::Result<()> {
+    match written {
+        Err(error) if is_full(&error) => Ok(()),
+        written => written,
+    }
+}
+
 /// The range as positions in a slice; `InvalidInput` when it is not within `len` bytes.
 fn checked_range(at: u64, count: u64, len: u64) -> io::Result<std::ops::Range<usize>> {
     match at.checked_add(count) {

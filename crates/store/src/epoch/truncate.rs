@@ -74,6 +74,7 @@ impl Shared {
                 messages += queue.truncate(&self.files, offset)?;
             }
             self.files.sync()?;
+            self.truncate_lite_topics(end)?;
             self.index.truncate(offset, self)?;
             let _unconfirmed = epochs.unconfirmed.write();
             self.log.truncate(end)?;
@@ -100,6 +101,7 @@ impl Shared {
         self.roll_back(LogEnd { offset: log_offset, last_record: -1, store_timestamp_ms: 0 }, || {
             self.outdate_timer()?;
             self.settle_queues()?;
+            self.clear_lite_topics()?;
             epochs.confirmed.reset(epochs.confirmed.value().min(log_offset));
             self.log.start_again_at(log_offset)?;
             self.damaged_until.store(0, Ordering::Release);

@@ -233,7 +233,8 @@ impl Shared {
             self.log.release_views(VIEWED_BYTES_MAX);
         }
         let clean_ms = self.clean_step(now_ms);
-        fill_ms.into_iter().chain(clean_ms).min()
+        let trim_ms = self.trim_lite_topics().then_some(0);
+        fill_ms.into_iter().chain(clean_ms).chain(trim_ms).min()
     }
 
     /// Nothing is flushed, dispatched or confirmed that was not appended. The caller holds `maintenance`, so no
@@ -265,6 +266,7 @@ impl Shared {
         let kept = self
             .write_queues(self.queues_due(now_ms))
             .and_then(|written| {
+                self.persist_lite_topics(now_ms)?;
                 self.sync_queues(now_ms, written.until_ms)?;
                 self.persist_tails(now_ms, written.from_offset)
             })
@@ -422,6 +424,7 @@ impl Shared {
         let end = self.log.flush()?;
         self.note_flushed(end);
         let until_ms = self.write_queues(usize::MAX)?.until_ms;
+        self.close_lite_topics()?;
         self.files.sync()?;
         self.index.close()?;
         self.note_full_index()?;

@@ -5,4 +5,5 @@
 
 pub(crate) mod background;
 pub(crate) mod checkpoint;
+pub(crate) mod lite;
 pub(crate) mod retention;

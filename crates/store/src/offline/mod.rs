@@ -2,6 +2,7 @@
 
 pub(crate) mod check;
 pub(crate) mod dledger;
+mod lite;
 
 use std::io;
 use std::ops::{Range, RangeInclusive};
@@ -14,13 +15,14 @@ use raptormq_protocol::message::MessageExt;
 use crate::commit_log::CommitLog;
 use crate::consume_queue::entry::QueueEntry;
 use crate::consume_queue::files::QueueFiles;
-use crate::consume_queue::load::{self, Loading};
+use crate::consume_queue::load;
 use crate::consume_queue::table::QueueTable;
 use crate::consume_queue::{Queue, QueueType};
 use crate::disk::{Disk, Entry};
 use crate::options::StoreOptions;
 use crate::startup::layout::{LayoutError, file_start};
 use crate::startup::open::OpenError;
+use lite::LiteSource;
 
 /// Largest body that is decompressed for printing.
 const BODY_BYTES_MAX: usize = 64 << 20;
@@ -41,6 +43,7 @@ pub struct Offline {
     pub(crate) has_abort: bool,
     /// Whether tags codes may be addresses in `consumequeue_ext`.
     pub(crate) has_extensions: bool,
+    lite_source: LiteSource,
 }
 
 impl Offline {
@@ -57,16 +60,17 @@ impl Offline {
         let log = CommitLog::load(disk.clone(), Arc::default(), options.clone(), &mut leftovers)?;
         let files = QueueFiles::new(disk.clone(), &options);
         let queues = QueueTable::default();
-        let loading = Loading { disk: &*disk, files: &files, table: &queues, log_min: log.min_offset() };
+        let lite_source = LiteSource::Directories(Vec::new());
+        let store = Offline { options, disk, log, queues, files, has_abort, has_extensions, lite_source };
         for queue_type in [QueueType::Simple, QueueType::Batch] {
-            load::load(&loading, queue_type, &mut leftovers)?;
+            load::load(&store.loading(), queue_type, &mut leftovers)?;
         }
-        Ok(Offline { options, disk, log, queues, files, has_abort, has_extensions })
+        Ok(Offline { lite_source: store.load_lite_topics()?, ..store })
     }
 
-    /// The queues of a topic that have files, by id.
+    /// The queues of a topic that have files, by id. A lite topic is found by the name of its LMQ.
     pub fn queues_of(&self, topic: &str) -> Vec<Arc<Queue>> {
-        self.queues.of_topic(topic)
+        self.lite_directory(topic).map_or_else(|| self.queues.of_topic(topic), |queue| vec![queue])
     }
 
     /// Visits the messages of a queue in a range of offsets. `visit` receives the offset, the entry, and the message if

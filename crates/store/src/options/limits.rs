@@ -9,6 +9,9 @@ use crate::{Store, StoreOptions};
 pub(crate) struct Limits {
     pub(crate) body_bytes_max: Limit,
     pub(crate) light_queues_max: Limit,
+    /// 0 or 1.
+    pub(crate) lmq_quota_enabled: Limit,
+    pub(crate) lite_topics_max: Limit,
     pub(crate) filter_bytes_max: Limit,
     pub(crate) query_count_max: Limit,
     pub(crate) in_memory_bytes: Limit,
@@ -45,6 +48,8 @@ impl Limits {
         for (limit, value) in [
             (&self.body_bytes_max, options.body_bytes_max),
             (&self.light_queues_max, options.light_queues_max),
+            (&self.lmq_quota_enabled, options.lmq_quota_enabled.into()),
+            (&self.lite_topics_max, options.lite_topics_max),
             (&self.filter_bytes_max, options.filter_bytes_max),
             (&self.query_count_max, options.query_count_max),
             (&self.in_memory_bytes, usize::try_from(options.in_memory_bytes.max(0)).unwrap_or(usize::MAX)),
@@ -59,7 +64,7 @@ impl Limits {
 }
 
 impl Store {
-    /// Applies the limits in `options` at run time: those of bodies, LMQs, reads and queries.
+    /// Applies the limits in `options` at run time: those of bodies, LMQs, lite topics, reads and queries.
     pub fn set_limits(&self, options: &StoreOptions) {
         self.shared.limits.set(options);
     }

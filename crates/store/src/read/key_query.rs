@@ -9,6 +9,7 @@ use raptormq_protocol::hash;
 use crate::commit_log::ReadError;
 use crate::index::KeyQuery;
 use crate::store::Store;
+use crate::write::properties::TAG_KEY_PREFIX;
 
 /// The result of a query by key.
 #[derive(Clone, Debug, Default)]
@@ -32,6 +33,18 @@ impl Store {
         stored_ms: RangeInclusive<i64>,
     ) -> io::Result<Vec<i64>> {
         Ok(self.shared.index.query(&key_query(topic, key, count_max, stored_ms))?.log_offsets)
+    }
+
+    /// Like [`Store::query`], by tag. It finds the messages that were stored with
+    /// [`index_tags`](crate::StoreOptions::index_tags), or by RocketMQ 5.5.
+    pub fn query_by_tag(
+        &self,
+        topic: &str,
+        tag: &str,
+        count_max: usize,
+        stored_ms: RangeInclusive<i64>,
+    ) -> io::Result<QueryResult> {
+        self.query(topic, &[TAG_KEY_PREFIX, tag].concat(), count_max, stored_ms)
     }
 
     /// Finds a topic's messages by key or unique key. Returns the newest ones within `stored_ms`, up to `count_max` and

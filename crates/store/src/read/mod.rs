@@ -4,6 +4,7 @@
 //! messages by key and by store timestamp. [`statistics`] reports the state of the store.
 
 pub(crate) mod key_query;
+mod lite_topics;
 pub(crate) mod pull;
 mod scan;
 pub(crate) mod statistics;

@@ -5,6 +5,7 @@
 //! index, as the [`recovery_table`] prescribes.
 
 pub(crate) mod layout;
+mod lite;
 pub(crate) mod open;
 pub(crate) mod preflight;
 pub(crate) mod recovery;

@@ -182,6 +182,7 @@ impl Shared {
             index,
             checkpoint,
             tails,
+            lite: Mutex::default(),
             dispatch: Mutex::default(),
             dispatched: Watermark::default(),
             has_queue_error: AtomicBool::new(false),

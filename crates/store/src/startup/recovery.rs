@@ -15,10 +15,11 @@ use smallvec::SmallVec;
 
 use crate::commit_log::recover::{Step, Walked};
 use crate::consume_queue::entry::QueueEntry;
+use crate::consume_queue::lite::names;
 use crate::consume_queue::load::{self, Loading, Replayed};
 use crate::consume_queue::tails::LogEnds;
 use crate::consume_queue::{NewEntry, Queue, QueueType};
-use crate::disk::{Space, is_full};
+use crate::disk::{Space, is_full, unless_full};
 use crate::index::{Keys, Records};
 use crate::startup::layout::Leftover;
 use crate::startup::open::Loaded;
@@ -26,6 +27,7 @@ use crate::store::Shared;
 use crate::write::dispatch::{Dispatch, RecentQueues};
 use crate::write::properties::{DispatchProperties, is_indexed};
 
+use super::lite::Scan;
 use super::recovery_table::{
     self as table, CheckpointState, Content, End, EndAction, From, Indexed, Log, NextFile, Observed, QueueAction,
     QueueState, Stop, Tails,
@@ -72,6 +74,7 @@ struct ReplayOutcome {
     end: &'static End,
     /// The previous end offsets of the queues that were loaded from their files.
     known: Vec<(i64, Arc<Queue>)>,
+    first_lite_record: Option<i64>,
 }
 
 impl Recovered {
@@ -95,6 +98,8 @@ struct Progress {
     reported_ms: Cell<i64>,
     checked_offset: Cell<i64>,
     rebuilt: Cell<u64>,
+    /// The lowest log offset at which the scan has met a record of a lite topic.
+    first_lite_record: Cell<Option<i64>>,
 }
 
 impl Shared {
@@ -111,7 +116,8 @@ impl Shared {
             self.files.assume_unsynced();
         }
         let mut recovered = Recovered { was_clean: !found.abort, ..Recovered::default() };
-        let ReplayOutcome { walked, entries, end, known } = self.replay_loaded(found.tails, &mut recovered)?;
+        let ReplayOutcome { walked, entries, end, known, first_lite_record } =
+            self.replay_loaded(found.tails, &mut recovered)?;
         recovered.log_end = walked.end;
         recovered.end = end.name;
         if walked.is_torn {
@@ -133,6 +139,8 @@ impl Shared {
         self.note_recovered(self.log.end(), found.tails.is_some());
         self.report(&recovered, walked.store_timestamp_ms);
         self.write_rebuilt(&walked, recovered.walked_from)?;
+        let may_have_directories = found.abort || found.tails.is_none();
+        self.recover_lite_topics(&Scan { from: recovered.walked_from, first_lite_record, may_have_directories })?;
         Ok(recovered)
     }
 
@@ -303,7 +311,8 @@ impl Shared {
                 _ => {
                     recovered.rebuilt_count = progress.rebuilt.get();
                     let walked = self.with_last_record(walked, tails)?;
-                    return Ok(Some(ReplayOutcome { walked, entries: row.entries, end, known: Vec::new() }));
+                    let (entries, first_lite_record) = (row.entries, progress.first_lite_record.get());
+                    return Ok(Some(ReplayOutcome { walked, entries, end, known: Vec::new(), first_lite_record }));
                 }
             }
         }
@@ -417,6 +426,12 @@ impl Shared {
         let Some(stored) = self.stored(record, &properties, &facts, &mut RecentQueues::default()) else {
             return Ok(Step::Next);
         };
+        if facts.multi_dispatch.is_some()
+            && progress.first_lite_record.get().is_none_or(|first| record.log_offset < first)
+            && names::places(record, &facts, self.options.light_enabled).next().is_some()
+        {
+            progress.first_lite_record.set(Some(record.log_offset));
+        }
         let mut keys = SmallVec::<[_; 8]>::new();
         if self.indexed_keys(&stored, |key| keys.push(key)) {
             self.index.writer().replay(&keys, record.log_offset, record.store_timestamp_ms);
@@ -560,18 +575,16 @@ impl Shared {
     }
 }
 
-/// Ignores a full disk: the data stays in memory and is written later.
-fn unless_full(written: io::Result<()>) -> io::Result<()> {
-    match written {
-        Err(error) if is_full(&error) => Ok(()),
-        written => written,
-    }
-}
-
 impl Progress {
     fn new(now_ms: i64, from: i64) -> Progress {
         let (reported_ms, checked_offset) = (Cell::new(now_ms), Cell::new(from));
-        Progress { began_ms: now_ms, reported_ms, checked_offset, rebuilt: Cell::new(0) }
+        Progress {
+            began_ms: now_ms,
+            reported_ms,
+            checked_offset,
+            rebuilt: Cell::new(0),
+            first_lite_record: Cell::new(None),
+        }
     }
 
     /// Logs the scan's progress once a second.
@@ -598,16 +611,19 @@ impl Records for Shared {
         }
         let keys = |record: &RecordView<'_>| Keys::Known {
             store_timestamp_ms: record.store_timestamp_ms,
-            java_hashes: if is_indexed(record.sys_flag) { key_hashes(record) } else { Vec::new() },
+            java_hashes: if is_indexed(record.sys_flag) { key_hashes(record, true) } else { Vec::new() },
         };
         self.log.probe_record(log_offset, keys).unwrap_or(Keys::Nothing)
     }
 }
 
-/// Java's hashes of `topic#key` for each key of a record.
-pub(crate) fn key_hashes(record: &RecordView<'_>) -> Vec<i32> {
+/// Java's hashes of `topic#key` for each key of a record, and then that of its tag if `with_tag` is set.
+pub(crate) fn key_hashes(record: &RecordView<'_>, with_tag: bool) -> Vec<i32> {
     let topic_hash = hash::extend(hash::java_hash(record.topic), "#");
     let mut hashes = Vec::new();
-    DispatchProperties::read(&[&record.properties()]).key_hashes(topic_hash, |hash| hashes.push(hash));
+    let properties = record.properties();
+    let facts = DispatchProperties::read(&[&properties]);
+    facts.key_hashes(topic_hash, |hash| hashes.push(hash));
+    hashes.extend(facts.tag_hash(topic_hash).filter(|_| with_tag));
     hashes
 }

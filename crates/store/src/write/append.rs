@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 
 use raptormq_protocol::message::record::RecordView;
 
-use crate::consume_queue::entry::QueueEntry;
 use crate::consume_queue::ext::BitMaps;
 use crate::consume_queue::{NewEntry, Queue, QueueType};
 use crate::store::{Shared, Store};
@@ -113,12 +112,7 @@ impl Shared {
                 dispatch.note_dirty(&put.queue, store_timestamp_ms, put.placed.log_offset);
             }
             if staging.has_offset_property {
-                let lmqs = records
-                    .iter()
-                    .filter_map(|record| record.offset_property.as_ref())
-                    .flat_map(|offset_property| offset_property.places());
-                let log_offset = put.placed.log_offset;
-                lmqs.for_each(|(queue, _)| dispatch.note_dirty(queue, store_timestamp_ms, log_offset));
+                overdue |= self.push_lmq_entries(dispatch, put, staging);
             }
         }
         let mut index = (!staging.keys.is_empty()).then(|| self.index.writer());
@@ -158,6 +152,12 @@ impl Shared {
                 }
             }
         }
+        if self.queues.lite.count() > 0
+            && let Err(error) = self.files.links.write_overdue()
+        {
+            tracing::error!(%error, "cannot write the links of lite topics");
+            self.signals.maintainer.wake();
+        }
         if let Err(error) = self.index.write_entries_if_overdue() {
             tracing::error!(%error, "cannot write the index");
             self.signals.maintainer.wake();
@@ -176,11 +176,7 @@ impl Shared {
                 "queue offsets must be consecutive"
             );
             let store_timestamp_ms = put.placed.store_timestamp_ms;
-            let entry = QueueEntry {
-                log_offset: record.log_offset,
-                size: record.bytes.len() as i32,
-                tags_code: record.tags.code(store_timestamp_ms),
-            };
+            let entry = record.entry(store_timestamp_ms);
             if let Some(bit_maps) = bit_maps {
                 bit_map.clear();
                 // The record was encoded here, so it parses.
@@ -190,10 +186,27 @@ impl Shared {
             }
             let (queue_offset, count) = (record.queue_offset, record.count);
             overdue |= queue.push(&NewEntry { entry, queue_offset, count, store_timestamp_ms, bit_map: &bit_map });
+        }
+        overdue
+    }
+
+    /// Adds the entries of a put to its LMQs. Returns whether the links of the lite topics should be written now.
+    #[inline(never)]
+    fn push_lmq_entries(&self, dispatch: &mut Dispatch, put: &StagedPut, staging: &Staging) -> bool {
+        let mut overdue = false;
+        let store_timestamp_ms = put.placed.store_timestamp_ms;
+        for record in &staging.records[put.records.clone()] {
             let Some(offset_property) = &record.offset_property else { continue };
+            let entry = record.entry(store_timestamp_ms);
             for (queue, queue_offset) in offset_property.places() {
-                // LMQs are left to the background thread, however long their tails grow.
-                queue.push(&NewEntry { entry, queue_offset, count: 1, store_timestamp_ms, bit_map: &[] });
+                if queue.is_lite() {
+                    overdue |= queue.push_link(&self.files.links, queue_offset, entry, store_timestamp_ms);
+                    dispatch.lite.note_updated(queue);
+                } else {
+                    // Other LMQs are left to the background thread, however long their tails grow.
+                    queue.push(&NewEntry { entry, queue_offset, count: 1, store_timestamp_ms, bit_map: &[] });
+                    dispatch.note_dirty(queue, store_timestamp_ms, put.placed.log_offset);
+                }
             }
         }
         overdue

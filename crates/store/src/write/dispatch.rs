@@ -9,6 +9,7 @@ use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::message::sys_flag;
 
 use crate::consume_queue::entry::QueueEntry;
+use crate::consume_queue::lite::{self, names::is_lite};
 use crate::consume_queue::table::QueueTable;
 use crate::consume_queue::{NewEntry, Queue, QueueType, lmq};
 use crate::store::Shared;
@@ -26,6 +27,8 @@ pub(crate) struct Dispatch {
     /// Queues that received messages since [`Store::take_filled`](crate::Store::take_filled) was called. Each appears
     /// once.
     pub(crate) filled: Vec<Arc<Queue>>,
+    /// Lite topics that have changed since their last commit. They are in neither of the other lists.
+    pub(crate) lite: lite::Changes,
 }
 
 impl Dispatch {
@@ -111,16 +114,19 @@ impl Shared {
 
     /// Returns whether the record is indexed, and if so calls `each` with its key hashes.
     #[inline]
-    pub(crate) fn indexed_keys(&self, stored: &LoggedRecord<'_>, each: impl FnMut(i32)) -> bool {
+    pub(crate) fn indexed_keys(&self, stored: &LoggedRecord<'_>, mut each: impl FnMut(i32)) -> bool {
         let is_wanted = self.options.index_enabled && is_indexed(stored.record.sys_flag);
         if is_wanted {
-            stored.facts.key_hashes(stored.queue.key_hash, each);
+            stored.facts.key_hashes(stored.queue.key_hash, &mut each);
+            if self.options.index_tags {
+                stored.facts.tag_hash(stored.queue.key_hash).into_iter().for_each(each);
+            }
         }
         is_wanted
     }
 
-    /// Calls `each` with the record's queue entries: its own queue's first, then those of its LMQs. A batch queue skips
-    /// records that are not batches. `bit_map` is a buffer for the first entry's bit map.
+    /// Calls `each` with the record's queue entries: its own queue's first, then those of its LMQs, except lite
+    /// topics. A batch queue skips records that are not batches. `bit_map` is a buffer for the first entry's bit map.
     #[inline]
     pub(crate) fn entries_of<'b>(
         &self,
@@ -148,7 +154,7 @@ impl Shared {
         let named = facts.multi_dispatch.zip(facts.multi_offsets);
         let named = named.filter(|_| self.options.light_enabled && lmq::may_have_lmqs(record.topic));
         let Some((names, offsets)) = named else { return };
-        for (name, queue_offset) in lmq::places(names, offsets) {
+        for (name, queue_offset) in lmq::places(names, offsets).filter(|(name, _)| !is_lite(name)) {
             if let Ok(queue) = self.queues.get_or_create(name, 0) {
                 each(queue, NewEntry { queue_offset, count: 1, bit_map: &[], ..new });
             }

@@ -3,14 +3,15 @@
 //! They are staged as the record's last properties, with the likely offsets, and rewritten when the offsets are
 //! assigned. The record changes size only if the number of digits has changed.
 
-use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use raptormq_protocol::message::properties::{self, PROPERTY_SEPARATOR, name};
 use raptormq_protocol::message::record;
+use smallvec::SmallVec;
 
 use crate::consume_queue::Queue;
+use crate::consume_queue::lite::table::LiteTable;
 use crate::write::staging::Staging;
 
 /// Digits of the largest offset.
@@ -24,7 +25,7 @@ pub(crate) struct OffsetProperty {
     pub(crate) suffix_bytes: usize,
     /// The LMQs that also receive the message; the value lists their offsets. If empty, the value is the message's own
     /// offset.
-    pub(crate) lmqs: Vec<LmqSlot>,
+    lmqs: LmqSlots,
 }
 
 /// One element of a message's list of LMQs.
@@ -35,28 +36,29 @@ pub(crate) struct LmqSlot {
     pub(crate) offset: Option<i64>,
 }
 
+/// The LMQs of a message. That of a lite topic has one.
+pub(crate) type LmqSlots = SmallVec<[LmqSlot; 1]>;
+
+/// The text of a value.
+type Value = SmallVec<[u8; 32]>;
+
 impl OffsetProperty {
     /// Appends the property with the offset of the record's first message. Java: `store/queue/BatchConsumeQueue.java`,
     /// `assignQueueOffset`.
     pub(crate) fn base(queue: &Queue, text: &mut String) -> OffsetProperty {
-        let mut offset_property =
-            OffsetProperty { len: 0, suffix_bytes: PROPERTY_SEPARATOR.len_utf8(), lmqs: Vec::new() };
-        offset_property.append(name::INNER_BASE, queue.next_offset.load(Ordering::Relaxed), text);
-        offset_property
+        OffsetProperty::append(LmqSlots::new(), name::INNER_BASE, queue.next_offset.load(Ordering::Relaxed), text)
     }
 
     /// Appends the property with the message's offsets in its LMQs. Java: `store/LmqDispatch.java`.
-    pub(crate) fn multi(lmqs: Vec<LmqSlot>, text: &mut String) -> OffsetProperty {
-        let mut offset_property = OffsetProperty { len: 0, suffix_bytes: PROPERTY_SEPARATOR.len_utf8(), lmqs };
-        offset_property.append(name::INNER_MULTI_QUEUE_OFFSET, 0, text);
-        offset_property
+    pub(crate) fn multi(lmqs: LmqSlots, text: &mut String) -> OffsetProperty {
+        OffsetProperty::append(lmqs, name::INNER_MULTI_QUEUE_OFFSET, 0, text)
     }
 
-    fn append(&mut self, name: &str, queue_offset: i64, text: &mut String) {
-        let mut value = String::new();
-        self.write(queue_offset, &mut value);
-        properties::append(text, name, &value);
-        self.len = value.len();
+    fn append(lmqs: LmqSlots, name: &str, queue_offset: i64, text: &mut String) -> OffsetProperty {
+        let offset_property = OffsetProperty { len: 0, suffix_bytes: PROPERTY_SEPARATOR.len_utf8(), lmqs };
+        let value = offset_property.value(queue_offset);
+        properties::append(text, name, std::str::from_utf8(&value).expect("digits and commas are UTF-8"));
+        OffsetProperty { len: value.len(), ..offset_property }
     }
 
     /// Bytes that the record may grow by.
@@ -64,23 +66,35 @@ impl OffsetProperty {
         DIGITS_MAX * self.lmqs.len().max(1)
     }
 
-    /// Formats the value from the queues' current offsets, and remembers them.
-    fn write(&mut self, queue_offset: i64, text: &mut String) {
-        // Writing to a string does not fail.
+    fn value(&self, queue_offset: i64) -> Value {
+        let (mut value, mut digits) = (Value::new(), itoa::Buffer::new());
         if self.lmqs.is_empty() {
-            let _ = write!(text, "{queue_offset}");
+            value.extend_from_slice(digits.format(queue_offset).as_bytes());
         }
-        for number in 0..self.lmqs.len() {
-            let lmqs = &mut self.lmqs[number];
-            if let Some(queue) = &lmqs.queue {
-                lmqs.offset = Some(queue.next_offset.load(Ordering::Relaxed));
+        for (number, slot) in self.lmqs.iter().enumerate() {
+            if number > 0 {
+                value.push(b',');
             }
-            let separator = if number > 0 { "," } else { "" };
-            let _ = match lmqs.offset {
-                Some(offset) => write!(text, "{separator}{offset}"),
-                None => write!(text, "{separator}"),
-            };
+            if let Some(offset) = slot.offset {
+                value.extend_from_slice(digits.format(offset).as_bytes());
+            }
         }
+        value
+    }
+
+    /// Takes the current offsets of the LMQs, and returns whether the value may have changed. A lite topic that was
+    /// deleted since staging is replaced by its next generation.
+    fn refresh(&mut self, lite_topics: &LiteTable) -> bool {
+        let mut has_changed = self.lmqs.is_empty();
+        for slot in &mut self.lmqs {
+            let Some(queue) = &mut slot.queue else { continue };
+            if queue.is_lite() && queue.is_deleted() {
+                *queue = lite_topics.get_or_create(&queue.topic);
+            }
+            let offset = queue.next_offset.load(Ordering::Relaxed);
+            has_changed |= slot.offset.replace(offset) != Some(offset);
+        }
+        has_changed
     }
 
     /// Reserves offsets in the LMQs, or releases them if `count` is negative.
@@ -103,24 +117,35 @@ impl Staging {
     pub(crate) fn settle(&mut self, position: usize) {
         let put = &self.puts[position];
         let mut next = put.queue.next_offset.load(Ordering::Relaxed);
-        let mut text = String::new();
-        for number in put.records.clone() {
+        let (records, is_batch) = (put.records.clone(), put.records.len() > 1);
+        for number in records.clone() {
             let record = &mut self.records[number];
             let queue_offset = next;
             next += record.taken();
             let Some(offset_property) = &mut record.offset_property else { continue };
-            text.clear();
-            offset_property.write(queue_offset, &mut text);
+            let has_changed = offset_property.refresh(&self.queues.lite);
+            if is_batch {
+                // The next record may have the same LMQ.
+                offset_property.take_offsets(1);
+            }
+            if !has_changed {
+                continue;
+            }
+            let text = offset_property.value(queue_offset);
             let end = record.bytes.end - offset_property.suffix_bytes;
             let value = end - offset_property.len..end;
             if text.len() == offset_property.len {
-                self.buffer[value].copy_from_slice(text.as_bytes());
+                self.buffer[value].copy_from_slice(&text);
             } else {
                 let grown = text.len() as isize - offset_property.len as isize;
                 offset_property.len = text.len();
-                self.buffer.splice(value, text.bytes());
+                self.buffer.splice(value, text);
                 self.grow(position, number, grown);
             }
+        }
+        if is_batch {
+            let properties = self.records[records].iter().filter_map(|record| record.offset_property.as_ref());
+            properties.for_each(|offset_property| offset_property.take_offsets(-1));
         }
     }
 

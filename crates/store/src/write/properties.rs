@@ -4,6 +4,9 @@ use raptormq_protocol::hash;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::sys_flag;
 
+/// What precedes a tag in its index key. Java: `store/index/IndexService.java`.
+pub(crate) const TAG_KEY_PREFIX: &str = "T#";
+
 /// The source of an entry's tags code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tags {
@@ -104,5 +107,12 @@ impl<'a> DispatchProperties<'a> {
         if let Some(keys) = self.keys {
             keys.split(' ').filter(|key| !key.is_empty()).for_each(|key| each(hash::extend(topic_hash, key)));
         }
+    }
+
+    /// The hash of `topic#T#tag`, if there is a tag; `topic_hash` is that of `topic#`.
+    #[inline(never)]
+    pub(crate) fn tag_hash(&self, topic_hash: i32) -> Option<i32> {
+        let tag = self.tags.filter(|tag| !tag.is_empty())?;
+        Some(hash::extend(hash::extend(topic_hash, TAG_KEY_PREFIX), tag))
     }
 }

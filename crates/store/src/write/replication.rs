@@ -375,6 +375,10 @@ impl Shared {
                 placed(queue, new.queue_offset, new.entry.tags_code);
             }
         });
+        if facts.multi_dispatch.is_some() {
+            let added = |queue, new: &NewEntry<'_>| placed(queue, new.queue_offset, new.entry.tags_code);
+            self.lite_replay().record(record, &facts, &mut dispatch.lite, added);
+        }
     }
 
     /// Adds an entry to its queue. On failure the record remains in the log but not in the queue. Returns whether the

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use raptormq_protocol::lite;
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::record::{self, EncodeError, RecordParts, RecordView};
 use raptormq_protocol::message::{batch, sys_flag};
@@ -14,12 +15,14 @@ use smallvec::SmallVec;
 
 use super::properties::{DispatchProperties, Tags, is_indexed};
 use crate::commit_log::BLANK_BYTES_MIN;
+use crate::consume_queue::entry::QueueEntry;
+use crate::consume_queue::lite::names as lite_names;
 use crate::consume_queue::table::QueueTable;
 use crate::consume_queue::{Queue, QueueType, lmq};
 use crate::epoch::Term;
 use crate::options::StoreOptions;
 use crate::options::limits::Limits;
-use crate::write::offset_property::{LmqSlot, OffsetProperty};
+use crate::write::offset_property::{LmqSlot, LmqSlots, OffsetProperty};
 
 /// Maximum size of a record in addition to its body.
 const RECORD_OVERHEAD_MAX: usize = 64 << 10;
@@ -87,7 +90,8 @@ pub enum PutError {
     /// The properties are longer than 32,767 bytes.
     #[error("properties of {0} bytes are too long")]
     PropertiesSizeExceeded(usize),
-    /// A new LMQ is needed, but `maxLmqConsumeQueueNum` already exist.
+    /// A new LMQ is needed, but `maxLmqConsumeQueueNum` already exist. Also for a lite topic beyond
+    /// [its quota](crate::Store::reached_lite_quota).
     #[error("the number of LMQs has reached maxLmqConsumeQueueNum")]
     LightQueuesExceeded,
     /// A batch whose lengths contradict each other, or that is empty.
@@ -148,7 +152,7 @@ pub struct Slot(usize);
 pub struct Staging {
     options: Arc<StoreOptions>,
     limits: Arc<Limits>,
-    queues: Arc<QueueTable>,
+    pub(super) queues: Arc<QueueTable>,
     /// All records, one after another.
     pub(crate) buffer: Vec<u8>,
     pub(crate) puts: Vec<StagedPut>,
@@ -159,7 +163,7 @@ pub struct Staging {
     pub(crate) has_offset_property: bool,
     pub(crate) term: Option<Arc<Term>>,
     /// See [`Staging::for_stored`].
-    takes_any_body: bool,
+    is_for_stored: bool,
 }
 
 /// A message or batch, which is appended atomically.
@@ -188,6 +192,13 @@ impl StagedRecord {
     /// The number of queue offsets that the record occupies.
     pub(crate) fn taken(&self) -> i64 {
         if self.is_queued { self.count.into() } else { 0 }
+    }
+
+    /// The record's queue entry, once it is appended.
+    #[inline(always)]
+    pub(crate) fn entry(&self, store_timestamp_ms: i64) -> QueueEntry {
+        let tags_code = self.tags.code(store_timestamp_ms);
+        QueueEntry { log_offset: self.log_offset, size: self.bytes.len() as i32, tags_code }
     }
 }
 
@@ -220,7 +231,7 @@ impl Staging {
             keys: Vec::new(),
             has_offset_property: false,
             term: None,
-            takes_any_body: false,
+            is_for_stored: false,
         }
     }
 
@@ -324,6 +335,19 @@ impl Staging {
         self.puts.iter().map(|put| &put.queue).chain(lmqs.map(|(queue, _)| queue))
     }
 
+    /// Whether a staged message is for a lite topic.
+    #[inline]
+    pub fn has_lite_topics(&self) -> bool {
+        self.has_offset_property && self.lite_topics().next().is_some()
+    }
+
+    /// The lite topic of each staged message that has one. A lite topic may appear several times.
+    pub fn lite_topics(&self) -> impl Iterator<Item = &Arc<Queue>> {
+        let records = if self.has_offset_property { &self.records[..] } else { &[] };
+        let properties = records.iter().filter_map(|record| record.offset_property.as_ref());
+        properties.flat_map(|property| property.places()).map(|(queue, _)| queue).filter(|queue| queue.is_lite())
+    }
+
     /// Adds to [`Puts::latency_ms`](crate::Puts::latency_ms) of the queue of each of the
     /// [`arrivals`](Staging::arrivals).
     pub fn note_latency(&self, took_ms: u64) {
@@ -424,10 +448,11 @@ impl Staging {
         Ok(())
     }
 
-    /// For messages that the store has accepted before, such as delayed ones: the limit on bodies may be lower by now.
+    /// For messages that the store has accepted before, such as delayed ones: the limit on bodies may be lower by now,
+    /// and the quota of lite topics may have been reached.
     #[must_use]
     pub fn for_stored(self) -> Staging {
-        Staging { takes_any_body: true, ..self }
+        Staging { is_for_stored: true, ..self }
     }
 
     fn put_record(
@@ -437,7 +462,7 @@ impl Staging {
         facts: &DispatchProperties<'_>,
     ) -> Result<(), PutError> {
         let (options, body_bytes_max) = (&self.options, self.limits.body_bytes_max.get());
-        if message.body.len() > body_bytes_max && !self.takes_any_body {
+        if message.body.len() > body_bytes_max && !self.is_for_stored {
             return Err(PutError::MessageSizeExceeded(message.body.len()));
         }
         let start = self.buffer.len();
@@ -458,6 +483,9 @@ impl Staging {
         let keys_start = self.keys.len();
         if options.index_enabled && is_indexed(message.sys_flag) {
             facts.key_hashes(queue.key_hash, |hash| self.keys.push(hash));
+            if options.index_tags {
+                self.keys.extend(facts.tag_hash(queue.key_hash));
+            }
         }
         self.has_offset_property |= offset_property.is_some();
         self.records.push(StagedRecord {
@@ -484,8 +512,8 @@ impl Staging {
         let options = &self.options;
         let is_queued = sys_flag::is_queued(message.sys_flag);
         let is_based = queue.queue_type == QueueType::Batch && is_queued;
-        let lmqs = facts.multi_dispatch.filter(|_| options.light_enabled && is_queued && !is_based);
-        let lmqs = lmqs.filter(|_| lmq::may_have_lmqs(&queue.topic));
+        let lmqs = facts.multi_dispatch.filter(|_| is_queued && !is_based);
+        let lmqs = lmqs.filter(|names| lmq::is_dispatched(names, &queue.topic, options.light_enabled));
         if !is_based && !options.append_property_crc && lmqs.is_none() {
             return Ok(None);
         }
@@ -498,7 +526,8 @@ impl Staging {
             }
             extra.offset_property = Some(Box::new(OffsetProperty::base(queue, &mut extra.text)));
         } else if let Some(names) = lmqs {
-            extra.offset_property = Some(Box::new(OffsetProperty::multi(self.lmq_slots(names)?, &mut extra.text)));
+            let slots = self.lmq_slots(names, &queue.topic, facts)?;
+            extra.offset_property = Some(Box::new(OffsetProperty::multi(slots, &mut extra.text)));
         }
         if options.append_property_crc {
             if facts.has_crc {
@@ -514,25 +543,45 @@ impl Staging {
         Ok(Some(extra))
     }
 
-    /// Resolves a list of names to LMQs, creating them as needed.
-    fn lmq_slots(&self, names: &str) -> Result<Vec<LmqSlot>, PutError> {
-        let mut lmqs: Vec<LmqSlot> = Vec::new();
+    /// Resolves the list of names in a message of `topic` to LMQs, creating them as needed.
+    #[inline(never)]
+    fn lmq_slots(&self, names: &str, topic: &str, facts: &DispatchProperties<'_>) -> Result<LmqSlots, PutError> {
+        let mut lmqs = LmqSlots::new();
         for name in names.split(',') {
             if lmqs.len() == lmq::NAMES_MAX {
                 return Err(PutError::MessageIllegal);
             }
-            if !is_lmq(name) {
+            let Some(queue) = self.lmq(name, topic, facts)? else {
                 lmqs.push(LmqSlot { queue: None, offset: None });
                 continue;
-            }
-            let queue =
-                self.queues.lmq(name, self.limits.light_queues_max.get()).ok_or(PutError::LightQueuesExceeded)?;
+            };
             let offset = Some(queue.next_offset.load(Ordering::Relaxed));
             let is_known =
                 lmqs.iter().any(|other| other.queue.as_ref().is_some_and(|other| Arc::ptr_eq(other, &queue)));
             lmqs.push(LmqSlot { queue: (!is_known).then_some(queue), offset });
         }
         Ok(lmqs)
+    }
+
+    /// The LMQ that a name in a message of `topic` stands for; `None` if the message is not added to it.
+    fn lmq(&self, name: &str, topic: &str, facts: &DispatchProperties<'_>) -> Result<Option<Arc<Queue>>, PutError> {
+        let (queues, has_lmqs) = (&self.queues, self.options.light_enabled);
+        let known = queues.lite.get(name);
+        if known.is_none() && lite::split_queue_name(name).is_none() {
+            let lmq = (has_lmqs && is_lmq(name)).then(|| queues.lmq(name, self.limits.light_queues_max.get()));
+            return lmq.map(|lmq| lmq.ok_or(PutError::LightQueuesExceeded)).transpose();
+        }
+        if !lite_names::feeds(name, topic, facts, has_lmqs) {
+            return Ok(None);
+        }
+        match known {
+            Some(queue) => Ok(Some(queue)),
+            None if !lite_names::is_lite(name) => Err(PutError::MessageIllegal),
+            None if !self.is_for_stored && queues.reached_lite_quota(&self.limits).is_some() => {
+                Err(PutError::LightQueuesExceeded)
+            }
+            None => Ok(Some(queues.lite.get_or_create(name))),
+        }
     }
 
     /// Groups the records since `mark` into one put.

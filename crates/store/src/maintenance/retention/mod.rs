@@ -242,6 +242,7 @@ impl Shared {
         state.rounds = Pause::new(now_ms, options.interval_ms);
         if options.brokers_on_disk > 1 {
             state.queue_bytes = self.queues.all().iter().map(|queue| queue.file_bytes(&self.files)).sum();
+            state.queue_bytes += self.files.links.bytes();
         }
         // Only a request raises the count, and a race with one is harmless.
         let requested = self.clean.requested.load(Ordering::Acquire);
@@ -268,11 +269,13 @@ impl Shared {
             state.grace.is_some_and(|grace| !grace.is_over(now_ms)) && self.epochs.get().is_some_and(Epochs::is_master);
         let deleted = self.disk.modified_ms(&path).and_then(|modified_ms| {
             let is_old = options.is_old(modified_ms, now_ms);
-            let is_kept = self.clean.is_kept(self.log.next_segment_start(self.log.min_offset()));
+            let next_start = self.log.next_segment_start(self.log.min_offset());
+            let is_kept = self.clean.is_kept(next_start);
             let may_go = is_old && !is_kept || options.is_forcible && need.is_scarce && !may_hand_over;
             if may_go {
                 // The queue offsets must be durable before the messages from which they could be rebuilt are deleted.
                 self.settle_queues()?;
+                self.settle_lite_topics(next_start)?;
                 self.log.delete_oldest(&path)?;
                 self.log_earliest_time();
                 tracing::info!(path = %path.display(), is_old, log_min = self.log.min_offset(), "deleted a commit log file");

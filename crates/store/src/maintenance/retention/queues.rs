@@ -20,15 +20,16 @@ impl Store {
         DoomedQueues { shared: self.shared.clone(), queues }
     }
 
-    /// Removes a topic's queues and their files. The messages stay in the log until it expires. A recreated topic
-    /// starts at offset 0.
+    /// Removes a topic's queues, their files and its lite topics. The messages stay in the log until it expires. A
+    /// recreated topic starts at offset 0.
     pub fn delete_topic(&self, topic: &str) -> io::Result<()> {
         let queues = self.shared.queues.remove(topic);
         self.shared.tails.forget()?;
         for queue in queues {
             self.shared.files.remove(&queue)?;
         }
-        self.shared.files.remove_topic(topic)
+        self.shared.files.remove_topic(topic)?;
+        self.shared.delete_lite_topics_of(topic)
     }
 }
 
@@ -51,6 +52,7 @@ impl DoomedQueues {
             let topic = &of_topic[0].topic;
             if queues.of_topic(topic).is_empty() {
                 files.remove_topic(topic)?;
+                self.shared.delete_lite_topics_of(topic)?;
             }
         }
         Ok(count)

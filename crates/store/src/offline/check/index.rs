@@ -106,8 +106,15 @@ impl IndexCheck {
                 );
             }
         }
-        let mut keys = if is_indexed(record.sys_flag) { key_hashes(record) } else { Vec::new() };
-        keys.iter_mut().for_each(|key| *key = index_hash(*key));
+        let hashes = |with_tag| {
+            let keys = if is_indexed(record.sys_flag) { key_hashes(record, with_tag) } else { Vec::new() };
+            keys.into_iter().map(index_hash).collect::<Vec<_>>()
+        };
+        // Whether tags are indexed depends on the broker that wrote the entries.
+        let mut keys = hashes(false);
+        if !found.is_empty() && !are_entries_of(&keys, &found) {
+            keys = hashes(true);
+        }
         self.compare(check, record.log_offset, &keys, &found);
         Ok(())
     }
@@ -129,9 +136,7 @@ impl IndexCheck {
                 format!("the keys of {count} records starting at log offset {first} are missing"),
             );
         }
-        // RocketMQ indexes the keys of the last record again during recovery.
-        let is_right = !keys.is_empty() && found.chunks(keys.len()).all(|chunk| chunk == keys);
-        if !is_right {
+        if !are_entries_of(keys, found) {
             let reason = format!("the entries for the record at log offset {log_offset} do not match its keys");
             check.violation(&path, 0, reason);
         }
@@ -206,6 +211,11 @@ impl IndexCheck {
         }
         Ok(())
     }
+}
+
+/// Whether `found` consists of the keys, possibly repeated: RocketMQ indexes the last record again during recovery.
+fn are_entries_of(keys: &[i32], found: &[i32]) -> bool {
+    !keys.is_empty() && found.chunks(keys.len()).all(|chunk| chunk == keys)
 }
 
 impl FileCursor {

@@ -25,6 +25,7 @@ use crate::write::dispatch::{place, queue_of};
 use crate::write::properties::{DispatchProperties, Tags};
 
 mod index;
+mod lite;
 mod missing_queues;
 
 use index::IndexCheck;
@@ -36,6 +37,8 @@ const REST_BYTES: u64 = 64 << 10;
 const ZERO_BYTES: u64 = 1 << 20;
 /// Bytes of the checkpoint.
 const CHECKPOINT_BYTES: u64 = 4096;
+/// Bytes of its fields, including the last one, which only RocketMQ 5.5 writes.
+const CHECKPOINT_FIELDS_BYTES: usize = 48;
 /// Largest file in `config` that is checked.
 const CONFIG_BYTES_MAX: u64 = 1 << 30;
 /// Entries that are read at once.
@@ -96,7 +99,8 @@ impl Offline {
         let mut index = IndexCheck::open(&mut check);
         check.log(&mut index)?;
         index.end(&mut check)?;
-        check.queues();
+        check.queues(&self.queues.all());
+        check.lite_topics();
         check.checkpoint();
         check.config();
         Ok(check.summary)
@@ -229,16 +233,16 @@ impl Check<'_> {
         }
     }
 
-    /// Every entry of every queue against its record.
-    fn queues(&mut self) {
+    /// Every entry of these queues against its record.
+    fn queues(&mut self, queues: &[Arc<Queue>]) {
         let mut without_files = Vec::new();
-        for queue in self.store.queues.all() {
+        for queue in queues {
             self.summary.queue_count += 1;
-            let first = self.store.files.first_position(&queue).transpose();
-            match first.map(|first| self.queue(&queue, first?)) {
+            let first = self.store.files.first_position(queue).transpose();
+            match first.map(|first| self.queue(queue, first?)) {
                 Some(Ok(())) => {}
-                Some(Err(error)) => self.unreadable(&self.store.files.queue_directory(&queue), &error),
-                None => without_files.push(queue),
+                Some(Err(error)) => self.unreadable(&self.store.files.queue_directory(queue), &error),
+                None => without_files.push(queue.clone()),
             }
         }
         self.missing_queues(&without_files);
@@ -361,8 +365,12 @@ impl Check<'_> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return,
             Err(error) => return self.unreadable(&path, &error),
         };
-        if let Some(at) = bytes[40..].iter().position(|byte| *byte != 0) {
-            self.violation(&path, 40 + at as u64, "unexpected data after the last field".to_owned());
+        if let Some(at) = bytes[CHECKPOINT_FIELDS_BYTES..].iter().position(|byte| *byte != 0) {
+            self.violation(
+                &path,
+                (CHECKPOINT_FIELDS_BYTES + at) as u64,
+                "unexpected data after the last field".to_owned(),
+            );
         }
         let Some(value) = bytes.first_chunk().map(Checkpoint::decode) else { return };
         let last_ms = self.summary.stored_ms.map_or(i64::MAX, |(_, last_ms)| last_ms);

@@ -1,0 +1,243 @@
+//! Lite topics: the LMQs named `%LMQ%$parent$name`, of which a store may have millions.
+//!
+//! A lite topic is a [`Queue`] without files of its own. The entries of all of them are appended to shared files as
+//! [`links`], each of which points back to earlier links of its lite topic. The queue keeps only the [`Head`] of that
+//! chain in memory, and [`heads`] keeps the heads on disk. [`table`] finds a lite topic by name.
+//!
+//! A deleted lite topic starts again at offset 0 while its old records are still in the log. An offset that goes back
+//! therefore begins a new *generation*, which replaces the queue.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use raptormq_protocol::lite::split_queue_name;
+
+pub(crate) mod heads;
+pub(crate) mod links;
+pub(crate) mod names;
+pub(crate) mod replay;
+pub(crate) mod table;
+
+use super::entry::{ENTRY_BYTES, QueueEntry};
+use super::{Queue, Tail};
+use crate::read::pull::ReadMode;
+use links::{Chain, Link, LinkFiles, SPAN};
+
+/// The directory of the shared files, beside those of the topics. No topic has a dot in its name.
+pub(crate) const DIRECTORY: &str = "raptormq.lite";
+
+/// Everything that is kept of a lite topic, apart from its links.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Head {
+    pub(crate) min_offset: i64,
+    pub(crate) max_offset: i64,
+    /// See [`Queue::lite_generation`].
+    pub(crate) generation: i64,
+    /// A lower bound of the log offsets from `min_offset` on.
+    pub(crate) first_log_offset: i64,
+    /// Store timestamp of the last message.
+    pub(crate) last_stored_ms: i64,
+    /// The entry of the last message; blank if it is unknown.
+    pub(crate) last: QueueEntry,
+    pub(crate) chain: Chain,
+}
+
+/// A change that [`heads`] does not have yet.
+pub(crate) enum Change {
+    Updated(Arc<Queue>),
+    Deleted(Arc<Queue>),
+}
+
+/// The changes since the last commit, in order. Guarded by the dispatch lock.
+#[derive(Default)]
+pub(crate) struct Changes(pub(crate) Vec<Change>);
+
+impl Changes {
+    /// Records that the head has changed. A lite topic is listed once until its head is written.
+    pub(crate) fn note_updated(&mut self, queue: &Arc<Queue>) {
+        if !queue.is_dirty.swap(true, Ordering::AcqRel) {
+            self.0.push(Change::Updated(queue.clone()));
+        }
+    }
+
+    /// Deletes a lite topic. Returns `false` if it was already deleted.
+    pub(crate) fn delete(&mut self, table: &table::LiteTable, queue: &Arc<Queue>) -> bool {
+        let is_removed = table.remove(queue);
+        if is_removed {
+            self.0.push(Change::Deleted(queue.clone()));
+        }
+        is_removed
+    }
+}
+
+impl Queue {
+    /// Whether this is a lite topic.
+    #[inline]
+    pub fn is_lite(&self) -> bool {
+        self.is_lite
+    }
+
+    /// The parent topic and the name, if this is a lite topic.
+    pub fn lite_topic(&self) -> Option<(&str, &str)> {
+        self.is_lite.then(|| split_queue_name(&self.topic)).flatten()
+    }
+
+    /// Distinguishes lite topics that had the same name at different times: the log offset of the message at offset 0.
+    /// It is the same on every replica, or -1 if the lite topic is empty or this store never had that message.
+    pub fn lite_generation(&self) -> i64 {
+        if self.is_lite { self.origin.load(Ordering::Acquire) } else { -1 }
+    }
+
+    /// The store timestamp of a lite topic's last message in milliseconds, even if that has expired; 0 without one.
+    pub fn lite_last_stored_ms(&self) -> i64 {
+        self.last_stored_ms.load(Ordering::Acquire)
+    }
+
+    /// The log offset of a lite topic's last message. Never reads the disk.
+    pub fn lite_last_log_offset(&self) -> Option<i64> {
+        self.tail.lock().last_written().filter(|_| self.is_lite).map(|last| last.log_offset)
+    }
+
+    pub(crate) fn head(&self) -> Head {
+        let tail = self.tail.lock();
+        Head {
+            min_offset: self.min_offset(),
+            max_offset: tail.written,
+            generation: self.lite_generation(),
+            first_log_offset: self.first_log_offset.load(Ordering::Acquire),
+            last_stored_ms: self.lite_last_stored_ms(),
+            last: tail.last,
+            chain: tail.chain.clone(),
+        }
+    }
+
+    /// Replaces the head. No append may be in flight.
+    pub(crate) fn set_head(&self, head: Head) {
+        let mut tail = self.tail.lock();
+        *tail = Tail { written: head.max_offset, last: head.last, chain: head.chain, ..Tail::EMPTY };
+        self.origin.store(head.generation, Ordering::Release);
+        self.first_log_offset.store(head.first_log_offset, Ordering::Release);
+        self.last_stored_ms.store(head.last_stored_ms, Ordering::Release);
+        self.min_offset.store(head.min_offset, Ordering::Release);
+        self.max_offset.store(head.max_offset, Ordering::Release);
+        self.next_offset.store(head.max_offset, Ordering::Release);
+    }
+
+    /// Adds an entry to a lite topic, at its end or after a gap. Returns whether it is time to write the links out.
+    /// Called under the dispatch lock.
+    pub(crate) fn push_link(&self, links: &LinkFiles, offset: i64, entry: QueueEntry, stored_ms: i64) -> bool {
+        let mut tail = self.tail.lock();
+        if offset == 0 {
+            self.origin.store(entry.log_offset, Ordering::Release);
+        }
+        if self.min_offset() == tail.written {
+            self.first_log_offset.store(entry.log_offset, Ordering::Release);
+            self.min_offset.store(offset, Ordering::Release);
+        }
+        if offset != tail.written {
+            tail.chain.forget_anchors();
+        }
+        let is_overdue = tail.chain.push(links, offset, entry);
+        (tail.written, tail.last) = (offset + 1, entry);
+        self.last_stored_ms.store(stored_ms, Ordering::Release);
+        self.max_offset.store(offset + 1, Ordering::Release);
+        is_overdue
+    }
+
+    /// [`Queue::read`] for a lite topic. Entries that have expired or are missing read as blank.
+    pub(crate) fn read_links(
+        &self,
+        links: &LinkFiles,
+        from: i64,
+        into: &mut [u8],
+        mode: ReadMode,
+    ) -> io::Result<usize> {
+        let (end, last, position) = {
+            let tail = self.tail.lock();
+            (tail.written, tail.last, tail.chain.last)
+        };
+        let slots = into.as_chunks_mut::<ENTRY_BYTES>().0;
+        if !(0..end).contains(&from) || slots.is_empty() {
+            return Ok(0);
+        }
+        if from == end - 1 {
+            slots[0] = last.encode();
+            return Ok(1);
+        }
+        // Links are read backwards, and one at a multiple of the span takes the fewest steps to reach.
+        let newest = (from / SPAN * SPAN + SPAN).min(end - 1).min(from + slots.len() as i64 - 1);
+        let slots = &mut slots[..=(newest - from) as usize];
+        slots.fill(QueueEntry::BLANK.encode());
+        let reader = links.reader(mode);
+        let mut next = reader.seek(reader.read(position, end - 1)?, newest)?;
+        while let Some(link) = next.filter(|link| link.offset >= from) {
+            slots[(link.offset - from) as usize] = link.entry.encode();
+            next = if link.offset > from { reader.previous(&link)? } else { None };
+        }
+        Ok(slots.len())
+    }
+
+    /// Moves a lite topic's minimum offset to its first entry at or after `log_min`. Returns whether it moved.
+    pub(crate) fn trim_links(&self, links: &LinkFiles, log_min: i64) -> io::Result<bool> {
+        if self.first_log_offset.load(Ordering::Acquire) >= log_min {
+            return Ok(false);
+        }
+        let head = self.head();
+        if head.min_offset == head.max_offset {
+            return Ok(false);
+        }
+        let first = head.first_link_from(links, log_min)?;
+        let (min_offset, log_offset) =
+            first.map_or((head.max_offset, log_min), |link| (link.offset, link.entry.log_offset));
+        let _tail = self.tail.lock();
+        self.first_log_offset.store(log_offset, Ordering::Release);
+        Ok(self.min_offset.fetch_max(min_offset, Ordering::AcqRel) < min_offset)
+    }
+
+    /// Drops a lite topic's entries from a log offset on, and returns whether there were any. `stored_ms` finds the
+    /// store timestamp of a record. No append may be in flight.
+    pub(crate) fn truncate_links(
+        &self,
+        links: &LinkFiles,
+        log_offset: i64,
+        stored_ms: impl FnOnce(i64) -> Option<i64>,
+    ) -> io::Result<bool> {
+        let head = self.head();
+        let Some(dropped) = head.first_link_from(links, log_offset)? else { return Ok(false) };
+        let reader = links.reader(ReadMode::Disk);
+        let last = reader.previous(&dropped)?;
+        let max_offset = last.map_or(dropped.offset, |link| link.offset + 1);
+        self.set_head(Head {
+            min_offset: head.min_offset.min(max_offset),
+            max_offset,
+            last_stored_ms: last.and_then(|link| stored_ms(link.entry.log_offset)).unwrap_or(head.last_stored_ms),
+            last: last.map_or(QueueEntry::BLANK, |link| link.entry),
+            chain: reader.chain_to(last)?,
+            ..head
+        });
+        Ok(true)
+    }
+}
+
+impl Head {
+    /// The oldest link whose message is at or after a log offset.
+    fn first_link_from(&self, links: &LinkFiles, log_offset: i64) -> io::Result<Option<Link>> {
+        if self.last.is_blank() || self.last.log_offset < log_offset {
+            return Ok(None);
+        }
+        let reader = links.reader(ReadMode::Disk);
+        let last = reader.read(self.chain.last, self.max_offset - 1)?;
+        last.map(|last| reader.oldest_from(last, log_offset)).transpose()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_with_its_reference_counts_fits_in_256_bytes() {
+        assert!(size_of::<Queue>() + 2 * size_of::<usize>() <= 256, "{}", size_of::<Queue>());
+    }
+}

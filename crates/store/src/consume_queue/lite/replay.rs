@@ -1,0 +1,164 @@
+//! Fills lite topics from what is already stored: their own files, RocketMQ's directories, and records in the log. For
+//! startup, replication and the offline tools.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use raptormq_protocol::message::record::RecordView;
+
+use super::heads::{Commit, HeadsFile};
+use super::{Changes, Head, names};
+use crate::commit_log::CommitLog;
+use crate::consume_queue::entry::{ENTRY_BYTES, QueueEntry};
+use crate::consume_queue::files::QueueFiles;
+use crate::consume_queue::table::QueueTable;
+use crate::consume_queue::{NewEntry, Queue};
+use crate::disk::Disk;
+use crate::read::pull::ReadMode;
+use crate::startup::layout::FILE_START_MAX;
+use crate::write::properties::DispatchProperties;
+
+/// The highest offset that a queue file of RocketMQ could hold.
+pub(super) const OFFSET_MAX: i64 = FILE_START_MAX / ENTRY_BYTES as i64;
+/// Entries of an ordinary queue that are read at once.
+const RUN_ENTRIES: usize = 256;
+
+/// The context for filling lite topics.
+pub(crate) struct Replay<'a> {
+    pub(crate) disk: &'a dyn Disk,
+    pub(crate) log: &'a CommitLog,
+    pub(crate) queues: &'a QueueTable,
+    pub(crate) files: &'a QueueFiles,
+    /// Whether LMQs are enabled; see [`names::feeds`].
+    pub(crate) has_lmqs: bool,
+}
+
+/// The state of the shared files.
+pub(crate) enum Found {
+    /// The lite topics were loaded. The log must be replayed from the commit on.
+    Loaded(HeadsFile, Commit),
+    /// There is no commit.
+    Nothing,
+    /// They cannot be used, for this reason.
+    Unusable(&'static str),
+}
+
+impl Replay<'_> {
+    /// Loads the lite topics from the shared files, if those match the log. Changes nothing on disk.
+    pub(crate) fn load(&self, log_end: i64) -> io::Result<Found> {
+        let (table, links) = (&self.queues.lite, &self.files.links);
+        let Some((mut heads, commit)) = HeadsFile::open(self.disk, links.directory())? else {
+            return Ok(Found::Nothing);
+        };
+        let has_last_record = commit.last_record < self.log.min_offset()
+            || self.log.try_probe_record(commit.last_record, |record| record.store_timestamp_ms)?
+                == Some(commit.last_stored_ms);
+        if !has_last_record || commit.replay_from > log_end {
+            return Ok(Found::Unusable("the commit log has changed since the files were written"));
+        }
+        if !links.has_files(commit.links)? {
+            return Ok(Found::Unusable("a links file is missing or has the wrong size"));
+        }
+        if !heads.load(table)? {
+            table.iter().for_each(|queue| _ = table.remove(&queue));
+            return Ok(Found::Unusable("the heads file has an invalid record"));
+        }
+        links.resume(commit.links);
+        Ok(Found::Loaded(heads, commit))
+    }
+
+    /// Replays the records from a log offset on. `after_each` is called after each entry that was added.
+    pub(crate) fn log_from(
+        &self,
+        from: i64,
+        changes: &mut Changes,
+        mut after_each: impl FnMut() -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.log.for_each_from(from.max(self.log.min_offset()), |record| {
+            let properties = record.properties();
+            let mut is_added = false;
+            self.record(record, &DispatchProperties::read(&[&properties]), changes, |_, _| is_added = true);
+            if is_added { after_each() } else { Ok(()) }
+        })
+    }
+
+    /// Adds a record to those of its lite topics that do not have it, and calls `added` for each.
+    pub(crate) fn record(
+        &self,
+        record: &RecordView<'_>,
+        facts: &DispatchProperties<'_>,
+        changes: &mut Changes,
+        mut added: impl FnMut(Arc<Queue>, &NewEntry<'_>),
+    ) {
+        for (name, queue_offset) in names::places(record, facts, self.has_lmqs) {
+            let store_timestamp_ms = record.store_timestamp_ms;
+            let tags_code = facts.tags(false, &[]).code(store_timestamp_ms);
+            // A record's size is read from an i32.
+            let entry = QueueEntry { log_offset: record.log_offset, size: record.size as i32, tags_code };
+            let new = NewEntry { entry, queue_offset, count: 1, store_timestamp_ms, bit_map: &[] };
+            if let Some(queue) = self.queue_for(name, &new, changes) {
+                queue.push_link(&self.files.links, queue_offset, entry, store_timestamp_ms);
+                queue.next_offset.store(queue_offset + 1, Ordering::Release);
+                changes.note_updated(&queue);
+                added(queue, &new);
+            }
+        }
+    }
+
+    /// The lite topic that an entry must be added to; `None` if it has the entry, or the offset is invalid.
+    fn queue_for(&self, name: &str, new: &NewEntry<'_>, changes: &mut Changes) -> Option<Arc<Queue>> {
+        let (table, log_offset, queue_offset) = (&self.queues.lite, new.entry.log_offset, new.queue_offset);
+        let queue = table.get_or_create(name);
+        let last = queue.cached_last_entry();
+        if last.is_some_and(|last| last.log_offset >= log_offset) {
+            return None;
+        }
+        let end = queue.max_offset();
+        if queue_offset != end && !((0..OFFSET_MAX).contains(&queue_offset) && queue.has_space(new, last)) {
+            tracing::error!(?queue, log_offset, queue_offset, "skipping a record with an invalid queue offset");
+            return None;
+        }
+        if queue_offset < end {
+            changes.delete(table, &queue);
+            return Some(table.get_or_create(name));
+        }
+        if queue_offset > end && queue.min_offset() < end {
+            tracing::warn!(?queue, queue_offset, "messages of a queue are missing from the commit log");
+        }
+        Some(queue)
+    }
+
+    /// Makes a lite topic of a queue that has ordinary files, with the entries of the messages before `log_end`.
+    pub(crate) fn convert(&self, old: &Queue, log_end: i64, changes: &mut Changes) -> io::Result<()> {
+        let files = self.files;
+        let is_cut = |entry: &QueueEntry| Ok(!entry.is_blank() && entry.log_offset >= log_end);
+        let (min, max) = (old.min_offset(), old.partition_point(files, old.min_offset()..old.max_offset(), is_cut)?);
+        if max == 0 {
+            return Ok(());
+        }
+        // Expired entries may still be in the files.
+        let first_in_files = old.origin.load(Ordering::Acquire);
+        let entry = |offset| if offset < first_in_files { Ok(None) } else { old.entry(files, offset) };
+        let last = entry(max - 1)?.unwrap_or(QueueEntry::BLANK);
+        let generation = entry(0)?.filter(|first| !first.is_blank()).map_or(-1, |first| first.log_offset);
+        // An expired message is no newer than the first one in the log.
+        let stored_ms = self.log.probe(last.log_offset.max(self.log.min_offset())).unwrap_or(0);
+        let queue = self.queues.lite.get_or_insert(&old.topic);
+        queue.set_head(Head { min_offset: min, max_offset: min, generation, ..queue.head() });
+        let (mut offset, mut buffer) = (min, [0; RUN_ENTRIES * ENTRY_BYTES]);
+        while offset < max {
+            let wanted = ((max - offset) as usize).min(RUN_ENTRIES);
+            let count = old.read(files, offset, &mut buffer[..wanted * ENTRY_BYTES], ReadMode::Disk)?;
+            for (entry, offset) in QueueEntry::decode_all(&buffer[..count * ENTRY_BYTES]).zip(offset..) {
+                if !entry.is_blank() && queue.push_link(&files.links, offset, entry, stored_ms) {
+                    crate::disk::unless_full(files.links.write_overdue())?;
+                }
+            }
+            offset += count.max(1) as i64;
+        }
+        queue.set_head(Head { max_offset: max, last, last_stored_ms: stored_ms, ..queue.head() });
+        changes.note_updated(&queue);
+        Ok(())
+    }
+}

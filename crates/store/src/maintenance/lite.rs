@@ -1,0 +1,248 @@
+//! Keeps the lite topics' files up to date: commits, retention, truncation and deletion.
+//!
+//! A commit costs time in proportion to the lite topics that have changed. Everything here that writes files runs with
+//! [`Shared::maintenance`] held, or while the store opens or closes.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::clock::Pause;
+use crate::commit_log::LogEnd;
+use crate::consume_queue::Queue;
+use crate::consume_queue::lite::Change;
+use crate::consume_queue::lite::heads::{self, Commit, HeadsFile};
+use crate::consume_queue::lite::table::PARTS;
+use crate::store::{Shared, Store};
+
+/// Changes are committed after this many times `flushIntervalConsumeQueue`, or when the log has grown by this much.
+/// Recovery replays the log from the last commit.
+const COMMIT_INTERVALS: i64 = 5;
+const COMMIT_LOG_BYTES: i64 = 64 << 20;
+/// A step of retention ends with the part of the table in which it has visited this many lite topics.
+const TRIMMED_PER_STEP: usize = 2048;
+/// Appends are blocked for this many deletions at a time.
+const DELETED_AT_ONCE: usize = 256;
+
+/// The progress of the work on lite topics.
+#[derive(Default)]
+pub(crate) struct LiteUpkeep {
+    /// `None` before the first commit, and after a failed one.
+    heads: Option<HeadsFile>,
+    /// [`Commit::replay_from`] of the last commit.
+    replay_from: i64,
+    /// Whether to commit at the next step, even if no lite topic has changed.
+    is_due: bool,
+    pause: Pause,
+    /// The start of the log to which the lite topics are being trimmed, and the number of parts that remain.
+    log_min: i64,
+    untrimmed_parts: usize,
+}
+
+impl LiteUpkeep {
+    pub(crate) fn resume(&mut self, heads: HeadsFile, commit: &Commit) {
+        (self.heads, self.replay_from) = (Some(heads), commit.replay_from);
+    }
+}
+
+impl Store {
+    /// Deletes a lite topic, if it ends at `max_offset` and no message is being appended to it. Returns whether it did.
+    /// A message that was staged for it goes to a new generation.
+    ///
+    /// This does no disk I/O. The deletion becomes durable within seconds; a crash before that undoes it.
+    pub fn delete_lite_topic(&self, queue: &Arc<Queue>, max_offset: i64) -> bool {
+        self.shared.delete_lite_topics(std::slice::from_ref(queue), |queue| queue.max_offset() == max_offset) == 1
+    }
+}
+
+impl Shared {
+    /// Deletes those of the lite topics that `is_doomed` selects while no append is in flight. Returns their number.
+    fn delete_lite_topics(&self, queues: &[Arc<Queue>], is_doomed: impl Fn(&Queue) -> bool) -> usize {
+        let delete = |some: &[Arc<Queue>]| {
+            let changes = &mut self.dispatch.lock().lite;
+            some.iter().filter(|queue| is_doomed(queue) && changes.delete(&self.queues.lite, queue)).count()
+        };
+        queues.chunks(DELETED_AT_ONCE).map(|some| self.log.between_appends(|_| delete(some))).sum()
+    }
+
+    /// Durably deletes the lite topics of a deleted topic, or the lite topic that has this name.
+    pub(crate) fn delete_lite_topics_of(&self, topic: &str) -> io::Result<()> {
+        let log_end = self.log.end().offset;
+        let mut queues = self.queues.lite.of_parent(topic);
+        queues.extend(self.queues.lite.get(topic));
+        // A later message belongs to a recreated topic.
+        let is_old = |queue: &Queue| queue.lite_last_log_offset().is_none_or(|last| last < log_end);
+        if self.delete_lite_topics(&queues, is_old) == 0 {
+            return Ok(());
+        }
+        let _maintenance = self.maintenance.lock();
+        if self.is_closed.load(Ordering::Acquire) { Ok(()) } else { self.commit_lite_topics() }
+    }
+
+    fn has_lite_changes(&self) -> bool {
+        let is_due = self.lite.lock().is_due;
+        is_due || !self.dispatch.lock().lite.0.is_empty()
+    }
+
+    /// Writes the new links, and commits if that is due.
+    ///
+    /// Without a commit, recovery looks for lite topics only after the checkpoint. So the first commit is due at once,
+    /// and this must succeed before the checkpoint moves.
+    pub(crate) fn persist_lite_topics(&self, now_ms: i64) -> io::Result<()> {
+        self.queues.lite.sweep();
+        let has_changes = self.has_lite_changes();
+        let is_due = {
+            let upkeep = self.lite.lock();
+            let is_behind = self.log.appended.value() - upkeep.replay_from >= COMMIT_LOG_BYTES;
+            match upkeep.heads {
+                Some(_) => upkeep.is_due || is_behind || has_changes && upkeep.pause.is_over(now_ms),
+                None => has_changes,
+            }
+        };
+        if !is_due {
+            return self.files.links.write().map(drop);
+        }
+        self.lite.lock().pause = Pause::new(now_ms, COMMIT_INTERVALS * self.options.flush_queues_interval_ms);
+        self.commit_lite_topics()
+    }
+
+    /// Commits unless the last commit covers the log before this offset, which is about to be deleted.
+    pub(crate) fn settle_lite_topics(&self, log_offset: i64) -> io::Result<()> {
+        let is_covered = self.lite.lock().replay_from >= log_offset;
+        if is_covered || !self.has_lite_changes() { Ok(()) } else { self.commit_lite_topics() }
+    }
+
+    /// Commits everything, so that the next start replays nothing.
+    pub(crate) fn close_lite_topics(&self) -> io::Result<()> {
+        let _maintenance = self.maintenance.lock();
+        self.trim_all_lite_topics();
+        let is_behind = {
+            let upkeep = self.lite.lock();
+            upkeep.heads.is_some() && upkeep.replay_from != self.log.appended.value()
+        };
+        if is_behind || self.has_lite_changes() { self.commit_lite_topics() } else { Ok(()) }
+    }
+
+    /// Makes the lite topics durable as they are now.
+    pub(crate) fn commit_lite_topics(&self) -> io::Result<()> {
+        self.commit_lite_topics_at(None)
+    }
+
+    /// `log_end` is given if the log is about to be truncated there.
+    fn commit_lite_topics_at(&self, log_end: Option<LogEnd>) -> io::Result<()> {
+        let mut upkeep = self.lite.lock();
+        let (appended, changes) =
+            self.log.between_appends(|end| (end, std::mem::take(&mut self.dispatch.lock().lite.0)));
+        // Before the heads are read, so that a change that they miss is listed again.
+        for change in &changes {
+            if let Change::Updated(queue) = change {
+                queue.is_dirty.swap(false, Ordering::AcqRel);
+            }
+        }
+        // After an error the changes are lost, so the next commit writes a new file.
+        upkeep.is_due = true;
+        let (disk, links) = (&*self.disk, &self.files.links);
+        let old = upkeep.heads.take().filter(|heads| heads.takes(&changes, self.queues.lite.count()));
+        let is_new = old.is_none();
+        let mut heads = match old {
+            Some(mut heads) => heads.append(&changes).map(|()| heads)?,
+            None => {
+                drop(changes);
+                // On a full disk, fail before the larger write.
+                links.write()?;
+                let all: Vec<_> = self.queues.lite.iter().collect();
+                HeadsFile::create(disk, links.directory(), &all, self.options.queue_file_bytes)?
+            }
+        };
+        // Appends went on meanwhile, so the heads may cover records after `appended`.
+        let flushed = self.log.flush()?;
+        let last_record = log_end.unwrap_or(flushed).last_record;
+        let commit = Commit {
+            replay_from: log_end.map_or(appended, |end| end.offset),
+            last_record,
+            last_stored_ms: self.log.try_probe_record(last_record, |record| record.store_timestamp_ms)?.unwrap_or(0),
+            links: links.sync()?,
+        };
+        heads.commit(&commit)?;
+        if is_new {
+            // The directories above may have been created by a write that was never synced.
+            links.directory().ancestors().take(3).try_for_each(|directory| disk.sync_folder(directory))?;
+            heads::remove_all(disk, links.directory(), Some(&heads))?;
+        }
+        upkeep.resume(heads, &commit);
+        upkeep.is_due = false;
+        links.remove_before(commit.links.first)
+    }
+
+    /// Trims some lite topics to the start of the log, and after the last ones lets their links expire. Returns whether
+    /// more remain.
+    pub(crate) fn trim_lite_topics(&self) -> bool {
+        let mut upkeep = self.lite.lock();
+        if upkeep.untrimmed_parts == 0 {
+            if upkeep.log_min == self.log.min_offset() {
+                return false;
+            }
+            (upkeep.log_min, upkeep.untrimmed_parts) = (self.log.min_offset(), PARTS);
+        }
+        let mut visited = 0;
+        while upkeep.untrimmed_parts > 0 && visited < TRIMMED_PER_STEP {
+            upkeep.untrimmed_parts -= 1;
+            let queues = self.queues.lite.part(upkeep.untrimmed_parts).unwrap_or_default();
+            visited += queues.len();
+            queues.iter().for_each(|queue| self.trim_lite_topic(queue, upkeep.log_min));
+        }
+        if upkeep.untrimmed_parts == 0 {
+            match self.files.links.expire(upkeep.log_min) {
+                Ok(has_expired) => upkeep.is_due |= has_expired,
+                Err(error) => tracing::warn!(%error, "cannot delete the expired links of lite topics"),
+            }
+        }
+        upkeep.untrimmed_parts > 0 || upkeep.log_min != self.log.min_offset()
+    }
+
+    pub(crate) fn trim_all_lite_topics(&self) {
+        while self.trim_lite_topics() {}
+    }
+
+    fn trim_lite_topic(&self, queue: &Arc<Queue>, log_min: i64) {
+        match queue.trim_links(&self.files.links, log_min) {
+            Ok(false) => {}
+            Ok(true) => {
+                let mut dispatch = self.dispatch.lock();
+                if !queue.is_deleted() {
+                    dispatch.lite.note_updated(queue);
+                }
+            }
+            // Reads skip expired messages, so only the minimum offset is too low.
+            Err(error) => tracing::warn!(?queue, %error, "cannot find the first message of a lite topic"),
+        }
+    }
+
+    /// Durably drops the entries from `end` on, before the log is truncated there.
+    pub(crate) fn truncate_lite_topics(&self, end: LogEnd) -> io::Result<()> {
+        for queue in self.queues.lite.iter() {
+            // Locked throughout, so that the lite topic is not deleted meanwhile.
+            let changes = &mut self.dispatch.lock().lite;
+            if queue.is_deleted() || !queue.truncate_links(&self.files.links, end.offset, |at| self.log.probe(at))? {
+                continue;
+            }
+            if queue.max_offset() == 0 {
+                changes.delete(&self.queues.lite, &queue);
+            } else {
+                changes.note_updated(&queue);
+            }
+        }
+        self.commit_lite_topics_if_any(end)
+    }
+
+    /// Durably drops all lite topics, before the log is dropped. A crash in between rebuilds them from the log.
+    pub(crate) fn clear_lite_topics(&self) -> io::Result<()> {
+        self.delete_lite_topics(&self.queues.lite.iter().collect::<Vec<_>>(), |_| true);
+        self.commit_lite_topics_if_any(LogEnd { offset: 0, last_record: -1, store_timestamp_ms: 0 })
+    }
+
+    fn commit_lite_topics_if_any(&self, log_end: LogEnd) -> io::Result<()> {
+        let has_file = self.lite.lock().heads.is_some();
+        if has_file || self.has_lite_changes() { self.commit_lite_topics_at(Some(log_end)) } else { Ok(()) }
+    }
+}

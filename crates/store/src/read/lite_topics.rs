@@ -1,0 +1,35 @@
+//! Listing and counting lite topics. [`Store::queue`] finds one by its LMQ's name; the lists of all queues omit them.
+
+use std::sync::Arc;
+
+use crate::consume_queue::Queue;
+use crate::store::Store;
+
+impl Store {
+    /// The lite topics of a parent, in no particular order. This visits the lite topics of all parents.
+    pub fn lite_topics(&self, parent: &str) -> Vec<Arc<Queue>> {
+        self.shared.queues.lite.of_parent(parent)
+    }
+
+    /// One of a few hundred parts of all lite topics, counted from 0; `None` after the last. A name is always in the
+    /// same part.
+    pub fn lite_topics_part(&self, part: usize) -> Option<Vec<Arc<Queue>>> {
+        self.shared.queues.lite.part(part)
+    }
+
+    /// The number of lite topics of a parent, or of all parents.
+    pub fn lite_topic_count(&self, parent: Option<&str>) -> usize {
+        let table = &self.shared.queues.lite;
+        parent.map_or_else(|| table.count(), |parent| table.count_of(parent))
+    }
+
+    /// The topics that have lite topics, by name, each with their number.
+    pub fn lite_parents(&self) -> Vec<(String, usize)> {
+        self.shared.queues.lite.parents()
+    }
+
+    /// The key and value of the limit that prevents another lite topic, if one does.
+    pub fn reached_lite_quota(&self) -> Option<(&'static str, usize)> {
+        self.shared.queues.reached_lite_quota(&self.shared.limits)
+    }
+}

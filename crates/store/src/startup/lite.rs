@@ -1,0 +1,87 @@
+//! Recovery of the lite topics. It runs after that of the log and the ordinary queues, and has its own starting point.
+//!
+//! | the shared files | `%LMQ%$…` directories | the lite topics are | the log is replayed from |
+//! |---|---|---|---|
+//! | match the log | removed | loaded | the last commit |
+//! | do not match | removed | empty | its start |
+//! | have no commit | converted, then removed | those of the directories | where recovery's scan began |
+//! | have no commit | none | empty | its start |
+//! | do not exist | none | empty | the first record of a lite topic that recovery's scan met |
+
+use std::io;
+use std::sync::atomic::Ordering;
+
+use crate::consume_queue::QueueType;
+use crate::consume_queue::lite::Changes;
+use crate::consume_queue::lite::replay::{Found, Replay};
+use crate::consume_queue::load::{self, Loading};
+use crate::disk::{is_full, unless_full};
+use crate::store::Shared;
+
+/// What the recovery of the ordinary queues has found.
+pub(super) struct Scan {
+    /// Where its scan began. The queue files are complete before this log offset.
+    pub(super) from: i64,
+    /// The first record of a lite topic in the scan.
+    pub(super) first_lite_record: Option<i64>,
+    /// Whether `consumequeue` may have changed since this broker's last clean stop.
+    pub(super) may_have_directories: bool,
+}
+
+impl Shared {
+    pub(crate) fn lite_replay(&self) -> Replay<'_> {
+        let has_lmqs = self.options.light_enabled;
+        Replay { disk: &*self.disk, log: &self.log, queues: &self.queues, files: &self.files, has_lmqs }
+    }
+
+    pub(super) fn recover_lite_topics(&self, scan: &Scan) -> io::Result<()> {
+        let (replay, links) = (self.lite_replay(), &self.files.links);
+        let loading =
+            Loading { disk: &*self.disk, files: &self.files, table: &self.queues, log_min: self.log.min_offset() };
+        let directories = if scan.may_have_directories { load::lite_directories(&loading)? } else { Vec::new() };
+        let mut changes = Changes::default();
+        let found = replay.load(self.log.appended.value())?;
+        let is_loaded = matches!(found, Found::Loaded(..));
+        if !is_loaded {
+            links.start_over()?;
+        }
+        let rebuild = |reason: &str| {
+            tracing::warn!(path = %links.directory().display(), reason, "rebuilding the lite topics from the commit log");
+            0
+        };
+        let from = match found {
+            Found::Loaded(heads, commit) => {
+                self.lite.lock().resume(heads, &commit);
+                commit.replay_from
+            }
+            Found::Unusable(reason) => rebuild(reason),
+            Found::Nothing if !directories.is_empty() => {
+                tracing::info!(count = directories.len(), "converting the directories of lite topics to shared files");
+                for name in &directories {
+                    let old =
+                        load::load_detached(&loading, name).map_err(|error| io::Error::other(error.to_string()))?;
+                    replay.convert(&old, scan.from, &mut changes)?;
+                }
+                scan.from
+            }
+            Found::Nothing if !self.disk.list(links.directory())?.is_empty() => rebuild("no heads file has a commit"),
+            Found::Nothing => match scan.first_lite_record {
+                Some(log_offset) => log_offset,
+                None => return Ok(()),
+            },
+        };
+        replay.log_from(from, &mut changes, || unless_full(links.write_overdue()))?;
+        self.dispatch.lock().lite = changes;
+        self.trim_all_lite_topics();
+        if !is_loaded && let Err(error) = self.commit_lite_topics() {
+            // Messages are rejected until the background thread has committed. The directories remain for a later start.
+            self.has_queue_error.store(true, Ordering::Release);
+            return if is_full(&error) { Ok(()) } else { Err(error) };
+        }
+        if directories.is_empty() {
+            return Ok(());
+        }
+        directories.iter().try_for_each(|name| self.files.remove_topic(name))?;
+        self.disk.sync_folder(self.files.directory(QueueType::Simple))
+    }
+}
