@@ -12,6 +12,7 @@ use std::sync::{Arc, OnceLock};
 use foldhash::quality::RandomState;
 use parking_lot::Mutex;
 use raptormq_config::BrokerSettings;
+use raptormq_protocol::attributes;
 use raptormq_protocol::body::{
     DataVersion, PERM_INHERIT, PERM_READ, PERM_WRITE, TopicConfig, TopicConfigSerializeWrapper,
 };
@@ -39,12 +40,24 @@ pub(crate) const UNIT: i32 = 1;
 /// Bit of a topic's system flag: its consumers belong to a unit.
 pub(crate) const UNIT_SUB: i32 = 2;
 
+/// The message types that the broker treats differently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TopicKind {
+    Ordinary,
+    /// A parent of lite topics.
+    Lite,
+    /// Its queues are priority levels.
+    Priority,
+}
+
 /// An immutable snapshot of a topic.
 #[derive(Debug)]
 pub(crate) struct Topic {
     pub(crate) config: TopicConfig,
     /// Whether clients may send to this name. Precomputed, because every message needs it.
     pub(crate) accepts_sends: bool,
+    pub(crate) kind: TopicKind,
+    has_batch_queues: bool,
     /// Whether this is still the table's entry for the name.
     is_current: AtomicBool,
     /// The store's queues by queue id, opened on demand. For most topics they are stored inline, which avoids a cache
@@ -61,7 +74,13 @@ impl Topic {
         let queues = (0..count).map(|_| OnceLock::new()).collect();
         let accepts_sends =
             names::check_topic_to_send(&config.topic_name).is_ok() && config.topic_name != names::TIMER_TOPIC;
-        Topic { config, accepts_sends, is_current: AtomicBool::new(false), queues }
+        let kind = match &config {
+            config if attributes::is_lite_parent(config) => TopicKind::Lite,
+            config if attributes::is_priority_topic(config) => TopicKind::Priority,
+            _ => TopicKind::Ordinary,
+        };
+        let has_batch_queues = is_batch(&config);
+        Topic { config, accepts_sends, kind, has_batch_queues, is_current: AtomicBool::new(false), queues }
     }
 
     /// The number of queues that exist for reading or writing.
@@ -97,7 +116,7 @@ impl Topic {
 
     /// Whether its queues are batch queues.
     pub(crate) fn is_batch(&self) -> bool {
-        is_batch(&self.config)
+        self.has_batch_queues
     }
 
     pub(crate) fn is_writeable(&self) -> bool {
@@ -152,7 +171,7 @@ pub(crate) struct Topics {
     pub(crate) system: SystemTopics,
     auto_create: AtomicBool,
     /// LMQs are topics without being in the table.
-    is_lmq_enabled: bool,
+    pub(crate) is_lmq_enabled: bool,
 }
 
 /// The topic that an I/O thread has looked up last: see [`Topics::get_cached`].
@@ -252,6 +271,11 @@ impl Topics {
 
     pub(crate) fn len(&self) -> usize {
         self.table.len()
+    }
+
+    /// The topics of type LITE.
+    pub(crate) fn lite_parents(&self) -> Vec<Arc<Topic>> {
+        self.table.pin().values().filter(|topic| topic.kind == TopicKind::Lite).cloned().collect()
     }
 
     /// The whole table with its version.

@@ -2,13 +2,14 @@
 //!
 //! A send is validated ([`validation`]) and staged on arrival, appended with the rest of its turn, and completed by
 //! [`response`]. Delayed messages, timer messages ([`delivery_time`]) and half messages are first stored in their
-//! system queues. Java: `processor/SendMessageProcessor.java`, `processor/AbstractSendMessageProcessor.java`,
-//! `util/HookUtils.java`.
+//! system queues. Messages for a lite topic or with a priority pass through [`typed`]. Java:
+//! `processor/SendMessageProcessor.java`, `processor/AbstractSendMessageProcessor.java`, `util/HookUtils.java`.
 
 mod delivery_time;
 pub(crate) mod pending;
 pub(crate) mod response;
 mod send_properties;
+mod typed;
 pub(crate) mod validation;
 
 use std::borrow::Cow;
@@ -31,7 +32,7 @@ use crate::broker::Broker;
 use crate::core::{Core, replicas};
 use crate::deferred::timer;
 use crate::deferred::transaction::Transactions;
-use crate::metadata::topics::is_compacted;
+use crate::metadata::topics::{TopicKind, is_compacted};
 use crate::stats::Unconfirmed;
 
 /// The fields that all send requests have in common.
@@ -124,20 +125,38 @@ fn accept(broker: &Broker, call: &mut Call<'_, '_>, send: Send<'_>) -> Result<Re
     validation::time(&broker.core)?;
     let target = validation::target(broker, call, &send)?;
     let parsed = SendProperties::read(send.properties);
+    // With LMQs, the messages of a batch could name the queues of another topic's lite topics.
+    let may_name_lmqs = parsed.names_lmqs || (send.is_batch && broker.core.topics.is_lmq_enabled);
+    if target.topic.kind != TopicKind::Ordinary || may_name_lmqs {
+        return typed::accept(broker, call, &send, &parsed, &target);
+    }
+    admit(broker, call, &send, &parsed, &target, call.request.body)
+}
+
+/// The second half of [`accept`], once the target and the properties are final.
+#[inline(always)]
+fn admit(
+    broker: &Broker,
+    call: &Call<'_, '_>,
+    send: &Send<'_>,
+    parsed: &SendProperties<'_>,
+    target: &Target,
+    body: &[u8],
+) -> Result<Reply, Failure> {
     let mut mode = match send.is_batch {
         true => {
-            validation::batch(&send)?;
+            validation::batch(send)?;
             DeliveryMode::Plain
         }
-        false => DeliveryMode::of(&broker.core, &send, &parsed, &target)?,
+        false => DeliveryMode::of(&broker.core, send, parsed, target)?,
     };
     if parsed.wants_timer() && !target.is_dead && (mode == DeliveryMode::Half || sys_flag::is_queued(send.sys_flag)) {
         mode = delivery_time::delivery_mode(broker, call.turn, send.properties, mode)?;
     }
-    if call.request.body.is_empty() {
+    if body.is_empty() {
         return Err(validation::illegal(&broker.core));
     }
-    stage(broker, call, &send, &parsed, Destination { target: &target, mode }).map(Reply::Turn)
+    stage(broker, call, send, parsed, body, Destination { target, mode }).map(Reply::Turn)
 }
 
 /// When a message reaches its destination queue.
@@ -154,6 +173,7 @@ enum DeliveryMode {
 }
 
 impl DeliveryMode {
+    #[inline(always)]
     fn of(core: &Core, send: &Send<'_>, parsed: &SendProperties<'_>, target: &Target) -> Result<DeliveryMode, Failure> {
         if parsed.facts.keys.is_none() && is_compacted(&target.topic.config) {
             return Err(Failure::new(ResponseCode::MESSAGE_ILLEGAL, "Required message key is missing"));
@@ -186,11 +206,13 @@ struct Destination<'a> {
 }
 
 /// Stages the message in the turn.
+#[inline(always)]
 fn stage(
     broker: &Broker,
     call: &Call<'_, '_>,
     send: &Send<'_>,
     parsed: &SendProperties<'_>,
+    body: &[u8],
     Destination { target, mode }: Destination<'_>,
 ) -> Result<StagedResponse, Failure> {
     let core = &*broker.core;
@@ -222,7 +244,7 @@ fn stage(
         store_host: identity.store_host,
         reconsume_times: send.reconsume_times,
         prepared_transaction_offset: 0,
-        body: call.request.body,
+        body,
         properties: &[&own_properties, &generated_key, &precomputed.properties, &routing_properties],
     };
     let is_unmodified =
@@ -242,7 +264,7 @@ fn stage(
     let count_rejection = |_: &Failure| broker.stats.counters.count_unconfirmed(Unconfirmed::InSyncReplicasNotEnough);
     let is_sync = core.role.is_sync() && (parsed.waits || core.role.is_elected());
     let rule = if is_sync { replicas::sync_rule(core).inspect_err(count_rejection)? } else { None };
-    let (slot, key) = call.turn.stage(key, put).map_err(|error| validation::put_failure(broker, error))?;
+    let (slot, key) = call.turn.stage(key, put).map_err(|error| validation::send_failure(broker, target, error))?;
     Ok(StagedResponse::Send(StagedSend {
         to: call.exchange(),
         slot,
@@ -261,6 +283,7 @@ fn stage(
 }
 
 /// Returns the queue that the message is stored in first, and the properties that name its final destination.
+#[inline(always)]
 fn routing<'a>(
     broker: &'a Broker,
     call: &Call<'_, '_>,

@@ -19,6 +19,10 @@ pub(super) struct SendProperties<'a> {
     pub(super) waits: bool,
     /// The message has already passed through the timer.
     pub(super) was_timed: bool,
+    /// The name of the message's lite topic, which is not validated yet.
+    pub(super) lite_topic: Option<&'a str>,
+    /// The producer has listed LMQs for the message.
+    pub(super) names_lmqs: bool,
     /// The properties that the store needs, including the keys.
     pub(super) facts: DispatchProperties<'a>,
     /// Some properties must be removed before the message is stored.
@@ -37,6 +41,8 @@ impl<'a> SendProperties<'a> {
                 name::DELAY => parsed.delay_level = value.parse().unwrap_or(0),
                 name::TIMER_DELAY_MS | name::TIMER_DELAY_SEC | name::TIMER_DELIVER_MS => parsed.is_timed = true,
                 name::TIMER_OUT_MS => parsed.was_timed = true,
+                name::LITE_TOPIC => parsed.lite_topic = Some(value),
+                name::INNER_MULTI_DISPATCH => parsed.names_lmqs = true,
                 name::CLUSTER | name::MSG_REGION | name::TRACE_ON | name::POP_CK => parsed.needs_rewrite = true,
                 name if name.starts_with(name::TRANSIENT_PREFIX) => parsed.needs_rewrite = true,
                 _ => {}
@@ -48,6 +54,11 @@ impl<'a> SendProperties<'a> {
     /// Whether the message goes to the timer. A delay level takes precedence, and a message is never timed twice.
     pub(super) fn wants_timer(&self) -> bool {
         self.is_timed && !self.was_timed && self.delay_level <= 0
+    }
+
+    /// Whether the message asks for a delay or a transaction.
+    pub(super) fn is_deferred(&self) -> bool {
+        self.is_transactional || self.is_timed || self.delay_level > 0
     }
 
     /// The properties to store, without those that apply only to this hop.

@@ -16,7 +16,7 @@ use crate::broker::Broker;
 use crate::core::Core;
 use crate::handlers::call::Call;
 use crate::metadata::names;
-use crate::metadata::topics::{Topic, TopicRequest, UNIT, UNIT_SUB};
+use crate::metadata::topics::{Topic, TopicKind, TopicRequest, UNIT, UNIT_SUB};
 
 /// The topic and queue of a send.
 pub(crate) struct Target {
@@ -171,6 +171,26 @@ pub(crate) fn put_failure(broker: &Broker, error: PutError) -> Failure {
              exceed maxLmqConsumeQueueNum config num, default limit 2w.",
         ),
     }
+}
+
+/// Like [`put_failure`], for a producer's message.
+#[cold]
+pub(super) fn send_failure(broker: &Broker, target: &Target, error: PutError) -> Failure {
+    let failure = put_failure(broker, error);
+    let is_of_lite_topic = error == PutError::LightQueuesExceeded && target.topic.kind == TopicKind::Lite;
+    is_of_lite_topic.then(|| lite_quota_failure(&broker.core)).flatten().unwrap_or(failure)
+}
+
+/// LMQ_QUOTA_EXCEEDED (2017), if no further lite topic may be created.
+pub(super) fn lite_quota_failure(core: &Core) -> Option<Failure> {
+    let remark = match core.store.reached_lite_quota()? {
+        ("maxLmqConsumeQueueNum", _) => "[LMQ_CONSUME_QUEUE_NUM_EXCEEDED]lmq consume queue num exceeded.".to_owned(),
+        (key, limit) => format!(
+            "[LMQ_CONSUME_QUEUE_NUM_EXCEEDED]this broker has reached {key}={limit} and creates no more lite topics; raise \
+             that key, or lower the parent's lite.topic.expiration"
+        ),
+    };
+    Some(Failure::new(ResponseCode::LMQ_QUOTA_EXCEEDED, remark))
 }
 
 /// Formats a topic like RocketMQ's `TopicConfig.toString`.
