@@ -12,6 +12,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{GetSubscriptionGroupConfigRequestHeader, UpdateConsumerOffsetRequestHeader};
 use raptormq_remoting::{Client, Request};
 
+use super::lite_sync::LiteSync;
 use super::{Cluster, log_comparison, slave, timer_sync};
 use crate::core::Core;
 use crate::deferred::transaction;
@@ -32,12 +33,13 @@ pub(super) struct OffsetSync {
     was_away: bool,
     /// The master's version of the consumer history that was last copied, or -1.
     pub(super) history_version: i64,
+    pub(super) lite: LiteSync,
 }
 
 impl OffsetSync {
     pub(super) fn new(core: &Core) -> OffsetSync {
         let last = core.offsets.snapshot().offset_table;
-        OffsetSync { before_last: last.clone(), last, was_away: true, history_version: -1 }
+        OffsetSync { before_last: last.clone(), last, was_away: true, history_version: -1, lite: LiteSync::default() }
     }
 
     pub(super) fn master_is_away(&mut self) {
@@ -70,7 +72,7 @@ impl OffsetSync {
                 commit(client, master, header).await?;
             }
             tracing::info!(master, count = commits.len(), "sent locally committed offsets to the master");
-            theirs = slave::fetch(client, master, RequestCode::GET_ALL_CONSUMER_OFFSET).await?;
+            theirs = slave::ordinary_offsets(client, master).await?.0;
         }
         let mut deleted = self.deleted(&theirs.offset_table);
         deleted.retain(|(_, topic, _)| deletion::follows_master(core, topic));
@@ -196,7 +198,13 @@ mod tests {
             ("consumers have not gone back yet", false, 50, 10, Some(50)),
             ("reset while both run", false, 50, 8, None),
         ] {
-            let sync = OffsetSync { last: table(10), before_last: table(5), was_away, history_version: -1 };
+            let sync = OffsetSync {
+                last: table(10),
+                before_last: table(5),
+                was_away,
+                history_version: -1,
+                lite: LiteSync::default(),
+            };
             let own = table(own);
             let commits = sync.commits(&own, &table(theirs), |_, _| 100);
             assert_eq!(commits.first().and_then(|header| header.commit_offset), told, "{case}");

@@ -18,11 +18,13 @@ use raptormq_remoting::{Client, Connection, Request, Response};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use super::lite_sync::{self, LiteSync, MasterOffsets};
 use super::offset_sync::OffsetSync;
 use super::{Cluster, timer_sync};
 use crate::core::Core;
 use crate::group_state::deletion::QueueEnds;
 use crate::metadata::history;
+use crate::metadata::lite_offsets::rocketmq;
 use crate::metadata::persister::Table;
 
 /// The interval between copies at a slave whose role is configured.
@@ -104,24 +106,40 @@ async fn copy(
     copy_topics(core, client, master).await?;
     copy_groups(core, client, master).await?;
     let queue_ends = QueueEnds::now(core);
-    let request = Request::new(RequestCode::GET_ALL_CONSUMER_OFFSET);
+    let (request, log_end) = (lite_sync::ordinary_offsets_request(), core.settled_log_end());
     let request = request.field(history::VERSION_FIELD, &offsets.history_version.to_string());
-    let (of_master, response) = call(client, master, request).await?;
+    let (mut of_master, response): (ConsumerOffsetSerializeWrapper, _) = call(client, master, request).await?;
+    let lite = MasterOffsets { response: &response, rows: rocketmq::take_rows(&mut of_master.offset_table), log_end };
     offsets.take_history(core, body_of(&response).unwrap_or_default());
     offsets.exchange(cluster, client, master, of_master).await?;
     last.queue_ends = queue_ends;
     let delays: DelayOffsetSerializeWrapper = fetch(client, master, RequestCode::GET_ALL_DELAY_OFFSET).await?;
     timer_sync::take_delays(cluster, client, master, delays).await?;
-    copy_modes(core, client, master).await
+    copy_modes(core, client, master).await?;
+    offsets.lite.copy_from_master(cluster, client, master, lite).await
+}
+
+/// The other broker's offsets without those of lite topics, and its response.
+pub(super) async fn ordinary_offsets(
+    client: &Client,
+    address: &str,
+) -> Result<(ConsumerOffsetSerializeWrapper, Response), String> {
+    let request = lite_sync::ordinary_offsets_request();
+    let (mut offsets, response): (ConsumerOffsetSerializeWrapper, _) = call(client, address, request).await?;
+    rocketmq::take_rows(&mut offsets.offset_table);
+    Ok((offsets, response))
 }
 
 /// At a returning master: adopts a slave's consumer offsets and delay offsets where they are newer. Java:
 /// `BrokerPreOnlineService.syncMetadataReverse`.
 pub(crate) async fn merge_from_slave(cluster: &Cluster, client: &Client, slave: &str) -> Result<(), String> {
-    let offsets: ConsumerOffsetSerializeWrapper = fetch(client, slave, RequestCode::GET_ALL_CONSUMER_OFFSET).await?;
+    let (offsets, response) = ordinary_offsets(client, slave).await?;
     let delays: DelayOffsetSerializeWrapper = fetch(client, slave, RequestCode::GET_ALL_DELAY_OFFSET).await?;
     let count = cluster.core.offsets.merge_from_slave(offsets);
     cluster.deferred.schedule.merge_from_slave(&delays);
+    if lite_sync::has_pages(&response) {
+        LiteSync::default().copy_pages(&cluster.core, client, slave).await?;
+    }
     tracing::info!(slave, count, "merged offsets that were committed at a slave");
     Ok(())
 }
@@ -231,14 +249,15 @@ async fn call<T: DeserializeOwned>(client: &Client, master: &str, request: Reque
     Ok((body_of(&response)?, response))
 }
 
-pub(super) fn body_of<T: DeserializeOwned>(response: &Response) -> Result<T, String> {
-    if !response.is_success() {
-        return Err(format!(
-            "the request was rejected with {}: {}",
-            response.code,
-            response.remark.as_deref().unwrap_or_default()
-        ));
+pub(super) fn check_success(response: &Response) -> Result<(), String> {
+    if response.is_success() {
+        return Ok(());
     }
+    Err(format!("the request was rejected with {}: {}", response.code, response.remark.as_deref().unwrap_or_default()))
+}
+
+pub(super) fn body_of<T: DeserializeOwned>(response: &Response) -> Result<T, String> {
+    check_success(response)?;
     // An empty body means an empty table, for example from a broker that never had a delayed message.
     let body = if response.body.is_empty() { b"{}" as &[u8] } else { &response.body };
     json::from_slice(body).map_err(|error| format!("cannot parse the response: {error}"))

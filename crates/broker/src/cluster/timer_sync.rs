@@ -84,7 +84,7 @@ pub(super) async fn has_log_of(core: &Core, client: &Client, master: &str) -> bo
     core.settled_log_end() >= log_end
 }
 
-async fn wait_for_log(core: &Core, log_end: i64) {
+pub(super) async fn wait_for_log(core: &Core, log_end: i64) {
     let deadline = tokio::time::Instant::now() + CATCH_UP_TIMEOUT;
     while core.settled_log_end() < log_end && tokio::time::Instant::now() < deadline {
         tokio::time::sleep(CATCH_UP_INTERVAL).await;

@@ -34,6 +34,7 @@ use crate::base::failure::Failure;
 use crate::base::limits::RequestLimits;
 use crate::metadata::deleted_topics::DeletedTopics;
 use crate::metadata::groups::Groups;
+use crate::metadata::lite_offsets::LiteOffsets;
 use crate::metadata::names;
 use crate::metadata::offsets::Offsets;
 use crate::metadata::persister::{Persister, Table};
@@ -52,6 +53,7 @@ pub(crate) struct Core {
     pub(crate) deleted_topics: DeletedTopics,
     pub(crate) groups: Groups,
     pub(crate) offsets: Offsets,
+    pub(crate) lite_offsets: LiteOffsets,
     pub(crate) request_modes: RequestModes,
     pub(crate) persister: Persister<SettingsChange>,
     /// Counts the changes that name servers must learn of. The registration tasks watch it.
@@ -111,6 +113,12 @@ impl Core {
     /// The end of the part of the log that a slave will never truncate.
     pub(crate) fn settled_log_end(&self) -> i64 {
         self.store.confirmed().map_or_else(|| self.store.log_max_offset(), |confirmed| confirmed.value())
+    }
+
+    /// The number of LMQs, including lite topics. Visits all other queues.
+    pub(crate) fn lmq_count(&self) -> usize {
+        let queues = if self.topics.is_lmq_enabled { self.store.queues() } else { Vec::new() };
+        queues.iter().filter(|queue| names::is_lmq(&queue.topic)).count() + self.store.lite_topic_count(None)
     }
 
     /// Rejects a change at a slave, where the next copy from the master would undo it. `change` names it, as in "reset

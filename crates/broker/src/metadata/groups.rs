@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use foldhash::quality::RandomState;
 use parking_lot::{Mutex, RwLock};
 use raptormq_config::BrokerSettings;
+use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{DataVersion, SubscriptionGroupConfig, SubscriptionGroupWrapper};
 
 use super::names;
@@ -172,6 +173,13 @@ impl Groups {
 
     pub(crate) fn len(&self) -> usize {
         self.table.len()
+    }
+
+    /// Calls `each` with the name and the settings of every group that is bound to a parent topic.
+    pub(crate) fn for_each_lite(&self, mut each: impl FnMut(&str, &LiteGroup<'_>)) {
+        for (name, config) in &self.table.pin() {
+            LiteGroup::of(config).inspect(|settings| each(name, settings));
+        }
     }
 
     /// The whole table with its version.

@@ -1,6 +1,7 @@
 //! The tables that the broker persists in `store/config`: [`topics`], [`groups`], [`offsets`] and their [`history`],
-//! [`request_modes`], [`deleted_topics`] and [`users`]. [`names`], [`retry_topics`] and [`attributes`] define what they
-//! may contain, and the [`persister`] reads and writes the files, the history through [`history_files`].
+//! [`lite_offsets`], [`request_modes`], [`deleted_topics`] and [`users`]. [`names`], [`retry_topics`] and [`attributes`]
+//! define what they may contain, and the [`persister`] reads and writes the files, the history through
+//! [`history_files`].
 //!
 //! Layer: above `base`.
 
@@ -10,6 +11,7 @@ pub(crate) mod file_modes;
 pub(crate) mod groups;
 pub(crate) mod history;
 pub(crate) mod history_files;
+pub(crate) mod lite_offsets;
 pub(crate) mod names;
 pub(crate) mod offsets;
 pub(crate) mod persister;

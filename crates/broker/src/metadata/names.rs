@@ -12,6 +12,8 @@ use crate::base::failure::Failure;
 
 /// The queue of the metadata topic with the journal of a group with elections, which includes the users' passwords.
 pub(crate) const JOURNAL_QUEUE_ID: i32 = 0;
+/// The queue of that topic with the offsets of lite topics.
+pub(crate) const LITE_JOURNAL_QUEUE_ID: i32 = 2;
 
 /// The built-in groups. Java: `SubscriptionGroupManager.init`.
 pub(crate) const PRESET_GROUPS: [&str; 8] = [

@@ -6,16 +6,15 @@
 //! Java: `common/ConfigManager.java`.
 
 mod files;
+pub(crate) mod offset_files;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
-use raptormq_protocol::body::{
-    ConsumerOffsetSerializeWrapper, DelayOffsetSerializeWrapper, LmqConsumerOffsetSerializeWrapper,
-};
+use raptormq_protocol::body::{ConsumerOffsetSerializeWrapper, DelayOffsetSerializeWrapper};
 use raptormq_protocol::json;
 use raptormq_store::disk::Disk;
 use serde::Serialize;
@@ -31,9 +30,6 @@ const INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Maximum number of queued settings changes. Each takes a few milliseconds of disk time.
 const CHANGES_MAX: usize = 1024;
-
-/// Replaces `consumerOffset.json` with `enableLmq`, as in RocketMQ.
-const LMQ_OFFSETS: &str = "lmqConsumerOffset.json";
 
 /// A table that is persisted in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,8 +106,9 @@ pub(crate) trait Owner {
 /// The files and the pending writes. `C` is the [`Owner::Change`].
 pub(crate) struct Persister<C> {
     files: Files,
-    /// Offsets are stored in [`LMQ_OFFSETS`].
+    /// `enableLmq`; see [`offset_files`].
     is_lmq_enabled: bool,
+    writes_both_offset_files: AtomicBool,
     intervals: Mutex<Intervals>,
     pending: Mutex<Pending<C>>,
     wake: Condvar,
@@ -158,6 +155,7 @@ impl<C> Persister<C> {
         Persister {
             files: Files::new(disk, store_root.join("config")),
             is_lmq_enabled,
+            writes_both_offset_files: AtomicBool::new(false),
             intervals: Mutex::new(intervals),
             pending: Mutex::new(Pending::new()),
             wake: Condvar::new(),
@@ -197,27 +195,9 @@ impl<C> Persister<C> {
         self.wake.notify_one();
     }
 
-    /// The file of a table.
-    fn file_name(&self, table: Table) -> &'static str {
-        match table {
-            Table::Offsets if self.is_lmq_enabled => LMQ_OFFSETS,
-            table => table.file_name(),
-        }
-    }
-
     /// Loads a table other than the offsets; the default if it has no file.
     pub(crate) fn load<T: DeserializeOwned + Default>(&self, table: Table) -> Result<T, KeptError> {
-        Ok(self.files.load(self.file_name(table))?.unwrap_or_default())
-    }
-
-    /// Loads the offsets. When LMQ is first enabled, the broker keeps its earlier offsets, which RocketMQ loses.
-    pub(crate) fn load_offsets(&self) -> Result<ConsumerOffsetSerializeWrapper, KeptError> {
-        if self.is_lmq_enabled
-            && let Some(persisted) = self.files.load::<LmqConsumerOffsetSerializeWrapper>(LMQ_OFFSETS)?
-        {
-            return Ok(persisted.into());
-        }
-        Ok(self.files.load(Table::Offsets.file_name())?.unwrap_or_default())
+        Ok(self.files.load(table.file_name())?.unwrap_or_default())
     }
 
     /// Reports the files that were loaded from backups, and saves the damaged ones. Called once the store is locked.
@@ -302,14 +282,6 @@ impl<C> Persister<C> {
         waiting.into_iter().chain(joined).for_each(|waiter| waiter.notify(failures, false));
     }
 
-    /// Like [`Persister::replace`], in the format of the offsets file.
-    pub(crate) fn replace_offsets(&self, offsets: ConsumerOffsetSerializeWrapper) -> Result<(), String> {
-        match self.is_lmq_enabled {
-            true => self.replace(Table::Offsets, &LmqConsumerOffsetSerializeWrapper::from(offsets)),
-            false => self.replace(Table::Offsets, &offsets),
-        }
-    }
-
     /// Writes the offsets during startup. A failed write is retried by [`run`].
     pub(crate) fn persist_offsets_now(&self, offsets: ConsumerOffsetSerializeWrapper) {
         self.retry_if_failed(Table::Offsets, self.replace_offsets(offsets));
@@ -330,7 +302,7 @@ impl<C> Persister<C> {
     /// Writes a table.
     pub(crate) fn replace(&self, table: Table, value: &impl Serialize) -> Result<(), String> {
         let text = json::to_pretty(value).map_err(|error| error.to_string())?;
-        self.files.replace(self.file_name(table), &text)
+        self.files.replace(table.file_name(), &text)
     }
 }
 

@@ -10,7 +10,7 @@ use raptormq_store::Queue;
 
 use super::entry::{self, Entry, Kind};
 use super::tables::{Rows, TABLES, Table};
-use super::{changes, queue};
+use super::{changes, lite_offsets, queue};
 use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::metadata::names;
@@ -23,6 +23,7 @@ fn tables() -> impl Iterator<Item = &'static Table> {
 
 /// Appends the snapshot. The master must have stopped accepting writes.
 pub(crate) fn write(cluster: &Cluster) -> io::Result<()> {
+    lite_offsets::Writer::default().write(&cluster.core)?;
     let mut entry = Entry::new();
     for table in tables() {
         entry.insert(table.name.to_owned(), changes(&Rows::new(), (table.read)(cluster)?));
@@ -36,6 +37,7 @@ pub(crate) fn take(cluster: &Cluster) -> io::Result<()> {
     if cluster.core.store.last_record_offset() != Some(log_offset) {
         return Ok(());
     }
+    lite_offsets::catch_up(&cluster.core)?;
     for table in tables() {
         if let Some(rows) = entry.remove(table.name) {
             (table.take)(cluster, &rows.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())?;

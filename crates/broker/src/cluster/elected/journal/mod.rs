@@ -1,18 +1,21 @@
 //! Metadata in the commit log. The master appends changes to its [`tables`] to a dedicated topic, from which the slaves
 //! read them. A change therefore survives a failover exactly as a message does, and no offset is ahead of the messages
-//! that it refers to.
+//! that it refers to. The [offsets of lite topics](lite_offsets) are too many for snapshots, and have a queue of their
+//! own.
 //!
 //! Everything here may wait for the disk.
 
 mod entry;
 pub(super) mod floor;
 pub(crate) mod handover;
+mod lite_offsets;
 mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use raptormq_controller::Epoch;
 use raptormq_store::{Queue, Term};
@@ -48,6 +51,7 @@ pub(super) struct Journal {
     is_of_master: bool,
     /// The connections of the slaves when the tables were last written, in controller mode.
     slaves: Vec<SocketAddr>,
+    lite_offsets: lite_offsets::Writer,
 }
 
 impl Journal {
@@ -57,6 +61,8 @@ impl Journal {
         if !cluster.core.is_slave() {
             return Ok(false);
         }
+        cluster.core.lite_offsets.follows_rocketmq.store(false, Ordering::Relaxed);
+        lite_offsets::catch_up(&cluster.core)?;
         let queue = queue(&cluster.core)?;
         self.read(context, &queue, cluster.core.store.visible_end(&queue)?)?;
         self.take(cluster)
@@ -72,6 +78,7 @@ impl Journal {
         let read = self.read(context, &queue, queue.max_offset());
         self.is_of_master = true;
         read?;
+        self.lite_offsets = lite_offsets::Writer::take_over(&cluster.core)?;
         if self.snapshot.is_none() {
             tracing::info!("the commit log has no current metadata; using this broker's topics, groups and offsets");
         }
@@ -127,7 +134,7 @@ impl Journal {
             self.apply(kind, entry, log_offset);
         }
         (self.rules, self.history_version, self.slaves) = (rules, history_version, slaves);
-        Ok(())
+        self.lite_offsets.write(&cluster.core)
     }
 
     fn read(&mut self, context: &Context, queue: &Arc<Queue>, end: i64) -> io::Result<()> {

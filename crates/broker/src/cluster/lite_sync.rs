@@ -1,0 +1,133 @@
+//! Copies the offsets of lite topics from a master to its slave, and from a slave to a returning master.
+//!
+//! Between RaptorMQ brokers, GET_ALL_CONSUMER_OFFSET (43) returns them in pages: a snapshot first, and from then on only
+//! changes. RocketMQ sends them all, among the other offsets.
+
+use std::sync::atomic::Ordering;
+
+use raptormq_protocol::code::RequestCode;
+use raptormq_remoting::{Client, Request, Response};
+use serde::{Deserialize, Serialize};
+
+use super::{Cluster, log_comparison, slave, timer_sync};
+use crate::core::Core;
+use crate::metadata::lite_offsets::encoding;
+use crate::metadata::lite_offsets::feed::Cursor;
+use crate::metadata::lite_offsets::rocketmq::OffsetTable;
+
+/// In a request: leave out the offsets of lite topics. In the response: whether there are any.
+pub(crate) const SEPARATE_FIELD: &str = "liteOffsets";
+/// Requests the page after this cursor instead of the table.
+pub(crate) const CURSOR_FIELD: &str = "liteOffsetsCursor";
+
+const NONE: &str = "none";
+const PAGED: &str = "paged";
+/// The maximum number of pages in one copy, so that a misbehaving master cannot cause an endless loop.
+const PAGES_MAX: usize = 1 << 14;
+
+/// The first frame of a page.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct PageHeader {
+    cursor: Cursor,
+    is_last: bool,
+    /// The offsets refer to messages before this log offset.
+    log_end: i64,
+}
+
+/// The state that a slave keeps between two copies.
+#[derive(Default)]
+pub(super) struct LiteSync {
+    cursor: Option<Cursor>,
+    /// Some offsets were ahead of the local log and were moved back, so all are copied again once it has caught up.
+    is_incomplete: bool,
+}
+
+/// A request for the table without the offsets of lite topics. RocketMQ includes them anyway.
+pub(super) fn ordinary_offsets_request() -> Request {
+    Request::new(RequestCode::GET_ALL_CONSUMER_OFFSET).field(SEPARATE_FIELD, PAGED)
+}
+
+/// Whether the broker that responded to an [`ordinary_offsets_request`] has pages.
+pub(super) fn has_pages(response: &Response) -> bool {
+    response.fields.get(SEPARATE_FIELD) == Some(PAGED)
+}
+
+/// The value of [`SEPARATE_FIELD`] in a response.
+pub(crate) fn state(core: &Core) -> &'static str {
+    if core.lite_offsets.is_empty() { NONE } else { PAGED }
+}
+
+/// The body with the next page. An unknown cursor starts a snapshot.
+pub(crate) fn page(core: &Core, cursor: &str) -> serde_json::Result<Vec<u8>> {
+    let mut page = core.lite_offsets.page(&core.store, serde_json::from_str(cursor).ok().as_ref());
+    let header = PageHeader { cursor: page.cursor, is_last: page.is_last, log_end: core.store.log_max_offset() };
+    page.chunks.insert(0, serde_json::to_vec(&header)?.into());
+    Ok(encoding::to_frames(&page.chunks))
+}
+
+/// What a master's response to an [`ordinary_offsets_request`] says about lite topics.
+pub(super) struct MasterOffsets<'a> {
+    pub(super) response: &'a Response,
+    /// The rows of lite topics in its table.
+    pub(super) rows: OffsetTable,
+    /// The end of the local log before the request.
+    pub(super) log_end: i64,
+}
+
+impl LiteSync {
+    pub(super) async fn copy_from_master(
+        &mut self,
+        cluster: &Cluster,
+        client: &Client,
+        master: &str,
+        MasterOffsets { response, rows, log_end }: MasterOffsets<'_>,
+    ) -> Result<(), String> {
+        let Core { lite_offsets, store, .. } = &*cluster.core;
+        let is_rocketmq = response.fields.get(SEPARATE_FIELD).is_none();
+        lite_offsets.follows_rocketmq.store(is_rocketmq, Ordering::Relaxed);
+        if !is_rocketmq {
+            return if has_pages(response) { self.copy_pages(&cluster.core, client, master).await } else { Ok(()) };
+        }
+        lite_offsets.copy_from_rocketmq(store, &rows, log_end);
+        let deleted = lite_offsets.groups_not_in(&rows);
+        // Compare the logs first: a master that has lost its store has not deleted these groups.
+        if !deleted.is_empty() && log_comparison::compare_logs(cluster, client).await == Ok(true) {
+            deleted.iter().for_each(|group| lite_offsets.remove_group(store, group));
+        }
+        Ok(())
+    }
+
+    /// Merges what has changed at the other broker since the last call.
+    pub(super) async fn copy_pages(&mut self, core: &Core, client: &Client, address: &str) -> Result<(), String> {
+        let mut has_log = true;
+        for _ in 0..PAGES_MAX {
+            let cursor = serde_json::to_string(&self.cursor).map_err(|error| error.to_string())?;
+            let request = Request::new(RequestCode::GET_ALL_CONSUMER_OFFSET).field(CURSOR_FIELD, &cursor);
+            let response = client.call(address, request, slave::TIMEOUT).await.map_err(|error| error.to_string())?;
+            slave::check_success(&response)?;
+            let unreadable = |error: std::io::Error| format!("cannot parse the offsets of lite topics: {error}");
+            let mut frames = &response.body[..];
+            let header = encoding::take_frame(&mut frames).map_err(unreadable)?;
+            let header: PageHeader = serde_json::from_slice(header).map_err(|error| unreadable(error.into()))?;
+            if has_log && core.is_slave() {
+                timer_sync::wait_for_log(core, header.log_end).await;
+            }
+            has_log &= core.settled_log_end() >= header.log_end;
+            while !frames.is_empty() {
+                let chunk = encoding::take_frame(&mut frames).map_err(unreadable)?;
+                self.is_incomplete |= !core.lite_offsets.merge_foreign(&core.store, chunk).map_err(unreadable)?;
+                // This thread also copies the log.
+                tokio::task::yield_now().await;
+            }
+            self.cursor = Some(header.cursor);
+            if header.is_last {
+                if self.is_incomplete && has_log {
+                    *self = LiteSync::default();
+                }
+                return Ok(());
+            }
+        }
+        Err("the offsets of lite topics have too many pages".to_owned())
+    }
+}
