@@ -135,7 +135,12 @@ pub(super) fn delete_topic(pops: &Pops, name: &str) -> io::Result<i64> {
     let core = &*pops.core;
     let deleted = core.topics.remove(name, core.now_ms(), || {
         recreated_topics::note_readers(&pops.consumers, name);
+        let has_lite_topics = core.store.lite_topic_count(Some(name)) > 0;
         core.store.delete_topic(name)?;
+        if has_lite_topics {
+            // This makes the replicas delete them too, and the expiry check free their offsets.
+            core.lite_offsets.advance_horizon(&core.store, name, core.now_ms().saturating_add(1));
+        }
         core.offsets.remove_topic(name);
         Ok(core.store.log_max_offset())
     });

@@ -8,12 +8,13 @@
 //! | pull retries | `%RETRY%group`, shared by all topics of the group; [`pull_retries`] moves them when it pops |
 //! | pop retries | `%RETRY%group_topic` and `%RETRY%group+topic` |
 //! | checkpoints and FIFO locks | the cursors of [`Pops`](crate::pop::Pops), and the log |
+//! | offsets in lite topics | [`LiteOffsets`](crate::metadata::lite_offsets::LiteOffsets), changed through [`lite_group`] |
 //!
 //! Handlers change a group's state through [`reset`], [`blocking`], [`deletion`] and [`queue_count`], and read it
 //! through [`lag`]. Only a consumer's own pulls, pops and acks bypass them. When in doubt, a message is delivered twice
 //! rather than never.
 //!
-//! Layer: above `pop`. Its only state is the table of [`queue_deletions`], which the cluster layer owns.
+//! Layer: above `lite`. Its only state is the table of [`queue_deletions`], which the cluster layer owns.
 //!
 //! [`pull_retries`]: crate::pop::pull_retries
 
@@ -21,6 +22,7 @@ pub(crate) mod blocking;
 pub(crate) mod deletion;
 pub(crate) mod history;
 pub(crate) mod lag;
+pub(crate) mod lite_group;
 pub(crate) mod queue_count;
 pub(crate) mod queue_deletions;
 pub(crate) mod reset;

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{
     ConsumeStats, ConsumeStatsList, GroupList, OffsetWrapper, QueryConsumeTimeSpanBody, QueryCorrectionOffsetBody,
     QuerySubscriptionResponseBody, QueueTimeSpan, TopicList,
@@ -18,11 +19,18 @@ use raptormq_protocol::header::{
 use super::call::{Call, Reply};
 use super::offset;
 use crate::base::failure::Failure;
+use crate::base::responses;
 use crate::broker::Broker;
+use crate::core::{Core, quorum};
 use crate::group_state::lag::{self, QueueLag};
 use crate::group_state::{self, is_consumed};
+use crate::lite;
 use crate::metadata::names;
-use crate::metadata::topics::Topic;
+use crate::metadata::topics::{Topic, TopicKind};
+
+/// The queue id under which the sums over a group's lite topics are reported, as in its assignment. It is no queue of
+/// the parent, so that tools neither commit these sums nor compare them with the offsets of messages.
+pub(super) const ALL_LITE_TOPICS: i32 = -1;
 
 /// Which offset a response reports for a group that pops.
 #[derive(Clone, Copy)]
@@ -56,9 +64,10 @@ pub(crate) fn consume_stats(
     } else {
         let mut topics = match header.topic.filter(|topic| !topic.trim().is_empty()) {
             Some(topic) => [topic.to_owned()].into(),
-            None => broker.core.offsets.topics_of(group),
+            None => topics_of(&broker.core, group),
         };
-        topics.retain(|topic| is_consumed(&broker.pops, group, topic));
+        let parent = parent_of(&broker.core, group);
+        topics.retain(|topic| parent.as_ref() == Some(topic) || is_consumed(&broker.pops, group, topic));
         topics
     };
     let (group, pop_offset) = (group.to_owned(), PopOffset::of(call));
@@ -79,9 +88,35 @@ pub(crate) fn consume_stats(
     }))
 }
 
+/// The topics in which the group has offsets, and the parent that it is bound to.
+fn topics_of(core: &Core, group: &str) -> BTreeSet<String> {
+    let mut topics = core.offsets.topics_of(group);
+    topics.extend(parent_of(core, group));
+    topics
+}
+
+/// The existing parent topic that the group is bound to.
+fn parent_of(core: &Core, group: &str) -> Option<String> {
+    let config = core.groups.get(group)?;
+    let parent = LiteGroup::of(&config)?.parent;
+    core.topics.get(parent).map(|_| parent.to_owned())
+}
+
+/// The sums over the group's lite topics, if it is bound to this topic.
+fn lite_totals(broker: &Broker, group: &str, topic: &str) -> Result<Option<lite::lag::Totals>, Failure> {
+    let config = broker.core.groups.get(group);
+    let settings = config.as_deref().and_then(LiteGroup::of).filter(|settings| settings.parent == topic);
+    settings.map(|settings| lite::lag::totals(&broker.lite, group, &settings)).transpose().map_err(offset::disk_failure)
+}
+
 /// The first `listed_count` queues, which RocketMQ lists for the request, and the topic's other queues if they have
 /// lag.
 fn listed_queues(broker: &Broker, group: &str, topic: &Topic, listed_count: i32) -> Result<Vec<QueueLag>, Failure> {
+    let name = &topic.config.topic_name;
+    // A lite group never consumes the parent's own queues.
+    if parent_of(&broker.core, group).as_ref() == Some(name) && !broker.core.offsets.has_any(group, name) {
+        return Ok(Vec::new());
+    }
     let mut queues: Vec<_> =
         lag::of_topic(&broker.pops, group, topic).collect::<Result<_, _>>().map_err(offset::disk_failure)?;
     queues.retain(|lag| lag.queue_id < listed_count || lag.messages() > 0);
@@ -117,6 +152,9 @@ fn add_progress(
         }
         stats.offset_table.insert(names::message_queue(name, broker_name, lag.queue_id), wrapper);
     }
+    if let Some(totals) = lite_totals(broker, group, name)? {
+        stats.offset_table.insert(names::message_queue(name, broker_name, ALL_LITE_TOPICS), totals.to_offsets());
+    }
     stats.consume_tps += broker.stats.group_get_tps(group, name);
     Ok(())
 }
@@ -142,9 +180,12 @@ fn all_progress(broker: &Broker, is_order: bool, pop_offset: PopOffset) -> Resul
     });
     for group in broker.core.groups.snapshot().subscription_group_table.into_keys() {
         let mut of_group = Vec::new();
-        for topic in topics.remove(&group).unwrap_or_default() {
+        let (mut topics, parent) = (topics.remove(&group).unwrap_or_default(), parent_of(&broker.core, &group));
+        topics.retain(|topic| is_consumed(&broker.pops, &group, topic));
+        topics.extend(parent);
+        for topic in topics {
             let Some(known) = broker.core.topics.get(&topic) else { continue };
-            if (is_order && !known.config.order) || !is_consumed(&broker.pops, &group, &topic) {
+            if is_order && !known.config.order {
                 continue;
             }
             let mut stats = ConsumeStats::default();
@@ -166,7 +207,7 @@ fn all_progress(broker: &Broker, is_order: bool, pop_offset: PopOffset) -> Resul
     Ok(list)
 }
 
-/// QUERY_TOPIC_CONSUME_BY_WHO (300): groups that are connected, and groups that have offsets.
+/// QUERY_TOPIC_CONSUME_BY_WHO (300): groups that are connected, have offsets, or are bound to the topic.
 pub(crate) fn groups_of_topic(
     broker: &Broker,
     call: &mut Call<'_, '_>,
@@ -174,6 +215,11 @@ pub(crate) fn groups_of_topic(
 ) -> Result<Reply, Failure> {
     let mut groups = broker.core.offsets.groups_of(header.topic);
     groups.extend(broker.consumers.clients.groups_of(header.topic));
+    if broker.core.topics.get(header.topic).is_some_and(|topic| topic.kind == TopicKind::Lite) {
+        broker.core.groups.for_each_lite(|group, settings| {
+            groups.extend((settings.parent == header.topic).then(|| group.to_owned()));
+        });
+    }
     call.success_json(&GroupList { group_list: groups.into_iter().collect() })
 }
 
@@ -183,7 +229,7 @@ pub(crate) fn topics_of_group(
     call: &mut Call<'_, '_>,
     header: QueryTopicsByConsumerRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
-    let topic_list = broker.core.offsets.topics_of(header.group).into_iter().collect();
+    let topic_list = topics_of(&broker.core, header.group).into_iter().collect();
     call.success_json(&TopicList { broker_addr: Some(broker.cluster.registrar.broker_addr()), topic_list })
 }
 
@@ -245,6 +291,15 @@ fn time_spans(broker: &Broker, group: &str, topic: &Topic) -> Result<QueryConsum
         }
         body.consume_time_span_set.push(span);
     }
+    if let Some(totals) = lite_totals(broker, group, name)? {
+        body.consume_time_span_set.push(QueueTimeSpan {
+            consume_time_stamp: totals.oldest_ms.unwrap_or(totals.last_consumed_ms),
+            delay_time: totals.oldest_ms.map_or(0, |stored_ms| (core.now_ms() - stored_ms).max(0)),
+            max_time_stamp: -1,
+            message_queue: Some(names::message_queue(name, &core.settings().broker.broker_name, ALL_LITE_TOPICS)),
+            min_time_stamp: -1,
+        });
+    }
     Ok(body)
 }
 
@@ -290,13 +345,20 @@ pub(crate) fn clone_offsets(
     names::check_group(to)?;
     let topics = match header.topic.filter(|topic| !topic.trim().is_empty()) {
         Some(topic) => [topic.to_owned()].into(),
-        None => core.offsets.topics_of(from),
+        None => topics_of(core, from),
     };
+    let parent = parent_of(core, from).filter(|parent| topics.contains(parent));
     for topic in topics {
         if core.topics.get(&topic).is_some() && (header.offline || is_consumed(&broker.pops, from, &topic)) {
             let is_copied = group_state::reset::clone(&broker.pops, &topic, from, to);
             tracing::info!(topic, from, to, is_copied, by = %call.peer.peer_addr(), "cloned consumer offsets");
         }
     }
-    Ok(call.success_when_replicated(core))
+    let Some(parent) = parent else { return Ok(call.success_when_replicated(core)) };
+    let (from, to) = (from.to_owned(), to.to_owned());
+    Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
+        group_state::lite_group::clone(&broker.lite, &parent, &from, &to);
+        quorum::wait_until_replicated(&broker.core)?;
+        Ok(responses::write_success)
+    }))
 }

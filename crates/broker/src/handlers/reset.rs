@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{
     GetConsumerStatusBody, MessageQueue, MessageQueueForC, ResetOffsetBody, ResetOffsetBodyForC,
 };
@@ -12,18 +13,20 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::{Language, Version};
 use raptormq_protocol::header::{GetConsumerStatusRequestHeader, ResetOffsetRequestHeader};
 use raptormq_protocol::json;
+use raptormq_protocol::lite::split_queue_name;
 use raptormq_remoting::{Request, Response};
 use raptormq_store::Boundary;
 
 use super::call::{Call, Reply};
 use super::offset;
+use super::progress::ALL_LITE_TOPICS;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::consume::clients::Member;
 use crate::consume::recreated_topics;
 use crate::core::{Core, quorum};
-use crate::group_state::history;
 use crate::group_state::reset::Reset;
+use crate::group_state::{history, lite_group};
 use crate::metadata::names;
 use crate::metadata::topics::{QUEUES_MAX, Topic};
 
@@ -45,12 +48,51 @@ pub(crate) fn reset(
     // Searching by time may read old files, so run on a read pool.
     Ok(call.json_later(broker, &broker.consumers.read_pools.admin, move |broker| {
         let header = ResetOffsetRequestHeader { topic: &topic, group: &group, ..rest };
+        let config = broker.core.groups.get(&group);
+        let parent = split_queue_name(&topic).map_or(topic.as_str(), |(parent, _)| parent);
+        if let Some(settings) = config.as_deref().and_then(LiteGroup::of).filter(|settings| settings.parent == parent) {
+            return Ok(ResetOffsetBody { offset_table: in_lite_topics(broker, &header, &settings)? });
+        }
         let offset_table = match broker.core.settings().broker.use_server_side_reset_offset {
             true => on_broker(broker, &header)?,
             false => through_clients(broker, language, &header)?,
         };
         Ok(ResetOffsetBody { offset_table })
     }))
+}
+
+/// Resets a lite group in all its lite topics, or in one if the topic is that one's queue, `%LMQ%$parent$name`.
+fn in_lite_topics(
+    broker: &Broker,
+    header: &ResetOffsetRequestHeader<'_>,
+    settings: &LiteGroup<'_>,
+) -> Result<BTreeMap<MessageQueue, i64>, Failure> {
+    let (core, lite) = (&*broker.core, &*broker.lite);
+    core.require_master("reset offset")?;
+    let (name, group) = (header.topic, header.group);
+    find_topic(core, settings.parent, group)?;
+    let requested = header.offset.filter(|offset| *offset != -1);
+    let (queue_id, offset) = if name == settings.parent {
+        if requested.is_some() || header.queue_id >= 0 {
+            return Err(Failure::invalid(format!(
+                "the lite group {group} has no offsets in the queues of {name}: reset it by time without a queue, or \
+                 name one lite topic as %LMQ%${name}$NAME"
+            )));
+        }
+        (ALL_LITE_TOPICS, lite_group::reset_all(lite, group, settings, header.timestamp).map_err(offset::disk_failure)?)
+    } else {
+        let missing = || Failure::new(ResponseCode::TOPIC_NOT_EXIST, format!("Topic {name} does not exist"));
+        let queue = core.store.queue(name, 0).ok_or_else(missing)?;
+        let offset = match requested {
+            Some(offset) => checked(core, &ResetOffsetRequestHeader { queue_id: 0, ..*header }, offset)?
+                .min(offset::end_of(core, &queue)?),
+            None => lite_group::offset_by_time(lite, &queue, header.timestamp).map_err(offset::disk_failure)?,
+        };
+        lite_group::reset(lite, group, &queue, offset);
+        (0, offset)
+    };
+    quorum::wait_until_replicated(core)?;
+    Ok([(names::message_queue(name, &core.settings().broker.broker_name, queue_id), offset)].into())
 }
 
 /// Resets the offsets on the broker. Clients learn of it with their next pull.

@@ -9,6 +9,7 @@ use crate::broker::Broker;
 use crate::deferred::transaction;
 use crate::group_state;
 use crate::group_state::lag::QueueLag;
+use crate::lite;
 use crate::metadata::names::{self, LMQ_PREFIX};
 use crate::metadata::retry_topics;
 use crate::pop::revive;
@@ -45,6 +46,30 @@ pub(super) fn collect(broker: &Broker, out: &mut Snapshot) {
         let ages = [LAG_AGE, READY_AGE].into_iter().zip(lag.ages_ms.into_iter().flatten());
         for (metric, value) in ages.chain([(LAG, lag.messages()), (IN_FLIGHT, lag.in_flight), (READY, lag.ready)]) {
             out.add(metric, &labels, value as f64);
+        }
+    });
+    collect_lite(broker, out);
+}
+
+/// The totals of each lite group, under its parent topic. They are opt-in, because they visit all its lite topics.
+fn collect_lite(broker: &Broker, out: &mut Snapshot) {
+    let config = &broker.core.settings().broker;
+    if !(config.lite_lag_count_metrics_enable || config.lite_lag_latency_metrics_enable) {
+        return;
+    }
+    broker.core.groups.for_each_lite(|group, settings| {
+        // A group that has also pulled from the parent has these series already.
+        if broker.core.offsets.has_topic(group, settings.parent) {
+            return;
+        }
+        let Ok(totals) = lite::lag::totals(&broker.lite, group, settings) else { return };
+        let labels = [&group_labels(&broker.core, group, settings.parent)[..], &[("is_retry", flag(false))]].concat();
+        if config.lite_lag_count_metrics_enable {
+            out.add(LAG, &labels, totals.messages() as f64);
+        }
+        if config.lite_lag_latency_metrics_enable {
+            let age_ms = totals.oldest_ms.map_or(0, |stored_ms| broker.core.now_ms().saturating_sub(stored_ms).max(0));
+            out.add(LAG_AGE, &labels, age_ms as f64);
         }
     });
 }

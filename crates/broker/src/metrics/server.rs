@@ -9,6 +9,7 @@ use crate::stats::labels::STORAGE;
 const PERMISSION: Metric = Metric::gauge("rocketmq_broker_permission", "brokerPermission: 4 read, 2 write, 6 both.");
 const TOPICS: Metric = Metric::gauge("rocketmq_topic_number", "Topics, including system topics.");
 const GROUPS: Metric = Metric::gauge("rocketmq_consumer_group_number", "Subscription groups, including system groups.");
+const LMQS: Metric = Metric::gauge("rocketmq_lmq_number", "LMQs, including lite topics.");
 const WAITING: Metric = Metric::gauge("rocketmq_processor_watermark", "Requests waiting for the disk or a peer.");
 
 pub(super) fn tables_and_requests(broker: &Broker, out: &mut Snapshot) {
@@ -16,6 +17,7 @@ pub(super) fn tables_and_requests(broker: &Broker, out: &mut Snapshot) {
     out.add(PERMISSION, &[], core.settings().broker.broker_permission.into());
     out.add(TOPICS, &[], core.topics.len() as f64);
     out.add(GROUPS, &[], core.groups.len() as f64);
+    out.add(LMQS, &[], core.lmq_count() as f64);
     let (limits, readers) = (&core.limits, &broker.consumers.read_pools);
     let waiting = [
         ("send", limits.sends.len() + readers.send_backs.waiting().0),
