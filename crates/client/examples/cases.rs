@@ -8,6 +8,8 @@
 mod consumers;
 #[path = "cases/producers.rs"]
 mod producers;
+#[path = "cases/simple.rs"]
+mod simple;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

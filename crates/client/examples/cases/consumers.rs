@@ -8,10 +8,11 @@ use raptormq_client::{
     Client, ConsumeFrom, Consumer, ConsumerBuilder, Message, MessageView, Producer, PullConsumer, Retry,
 };
 
-use crate::{Outcome, WAIT_TIMEOUT, text};
+use crate::{Outcome, WAIT_TIMEOUT, simple, text};
 
 /// The names of the cases.
-pub(crate) const CASES: [&str; 8] = ["ordered", "poll", "assign", "sql", "batches", "dead", "timeout", "namespace"];
+pub(crate) const CASES: [&str; 11] =
+    ["ordered", "poll", "assign", "sql", "batches", "dead", "timeout", "namespace", "pop", "pop_in_order", "recall"];
 
 /// Runs the case of that name.
 pub(crate) async fn run(case: &str, client: &Client, producer: &Producer, addresses: &str, topic: &str) -> Outcome {
@@ -24,6 +25,9 @@ pub(crate) async fn run(case: &str, client: &Client, producer: &Producer, addres
         "dead" => dead(client, producer, topic).await,
         "timeout" => timeout(client, producer, topic).await,
         "namespace" => namespace(client, addresses, topic).await,
+        "pop" => simple::pop(client, producer, topic).await,
+        "pop_in_order" => simple::pop_in_order(client, producer, topic).await,
+        "recall" => simple::recall(client, producer, topic).await,
         _ => Err("there is no such case".into()),
     }
 }
@@ -46,7 +50,7 @@ async fn wait_for<T: Clone>(notes: &Notes<T>, count: usize) -> Vec<T> {
 }
 
 /// Returns `Ok(text)` if the values are equal.
-fn equal<T: PartialEq + std::fmt::Debug>(received: T, expected: T, text: &str) -> Outcome {
+pub(crate) fn equal<T: PartialEq + std::fmt::Debug>(received: T, expected: T, text: &str) -> Outcome {
     if received == expected {
         Ok(text.to_owned())
     } else {
