@@ -187,7 +187,10 @@ async fn parent_info(session: &Session<'_>, arguments: &Arguments) -> Result<()>
         let Some(info) = or_report(session, broker, response)? else { continue };
         record!(session, "brokerName": broker, "info": info);
         let [ttl, count, lmqs] = [info.ttl, info.lite_topic_count, info.lmq_num].map(|number| number.to_string());
-        let groups = format!("[{}]", in_java_order(&info.groups).join(", "));
+        let groups = match info.groups.is_empty() {
+            true => "null".to_owned(),
+            false => format!("[{}]", in_java_order(&info.groups).join(", ")),
+        };
         row(session, WIDTHS, [truncate(broker, 40), &ttl, &count, &lmqs, &groups], " ")?;
     }
     Ok(())
