@@ -33,6 +33,8 @@ ABSENT = [
     r'message_type="(fifo|delay)".*topic="(Fifo|Delayed)"',
     r"^rocketmq_pop_revive_(lag|latency).*queue_id=\"[1-7]",
 ]
+# Declared since RocketMQ 5.5, so not on the recorded page.
+NEWER = {("rocketmq_lmq_number", "gauge", "")}
 # Series whose values depend on neither time nor machine.
 EXACT = (
     r'^rocketmq_(\w+_(total|messages)\{.*topic="(Orders|Payments|Timed|Jobs)"'
@@ -83,7 +85,7 @@ def differences_from_java(page):
         if series not in ours or (re.search(EXACT, series) and ours[series] != value):
             problems.append(f"{series} is {ours.get(series)}, Java has {value}")
     types = {(f"{name}_{unit}".rstrip("_"), kind, "") for name, kind, unit in declared(JAVA_PAGE)}
-    return problems + sorted(types ^ declared(page))
+    return problems + sorted((types | NEWER) ^ declared(page))
 
 
 def api(job, path, **parameters):
@@ -294,7 +296,8 @@ def test_otlp(job):
             return [(counter["aggregationTemporality"].split("_")[-1], each["asInt"]) for each in points]
 
         def declaration_differences():
-            return declared(JAVA_PAGE) ^ {otlp_declared(each) for name, each in last("a").items() if "rocketmq" in name}
+            exported = {otlp_declared(each) for name, each in last("a").items() if "rocketmq" in name}
+            return (declared(JAVA_PAGE) | NEWER) ^ exported
 
         cluster.namesrv()
         start("a", "http://127.0.0.1:4317", **RECORDED)

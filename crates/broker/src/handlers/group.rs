@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 
+use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{DataVersion, GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{
@@ -18,7 +19,7 @@ use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::cluster::elected::forwarding;
 use crate::core::Core;
-use crate::group_state::deletion;
+use crate::group_state::{deletion, lite_group};
 use crate::metadata::persister::Table;
 use crate::metadata::{attributes, names};
 use crate::stats::events::Timing;
@@ -107,7 +108,9 @@ pub(super) fn delete_one(broker: &Broker, name: &str, with_offsets: bool, by: So
     let core = &*broker.core;
     forwarding::require_elected(core)?;
     tracing::info!(group = name, %by, "deleting subscription group");
+    let was_bound = core.groups.get(name).is_some_and(|config| LiteGroup::of(&config).is_some());
     core.groups.remove(name, core.now_ms());
+    lite_group::delete(&broker.lite, name, was_bound);
     Ok(with_offsets && deletion::group(&broker.pops, broker.cluster.deletions(), name).map_err(offset::disk_failure)?)
 }
 
