@@ -48,7 +48,7 @@ pub struct Flags {
     pub is_no_effect: bool,
     /// Not printed by `-p`: Java 5.3.3 does not print it either.
     pub is_hidden: bool,
-    /// Accepted in files but never printed: a key that RocketMQ added after 5.3.3, or that 5.3.3 turns into a system
+    /// Accepted in files but not printed by `-p`: a key that RocketMQ added after 5.3.3, or that 5.3.3 turns into a system
     /// property.
     pub is_later: bool,
     /// Specific to RaptorMQ.
@@ -95,7 +95,7 @@ impl Flags {
         Flags { is_hidden: true, ..self }
     }
 
-    /// Accepted in files but never printed.
+    /// Accepted in files but not printed by `-p`.
     pub const fn later(self) -> Flags {
         Flags { is_later: true, ..self }
     }

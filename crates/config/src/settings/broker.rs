@@ -8,7 +8,7 @@ use super::load::{derive_use_tls, load};
 use super::print::print;
 use super::update::update;
 use super::warnings::{LoadWarnings, collect_warnings};
-use crate::key::{AnyFamily, Family as _, Key};
+use crate::key::{AnyFamily, Family, Flags, Key};
 use crate::{
     AuthConfig, BrokerConfig, BrokerRole, ClientNetConfig, ConfigError, Entry, Environment, Properties, ServerConfig,
     StoreConfig, SystemConfig, TlsConfig, file_sizes,
@@ -243,19 +243,25 @@ impl BrokerSettings {
     }
 
     /// The keys and values for a GET_BROKER_CONFIG response. Hidden keys are included. Keys that are null in Java
-    /// appear only if set, and keys of [`AuthConfig`] only if they differ from their defaults. A key that belongs to
-    /// two families appears twice; the later value wins.
+    /// appear only if set. Keys of [`AuthConfig`], and those that RocketMQ added after 5.3.3, appear only if they differ
+    /// from their defaults. A key that belongs to two families appears twice; the later value wins.
     pub fn pairs(&self) -> Vec<(&'static str, String)> {
         let is_null = |key: &str, value: &str| value.is_empty() && key == "brokerConfigPath";
         let broker = self.broker.pairs(|flags| !flags.is_later).into_iter();
         let store = self.store.pairs(|flags| !flags.is_later).into_iter().filter(|(_, value)| !value.is_empty());
-        let defaults = AuthConfig::new(&self.environment).pairs(|_| true).into_iter();
-        let auth = self.auth.pairs(|_| true).into_iter().zip(defaults).filter(|(now, default)| now != default);
         let mut pairs: Vec<_> = broker.filter(|(key, value)| !is_null(key, value)).collect();
         pairs.extend(self.server.pairs(|_| true));
         pairs.extend(self.client.pairs(|_| true));
-        pairs.extend(store.chain(auth.map(|(now, _)| now)));
+        pairs.extend(store);
+        pairs.extend(self.changed_pairs(&self.broker, |flags| flags.is_later));
+        pairs.extend(self.changed_pairs(&self.store, |flags| flags.is_later));
+        pairs.extend(self.changed_pairs(&self.auth, |_| true));
         pairs
+    }
+
+    fn changed_pairs<F: Family>(&self, family: &F, chosen: fn(&Flags) -> bool) -> Vec<(&'static str, String)> {
+        let defaults = F::new(&self.environment).pairs(chosen);
+        family.pairs(chosen).into_iter().filter(|pair| !defaults.contains(pair)).collect()
     }
 
     /// Applies runtime changes atomically and returns the keys whose values changed.

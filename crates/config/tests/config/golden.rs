@@ -7,6 +7,7 @@ use raptormq_config::{
 };
 
 const BROKER: &str = include_str!("golden/broker.properties");
+const NEW_IN_5_5: &str = include_str!("golden/broker-5.5.1.properties");
 const IMPORTANT: &str = include_str!("golden/broker-m.keys");
 const GET_BROKER_CONFIG: &str = include_str!("golden/getBrokerConfig.keys");
 const NAMESRV: &str = include_str!("golden/namesrv.properties");
@@ -78,4 +79,14 @@ fn identity_and_auth_keys_are_accepted_with_the_defaults_of_java() {
     }
     let auth = AuthConfig::new(&Environment::example());
     assert_eq!(lines(auth.pairs(|_| true), &[]), recorded(BROKER, "# AuthConfig", ""));
+}
+
+#[test]
+fn the_keys_of_5_5_have_its_defaults_and_are_reported_once_changed() {
+    let mut settings = BrokerSettings::new(&Environment::example());
+    let before = settings.pairs();
+    let warnings = settings.load(&Properties::parse("broker.conf".as_ref(), NEW_IN_5_5.as_bytes()).unwrap()).unwrap();
+    assert_eq!(warnings.lines().collect::<Vec<_>>(), [""; 0]);
+    let changed: Vec<_> = settings.pairs().into_iter().filter(|pair| !before.contains(pair)).collect();
+    assert_eq!(changed, [("appendTopicForTimerDeleteKey", "false".to_owned())]);
 }

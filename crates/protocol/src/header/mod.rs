@@ -10,7 +10,6 @@ mod lite;
 mod message;
 mod namesrv;
 mod offset;
-mod paging;
 mod pop;
 mod state;
 
@@ -25,8 +24,6 @@ pub use self::lite::*;
 pub use self::message::*;
 pub use self::namesrv::*;
 pub use self::offset::*;
-#[doc(hidden)]
-pub use self::paging::*;
 pub use self::pop::*;
 #[doc(hidden)]
 pub use self::state::*;
