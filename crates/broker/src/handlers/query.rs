@@ -1,4 +1,4 @@
-//! Message lookup by commit log offset (33) and by key (12), and consume queue entries (321). Java:
+//! Message lookup by commit log offset (33) and by key or tag (12), and consume queue entries (321). Java:
 //! `processor/QueryMessageProcessor.java`, `processor/AdminBrokerProcessor.java`.
 
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use raptormq_protocol::body::{ConsumeQueueData, QueryConsumeQueueResponseBody};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{
-    QueryConsumeQueueRequestHeader, QueryMessageRequestHeader, QueryMessageResponseHeader, ViewMessageRequestHeader,
+    IndexTypeHeader, QueryConsumeQueueRequestHeader, QueryMessageRequestHeader, QueryMessageResponseHeader, ViewMessageRequestHeader,
 };
 use raptormq_protocol::json;
 use raptormq_protocol::message::properties::{Properties, name};
@@ -33,6 +33,8 @@ const ENTRIES_MAX: usize = 1 << 15;
 
 /// Set to `true` for a query by unique key. Java: `MixAll.UNIQUE_MSG_QUERY_FLAG`.
 const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
+/// The `indexType` of a query by tag.
+const TAG_INDEX: &str = "T";
 
 /// VIEW_MESSAGE_BY_ID (33).
 pub(crate) fn view_message(
@@ -62,18 +64,26 @@ pub(crate) fn query_message(
     header: QueryMessageRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     check_topic(&broker.core, call, header.topic)?;
-    let count_max = match call.request.fields.get(UNIQUE_KEY_QUERY) {
-        Some("true") => broker.core.settings().store.default_query_max_num as usize,
-        _ => usize::try_from(header.max_num).unwrap_or(0),
+    let IndexTypeHeader { index_type } = call.request.header()?;
+    let (count_max, is_tag) = match call.request.fields.get(UNIQUE_KEY_QUERY) {
+        Some("true") => (broker.core.settings().store.default_query_max_num as usize, false),
+        _ => (usize::try_from(header.max_num).unwrap_or(0), index_type == Some(TAG_INDEX)),
     };
     let times = header.begin_timestamp..=header.end_timestamp;
     let (topic, key) = (header.topic.to_owned(), header.key.to_owned());
     Ok(call.respond_later(broker, &broker.consumers.read_pools.queries, move |broker| {
-        let found = broker.core.store.query(&topic, &key, count_max, times).map_err(offset::disk_failure)?;
-        let matching = found.records.into_iter().filter(|record| has_key(record, &topic, &key));
+        let found = match is_tag {
+            true => broker.core.store.query_by_tag(&topic, &key, count_max, times),
+            false => broker.core.store.query(&topic, &key, count_max, times),
+        };
+        let found = found.map_err(offset::disk_failure)?;
+        let matching = found.records.into_iter().filter(|record| is_match(record, &topic, &key, is_tag));
         let records: Vec<Bytes> = matching.collect();
         if records.is_empty() {
-            let remark = "can not find message, maybe time range not correct";
+            let remark = match is_tag && !broker.core.settings().store.index_tags_enable {
+                true => "tags are not indexed; set indexTagsEnable=true and restart the broker to index new messages",
+                false => "can not find message, maybe time range not correct",
+            };
             return Err(Failure::new(ResponseCode::QUERY_NOT_FOUND, remark));
         }
         let response = QueryMessageResponseHeader {
@@ -200,12 +210,14 @@ fn lossy(text: Vec<u8>) -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// Whether the message has this topic and key. The index compares only hashes.
-fn has_key(record: &[u8], topic: &str, key: &str) -> bool {
-    let Ok(view) = RecordView::parse(record) else { return false };
+/// Whether the message has this topic, and this key or tag. The index compares only hashes.
+fn is_match(record: &[u8], topic: &str, key: &str, is_tag: bool) -> bool {
+    let Some(view) = RecordView::parse(record).ok().filter(|view| view.topic == topic) else { return false };
     let text = view.properties();
     let properties = Properties(&text);
-    view.topic == topic
-        && (properties.get(name::UNIQ_KEY) == Some(key)
-            || properties.get(name::KEYS).is_some_and(|keys| keys.split(' ').any(|own| own == key)))
+    if is_tag {
+        return properties.get(name::TAGS) == Some(key);
+    }
+    properties.get(name::UNIQ_KEY) == Some(key)
+        || properties.get(name::KEYS).is_some_and(|keys| keys.split(' ').any(|own| own == key))
 }

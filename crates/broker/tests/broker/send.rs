@@ -79,6 +79,24 @@ async fn messages_are_found_by_their_keys() {
 }
 
 #[tokio::test]
+async fn messages_are_found_by_their_tag_only_if_tags_are_indexed() {
+    for is_indexed in [true, false] {
+        let rig = Rig::with(|settings| settings.store.index_tags_enable = is_indexed);
+        let peer = rig.peer();
+        for (name, body) in [("TAGS", "tagged"), ("KEYS", "keyed")] {
+            peer.call(Message::new("T").property(name, "A").request(body)).await;
+        }
+        let query = QueryMessageRequestHeader { topic: "T", key: "A", max_num: 9, begin_timestamp: 0, end_timestamp: i64::MAX };
+        let find = async |kind| peer.get(RequestCode::QUERY_MESSAGE, &(query.clone(), IndexTypeHeader { index_type: Some(kind) })).await;
+        assert_eq!(bodies(&find("K").await), ["keyed"]);
+        match is_indexed {
+            true => assert_eq!(bodies(&find("T").await), ["tagged"]),
+            false => assert!(find("T").await.remark.unwrap().contains("indexTagsEnable")),
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_message_without_id_or_queue_gets_them() {
     let rig = Rig::new();
     let peer = rig.peer();
