@@ -13,6 +13,7 @@ mod delivery;
 mod find;
 mod formats;
 pub(crate) mod groups;
+mod lite;
 mod messages;
 mod offsets;
 pub(crate) mod openapi;
@@ -61,11 +62,13 @@ pub(crate) const ENDPOINTS: &[Endpoint] = endpoints! {
 
     GET "topics" Viewer Cached topics::list, "List topics";
     GET "topic" Viewer Cached topics::show, "Get a topic's route, queues and consumer groups";
+    GET "topic/lite" Viewer Cached lite::of_topic, "Count a topic's lite topics, and look one up";
     POST "topic/save" Admin Audited topics::save, "Create or update a topic";
     POST "topic/delete" Admin Audited topics::delete, "Delete topics and their messages";
 
     GET "groups" Viewer Cached groups::list, "List consumer groups";
     GET "group" Viewer Cached groups::show, "Get a group's progress, the cause of its lag, its clients and its configuration";
+    GET "group/lite" Viewer Cached lite::of_group, "Get a lite group's lag, and the lite topics with the most";
     POST "group/save" Admin Audited groups::save, "Create a group, or update the given fields";
     POST "group/delete" Admin Audited groups::delete, "Delete groups with their offsets, retries and dead letters";
     POST "group/reset" Operator Audited offsets::reset, "Reset a group's offsets in a topic or in one queue";

@@ -18,7 +18,7 @@ use crate::messages::content::Content;
 use crate::messages::resend::{Reason, ResendRoute, Resender, Target};
 use crate::messages::send::{SendOptions, Sender};
 
-/// At most one of `delayLevel`, `deliverAt`, `orderKey` and `transaction` may be set.
+/// At most one of `delayLevel`, `deliverAt`, `orderKey`, `transaction`, `priority` and `liteTopic` may be set.
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
@@ -37,6 +37,8 @@ pub(super) struct SendRequest {
     order_key: Option<String>,
     /// Sends the message in a transaction with this outcome.
     transaction: Option<TransactionOutcome>,
+    priority: Option<Integer<0, { u16::MAX as i64 }>>,
+    lite_topic: Option<String>,
     copies: Option<Integer<1, { BATCH_MAX as i64 }>>,
     /// Whether to write a message trace.
     #[serde(default)]
@@ -77,10 +79,10 @@ pub(super) async fn send(call: &Call, request: SendRequest) -> Result<Partial<Se
     let content = Content { tag, keys, properties, body, encoding };
     let mut message = content.label(Message::new(&topic, content.body()?.unwrap_or_default()));
     let level = request.delay_level.filter(|level| level.0 > 0);
-    let modes = [level.is_some(), request.deliver_at.is_some(), order_key.is_some(), request.transaction.is_some()];
+    let modes = [level.is_some(), request.deliver_at.is_some(), order_key.is_some(), request.transaction.is_some(), request.priority.is_some(), request.lite_topic.is_some()];
     if modes.into_iter().filter(|is_set| *is_set).count() > 1 {
         return Err(
-            Code::Invalid.because("a message can have only one of delayLevel, deliverAt, orderKey and transaction")
+            Code::Invalid.because("a message can have only one of delayLevel, deliverAt, orderKey, transaction, priority and liteTopic")
         );
     }
     if let Some(Integer(level)) = level {
@@ -88,6 +90,12 @@ pub(super) async fn send(call: &Call, request: SendRequest) -> Result<Partial<Se
     }
     if let Some(Integer(time_ms)) = request.deliver_at {
         message = message.deliver_at(UNIX_EPOCH + Duration::from_millis(time_ms.unsigned_abs()));
+    }
+    if let Some(Integer(priority)) = request.priority {
+        message = message.priority(priority as u16);
+    }
+    if let Some(name) = request.lite_topic {
+        message = message.lite_topic(name);
     }
     let transaction = request.transaction.map(|outcome| match outcome {
         TransactionOutcome::Commit => TransactionState::Commit,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use raptormq_protocol::attributes::{self, LITE_EXPIRATION, LITE_EXPIRATION_MINUTES_MAX};
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::route::TopicRouteData;
 use serde::{Deserialize, Serialize};
@@ -53,6 +54,9 @@ struct TopicBroker {
     perm: i32,
     order: Option<bool>,
     message_type: Option<MessageType>,
+    /// Present if the topic's lite topics expire.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lite_expiration_minutes: Option<i64>,
 }
 
 #[derive(Serialize)]
@@ -152,6 +156,7 @@ fn on_broker(route: &TopicRouteData, configs: &[(&Server, TopicConfig)], server:
         perm: config.map_or(routed.perm, |config| config.perm),
         order: config.map(|config| config.order),
         message_type: config.map(|config| MessageType(topics::message_type(config))),
+        lite_expiration_minutes: config.and_then(attributes::lite_expiration_minutes),
     })
 }
 
@@ -166,6 +171,8 @@ pub(super) struct SaveTopicRequest {
     perm: Integer<0, 7>,
     /// If omitted, an existing topic keeps its message type.
     message_type: Option<MessageType>,
+    /// Minutes after its last message at which a lite topic is deleted; 0 for never. If omitted, it stays as it is.
+    lite_expiration_minutes: Option<Integer<0, LITE_EXPIRATION_MINUTES_MAX>>,
     #[serde(default)]
     order: Flag,
     clusters: Option<Vec<String>>,
@@ -175,7 +182,9 @@ pub(super) struct SaveTopicRequest {
 pub(super) async fn save(call: &Call, request: SaveTopicRequest) -> Result<Outcomes> {
     call.permit(&request.topic)?;
     raptormq_client::names::check_topic(&request.topic)?;
+    let expiration = request.lite_expiration_minutes.map(|minutes| (format!("+{LITE_EXPIRATION}"), minutes.0.to_string()));
     let config = TopicConfig {
+        attributes: expiration.into_iter().collect(),
         topic_name: request.topic,
         read_queue_nums: request.read_queues.0 as i32,
         write_queue_nums: request.write_queues.0 as i32,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use raptormq_client::{Admin, Error, ErrorKind};
+use raptormq_protocol::attributes::{LITE, MESSAGE_TYPE, PRIORITY};
 use raptormq_protocol::body::{TopicConfig, TopicStatsTable};
 use serde::{Deserialize, Deserializer, Serialize, de};
 
@@ -10,9 +11,7 @@ use super::{Cluster, Server, Targets};
 use crate::failure::{Errors, Outcomes, Result};
 
 pub(crate) const UNSPECIFIED: &str = "UNSPECIFIED";
-pub(crate) const MESSAGE_TYPES: [&str; 6] = [UNSPECIFIED, "NORMAL", "DELAY", "FIFO", "TRANSACTION", "MIXED"];
-/// The topic attribute that stores the message type.
-const TYPE_ATTRIBUTE: &str = "message.type";
+pub(crate) const MESSAGE_TYPES: [&str; 8] = [UNSPECIFIED, "NORMAL", "DELAY", "FIFO", "TRANSACTION", "MIXED", PRIORITY, LITE];
 
 /// The kind of messages that a topic accepts.
 #[derive(Clone, Copy, Serialize)]
@@ -28,7 +27,7 @@ impl<'de> Deserialize<'de> for MessageType {
 }
 
 pub(crate) fn message_type(config: &TopicConfig) -> &'static str {
-    let attribute = config.attributes.get(TYPE_ATTRIBUTE).map(String::as_str);
+    let attribute = config.attributes.get(MESSAGE_TYPE).map(String::as_str);
     MESSAGE_TYPES.into_iter().find(|kind| attribute == Some(kind)).unwrap_or(UNSPECIFIED)
 }
 
@@ -68,7 +67,7 @@ pub(crate) async fn save(
     mut config: TopicConfig,
     kind: Option<&str>,
 ) -> Result<Outcomes> {
-    config.attributes.extend(kind.map(|kind| (format!("+{TYPE_ATTRIBUTE}"), kind.to_owned())));
+    config.attributes.extend(kind.map(|kind| (format!("+{MESSAGE_TYPE}"), kind.to_owned())));
     let servers = cluster.brokers(targets).await?;
     Ok(cluster.change(&servers, |address| Box::pin(cluster.slow_admin.put_topic(address, &config))).await)
 }

@@ -1,5 +1,6 @@
 //! Login, settings, monitors and brokers.
 
+use raptormq_protocol::attributes::{LITE, PRIORITY};
 use axum::response::IntoResponse;
 use serde_json::{Value, json};
 
@@ -144,7 +145,9 @@ pub(super) async fn brokers(call: &Call) -> Result<Value> {
     }
     let mut info = json!(info);
     each(&mut info["brokerAddrTable"]).into_iter().for_each(|broker| add_nulls(broker, &["zoneName"]));
-    let types = Value::from_iter(MESSAGE_TYPES.map(|kind| (kind, format!("MESSAGE_TYPE_{kind}"))));
+    // The dashboard has no forms for the types of RocketMQ 5.5.
+    let types = MESSAGE_TYPES.into_iter().filter(|kind| ![PRIORITY, LITE].contains(kind));
+    let types = Value::from_iter(types.map(|kind| (kind, format!("MESSAGE_TYPE_{kind}"))));
     Ok(json!({ "brokerServer": tables, "clusterInfo": info, "messageTypes": types }))
 }
 

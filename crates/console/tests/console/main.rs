@@ -16,4 +16,5 @@ mod roles;
 mod safety;
 mod secrets;
 mod support;
+mod topic_types;
 mod topology;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use raptormq_client::state::{ConsumeMode, GroupState};
 use raptormq_client::{Admin, Error, Message, MessageQueue, ResponseCode, SendReceipt};
+use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{ConsumerConnection, PERM_WRITE};
 use raptormq_protocol::message::id::OffsetMessageId;
 use raptormq_protocol::names::{dead_letter_topic, retry_topic};
@@ -86,6 +87,10 @@ async fn find(call: &Call, group: &str, broker: &str, topic: &str) -> Result<Rou
 async fn check(call: &Call, group: &str, topic: &str, server: Server) -> Result<Route, Rejection> {
     call.cluster.check_responsive(&server)?;
     let admin = &call.cluster.admin;
+    if admin.group_config(&server.address, group).await?.is_some_and(|config| LiteGroup::of(&config).is_some()) {
+        let problem = format!("{group} consumes lite topics, which have no retry topic; resend to the original topic");
+        return Err(Reason::RetriesNotRead.with(Code::Unsupported.because(problem)));
+    }
     let members = match admin.consumer_connections(&server.address, group).await {
         Err(error) if error.code() == Some(ResponseCode::CONSUMER_NOT_ONLINE) => ConsumerConnection::default(),
         members => members?,

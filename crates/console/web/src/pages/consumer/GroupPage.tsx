@@ -15,8 +15,10 @@ import { atLeast, Badge, Empty, Loaded } from "../../ui/status";
 import { Table } from "../../ui/Table";
 import { CLIENT_COLUMNS, runningInfoButton, Subscriptions } from "../Clients";
 import { DeadLetterSearch } from "../message/DeadLetters";
+import { attributeFacts, settingsOf } from "./attributes";
 import { Diagnosis } from "./Diagnosis";
 import { DeleteGroups, NUMBER_KEYS, SaveGroup, SaveMonitor, SWITCH_KEYS } from "./dialogs";
+import { LiteLag } from "./LiteLag";
 import { CloneOffsets, ResetButtons, ResetQueueButton } from "./offsets";
 import { HeatMap, PROGRESS } from "./progress";
 import { SkipMessage } from "./skip";
@@ -46,6 +48,7 @@ export function GroupPage({ name }: { name: string }) {
             <Tabs
               of={{
                 overview: <Summary of={detail} />,
+                liteTopics: settingsOf(detail.configs[0]?.config.attributes).parent && <LiteLag group={name} />,
                 clients: <Members of={detail} />,
                 config: <Config of={detail} />,
                 deadLetters: <DeadLetterSearch of={detail.group} />,
@@ -177,6 +180,7 @@ function Config({ of: { group, configs, monitor } }: { of: GroupDetail }) {
               ...Object.fromEntries(SWITCH_KEYS.map((key) => [`group.${key}`, yesNo(config[key])])),
               ...Object.fromEntries(NUMBER_KEYS.map((key) => [`group.${key}`, config[key]])),
               retryPolicy: retryPolicy(config),
+              ...attributeFacts(config.attributes),
             }}
           />
         </Card>

@@ -7,6 +7,7 @@ import { numeric, text } from "../../ui/columns";
 import { Check, Integer, Text, useForm } from "../../ui/form";
 import { Table } from "../../ui/Table";
 import { useTargets } from "../../ui/targets";
+import { useAttributes } from "./attributes";
 
 const SWITCHES = {
   consumeEnable: true,
@@ -30,6 +31,7 @@ export const NUMBER_KEYS = Object.keys(NUMBERS) as (keyof typeof NUMBERS)[];
 export function SaveGroup({ name = "", at }: { name?: string; at?: GroupDetail["configs"] }) {
   const [group, setGroup] = useState(name);
   const [config, bind] = useForm({ ...SWITCHES, ...NUMBERS, ...at?.[0]?.config });
+  const attributes = useAttributes(at?.[0]?.config.attributes);
   const targets = useTargets(at?.map((row) => row.broker));
   const options = {
     g: group,
@@ -43,13 +45,14 @@ export function SaveGroup({ name = "", at }: { name?: string; at?: GroupDetail["
     i: config.brokerId,
     w: config.whichBrokerWhenConsumeSlowly,
     p: JSON.stringify(config.groupRetryPolicy),
+    "-attributes": attributes.option,
   };
   return (
     <Action
       title={at ? "group.edit" : "group.create"}
       verb={at ? "save" : "create"}
       path="group/save"
-      bodies={targets.bodies({ group, config })}
+      bodies={targets.bodies({ group, config: { ...config, attributes: attributes.changes } })}
       mqadmin={targets.mqadmin("updateSubGroup", options)}
     >
       <Text
@@ -70,6 +73,7 @@ export function SaveGroup({ name = "", at }: { name?: string; at?: GroupDetail["
           <Integer label={`group.${key}`} min={key === "retryMaxTimes" ? -1 : 0} {...bind(key)} />
         ))}
       </div>
+      {attributes.fields}
       {targets.fields}
     </Action>
   );

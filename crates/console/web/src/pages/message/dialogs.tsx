@@ -1,7 +1,7 @@
 import { Send } from "lucide";
 import { useState } from "preact/hooks";
 import { useNames } from "../../api/load";
-import type { Message } from "../../api/types";
+import type { Message, Topic } from "../../api/types";
 import { MINUTE_MS } from "../../lib/format";
 import { href } from "../../lib/router";
 import { t } from "../../lib/texts";
@@ -16,30 +16,33 @@ import { locationLabel } from "./location";
 
 export { ResendMessages } from "./resend";
 
-const DELIVERIES = ["now", "ordered", "level", "at", "commit", "rollback"] as const;
+const DELIVERIES = ["now", "ordered", "level", "at", "commit", "rollback", "priority", "lite"] as const;
+const USUAL_DELIVERY: Partial<Record<Topic["type"], (typeof DELIVERIES)[number]>> = { PRIORITY: "priority", LITE: "lite" };
 
-export function SendButton({ topic }: { topic?: string }) {
+export function SendButton({ topic, type }: { topic?: string; type?: Topic["type"] }) {
   return (
     <Button
       kind="primary"
       icon={Send}
       label="send.message"
       needs="operator"
-      onClick={() => openDialog(<SendMessage topic={topic} />)}
+      onClick={() => openDialog(<SendMessage topic={topic} type={type} />)}
     />
   );
 }
 
-export function SendMessage({ topic = "", like }: { topic?: string; like?: Message }) {
+export function SendMessage({ topic = "", type = "NORMAL", like }: { topic?: string; type?: Topic["type"]; like?: Message }) {
   const { fields, content } = useContent(like);
-  const [delivery, setDelivery] = useState<(typeof DELIVERIES)[number]>("now");
-  const [{ orderKey, delayLevel, deliverAt, ...form }, bind] = useForm({
+  const [delivery, setDelivery] = useState(USUAL_DELIVERY[type] ?? "now");
+  const [{ orderKey, delayLevel, deliverAt, priority, liteTopic, ...form }, bind] = useForm({
     topic,
     copies: 1,
     trace: false,
     orderKey: "",
     delayLevel: 3,
     deliverAt: Date.now() + MINUTE_MS,
+    priority: 0,
+    liteTopic: "",
   });
   const how = (
     {
@@ -49,6 +52,8 @@ export function SendMessage({ topic = "", like }: { topic?: string; like?: Messa
       at: { deliverAt },
       commit: { transaction: "commit" },
       rollback: { transaction: "rollback" },
+      priority: { priority },
+      lite: { liteTopic },
     } as const
   )[delivery];
   const fitsMqadmin =
@@ -88,6 +93,8 @@ export function SendMessage({ topic = "", like }: { topic?: string; like?: Messa
         {delivery === "ordered" && <Text label="orderKey" required {...bind("orderKey")} />}
         {delivery === "level" && <Integer label="delayLevel" hint="delayLevel.hint" min={1} {...bind("delayLevel")} />}
         {delivery === "at" && <Moment label="time" required {...bind("deliverAt")} />}
+        {delivery === "priority" && <Integer label="priority" {...bind("priority")} />}
+        {delivery === "lite" && <Text label="liteTopic" required {...bind("liteTopic")} />}
         <Integer label="copies" min={1} max={BATCH_MAX} {...bind("copies")} />
       </div>
       <Check text={t("send.trace")} {...bind("trace")} />

@@ -17,6 +17,7 @@ import { SendButton } from "../message/dialogs";
 import { MessageSearch } from "../message/MessageSearch";
 import { Tail } from "../message/Tail";
 import { DeleteTopics, permName, SaveTopic } from "./dialogs";
+import { LiteTopics } from "./LiteTopics";
 
 const QUEUES: Column<TopicDetail["queues"][number]>[] = [
   text("broker", (row) => row.broker),
@@ -61,6 +62,7 @@ export function TopicPage({ name }: { name: string }) {
           <Tabs
             of={{
               overview: <Summary of={detail} />,
+              liteTopics: detail.topic.type === "LITE" && <LiteTopics of={detail} />,
               messages: <MessageSearch topic={name} />,
               tail: <Tail topic={name} />,
               consumers: <Consumers of={detail} />,
@@ -89,7 +91,7 @@ function Actions({ of: { topic, brokers, groups } }: { of: TopicDetail }) {
         needs="admin"
         onClick={() => openDialog(<DeleteTopics topics={[topic]} />)}
       />
-      <SendButton topic={topic.name} />
+      <SendButton topic={topic.name} type={topic.type} />
     </>
   );
 }
@@ -131,6 +133,7 @@ function Summary({ of: { topic, queues } }: { of: TopicDetail }) {
           <Chart series={series} lines={["lag"]} />
         </Card>
       </div>
+      {topic.type === "PRIORITY" && <Notice tone="info">{t("topic.priorities")}</Notice>}
       <Table titled name="queues" rows={queues} columns={QUEUES} />
     </>
   );

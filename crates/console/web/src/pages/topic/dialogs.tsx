@@ -1,3 +1,4 @@
+import { useState } from "preact/hooks";
 import type { MessageType, Topic, TopicDetail } from "../../api/types";
 import { go, href } from "../../lib/router";
 import { t, word } from "../../lib/texts";
@@ -9,7 +10,8 @@ import { Table } from "../../ui/Table";
 import { useTargets } from "../../ui/targets";
 import { typeName } from "../../ui/typeFilter";
 
-const TYPES: MessageType[] = ["NORMAL", "FIFO", "DELAY", "TRANSACTION", "MIXED", "UNSPECIFIED"];
+const TYPES: MessageType[] = ["NORMAL", "FIFO", "DELAY", "TRANSACTION", "PRIORITY", "LITE", "MIXED", "UNSPECIFIED"];
+const EXPIRATION_MINUTES_MAX = 43_200;
 
 export const permName = (perm: number) => `${word("perm", String(perm & 6))} (${perm})`;
 
@@ -25,6 +27,8 @@ export function SaveTopic({ topic = "", at }: { topic?: string; at?: TopicDetail
     order: order ?? undefined,
     messageType: initialType,
   });
+  const [minutes, setMinutes] = useState(at?.[0]?.liteExpirationMinutes ?? 0);
+  const liteExpirationMinutes = form.messageType === "LITE" ? minutes : undefined;
   const targets = useTargets(at?.map((row) => row.broker));
   const newType = at && !messageType && form.messageType === initialType ? undefined : form.messageType;
   const shrinks = at?.some((row) => row.readQueues > form.readQueues);
@@ -35,7 +39,7 @@ export function SaveTopic({ topic = "", at }: { topic?: string; at?: TopicDetail
       title={at ? "topic.edit" : "topic.create"}
       verb={at ? "save" : "create"}
       path="topic/save"
-      bodies={targets.bodies({ ...form, messageType: newType })}
+      bodies={targets.bodies({ ...form, messageType: newType, liteExpirationMinutes })}
       warning={warning ? t(warning, { count: form.readQueues }) : undefined}
       mqadmin={targets.mqadmin("updateTopic", {
         t: form.topic,
@@ -43,7 +47,7 @@ export function SaveTopic({ topic = "", at }: { topic?: string; at?: TopicDetail
         w: form.writeQueues,
         p: form.perm,
         o: form.order,
-        a: newType && `+message.type=${newType}`,
+        a: newType && `+message.type=${newType}${newType === "LITE" ? `,+lite.topic.expiration=${minutes}` : ""}`,
       })}
     >
       <Text label="name" hint={at ? undefined : "name.hint"} required disabled={!!at} {...bind("topic")} />
@@ -54,6 +58,9 @@ export function SaveTopic({ topic = "", at }: { topic?: string; at?: TopicDetail
         name={typeName}
         {...bind("messageType")}
       />
+      {form.messageType === "LITE" && (
+        <Integer label="lite.expirationMinutes" hint="lite.expiration.hint" max={EXPIRATION_MINUTES_MAX} value={minutes} onChange={setMinutes} />
+      )}
       <div class="fields">
         <Integer label="writeQueues" {...bind("writeQueues")} />
         <Integer label="readQueues" {...bind("readQueues")} />
