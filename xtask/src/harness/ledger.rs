@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use super::oracle::Violation;
@@ -17,6 +18,8 @@ pub(super) struct Ledger {
     /// In the order of the workload's consumers.
     pub(super) groups: Vec<GroupRecord>,
     pub(super) allowances: Vec<Allowance>,
+    /// The lowest and the highest number of queues that each topic has had.
+    pub(super) queue_counts: Vec<RangeInclusive<i32>>,
     /// The difference between the slowest and the fastest clock that any server has had.
     pub(super) clock_spread: Duration,
     /// The longest time for which the clients' thread did not run.
@@ -30,6 +33,8 @@ pub(super) struct Message {
     pub(super) topic: usize,
     pub(super) sent: Time,
     pub(super) delay: Duration,
+    /// Its priority, or the number of its lite topic.
+    pub(super) destination: usize,
     /// When the send succeeded. Without that the message may or may not be stored.
     pub(super) acknowledged: Option<Time>,
     /// The broker name that stored it, if the producer knows.
@@ -44,6 +49,8 @@ pub(super) struct GroupRecord {
     pub(super) dead_letters: BTreeSet<usize>,
     /// Successful requests that gave the group an offset in every queue of a broker name.
     pub(super) polls: Vec<Poll>,
+    /// In an exclusive lite group, in the order of their requests.
+    pub(super) takeovers: Vec<Takeover>,
 }
 
 impl GroupRecord {
@@ -59,10 +66,20 @@ pub(super) struct Poll {
     pub(super) responded: Time,
 }
 
+/// A member of an exclusive group subscribes to a lite topic that the other member has.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Takeover {
+    pub(super) lite_topic: usize,
+    pub(super) member: usize,
+    pub(super) requested: Time,
+    pub(super) confirmed: Option<Time>,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Delivery {
     pub(super) requested: Time,
     pub(super) received: Time,
+    pub(super) member: usize,
     pub(super) position: Position,
     pub(super) handling: Handling,
     /// When the broker confirmed the ack, the retry or the offset commit, if it did so in time.
@@ -74,6 +91,7 @@ pub(super) struct Delivery {
 pub(super) struct Position {
     pub(super) broker: usize,
     pub(super) is_retry: bool,
+    /// In a lite group, the number of the lite topic, to which the offset then refers.
     pub(super) queue: i32,
     pub(super) offset: i64,
 }
@@ -166,11 +184,13 @@ impl Allowance {
 }
 
 impl Ledger {
-    pub(super) fn new(group_count: usize) -> Ledger {
+    pub(super) fn new(workload: &Workload) -> Ledger {
+        let queue_counts = workload.topics.iter().map(|topic| topic.kind.queue_count());
         Ledger {
             start: Instant::now(),
             messages: Vec::new(),
-            groups: vec![GroupRecord::default(); group_count],
+            groups: vec![GroupRecord::default(); workload.consumers.len()],
+            queue_counts: queue_counts.map(|count| count..=count).collect(),
             allowances: Vec::new(),
             clock_spread: Duration::ZERO,
             longest_stall: Duration::ZERO,
@@ -189,6 +209,11 @@ impl Ledger {
         }
     }
 
+    /// Whether any event, with the recovery from it, overlaps this period.
+    pub(super) fn has_event(&self, from: Time, to: Time) -> bool {
+        self.allowances.iter().any(|allowance| allowance.from <= to && from <= allowance.end())
+    }
+
     /// Whether log files of this broker name may have been deleted after a message was sent at `sent`.
     pub(super) fn may_be_deleted(&self, broker: usize, sent: Time) -> bool {
         let mut deletions = self.allowances.iter().filter(|it| it.loses != Loses::Nothing && it.broker == Some(broker));
@@ -200,6 +225,7 @@ impl Ledger {
         let mut text: String = self.allowances.iter().map(|allowance| format!("{allowance:.2?}\n")).collect();
         for (group, consumer) in workload.consumers.iter().enumerate() {
             text += &format!("\n{}\ndead letters: {:?}\n", workload.describe(group), self.groups[group].dead_letters);
+            text.extend(self.groups[group].takeovers.iter().map(|takeover| format!("{takeover:.2?}\n")));
             let numbers = (0..self.messages.len()).filter(|number| self.messages[*number].topic == consumer.topic);
             text.extend(numbers.map(|number| self.history(number, group) + "\n"));
         }
@@ -208,17 +234,21 @@ impl Ledger {
 
     /// One line about a message and its deliveries to a group.
     pub(super) fn history(&self, number: usize, group: usize) -> String {
-        let Message { sent, delay, acknowledged, broker, .. } = &self.messages[number];
-        let mut line = format!("#{number} sent {sent:.2?} to {broker:?}, acknowledged {acknowledged:.2?}");
+        let Message { sent, delay, destination, acknowledged, broker, .. } = &self.messages[number];
+        let mut line =
+            format!("#{number} sent {sent:.2?} to {broker:?}/{destination}, acknowledged {acknowledged:.2?}");
         if !delay.is_zero() {
             line += &format!(", delay {delay:.1?}");
         }
         for delivery in self.groups[group].deliveries.get(&number).into_iter().flatten() {
-            let Delivery { received, position, handling, confirmed, .. } = delivery;
+            let Delivery { received, member, position, handling, confirmed, .. } = delivery;
             let Position { broker, is_retry, queue, offset } = position;
             let retry = if *is_retry { "retry " } else { "" };
-            write!(line, "; {received:.2?} from {retry}{broker}/{queue}/{offset} {handling:?} {confirmed:.2?}")
-                .expect("writing to a String cannot fail");
+            write!(
+                line,
+                "; {received:.2?} from {retry}{broker}/{queue}/{offset} to {member} {handling:?} {confirmed:.2?}"
+            )
+            .expect("writing to a String cannot fail");
         }
         line
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use super::ledger::{Allowance, Delivery, GroupRecord, Handling, Ledger, Loses, Message, Repeats, Time};
+use super::ledger::{Allowance, Delivery, GroupRecord, Handling, Ledger, Loses, Message, Position, Repeats, Time};
 use super::workload::{Consumer, INVISIBLE_TIME, MessageKind, Mode, Topic, Workload};
 
 /// Covers rounding, and the drift between the wall clock and the monotonic clock.
@@ -25,6 +25,11 @@ pub(super) enum Kind {
     /// A message was delivered again after its ack or offset commit was confirmed.
     Duplicate,
     Reordered,
+    /// A message was in another queue than its priority selects or in another lite topic, or reached a member of a
+    /// lite group that had no subscription to it.
+    Misrouted,
+    /// A pop returned a message while one of a higher priority was waiting.
+    Overtaken,
     /// A delivered message was rolled back, was never sent, or has another body or id.
     Corrupt,
     /// Replicas, or two reads of one replica, disagree; or two masters acknowledged sends.
@@ -80,6 +85,8 @@ pub(super) fn judge(workload: &Workload, ledger: &Ledger, calm: Option<Time>) ->
             (Kind::Visible, judge.delivered(Judge::is_visible_too_soon)),
             (Kind::Duplicate, judge.delivered(Judge::is_duplicated)),
             (Kind::Reordered, judge.reordered()),
+            (Kind::Misrouted, judge.delivered(Judge::is_misrouted)),
+            (Kind::Overtaken, judge.delivered(Judge::is_overtaken)),
         ] {
             if !numbers.is_empty() {
                 let mut detail = format!("{} messages of {}", numbers.len(), workload.describe(group));
@@ -194,6 +201,7 @@ impl<'a> Judge<'a> {
                 && deliveries[..index].iter().all(|earlier| earlier.confirmed.is_some())
                 && self.is_stored_once(message)
                 && !self.allowances_for(message).any(is_excused)
+                && !self.may_forget_batch(delivery.requested, next.received)
         })
     }
 
@@ -205,14 +213,64 @@ impl<'a> Judge<'a> {
         index + 1 < deliveries.len()
             && self.is_stored_once(message)
             && !self.allowances_for(message).any(|it| self.may_repeat(it, message, deliveries, confirmed))
+            && !self.may_forget_batch(done.requested, confirmed)
+    }
+
+    /// Only a master's memory has the batches of lite topics that are in flight. After a restart or a change of master
+    /// they are delivered again at once, and their acks have no effect.
+    fn may_forget_batch(&self, from: Time, to: Time) -> bool {
+        self.consumer.sharing.is_some() && self.ledger.has_event(from, to)
+    }
+
+    fn is_misrouted(&self, message: &Message, deliveries: &[Delivery]) -> bool {
+        let (destination, queue_counts) = (message.destination as i32, &self.ledger.queue_counts[self.consumer.topic]);
+        deliveries.iter().any(|delivery| match (delivery.position, self.consumer.sharing) {
+            (Position { queue, .. }, Some(sharing)) => {
+                queue != destination
+                    || !sharing.includes(delivery.member, message.destination)
+                    || self.is_after_takeover(message.destination, delivery)
+            }
+            (Position { is_retry: false, queue, .. }, None) if self.topic.kind == MessageKind::Priority => {
+                !queue_counts.clone().any(|count| queue == destination.min(count - 1))
+            }
+            _ => false,
+        })
+    }
+
+    /// Whether the other member of an exclusive group had the lite topic from before the request until the response.
+    fn is_after_takeover(&self, lite_topic: usize, delivery: &Delivery) -> bool {
+        let mut takeovers = self.record.takeovers.iter();
+        takeovers.rfind(|it| it.lite_topic == lite_topic && it.requested <= delivery.received).is_some_and(|last| {
+            last.member != delivery.member
+                && last.confirmed.is_some_and(|confirmed| confirmed < delivery.requested)
+                && !self.ledger.has_event(last.requested, delivery.received)
+        })
+    }
+
+    /// Whether a message of a lower priority was popped while this one waited in its queue. An event can return a
+    /// popped message to its queue, so only pops since the last event count.
+    fn is_overtaken(&self, message: &Message, deliveries: &[Delivery]) -> bool {
+        let (first, Some(acknowledged)) = (&deliveries[0], message.acknowledged) else { return false };
+        let overtakes = |other: &Delivery| {
+            let Position { broker, is_retry, queue, .. } = other.position;
+            (broker, is_retry) == (first.position.broker, false)
+                && queue < first.position.queue
+                && acknowledged < other.requested
+                && other.received < first.received
+                && !self.ledger.has_event(other.requested, first.received)
+        };
+        self.topic.kind == MessageKind::Priority
+            && !first.position.is_retry
+            && self.is_stored_once(message)
+            && self.record.deliveries.values().flatten().any(overtakes)
     }
 
     /// A proxy may repeat a send whose response was late or lost.
     fn is_stored_once(&self, message: &Message) -> bool {
         let Some(acknowledged) = message.acknowledged else { return false };
-        let is_during = |allowance: &Allowance| allowance.from <= acknowledged && message.sent <= allowance.end();
         !self.topic.path.uses_proxy()
-            || acknowledged < message.sent + Duration::from_secs(1) && !self.ledger.allowances.iter().any(is_during)
+            || acknowledged < message.sent + Duration::from_secs(1)
+                && !self.ledger.has_event(message.sent, acknowledged)
     }
 
     /// Whether an allowance covers the repetition of a message that the group finished at `finished`.
@@ -260,8 +318,8 @@ impl<'a> Judge<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::ledger::{Poll, Position};
-    use super::super::workload::{Attendance, Path};
+    use super::super::ledger::{Poll, Takeover};
+    use super::super::workload::{Attendance, Path, Sharing};
     use super::*;
 
     fn at(seconds: u64) -> Time {
@@ -279,18 +337,23 @@ mod tests {
             has_failures: false,
             moves_to_grpc: false,
             retries_max: 16,
+            sharing: None,
         };
         let topics = vec![Topic { kind, path: Path::Direct, broker_count: 1 }];
-        let mut ledger = Ledger::new(1);
+        let workload = Workload { topics, consumers: vec![consumer] };
+        let mut ledger = Ledger::new(&workload);
         let message = |sent| Message { sent: at(sent), acknowledged: Some(at(sent)), ..Message::default() };
         ledger.messages.extend((10..10 + count).map(message));
-        (Workload { topics, consumers: vec![consumer] }, ledger)
+        (workload, ledger)
     }
 
-    fn deliver(ledger: &mut Ledger, number: usize, seconds: u64, handling: Handling) {
+    fn deliver(ledger: &mut Ledger, number: usize, seconds: u64, handling: Handling) -> &mut Delivery {
         let (time, position) = (at(seconds), Position::default());
-        let delivery = Delivery { requested: time, received: time, position, handling, confirmed: Some(time) };
-        ledger.groups[0].deliveries.entry(number).or_default().push(delivery);
+        let delivery =
+            Delivery { requested: time, received: time, member: 0, position, handling, confirmed: Some(time) };
+        let deliveries = ledger.groups[0].deliveries.entry(number).or_default();
+        deliveries.push(delivery);
+        deliveries.last_mut().unwrap()
     }
 
     fn during(from: u64, to: u64, allowance: Allowance) -> Allowance {
@@ -341,5 +404,41 @@ mod tests {
         deliver(&mut ledger, 0, 15, Handling::Process);
         ledger.allowances.push(during(13, 14, Allowance { keeps_locks: true, ..Allowance::crash(0) }));
         assert_eq!(kinds(&workload, &ledger), [Kind::Visible, Kind::Reordered]);
+    }
+
+    #[test]
+    fn a_waiting_message_goes_before_those_of_lower_priorities() {
+        let (workload, mut ledger) = scene(MessageKind::Priority, Mode::Pop, 2);
+        ledger.messages[1].destination = 5;
+        deliver(&mut ledger, 0, 12, Handling::Process);
+        deliver(&mut ledger, 1, 13, Handling::Process).position.queue = 2;
+        assert_eq!(kinds(&workload, &ledger), [Kind::Misrouted, Kind::Overtaken]);
+        ledger.queue_counts[0] = 3..=4;
+        ledger.messages[1].acknowledged = Some(at(12));
+        assert_eq!(kinds(&workload, &ledger), []);
+    }
+
+    #[test]
+    fn a_lite_topic_has_one_batch_in_flight_until_an_event() {
+        let (mut workload, mut ledger) = scene(MessageKind::Lite, Mode::Fifo, 1);
+        workload.consumers[0].sharing = Some(Sharing::Wildcard);
+        deliver(&mut ledger, 0, 12, Handling::Abandon);
+        deliver(&mut ledger, 0, 15, Handling::Process).member = 1;
+        assert_eq!(kinds(&workload, &ledger), [Kind::Visible]);
+        ledger.allowances.push(during(13, 14, Allowance::default()));
+        assert_eq!(kinds(&workload, &ledger), []);
+    }
+
+    #[test]
+    fn a_lite_topic_reaches_only_its_subscribers() {
+        let (mut workload, mut ledger) = scene(MessageKind::Lite, Mode::Fifo, 1);
+        deliver(&mut ledger, 0, 12, Handling::Process);
+        workload.consumers[0].sharing = Some(Sharing::Shared);
+        assert_eq!(kinds(&workload, &ledger), [Kind::Misrouted]);
+        workload.consumers[0].sharing = Some(Sharing::Exclusive);
+        ledger.groups[0].takeovers.push(Takeover { lite_topic: 0, member: 1, requested: at(9), confirmed: None });
+        assert_eq!(kinds(&workload, &ledger), []);
+        ledger.groups[0].takeovers[0].confirmed = Some(at(11));
+        assert_eq!(kinds(&workload, &ledger), [Kind::Misrouted]);
     }
 }

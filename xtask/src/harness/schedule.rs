@@ -112,7 +112,6 @@ impl Schedule {
         } else if topology.first_shape(0) != topology.shapes[0] {
             events.push((&CONVERT, 0));
         }
-        workload.spread_over(&topology);
         let count = if preset == Preset::Upgrade { 1 } else { 3 + random.below(3) };
         // Consecutive seeds take the events in turn, so that a short campaign has every one.
         let in_turn = random.below(count);
@@ -134,6 +133,10 @@ impl Schedule {
         topology.has_acting_master = topology.shapes.iter().all(|shape| *shape == Shape::Pair) && random.one_in(3);
         // New variations are drawn last, so that a seed keeps its workload and its events.
         topology.draw_tls_modes(preset == Preset::Upgrade, random);
+        if preset != Preset::Upgrade {
+            workload.draw_priority_and_lite(random);
+        }
+        workload.spread_over(&topology);
         Schedule { topology, workload, steps }
     }
 }
@@ -151,6 +154,7 @@ impl fmt::Display for Schedule {
 mod tests {
     use std::collections::BTreeSet;
 
+    use super::super::workload::MessageKind;
     use super::*;
 
     /// The events of a schedule and its values in each dimension.
@@ -189,6 +193,14 @@ mod tests {
         }
         for consumer in &workload.consumers {
             let topic = &workload.topics[consumer.topic];
+            if matches!(topic.kind, MessageKind::Priority | MessageKind::Lite) {
+                features.extend(topology.shapes.iter().map(|shape| format!("{:?} messages at {shape:?}", topic.kind)));
+                features.insert(format!("{:?} messages at {} broker names", topic.kind, topic.broker_count));
+                features
+                    .insert(format!("{:?} messages with access control {}", topic.kind, topology.has_access_control));
+                features
+                    .insert(format!("{:?} {:?} consumed through {:?}", topic.kind, consumer.sharing, consumer.path));
+            }
             features.extend([
                 format!("{:?} messages sent through {:?}", topic.kind, topic.path),
                 format!("{:?} messages consumed by {:?}", topic.kind, consumer.mode),

@@ -26,7 +26,7 @@ use super::schedule::{Schedule, Step};
 use super::topology::{APPLICATION, ControllerAddress, OPERATOR, Shape, Topology, broker_name, group_keys, pair_keys};
 use super::witness::{self, Witness};
 use super::workload::remoting::{Remoting, decode};
-use super::workload::{self, Load, Mode, QUEUES, group_name, number_of, topic_name};
+use super::workload::{self, Load, Mode, Sharing, group_name, number_of, topic_name};
 use super::{TIMEOUT, states, until, within};
 
 /// How long consumption may stall before the missing messages count as lost. The longest legitimate wait is a proxy's
@@ -34,6 +34,8 @@ use super::{TIMEOUT, states, until, within};
 const STANDSTILL_MAX: Duration = Duration::from_secs(60);
 /// How long consumers may keep receiving messages without getting to the end.
 const CATCH_UP_MAX: Duration = Duration::from_secs(600);
+/// A lite topic whose messages have left the log is deleted within seconds, and starts again at offset 0.
+const LITE_KEYS: &str = "minLiteTTl=0\nliteTtlCheckInterval=1000\n";
 
 pub(super) struct Stage {
     pub(super) topology: Topology,
@@ -87,7 +89,7 @@ impl Stage {
             name_servers: addresses.clone(),
             proxy_host: proxy.as_ref().map(|proxy| proxy.host.address.clone()).unwrap_or_default(),
             has_access_control: topology.has_access_control,
-            ledger: Mutex::new(Ledger::new(workload.consumers.len())),
+            ledger: Mutex::new(Ledger::new(workload)),
             is_sending: true.into(),
             is_calm: false.into(),
         });
@@ -124,6 +126,7 @@ impl Stage {
                     topology.broker_keys(number),
                     host = hosts[number],
                 );
+                member.keys.extend(workload.lite_parent().map(|_| LITE_KEYS));
                 member.role_keys = match shape {
                     Shape::Single | Shape::Controlled => String::new(),
                     Shape::Pair => pair_keys(number, 0).to_owned(),
@@ -147,7 +150,8 @@ impl Stage {
                 runtime,
             });
         }
-        let (topology, queues, runtime) = (topology.clone(), vec![QUEUES; workload.topics.len()], runtime.clone());
+        let queues = workload.topics.iter().map(|topic| topic.kind.queue_count()).collect();
+        let (topology, runtime) = (topology.clone(), runtime.clone());
         let is_upgrade = first_binary != binary;
         Ok(Stage {
             topology,
@@ -249,7 +253,8 @@ impl Stage {
     fn set_up(&self, broker: usize) -> Vec<Request> {
         let workload = &self.load.workload;
         let topics = (0..workload.topics.len()).filter(|topic| broker < workload.topics[*topic].broker_count);
-        let mut requests = vec![witness::create_topic(witness::TOPIC, 1), create_group(witness::GROUP, false, 16)];
+        let mut requests =
+            vec![witness::create_topic(witness::TOPIC, 1), create_group(witness::GROUP, false, 16, &json!({}))];
         requests.extend(topics.map(|topic| self.topic_request(topic)));
         requests.extend((0..workload.consumers.len()).map(|group| self.group_request(group)));
         if self.topology.has_access_control {
@@ -271,7 +276,14 @@ impl Stage {
 
     pub(super) fn group_request(&self, group: usize) -> Request {
         let consumer = &self.load.workload.consumers[group];
-        create_group(&group_name(group), consumer.mode == Mode::Fifo, consumer.retries_max)
+        let parent = topic_name(consumer.topic);
+        let attributes = match consumer.sharing {
+            None => json!({}),
+            Some(Sharing::Shared) => json!({ "+lite.bind.topic": parent }),
+            Some(Sharing::Exclusive) => json!({ "+lite.bind.topic": parent, "+lite.sub.model": "Exclusive" }),
+            Some(Sharing::Wildcard) => json!({ "+lite.bind.topic": parent, "+lite.sub.wildcard": "true" }),
+        };
+        create_group(&group_name(group), consumer.mode == Mode::Fifo, consumer.retries_max, &attributes)
     }
 
     fn start_clients(&self, seed: u64) {
@@ -432,10 +444,10 @@ impl Stage {
     }
 }
 
-fn create_group(name: &str, is_ordered: bool, retries_max: i32) -> Request {
+fn create_group(name: &str, is_ordered: bool, retries_max: i32, attributes: &serde_json::Value) -> Request {
     let config = json!({
         "groupName": name, "consumeEnable": true, "consumeMessageOrderly": is_ordered, "retryQueueNums": 1,
-        "retryMaxTimes": retries_max,
+        "retryMaxTimes": retries_max, "attributes": attributes,
     });
     Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).body(config.to_string())
 }

@@ -13,7 +13,7 @@ use super::process::restart;
 use crate::harness::ledger::{Allowance, Loses};
 use crate::harness::node::Node;
 use crate::harness::topology::{LOG_FILE_BYTES, pair_keys};
-use crate::harness::workload::{QUEUES, group_name, topic_name};
+use crate::harness::workload::{group_name, topic_name};
 use crate::harness::{Draw as _, until};
 use crate::process::tool;
 
@@ -115,8 +115,24 @@ fn share_metadata(scene: &mut Scene<'_>) -> Result<()> {
     scene.stage.brokers.iter_mut().try_for_each(|replicas| replicas.share_metadata())
 }
 
+/// Creates a topic with this many queues, or changes their number.
+fn set_queues(scene: &mut Scene<'_>, topic: usize, count: i32) -> Result<()> {
+    scene.stage.queues[topic] = count;
+    {
+        let counts = &mut scene.stage.load.ledger.lock().queue_counts[topic];
+        *counts = count.min(*counts.start())..=count.max(*counts.end());
+    }
+    command(scene, topic, &[scene.stage.topic_request(topic)])
+}
+
+/// Also recreates the parent of the lite topics, whose offsets then appear twice in the log.
 pub(super) fn recreate_topic(scene: &mut Scene<'_>) -> Result<()> {
     let topic = scene.random.below(scene.stage.queues.len());
+    let parent = scene.stage.load.workload.lite_parent().filter(|parent| *parent != topic);
+    parent.into_iter().chain([topic]).try_for_each(|topic| recreate_one_topic(scene, topic))
+}
+
+fn recreate_one_topic(scene: &mut Scene<'_>, topic: usize) -> Result<()> {
     let name = topic_name(topic);
     scene.log(&name);
     scene.allow(Allowance {
@@ -133,13 +149,19 @@ pub(super) fn recreate_topic(scene: &mut Scene<'_>) -> Result<()> {
         until("a name server deletes the topic", || Ok(delete().filter(Response::is_success)))?;
     }
     scene.wait(2_000..6_000);
-    scene.stage.queues[topic] = QUEUES;
-    command(scene, topic, &[scene.stage.topic_request(topic)])?;
+    set_queues(scene, topic, scene.stage.load.workload.topics[topic].kind.queue_count())?;
     share_metadata(scene)
 }
 
+/// Also recreates a lite group, whose offsets are in another table.
 pub(super) fn recreate_group(scene: &mut Scene<'_>) -> Result<()> {
-    let group = scene.random.below(scene.stage.load.workload.consumers.len());
+    let consumers = &scene.stage.load.workload.consumers;
+    let group = scene.random.below(consumers.len());
+    let lite_group = consumers.iter().position(|consumer| consumer.sharing.is_some()).filter(|it| *it != group);
+    lite_group.into_iter().chain([group]).try_for_each(|group| recreate_one_group(scene, group))
+}
+
+fn recreate_one_group(scene: &mut Scene<'_>, group: usize) -> Result<()> {
     let (name, topic) = (group_name(group), scene.stage.load.workload.consumers[group].topic);
     scene.log(&name);
     scene.allow(Allowance { group: Some(group), loses: Loses::Due, clears_offsets: true, ..Allowance::rewind() });
@@ -151,19 +173,20 @@ pub(super) fn recreate_group(scene: &mut Scene<'_>) -> Result<()> {
 
 pub(super) fn add_queues(scene: &mut Scene<'_>) -> Result<()> {
     for topic in 0..scene.stage.queues.len() {
-        scene.stage.queues[topic] += 1;
-        command(scene, topic, &[scene.stage.topic_request(topic)])?;
+        set_queues(scene, topic, scene.stage.queues[topic] + 1)?;
     }
     share_metadata(scene)
 }
 
-/// What is in a removed queue is lost. Timer messages that are due later must go to a queue that is left.
+/// What is in a removed queue is lost, unless a lite topic has it. Timer messages that are due later must go to a queue
+/// that is left.
 pub(super) fn remove_queues(scene: &mut Scene<'_>) -> Result<()> {
     let spared = scene.random.below(scene.stage.queues.len());
     for topic in (0..scene.stage.queues.len()).filter(|topic| *topic != spared) {
-        scene.allow(Allowance { topic: Some(topic), loses: Loses::Due, ..Allowance::rewind() });
-        scene.stage.queues[topic] = (scene.stage.queues[topic] - 1).max(1);
-        command(scene, topic, &[scene.stage.topic_request(topic)])?;
+        if scene.stage.load.workload.lite_parent() != Some(topic) {
+            scene.allow(Allowance { topic: Some(topic), loses: Loses::Due, ..Allowance::rewind() });
+        }
+        set_queues(scene, topic, (scene.stage.queues[topic] - 1).max(1))?;
     }
     share_metadata(scene)
 }

@@ -9,10 +9,7 @@ use tokio::time::sleep;
 
 use super::grpc::Grpc;
 use super::remoting::{Queue, Remoting, Subscription};
-use super::{
-    Attendance, BATCH_MAX, Consumer, INVISIBLE_TIME, Load, Mode, Path, Received, group_name, message_id, number_of,
-    topic_name,
-};
+use super::{Attendance, Consumer, INVISIBLE_TIME, Load, Mode, Path, Received, message_id, number_of};
 use crate::harness::Draw as _;
 use crate::harness::ledger::{Allowance, Delivery, Handling, Poll, Time};
 use crate::harness::oracle::{Kind, Violation};
@@ -24,8 +21,7 @@ const SLOW_PROCESSING: Duration = Duration::from_secs(7);
 const ACK_MARGIN: Duration = Duration::from_secs(4);
 
 pub(super) async fn run(load: Arc<Load>, group: usize, broker: usize, mut random: Random) {
-    let spec = load.workload.consumers[group].clone();
-    let subscription = Subscription { group: group_name(group), topic: topic_name(spec.topic), broker, spec };
+    let subscription = load.subscription(group, broker);
     let client = Arc::new(Client { load, group, subscription });
     let (load, spec) = (&client.load, &client.subscription.spec);
     let remoting = load.remoting(spec.path);
@@ -41,16 +37,7 @@ pub(super) async fn run(load: Arc<Load>, group: usize, broker: usize, mut random
     let (mut offsets, mut is_pulling) = (BTreeMap::new(), spec.mode == Mode::Pull);
     let mut up_until = load.now() + random.millis(3_000..9_000);
     loop {
-        if spec.attendance != Attendance::Steady && load.now() > up_until && client.has_polled() {
-            let back = if spec.attendance == Attendance::Backlog {
-                Time::MAX
-            } else {
-                load.now() + random.millis(3_000..20_000)
-            };
-            while load.now() < back && !load.is_calm() {
-                sleep(POLL_INTERVAL).await;
-            }
-            up_until = load.now() + random.millis(3_000..12_000);
+        if client.take_break(&mut up_until, &mut random).await {
             offsets.clear();
         }
         if is_pulling && spec.moves_to_grpc && load.is_calm() {
@@ -72,14 +59,14 @@ pub(super) async fn run(load: Arc<Load>, group: usize, broker: usize, mut random
     }
 }
 
-struct Client {
-    load: Arc<Load>,
-    group: usize,
-    subscription: Subscription,
+pub(super) struct Client {
+    pub(super) load: Arc<Load>,
+    pub(super) group: usize,
+    pub(super) subscription: Subscription,
 }
 
 #[derive(Clone)]
-enum Popper {
+pub(super) enum Popper {
     Remoting(Arc<Remoting>),
     Grpc(Arc<Grpc>),
 }
@@ -88,6 +75,31 @@ enum Popper {
 type Entry = (usize, usize);
 
 impl Client {
+    /// Runs a member of a lite group.
+    pub(super) async fn keep_popping(self: Arc<Self>, popper: Popper, mut random: Random) {
+        let mut up_until = self.load.now() + random.millis(3_000..9_000);
+        loop {
+            self.take_break(&mut up_until, &mut random).await;
+            let has_more = self.pop(&popper).await;
+            sleep(if has_more { POLL_INTERVAL / 10 } else { POLL_INTERVAL }).await;
+        }
+    }
+
+    /// Stays down for as long as its [`Attendance`] says, once `up_until` has passed. Returns whether it was down.
+    async fn take_break(&self, up_until: &mut Time, random: &mut Random) -> bool {
+        let (load, attendance) = (&self.load, self.subscription.spec.attendance);
+        if attendance == Attendance::Steady || load.now() <= *up_until || !self.has_polled() {
+            return false;
+        }
+        let back =
+            if attendance == Attendance::Backlog { Time::MAX } else { load.now() + random.millis(3_000..20_000) };
+        while load.now() < back && !load.is_calm() {
+            sleep(POLL_INTERVAL).await;
+        }
+        *up_until = load.now() + random.millis(3_000..12_000);
+        true
+    }
+
     /// Pulls each queue once. Returns whether there may be more.
     async fn pull_all(&self, remoting: &Remoting, offsets: &mut BTreeMap<Queue, i64>) -> bool {
         let (requested, mut has_more, mut has_all_offsets) = (self.load.now(), false, true);
@@ -148,12 +160,13 @@ impl Client {
     async fn pop(self: &Arc<Self>, popper: &Popper) -> bool {
         let (subscription, requested) = (&self.subscription, self.load.now());
         let messages = match popper {
+            Popper::Remoting(remoting) if subscription.spec.sharing.is_some() => remoting.pop_lite(subscription).await,
             Popper::Remoting(remoting) => remoting.pop(subscription).await,
             Popper::Grpc(grpc) => grpc.receive(subscription).await,
         };
         let Some(messages) = messages else { return false };
         // A full response may have left out queues.
-        if messages.len() < BATCH_MAX {
+        if messages.len() < subscription.batch_max {
             self.note_poll(messages.first().map_or(subscription.broker, |message| message.position.broker), requested);
         }
         let mode = if subscription.spec.mode == Mode::Fifo { Mode::Fifo } else { Mode::Pop };
@@ -214,7 +227,8 @@ impl Client {
         let received = ledger.now();
         let deliveries = ledger.groups[self.group].deliveries.entry(number).or_default();
         let handling = if is_calm { Handling::Process } else { handling(spec, mode, number, deliveries.len()) };
-        deliveries.push(Delivery { requested, received, position: message.position, handling, confirmed: None });
+        let (member, position) = (self.subscription.member, message.position);
+        deliveries.push(Delivery { requested, received, member, position, handling, confirmed: None });
         Some(((number, deliveries.len() - 1), handling))
     }
 

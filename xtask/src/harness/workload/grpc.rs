@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use raptormq_grpc as pb;
-use raptormq_grpc::messaging_service_client::MessagingServiceClient;
-use raptormq_grpc::receive_message_response::Content;
-use raptormq_grpc::settings::PubSub;
-use raptormq_grpc::telemetry_command::Command;
+use raptormq_grpc::unstable as pb;
+use raptormq_grpc::unstable::messaging_service_client::MessagingServiceClient;
+use raptormq_grpc::unstable::receive_message_response::Content;
+use raptormq_grpc::unstable::settings::PubSub;
+use raptormq_grpc::unstable::telemetry_command::Command;
+use raptormq_protocol::body::LiteSubscriptionAction;
 use ring::hmac;
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
@@ -16,8 +17,8 @@ use tonic::transport::{Channel, Endpoint};
 use super::producer::Outgoing;
 use super::remoting::Subscription;
 use super::{
-    BATCH_MAX, HEARTBEAT_INTERVAL, INVISIBLE_TIME, Load, MessageKind, REQUEST_TIMEOUT, Received, body, is_left_open,
-    is_rolled_back, message_id, number_of, position_of,
+    HEARTBEAT_INTERVAL, INVISIBLE_TIME, Load, MessageKind, REQUEST_TIMEOUT, Received, body, is_left_open,
+    is_rolled_back, lite, message_id, number_of, position_of,
 };
 use crate::harness::topology::broker_name;
 
@@ -46,11 +47,15 @@ impl Grpc {
         Grpc::start(load, format!("{topic}@producer"), pb::ClientType::Producer, PubSub::Publishing(publishing))
     }
 
-    pub(super) fn consumer(load: &Load, Subscription { group, topic, broker, .. }: &Subscription) -> Arc<Grpc> {
+    pub(super) fn consumer(load: &Load, subscription: &Subscription) -> Arc<Grpc> {
+        let Subscription { group, topic, broker, spec, .. } = subscription;
+        let (id, client_type) = match spec.sharing {
+            Some(_) => (subscription.lite_client_id(), pb::ClientType::LiteSimpleConsumer),
+            None => (format!("{group}@grpc{broker}"), pb::ClientType::SimpleConsumer),
+        };
         let subscriptions = vec![pb::SubscriptionEntry { topic: pb::resource(topic), expression: everything() }];
         let subscription = pb::Subscription { group: pb::resource(group), subscriptions, ..Default::default() };
-        let id = format!("{group}@grpc{broker}");
-        Grpc::start(load, id, pb::ClientType::SimpleConsumer, PubSub::Subscription(subscription))
+        Grpc::start(load, id, client_type, PubSub::Subscription(subscription))
     }
 
     fn start(load: &Load, id: String, client_type: pb::ClientType, pub_sub: PubSub) -> Arc<Grpc> {
@@ -119,6 +124,14 @@ impl Grpc {
                     system.message_group = Some(outgoing.key.to_string());
                     pb::MessageType::Fifo
                 }
+                MessageKind::Priority => {
+                    system.priority = Some(outgoing.destination as i32);
+                    pb::MessageType::Priority
+                }
+                MessageKind::Lite => {
+                    system.lite_topic = Some(lite::name(outgoing.destination));
+                    pb::MessageType::Lite
+                }
                 // The protocol has no delay levels.
                 MessageKind::DelayLevel | MessageKind::Timer => {
                     system.delivery_timestamp = Some(pb::timestamp(due_ms));
@@ -157,6 +170,29 @@ impl Grpc {
         }));
     }
 
+    /// The proxy passes the change to all broker names.
+    pub(super) async fn subscribe_lite(
+        &self,
+        subscription: &Subscription,
+        action: LiteSubscriptionAction,
+        names: Vec<String>,
+    ) -> bool {
+        let action = match action {
+            LiteSubscriptionAction::PartialAdd => pb::LiteSubscriptionAction::PartialAdd,
+            LiteSubscriptionAction::PartialRemove => pb::LiteSubscriptionAction::PartialRemove,
+            LiteSubscriptionAction::CompleteAdd => pb::LiteSubscriptionAction::CompleteAdd,
+            LiteSubscriptionAction::CompleteRemove => pb::LiteSubscriptionAction::CompleteRemove,
+        };
+        let request = pb::SyncLiteSubscriptionRequest {
+            action: action.into(),
+            topic: pb::resource(&subscription.topic),
+            group: pb::resource(&subscription.group),
+            lite_topic_set: names,
+            ..Default::default()
+        };
+        call!(self.sync_lite_subscription(request)).is_some_and(|response| is_ok(&response.status))
+    }
+
     pub(super) async fn receive(&self, subscription: &Subscription) -> Option<Vec<Received>> {
         let broker = Some(pb::Broker { name: broker_name(subscription.broker).to_owned(), ..Default::default() });
         let queue = pb::MessageQueue { topic: pb::resource(&subscription.topic), id: -1, broker, ..Default::default() };
@@ -164,7 +200,7 @@ impl Grpc {
             group: pb::resource(&subscription.group),
             message_queue: Some(queue),
             filter_expression: everything(),
-            batch_size: BATCH_MAX as i32,
+            batch_size: subscription.batch_max as i32,
             invisible_duration: Some(pb::duration(INVISIBLE_TIME.as_millis() as i64)),
             long_polling_timeout: Some(pb::duration(POLLING_TIME.as_millis() as i64)),
             ..Default::default()
@@ -195,13 +231,21 @@ impl Grpc {
     ) -> bool {
         let (group, topic) = (pb::resource(&subscription.group), pb::resource(&subscription.topic));
         let (message_id, receipt_handle) = (message.id.clone(), message.receipt_handle.clone());
+        let lite_topic = subscription.lite_topic(message);
         let status = if let Some(time) = retry {
             let invisible_duration = Some(pb::duration(time.as_millis() as i64));
-            let request =
-                pb::ChangeInvisibleDurationRequest { group, topic, receipt_handle, invisible_duration, message_id };
+            let request = pb::ChangeInvisibleDurationRequest {
+                group,
+                topic,
+                receipt_handle,
+                invisible_duration,
+                message_id,
+                lite_topic,
+                suspend: None,
+            };
             call!(self.change_invisible_duration(request)).and_then(|response| response.status)
         } else {
-            let entries = vec![pb::AckMessageEntry { message_id, receipt_handle }];
+            let entries = vec![pb::AckMessageEntry { message_id, receipt_handle, lite_topic }];
             call!(self.ack_message(pb::AckMessageRequest { group, topic, entries }))
                 .and_then(|response| response.status)
         };
@@ -223,7 +267,7 @@ fn received(message: pb::Message) -> Option<Received> {
     Some(Received {
         id: system.message_id,
         body,
-        position: position_of(&receipt_handle)?,
+        position: position_of(&receipt_handle, system.lite_topic.as_deref())?,
         receipt_handle,
         log_offset: 0,
     })

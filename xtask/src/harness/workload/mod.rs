@@ -1,9 +1,11 @@
-//! The clients of a schedule: topics with one producer each, and consumer groups with one member each.
+//! The clients of a schedule: topics with one producer each, and consumer groups with one member each, or two in
+//! a [`lite`] group.
 //!
 //! [`producer`] and [`consumer`] decide what to do and record it. [`remoting`] and [`grpc`] speak the protocols.
 
 mod consumer;
 mod grpc;
+mod lite;
 mod producer;
 pub(super) mod remoting;
 
@@ -18,16 +20,20 @@ use raptormq_testkit::Random;
 use super::Draw as _;
 use super::ledger::{Ledger, Position, Time};
 use super::topology::{APPLICATION, Topology};
-use remoting::Remoting;
+pub(super) use lite::Sharing;
+use remoting::{Remoting, Subscription};
 
 pub(super) const INVISIBLE_TIME: Duration = Duration::from_secs(14);
-/// Queues of a new topic at each broker name.
-pub(super) const QUEUES: i32 = 2;
+const QUEUES: i32 = 2;
 /// How long a client waits for a response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// Messages that a consumer requests at once.
 const BATCH_MAX: usize = 32;
+/// Small, so that a pop has to choose among the waiting messages.
+const PRIORITY_BATCH_MAX: usize = 8;
+/// Queues of a new priority topic. Producers also use two priorities above its levels.
+const PRIORITY_LEVELS: i32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MessageKind {
@@ -39,10 +45,14 @@ pub(super) enum MessageKind {
     Timer,
     /// Committed, rolled back, or left to the broker's check.
     Transaction,
+    Priority,
+    /// For a lite topic.
+    Lite,
 }
 
 impl MessageKind {
-    const ALL: [MessageKind; 7] =
+    /// The kinds that every release has.
+    const BASIC: [MessageKind; 7] =
         [Self::Plain, Self::Batch, Self::Fifo, Self::DelayLevel, Self::Timer, Self::Timer, Self::Transaction];
 
     /// Whether the broker puts such a message into its queue later.
@@ -57,7 +67,14 @@ impl MessageKind {
             Self::Fifo => "FIFO",
             Self::DelayLevel | Self::Timer => "DELAY",
             Self::Transaction => "TRANSACTION",
+            Self::Priority => "PRIORITY",
+            Self::Lite => "LITE",
         }
+    }
+
+    /// Queues of a new topic at each broker name.
+    pub(super) fn queue_count(self) -> i32 {
+        if self == Self::Priority { PRIORITY_LEVELS } else { QUEUES }
     }
 }
 
@@ -81,7 +98,7 @@ impl Path {
 pub(super) enum Mode {
     Pull,
     Pop,
-    /// Ordered pop.
+    /// Ordered pop, of a topic's queues or of its lite topics.
     Fifo,
 }
 
@@ -117,6 +134,8 @@ pub(super) struct Consumer {
     pub(super) moves_to_grpc: bool,
     /// Retries before a message becomes a dead letter.
     pub(super) retries_max: i32,
+    /// Set in a lite group.
+    pub(super) sharing: Option<Sharing>,
 }
 
 #[derive(Clone, Debug)]
@@ -132,7 +151,7 @@ impl Workload {
             if random.one_in(5) { &[Direct][..] } else { &[Direct, Direct, Grpc, Grpc, Port8080, Port8080Legacy] };
         let (mut topics, mut consumers) = (Vec::new(), Vec::new());
         for topic in 0..3 {
-            topics.push(Topic { kind: random.pick(&MessageKind::ALL), path: random.pick(paths), broker_count: 1 });
+            topics.push(Topic { kind: random.pick(&MessageKind::BASIC), path: random.pick(paths), broker_count: 1 });
             for _ in 0..2 {
                 let path = random.pick(paths);
                 let mode = match path {
@@ -151,10 +170,47 @@ impl Workload {
                     has_failures: !random.one_in(3),
                     moves_to_grpc,
                     retries_max: random.pick(&[1, 16]),
+                    sharing: None,
                 });
             }
         }
         Workload { topics, consumers }
+    }
+
+    /// Adds a parent of lite topics with two groups, and to half of the workloads a priority topic.
+    pub(super) fn draw_priority_and_lite(&mut self, random: &mut Random) {
+        use Attendance::{Backlog, Intermittent, Steady};
+        use Path::{Direct, Grpc, Port8080};
+        let has_proxy = self.uses_proxy();
+        let path = |random: &mut Random, paths: &[Path]| if has_proxy { random.pick(paths) } else { Direct };
+        let consumer = |random: &mut Random, topic, mode, path| Consumer {
+            topic,
+            mode,
+            path,
+            attendance: random.pick(&[Steady, Intermittent, Backlog]),
+            starts_at_end: mode == Mode::Pop && path == Grpc,
+            has_failures: true,
+            moves_to_grpc: false,
+            retries_max: 16,
+            sharing: None,
+        };
+        if !random.one_in(2) {
+            let [producer, reader] = [(); 2].map(|()| path(random, &[Direct, Grpc, Port8080]));
+            self.consumers.push(consumer(random, self.topics.len(), Mode::Pop, reader));
+            self.topics.push(Topic { kind: MessageKind::Priority, path: producer, broker_count: 1 });
+        }
+        let (all, left_out) = ([Sharing::Shared, Sharing::Exclusive, Sharing::Wildcard], random.below(3));
+        for sharing in all.into_iter().filter(|sharing| *sharing != all[left_out]) {
+            let reader = path(random, &[Direct, Grpc]);
+            self.consumers
+                .push(Consumer { sharing: Some(sharing), ..consumer(random, self.topics.len(), Mode::Fifo, reader) });
+        }
+        let path = path(random, &[Direct, Grpc, Port8080]);
+        self.topics.push(Topic { kind: MessageKind::Lite, path, broker_count: 1 });
+    }
+
+    pub(super) fn lite_parent(&self) -> Option<usize> {
+        self.topics.iter().position(|topic| topic.kind == MessageKind::Lite)
     }
 
     /// Puts each topic on all broker names, unless it has a client that cannot name a broker.
@@ -197,6 +253,7 @@ impl Workload {
         ] {
             text.extend(is_set.then(|| format!(", {words}")));
         }
+        text.extend(consumer.sharing.map(|sharing| format!(", {sharing:?}")));
         text + ")"
     }
 }
@@ -234,10 +291,22 @@ impl Load {
             tokio::spawn(producer::run(self.clone(), topic, Random::new(seed ^ topic as u64)));
         }
         for (group, consumer) in self.workload.consumers.iter().enumerate() {
+            let random = || Random::new(seed ^ ((group as u64 + 1) << 8));
+            if let Some(sharing) = consumer.sharing {
+                tokio::spawn(lite::run(self.clone(), group, sharing, random()));
+                continue;
+            }
             for broker in 0..self.workload.topics[consumer.topic].broker_count {
-                tokio::spawn(consumer::run(self.clone(), group, broker, Random::new(seed ^ ((group as u64 + 1) << 8))));
+                tokio::spawn(consumer::run(self.clone(), group, broker, random()));
             }
         }
+    }
+
+    fn subscription(&self, group: usize, broker: usize) -> Subscription {
+        let spec = self.workload.consumers[group].clone();
+        let is_priority = self.workload.topics[spec.topic].kind == MessageKind::Priority;
+        let batch_max = if is_priority { PRIORITY_BATCH_MAX } else { BATCH_MAX };
+        Subscription { group: group_name(group), topic: topic_name(spec.topic), broker, member: 0, batch_max, spec }
     }
 
     pub(super) fn now(&self) -> Time {
@@ -284,12 +353,16 @@ pub(super) fn number_of(bytes: &[u8]) -> Option<usize> {
     (body(number).as_bytes() == bytes).then_some(number)
 }
 
-/// The position that a receipt handle names.
-fn position_of(receipt_handle: &str) -> Option<Position> {
+/// The position that a receipt handle names, in a topic or in the lite topic with this name.
+fn position_of(receipt_handle: &str, lite_topic: Option<&str>) -> Option<Position> {
     let words: Vec<&str> = receipt_handle.split(' ').collect();
     let [_, _, _, _, topic_kind, broker, queue, offset, ..] = words[..] else { return None };
     let broker = (0..2).find(|number| super::topology::broker_name(*number) == broker)?;
-    Some(Position { broker, is_retry: topic_kind != "0", queue: queue.parse().ok()?, offset: offset.parse().ok()? })
+    let queue = match lite_topic {
+        Some(name) => lite::number(name)? as i32,
+        None => queue.parse().ok()?,
+    };
+    Some(Position { broker, is_retry: topic_kind != "0", queue, offset: offset.parse().ok()? })
 }
 
 /// The outcome of a transaction, also when a broker checks it.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use raptormq_testkit::Random;
 
 use super::grpc::Grpc;
-use super::{Load, MessageKind, Path, is_rolled_back, topic_name};
+use super::{Load, MessageKind, PRIORITY_LEVELS, Path, is_rolled_back, lite, topic_name};
 use crate::harness::Draw as _;
 use crate::harness::ledger::Message;
 use crate::harness::topology::ROLL_WINDOW_S;
@@ -25,6 +25,8 @@ pub(super) struct Outgoing {
     pub(super) delay_level: usize,
     /// Selects the broker name and the queue, or the message group.
     pub(super) key: usize,
+    /// The priority, or the number of the lite topic.
+    pub(super) destination: usize,
 }
 
 pub(super) async fn run(load: Arc<Load>, topic: usize, mut random: Random) {
@@ -48,20 +50,26 @@ pub(super) async fn run(load: Arc<Load>, topic: usize, mut random: Random) {
             _ => Duration::ZERO,
         };
         let count = if spec.kind == MessageKind::Batch { 2 + random.below(3) } else { 1 };
+        let destination = match spec.kind {
+            MessageKind::Priority => random.below(PRIORITY_LEVELS as usize + 2),
+            MessageKind::Lite => lite::choose(load.now(), &mut random),
+            _ => 0,
+        };
         let numbers = {
             let ledger = &mut *load.ledger.lock();
             let (first, sent) = (ledger.messages.len(), ledger.now());
             ledger.messages.extend((first..first + count).map(|number| {
                 let is_rolled_back = spec.kind == MessageKind::Transaction && is_rolled_back(number);
-                Message { topic, sent, delay, is_rolled_back, ..Message::default() }
+                Message { topic, sent, delay, destination, is_rolled_back, ..Message::default() }
             }));
             first..first + count
         };
         let (key, delay_level) = (random.below(24), level + 1);
-        let outgoing = Outgoing { topic: name.clone(), kind: spec.kind, numbers, delay, delay_level, key };
+        let outgoing = Outgoing { topic: name.clone(), kind: spec.kind, numbers, delay, delay_level, key, destination };
+        let broker = if spec.kind == MessageKind::Lite { destination } else { key / 12 } % spec.broker_count;
         let stored_at = match &grpc {
             Some(grpc) => grpc.send(&outgoing).await.map(|()| None),
-            None => remoting.send(&outgoing, key / 12 % spec.broker_count).await.map(Some),
+            None => remoting.send(&outgoing, broker).await.map(Some),
         };
         if let Some(broker) = stored_at {
             let ledger = &mut *load.ledger.lock();

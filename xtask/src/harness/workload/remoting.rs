@@ -6,11 +6,13 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raptormq_auth::Credentials;
+use raptormq_protocol::body::{LiteSubscriptionAction, LiteSubscriptionChange, LiteSubscriptionCtlRequestBody};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::{Command, Language};
 use raptormq_protocol::header::{
-    AckMessageRequestHeader, ConsumerSendMsgBackRequestHeader, PopMessageRequestHeader, PopMessageResponseHeader,
-    PullMessageRequestHeader, SendMessageRequestHeaderV2, SendMessageResponseHeader,
+    AckMessageRequestHeader, ConsumerSendMsgBackRequestHeader, LiteTopicHeader, PopLiteMessageRequestHeader,
+    PopMessageRequestHeader, PopMessageResponseHeader, PullMessageRequestHeader, SendMessageRequestHeaderV2,
+    SendMessageResponseHeader,
 };
 use raptormq_protocol::heartbeat::{ConsumeType, HeartbeatData, ProducerData};
 use raptormq_protocol::json;
@@ -23,8 +25,8 @@ use raptormq_testkit::peer::{consumer_data, heartbeat_request, pull_header, send
 
 use super::producer::Outgoing;
 use super::{
-    BATCH_MAX, Consumer, HEARTBEAT_INTERVAL, INVISIBLE_TIME, MessageKind, Mode, Path, QUEUES, REQUEST_TIMEOUT,
-    Received, body, is_left_open, is_rolled_back, message_id, number_of, position_of,
+    Consumer, HEARTBEAT_INTERVAL, INVISIBLE_TIME, MessageKind, Mode, Path, QUEUES, REQUEST_TIMEOUT, Received, body,
+    is_left_open, is_rolled_back, lite, message_id, number_of, position_of,
 };
 use crate::harness::ledger::Position;
 use crate::harness::topology::broker_name;
@@ -49,7 +51,22 @@ pub(super) struct Subscription {
     pub(super) group: String,
     pub(super) topic: String,
     pub(super) broker: usize,
+    /// Only a lite group has more than one member.
+    pub(super) member: usize,
+    pub(super) batch_max: usize,
     pub(super) spec: Consumer,
+}
+
+impl Subscription {
+    /// The same at all broker names.
+    pub(super) fn lite_client_id(&self) -> String {
+        format!("{}@member{}", self.group, self.member)
+    }
+
+    /// The lite topic of a message that this subscription has received.
+    pub(super) fn lite_topic(&self, message: &Received) -> Option<String> {
+        self.spec.sharing.map(|_| lite::name(message.position.queue as usize))
+    }
 }
 
 /// A queue of a subscription's topic, or the queue of its retry topic.
@@ -163,6 +180,8 @@ impl Remoting {
         match kind {
             MessageKind::Plain => {}
             MessageKind::Fifo => add("__SHARDINGKEY", &key.to_string()),
+            MessageKind::Priority => add(properties::name::PRIORITY, &outgoing.destination.to_string()),
+            MessageKind::Lite => add(properties::name::LITE_TOPIC, &lite::name(outgoing.destination)),
             MessageKind::DelayLevel => add("DELAY", &outgoing.delay_level.to_string()),
             MessageKind::Timer => add("TIMER_DELAY_MS", &outgoing.delay.as_millis().to_string()),
             MessageKind::Transaction => {
@@ -295,7 +314,7 @@ impl Remoting {
             consumer_group: &subscription.group,
             topic: &subscription.topic,
             queue_id: -1,
-            max_msg_nums: BATCH_MAX as i32,
+            max_msg_nums: subscription.batch_max as i32,
             invisible_time: INVISIBLE_TIME.as_millis() as i64,
             poll_time: 500,
             init_mode: subscription.spec.starts_at_end.into(),
@@ -320,7 +339,54 @@ impl Remoting {
                 let (start, broker) = (start.unwrap_or(offset), broker_name(subscription.broker));
                 format!("{start} {pop_time} {invisible_time} {revive_qid} 0 {broker} {queue} {offset}")
             });
-            Some(received(message, position_of(&handle)?, handle))
+            Some(received(message, position_of(&handle, None)?, handle))
+        };
+        decode(&response)?.iter().map(popped).collect()
+    }
+
+    pub(super) async fn subscribe_lite(
+        &self,
+        subscription: &Subscription,
+        action: LiteSubscriptionAction,
+        names: Vec<String>,
+    ) -> bool {
+        let change = LiteSubscriptionChange {
+            action: Some(action),
+            client_id: subscription.lite_client_id(),
+            group: subscription.group.clone(),
+            topic: subscription.topic.clone(),
+            lite_topic_set: names,
+            ..Default::default()
+        };
+        let body = serde_json::json!(LiteSubscriptionCtlRequestBody { subscription_set: vec![change] }).to_string();
+        let response =
+            self.call_broker(subscription, Request::new(RequestCode::LITE_SUBSCRIPTION_CTL).body(body)).await;
+        response.is_some_and(|(response, is_master)| response.is_success() && is_master)
+    }
+
+    pub(super) async fn pop_lite(&self, subscription: &Subscription) -> Option<Vec<Received>> {
+        let header = PopLiteMessageRequestHeader {
+            client_id: &subscription.lite_client_id(),
+            consumer_group: &subscription.group,
+            topic: &subscription.topic,
+            max_msg_num: subscription.batch_max as i32,
+            invisible_time: INVISIBLE_TIME.as_millis() as i64,
+            poll_time: 500,
+            born_time: std::time::UNIX_EPOCH.elapsed().ok()?.as_millis() as i64,
+            attempt_id: None,
+        };
+        let (response, _) =
+            self.call_broker(subscription, Request::new(RequestCode::POP_LITE_MESSAGE).header(&header)).await?;
+        if !response.is_success() {
+            return (response.code == ResponseCode::POLLING_TIMEOUT).then(Vec::new);
+        }
+        let PopMessageResponseHeader { pop_time, invisible_time, revive_qid, .. } = response.header().ok()?;
+        let popped = |message: &MessageExt| {
+            let (broker, offset) =
+                (broker_name(subscription.broker), message.property(properties::name::INNER_MULTI_QUEUE_OFFSET)?);
+            let handle = format!("0 {pop_time} {invisible_time} {revive_qid} 0 {broker} 0 {offset}");
+            let position = position_of(&handle, Some(message.property(properties::name::LITE_TOPIC)?))?;
+            Some(received(message, position, handle))
         };
         decode(&response)?.iter().map(popped).collect()
     }
@@ -334,14 +400,16 @@ impl Remoting {
     ) -> bool {
         let Subscription { group, topic, .. } = subscription;
         let topic = if message.position.is_retry { format!("{RETRY_PREFIX}{group}_{topic}") } else { topic.clone() };
+        let lite_topic = subscription.lite_topic(message);
         let header = AckMessageRequestHeader {
             consumer_group: group,
             topic: &topic,
-            queue_id: message.position.queue,
+            queue_id: if lite_topic.is_some() { 0 } else { message.position.queue },
             extra_info: &message.receipt_handle,
             offset: message.position.offset,
             invisible_time: retry.map(|time| time.as_millis() as i64),
         };
+        let header = (header, LiteTopicHeader { lite_topic: lite_topic.as_deref() });
         let code = if retry.is_some() { RequestCode::CHANGE_MESSAGE_INVISIBLETIME } else { RequestCode::ACK_MESSAGE };
         self.call_broker(subscription, Request::new(code).header(&header))
             .await
