@@ -10,6 +10,7 @@ use crate::cluster::Cluster;
 use crate::consume::Consumers;
 use crate::core::Core;
 use crate::deferred::Deferred;
+use crate::lite::Lite;
 use crate::pop::Pops;
 use crate::stats::Stats;
 use crate::stats::stalls::StallSample;
@@ -21,6 +22,7 @@ pub struct Broker {
     pub(crate) consumers: Arc<Consumers>,
     pub(crate) deferred: Arc<Deferred>,
     pub(crate) pops: Arc<Pops>,
+    pub(crate) lite: Arc<Lite>,
     pub(crate) cluster: Arc<Cluster>,
     /// The watchdog thread's latest observation.
     pub(crate) watchdog_sample: ArcSwap<StallSample>,

@@ -23,6 +23,7 @@
 //! | `cluster` | name servers, replication, elections, changes of role |
 //! | `message_state` | finds the copies of a message, and their state in each group |
 //! | `group_state` | lag, reset and deletion across all state of a consumer group |
+//! | `lite` | subscriptions to lite topics, and their delivery |
 //! | `pop` | pop, ack and revive |
 //! | `deferred` | delay levels, timer messages, transactions |
 //! | `consume` | clients, filters, locks, pulls, long polling |
@@ -46,6 +47,7 @@ mod deferred;
 mod error;
 mod group_state;
 mod handlers;
+mod lite;
 mod message_state;
 mod metadata;
 mod metrics;

@@ -17,6 +17,7 @@ const LAYERS: &[&str] = &[
     "consume",
     "deferred",
     "pop",
+    "lite",
     "group_state",
     "message_state",
     "cluster",

@@ -40,6 +40,7 @@ use crate::consume::Consumers;
 use crate::core::Core;
 use crate::deferred::Deferred;
 use crate::group_state::queue_deletions::Deletions;
+use crate::lite::Lite;
 use crate::pop::Pops;
 use crate::stats::Stats;
 
@@ -50,6 +51,7 @@ pub(crate) struct Cluster {
     pub(crate) consumers: Arc<Consumers>,
     pub(crate) deferred: Arc<Deferred>,
     pub(crate) pops: Arc<Pops>,
+    pub(crate) lite: Arc<Lite>,
     pub(crate) registrar: Registrar,
     pub(crate) routes: Routes,
     /// `None` without elections.
@@ -63,11 +65,12 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(
-        pops: Arc<Pops>,
+        lite: Arc<Lite>,
         registrar: Registrar,
         elected: Option<Arc<Elected>>,
         ha_tls: Option<Arc<HaTls>>,
     ) -> Cluster {
+        let pops = Arc::clone(&lite.pops);
         Cluster {
             core: Arc::clone(&pops.core),
             stats: Arc::clone(&pops.stats),
@@ -75,6 +78,7 @@ impl Cluster {
             deferred: Arc::clone(&pops.deferred),
             following: ha::following(&pops.core.settings()),
             pops,
+            lite,
             registrar,
             routes: Routes::default(),
             elected,

@@ -20,6 +20,7 @@ pub(super) fn promote(cluster: &Cluster) {
 pub(super) fn pause(cluster: &Cluster) {
     cluster.core.role.set_writable(false);
     crate::pop::paused(&cluster.pops);
+    cluster.lite.paused();
 }
 
 /// Pauses a master and appends the state that exists only in memory, before a planned change of role.
@@ -43,7 +44,10 @@ pub(super) fn demote(cluster: &Cluster, broker_id: i64) {
 }
 
 fn change(cluster: &Cluster, broker_id: i64) {
-    cluster.core.role.change(broker_id, || crate::pop::role_changed(&cluster.pops));
+    cluster.core.role.change(broker_id, || {
+        crate::pop::role_changed(&cluster.pops);
+        cluster.lite.role_changed();
+    });
     cluster.deferred.alarm.ring(i64::MIN);
     cluster.registrar.topics_changed();
 }

@@ -295,6 +295,9 @@ pub(crate) fn address_of(queue: &Arc<Queue>) -> usize {
 pub(crate) fn wake(consumers: &Consumers, staging: &Staging) {
     // A pull that is suspended from now on sees the messages itself.
     fence(Ordering::SeqCst);
+    if consumers.core.store.has_filled_lite_topics() {
+        consumers.lite_arrivals.notify_one();
+    }
     if staging.queues().all(|queue| queue.holds.load(Ordering::SeqCst) == 0) {
         return;
     }
@@ -313,7 +316,7 @@ pub(crate) fn wake_for<'a>(consumers: &Consumers, arrivals: impl Iterator<Item =
 }
 
 /// The watermark that makes messages readable: the confirm offset with elections, otherwise the flushed offset.
-fn readable(store: &Store) -> &Watermark {
+pub(crate) fn readable(store: &Store) -> &Watermark {
     store.confirmed().unwrap_or(store.watermarks().flushed)
 }
 

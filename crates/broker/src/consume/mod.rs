@@ -24,6 +24,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use self::clients::Clients;
 use self::filter::registry::ConsumerFilters;
@@ -52,6 +53,8 @@ pub(crate) struct Consumers {
     pub(crate) locks: Locks,
     pub(crate) suspended_pulls: SuspendedPulls,
     pub(crate) pop_polls: Polls,
+    /// Tells the layer `lite` that lite topics have got messages outside of a turn.
+    pub(crate) lite_arrivals: Notify,
     pub(crate) read_pools: ReadPools,
     starts: PendingStarts,
 }
@@ -73,6 +76,7 @@ impl Consumers {
             locks: Locks::new(budget.clone(), settings.system.lock_max_live_time_ms),
             suspended_pulls: SuspendedPulls::new(budget.clone()),
             pop_polls: Polls::new(budget),
+            lite_arrivals: Notify::new(),
             read_pools: ReadPools::new(&Arc::downgrade(&core), &settings.broker),
             starts: PendingStarts::default(),
             core,

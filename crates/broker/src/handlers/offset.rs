@@ -12,7 +12,7 @@ use raptormq_protocol::header::{
     GetMinOffsetRequestHeader, OffsetResponseHeader, QueryConsumerOffsetRequestHeader, SearchOffsetRequestHeader,
     UpdateConsumerOffsetRequestHeader,
 };
-use raptormq_protocol::json;
+use raptormq_protocol::{json, lite};
 use raptormq_remoting::Output;
 use raptormq_store::{Boundary, Queue};
 use serde::Serialize;
@@ -127,9 +127,14 @@ pub(crate) fn search_offset(
         Some(upper) if upper.eq_ignore_ascii_case("UPPER") => Boundary::Upper,
         _ => Boundary::Lower,
     };
-    let Some(queue) = find_queue(&broker.core, header.topic, header.queue_id) else {
-        return Ok(call.success_with(&OffsetResponseHeader { offset: 0 }));
+    let queue = match super::lite::named_in(call) {
+        Some(name) => {
+            crate::lite::validation::check_name(name)?;
+            find_queue(&broker.core, &lite::queue_name(header.topic, name), 0)
+        }
+        None => find_queue(&broker.core, header.topic, header.queue_id),
     };
+    let Some(queue) = queue else { return Ok(call.success_with(&OffsetResponseHeader { offset: 0 })) };
     let timestamp_ms = header.timestamp;
     Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
         let offset = broker.core.store.offset_by_time(&queue, timestamp_ms, boundary).map_err(disk_failure)?;

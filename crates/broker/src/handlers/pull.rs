@@ -10,7 +10,7 @@ use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::consume::pull::response::{read_cached, to_start};
 use crate::consume::pull::validation::{pull_flag, validate};
-use crate::consume::pull::{read_later, suspend};
+use crate::consume::pull::{Pull, read_later, suspend};
 use crate::consume::{recreated_topics, start_log};
 use crate::group_state::history;
 
@@ -38,7 +38,10 @@ fn run(
     header: &PullMessageRequestHeader<'_>,
     is_lite: bool,
 ) -> Result<Reply, Failure> {
-    let mut pull = validate(&broker.consumers, call.peer.peer_addr(), header, is_lite, &call.turn.last_topic)?;
+    let pull = validate(&broker.consumers, call.peer.peer_addr(), header, is_lite, &call.turn.last_topic)?;
+    if let Some(name) = super::lite::named_in(call) {
+        return super::lite::pull(broker, call, header, pull, name);
+    }
     if pull.progress.is_unusual_pull(header.queue_offset) {
         history::note_pull(&broker.pops, header, &pull.progress);
     }
@@ -62,6 +65,17 @@ fn run(
             start_log::note_commit(&broker.consumers, header.consumer_group, header.topic, header.queue_id);
         }
     }
+    serve(broker, call, header, pull)
+}
+
+/// Responds with the pull's messages, or suspends it.
+#[inline(always)]
+pub(super) fn serve(
+    broker: &Broker,
+    call: &mut Call<'_, '_>,
+    header: &PullMessageRequestHeader<'_>,
+    mut pull: Pull,
+) -> Result<Reply, Failure> {
     let wait_ms = (header.sys_flag & pull_flag::SUSPEND != 0).then_some(header.suspend_timeout_millis);
     if broker.core.access.is_on && wait_ms.is_some() {
         pull.sender = Some(Box::new(Sender::of(&broker.core, call.incoming())?));

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use raptormq_protocol::body::{PERM_WRITE, SubscriptionGroupConfig};
 use raptormq_protocol::command::Version;
 use raptormq_protocol::header::ConsumerSendMsgBackRequestHeader;
+use raptormq_protocol::lite;
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::record::RecordView;
 pub(crate) use raptormq_protocol::send_back::{ignores_errors, is_temporary};
@@ -241,7 +242,14 @@ fn changed(
         (name::DELAY, Some(level.as_str())),
         (name::ORIGIN_MESSAGE_ID, Some(origin.as_str())),
     ];
-    properties::changed(view_properties.0, &changes)
+    let text = properties::changed(view_properties.0, &changes);
+    // With these properties a RocketMQ slave would add the copy to the message's lite topic again.
+    match view_properties.get(name::INNER_MULTI_DISPATCH).and_then(lite::split_queue_name) {
+        Some(_) => {
+            properties::changed(&text, &[(name::INNER_MULTI_DISPATCH, None), (name::INNER_MULTI_QUEUE_OFFSET, None)])
+        }
+        None => text,
+    }
 }
 
 /// Responds after the turn's append.

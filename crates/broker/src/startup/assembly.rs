@@ -28,8 +28,10 @@ use crate::deferred::schedule::Schedule;
 use crate::deferred::timer::Timer;
 use crate::deferred::transaction::Transactions;
 use crate::error::StartError;
+use crate::lite::Lite;
 use crate::metadata::groups::Groups;
 use crate::metadata::history_files;
+use crate::metadata::lite_offsets::LiteOffsets;
 use crate::metadata::offsets::Offsets;
 use crate::metadata::persister::Table;
 use crate::metadata::request_modes::RequestModes;
@@ -78,10 +80,11 @@ impl Broker {
         crate::metadata::file_modes::restrict(&settings, &*disk, &store, &options);
         let now_ms = clock.now_ms();
         // Read these again: another broker may have held the store and written them since the preflight.
-        let offsets = persister.load_offsets()?;
+        let mut offsets = persister.load_offsets()?;
         let delays: DelayOffsetSerializeWrapper = persister.load(Table::DelayOffsets)?;
         let order = persister.load(Table::OrderInfo)?;
         preflight::take_ownership(&settings, &persister, &access, now_ms);
+        let lite_offsets = LiteOffsets::open(&settings, &store, Arc::clone(&disk), &persister, &mut offsets, now_ms)?;
         let schedule = Schedule::new(&settings, &store, delays, now_ms).map_err(LaunchError::already_checked)?;
         let fingerprint = history_files::fingerprint(&offsets);
         let consumer_offsets = Offsets::new(offsets, settings.broker.consumer_offset_update_version_step, now_ms);
@@ -119,6 +122,7 @@ impl Broker {
             deleted_topics,
             groups: Groups::new(&settings, groups, now_ms),
             offsets: consumer_offsets,
+            lite_offsets,
             request_modes: RequestModes::new(request_modes),
             persister,
             topic_changes,
@@ -139,7 +143,8 @@ impl Broker {
             alarm: Alarm::default(),
         });
         let pops = Arc::new(Pops::new(Arc::clone(&deferred), order));
-        let cluster = Arc::new(Cluster::new(Arc::clone(&pops), registrar, elected, ha_tls));
+        let lite = Arc::new(Lite::new(Arc::clone(&pops)));
+        let cluster = Arc::new(Cluster::new(Arc::clone(&lite), registrar, elected, ha_tls));
         if !core.is_slave() {
             start_log::restore(&core);
         }
@@ -149,6 +154,7 @@ impl Broker {
             consumers,
             deferred,
             pops,
+            lite,
             cluster,
             watchdog_sample: ArcSwap::default(),
             this: this.clone(),

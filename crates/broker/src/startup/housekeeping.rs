@@ -10,7 +10,7 @@ use crate::broker::Broker;
 use crate::cluster::{address_server, membership, registration, routes, slave_lag};
 use crate::consume::{long_polling, read_pools, rebalance, slow_groups};
 use crate::core::access_control;
-use crate::metrics;
+use crate::{lite, metrics};
 use crate::stats::SAMPLE_INTERVAL;
 
 /// How often the ACL files are checked for changes. Java: 5 s in `AclFileWatchService`.
@@ -40,6 +40,8 @@ pub(super) fn run_housekeeping(broker: Arc<Broker>, client: Client, stop: onesho
     runtime.block_on(async {
         tokio::spawn(long_polling::run(Arc::clone(&broker.consumers)));
         tokio::spawn(long_polling::run_flushed(Arc::clone(&broker.consumers)));
+        tokio::spawn(lite::arrivals::run(Arc::clone(&broker.lite)));
+        tokio::spawn(lite::upkeep::run(Arc::clone(&broker.lite)));
         tokio::spawn(every(SAMPLE_INTERVAL, Arc::clone(&broker), |broker| broker.stats.sample(&broker.core)));
         let timeout = Duration::from_millis(broker.core.settings().broker.channel_expired_timeout);
         let interval = (timeout / 4).clamp(EXPIRE_INTERVAL_MIN, EXPIRE_INTERVAL);

@@ -15,6 +15,7 @@ impl Owner for Broker {
             Table::Groups => self.core.persister.replace(table, &self.core.groups.snapshot()),
             Table::History | Table::HistorySeal | Table::Offsets => {
                 history_files::write(&self.core.persister, &self.core.offsets)
+                    .and(self.core.lite_offsets.persist(&self.core.store))
             }
             Table::DelayOffsets => self.core.persister.replace(table, &self.deferred.delay_offsets()),
             Table::OrderInfo => self.core.persister.replace(table, &self.pops.order_table()),
@@ -26,7 +27,11 @@ impl Owner for Broker {
     fn take_dirty(&self, table: Table) -> bool {
         match table {
             Table::DeletedTopics => self.core.deleted_topics.expire(self.core.now_ms()),
-            Table::Offsets => self.core.offsets.take_dirty() || self.core.offsets.histories.is_dirty(),
+            Table::Offsets => {
+                self.core.offsets.take_dirty()
+                    || self.core.offsets.histories.is_dirty()
+                    || self.core.lite_offsets.is_unsaved()
+            }
             Table::DelayOffsets => self.deferred.schedule.take_dirty(),
             Table::OrderInfo => self.pops.take_order_dirty(),
             Table::Filters => {

@@ -23,7 +23,7 @@ const DIFFERENT: &[(&str, i32, &str)] = &[
 ];
 
 /// A broker with access control, and the directory of its account files.
-fn rig() -> (Rig, TempDir) {
+pub(crate) fn rig() -> (Rig, TempDir) {
     rig_with(|_| ())
 }
 

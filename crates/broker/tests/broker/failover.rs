@@ -29,6 +29,7 @@ macro_rules! in_both_modes {
         }
     )*};
 }
+pub(crate) use in_both_modes;
 
 in_both_modes! {
     the_next_master_has_all_that_the_dead_one_acknowledged,

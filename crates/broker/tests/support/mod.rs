@@ -164,7 +164,7 @@ struct Notices(mpsc::UnboundedSender<String>, mpsc::UnboundedSender<Response>);
 impl Inbound for Notices {
     fn handle(&self, _server: &Connection, request: &Command<'_>, out: &mut Output) {
         match RequestCode(request.code) {
-            RequestCode::CHECK_TRANSACTION_STATE => {
+            RequestCode::CHECK_TRANSACTION_STATE | RequestCode::NOTIFY_UNSUBSCRIBE_LITE => {
                 assert!(request.is_oneway());
                 return drop(self.1.send(copied(request)));
             }

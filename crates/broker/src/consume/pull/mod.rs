@@ -44,6 +44,11 @@ pub(crate) struct Pull {
 }
 
 impl Pull {
+    /// The topic that the request names: for a lite topic, its parent.
+    fn topic(&self) -> &str {
+        self.queue.lite_topic().map_or(&self.queue.topic, |(parent, _)| parent)
+    }
+
     /// Whether the message that woke the pull is the first one that it wants.
     fn begins_at(&self, arrival: &Arrival<'_>) -> bool {
         self.queue_offset == arrival.queue_offset && !self.filter.is_heavy() && !self.progress.is_reset()
@@ -87,7 +92,7 @@ pub(crate) fn resume(consumers: &Consumers, mut pull: Pull, responder: Responder
         return;
     }
     if let Some(sender) = &pull.sender
-        && let Err(failure) = sender.may_still_consume(&consumers.core, &pull.queue.topic, &pull.group.group_name)
+        && let Err(failure) = sender.may_still_consume(&consumers.core, pull.topic(), &pull.group.group_name)
     {
         return reject_pending(responder, &failure);
     }

@@ -1,7 +1,9 @@
 //! Reads the messages of a pull and builds the response. Java: `processor/DefaultPullMessageResultHandler.java`.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use raptormq_protocol::body::SubscriptionGroupConfig;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::write_found;
 use raptormq_protocol::frame::Serialization;
@@ -98,8 +100,7 @@ pub(crate) fn response_for(consumers: &Consumers, pull: &Pull, mut result: GetRe
             Counters::add(&consumers.stats.counters.pulls_found, 1);
             Counters::add(&consumers.stats.counters.messages_out, result.count as u64);
             if pull.progress.note_read(result.count, result.bytes, took) {
-                let (group, queue, progress) = (pull.group.clone(), pull.queue.clone(), pull.progress.clone());
-                consumers.core.offsets.record_activity(ReadActivity { group, queue, progress });
+                record_activity(&consumers.core, pull, &result);
             }
         }
         _ => Counters::add(&consumers.stats.counters.pulls_missed, 1),
@@ -128,6 +129,36 @@ pub(crate) fn response_for(consumers: &Consumers, pull: &Pull, mut result: GetRe
         ..PullMessageResponseHeader::default()
     };
     PullResponse { code, header, result }
+}
+
+/// Lists the pull's queue for the next sample. The progress of a lite topic lasts for only one pull.
+#[cold]
+fn record_activity(core: &Core, pull: &Pull, result: &GetResult) {
+    let group = pull.group.clone();
+    if let Some((parent, _)) = pull.queue.lite_topic() {
+        return count_lite_read(core, parent, group, result.count, result.bytes);
+    }
+    core.offsets.record_activity(ReadActivity { group, queue: pull.queue.clone(), progress: pull.progress.clone() });
+}
+
+/// Counts a read from lite topics in the group's statistics, under queue 0 of their parent topic.
+pub(crate) fn count_lite_read(
+    core: &Core,
+    parent: &str,
+    group: Arc<SubscriptionGroupConfig>,
+    count: usize,
+    bytes: usize,
+) {
+    let Some(queue) = core.topics.get(parent).and_then(|topic| topic.queue(&core.store, 0).cloned()) else { return };
+    let progress = core.offsets.progress_or_new(&group.group_name, parent, 0);
+    if progress.note_read(count, bytes, Duration::ZERO) {
+        core.offsets.record_activity(ReadActivity { group, queue, progress });
+    }
+}
+
+/// The response to a pull from a lite topic that does not exist.
+pub(crate) fn without_queue(consumers: &Consumers, pull: &Pull) -> PullResponse {
+    response_for(consumers, pull, GetResult::no_queue(), Duration::ZERO)
 }
 
 /// Whether an offset outside the queue is corrected to its start or end. A slave may lag behind its master, so it only

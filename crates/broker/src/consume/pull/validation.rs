@@ -67,10 +67,10 @@ pub(crate) fn validate(
 /// subscription version was recent enough, and cannot have decreased.
 pub(super) fn revalidate(consumers: &Consumers, pull: &mut Pull, peer: SocketAddr) -> Result<(), Failure> {
     let group = Arc::clone(&pull.group);
-    let before = Arc::clone(&pull.queue);
+    let (before, topic) = (Arc::clone(&pull.queue), pull.topic().to_owned());
     let header = PullMessageRequestHeader {
         consumer_group: &group.group_name,
-        topic: &before.topic,
+        topic: &topic,
         queue_id: before.queue_id,
         ..PullMessageRequestHeader::default()
     };
@@ -80,9 +80,12 @@ pub(super) fn revalidate(consumers: &Consumers, pull: &mut Pull, peer: SocketAdd
         (true, false) => {}
         (false, _) => pull.filter = group_filter(consumers, &allowed.group, &header)?,
     }
-    pull.progress = consumers.core.offsets.progress_or_new(header.consumer_group, header.topic, header.queue_id);
+    if !before.is_lite() {
+        pull.progress = consumers.core.offsets.progress_or_new(header.consumer_group, header.topic, header.queue_id);
+        pull.queue = allowed.queue;
+    }
     pull.topic_sys_flag = allowed.topic.config.topic_sys_flag;
-    (pull.group, pull.queue) = (allowed.group, allowed.queue);
+    pull.group = allowed.group;
     Ok(())
 }
 

@@ -1,0 +1,51 @@
+//! Acks (200051) and changes of the invisible time (200053) in a lite topic.
+
+use raptormq_protocol::header::{AckMessageRequestHeader, ChangeInvisibleTimeResponseHeader, SuspendHeader};
+
+use crate::access::sender::Sender;
+use crate::base::failure::Failure;
+use crate::broker::Broker;
+use crate::handlers::call::{Call, Reply};
+use crate::lite::ack::Delivery;
+
+/// ACK_MESSAGE (200051) with `liteTopic`.
+pub(crate) fn ack(
+    broker: &Broker,
+    call: &mut Call<'_, '_>,
+    header: &AckMessageRequestHeader<'_>,
+    name: &str,
+) -> Result<Reply, Failure> {
+    delivery(broker, call, header, name)?.ack()?;
+    Ok(call.success())
+}
+
+/// CHANGE_MESSAGE_INVISIBLETIME (200053) with `liteTopic`.
+pub(crate) fn change(
+    broker: &Broker,
+    call: &mut Call<'_, '_>,
+    header: &AckMessageRequestHeader<'_>,
+    name: &str,
+) -> Result<Reply, Failure> {
+    let delivery = delivery(broker, call, header, name)?;
+    let missing = || Failure::system("invisibleTime is missing or not a number; expected milliseconds");
+    let invisible_ms = header.invisible_time.ok_or_else(missing)?;
+    let receipt = match call.request.header()? {
+        SuspendHeader { suspend: true } => delivery.suspend(invisible_ms)?,
+        SuspendHeader { suspend: false } => delivery.change(invisible_ms)?,
+    };
+    Ok(call.success_with(&ChangeInvisibleTimeResponseHeader {
+        pop_time: receipt.pop_time_ms,
+        invisible_time: receipt.invisible_ms,
+        revive_qid: receipt.revive_queue_id,
+    }))
+}
+
+fn delivery<'a>(
+    broker: &'a Broker,
+    call: &Call<'_, '_>,
+    header: &AckMessageRequestHeader<'a>,
+    name: &str,
+) -> Result<Delivery<'a>, Failure> {
+    Sender::of(&broker.core, call.incoming())?.may_consume(&broker.core, header.topic, header.consumer_group)?;
+    Delivery::new(&broker.lite, header, name)
+}

@@ -1,0 +1,64 @@
+//! Changes of subscriptions (200071), and the search for lite topics with a backlog (200079).
+
+use raptormq_protocol::attributes::LiteGroup;
+use raptormq_protocol::body::{LiteSubscriptionChange, LiteSubscriptionCtlRequestBody};
+use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::header::TriggerLiteDispatchRequestHeader;
+use raptormq_protocol::json;
+use raptormq_remoting::Responder;
+
+use crate::base::failure::Failure;
+use crate::base::responses::{reject_pending, write_success};
+use crate::broker::Broker;
+use crate::core::quorum::{self, Scope};
+use crate::handlers::call::{Call, Reply};
+use crate::lite::changes;
+
+/// A request with more entries and names than this is applied on a read pool.
+const INLINE_NAMES_MAX: usize = 4096;
+
+/// LITE_SUBSCRIPTION_CTL (200071).
+pub(crate) fn subscribe(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+    if call.request.body.is_empty() {
+        return Err(Failure::new(ResponseCode::ILLEGAL_OPERATION, "Request body is null."));
+    }
+    let body: LiteSubscriptionCtlRequestBody = json::from_slice(call.request.body).map_err(Failure::body)?;
+    let entries = body.subscription_set;
+    if entries.is_empty() {
+        return Err(Failure::new(ResponseCode::ILLEGAL_OPERATION, "LiteSubscriptionCtlRequestBody is empty."));
+    }
+    crate::pop::require_master_to_ack(&broker.pops)?;
+    let size: usize = entries.iter().map(|entry| 1 + entry.lite_topic_set.len()).sum();
+    if size > INLINE_NAMES_MAX || entries.iter().any(changes::moves_offsets) {
+        let work = move |broker: &Broker, responder| apply(broker, &entries, responder);
+        broker.consumers.read_pools.pulls.run(&broker.this, call.responder(), work);
+    } else {
+        apply(broker, &entries, call.responder());
+    }
+    Ok(Reply::Done)
+}
+
+/// Applies the entries up to the first that is rejected.
+fn apply(broker: &Broker, entries: &[LiteSubscriptionChange], responder: Responder) {
+    let apply_one = |has_reset, entry| Ok(changes::apply(&broker.lite, entry, responder.connection())? || has_reset);
+    match entries.iter().try_fold(false, apply_one) {
+        // A group that was moved back must not continue at its old offset after a failover.
+        Ok(true) => quorum::respond_when_confirmed(&broker.core, Scope::Metadata, responder, write_success),
+        Ok(false) => responder.write_response(write_success),
+        Err(failure) => reject_pending(responder, &failure),
+    }
+}
+
+/// TRIGGER_LITE_DISPATCH (200079). The search covers the whole group, even if the request names a client.
+pub(crate) fn trigger(
+    broker: &Broker,
+    call: &mut Call<'_, '_>,
+    TriggerLiteDispatchRequestHeader { group, .. }: TriggerLiteDispatchRequestHeader<'_>,
+) -> Result<Reply, Failure> {
+    let unknown = || Failure::new(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST, format!("Group [{group}] not exist."));
+    if LiteGroup::of(&*broker.core.groups.get(group).ok_or_else(unknown)?).is_none() {
+        return Err(Failure::invalid(format!("Group [{group}] is not a LITE group.")));
+    }
+    broker.lite.rescan(group);
+    Ok(call.success())
+}

@@ -1,0 +1,291 @@
+//! Applies the changes of a client's subscriptions (200071), with their offset options and takeovers.
+//! Java: `lite/LiteSubscriptionRegistryImpl.java`.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use raptormq_protocol::attributes::LiteGroup;
+use raptormq_protocol::body::{LiteSubscriptionAction, LiteSubscriptionChange, OffsetOption, OffsetOptionType};
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::header::NotifyUnsubscribeLiteRequestHeader;
+use raptormq_protocol::lite::is_valid_name;
+use raptormq_remoting::{Connection, Request};
+use raptormq_store::{Boundary, Queue};
+
+use super::group::State;
+use super::subscriptions::{ClientId, Subscription};
+use super::{Lite, validation};
+use crate::base::failure::Failure;
+
+/// The values of an offset option of type POLICY.
+const POLICY_LAST: i64 = 0;
+const POLICY_MIN: i64 = 1;
+const POLICY_MAX: i64 = 2;
+
+/// One change while it is applied.
+struct Change<'a> {
+    lite: &'a Lite,
+    group: &'a str,
+    parent: &'a str,
+    client_id: &'a str,
+    names: BTreeSet<&'a str>,
+    connection: &'a Connection,
+    /// Clients to be told that they have lost a lite topic, once the group's lock is released.
+    notices: Vec<(Connection, ClientId, &'a str)>,
+    has_reset: bool,
+}
+
+/// Applies a change that arrived on `connection`, and returns whether it has moved an offset. May wait for the disk if
+/// the change [has an offset option](moves_offsets).
+pub(crate) fn apply(lite: &Lite, request: &LiteSubscriptionChange, connection: &Connection) -> Result<bool, Failure> {
+    let LiteSubscriptionChange { client_id, group, topic, lite_topic_set, .. } = request;
+    if [client_id, group, topic].iter().any(|field| field.trim().is_empty()) {
+        return Ok(false);
+    }
+    validation::check_id("clientId", client_id)?;
+    let action = request.action.ok_or_else(|| {
+        Failure::invalid("action is missing; expected PARTIAL_ADD, PARTIAL_REMOVE, COMPLETE_ADD or COMPLETE_REMOVE")
+    })?;
+    let names = lite_topic_set.iter().map(String::as_str).filter(|name| is_valid_name(name)).collect();
+    let mut change =
+        Change { lite, group, parent: topic, client_id, names, connection, notices: Vec::new(), has_reset: false };
+    let check_names = || lite_topic_set.iter().try_for_each(|name| validation::check_name(name));
+    let outcome = match action {
+        LiteSubscriptionAction::PartialAdd => {
+            check_names().and_then(|()| change.add(request.offset_option.unwrap_or_default()))
+        }
+        // The legal names apply all the same, or one illegal name would make all others expire.
+        LiteSubscriptionAction::CompleteAdd => change.replace().and_then(|()| check_names()),
+        LiteSubscriptionAction::PartialRemove => Ok(change.remove()),
+        LiteSubscriptionAction::CompleteRemove => Ok(change.remove_client()),
+    };
+    change.send_notices();
+    outcome.map(|()| change.has_reset)
+}
+
+/// Whether the change has an offset option other than "continue where the group is".
+pub(crate) fn moves_offsets(change: &LiteSubscriptionChange) -> bool {
+    change.offset_option.is_some_and(|option| option != OffsetOption::default())
+}
+
+impl<'a> Change<'a> {
+    /// PARTIAL_ADD. It applies completely or not at all.
+    fn add(&mut self, option: OffsetOption) -> Result<(), Failure> {
+        self.validated(|change, settings| {
+            if settings.is_wildcard {
+                return Err(illegal("subscribe lite operation is not supported for this group".into()));
+            }
+            let starts = change.starts(option)?;
+            let lite = change.lite;
+            lite.open(change.group, settings, |state| change.add_in(state, settings, &starts)).1
+        })
+    }
+
+    fn add_in(&mut self, state: &mut State, settings: &LiteGroup<'_>, starts: &[Start]) -> Result<(), Failure> {
+        let client = state.touch(self.lite.budget(), self.client_id, self.lite.core.now_ms())?;
+        client.connection = Some(self.connection.clone());
+        let new: Vec<_> = self.names.iter().copied().filter(|name| !client.subscriptions.contains_key(*name)).collect();
+        let count = client.subscriptions.len() + new.len();
+        if !new.is_empty() && usize::try_from(settings.client_quota).is_ok_and(|quota| count > quota) {
+            return Err(over_quota(settings.client_quota, "lite.sub.client.quota of the group"));
+        }
+        // A takeover adds nothing to the broker's total.
+        let moved = new.iter().filter(|name| state.is_exclusive && state.subscribers.contains_key(**name)).count();
+        self.check_total(new.len() - moved)?;
+        self.subscribe(state, &new)?;
+        for name in self.names.clone() {
+            let queue = self.lite.queue(self.parent, name);
+            if state.is_exclusive {
+                let others = state.take_over(self.client_id, name, queue.as_ref());
+                others.iter().for_each(|other| self.notify(state, other, name));
+                if let Some(queue) = queue.as_ref().filter(|_| settings.resets_on_takeover && !others.is_empty()) {
+                    self.reset(state, queue, 0);
+                }
+            }
+            self.offer(state, queue);
+        }
+        starts.iter().for_each(|start| self.reset(state, &start.queue, start.offset));
+        Ok(())
+    }
+
+    /// COMPLETE_ADD.
+    fn replace(&mut self) -> Result<(), Failure> {
+        self.validated(|change, settings| {
+            let lite = change.lite;
+            lite.open(change.group, settings, |state| change.replace_in(state, settings)).1
+        })
+    }
+
+    fn replace_in(&mut self, state: &mut State, settings: &LiteGroup<'_>) -> Result<(), Failure> {
+        if settings.is_wildcard {
+            self.names.clear();
+        }
+        let client = state.touch(self.lite.budget(), self.client_id, self.lite.core.now_ms())?;
+        client.connection = Some(self.connection.clone());
+        client.lost.retain(|name, _| self.names.contains(name.as_str()));
+        let absent = self.names.iter().copied().filter(|name| !client.subscriptions.contains_key(*name));
+        let (lost, new): (Vec<_>, Vec<_>) = absent.partition(|name| client.lost.contains_key(*name));
+        let old: Vec<_> =
+            client.subscriptions.keys().filter(|name| !self.names.contains(name.as_str())).cloned().collect();
+        let was_synced = client.is_synced;
+
+        // The client has missed the first notification.
+        lost.into_iter().for_each(|name| self.notify(state, self.client_id, name));
+        for name in &old {
+            state.unsubscribe(self.client_id, name, self.lite.queue(self.parent, name).as_ref());
+        }
+        self.check_total(new.len())?;
+        self.subscribe(state, &new)?;
+        new.iter().for_each(|name| self.offer(state, self.lite.queue(self.parent, name)));
+        if !was_synced {
+            self.join(state, settings);
+        }
+        Ok(())
+    }
+
+    /// Records the client's first complete set.
+    fn join(&self, state: &mut State, settings: &LiteGroup<'_>) {
+        state.wake_client(self.client_id);
+        if let Some(client) = state.clients.get_mut(self.client_id) {
+            client.is_synced = true;
+        }
+        if settings.is_wildcard && state.wildcard_list.is_none() {
+            (state.wildcard_list, state.needs_scan) = (Some(Default::default()), true);
+        }
+    }
+
+    /// PARTIAL_REMOVE.
+    fn remove(&mut self) {
+        let Some(group) = self.lite.group(self.group).filter(|group| group.parent == self.parent) else { return };
+        let config = self.lite.core.groups.get(self.group);
+        let resets = config.as_deref().and_then(LiteGroup::of).is_some_and(|settings| settings.resets_on_unsubscribe);
+        group.with(|state| {
+            for name in std::mem::take(&mut self.names) {
+                let queue = self.lite.queue(self.parent, name);
+                let was_subscribed = state.unsubscribe(self.client_id, name, queue.as_ref());
+                if let Some(queue) = queue.filter(|_| was_subscribed && resets) {
+                    self.reset(state, &queue, 0);
+                }
+            }
+        });
+    }
+
+    /// COMPLETE_REMOVE.
+    fn remove_client(&self) {
+        if let Some(group) = self.lite.group(self.group).filter(|group| group.parent == self.parent) {
+            group.with(|state| state.remove_client(self.client_id, |name| self.lite.queue(self.parent, name)));
+        }
+    }
+
+    /// Calls `then` if the group may consume from the parent topic.
+    fn validated(
+        &mut self,
+        then: impl FnOnce(&mut Self, &LiteGroup<'_>) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let (core, name) = (&self.lite.core, self.group);
+        let denied = |reason: &str| illegal(format!("Consumer group is not allowed to consume. {name} {reason}"));
+        let config = core.groups.get(name).ok_or_else(|| denied("does not exist on this broker"))?;
+        if !config.consume_enable {
+            return Err(denied("has consumeEnable=false"));
+        }
+        validation::parent(core, self.parent)?;
+        then(self, &validation::binding(&config, self.parent)?)
+    }
+
+    fn check_total(&self, added: usize) -> Result<(), Failure> {
+        let max = self.lite.core.settings().broker.max_lite_subscription_count;
+        match added > 0 && (self.lite.subscription_count.load(Ordering::Relaxed) + added) as u64 > max {
+            true => Err(over_quota(max, "maxLiteSubscriptionCount")),
+            false => Ok(()),
+        }
+    }
+
+    fn subscribe(&self, state: &mut State, names: &[&str]) -> Result<(), Failure> {
+        let subscriptions: Vec<_> = names.iter().map(|_| Subscription::new(self.lite)).collect::<Result<_, _>>()?;
+        for (name, subscription) in names.iter().zip(subscriptions) {
+            state.subscribe(self.client_id, name, subscription);
+        }
+        Ok(())
+    }
+
+    fn offer(&self, state: &mut State, queue: Option<Arc<Queue>>) {
+        if let Some(queue) = queue.filter(|queue| self.lite.has_backlog(self.group, queue)) {
+            state.offer(&queue);
+        }
+    }
+
+    fn reset(&mut self, state: &mut State, queue: &Arc<Queue>, offset: i64) {
+        self.lite.reset_in(self.group, state, queue, offset);
+        self.has_reset = true;
+    }
+
+    /// Where the option makes the group continue. A lite topic that does not exist yet is read from its first message.
+    fn starts(&self, option: OffsetOption) -> Result<Vec<Start>, Failure> {
+        let OffsetOption { kind, value } = option;
+        match kind {
+            OffsetOptionType::Policy if value == POLICY_LAST => return Ok(Vec::new()),
+            OffsetOptionType::Policy if value != POLICY_MIN && value != POLICY_MAX => {
+                let remark = format!("offsetOption has the policy {value}; expected 0 (last), 1 (min) or 2 (max)");
+                return Err(Failure::invalid(remark));
+            }
+            _ if value < 0 => {
+                return Err(Failure::invalid(format!("offsetOption has the value {value}; expected 0 or more")));
+            }
+            _ => {}
+        }
+        let queues = self.names.iter().filter_map(|name| self.lite.queue(self.parent, name));
+        let starts: io::Result<_> = queues.map(|queue| Start::of(self.lite, queue, option)).collect();
+        starts.map_err(|error| Failure::system(format!("cannot read from the store: {error}")))
+    }
+
+    fn notify(&mut self, state: &State, client_id: &str, name: &'a str) {
+        if let Some(client) = state.clients.get(client_id)
+            && let Some(connection) = &client.connection
+        {
+            self.notices.push((connection.clone(), Arc::clone(&client.id), name));
+        }
+    }
+
+    fn send_notices(&self) {
+        for (connection, client_id, lite_topic) in &self.notices {
+            let header = NotifyUnsubscribeLiteRequestHeader { client_id, consumer_group: self.group, lite_topic };
+            // A client that misses this is notified again when it sends its complete set.
+            if let Err(error) = connection.oneway(&Request::new(RequestCode::NOTIFY_UNSUBSCRIBE_LITE).header(&header)) {
+                tracing::debug!(group = self.group, %client_id, lite_topic, %error, "cannot notify a client of a takeover");
+            }
+        }
+    }
+}
+
+/// The result of an offset option in one lite topic.
+struct Start {
+    queue: Arc<Queue>,
+    offset: i64,
+}
+
+impl Start {
+    fn of(lite: &Lite, queue: Arc<Queue>, OffsetOption { kind, value }: OffsetOption) -> io::Result<Start> {
+        let store = &lite.core.store;
+        let end = store.visible_end(&queue)?;
+        let offset = match kind {
+            OffsetOptionType::Policy if value == POLICY_MIN => 0,
+            OffsetOptionType::Policy => end,
+            OffsetOptionType::Offset => value,
+            OffsetOptionType::TailN => end - value,
+            OffsetOptionType::Timestamp => store.offset_by_time(&queue, value, Boundary::Lower)?,
+        };
+        // An offset beyond the end would skip messages that are not even sent yet.
+        Ok(Start { offset: offset.max(queue.min_offset()).min(end), queue })
+    }
+}
+
+fn illegal(remark: String) -> Failure {
+    Failure::new(ResponseCode::ILLEGAL_OPERATION, remark)
+}
+
+fn over_quota(quota: impl std::fmt::Display, setting: &str) -> Failure {
+    let remark = format!("lite subscription quota exceeded {quota}; unsubscribe from lite topics or raise {setting}");
+    Failure::new(ResponseCode::LITE_SUBSCRIPTION_QUOTA_EXCEEDED, remark)
+}

@@ -1,0 +1,212 @@
+//! Consumption of lite topics: many small ordered queues under one parent topic, to which the members of a group
+//! subscribe individually.
+//!
+//! Each [`group`] has its clients' [`subscriptions`] and lists of the lite topics that are [`ready`] to be read.
+//! [`arrivals`] puts a lite topic on those lists, a pop takes it off ([`fetch`]) or waits for one ([`polling`]), and
+//! its [batch](batches) blocks it until the last [`ack`] or the end of the invisible time ([`upkeep`]). An idle lite
+//! topic without subscribers costs nothing here.
+//!
+//! Only the committed offsets are durable. After a restart or a change of role, clients subscribe again and receive
+//! everything from those offsets on. Java: `lite/`, `processor/PopLiteMessageProcessor.java`.
+//!
+//! Layer: above `pop`. Its state is [`Lite`]. Requests are decoded in `handlers::lite`.
+
+pub(crate) mod ack;
+pub(crate) mod arrivals;
+mod batches;
+pub(crate) mod changes;
+pub(crate) mod fetch;
+mod group;
+pub(crate) mod inspect;
+pub(crate) mod polling;
+mod ready;
+mod subscriptions;
+pub(crate) mod upkeep;
+pub(crate) mod validation;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+
+use foldhash::HashMap;
+use parking_lot::RwLock;
+use raptormq_protocol::attributes::LiteGroup;
+use raptormq_store::Queue;
+use smallvec::SmallVec;
+use smol_str::SmolStr;
+
+use self::arrivals::Unconfirmed;
+use self::group::{Group, State};
+use self::upkeep::Alarm;
+use crate::base::budget::Budget;
+use crate::core::Core;
+use crate::pop::Pops;
+
+/// The master's state for the groups that consume lite topics.
+pub(crate) struct Lite {
+    pub(crate) core: Arc<Core>,
+    pub(crate) pops: Arc<Pops>,
+    /// Taken before the lock of a group.
+    groups: RwLock<Groups>,
+    /// Pairs of client and lite topic, in all groups.
+    subscription_count: Arc<AtomicUsize>,
+    unconfirmed: Unconfirmed,
+    alarm: Alarm,
+}
+
+/// The groups that have clients or batches.
+#[derive(Default)]
+struct Groups {
+    by_name: HashMap<SmolStr, Arc<Group>>,
+    by_parent: HashMap<SmolStr, Vec<Arc<Group>>>,
+}
+
+impl Lite {
+    pub(crate) fn new(pops: Arc<Pops>) -> Lite {
+        Lite {
+            core: Arc::clone(&pops.core),
+            pops,
+            groups: RwLock::default(),
+            subscription_count: Arc::default(),
+            unconfirmed: Unconfirmed::default(),
+            alarm: Alarm::default(),
+        }
+    }
+
+    /// Makes the group continue at `offset`, and abandons its batch in flight.
+    pub(crate) fn reset(&self, group: &str, queue: &Arc<Queue>, offset: i64) {
+        match self.group(group) {
+            Some(group) => group.with(|state| self.reset_in(&group.name, state, queue, offset)),
+            None => self.commit(group, queue, offset),
+        }
+    }
+
+    /// Makes the group's next pop look at all its lite topics again.
+    pub(crate) fn rescan(&self, group: &str) {
+        if let Some(group) = self.group(group) {
+            group.with(State::request_scan);
+        }
+    }
+
+    /// Releases a lite topic that the store has deleted. Its subscribers stay, and receive the messages of its
+    /// successor.
+    pub(crate) fn forget_lite_topic(&self, queue: &Queue) {
+        let Some((parent, _)) = queue.lite_topic() else { return };
+        for group in self.groups_of(parent) {
+            group.with(|state| state.forget(queue));
+        }
+    }
+
+    /// Forgets a group's clients and batches. No earlier pop commits an offset after this.
+    pub(crate) fn forget_group(&self, name: &str) {
+        self.forget(|group| group.name == name);
+    }
+
+    /// Called after a role change. Clients may have changed their subscriptions at another master in the meantime.
+    pub(crate) fn role_changed(&self) {
+        self.forget(|_| true);
+        self.unconfirmed.clear();
+    }
+
+    /// Called when the master stops accepting writes. Suspended pops are rejected, so that their clients find the next
+    /// master.
+    pub(crate) fn paused(&self) {
+        for group in self.all_groups() {
+            group.with(State::wake_all);
+        }
+    }
+
+    fn forget(&self, chosen: impl Fn(&Group) -> bool) {
+        let mut groups = self.groups.write();
+        let removed: Vec<_> = groups.by_name.extract_if(|_, group| chosen(group)).map(|(_, group)| group).collect();
+        groups.by_parent.retain(|_, of_parent| {
+            of_parent.retain(|group| !removed.iter().any(|other| Arc::ptr_eq(group, other)));
+            !of_parent.is_empty()
+        });
+        drop(groups);
+        removed.iter().for_each(|group| group.close());
+    }
+
+    fn group(&self, name: &str) -> Option<Arc<Group>> {
+        self.groups.read().by_name.get(name).cloned()
+    }
+
+    fn groups_of(&self, parent: &str) -> SmallVec<[Arc<Group>; 4]> {
+        self.groups.read().by_parent.get(parent).into_iter().flatten().cloned().collect()
+    }
+
+    fn all_groups(&self) -> Vec<Arc<Group>> {
+        self.groups.read().by_name.values().cloned().collect()
+    }
+
+    /// Runs `change` on the state of a validated group. The state is created if there is none for these `settings`.
+    fn open<T>(
+        &self,
+        name: &str,
+        settings: &LiteGroup<'_>,
+        mut change: impl FnMut(&mut State) -> T,
+    ) -> (Arc<Group>, T) {
+        // Repeats only if another thread removes the group in between.
+        loop {
+            let group = self.group(name).unwrap_or_else(|| self.add_group(name, settings));
+            if !group.has_binding(settings) {
+                self.forget(|other| std::ptr::eq(other, &*group));
+                continue;
+            }
+            let changed = group.with(|state| {
+                state.set_exclusive(settings.is_exclusive);
+                (!state.is_closed).then(|| change(state))
+            });
+            if let Some(result) = changed {
+                return (group, result);
+            }
+        }
+    }
+
+    fn add_group(&self, name: &str, settings: &LiteGroup<'_>) -> Arc<Group> {
+        let Groups { by_name, by_parent } = &mut *self.groups.write();
+        let group = by_name.entry(name.into()).or_insert_with(|| {
+            let group = Arc::new(Group::new(name, settings));
+            by_parent.entry(group.parent.clone()).or_default().push(Arc::clone(&group));
+            group
+        });
+        Arc::clone(group)
+    }
+
+    fn reset_in(&self, group: &str, state: &mut State, queue: &Arc<Queue>, offset: i64) {
+        self.commit(group, queue, offset);
+        state.batches.remove(queue);
+        state.offer(queue);
+    }
+
+    /// The offset of the group's first unacknowledged message, which may have expired.
+    fn committed(&self, group: &str, queue: &Queue) -> i64 {
+        self.core.lite_offsets.get(&self.core.store, group, queue).unwrap_or(0)
+    }
+
+    /// The offset at which the group's next batch begins.
+    fn position(&self, group: &str, queue: &Queue) -> i64 {
+        self.committed(group, queue).max(queue.min_offset())
+    }
+
+    fn has_backlog(&self, group: &str, queue: &Queue) -> bool {
+        self.position(group, queue) < queue.max_offset()
+    }
+
+    fn commit(&self, group: &str, queue: &Arc<Queue>, offset: i64) {
+        self.core.lite_offsets.group(group).commit(&self.core.store, queue, offset);
+    }
+
+    fn queue(&self, parent: &str, name: &str) -> Option<Arc<Queue>> {
+        self.core.store.queue(&raptormq_protocol::lite::queue_name(parent, name), 0)
+    }
+
+    /// The memory limit for clients, subscriptions and batches in flight.
+    fn budget(&self) -> &Budget {
+        &self.pops.consumers.pop_polls.budget
+    }
+}
+
+/// Identifies a queue for as long as it is kept alive. A deleted lite topic and its successor differ in this.
+fn address_of(queue: &Queue) -> usize {
+    std::ptr::from_ref(queue).addr()
+}

@@ -1,0 +1,83 @@
+//! Lite topics across changes of the broker's role.
+
+use raptormq_protocol::body::OffsetOptionType;
+
+use super::*;
+use crate::failover::in_both_modes;
+use crate::group::{Group, Mode};
+
+in_both_modes! {
+    the_next_master_delivers_everything_unacknowledged_once_the_client_subscribes_again,
+}
+
+async fn group(mode: Mode) -> Group {
+    let group = Group::in_mode(mode, 3, |_| ());
+    group.ok(create_parent("P")).await;
+    group.ok(create_group("g", &[])).await;
+    group
+}
+
+/// Subscribes and pops at the master. On a machine that stalls, the role may move in between.
+async fn receive(group: &Group, names: &str) -> Vec<Delivery> {
+    let mut received = Vec::new();
+    until("a master delivers", async || {
+        group.ok(subscribe("c", CompleteAdd, names)).await;
+        let response = group.master().await.call(checked_pop("c")).await;
+        received = if response.is_success() { deliveries(&response) } else { Vec::new() };
+        !received.is_empty()
+    })
+    .await;
+    // A send that is retried after a change of master may be stored twice.
+    received.dedup_by(|a, b| a.body == b.body);
+    received
+}
+
+async fn the_next_master_delivers_everything_unacknowledged_once_the_client_subscribes_again(mode: Mode) {
+    let mut group = group(mode).await;
+    for body in ["a0", "a1", "b0"] {
+        group.ok(message(&body[..1]).request(body)).await;
+    }
+    let first = receive(&group, "a b").await;
+    assert_eq!(names(&first), "a0 a1 b0");
+    // The response to an offset option waits until a majority has all offsets.
+    group.ok(subscribe_at("c", "a", OffsetOption { kind: OffsetOptionType::TailN, value: 1 })).await;
+    let master = group.settled().await;
+    group.rigs[master].kill();
+
+    group.response_with(ResponseCode::SUBSCRIPTION_NOT_EXIST, checked_pop("c")).await;
+    group.ok(first[2].ack()).await;
+    group.ok(message("b").request("b1")).await;
+    assert_eq!(names(&receive(&group, "a b").await), "a1 b0 b1");
+}
+
+#[tokio::test]
+async fn a_slave_forwards_subscriptions_and_rejects_pops() {
+    let group = group(Mode::Dledger).await;
+    group.ok(message("a").request("a0")).await;
+    until("the master has the subscription", async || {
+        let slave = group.rigs[(group.settled().await + 1) % 3].peer();
+        slave.call(subscribe("c", CompleteAdd, "a")).await.is_success()
+            && slave.call(pop("c", 1)).await.code == ResponseCode::SLAVE_NOT_AVAILABLE
+            && bodies(&group.master().await.call(checked_pop("c")).await) == ["a0"]
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_master_that_becomes_a_slave_ends_its_pops_and_forgets_its_clients() {
+    let fixture = Fixture::new(&[]).await;
+    let set = |role: &'static str| fixture.ok(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(role));
+    fixture.ok(subscribe("c", CompleteAdd, "a")).await;
+    fixture.send("a0").await;
+    let in_flight = fixture.pop("c", 1).await;
+    let ended = fixture.during(poll("c"), set("brokerRole=SLAVE\nbrokerId=1")).await;
+    assert_eq!(ended.code, ResponseCode::SLAVE_NOT_AVAILABLE);
+    assert_eq!(fixture.code(in_flight[0].ack()).await, ResponseCode::SLAVE_NOT_AVAILABLE);
+    assert_eq!(fixture.code(subscribe("c", CompleteAdd, "a")).await, ResponseCode::SLAVE_NOT_AVAILABLE);
+
+    set("brokerRole=ASYNC_MASTER\nbrokerId=0").await;
+    until("it is the master", async || fixture.code(checked_pop("c")).await == ResponseCode::SUBSCRIPTION_NOT_EXIST)
+        .await;
+    fixture.ok(subscribe("c", CompleteAdd, "a")).await;
+    assert_eq!(fixture.consume("c").await, "a0");
+}
