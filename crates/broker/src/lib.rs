@@ -63,6 +63,7 @@ mod takeover;
 pub use broker::Broker;
 pub use consume::filter::sql;
 pub use error::StartError;
+pub use metadata::lite_offsets::rocketmq::export_lite_offsets;
 pub use metadata::persister::KeptError;
 pub use preflight::dry_run::{DryRun, PortCheck, dry_run};
 pub use raptormq_metrics::Health;

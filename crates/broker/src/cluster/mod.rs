@@ -14,6 +14,7 @@ pub(crate) mod escape;
 pub(crate) mod ha;
 pub(crate) mod ha_tls;
 pub(crate) mod log_comparison;
+pub(crate) mod lite_sync;
 pub(crate) mod membership;
 mod offset_sync;
 pub(crate) mod registration;

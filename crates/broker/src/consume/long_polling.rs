@@ -1,8 +1,8 @@
 //! Pulls that wait for their queue's next message (long polling).
 //!
 //! A suspended pull is registered with its queue, and occupies no thread and no lock. At the end of its turn, the I/O
-//! thread that appends a message wakes the matching pulls ([`wake`]), whichever thread owns their connections. One task
-//! handles timeouts ([`run`]). Either way the pull runs once more and responds without waiting again; it is revalidated
+//! thread that appends a message wakes the matching pulls ([`wake_after_turn`]), whichever thread owns their connections.
+//! One task handles timeouts ([`run`]). Either way the pull runs once more and responds without waiting again; it is revalidated
 //! if topics, groups or settings have changed. Each queue counts its suspended pulls, so an append to a queue without
 //! any costs one load. With SYNC_FLUSH a message is readable only once it is on disk. If the turn ends before that, a
 //! task wakes the pulls after the flush ([`run_flushed`]). Java: `longpolling/PullRequestHoldService.java`, which only
@@ -290,14 +290,17 @@ pub(crate) fn address_of(queue: &Arc<Queue>) -> usize {
     Arc::as_ptr(queue).addr()
 }
 
+/// Wakes all requests that wait for messages that were appended outside of a turn. Called with no lock held.
+pub(crate) fn wake(consumers: &Consumers, staging: &Staging) {
+    consumers.lite_arrivals.add(staging);
+    wake_after_turn(consumers, staging);
+}
+
 /// Resumes the pulls that wait for the messages that the turn appended; with SYNC_FLUSH, once those are on disk. Called
 /// at the end of the turn, with no lock held.
-pub(crate) fn wake(consumers: &Consumers, staging: &Staging) {
+pub(crate) fn wake_after_turn(consumers: &Consumers, staging: &Staging) {
     // A pull that is suspended from now on sees the messages itself.
     fence(Ordering::SeqCst);
-    if consumers.core.store.has_filled_lite_topics() {
-        consumers.lite_arrivals.notify_one();
-    }
     if staging.queues().all(|queue| queue.holds.load(Ordering::SeqCst) == 0) {
         return;
     }

@@ -8,6 +8,7 @@
 pub(crate) mod assignment;
 pub(crate) mod clients;
 pub(crate) mod filter;
+pub(crate) mod lite_arrivals;
 pub(crate) mod locks;
 pub(crate) mod long_polling;
 pub(crate) mod pop_polling;
@@ -24,10 +25,10 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 
 use self::clients::Clients;
 use self::filter::registry::ConsumerFilters;
+use self::lite_arrivals::LiteArrivals;
 use self::locks::Locks;
 use self::long_polling::SuspendedPulls;
 use self::pop_polling::Polls;
@@ -53,8 +54,7 @@ pub(crate) struct Consumers {
     pub(crate) locks: Locks,
     pub(crate) suspended_pulls: SuspendedPulls,
     pub(crate) pop_polls: Polls,
-    /// Tells the layer `lite` that lite topics have got messages outside of a turn.
-    pub(crate) lite_arrivals: Notify,
+    pub(crate) lite_arrivals: LiteArrivals,
     pub(crate) read_pools: ReadPools,
     starts: PendingStarts,
 }
@@ -76,7 +76,7 @@ impl Consumers {
             locks: Locks::new(budget.clone(), settings.system.lock_max_live_time_ms),
             suspended_pulls: SuspendedPulls::new(budget.clone()),
             pop_polls: Polls::new(budget),
-            lite_arrivals: Notify::new(),
+            lite_arrivals: LiteArrivals::default(),
             read_pools: ReadPools::new(&Arc::downgrade(&core), &settings.broker),
             starts: PendingStarts::default(),
             core,

@@ -1,21 +1,18 @@
-//! Queue offsets (29, 30, 31, 32) and consumer offsets (14, 15, 43), and the offsets of the delay levels (45). Java:
+//! Queue offsets (29, 30, 31, 32) and consumer offsets (14, 15), and the offsets of the delay levels (45). Java:
 //! `processor/ConsumerManageProcessor.java`, `processor/AdminBrokerProcessor.java`.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use raptormq_protocol::body::{ConsumerOffsetSerializeWrapper, DataVersion};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{
     GetEarliestMsgStoretimeRequestHeader, GetEarliestMsgStoretimeResponseHeader, GetMaxOffsetRequestHeader,
     GetMinOffsetRequestHeader, OffsetResponseHeader, QueryConsumerOffsetRequestHeader, SearchOffsetRequestHeader,
     UpdateConsumerOffsetRequestHeader,
 };
-use raptormq_protocol::{json, lite};
+use raptormq_protocol::lite;
 use raptormq_remoting::Output;
 use raptormq_store::{Boundary, Queue};
-use serde::Serialize;
 
 use super::call::{Call, Reply};
 use crate::base::failure::Failure;
@@ -24,11 +21,7 @@ use crate::broker::Broker;
 use crate::consume::start_log;
 use crate::core::Core;
 use crate::group_state;
-use crate::metadata::history::{self, HistoryTable};
 use crate::metadata::offsets::QueueOffset;
-
-/// A slave must get its offsets in one frame of 16 MiB, so a history that would come close to that is left out.
-const WITH_HISTORY_BYTES_MAX: usize = 15 << 20;
 
 /// QUERY_CONSUMER_OFFSET (14).
 ///
@@ -178,32 +171,6 @@ pub(crate) fn earliest_time(
         let response = GetEarliestMsgStoretimeResponseHeader { timestamp };
         Ok(move |to, out: &mut Output| responses::write_slices(&response, Vec::new(), to, out))
     }))
-}
-
-/// GET_ALL_CONSUMER_OFFSET (43). A RaptorMQ slave also gets the consumer history, unless it has the current version.
-pub(crate) fn all_consumer_offsets(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
-    #[derive(Serialize)]
-    #[serde(rename_all = "camelCase")]
-    struct WithHistory {
-        data_version: Option<DataVersion>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        history: Option<HistoryTable>,
-        history_version: i64,
-        offset_table: BTreeMap<String, BTreeMap<i32, i64>>,
-    }
-    let (offsets, histories) = (broker.core.offsets.snapshot(), &broker.core.offsets.histories);
-    let Some(known) = call.request.fields.get(history::VERSION_FIELD) else { return call.success_json(&offsets) };
-    let history_version = histories.version();
-    let history = (known.parse() != Ok(history_version)).then(|| histories.snapshot());
-    let ConsumerOffsetSerializeWrapper { data_version, offset_table } = offsets;
-    let mut all = WithHistory { data_version, history, history_version, offset_table };
-    let body = json::to_vec(&all).map_err(Failure::encoding)?;
-    if body.len() <= WITH_HISTORY_BYTES_MAX || all.history.is_none() {
-        return Ok(call.success_body(body));
-    }
-    // The slave gets an empty history with the current version, so that it does not request this one again.
-    all.history = Some(HistoryTable::new());
-    call.success_json(&all)
 }
 
 /// GET_ALL_DELAY_OFFSET (45).

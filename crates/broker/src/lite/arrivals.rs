@@ -49,24 +49,16 @@ impl Unconfirmed {
     }
 }
 
-/// Offers the lite topics that have got messages since the last call. Called at the end of each turn.
-#[inline]
-pub(crate) fn offer_appended(lite: &Lite) {
-    if lite.core.store.has_filled_lite_topics() {
-        take_filled(lite);
-    }
-}
-
-fn take_filled(lite: &Lite) {
-    let (store, mut queues) = (&lite.core.store, Vec::new());
-    let log_end = store.take_filled_lite_topics(&mut queues);
+/// Offers lite topics to which messages were appended.
+pub(crate) fn offer_appended<'a>(lite: &Lite, queues: impl Iterator<Item = &'a Arc<Queue>>) {
     // A later subscriber finds the backlog itself.
     if lite.groups.read().by_name.is_empty() {
         return;
     }
-    match lite.core.identity.reads_flushed && readable(store).value() < log_end {
-        true => queues.iter().for_each(|queue| offer_when_readable(lite, queue)),
-        false => queues.iter().for_each(|queue| offer(lite, queue)),
+    let store = &lite.core.store;
+    match lite.core.identity.reads_flushed && readable(store).value() < store.watermarks().appended.value() {
+        true => queues.for_each(|queue| offer_when_readable(lite, queue)),
+        false => queues.for_each(|queue| offer(lite, queue)),
     }
 }
 
@@ -114,7 +106,7 @@ pub(crate) async fn run(lite: Arc<Lite>) {
                 offer_readable(&lite);
                 tokio::task::yield_now().await;
             }
-            () = lite.pops.consumers.lite_arrivals.notified() => offer_appended(&lite),
+            queues = lite.pops.consumers.lite_arrivals.take() => offer_appended(&lite, queues.iter()),
             () = lite.unconfirmed.changed.notified() => {}
         }
     }

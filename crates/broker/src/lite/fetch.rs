@@ -86,7 +86,6 @@ impl Request {
     fn run(&self, lite: &Lite, may_wait: bool) -> Result<Popped, Failure> {
         let config = self.validate(lite)?;
         let settings = validation::binding(&config, &self.parent)?;
-        arrivals::offer_appended(lite);
         arrivals::offer_readable(lite);
         let now_ms = lite.core.now_ms();
         let (group, begun) = lite.open(&self.group, &settings, |state| {

@@ -9,15 +9,19 @@
 //! Only the committed offsets are durable. After a restart or a change of role, clients subscribe again and receive
 //! everything from those offsets on. Java: `lite/`, `processor/PopLiteMessageProcessor.java`.
 //!
+//! [`expiry`] deletes old lite topics, and [`inspect`] and [`lag`] serve tools and metrics.
+//!
 //! Layer: above `pop`. Its state is [`Lite`]. Requests are decoded in `handlers::lite`.
 
 pub(crate) mod ack;
 pub(crate) mod arrivals;
 mod batches;
 pub(crate) mod changes;
+pub(crate) mod expiry;
 pub(crate) mod fetch;
 mod group;
 pub(crate) mod inspect;
+pub(crate) mod lag;
 pub(crate) mod polling;
 mod ready;
 mod subscriptions;
@@ -45,6 +49,7 @@ use crate::pop::Pops;
 pub(crate) struct Lite {
     pub(crate) core: Arc<Core>,
     pub(crate) pops: Arc<Pops>,
+    pub(crate) lag_totals: lag::TotalsCache,
     /// Taken before the lock of a group.
     groups: RwLock<Groups>,
     /// Pairs of client and lite topic, in all groups.
@@ -65,6 +70,7 @@ impl Lite {
         Lite {
             core: Arc::clone(&pops.core),
             pops,
+            lag_totals: lag::TotalsCache::default(),
             groups: RwLock::default(),
             subscription_count: Arc::default(),
             unconfirmed: Unconfirmed::default(),

@@ -2,6 +2,7 @@
 //! handlers.
 
 mod ack;
+pub(crate) mod info;
 mod pop;
 mod pull;
 mod subscription;
