@@ -79,11 +79,18 @@ pub(super) async fn send(call: &Call, request: SendRequest) -> Result<Partial<Se
     let content = Content { tag, keys, properties, body, encoding };
     let mut message = content.label(Message::new(&topic, content.body()?.unwrap_or_default()));
     let level = request.delay_level.filter(|level| level.0 > 0);
-    let modes = [level.is_some(), request.deliver_at.is_some(), order_key.is_some(), request.transaction.is_some(), request.priority.is_some(), request.lite_topic.is_some()];
+    let modes = [
+        level.is_some(),
+        request.deliver_at.is_some(),
+        order_key.is_some(),
+        request.transaction.is_some(),
+        request.priority.is_some(),
+        request.lite_topic.is_some(),
+    ];
     if modes.into_iter().filter(|is_set| *is_set).count() > 1 {
-        return Err(
-            Code::Invalid.because("a message can have only one of delayLevel, deliverAt, orderKey, transaction, priority and liteTopic")
-        );
+        return Err(Code::Invalid.because(
+            "a message can have only one of delayLevel, deliverAt, orderKey, transaction, priority and liteTopic",
+        ));
     }
     if let Some(Integer(level)) = level {
         message = message.delay_level(level as u32);

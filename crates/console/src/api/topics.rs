@@ -182,7 +182,8 @@ pub(super) struct SaveTopicRequest {
 pub(super) async fn save(call: &Call, request: SaveTopicRequest) -> Result<Outcomes> {
     call.permit(&request.topic)?;
     raptormq_client::names::check_topic(&request.topic)?;
-    let expiration = request.lite_expiration_minutes.map(|minutes| (format!("+{LITE_EXPIRATION}"), minutes.0.to_string()));
+    let expiration =
+        request.lite_expiration_minutes.map(|minutes| (format!("+{LITE_EXPIRATION}"), minutes.0.to_string()));
     let config = TopicConfig {
         attributes: expiration.into_iter().collect(),
         topic_name: request.topic,

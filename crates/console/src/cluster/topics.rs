@@ -11,7 +11,8 @@ use super::{Cluster, Server, Targets};
 use crate::failure::{Errors, Outcomes, Result};
 
 pub(crate) const UNSPECIFIED: &str = "UNSPECIFIED";
-pub(crate) const MESSAGE_TYPES: [&str; 8] = [UNSPECIFIED, "NORMAL", "DELAY", "FIFO", "TRANSACTION", "MIXED", PRIORITY, LITE];
+pub(crate) const MESSAGE_TYPES: [&str; 8] =
+    [UNSPECIFIED, "NORMAL", "DELAY", "FIFO", "TRANSACTION", "MIXED", PRIORITY, LITE];
 
 /// The kind of messages that a topic accepts.
 #[derive(Clone, Copy, Serialize)]

@@ -1,7 +1,7 @@
 //! Login, settings, monitors and brokers.
 
-use raptormq_protocol::attributes::{LITE, PRIORITY};
 use axum::response::IntoResponse;
+use raptormq_protocol::attributes::{LITE, PRIORITY};
 use serde_json::{Value, json};
 
 use super::{add_nulls, each};

@@ -30,14 +30,19 @@ async fn lite_topics_are_counted_looked_up_and_ranked_by_lag() {
     }
     assert_eq!(caller.get("topic?topic=T").await["brokers"][0]["liteExpirationMinutes"], 90);
     let parent = caller.get("topic/lite?topic=T&liteTopic=many").await;
-    assert_eq!([&parent["count"], &parent["groups"], &parent["found"][0]["maxOffset"]], [&json!(2), &json!(["g"]), &json!(3)]);
+    assert_eq!(
+        [&parent["count"], &parent["groups"], &parent["found"][0]["maxOffset"]],
+        [&json!(2), &json!(["g"]), &json!(3)]
+    );
     assert_eq!(caller.request("topic/lite?topic=T&liteTopic=a.b", None).await.status_code, 400);
     let lag = caller.until("group/lite?group=g", |lag| lag["lag"] == 4).await;
     assert_eq!(column(&lag["rows"], "liteTopic"), ["many", "few"]);
 
-    let location = json!({ "topic": "T", "broker": sent["broker"], "queueId": sent["queueId"], "offset": sent["offset"] });
+    let location =
+        json!({ "topic": "T", "broker": sent["broker"], "queueId": sent["queueId"], "offset": sent["offset"] });
     let resend = async |via| {
-        caller.post("message/resend", json!({ "messages": [location], "via": via, "group": "g" })).await["results"][0].clone()
+        caller.post("message/resend", json!({ "messages": [location], "via": via, "group": "g" })).await["results"][0]
+            .clone()
     };
     assert_eq!(resend("retry").await["reason"], "retriesNotRead");
     assert_eq!(resend("topic").await["ok"], true);
