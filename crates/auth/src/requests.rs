@@ -5,8 +5,8 @@
 
 use raptormq_protocol::body::{
     CheckClientRequestBody, CreateTopicListRequestBody, DeleteSubscriptionGroupListRequestBody,
-    DeleteTopicListRequestBody, LockBatchRequestBody, QueryAssignmentRequestBody, SetMessageRequestModeRequestBody,
-    SubscriptionGroupConfig, SubscriptionGroupList,
+    DeleteTopicListRequestBody, LiteSubscriptionCtlRequestBody, LockBatchRequestBody, QueryAssignmentRequestBody,
+    SetMessageRequestModeRequestBody, SubscriptionGroupConfig, SubscriptionGroupList,
 };
 use raptormq_protocol::code::RequestCode as Code;
 use raptormq_protocol::command::Command;
@@ -80,6 +80,16 @@ fn needs(code: Code) -> &'static [Need] {
             => &[Field(Topic, TOPIC, &[Get]), Field(Group, GROUP, &[Get])],
         Code::QUERY_CORRECTION_OFFSET => &[Field(Group, "compareGroup", &[Get]), Field(Topic, TOPIC, &[Get])],
         Code::QUERY_CONSUME_QUEUE => &[Field(Topic, TOPIC, &[Get]), FieldIfGiven(Group, CONSUMERS, &[Get])],
+
+        // A lite topic has the permissions of its parent topic.
+        Code::POP_LITE_MESSAGE => &[Field(Group, CONSUMERS, &[Sub]), Field(Topic, TOPIC, &[Sub])],
+        Code::LITE_SUBSCRIPTION_CTL => &[Custom(lite_subscriptions)],
+        Code::GET_BROKER_LITE_INFO => &[Cluster(&[Get])],
+        Code::GET_PARENT_TOPIC_INFO => &[Field(Topic, TOPIC, &[Get])],
+        Code::GET_LITE_TOPIC_INFO => &[Field(Topic, "parentTopic", &[Get])],
+        Code::GET_LITE_CLIENT_INFO => &[Field(Topic, "parentTopic", &[Get]), Field(Group, GROUP, &[Get])],
+        Code::GET_LITE_GROUP_INFO => &[Field(Group, GROUP, &[Get])],
+        Code::TRIGGER_LITE_DISPATCH => &[Field(Group, GROUP, &[Sub, Update])],
 
         // The broker omits the topics and groups that the sender may not read.
         Code::FIND_MESSAGES => &[],
@@ -186,6 +196,11 @@ fn heartbeat(principal: &Principal, request: &Command<'_>) -> Checked {
             group.subscription_data_set.iter().map(|subscription| &*subscription.topic),
         )
     })
+}
+
+fn lite_subscriptions(principal: &Principal, request: &Command<'_>) -> Checked {
+    let changes = body::<LiteSubscriptionCtlRequestBody>(request)?.subscription_set;
+    changes.iter().try_for_each(|change| consume(principal, &change.group, [&*change.topic]))
 }
 
 fn subscription(principal: &Principal, request: &Command<'_>) -> Checked {

@@ -18,7 +18,7 @@ use raptormq_auth::{
     AccessError, Account, Authority, Denied, Origin, Permissions, Principal, Receiver, Seal, is_identity_field,
     is_signature_field,
 };
-use raptormq_protocol::body::LockBatchRequestBody;
+use raptormq_protocol::body::{LiteSubscriptionCtlRequestBody, LockBatchRequestBody};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::heartbeat::HeartbeatData;
@@ -53,6 +53,8 @@ pub(crate) enum Requirement {
     Heartbeat,
     /// Permission to consume the queues in the body, in its group.
     Locks,
+    /// Permission to consume the parent topics in the body, in their groups.
+    LiteSubscriptions,
     /// Permission to send to the topic in this field, unless it is the cluster's reply topic.
     Reply(&'static str),
     /// With this field, which names a master: an administrator, or the account that the brokers use among themselves.
@@ -175,6 +177,15 @@ fn allow(core: &Core, account: &Account, request: &Command<'_>, need: Requiremen
             let body: LockBatchRequestBody = json::from_slice(request.body).map_err(Failure::body)?;
             account.check_group(&body.consumer_group)?;
             Ok(body.mq_set.iter().try_for_each(|queue| account.check_topic(&queue.topic, Permissions::SUB))?)
+        }
+        Requirement::LiteSubscriptions if request.body.is_empty() => Ok(()),
+        Requirement::LiteSubscriptions => {
+            let body: LiteSubscriptionCtlRequestBody = json::from_slice(request.body).map_err(Failure::body)?;
+            for change in &body.subscription_set {
+                account.check_group(&change.group)?;
+                account.check_topic(&change.topic, Permissions::SUB)?;
+            }
+            Ok(())
         }
         Requirement::Heartbeat => {
             let data: HeartbeatData = json::from_slice(request.body).map_err(Failure::body)?;

@@ -55,6 +55,9 @@ pub(crate) fn ack(
     call: &mut Call<'_, '_>,
     header: AckMessageRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
+    if let Some(name) = super::lite::named_in(call) {
+        return super::lite::ack(broker, call, &header, name);
+    }
     acker(broker, call, &header)?.ack(header.extra_info, header.offset)?;
     Ok(call.success())
 }
@@ -65,6 +68,9 @@ pub(crate) fn change(
     call: &mut Call<'_, '_>,
     header: AckMessageRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
+    if let Some(name) = super::lite::named_in(call) {
+        return super::lite::change(broker, call, &header, name);
+    }
     let acker = acker(broker, call, &header)?;
     let missing = || Failure::system("invisibleTime is missing or not a number; expected milliseconds");
     let change = match call.request.header()? {

@@ -15,6 +15,7 @@ pub(crate) mod config;
 pub(crate) mod end_transaction;
 pub(crate) mod group;
 pub(crate) mod ha;
+pub(crate) mod lite;
 pub(crate) mod lock;
 pub(crate) mod offset;
 pub(crate) mod pop;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{
-    NotificationResponseHeader, PollingInfoResponseHeader, PopMessageRequestHeader, PopMessageResponseHeader,
+    LiteNotificationHeader, NotificationResponseHeader, PollingInfoResponseHeader, PopMessageRequestHeader, PopMessageResponseHeader,
 };
 use raptormq_remoting::{Connection, Exchange, Output, Responder};
 use tokio::sync::{Notify, oneshot};
@@ -39,12 +39,8 @@ pub(crate) fn pop(
     call: &mut Call<'_, '_>,
     header: PopMessageRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
-    let left_ms = left_ms(&broker.core, &header);
-    if left_ms < -LATE_MS_MAX {
-        let remark =
-            format!("the broker[{}] pop message is timeout too much", broker.core.settings().broker.broker_ip1);
-        return Err(Failure::new(ResponseCode::POLLING_TIMEOUT, remark));
-    }
+    let left_ms = left_ms(&broker.core, header.born_time, header.poll_time);
+    require_timely(&broker.core, left_ms)?;
     let request = request(Kind::Pop, call, &header)?;
     let (kind, expression) = (header.exp_type.unwrap_or_default(), header.exp.unwrap_or_default());
     let pop = Pop::new(&broker.pops, request, kind, expression)?;
@@ -70,10 +66,13 @@ pub(crate) fn notification(
     call: &mut Call<'_, '_>,
     header: PopMessageRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
+    if let lite @ LiteNotificationHeader { is_lite_consumer: true, .. } = call.request.header()? {
+        return super::lite::notification(broker, call, &header, lite);
+    }
     let request = Request { count: 0, ..request(Kind::Notification, call, &header)? };
     let expression = header.exp.filter(|_| broker.core.settings().broker.use_message_filter_for_notification);
     let pop = Pop::new(&broker.pops, request, header.exp_type.unwrap_or_default(), expression.unwrap_or_default())?;
-    run(broker, call, pop, left_ms(&broker.core, &header))
+    run(broker, call, pop, left_ms(&broker.core, header.born_time, header.poll_time))
 }
 
 /// POLLING_INFO (200055). With `pollId`, it also withdraws the pop with that id.
@@ -109,18 +108,32 @@ fn request(kind: Kind, call: &Call<'_, '_>, header: &PopMessageRequestHeader<'_>
 }
 
 /// The key with which this pop can be withdrawn, if it has a `pollId`. Only RaptorMQ's proxy sends that field.
-fn poll_key(call: &Call<'_, '_>) -> Option<withdrawal::Key> {
+pub(super) fn poll_key(call: &Call<'_, '_>) -> Option<withdrawal::Key> {
     Some((call.peer.id(), call.request.fields.get("pollId")?.parse().ok()?))
 }
 
 /// The remaining poll time. Never more than `pollTime`, even if the client's clock is ahead.
-fn left_ms(core: &Core, header: &PopMessageRequestHeader<'_>) -> i64 {
-    let age_ms = if header.born_time == 0 { 0 } else { core.now_ms().saturating_sub(header.born_time) };
-    header.poll_time.max(0) - age_ms.max(0)
+pub(super) fn left_ms(core: &Core, born_time_ms: i64, poll_time_ms: i64) -> i64 {
+    let age_ms = if born_time_ms == 0 { 0 } else { core.now_ms().saturating_sub(born_time_ms) };
+    poll_time_ms.max(0) - age_ms.max(0)
+}
+
+/// Rejects a pop whose client has timed out.
+pub(super) fn require_timely(core: &Core, left_ms: i64) -> Result<(), Failure> {
+    if left_ms >= -LATE_MS_MAX {
+        return Ok(());
+    }
+    let remark = format!("the broker[{}] pop message is timeout too much", core.settings().broker.broker_ip1);
+    Err(Failure::new(ResponseCode::POLLING_TIMEOUT, remark))
+}
+
+/// How long a request may wait; `None` if it must be answered at once.
+pub(super) fn poll_timeout(left_ms: i64) -> Option<Duration> {
+    (left_ms > EARLY_MS).then(|| Duration::from_millis((left_ms - EARLY_MS).unsigned_abs()))
 }
 
 fn run(broker: &Broker, call: &mut Call<'_, '_>, pop: Pop, left_ms: i64) -> Result<Reply, Failure> {
-    let timeout = (left_ms > EARLY_MS).then(|| Duration::from_millis((left_ms - EARLY_MS).unsigned_abs()));
+    let timeout = poll_timeout(left_ms);
     match pop.take_cached(&broker.pops)? {
         Some(popped) if timeout.is_none() || pop.is_served_by(&popped) => {
             match start_log::pending(&broker.consumers, &pop.request.target.group, &pop.request.target.topic) {
@@ -214,7 +227,7 @@ async fn from_disk(broker: &Broker, pop: Pop, responder: Responder) -> Option<(P
     waiting.await.ok()
 }
 
-async fn closed(connection: &Connection) {
+pub(super) async fn closed(connection: &Connection) {
     while !connection.is_closed() {
         tokio::time::sleep(CLOSED_INTERVAL).await;
     }

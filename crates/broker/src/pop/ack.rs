@@ -11,6 +11,7 @@ use super::cursor::{ACKS_MAX, Cursor, State};
 use super::record::{ORDER_QUEUE_ID, Receipt};
 use super::{Pops, request};
 use crate::base::failure::Failure;
+use crate::core::Core;
 
 /// The maximum lead of a pop time over the clock, which repeated changes of the invisible time can build up.
 const AHEAD_MS_MAX: i64 = 10_000;
@@ -124,12 +125,7 @@ impl<'a> Acker<'a> {
             return Err(Failure::new(ResponseCode::NO_MESSAGE, ""));
         }
         let (old, broker_name) = parse(handle)?;
-        let (invisible_ms, max) = (invisible_ms.max(0), super::invisible_ms_max(&pops.core));
-        if invisible_ms > max {
-            return Err(Failure::system(format!(
-                "invisibleTime is {invisible_ms} ms; timerMaxDelaySec allows {max} ms"
-            )));
-        }
+        let invisible_ms = checked_invisible_ms(&pops.core, invisible_ms)?;
         let mut new = Receipt { start_offset: offset, pop_time_ms: now_ms, invisible_ms, ..old };
         let Some(cursor) = self.cursor(old, broker_name) else { return Ok(new) };
         if old.revive_queue_id == ORDER_QUEUE_ID {
@@ -198,7 +194,16 @@ impl<'a> Acker<'a> {
     }
 }
 
-fn parse(handle: &str) -> Result<(Receipt, &str), Failure> {
+/// Validates the invisible time of a change.
+pub(crate) fn checked_invisible_ms(core: &Core, invisible_ms: i64) -> Result<i64, Failure> {
+    let max = super::invisible_ms_max(core);
+    if invisible_ms > max {
+        return Err(Failure::system(format!("invisibleTime is {invisible_ms} ms; timerMaxDelaySec allows {max} ms")));
+    }
+    Ok(invisible_ms.max(0))
+}
+
+pub(crate) fn parse(handle: &str) -> Result<(Receipt, &str), Failure> {
     Receipt::parse(handle).ok_or_else(|| {
         Failure::system(
             "extraInfo is not a receipt handle (startOffset popTime invisibleTime reviveQid retry brokerName queueId offset); \

@@ -29,7 +29,7 @@ use crate::metadata::persister::Table;
 use crate::stats::Counters;
 
 /// No further queue is read once a response has this size: clients accept frames of up to 16 MiB.
-const BYTES_MAX: usize = 4 << 20;
+pub(crate) const BYTES_MAX: usize = 4 << 20;
 
 /// The result of a pass.
 #[derive(Default)]
@@ -357,7 +357,7 @@ impl<'a> Pass<'a> {
 }
 
 impl Batch {
-    fn new(queue: &Arc<Queue>, start_offset: i64, result: &GetResult) -> Batch {
+    pub(crate) fn new(queue: &Arc<Queue>, start_offset: i64, result: &GetResult) -> Batch {
         let offsets =
             match result.next_offset - start_offset == result.count as i64 && queue.queue_type == QueueType::Simple {
                 // Nothing was filtered out, so no record needs to be parsed.

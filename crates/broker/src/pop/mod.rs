@@ -266,7 +266,7 @@ pub(crate) fn paused(pops: &Pops) {
 }
 
 /// Maximum invisible time, because a checkpoint is a timer message.
-fn invisible_ms_max(core: &Core) -> i64 {
+pub(crate) fn invisible_ms_max(core: &Core) -> i64 {
     crate::deferred::timer::delay_ms_max(core)
 }
 
@@ -284,11 +284,11 @@ fn revive_queue_id(core: &Core, number: u32) -> i32 {
 
 /// Whether pops and acks are served here now. Code that changes a cursor checks this again under the cursor's lock, so
 /// that no change follows the final write of that cursor during a handover.
-fn is_served(pops: &Pops) -> bool {
+pub(crate) fn is_served(pops: &Pops) -> bool {
     pops.core.role.is_writable() || pops.is_acting()
 }
 
-fn require_master(pops: &Pops) -> Result<(), Failure> {
+pub(crate) fn require_master(pops: &Pops) -> Result<(), Failure> {
     if is_served(pops) { Ok(()) } else { Err(not_master(&pops.core)) }
 }
 

@@ -57,18 +57,21 @@ pub(crate) struct OrderInfo {
     distances: Vec<i64>,
     /// How often messages were delivered before, by offset.
     #[serde(rename = "oc", skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) counts: BTreeMap<i64, i32>,
+    pub(crate) counts: BTreeMap<i64, i32>,
     /// The visibility times of messages whose invisible time was changed, by offset.
     #[serde(rename = "ot", skip_serializing_if = "BTreeMap::is_empty")]
     visible_ms: BTreeMap<i64, i64>,
     #[serde(rename = "popTime")]
-    pub(super) pop_time_ms: i64,
+    pub(crate) pop_time_ms: i64,
+    /// The next delivery does not count as a retry. Only for lite topics, whose entries are not persisted.
+    #[serde(skip)]
+    is_suspended: bool,
 }
 
 impl OrderInfo {
     /// Builds the entry for the next pop. `offsets` is not empty.
-    pub(super) fn next(&self, receipt: Receipt, offsets: &[i64], attempt_id: Option<&str>) -> OrderInfo {
-        let more = i32::from(!self.is_attempt(attempt_id));
+    pub(crate) fn next(&self, receipt: Receipt, offsets: &[i64], attempt_id: Option<&str>) -> OrderInfo {
+        let more = i32::from(!self.is_attempt(attempt_id) && !self.is_suspended);
         let count = |offset: i64| (offset, self.counts.get(&offset).unwrap_or(&0).saturating_add(more));
         let again = self.offsets().filter(|offset| offsets.contains(offset));
         OrderInfo {
@@ -80,10 +83,11 @@ impl OrderInfo {
             counts: again.map(count).filter(|(_, count)| *count > 0).collect(),
             visible_ms: BTreeMap::new(),
             pop_time_ms: receipt.pop_time_ms,
+            is_suspended: false,
         }
     }
 
-    pub(super) fn is_attempt(&self, attempt_id: Option<&str>) -> bool {
+    pub(crate) fn is_attempt(&self, attempt_id: Option<&str>) -> bool {
         attempt_id.is_some() && attempt_id == self.attempt_id.as_deref()
     }
 
@@ -94,13 +98,13 @@ impl OrderInfo {
 
     /// The unacknowledged offsets, starting at the group's offset `from`. The persisted entry may be older than that
     /// offset.
-    pub(super) fn open(&self, from: i64) -> impl Iterator<Item = i64> {
+    pub(crate) fn open(&self, from: i64) -> impl Iterator<Item = i64> {
         let is_open = move |(bit, offset): &(usize, i64)| self.acked & (1 << bit) == 0 && *offset >= from;
         self.offsets().enumerate().filter(is_open).map(|(_, offset)| offset)
     }
 
     /// When the last unacknowledged message becomes visible again.
-    pub(super) fn visible_ms(&self, from: i64) -> Option<i64> {
+    pub(crate) fn visible_ms(&self, from: i64) -> Option<i64> {
         let usual_ms = self.pop_time_ms.saturating_add(self.invisible_ms);
         self.open(from).map(|offset| self.visible_ms.get(&offset).copied().unwrap_or(usual_ms)).max()
     }
@@ -117,13 +121,19 @@ impl OrderInfo {
     }
 
     /// Acknowledges a message and returns the group's new offset; `None` if it does not belong to this pop.
-    pub(super) fn ack(&mut self, offset: i64, from: i64) -> Option<i64> {
+    pub(crate) fn ack(&mut self, offset: i64, from: i64) -> Option<i64> {
         let bit = self.offsets().position(|popped| popped == offset)?;
         self.acked |= 1 << bit;
         self.open(from).next().or_else(|| Some(self.offsets().last()?.saturating_add(1)))
     }
 
-    pub(super) fn set_visible(&mut self, offset: i64, visible_ms: i64) {
+    /// Hides all messages until `visible_ms`, and exempts their next delivery from the count.
+    pub(crate) fn suspend(&mut self, visible_ms: i64) {
+        self.visible_ms.clear();
+        (self.invisible_ms, self.is_suspended) = (visible_ms.saturating_sub(self.pop_time_ms), true);
+    }
+
+    pub(crate) fn set_visible(&mut self, offset: i64, visible_ms: i64) {
         if self.offsets().any(|popped| popped == offset) {
             self.visible_ms.insert(offset, visible_ms);
         }

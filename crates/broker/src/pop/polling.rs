@@ -19,7 +19,7 @@ use crate::consume::long_polling::SUSPEND_MAX;
 use crate::consume::pop_polling::{Kind, Signal, Target};
 
 /// The memory overhead of a request and its task.
-const POLL_BYTES: usize = 2048;
+pub(crate) const POLL_BYTES: usize = 2048;
 /// Maximum pause between two polls for messages that are held back. The pause starts at 1 ms and doubles.
 const PAUSE_MS_MAX: i64 = 128;
 

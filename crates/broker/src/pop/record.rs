@@ -59,7 +59,7 @@ impl Receipt {
     }
 
     /// When the invisible time ends.
-    pub(super) fn due_ms(self) -> i64 {
+    pub(crate) fn due_ms(self) -> i64 {
         self.pop_time_ms.saturating_add(self.invisible_ms)
     }
 

@@ -82,6 +82,10 @@ requests! {
     ACK_MESSAGE(AckMessageRequestHeader) => ack::ack, Client, Account;
     BATCH_ACK_MESSAGE => ack::batch, Client, Account;
     CHANGE_MESSAGE_INVISIBLETIME(AckMessageRequestHeader) => ack::change, Client, Account;
+    POP_LITE_MESSAGE(PopLiteMessageRequestHeader) => lite::pop, Pop, Subscribe("topic", "consumerGroup");
+    LITE_SUBSCRIPTION_CTL => lite::subscribe, Client, LiteSubscriptions;
+    TRIGGER_LITE_DISPATCH(TriggerLiteDispatchRequestHeader) => lite::trigger, Admin, Group("group");
+use crate::handlers::{all_offsets, lite::info};
     POP_ROLLBACK => admin::nothing_to_do, Admin, Admin;
     VIEW_MESSAGE_BY_ID(ViewMessageRequestHeader) => query::view_message, Admin, Account;
     QUERY_MESSAGE(QueryMessageRequestHeader) => query::query_message, Admin, Subscribe("topic", "");

@@ -22,6 +22,8 @@ mod formats;
 mod group;
 mod health;
 mod lifecycle;
+mod lite;
+mod lite_state;
 mod metrics;
 mod names;
 mod pop;
