@@ -34,6 +34,18 @@ fn main() {
     let numbered = conditions.into_iter().enumerate().map(|(number, (_, text))| (format!("{number:04}"), text));
     write("condition", spread(numbered.collect()));
     write("batch", vectors("messages.json", "hex", |vector| vector["name"] == "batch"));
+    write("rocksdb", ["5.3.3", "5.5"].map(|release| (release.to_owned(), database(release))).into());
+}
+
+/// The recorded database of a release that has few files, in the form that the target reads.
+fn database(release: &str) -> Vec<u8> {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../golden/rocksdb").join(release).join("small");
+    let mut files: Vec<_> = fs::read_dir(directory).expect("a recorded database").flatten().collect();
+    files.sort_by_key(fs::DirEntry::file_name);
+    let named = |file: &fs::DirEntry| {
+        [file.file_name().as_encoded_bytes(), b"\n", &fs::read(file.path()).expect("a readable file")].concat()
+    };
+    files.iter().map(named).collect::<Vec<_>>().join(raptormq_fuzz::ROCKSDB_SEPARATOR)
 }
 
 /// The names and bytes of the matching vectors that have the field.

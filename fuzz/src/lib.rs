@@ -9,6 +9,7 @@ mod frame;
 mod header;
 mod record;
 mod replication;
+mod rocksdb;
 
 pub use self::batch::batch;
 pub use self::body::body;
@@ -17,6 +18,7 @@ pub use self::frame::frame;
 pub use self::header::{binary_header, json_header};
 pub use self::record::record;
 pub use self::replication::replication;
+pub use self::rocksdb::{ROCKSDB_SEPARATOR, rocksdb};
 
 /// The longest frame that a target decodes.
 const FRAME_BYTES_MAX: usize = 16 << 20;

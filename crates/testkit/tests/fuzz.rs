@@ -19,20 +19,26 @@ macro_rules! tests {
     ($($target:ident),*) => {$(
         #[test]
         fn $target() {
-            fuzz(stringify!($target), targets::$target);
+            fuzz(stringify!($target), targets::$target, MUTATIONS);
         }
     )*};
 }
 
 tests!(frame, json_header, binary_header, body, record, batch, condition, replication);
 
-fn fuzz(name: &str, target: fn(&[u8])) {
+/// Each input is written to files, and checksums reject most mutations. The crate's own tests repair the checksums.
+#[test]
+fn rocksdb() {
+    fuzz("rocksdb", targets::rocksdb, 200);
+}
+
+fn fuzz(name: &str, target: fn(&[u8]), count: usize) {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/seeds").join(name);
     let files = std::fs::read_dir(directory).unwrap();
     let mut seeds: Vec<Vec<u8>> = files.map(|file| std::fs::read(file.unwrap().path()).unwrap()).collect();
     seeds.sort();
     let mut random = Random::new(1);
-    let mutations = (0..MUTATIONS).map(|number| {
+    let mutations = (0..count).map(|number| {
         let mut input = seeds[number % seeds.len()].clone();
         for _ in 0..=random.below(3) {
             mutate(&mut input, &seeds[random.below(seeds.len())], &mut random);
