@@ -9,6 +9,7 @@ from runner import CACHE, INTEROP, Word
 
 JAVA_CLIENTS = ["5.3.3", "4.9.8", "5.5.0"]
 JARS = CACHE / "java-cluster/lib"
+JARS_5_5 = CACHE / "java-cluster-5.5/lib"
 STORECHECK = CACHE / "tools/storecheck"
 LOADGEN = CACHE / "tools/loadgen"
 PYTHON = CACHE / "python/bin/python"
@@ -41,6 +42,7 @@ RECIPES: Recipes = {
         chmod +x "$1"/java*""",
     ),
     "java-cluster": (["java-cluster/pom.xml"], 'jars "$1" java-cluster/pom.xml'),
+    "java-cluster-5.5": (["java-cluster/pom-5.5.xml"], 'jars "$1" java-cluster/pom-5.5.xml'),
     **{
         f"java-{version}": (
             ["clients/java"],
