@@ -6,6 +6,7 @@
 pub(crate) mod ack;
 pub(crate) mod acl;
 pub(crate) mod admin;
+pub(crate) mod all_offsets;
 pub(crate) mod assignment;
 pub(crate) mod batch_deletion;
 pub(crate) mod call;

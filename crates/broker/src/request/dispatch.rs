@@ -35,7 +35,7 @@ pub(crate) enum RequestClass {
 /// Declares the table: request code, header type (if the handler needs one), handler, request class, and the permission
 /// required under access control 1.0.
 macro_rules! requests {
-    ($($code:ident $(($header:ident))? => $family:ident::$handler:ident, $class:ident,
+    ($($code:ident $(($header:ident))? => $($handler:ident)::+, $class:ident,
         $requirement:ident $(($($field:literal),*))?;)*) => {
         /// Codes that have a handler.
         #[cfg(test)]
@@ -46,7 +46,7 @@ macro_rules! requests {
             match RequestCode(call.request.code) {
                 $(RequestCode::$code => {
                     admit(broker, call, RequestClass::$class, Requirement::$requirement $(($($field),*))?)?;
-                    requests!(@run $family::$handler(broker, call) $($header)?)
+                    requests!(@run $($handler)::+(broker, call) $($header)?)
                 })*
                 code => {
                     authorize(broker, call, Requirement::Account)?;
@@ -55,12 +55,12 @@ macro_rules! requests {
             }
         }
     };
-    (@run $family:ident::$handler:ident($broker:ident, $call:ident)) => {
-        crate::handlers::$family::$handler($broker, $call)
+    (@run $($handler:ident)::+($broker:ident, $call:ident)) => {
+        crate::handlers::$($handler)::+($broker, $call)
     };
-    (@run $family:ident::$handler:ident($broker:ident, $call:ident) $header:ident) => {{
+    (@run $($handler:ident)::+($broker:ident, $call:ident) $header:ident) => {{
         let header: header::$header<'_> = $call.request.header()?;
-        crate::handlers::$family::$handler($broker, $call, header)
+        crate::handlers::$($handler)::+($broker, $call, header)
     }};
 }
 
@@ -85,7 +85,11 @@ requests! {
     POP_LITE_MESSAGE(PopLiteMessageRequestHeader) => lite::pop, Pop, Subscribe("topic", "consumerGroup");
     LITE_SUBSCRIPTION_CTL => lite::subscribe, Client, LiteSubscriptions;
     TRIGGER_LITE_DISPATCH(TriggerLiteDispatchRequestHeader) => lite::trigger, Admin, Group("group");
-use crate::handlers::{all_offsets, lite::info};
+    GET_BROKER_LITE_INFO => lite::info::of_broker, Admin, Account;
+    GET_PARENT_TOPIC_INFO(GetParentTopicInfoRequestHeader) => lite::info::of_parent, Admin, Account;
+    GET_LITE_TOPIC_INFO(GetLiteTopicInfoRequestHeader) => lite::info::of_lite_topic, Admin, Account;
+    GET_LITE_CLIENT_INFO(GetLiteClientInfoRequestHeader) => lite::info::of_client, Admin, Account;
+    GET_LITE_GROUP_INFO(GetLiteGroupInfoRequestHeader) => lite::info::of_group, Admin, Account;
     POP_ROLLBACK => admin::nothing_to_do, Admin, Admin;
     VIEW_MESSAGE_BY_ID(ViewMessageRequestHeader) => query::view_message, Admin, Account;
     QUERY_MESSAGE(QueryMessageRequestHeader) => query::query_message, Admin, Subscribe("topic", "");
@@ -100,7 +104,7 @@ use crate::handlers::{all_offsets, lite::info};
     GET_MAX_OFFSET(GetMaxOffsetRequestHeader) => offset::max_offset, Client, Account;
     GET_MIN_OFFSET(GetMinOffsetRequestHeader) => offset::min_offset, Client, Account;
     GET_EARLIEST_MSG_STORETIME(GetEarliestMsgStoretimeRequestHeader) => offset::earliest_time, Client, Account;
-    GET_ALL_CONSUMER_OFFSET => offset::all_consumer_offsets, Admin, Account;
+    GET_ALL_CONSUMER_OFFSET => all_offsets::all_consumer_offsets, Admin, Account;
     INVOKE_BROKER_TO_RESET_OFFSET(ResetOffsetRequestHeader) => reset::reset, Admin, Subscribe("topic", "group");
     INVOKE_BROKER_TO_GET_CONSUMER_STATUS(GetConsumerStatusRequestHeader) => reset::status, Admin, Account;
     GET_CONSUME_STATS(GetConsumeStatsRequestHeader) => progress::consume_stats, Admin, Account;
