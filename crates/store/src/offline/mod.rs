@@ -68,6 +68,11 @@ impl Offline {
         Ok(Offline { lite_source: store.load_lite_topics()?, ..store })
     }
 
+    /// Offset of the first record that is still in the log.
+    pub fn log_min_offset(&self) -> i64 {
+        self.log.min_offset()
+    }
+
     /// The queues of a topic that have files, by id. A lite topic is found by the name of its LMQ.
     pub fn queues_of(&self, topic: &str) -> Vec<Arc<Queue>> {
         self.lite_directory(topic).map_or_else(|| self.queues.of_topic(topic), |queue| vec![queue])

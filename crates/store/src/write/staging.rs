@@ -526,7 +526,7 @@ impl Staging {
             }
             extra.offset_property = Some(Box::new(OffsetProperty::base(queue, &mut extra.text)));
         } else if let Some(names) = lmqs {
-            let slots = self.lmq_slots(names, &queue.topic, facts)?;
+            let slots = self.lmq_slots(names, &queue.topic, message, facts)?;
             extra.offset_property = Some(Box::new(OffsetProperty::multi(slots, &mut extra.text)));
         }
         if options.append_property_crc {
@@ -545,13 +545,21 @@ impl Staging {
 
     /// Resolves the list of names in a message of `topic` to LMQs, creating them as needed.
     #[inline(never)]
-    fn lmq_slots(&self, names: &str, topic: &str, facts: &DispatchProperties<'_>) -> Result<LmqSlots, PutError> {
+    fn lmq_slots(
+        &self,
+        names: &str,
+        topic: &str,
+        message: &NewMessage<'_>,
+        facts: &DispatchProperties<'_>,
+    ) -> Result<LmqSlots, PutError> {
+        // A transaction's half message was acknowledged too.
+        let was_accepted = self.is_for_stored || message.prepared_transaction_offset != 0;
         let mut lmqs = LmqSlots::new();
         for name in names.split(',') {
             if lmqs.len() == lmq::NAMES_MAX {
                 return Err(PutError::MessageIllegal);
             }
-            let Some(queue) = self.lmq(name, topic, facts)? else {
+            let Some(queue) = self.lmq(name, topic, facts, was_accepted)? else {
                 lmqs.push(LmqSlot { queue: None, offset: None });
                 continue;
             };
@@ -563,8 +571,15 @@ impl Staging {
         Ok(lmqs)
     }
 
-    /// The LMQ that a name in a message of `topic` stands for; `None` if the message is not added to it.
-    fn lmq(&self, name: &str, topic: &str, facts: &DispatchProperties<'_>) -> Result<Option<Arc<Queue>>, PutError> {
+    /// The LMQ that a name in a message of `topic` stands for; `None` if the message is not added to it. The
+    /// quota of lite topics does not apply to a message that was accepted earlier.
+    fn lmq(
+        &self,
+        name: &str,
+        topic: &str,
+        facts: &DispatchProperties<'_>,
+        was_accepted: bool,
+    ) -> Result<Option<Arc<Queue>>, PutError> {
         let (queues, has_lmqs) = (&self.queues, self.options.light_enabled);
         let known = queues.lite.get(name);
         if known.is_none() && lite::split_queue_name(name).is_none() {
@@ -577,7 +592,7 @@ impl Staging {
         match known {
             Some(queue) => Ok(Some(queue)),
             None if !lite_names::is_lite(name) => Err(PutError::MessageIllegal),
-            None if !self.is_for_stored && queues.reached_lite_quota(&self.limits).is_some() => {
+            None if !was_accepted && queues.reached_lite_quota(&self.limits).is_some() => {
                 Err(PutError::LightQueuesExceeded)
             }
             None => Ok(Some(queues.lite.get_or_create(name))),

@@ -77,6 +77,13 @@ pub(crate) fn stage(
     staging.put(&queue, new).unwrap()
 }
 
+/// The LMQ of a lite topic, and the property that sends a message of the parent there.
+pub(crate) fn lite_names(parent: &str, name: impl std::fmt::Display) -> (String, String) {
+    let queue = format!("%LMQ%${parent}${name}");
+    let property = format!("INNER_MULTI_DISPATCH\u{1}{queue}\u{2}");
+    (queue, property)
+}
+
 /// Reads a queue from an offset on.
 pub(crate) fn get(store: &Store, topic: &str, queue_id: i32, from: i64) -> GetResult {
     let queue = store.queue(topic, queue_id).unwrap();

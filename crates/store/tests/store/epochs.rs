@@ -16,6 +16,8 @@ use crate::older_java::violations;
 
 const TOPICS: [&str; 4] = ["T", "U", "B", "Late"];
 const KEYS: usize = 5;
+/// Lite topics of each parent.
+const LITE_TOPICS: u8 = 2;
 /// Later than everything the tests store, so that checkpoints are trusted.
 const LATER_MS: i64 = START_MS + 3_000_000;
 
@@ -41,7 +43,9 @@ impl Member {
         for _ in 0..count {
             let key = format!("KEYS\u{1}k{} k{}\u{2}", random.usize(..KEYS), random.usize(..KEYS));
             let body = vec![random.u8(..); 1 + random.usize(..400)];
-            assert_eq!(put(&self.store, pick(random, topics), 0, &message(&body, &[&key])).status, PutStatus::PutOk);
+            let topic = pick(random, topics);
+            let lite = if topic == "B" { String::new() } else { lite_names(topic, body[0] % LITE_TOPICS).1 };
+            assert_eq!(put(&self.store, topic, 0, &message(&body, &[&key, &lite])).status, PutStatus::PutOk);
             if random.usize(..8) == 0 {
                 self.step();
             }
@@ -71,6 +75,12 @@ impl Member {
             assert!(bodies(&self.store, topic, 0) == bodies(&master.store, topic, 0), "{topic}");
             let end = |member: &Member| member.store.queue(topic, 0).map_or(0, |queue| queue.max_offset());
             assert!(topic == "B" || end(self) == end(master), "{topic}");
+            for (name, _) in (0..LITE_TOPICS).map(|number| lite_names(topic, number)) {
+                assert!(bodies(&self.store, &name, 0) == bodies(&master.store, &name, 0), "{name}");
+                let of =
+                    |member: &Member| member.store.queue(&name, 0).map(|it| (it.lite_generation(), it.max_offset()));
+                assert!(master.store.log_min_offset() > 0 || of(self) == of(master), "{name}");
+            }
             for key in (0..KEYS).map(|number| format!("k{number}")) {
                 let found = |member: &Member| member.store.query(topic, &key, 64, 0..=i64::MAX).unwrap().records;
                 assert!(found(self) == found(master), "{topic} {key}");

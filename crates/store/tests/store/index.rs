@@ -131,3 +131,28 @@ fn a_store_without_index_finds_nothing_and_writes_none() {
     store.close().unwrap();
     assert!(disk.list("/store/index".as_ref()).unwrap().is_empty());
 }
+
+#[test]
+fn tags_are_indexed_on_request_and_the_check_accepts_both() {
+    let (disk, clock) = (MemoryDisk::default(), clock());
+    let found = |store: &Store, tag| store.query_by_tag("T", tag, 64, 0..=i64::MAX).unwrap().records.len();
+    let send =
+        |store: &Store, tag: &str| put(store, "T", 0, &message(b"m", &[&format!("KEYS\u{1}k\u{2}TAGS\u{1}{tag}")]));
+    let store = open(&disk, &clock);
+    send(&store, "red");
+    assert_eq!(found(&store, "red"), 0);
+    store.close().unwrap();
+    drop(store);
+
+    let options = StoreOptions { index_tags: true, ..small_options() };
+    let store = open_with(options.clone(), &disk, &clock);
+    for tag in ["red", "blue", "red"] {
+        send(&store, tag);
+    }
+    assert_eq!((found(&store, "red"), found(&store, "blue"), found(&store, "k")), (2, 1, 0));
+    assert_eq!(store.query("T", "T#blue", 64, 0..=i64::MAX).unwrap().records.len(), 1, "the key is RocketMQ's");
+    assert_eq!(found(&open_with(options, &disk.after_kill(), &clock), "blue"), 1);
+    store.close().unwrap();
+    assert_eq!(crate::older_java::violations(&disk), 0);
+    assert_eq!(found(&open(&disk.after_kill(), &clock), "red"), 2);
+}

@@ -17,6 +17,7 @@ mod flush;
 mod hostile;
 mod index;
 mod java;
+mod lite;
 mod log_directories;
 mod model;
 mod older_java;

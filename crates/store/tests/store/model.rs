@@ -72,7 +72,9 @@ fn append(store: &Store, model: &mut Model, turn: &[(u8, u16)]) {
         body.resize(4 + usize::from(*len), *queue);
         let key = format!("UNIQ_KEY\u{1}{}\u{2}", model.count);
         let (topic, queue_id) = place(*queue);
-        staged.push((stage(store, &mut staging, topic, queue_id, &message(&body, &[&key])), *queue, body));
+        // The messages of U are also in a lite topic for each queue.
+        let lite = if topic == "U" { lite_names(topic, queue_id).1 } else { String::new() };
+        staged.push((stage(store, &mut staging, topic, queue_id, &message(&body, &[&key, &lite])), *queue, body));
     }
     store.append(&mut staging);
     for (slot, queue, body) in staged {
@@ -93,6 +95,8 @@ fn check(store: &Store, model: &Model) {
         let numbers = |bodies: &[Vec<u8>]| bodies.iter().map(number).collect::<Vec<_>>();
         assert_eq!(numbers(&found), numbers(&expected), "{topic} {queue_id}");
         assert!(found == expected, "a body changed");
+        let of_lite_topic = bodies(store, &lite_names(topic, queue_id).0, 0);
+        assert!(of_lite_topic == if topic == "U" { found } else { Vec::new() }, "lite topic {queue_id} of {topic}");
         for body in expected.iter().rev().take(3) {
             let key = u32::from_be_bytes(*body.first_chunk().unwrap()).to_string();
             let found = store.query(topic, &key, 64, 0..=i64::MAX).unwrap().records;

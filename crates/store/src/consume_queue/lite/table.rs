@@ -3,8 +3,8 @@
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, Hash, Hasher};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use foldhash::quality::RandomState;
 use parking_lot::{Mutex, RwLock};
@@ -16,8 +16,10 @@ use crate::consume_queue::{Queue, QueueType};
 pub(crate) const PARTS: usize = 256;
 
 /// All lite topics. Each costs its queue, its name and about two words.
+#[derive(Default)]
 pub(crate) struct LiteTable {
-    parts: Box<[RwLock<HashSet<ByName, RandomState>>]>,
+    /// Allocated with the first lite topic.
+    parts: OnceLock<Box<[Part]>>,
     /// Selects a name's part.
     hasher: RandomState,
     count: AtomicUsize,
@@ -27,26 +29,18 @@ pub(crate) struct LiteTable {
     created: Mutex<Vec<Arc<Queue>>>,
 }
 
+type Part = RwLock<HashSet<ByName, RandomState>>;
+
 struct ByName(Arc<Queue>);
 
-impl Default for LiteTable {
-    fn default() -> LiteTable {
-        LiteTable {
-            parts: (0..PARTS).map(|_| RwLock::default()).collect(),
-            hasher: RandomState::default(),
-            count: AtomicUsize::new(0),
-            parents: Mutex::default(),
-            created: Mutex::default(),
-        }
-    }
-}
-
 impl LiteTable {
-    fn part_of(&self, name: &str) -> &RwLock<HashSet<ByName, RandomState>> {
-        &self.parts[self.hasher.hash_one(name) as usize % PARTS]
+    fn part_of(&self, name: &str) -> &Part {
+        let parts = self.parts.get_or_init(|| (0..PARTS).map(|_| Part::default()).collect());
+        &parts[self.hasher.hash_one(name) as usize % PARTS]
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<Arc<Queue>> {
+        self.parts.get()?;
         self.part_of(name).read().get(name).map(|found| found.0.clone())
     }
 
@@ -129,12 +123,12 @@ impl LiteTable {
 
     /// The lite topics of one of the [`PARTS`].
     pub(crate) fn part(&self, number: usize) -> Option<Vec<Arc<Queue>>> {
-        Some(self.parts.get(number)?.read().iter().map(|found| found.0.clone()).collect())
+        Some(self.parts.get()?.get(number)?.read().iter().map(|found| found.0.clone()).collect())
     }
 
     /// Every lite topic, in no particular order. No lock is held between two items.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Arc<Queue>> {
-        (0..PARTS).filter_map(|number| self.part(number)).flatten()
+        (0..PARTS).map_while(|number| self.part(number)).flatten()
     }
 
     /// The lite topics of a parent, in no particular order.

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use raptormq_protocol::names::DEAD_LETTER_PREFIX;
+
 use super::{Check, ENTRIES};
 use crate::consume_queue::entry::{ENTRY_BYTES, QueueEntry};
 use crate::consume_queue::{Queue, lmq};
@@ -52,9 +54,11 @@ impl Check<'_> {
             let properties = record.properties();
             let facts = DispatchProperties::read(&[&properties]);
             let (names, offsets) = facts.multi_dispatch.zip(facts.multi_offsets).unwrap_or_default();
+            // RocketMQ 5.5 appends the dead letter of the message at offset 0 to its lite topic again.
+            let is_dead_letter = record.topic.starts_with(DEAD_LETTER_PREFIX);
             record.size as i64 == i64::from(entry.size)
                 && facts.tags(false, &[]).code(0) == entry.tags_code
-                && lmq::places(names, offsets).any(|place| place == (&*queue.topic, offset))
+                && lmq::places(names, offsets).any(|(name, at)| queue.topic == name && (at == offset || is_dead_letter))
         });
         found == Some(true)
     }

@@ -13,7 +13,7 @@ use raptormq_store::{PutStatus, Store};
 
 use super::run::{Promise, SEGMENT_BYTES, Sent, Setup};
 use super::workload::{QUEUES, Workload};
-use crate::common::{ALL, START_MS, message, put};
+use crate::common::{ALL, START_MS, lite_names, message, put};
 
 /// Number of images whose recovery trusted the queue snapshot.
 pub(crate) static BELIEVED: AtomicU64 = AtomicU64::new(0);
@@ -53,6 +53,9 @@ impl Check<'_> {
             }
             let kept = self.kept(&store, is_whole)?;
             self.queues(&store, kept)?;
+            if self.setup.has_lite_topics {
+                self.lite_topics(&store, kept)?;
+            }
             let there = kept.partition_point(|sent| sent.log_offset < store.log_min_offset());
             keys(&store, &kept[there..])?;
             if goes_on { self.go_on(disk, store, kept) } else { Ok(()) }
@@ -151,6 +154,35 @@ impl Check<'_> {
             }
             if let Some(reason) = mismatch {
                 return Err(format!("{topic} {queue_id} {reason}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Each lite topic is its last generation, whole. A deleted one may be back, but not after a clean stop.
+    fn lite_topics(&self, store: &Store, kept: &[Sent]) -> Result<(), String> {
+        for (number, (topic, queue_id)) in QUEUES.iter().enumerate() {
+            let (name, _) = lite_names(topic, queue_id);
+            let all: Vec<&Sent> = kept.iter().filter(|sent| sent.queue == number).collect();
+            let whole = &all[all.iter().rposition(|sent| sent.lite_offset == Some(0)).unwrap_or(0)..];
+            let is_deleted = whole.last().is_none_or(|last| last.generation < self.promise.deletions[number]);
+            let queue = match store.queue(&name, 0) {
+                None if is_deleted => continue,
+                None => return Err(format!("{name} is missing")),
+                Some(_) if is_deleted && self.promise.is_orderly && store.recovered().was_clean => {
+                    return Err(format!("{name} was deleted, and is back after a clean stop"));
+                }
+                Some(queue) => queue,
+            };
+            let expired = whole.partition_point(|sent| sent.log_offset < store.log_min_offset());
+            let expected = (expired as i64, whole.len() as i64, whole.first().map(|first| first.log_offset));
+            let found = (queue.min_offset(), queue.max_offset(), Some(queue.lite_generation()));
+            if found != expected {
+                return Err(format!("{name} has the offsets and generation {found:?}, not {expected:?}"));
+            }
+            let records: Vec<&[u8]> = whole[expired..].iter().map(|sent| &sent.record[..]).collect();
+            if store.get(&queue, found.0, &ALL, &mut |_| true).slices.concat() != records.concat() {
+                return Err(format!("{name} has other messages than were sent"));
             }
         }
         Ok(())

@@ -104,6 +104,16 @@ fn the_promises_hold_where_files_are_synced_one_by_one() {
     }
 }
 
+#[test]
+fn the_promises_hold_for_lite_topics() {
+    let setup = Setup { has_lite_topics: true, ..Setup::default() };
+    let (mut images, mut seed) = (0, number("CRASH_FIRST_SEED").unwrap_or(0));
+    while images < number("CRASH_IMAGES").unwrap_or(SUITE_IMAGES / 20) {
+        images += run_seed(seed, &setup, 100).unwrap_or_else(|failure| panic!("{failure}"));
+        seed += 1;
+    }
+}
+
 /// With a queue snapshot, startup does not check whether a removed directory has reappeared.
 #[test]
 fn a_queue_that_was_deleted_before_an_orderly_stop_stays_deleted() {

@@ -14,7 +14,7 @@ use raptormq_store::{Clock as _, PutStatus, Store, StoreOptions};
 
 use super::check::{self, METADATA};
 use super::workload::{Action, End, QUEUES, Run, Workload};
-use crate::common::{ALL, clock, message, small_options, stage};
+use crate::common::{ALL, clock, lite_names, message, small_options, stage};
 
 /// Images of one kind and moment; the workloads differ more than the moments of one do.
 const PLAN: Plan = Plan { kind_max: 4, drawn: 2, seed: 1 };
@@ -27,13 +27,15 @@ pub(crate) const SEGMENT_BYTES: u64 = 16 << 10;
 pub(crate) struct Setup {
     pub(crate) neglect: Option<Neglect>,
     pub(crate) check_crc: bool,
+    /// Whether the messages of each queue are also in a lite topic, named by the queue id and deleted with the queue.
+    pub(crate) has_lite_topics: bool,
     /// Wraps the store's disk.
     pub(crate) between: fn(MemoryDisk) -> Arc<dyn Disk>,
 }
 
 impl Default for Setup {
     fn default() -> Setup {
-        Setup { neglect: None, check_crc: true, between: |disk| Arc::new(disk) }
+        Setup { neglect: None, check_crc: true, has_lite_topics: false, between: |disk| Arc::new(disk) }
     }
 }
 
@@ -58,6 +60,8 @@ pub(crate) struct Sent {
     /// Which of [`QUEUES`].
     pub(crate) queue: usize,
     pub(crate) queue_offset: i64,
+    /// Its offset in its lite topic, if it has one.
+    pub(crate) lite_offset: Option<i64>,
     /// How often that queue had been deleted before.
     pub(crate) generation: u32,
     pub(crate) key: String,
@@ -178,7 +182,7 @@ fn live(life: &mut Life, run: &Run, frame: &Frame<'_>) -> Result<u64, String> {
     life.sent.retain(|sent| sent.log_end <= end);
     *witness.store.lock() = Some(store.clone());
     for action in &run.actions {
-        act(action, &store, life, &witness, &frame.clock)?;
+        act(action, &store, life, &witness, frame)?;
         if frame.workload.sync_flush {
             witness.seen.fetch_max(read_all(&store, &life.sent)?, Ordering::Relaxed);
         }
@@ -201,9 +205,10 @@ fn live(life: &mut Life, run: &Run, frame: &Frame<'_>) -> Result<u64, String> {
     Ok(images)
 }
 
-fn act(action: &Action, store: &Store, life: &mut Life, witness: &Witness, clock: &ManualClock) -> Result<(), String> {
+fn act(action: &Action, store: &Store, life: &mut Life, witness: &Witness, frame: &Frame<'_>) -> Result<(), String> {
+    let clock = &frame.clock;
     match action {
-        Action::Append(turn) => append(store, life, turn)?,
+        Action::Append(turn) => append(store, life, turn, frame.setup)?,
         Action::Step(later_ms) => {
             clock.advance(*later_ms);
             store.step(clock.now_ms());
@@ -236,6 +241,9 @@ fn act(action: &Action, store: &Store, life: &mut Life, witness: &Witness, clock
         Action::Drop(number) => {
             let queue = QUEUES[usize::from(*number)];
             note_deletion(life, witness, |one| *one == queue);
+            if let Some(lite) = store.queue(&lite_names(queue.0, queue.1).0, 0) {
+                assert!(store.delete_lite_topic(&lite, lite.max_offset()));
+            }
             let doomed = store.doomed_queues(|one| (&*one.topic, one.queue_id) == queue);
             doomed.delete().map_err(|error| error.to_string())?;
         }
@@ -264,7 +272,7 @@ fn read_all(store: &Store, sent: &[Sent]) -> Result<i64, String> {
     Ok(seen)
 }
 
-fn append(store: &Store, life: &mut Life, turn: &[(u8, u16)]) -> Result<(), String> {
+fn append(store: &Store, life: &mut Life, turn: &[(u8, u16)], setup: &Setup) -> Result<(), String> {
     let mut staging = store.staging();
     let mut staged = Vec::new();
     for (queue, len) in turn {
@@ -274,7 +282,8 @@ fn append(store: &Store, life: &mut Life, turn: &[(u8, u16)]) -> Result<(), Stri
         let key = life.count.to_string();
         let (topic, queue_id) = QUEUES[usize::from(*queue)];
         let property = format!("UNIQ_KEY\u{1}{key}\u{2}");
-        staged.push((stage(store, &mut staging, topic, queue_id, &message(&body, &[&property])), *queue, key));
+        let lite = if setup.has_lite_topics { lite_names(topic, queue_id).1 } else { String::new() };
+        staged.push((stage(store, &mut staging, topic, queue_id, &message(&body, &[&property, &lite])), *queue, key));
     }
     store.append(&mut staging);
     for (slot, queue, key) in staged {
@@ -286,7 +295,10 @@ fn append(store: &Store, life: &mut Life, turn: &[(u8, u16)]) -> Result<(), Stri
         let (log_offset, log_end, queue_offset) = (placed.log_offset, placed.log_end, placed.queue_offset);
         let queue = usize::from(queue);
         let generation = life.deletions[queue];
-        life.sent.push(Sent { log_offset, log_end, queue, queue_offset, generation, key, record });
+        let in_lite_topic =
+            staging.arrivals().find(|arrival| arrival.log_offset == log_offset && arrival.queue.is_lite());
+        let lite_offset = in_lite_topic.map(|arrival| arrival.queue_offset);
+        life.sent.push(Sent { log_offset, log_end, queue, queue_offset, lite_offset, generation, key, record });
     }
     Ok(())
 }
