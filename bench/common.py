@@ -102,12 +102,12 @@ class Bench:
         began = time.perf_counter()
         return self.serve("ours", port, [binary, "broker", "-c", conf], env={"HOME": self.work}, helpers=[names]), began
 
-    def start_java(self, folder="java"):
+    def start_java(self, folder="java", more=""):
         """The Java broker, and when its start began."""
         port = self.port(folder)
         os.makedirs(f"{self.work}/{folder}", exist_ok=True)
         env = {"LIB": self.lib, "DATA": f"{self.work}/{folder}", "JAVA_HEAP": "4g", "LOG_FILE_SIZE": str(FILE_BYTES), "FLUSH": self.flush,
-               "NS_PORT": str(port - 1000), "BROKER_PORT": str(port)}
+               "NS_PORT": str(port - 1000), "BROKER_PORT": str(port), "EXTRA_CONF": more or os.environ.get("EXTRA_CONF", "")}
         cluster = f"{ROOT}/interop/java-cluster/run.sh"
         names = self.name_server("java-namesrv", port - 1000, [cluster, "namesrv"], env={**env, "JAVA_HEAP": "256m"})
         began = time.perf_counter()

@@ -12,14 +12,17 @@ from typing import Any
 
 from common import Server
 
-PULL, MAX_OFFSET, SEND, POP, ACK = 11, 30, 310, 200050, 200051
+PULL, CREATE_TOPIC, MAX_OFFSET, SEND, POP, ACK = 11, 17, 30, 310, 200050, 200051
 QUEUES, BATCH, BODY = 4, 32, b"x" * 1024
 TIMEOUT_S = 120
+# Sends to this topic go to its lite topics in turn.
+LITE_PARENT, LITE_TOPICS = "LiteTest", 1024
 # The default of haTransferBatchSize.
 COPIED_BYTES = 32768
 
 Response = tuple[dict[str, Any], bytes]
 numbers = itertools.count(100_000)
+lite_topics = itertools.cycle(range(LITE_TOPICS))
 
 
 def request(code: int, fields: dict[str, object], body: bytes = b"", is_binary: bool = False) -> bytes:
@@ -40,8 +43,15 @@ def send(topic: str, queue: int, is_binary: bool = False) -> bytes:
     """With the fields of bench/loadgen. Queue, time and key differ from one to the next."""
     number = next(numbers)
     properties = f"UNIQ_KEY\x01{number:032X}\x02WAIT\x01true\x02"
+    if topic == LITE_PARENT:
+        properties += f"__LITE_TOPIC\x01session-{next(lite_topics):08}\x02"
     values = ["bench", topic, "TBW102", QUEUES, queue % QUEUES, 0, 1_700_000_000_000 + number, 0, properties, 0, "false", "false"]
     return request(SEND, dict(zip("abcdefghijkm", values, strict=True)), BODY, is_binary)
+
+
+def create_lite_parent() -> bytes:
+    fields = {"topic": LITE_PARENT, "defaultTopic": "TBW102", "readQueueNums": QUEUES, "writeQueueNums": QUEUES, "perm": 6}
+    return request(CREATE_TOPIC, fields | {"topicFilterType": "SINGLE_TAG", "order": "false", "attributes": "+message.type=LITE"})
 
 
 def pull(topic: str, queue: int, offset: int, hold_ms: int = 0) -> bytes:
