@@ -15,6 +15,7 @@ JAVA = (
 # The cases of each kit, except those for features that its client lacks.
 CASES = {
     **{f"java-{version}": JAVA if version.startswith("4.") else f"{JAVA} recall pop" for version in JAVA_CLIENTS},
+    "java-5.5.0": f"{JAVA} recall pop priority",
     "go": "normal oneway async batch tag sql big pull broadcast orderly delay timer txn retry reqreply admin",
     "python": "normal oneway async tag big pull broadcast share orderly delay retry",
     "node": "normal tag sql big broadcast share delay retry",

@@ -90,6 +90,18 @@ class Cluster:
         """Starts a proxy in cluster mode."""
         self._boot(name, ["proxy", "-n", NAMESRV, "-pc", self.proxy_file(name, **settings)])
 
+    def standalone(self, **settings: Word) -> None:
+        """Starts `standalone`, with its name server and broker at the ports of this module."""
+        home = self.home("standalone")
+        namesrv, broker = home / "conf/namesrv.conf", home / "conf/server.conf"
+        namesrv.write_text(properties({"listenPort": NAMESRV_PORT}))
+        broker.write_text(properties(BROKER | settings))
+        files: list[Word] = ["-d", home, "-nc", namesrv, "-c", broker, "-pc", self.proxy_file("standalone")]
+        server = self.job.start(home.name, *OURS, home, "standalone", *files)
+        self._ours.append(server)
+        until("standalone is ready", lambda: server.status is not None or "gRPC clients" in server.output)
+        assert server.status is None, server.ending()
+
     def proxy_file(self, name: str, **settings: object) -> Path:
         file = self.home(name) / "conf/rmq-proxy.json"
         file.write_text(json.dumps(PROXY | settings))
@@ -102,9 +114,9 @@ class Cluster:
         self.stop(name)
         self._boot(name, self._started[name][1])
 
-    def java(self, role: str, name: str = "broker-a", port: int = PORT_A, **settings: Word) -> None:
+    def java(self, role: str, name: str = "broker-a", port: int = PORT_A, jars: Path = JARS, /, **settings: Word) -> None:
         data = self.job.directory / f"java-{role}"
-        env: dict[str, Word] = {"LIB": JARS, "DATA": data, "NS_PORT": NAMESRV_PORT, "BROKER_NAME": name, "BROKER_PORT": port}
+        env: dict[str, Word] = {"LIB": jars, "DATA": data, "NS_PORT": NAMESRV_PORT, "BROKER_NAME": name, "BROKER_PORT": port}
         env["EXTRA_CONF"] = properties(NO_FAST_FAILURE | settings) + RARE_TIMER_FLUSH
         booted(self.job.start(data.name, INTEROP / "java-cluster/run.sh", role, **env))
 

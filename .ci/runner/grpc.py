@@ -26,6 +26,15 @@ CASES = {
     "python": f"invisible recall {COMMON_CASES} push",
     "node": f"invisible recall {COMMON_CASES} push",
 }
+# The cases that need RocketMQ 5.5. The Rust client has neither priorities nor lite topics.
+CASES_5_5 = {
+    "java": "priority lite lite_wildcard lite_exclusive lite_suspend lite_dlq lite_simple lite_offsets lite_limits rolling",
+    "go": "priority lite lite_wildcard lite_suspend lite_quota rolling",
+    "python": "priority lite lite_wildcard lite_simple",
+    "node": "priority lite lite_exclusive",
+}
+# These wait for a restart, which happens after all other cases have finished.
+RESTARTED = {"reconnect", "rolling"}
 PROGRAMS: dict[str, list[Word]] = {
     "go": [CACHE / "go-grpc/kit"],
     # Its log would be interleaved with the verdict lines.
@@ -40,8 +49,22 @@ TOPICS = {
     "recall": {"Delay": "DELAY"},
     "txn": {"Tx": "TRANSACTION"},
     "dlq": {"Normal": "NORMAL", "Fifo": "FIFO"},
+    "priority": {"Priority": "PRIORITY"},
+    "rolling": {"Normal": "NORMAL", "Lite": "LITE"},
+    **{case: {"Lite": "LITE"} for cases in CASES_5_5.values() for case in cases.split() if case.startswith("lite")},
 }
-GROUPS = {"fifo": {"Fifo": "-o true"}, "dlq": {"Dlq": "-r 1", "DlqFifo": "-o true -r 1"}}
+LITE_GROUP = "-o true --attributes +lite.bind.topic=KitLite_{suffix}"
+GROUPS = {
+    "fifo": {"Fifo": "-o true"},
+    "dlq": {"Dlq": "-r 1", "DlqFifo": "-o true -r 1"},
+    **{case: {"Lite": LITE_GROUP} for case, topics in TOPICS.items() if "Lite" in topics},
+    "lite_wildcard": {"Lite": f"{LITE_GROUP},+lite.sub.wildcard=true"},
+    "lite_exclusive": {"Lite": f"{LITE_GROUP},+lite.sub.model=Exclusive"},
+    "lite_limits": {"Lite": f"{LITE_GROUP},+lite.sub.client.quota=2"},
+    "lite_dlq": {"Lite": f"{LITE_GROUP} -r 1"},
+}
+# High enough for all other cases together, and low enough for `lite_quota` to reach.
+LITE_QUOTAS: dict[str, Word] = {"enableLmqQuota": "true", "maxLmqConsumeQueueNum": 80, "maxLiteSubscriptionCount": 60}
 # Long timeouts, so that a slow producer gets no transaction check, and a proxy in local mode waits for its broker.
 BROKER: dict[str, Word] = {"transactionTimeOut": 20_000, "connectTimeoutMillis": 30_000}
 # A client's first connection times out after a few seconds, so the starts are staggered.
@@ -68,6 +91,15 @@ class Run:
 
 def choose(job: Job, clients: Iterable[str] = CASES, only: str = "") -> list[Case]:
     cases = [(client, case) for client in clients for case in CASES[client].split() if case in only.split() or not only]
+    return requested(job, cases)
+
+
+def choose_5_5(job: Job, **cases: str) -> list[Case]:
+    """Takes the cases of each client."""
+    return requested(job, [(client, case) for client in cases for case in cases[client].split()])
+
+
+def requested(job: Job, cases: list[Case]) -> list[Case]:
     return [(client, case) for client, case in cases if not job.cases or {client, f"{client}-{case}"} & set(job.cases)]
 
 
@@ -79,7 +111,8 @@ def topic_types(cases: list[Case]) -> dict[str, str]:
 def create_groups(cluster: Cluster, cases: list[Case]) -> None:
     for client, case in cases:
         for name, options in GROUPS.get(case, {}).items():
-            cluster.change("updateSubGroup", "-g", f"KitGroup{name}_{client}-{case}", *options.split())
+            suffix = f"{client}-{case}"
+            cluster.change("updateSubGroup", "-g", f"KitGroup{name}_{suffix}", *options.format(suffix=suffix).split())
 
 
 def prepare(cluster: Cluster, cases: list[Case]) -> None:
@@ -104,13 +137,15 @@ def start(job: Job, client: str, cases: list[str], **env: Word) -> Run:
 
 
 def run(job: Job, cases: list[Case], restart: Callable[[], object] | None = None, /, **env: Word) -> None:
-    """The `reconnect` cases share one restart of the proxy, which happens after all other cases have finished."""
+    """The cases of `RESTARTED` share one call of `restart`."""
+    for marker in [*job.directory.glob("*.waits"), *job.directory.glob("restarted")]:
+        marker.unlink()
     runs = [start(job, client, [case], **env) for client, case in cases if client != "java"]
     if java_cases := [case for client, case in cases if client == "java"]:
         runs.append(start(job, "java", java_cases, **env))
     if restart:
         for one in runs:
-            while (left := one.unfinished()) and not (left == {"reconnect"} and (job.directory / f"{one.client}.waits").exists()):
+            while (left := one.unfinished()) and not (left <= RESTARTED and (job.directory / f"{one.client}.waits").exists()):
                 time.sleep(0.5)
         restart()
         (job.directory / "restarted").touch()

@@ -5,17 +5,26 @@ import re
 import sys
 
 import pytest
-from runner import CACHE, INTEROP, grpc, users
-from runner.cluster import BROKER_A, Cluster
+from runner import CACHE, INTEROP, clients, grpc, users
+from runner.cluster import BROKER_A, PORT_A, Cluster
 from runner.machine import until
 from runner.result import Failure, is_rpc_timeout
 from runner.users import INNER
 
 pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
+JARS_5_5 = CACHE / "java-cluster-5.5/lib"
 SIGNED = {"ACCESS_KEY": "consumer", "PRODUCER_ACCESS_KEY": "producer", "BOTH_ACCESS_KEY": "both", "SECRET_KEY": "kit-secret"}
 AUTO_CREATE = {"grpcAutoCreateTopicEnable": True, "grpcAutoCreateTopicQueueNums": 4}
 # Together they cover each message type, and both kinds of consumer.
 AUTO_CREATE_CASES = {"java": "push txn", "go": "push delay", "rust": "normal", "python": "fifo", "node": "normal push"}
+# Each case of RocketMQ 5.5 runs in at least one mode, and each mode has priorities and every kind of lite group.
+LOCAL_CASES = {
+    "java": "priority lite lite_exclusive lite_suspend lite_simple lite_offsets lite_limits",
+    "go": "lite_wildcard",
+    "python": "lite_simple",
+}
+CLUSTER_CASES = {"java": "lite_wildcard lite_exclusive lite_dlq", "go": "priority lite lite_suspend"}
+STANDALONE_CASES = {"python": "priority lite lite_wildcard", "node": "priority lite lite_exclusive"}
 UNORDERED_CONSUMER = """
 import sys
 from rocketmq import ClientConfiguration, Credentials, FilterExpression, SimpleConsumer
@@ -29,14 +38,52 @@ consumer.shutdown()
 
 @pytest.mark.job(cores=0.5, minutes=3)
 def test_grpc(job):
-    """Every case of every client in local mode, where restarting the proxy restarts the broker."""
+    """Most cases of every client in local mode, where restarting the proxy restarts the broker."""
     with Cluster(job) as cluster:
         cluster.namesrv()
         cluster.broker("a", "--enable-proxy", "-pc", cluster.proxy_file("a"), **grpc.BROKER)
         cluster.registered(BROKER_A)
-        cases = grpc.choose(job)
+        cases = grpc.choose(job) + grpc.choose_5_5(job, **LOCAL_CASES)
         grpc.prepare(cluster, cases)
         grpc.run(job, cases, lambda: cluster.restart("a"))
+
+
+@pytest.mark.job(cores=0.2, minutes=1)
+def test_grpc_standalone(job):
+    """Priorities and lite topics in `standalone`."""
+    with Cluster(job) as cluster:
+        cluster.standalone(**grpc.BROKER, **grpc.LITE_QUOTAS)
+        cases, quota = grpc.choose_5_5(job, **STANDALONE_CASES), grpc.choose_5_5(job, go="lite_quota")
+        grpc.prepare(cluster, cases + quota)
+        grpc.run(job, cases)
+        grpc.run(job, quota)
+
+
+@pytest.mark.job(cores=0.5, minutes=3, on_request=True)
+@pytest.mark.parametrize(("proxy", "broker"), [("java", "java"), ("java", "ours"), ("ours", "java"), ("ours", "ours")])
+def test_grpc_5_5(job, proxy, broker):
+    """Every case of priorities and lite topics, with the proxy and the broker of RocketMQ 5.5 or ours."""
+    settings = grpc.BROKER | grpc.LITE_QUOTAS
+    excluded = {"rolling", "lite_quota"}
+    if proxy == "java":
+        excluded |= {"lite_simple", "lite_offsets"}  # it does not serve lite simple consumers
+    if broker == "java":
+        excluded.add("lite_dlq")  # it appends a dead letter to its lite topic again, without end
+    cases = [(client, case) for client, case in grpc.choose_5_5(job, **grpc.CASES_5_5) if case not in excluded]
+    quota = grpc.choose_5_5(job, go="lite_quota")
+    with Cluster(job) as cluster:
+        cluster.namesrv()
+        if broker == "java":
+            cluster.java("broker", "broker-a", PORT_A, JARS_5_5, enableLmq="true", enableMultiDispatch="true", **settings)
+        else:
+            cluster.broker("a", **settings)
+        cluster.registered(BROKER_A)
+        grpc.prepare(cluster, cases + quota)
+        cluster.java("proxy", "broker-a", PORT_A, JARS_5_5) if proxy == "java" else cluster.proxy("proxy")
+        grpc.run(job, cases)
+        grpc.run(job, quota)
+        if proxy == broker and not job.cases:
+            clients.run(cluster, "java-5.5.0", "priority")
 
 
 @pytest.mark.job(cores=0.2, minutes=1)
@@ -71,18 +118,22 @@ def test_grpc_java_broker(job):
         job.check("unchangeable attribute" in replaced, Failure(f"Java's broker replaced a topic: {replaced}"))
 
 
-@pytest.mark.job(cores=0.1, minutes=2)
+@pytest.mark.job(cores=0.1, minutes=3)
 def test_grpc_two_proxies(job):
-    """Signing clients behind a load balancer. One proxy stops, and its clients move to the other, which has not seen them."""
+    """Signing clients behind a load balancer. One proxy stops, and its clients move to the other, which has not seen them.
+    Then both restart in turn under load."""
     with Cluster(job) as cluster:
         start_secured(cluster)
-        cases = grpc.choose(job, ["java", "go"], "normal push fifo txn dlq reconnect")
-        grpc.prepare(cluster, cases)
+        cases = grpc.choose(job, ["java", "go"], "normal push fifo txn dlq reconnect") + grpc.choose_5_5(job, **CLUSTER_CASES)
+        rolling = grpc.choose_5_5(job, java="rolling", go="rolling")
+        grpc.prepare(cluster, cases + rolling)
         balancer = job.start("balancer", sys.executable, INTEROP / "programs/python/balancer.py", 8081, 8181, 8281)
         until("the balancer listens", lambda: "listening" in balancer.output)
         for name, port in {"first": 8181, "second": 8281}.items():
             cluster.proxy(name, grpcServerPort=port, remotingListenPort=port - 1, useEndpointPortFromRequest=True, **INNER)
         grpc.run(job, cases, lambda: cluster.stop("first"), **SIGNED)
+        cluster.restart("first")
+        grpc.run(job, rolling, lambda: [cluster.restart(name) for name in ["first", "second"]], **SIGNED)
         users.check_none_rejected(job)
         check_unauthorized_are_rejected(job, cases)
 

@@ -13,7 +13,7 @@ PROXY = f"127.0.0.1:{REMOTING}"
 # The kits' topics are created by their first messages, so they all have the type NORMAL.
 ANY_TYPE = {"enableTopicMessageTypeCheck": False}
 # These cases send admin requests to the given address, and a proxy rejects those.
-ADMIN_CASES = {"pop", "offsets", "query", "admin"}
+ADMIN_CASES = {"pop", "priority", "offsets", "query", "admin"}
 
 
 @pytest.mark.job(cores=0.2, minutes=3)

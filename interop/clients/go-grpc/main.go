@@ -4,6 +4,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand"
@@ -676,6 +677,62 @@ func (k *kit) many() string {
 	return fmt.Sprintf("%d shared by %d of %d consumers, none missing, %d delivered again", total, len(busy), consumers, again)
 }
 
+// priority: the topic has four levels, so 9 shares the highest with 3.
+func (k *kit) priority() string {
+	t := topic("Priority")
+	p := k.producer(t)
+	for _, priority := range []int32{0, 3, 1, 9, 2} {
+		m := k.msg(t, fmt.Sprint("k", priority))
+		check(m.SetPriority(priority))
+		k.send(p, m)
+	}
+	c := must(k.simpleConsumer("Priority", t))
+	var order []string
+	until(2*time.Minute, func() bool {
+		for _, m := range must(receive(c, 2, 10*time.Minute)) {
+			order = append(order, key(m))
+			check(c.Ack(ctx, m))
+		}
+		return len(order) >= 5
+	})
+	assert(slices.Equal(order, []string{"k3", "k9", "k2", "k1", "k0"}), "received %v", order)
+	return fmt.Sprint("received in the order ", order)
+}
+
+// rolling sends, receives and acknowledges while KIT_RESTART_PROXY restarts each proxy in turn. No call is retried, and
+// none may fail.
+func (k *kit) rolling() string {
+	t := topic("Normal")
+	p, c, s := k.producer(t, mq.WithMaxAttempts(1)), must(k.simpleConsumer("Rolling", t)), k.sink()
+	failed, restarted := make(chan error, 1), make(chan error, 1)
+	go func() {
+		var err error
+		for err == nil {
+			var ms []*mq.MessageView
+			ms, err = receive(c, 32, time.Minute)
+			for _, m := range ms {
+				s.add(m)
+				err = errors.Join(err, c.Ack(ctx, m))
+			}
+		}
+		failed <- err
+	}()
+	go func() { restarted <- exec.Command("sh", "-c", os.Getenv("KIT_RESTART_PROXY")).Run() }()
+	var sent []string
+	for isLast := false; !isLast && len(failed) == 0; time.Sleep(50 * time.Millisecond) {
+		isLast = len(restarted) > 0
+		sent = append(sent, fmt.Sprint("k", len(sent)))
+		must(p.Send(ctx, k.msg(t, sent[len(sent)-1])))
+	}
+	until(2*time.Minute, func() bool { return len(failed) > 0 || len(s.missing(sent)) == 0 })
+	if len(failed) > 0 {
+		check(<-failed)
+	}
+	check(<-restarted)
+	s.exactly(sent)
+	return fmt.Sprintf("%d messages sent, received and acknowledged without a failed call", len(sent))
+}
+
 // ---- main -----------------------------------------------------------------------------------------------------------
 
 var cases = []struct {
@@ -685,6 +742,8 @@ var cases = []struct {
 	{"normal", (*kit).normal}, {"async", (*kit).async}, {"properties", (*kit).properties}, {"push", (*kit).pushed},
 	{"simple", (*kit).simpleCase}, {"tag", (*kit).tag}, {"sql", (*kit).sql}, {"fifo", (*kit).fifo}, {"delay", (*kit).delay},
 	{"recall", (*kit).recall}, {"txn", (*kit).txn}, {"dlq", (*kit).dlq}, {"reconnect", (*kit).reconnect}, {"big", (*kit).big},
+	{"priority", (*kit).priority}, {"lite", (*kit).lite}, {"lite_wildcard", (*kit).liteWildcard},
+	{"lite_suspend", (*kit).liteSuspend}, {"lite_quota", (*kit).liteQuota}, {"rolling", (*kit).rolling},
 	{"many", (*kit).many}, // last: a new group reads what is in the topic already
 }
 

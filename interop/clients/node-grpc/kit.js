@@ -2,8 +2,11 @@
 // Conformance checks with npm rocketmq-client-nodejs (gRPC v2 protocol) against a proxy.
 const assert = require('assert');
 const exec = require('util').promisify(require('child_process').exec);
+const { isDeepStrictEqual } = require('util');
 const crypto = require('crypto');
-const { Producer, SimpleConsumer, PushConsumer, FilterExpression, ConsumeResult } = require('rocketmq-client-nodejs');
+const {
+  Producer, SimpleConsumer, PushConsumer, LitePushConsumerBuilder, FilterExpression, ConsumeResult, OffsetOption,
+} = require('rocketmq-client-nodejs');
 const { TransactionResolution, FilterType } = require('rocketmq-client-nodejs/proto/apache/rocketmq/v2/definition_pb');
 
 const arg = (name, dflt) => {
@@ -130,6 +133,30 @@ async function filtered(kind, expr, dress, keep, props) {
   });
 }
 const dueIn = ms => ({ deliveryTimestamp: new Date(Date.now() + ms) });
+
+// A message's body is its offset in its lite topic.
+async function sendLite(p, offsets, ...liteTopics) {
+  for (const offset of offsets) {
+    for (const liteTopic of liteTopics) await send(p, msg(topic('Lite'), String(offset), `${liteTopic}-${offset}`, { liteTopic }));
+  }
+}
+
+// A lite push consumer. expect() waits for these offsets of each lite topic, in order, and checks that no others arrive.
+async function liteConsumer() {
+  const offsets = {};
+  const consume = async v => {
+    offsets[v.liteTopic] = [ ...new Set(offsets[v.liteTopic]).add(Number(v.body.toString())) ];
+    return ConsumeResult.SUCCESS;
+  };
+  const consumer = await new LitePushConsumerBuilder().setClientConfiguration(base).setConsumerGroup(group('Lite'))
+    .bindTopic(topic('Lite')).setMessageListener({ consume }).build();
+  const expect = async expected => {
+    await until(() => isDeepStrictEqual(offsets, expected), 120);
+    await sleep(2000);
+    assert(isDeepStrictEqual(offsets, expected), `processed ${JSON.stringify(offsets)}, expected ${JSON.stringify(expected)}`);
+  };
+  return { consumer, expect };
+}
 
 const cases = {
   async normal() {
@@ -304,6 +331,49 @@ const cases = {
       const got = await collect(c, [ ...bodies.keys() ]);
       for (const [ k, b ] of bodies) assert(b.equals(got.get(k).body), k + ' differs');
       return '3 KB to 3.9 MB, binary';
+    });
+  },
+
+  // The topic has four levels, so 9 shares the highest with 3. This client cannot send priority 0.
+  async priority() {
+    const t = topic('Priority');
+    return using([ producer(t), simple(group('Priority'), t) ], async (p, c) => {
+      for (const priority of [ 3, 1, 9, 2 ]) await send(p, msg(t, 'p', 'k' + priority, { priority }));
+      const expected = [ 'k3', 'k9', 'k2', 'k1' ];
+      const order = [ ...(await drain(c, expected, 120)).keys() ];
+      assert(isDeepStrictEqual(order, expected), `received ${order}`);
+      return `received in the order ${order}`;
+    });
+  },
+
+  async lite() {
+    return using([ producer(topic('Lite')) ], async p => {
+      const { consumer, expect } = await liteConsumer();
+      await sendLite(p, [ 0, 1, 2 ], 'first', 'end', 'offset', 'other');
+      await consumer.subscribeLite('first');
+      await consumer.subscribeLite('end', OffsetOption.MAX_OFFSET);
+      await consumer.subscribeLite('offset', OffsetOption.ofOffset(2));
+      await sendLite(p, [ 3 ], 'first', 'end', 'offset', 'other');
+      await expect({ first: [ 0, 1, 2, 3 ], end: [ 3 ], offset: [ 2, 3 ] });
+      await consumer.close();
+      return 'subscribed lite topics in order, from the first message, the end and an offset';
+    });
+  },
+
+  // This client ignores the notification, so the first subscriber keeps polling and subscribing.
+  async lite_exclusive() {
+    return using([ producer(topic('Lite')) ], async p => {
+      const first = await liteConsumer(), second = await liteConsumer();
+      await first.consumer.subscribeLite('kept');
+      await first.consumer.subscribeLite('taken');
+      await sendLite(p, [ 0 ], 'kept');
+      await first.expect({ kept: [ 0 ] });
+      await second.consumer.subscribeLite('taken');
+      await sendLite(p, [ 0, 1 ], 'taken');
+      await second.expect({ taken: [ 0, 1 ] });
+      await first.expect({ kept: [ 0 ] });
+      await Promise.all([ first.consumer.close(), second.consumer.close() ]);
+      return 'the second subscriber took a lite topic over';
     });
   },
 };

@@ -12,6 +12,8 @@ from rocketmq import (
     ConsumeResult,
     Credentials,
     FilterExpression,
+    LitePushConsumer,
+    LiteSimpleConsumer,
     Message,
     MessageListener,
     Producer,
@@ -368,7 +370,106 @@ def case_big(n):
     return "3 KB to 3.9 MB, binary"
 
 
+def case_priority(_):
+    """The topic has four levels, so 9 shares the highest with 3."""
+    t, order = topic("Priority"), []
+    with Open(producer(t), simple(group("Priority"), t)) as (p, c):
+        for priority in (0, 3, 1, 9, 2):
+            m = msg(t, "p", "k%d" % priority)
+            m.priority = priority
+            send(p, m)
+        while len(order) < 5:
+            for m in next_batch(c, 2):
+                order.append(m.priority)
+                c.ack(m)
+    assert order == [3, 9, 2, 1, 0], "received the priorities %s" % order
+    return "received in the order %s" % order
+
+
+def next_batch(c, count=32):
+    batch = []
+    assert wait(lambda: batch.extend(c.receive(count, 600) or []) or batch, 120), "no message within 120 s"
+    return batch
+
+
+def send_lite(p, offsets, *lite_topics):
+    """A message's body is its offset in its lite topic."""
+    for offset in offsets:
+        for name in lite_topics:
+            m = msg(topic("Lite"), str(offset), "%s-%d" % (name, offset))
+            m.lite_topic = name
+            send(p, m)
+
+
+class LiteListener(MessageListener):
+    def __init__(self):
+        self.offsets = {}
+
+    def consume(self, m):
+        offsets = self.offsets.setdefault(m.lite_topic, [])
+        if int(m.body) not in offsets:
+            offsets.append(int(m.body))
+        return ConsumeResult.SUCCESS
+
+    def consumer(self):
+        return LitePushConsumer(conf(), group("Lite"), topic("Lite"), self, tls_enable=TLS)
+
+    def expect(self, **counts):
+        """Waits for this many messages of each lite topic, in order, and checks that no others arrive."""
+        expected = {name: list(range(count)) for name, count in counts.items()}
+        wait(lambda: self.offsets == expected, 120)
+        time.sleep(2)
+        assert self.offsets == expected, "processed %s, expected %s" % (self.offsets, counts)
+
+
+def case_lite(_):
+    listener = LiteListener()
+    with Open(producer(topic("Lite")), listener.consumer()) as (p, c):
+        c.subscribe_lite("a")
+        c.subscribe_lite("b")
+        send_lite(p, range(5), "a", "b", "c")
+        listener.expect(a=5, b=5)
+        c.unsubscribe_lite("a")
+        send_lite(p, [5], "a", "b")
+        c.subscribe_lite("c")
+        listener.expect(a=5, b=6, c=5)
+    return "subscribed lite topics in order, a late subscription from its first message, nothing after unsubscribing"
+
+
+def case_lite_wildcard(_):
+    listener = LiteListener()
+    with Open(producer(topic("Lite")), listener.consumer()) as (p, c):
+        send_lite(p, range(3), "before")
+        c.subscribe_lite_all()
+        send_lite(p, range(3), "after")
+        listener.expect(before=3, after=3)
+    return "old and new lite topics in order"
+
+
+def case_lite_simple(_):
+    def expect(c, *offsets):
+        batch = next_batch(c)
+        received = [(m.lite_topic, int(m.body)) for m in batch]
+        assert received == [("a", offset) for offset in offsets], "received %s, expected %s" % (received, offsets)
+        return batch
+
+    consumer = LiteSimpleConsumer(topic("Lite"), conf(), group("Lite"), await_duration=5, tls_enable=TLS)
+    with Open(producer(topic("Lite")), consumer) as (p, c):
+        c.subscribe_lite("a")
+        send_lite(p, [0], "a", "b")
+        (held,) = expect(c, 0)
+        send_lite(p, [1], "a")
+        assert not c.receive(32, 600), "a second batch of a lite topic is in flight"
+        c.change_invisible_duration(held, 1)
+        for m in expect(c, 0, 1):
+            c.ack(m)
+        send_lite(p, [2], "a")
+        expect(c, 2)
+    return "one batch in flight; redelivered after its invisible time; gone after the ack"
+
+
 CASES = ["normal", "push", "tag", "sql", "fifo", "delay", "recall", "txn", "invisible", "reconnect", "big"]
+CASES += ["priority", "lite", "lite_wildcard", "lite_simple"]
 
 
 def main():
