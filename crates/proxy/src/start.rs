@@ -181,9 +181,9 @@ struct Serving {
     ports: Arc<Ports>,
     limits: Arc<RequestLimits>,
     readiness: Arc<Readiness>,
-    /// The tasks that end first. They accept connections, report readiness, and renew messages: a renewal would make a
-    /// handle useless at the client's next proxy.
-    early_tasks: JoinSet<()>,
+    /// The tasks that accept connections and report readiness.
+    accept_tasks: JoinSet<()>,
+    renewal_task: tokio::task::JoinHandle<()>,
     _exporter: Option<Exporter>,
 }
 
@@ -214,23 +214,24 @@ impl Serving {
         }
         tokio::spawn(proxy.brokers.clone().watch_masters());
         tokio::spawn(session::run(proxy.clone(), from_brokers));
-        let mut early_tasks = JoinSet::new();
-        early_tasks.spawn(consume::renew(proxy.clone()));
+        let renewal_task = tokio::spawn(consume::renew(proxy.clone()));
         if proxy.config.grpc_auto_create_topic_enable {
             tokio::spawn(auto_create::run(proxy.clone()));
         }
         tokio::spawn(async move { proxy.access.refresh().await });
-        early_tasks.spawn(readiness.clone().follow());
+        let mut accept_tasks = JoinSet::new();
+        accept_tasks.spawn(readiness.clone().follow());
         for (port, listener) in listeners {
-            early_tasks.spawn(ports.clone().accept(tokio::net::TcpListener::from_std(listener).map_err(Thread)?, port));
+            accept_tasks
+                .spawn(ports.clone().accept(tokio::net::TcpListener::from_std(listener).map_err(Thread)?, port));
         }
         exporter.iter().for_each(|exporter| exporter.add(readiness.clone()));
-        Ok(Serving { ports, limits, readiness, early_tasks, _exporter: exporter })
+        Ok(Serving { ports, limits, readiness, accept_tasks, renewal_task, _exporter: exporter })
     }
 
     async fn stop(mut self) {
         let proxy = &self.ports.proxy;
-        self.early_tasks.shutdown().await;
+        self.accept_tasks.shutdown().await;
         self.readiness.stop().await;
         let seconds = proxy.config.grpc_shutdown_time_seconds;
         if timeout(Duration::from_secs(seconds), self.drain()).await.is_err() {
@@ -249,7 +250,11 @@ impl Serving {
     /// Moves the clients away, and waits for their open calls. Everything is served until GOAWAY. Long polls and streams
     /// end only after it, so that clients repeat them on a new connection.
     async fn drain(&self) {
-        let Proxy { sessions, consumers, .. } = &*self.ports.proxy;
+        let proxy @ Proxy { config, sessions, consumers, .. } = &*self.ports.proxy;
+        // Only this proxy can take the ack of a message that it has renewed. Those that are left are released later.
+        let half = Duration::from_secs(config.grpc_shutdown_time_seconds) / 2;
+        timeout(half, consume::wait_for_renewed(proxy)).await.unwrap_or_default();
+        self.renewal_task.abort();
         sessions.ask_to_reconnect();
         self.ports.wait_for_departures(RECONNECT_TIME).await;
         let end_polls = async {

@@ -38,6 +38,7 @@ pub(super) struct LiteConsumer {
     pub(super) subscriber: Arc<Subscriber>,
     /// Subscriptions are restored with this caller's permissions.
     call: Call,
+    is_exclusive: bool,
 }
 
 impl LiteConsumer {
@@ -56,11 +57,13 @@ impl LiteConsumer {
             "lite topics cannot be filtered with SQL; use tags"
         );
         let subscriber = proxy.sessions.subscribe_lite(proxy, call, group, &filter.topic)?;
-        if LiteGroup::of(&config).is_some_and(|group| group.is_wildcard) {
+        let group = LiteGroup::of(&config);
+        let is_exclusive = group.is_some_and(|group| group.is_exclusive);
+        if group.is_some_and(|group| group.is_wildcard) {
             subscriber.join_wildcard_group();
         }
         wait_for_acks(proxy, &call.client_id, polling.min(ACK_WAIT)).await?;
-        Ok(Arc::new(LiteConsumer { proxy: proxy.clone(), subscriber, call: call.clone() }))
+        Ok(Arc::new(LiteConsumer { proxy: proxy.clone(), subscriber, call: call.clone(), is_exclusive }))
     }
 
     /// The lite equivalent of a pop.
@@ -86,7 +89,7 @@ impl LiteConsumer {
     ) -> Result<(), BrokerError> {
         let brokers = &self.proxy.brokers;
         let send = |request| brokers.call_unless(broker, self.call.on_behalf(request), timeout, gives_up);
-        self.subscriber.restore(brokers, broker, send).await
+        self.subscriber.restore(brokers, broker, self.is_exclusive, send).await
     }
 
     /// Pops at a broker that has the client's subscriptions. The pop itself does not follow a change of master, because

@@ -29,7 +29,7 @@ use self::order_warning::OrderWarnings;
 use self::receipt::Clocks;
 pub(crate) use self::receive::receive;
 use self::renewal::Renewals;
-pub(crate) use self::renewal::{release_all, release_client, release_silent_client, renew};
+pub(crate) use self::renewal::{release_all, release_client, release_silent_client, renew, wait_for_renewed};
 pub(crate) use self::settle::{ack, change_invisible_duration, forward_to_dead_letters};
 use crate::status::RpcError;
 

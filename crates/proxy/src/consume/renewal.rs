@@ -30,6 +30,7 @@ use crate::session::Presence;
 const GROWTH_MAX: u64 = 10;
 /// A response that was sent this shortly before a Telemetry stream ended may have been lost with it.
 const TRANSIT_TIME: Duration = Duration::from_secs(3);
+const RENEWED_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Short, because Java's brokers keep a cancelled pop waiting.
 const CANCELLED_POPS_WAIT: Duration = Duration::from_millis(500);
 
@@ -122,6 +123,13 @@ pub(super) fn release_attempt(proxy: &Arc<Proxy>, client_id: &str, attempt: Atte
     let renewals = &proxy.consumers.renewals;
     if renewals.with(client_id, |client| client.attempts.remove(&attempt)) == Some(true) {
         spawn_release(proxy, renewals.of_client(client_id, |entry| entry.attempt == Some(attempt)));
+    }
+}
+
+/// Called at shutdown: waits until no connected client holds a message whose newest handle only this proxy has.
+pub(crate) async fn wait_for_renewed(proxy: &Proxy) {
+    while proxy.consumers.renewals.has_renewed() {
+        sleep(RENEWED_CHECK_INTERVAL).await;
     }
 }
 
@@ -315,6 +323,12 @@ impl Renewals {
             client.entries.values().filter(|entry| predicate(entry)).map(|entry| entry.lease.clone()).collect()
         };
         self.with(client_id, leases).unwrap_or_default()
+    }
+
+    fn has_renewed(&self) -> bool {
+        let table = self.table.lock();
+        let mut entries = table.clients.values().flat_map(|client| client.entries.values());
+        entries.any(|entry| entry.was_renewed && !entry.connection.is_ended())
     }
 
     fn take_all_renewed(&self) -> Vec<Arc<Lease>> {

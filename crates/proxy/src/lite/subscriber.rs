@@ -108,6 +108,7 @@ impl Subscriber {
         &self,
         brokers: &Brokers,
         broker: &Arc<str>,
+        is_exclusive: bool,
         send: impl FnOnce(Request) -> F,
     ) -> Result<(), BrokerError> {
         let link = self.link(broker);
@@ -115,7 +116,11 @@ impl Subscriber {
         if connection.is_some() && *connection == brokers.connection(broker) {
             return Ok(());
         }
-        let Some(change) = self.set.lock().to_change() else { return Ok(()) };
+        let Some(mut change) = self.set.lock().to_change() else { return Ok(()) };
+        if is_exclusive && change.action == Action::PartialAdd {
+            // That would take the lite topics away from any client that has subscribed since.
+            change.names.clear();
+        }
         match success(send(self.request(&change)).await?) {
             // The subscriptions that the broker does have must still be served.
             Err(error @ BrokerError::Rejected { code: ResponseCode::LITE_SUBSCRIPTION_QUOTA_EXCEEDED, .. }) => {
