@@ -101,7 +101,7 @@ impl QueueTable {
     /// The key and value of the limit that prevents another lite topic, if one does.
     pub(crate) fn reached_lite_quota(&self, limits: &Limits) -> Option<(&'static str, usize)> {
         let (count, lmqs_max) = (self.lite.count(), limits.light_queues_max.get());
-        if limits.lmq_quota_enabled.get() != 0 && count + self.lmq_count.load(Ordering::Relaxed) >= lmqs_max {
+        if limits.has_lmq_quota.load(Ordering::Relaxed) && count + self.lmq_count.load(Ordering::Relaxed) >= lmqs_max {
             return Some(("maxLmqConsumeQueueNum", lmqs_max));
         }
         Some(("liteTopicsMax", limits.lite_topics_max.get())).filter(|(_, max)| count >= *max)

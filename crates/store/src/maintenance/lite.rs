@@ -154,16 +154,12 @@ impl Shared {
                 HeadsFile::create(disk, links.directory(), &all, self.options.queue_file_bytes)?
             }
         };
-        // Appends went on meanwhile, so the heads may cover records after `appended`.
-        let flushed = self.log.flush()?;
-        let last_record = log_end.unwrap_or(flushed).last_record;
-        let commit = Commit {
-            replay_from: log_end.map_or(appended, |end| end.offset),
-            last_record,
-            last_stored_ms: self.log.try_probe_record(last_record, |record| record.store_timestamp_ms)?.unwrap_or(0),
-            links: links.sync()?,
-        };
-        heads.commit(&commit)?;
+        let commit =
+            self.settle_for_commit(log_end, appended).and_then(|commit| heads.commit(&commit).map(|()| commit));
+        if is_new && commit.is_err() {
+            heads.discard(disk, links.directory());
+        }
+        let commit = commit?;
         if is_new {
             // The directories above may have been created by a write that was never synced.
             links.directory().ancestors().take(3).try_for_each(|directory| disk.sync_folder(directory))?;
@@ -172,6 +168,20 @@ impl Shared {
         upkeep.resume(heads, &commit);
         upkeep.is_due = false;
         links.remove_before(commit.links.first)
+    }
+
+    /// Makes everything durable that the heads just read refer to. They cover the log before `appended`, and possibly
+    /// more, because appends went on meanwhile.
+    fn settle_for_commit(&self, log_end: Option<LogEnd>, appended: i64) -> io::Result<Commit> {
+        let flushed = self.log.flush()?;
+        self.note_flushed(flushed);
+        let last_record = log_end.unwrap_or(flushed).last_record;
+        Ok(Commit {
+            replay_from: log_end.map_or(appended, |end| end.offset),
+            last_record,
+            last_stored_ms: self.log.try_probe_record(last_record, |record| record.store_timestamp_ms)?.unwrap_or(0),
+            links: self.files.links.sync()?,
+        })
     }
 
     /// Trims some lite topics to the start of the log, and after the last ones lets their links expire. Returns whether

@@ -1,22 +1,24 @@
 //! The limits of appends, reads and queries, which may be changed while the store is open.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use crate::{Store, StoreOptions};
+use crate::{Preflight, Store, StoreOptions};
 
-/// The fields of [`StoreOptions`] that have these names.
+/// The fields of [`StoreOptions`] that have these names, and the settings that it cannot gain because it is released.
 #[derive(Debug, Default)]
 pub(crate) struct Limits {
     pub(crate) body_bytes_max: Limit,
     pub(crate) light_queues_max: Limit,
-    /// 0 or 1.
-    pub(crate) lmq_quota_enabled: Limit,
-    pub(crate) lite_topics_max: Limit,
     pub(crate) filter_bytes_max: Limit,
     pub(crate) query_count_max: Limit,
     pub(crate) in_memory_bytes: Limit,
     pub(crate) in_memory: Transfer,
     pub(crate) on_disk: Transfer,
+    /// See [`Store::set_lite_quotas`].
+    pub(crate) lite_topics_max: Limit,
+    pub(crate) has_lmq_quota: AtomicBool,
+    /// See [`Preflight::set_index_tags`].
+    pub(crate) index_tags: AtomicBool,
 }
 
 /// The limits of one read.
@@ -39,7 +41,7 @@ impl Limit {
 
 impl Limits {
     pub(crate) fn new(options: &StoreOptions) -> Limits {
-        let limits = Limits::default();
+        let limits = Limits { lite_topics_max: Limit(AtomicUsize::new(usize::MAX)), ..Limits::default() };
         limits.set(options);
         limits
     }
@@ -48,8 +50,6 @@ impl Limits {
         for (limit, value) in [
             (&self.body_bytes_max, options.body_bytes_max),
             (&self.light_queues_max, options.light_queues_max),
-            (&self.lmq_quota_enabled, options.lmq_quota_enabled.into()),
-            (&self.lite_topics_max, options.lite_topics_max),
             (&self.filter_bytes_max, options.filter_bytes_max),
             (&self.query_count_max, options.query_count_max),
             (&self.in_memory_bytes, usize::try_from(options.in_memory_bytes.max(0)).unwrap_or(usize::MAX)),
@@ -64,8 +64,23 @@ impl Limits {
 }
 
 impl Store {
-    /// Applies the limits in `options` at run time: those of bodies, LMQs, lite topics, reads and queries.
+    /// Applies the limits in `options` at run time: those of bodies, LMQs, reads and queries.
     pub fn set_limits(&self, options: &StoreOptions) {
         self.shared.limits.set(options);
+    }
+
+    /// Limits the number of lite topics (`liteTopicsMax`), and sets whether they also count against
+    /// [`StoreOptions::light_queues_max`] (`enableLmqQuota`). Until this is called, there is no limit.
+    pub fn set_lite_quotas(&self, lite_topics_max: usize, has_lmq_quota: bool) {
+        self.shared.limits.lite_topics_max.0.store(lite_topics_max, Ordering::Relaxed);
+        self.shared.limits.has_lmq_quota.store(has_lmq_quota, Ordering::Relaxed);
+    }
+}
+
+impl Preflight<'_> {
+    /// Sets whether tags are indexed (`indexTagsEnable`), which by default they are not. It is set before the store is
+    /// open because recovery indexes records too.
+    pub fn set_index_tags(&self, index_tags: bool) {
+        self.shared.limits.index_tags.store(index_tags, Ordering::Relaxed);
     }
 }

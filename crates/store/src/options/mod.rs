@@ -39,16 +39,10 @@ pub struct StoreOptions {
     pub light_enabled: bool,
     /// Maximum number of LMQs (`maxLmqConsumeQueueNum`).
     pub light_queues_max: usize,
-    /// Whether lite topics count against `light_queues_max` (`enableLmqQuota`).
-    pub lmq_quota_enabled: bool,
-    /// Maximum number of lite topics (`liteTopicsMax`).
-    pub lite_topics_max: usize,
     /// Topics whose attribute `queue.type` is `BatchCQ`.
     pub batch_topics: BTreeSet<String>,
     /// Whether messages are found by key (`messageIndexEnable`).
     pub index_enabled: bool,
-    /// Whether they are also found by tag (`indexTagsEnable`).
-    pub index_tags: bool,
     /// Slots of an index file (`maxHashSlotNum`).
     pub index_slots: u32,
     /// Entries of an index file (`maxIndexNum`).
@@ -147,13 +141,10 @@ impl StoreOptions {
             ext_enabled: false,
             light_enabled: false,
             light_queues_max: 20_000,
-            lmq_quota_enabled: false,
-            lite_topics_max: 5_000_000,
             ext_file_bytes: 48 << 20,
             bit_maps: None,
             batch_topics: BTreeSet::new(),
             index_enabled: true,
-            index_tags: false,
             index_slots: 5_000_000,
             index_entries: 20_000_000,
             body_bytes_max: 4 << 20,

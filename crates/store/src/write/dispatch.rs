@@ -118,7 +118,7 @@ impl Shared {
         let is_wanted = self.options.index_enabled && is_indexed(stored.record.sys_flag);
         if is_wanted {
             stored.facts.key_hashes(stored.queue.key_hash, &mut each);
-            if self.options.index_tags {
+            if self.limits.index_tags.load(Ordering::Relaxed) {
                 stored.facts.tag_hash(stored.queue.key_hash).into_iter().for_each(each);
             }
         }
@@ -172,7 +172,7 @@ pub(crate) fn queue_of(
         // Only records of batch queues have both. If the topic already has queues, their type stays.
         let _ = queues.load_type(record.topic, QueueType::Batch);
     }
-    queues.get_or_create(record.topic, record.queue_id).ok()
+    queues.get_or_create(record.topic, record.queue_id).ok().filter(|queue| !queue.is_lite())
 }
 
 /// A record's queue offset and message count. `None` if RocketMQ wrote a single message to a batch queue, which has no

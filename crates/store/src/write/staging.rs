@@ -395,6 +395,10 @@ impl Staging {
     }
 
     fn check_topic(&self, queue: &Queue) -> Result<(), PutError> {
+        if queue.is_lite() {
+            // A lite topic gets its messages through its parent.
+            return Err(PutError::MessageIllegal);
+        }
         if queue.topic.len() <= TOPIC_BYTES_MAX {
             return Ok(());
         }
@@ -483,7 +487,7 @@ impl Staging {
         let keys_start = self.keys.len();
         if options.index_enabled && is_indexed(message.sys_flag) {
             facts.key_hashes(queue.key_hash, |hash| self.keys.push(hash));
-            if options.index_tags {
+            if self.limits.index_tags.load(Ordering::Relaxed) {
                 self.keys.extend(facts.tag_hash(queue.key_hash));
             }
         }

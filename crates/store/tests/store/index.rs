@@ -1,10 +1,12 @@
 //! Messages are found by their keys: in memory, on disk, in older files, after any stop.
 
+use std::sync::Arc;
+
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::sys_flag;
 use raptormq_store::disk::Disk;
 use raptormq_store::disk::memory::MemoryDisk;
-use raptormq_store::{NewMessage, Store, StoreOptions};
+use raptormq_store::{NewMessage, Preflight, Store, StoreOptions};
 
 use crate::common::*;
 
@@ -144,15 +146,23 @@ fn tags_are_indexed_on_request_and_the_check_accepts_both() {
     store.close().unwrap();
     drop(store);
 
-    let options = StoreOptions { index_tags: true, ..small_options() };
-    let store = open_with(options.clone(), &disk, &clock);
+    let index_tags = |store: &Preflight<'_>| {
+        store.set_index_tags(true);
+        Ok(())
+    };
+    let store = Store::open_if(small_options(), Arc::new(disk.clone()), clock.clone(), index_tags).unwrap();
     for tag in ["red", "blue", "red"] {
         send(&store, tag);
     }
     assert_eq!((found(&store, "red"), found(&store, "blue"), found(&store, "k")), (2, 1, 0));
     assert_eq!(store.query("T", "T#blue", 64, 0..=i64::MAX).unwrap().records.len(), 1, "the key is RocketMQ's");
-    assert_eq!(found(&open_with(options, &disk.after_kill(), &clock), "blue"), 1);
     store.close().unwrap();
     assert_eq!(crate::older_java::violations(&disk), 0);
     assert_eq!(found(&open(&disk.after_kill(), &clock), "red"), 2);
+
+    let rebuilt = disk.after_kill();
+    for directory in ["/store/index", "/store/consumequeue"] {
+        rebuilt.remove_folder(directory.as_ref()).unwrap();
+    }
+    assert_eq!(found(&Store::open_if(small_options(), Arc::new(rebuilt), clock, index_tags).unwrap(), "red"), 3);
 }

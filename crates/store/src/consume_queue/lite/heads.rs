@@ -111,9 +111,13 @@ impl HeadsFile {
         let mut heads = HeadsFile { number, file, cursor: START, record_count: 0, frame: Vec::new() };
         let written =
             heads.file.write_at(0, HEADER).and_then(|()| queues.iter().try_for_each(|queue| heads.add(queue)));
-        // The error that matters is the first one. A file without a commit is ignored.
-        written.inspect_err(|_| drop(disk.remove(&path)))?;
+        written.inspect_err(|_| heads.discard(disk, directory))?;
         Ok(heads)
+    }
+
+    /// Removes a new file after an error, to free its space. If that fails too, the next commit removes it.
+    pub(crate) fn discard(&self, disk: &dyn Disk, directory: &Path) {
+        let _ = disk.remove(&path(directory, self.number));
     }
 
     /// Whether these changes should be appended to this file, given the number of lite topics.

@@ -103,6 +103,8 @@ fn only_the_parent_feeds_a_lite_topic_unless_lmqs_are_enabled() {
         // A stored message brings its old offset when it is stored again.
         put(&master, "P", 0, &message(&2_u32.to_be_bytes(), &[&forged]));
         put(&master, "Other", 0, &message(&3_u32.to_be_bytes(), &[&forged]));
+        let directly = master.staging().put(&find(&master, "a").unwrap(), &message(b"m", &[]));
+        assert_eq!(directly, Err(PutError::MessageIllegal));
         replicate(&master, &slave);
         for store in [&master, &slave] {
             assert_holds(store, "a", 0..3 + u32::from(light_enabled));
@@ -130,8 +132,8 @@ fn the_messages_of_a_batch_get_consecutive_offsets() {
 
 #[test]
 fn quotas_reject_only_new_messages_for_new_lite_topics() {
-    let options = StoreOptions { lite_topics_max: 2, light_queues_max: 1, ..small_options() };
-    let store = open_with(options.clone(), &MemoryDisk::default(), &clock());
+    let store = open_with(StoreOptions { light_queues_max: 1, ..small_options() }, &MemoryDisk::default(), &clock());
+    store.set_lite_quotas(2, false);
     let queue = store.queue_or_create("P", 0).unwrap();
     let stage = |name| store.staging().put(&queue, &message(b"m", &[&lite_names("P", name).1])).map(drop);
     send(&store, "a", 0..1);
@@ -148,7 +150,7 @@ fn quotas_reject_only_new_messages_for_new_lite_topics() {
     store.append(&mut staging);
     assert_holds(&store, "timer", 0..1);
 
-    store.set_limits(&StoreOptions { lite_topics_max: 9, lmq_quota_enabled: true, ..options });
+    store.set_lite_quotas(9, true);
     assert_eq!(stage("c"), Err(PutError::LightQueuesExceeded));
     assert_eq!(store.reached_lite_quota(), Some(("maxLmqConsumeQueueNum", 1)));
 }
