@@ -95,7 +95,8 @@ impl Store {
         Store::open_manual_if(options, disk, clock, |_| Ok(()))
     }
 
-    fn open_manual_if(
+    /// Like [`Store::open_manual`], with the `accept` of [`Store::open_if`].
+    pub fn open_manual_if(
         options: StoreOptions,
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,
