@@ -1,0 +1,131 @@
+//! Offsets and expiry at slaves, and after a change of master.
+
+use raptormq_config::BrokerRole;
+use raptormq_store::Clock;
+use raptormq_testkit::Cluster;
+
+use super::*;
+use crate::group::{Group, Mode};
+
+async fn the_next_master_continues(mode: Mode) {
+    let mut group = Group::in_mode(mode, 3, expire_at_once);
+    for request in setup().chain([to("old").request("x"), move_to("old", 1), move_to("b", 3)]) {
+        group.ok(request).await;
+    }
+    // This member is away while a group is created again, and while a lite topic expires.
+    let away = (group.settled().await + 1) % 3;
+    group.rigs[away].stop().await;
+    group.clock.advance(6 * MINUTE_MS);
+    for request in [delete_group(), bound_group("g", true), to("a").request("a3")] {
+        group.ok(request).await;
+    }
+    group.ok(to("b").request("b3")).await;
+    group.clock.advance(6 * MINUTE_MS);
+    wait_for(&group.master().await, "old", None).await;
+    group.ok(move_to("a", 2)).await;
+    group.rigs[away].start();
+    let master = group.settled().await;
+    let returned = group.rigs[away].peer();
+    wait_for(&returned, "old", None).await;
+    until("it has the offsets", async || position(&returned, "a").await.is_some_and(|(offset, _)| offset == 2)).await;
+    assert_eq!(position(&returned, "b").await.unwrap().0, 0);
+
+    let slave = group.rigs[(master + 1) % 3].peer();
+    until("a slave forwards a send", async || slave.call(to("old").request("new")).await.is_success()).await;
+    group.ok(move_to("a", 3)).await;
+    let master = group.settled().await;
+    group.rigs[master].kill();
+    let next = group.master().await;
+    for (lite_topic, offset) in [("a", 3), ("b", 0), ("old", 0)] {
+        assert_eq!(position(&next, lite_topic).await.unwrap().0, offset, "{lite_topic}");
+    }
+}
+
+#[tokio::test]
+async fn the_next_dledger_master_continues() {
+    the_next_master_continues(Mode::Dledger).await;
+}
+
+#[tokio::test]
+async fn the_next_controlled_master_continues() {
+    the_next_master_continues(Mode::Controller).await;
+}
+
+fn peer_at(address: &str) -> Peer {
+    Peer::new(address.rsplit(':').next().unwrap().parse().unwrap())
+}
+
+#[tokio::test]
+async fn a_slave_copies_offsets_and_the_deletion_of_a_parent() {
+    let cluster = Cluster::start().await.unwrap();
+    let master = peer_at(cluster.broker_addr());
+    for request in setup().chain([move_to("a", 2)]) {
+        ok(&master, request).await;
+    }
+    let mut slave = cluster.slave(1, &[]).await.unwrap();
+    wait_for(&peer_at(&slave.addr()), "a", Some((2, 3))).await;
+    slave.stop().await;
+    for request in [about(RequestCode::DELETE_TOPIC_IN_BROKER, "P"), parent(), to("b").request("x"), move_to("b", 1)] {
+        ok(&master, request).await;
+    }
+    slave.start().await.unwrap();
+    wait_for(&peer_at(&slave.addr()), "b", Some((1, 1))).await;
+    wait_for(&peer_at(&slave.addr()), "a", None).await;
+    slave.stop().await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_rocketmq_slave_gets_all_offsets_and_ours_only_the_changes() {
+    let rig = Rig::new();
+    let peer = prepared(&rig).await;
+    ok(&peer, reset("g", "P", None, -1)).await;
+    let all = || Request::new(RequestCode::GET_ALL_CONSUMER_OFFSET);
+    let table = body::<ConsumerOffsetSerializeWrapper>(&peer, all()).await.offset_table;
+    assert_eq!([&table["%LMQ%$P$a@g"], &table["%LMQ%$P$b@g"]], [&[(0, 3)].into(); 2]);
+
+    let mut cursor = "null".to_owned();
+    let mut copy = async || {
+        let mut text = String::new();
+        loop {
+            let page = ok(&peer, all().field("liteOffsetsCursor", &cursor)).await.body;
+            let len = u32::from_be_bytes(*page.first_chunk().unwrap()) as usize;
+            let header: serde_json::Value = serde_json::from_slice(&page[8..8 + len]).unwrap();
+            cursor = header["cursor"].to_string();
+            text += &String::from_utf8_lossy(&page);
+            if header["isLast"] == true {
+                return ["$P$a", "$P$b"].map(|name| text.contains(name));
+            }
+        }
+    };
+    assert_eq!([copy().await, copy().await], [[true, true], [false, false]]);
+    ok(&peer, move_to("b", 1)).await;
+    assert_eq!(copy().await, [false, true]);
+}
+
+#[tokio::test]
+async fn a_switch_by_hand_repeats_nothing() {
+    let clock = still_clock();
+    let master = Rig::with_clock(clock.clone(), |settings| {
+        (settings.store.broker_role, settings.store.slave_timeout) = (BrokerRole::SyncMaster, 60_000);
+    });
+    let slave = Rig::with_clock(clock.clone(), |settings| {
+        (settings.store.broker_role, settings.broker.broker_id) = (BrokerRole::Slave, 1);
+        settings.store.ha_master_address = format!("127.0.0.1:{}", master.settings.store.ha_listen_port);
+    });
+    until("the slave follows", async || master.peer().send("T", "x").await.is_success()).await;
+    let peer = prepared(&master).await;
+    ok(&peer, move_to("a", 3)).await;
+    ok(&peer, move_to("b", 2)).await;
+    for (rig, role, is_active) in
+        [(&master, "brokerRole=SLAVE\nbrokerId=2", "false"), (&slave, "brokerRole=ASYNC_MASTER\nbrokerId=0", "true")]
+    {
+        ok(&rig.peer(), Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(role)).await;
+        until("it has the role", async || rig.peer().runtime().await["brokerActive"] == is_active).await;
+    }
+    // Without a name server, the slave has copied no topics or groups.
+    let peer = slave.peer();
+    ok(&peer, parent()).await;
+    ok(&peer, bound_group("g", true)).await;
+    assert_eq!(bodies(&pop(&peer, clock.now_ms()).await), ["b2"]);
+}

@@ -1,0 +1,117 @@
+//! What tools and metrics see of lite topics, and what they change.
+
+use raptormq_store::Clock;
+
+use super::*;
+use crate::metrics;
+
+#[tokio::test]
+async fn tools_see_parents_lite_topics_and_clients() {
+    let clock = still_clock();
+    let rig = Rig::with_clock(clock.clone(), |_| ());
+    let peer = prepared(&rig).await;
+    for request in [bound_group("h", false), subscribe("h", &["a", "later"]), create("T")] {
+        ok(&peer, request).await;
+    }
+    let groups = ["g".to_owned(), "h".to_owned()];
+    let info = broker_info(&peer).await;
+    assert_eq!((info.current_lmq_num, info.lite_subscription_count), (2, 2));
+    assert_eq!(
+        (info.topic_meta, info.group_meta),
+        ([("P".into(), 10)].into(), [("P".into(), groups.clone().into())].into())
+    );
+    let of_parent = |topic| Request::new(RequestCode::GET_PARENT_TOPIC_INFO).field("topic", topic);
+    let expected =
+        ParentTopicInfo { groups: groups.into(), lite_topic_count: 2, lmq_num: 2, topic: "P".into(), ttl: 10 };
+    assert_eq!(body::<ParentTopicInfo>(&peer, of_parent("P")).await, expected);
+
+    let of_a = Request::new(RequestCode::GET_LITE_TOPIC_INFO).field("parentTopic", "P").field("liteTopic", "a");
+    let info: LiteTopicInfo = body(&peer, of_a).await;
+    let offsets = TopicOffset { min_offset: 0, max_offset: 3, last_update_timestamp: clock.now_ms() };
+    assert_eq!((info.topic_offset, info.sharding_to_broker), (Some(offsets), true));
+    assert!(info.subscriber.contains(&LiteSubscriber { client_id: "c".into(), group: "h".into() }));
+    let of_client = |group, client_id| {
+        let header = GetLiteClientInfoRequestHeader { parent_topic: "P", group, client_id, max_count: 1 };
+        Request::new(RequestCode::GET_LITE_CLIENT_INFO).header(&header)
+    };
+    let info: LiteClientInfo = body(&peer, of_client("h", "c")).await;
+    assert_eq!((info.lite_topic_count, info.lite_topic_set), (2, vec!["%LMQ%$P$a".to_owned()]));
+    assert_eq!(body::<LiteClientInfo>(&peer, of_client("h", "other")).await.lite_topic_count, -1);
+
+    for (request, code, remark) in [
+        (of_parent("X"), ResponseCode::TOPIC_NOT_EXIST, "Topic [X] not exist."),
+        (of_parent("T"), ResponseCode::INVALID_PARAMETER, "Topic [T] type not match."),
+        (group_info("x", None), ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST, "Group [x] not exist."),
+        (
+            group_info("TOOLS_CONSUMER", None),
+            ResponseCode::INVALID_PARAMETER,
+            "Group [TOOLS_CONSUMER] is not a LITE group.",
+        ),
+        (
+            of_client("TOOLS_CONSUMER", "c"),
+            ResponseCode::INVALID_PARAMETER,
+            "Subscription [TOOLS_CONSUMER]-[P] not match.",
+        ),
+    ] {
+        assert_rejected(&peer.call(request).await, code, remark);
+    }
+}
+
+#[tokio::test]
+async fn lag_counts_in_the_lite_topics_that_a_group_reads() {
+    let clock = still_clock();
+    let rig = Rig::with_clock(clock.clone(), |settings| {
+        metrics::serve(settings);
+        (settings.broker.lite_lag_count_metrics_enable, settings.broker.lite_lag_latency_metrics_enable) = (true, true);
+    });
+    let (peer, first_ms) = (prepared(&rig).await, clock.now_ms());
+    clock.advance(1000);
+    for request in [to("c").request("c0"), to("c").request("c1"), move_to("a", 3), move_to("b", 2)] {
+        ok(&peer, request).await;
+    }
+    ok(&peer, bound_group("h", false)).await;
+    ok(&peer, subscribe("h", &["c"])).await;
+    let info: LiteGroupInfo = body(&peer, group_info("g", None)).await;
+    let b = LiteLag { earliest_unconsumed_timestamp: first_ms, lag_count: 1, lite_topic: "b".into() };
+    let c = LiteLag { earliest_unconsumed_timestamp: first_ms + 1000, lag_count: 2, lite_topic: "c".into() };
+    assert_eq!((info.total_lag_count, info.earliest_unconsumed_timestamp), (3, first_ms));
+    assert_eq!((info.lag_count_top_k, info.lag_timestamp_top_k), (Some(vec![c.clone(), b.clone()]), Some(vec![b, c])));
+
+    assert_eq!(messages(&pop(&peer, clock.now_ms()).await).len(), 3);
+    let stats: ConsumeStats =
+        body(&peer, Request::new(RequestCode::GET_CONSUME_STATS).field("consumerGroup", "g")).await;
+    let rows = stats
+        .offset_table
+        .iter()
+        .map(|(queue, row)| (queue.queue_id, row.consumer_offset, row.pull_offset, row.broker_offset));
+    assert_eq!(rows.collect::<Vec<_>>(), [(-1, 5, 8, 8)]);
+    let readers: GroupList = body(&peer, about(RequestCode::QUERY_TOPIC_CONSUME_BY_WHO, "P")).await;
+    assert_eq!(readers.group_list.len(), 2);
+
+    let mut lags = metrics::values(&rig, "rocketmq_consumer_lag_messages");
+    lags.sort_unstable();
+    assert_eq!((lags, metrics::values(&rig, "rocketmq_lmq_number")), (vec![2, 3], vec![3]));
+    assert!(metrics::values(&rig, "rocketmq_consumer_lag_latency_milliseconds").contains(&1000));
+    assert!(!metrics::get(&rig, "/metrics").1.contains("%LMQ%"), "no series per lite topic");
+}
+
+#[tokio::test]
+async fn a_reset_or_a_clone_moves_the_group_in_all_its_lite_topics() {
+    let clock = still_clock();
+    let rig = Rig::with_clock(clock.clone(), |_| ());
+    let peer = prepared(&rig).await;
+    clock.advance(1000);
+    ok(&peer, to("a").request("a3")).await;
+    for (timestamp, a, b) in [(-1, 4, 3), (0, 0, 0), (clock.now_ms() - 500, 3, 3)] {
+        ok(&peer, reset("g", "P", None, timestamp)).await;
+        assert_eq!((position(&peer, "a").await, position(&peer, "b").await), (Some((a, 4)), Some((b, 3))));
+    }
+    assert_eq!(bodies(&pop(&peer, clock.now_ms()).await), ["a3"]);
+    assert_eq!(peer.call(reset("g", "P", Some(1), 0)).await.code, ResponseCode::INVALID_PARAMETER);
+    assert_eq!(peer.call(move_to("none", 0)).await.code, ResponseCode::TOPIC_NOT_EXIST);
+
+    ok(&peer, bound_group("h", true)).await;
+    let clone = CloneGroupOffsetRequestHeader { src_group: "g", dest_group: "h", topic: Some("P"), offline: true };
+    ok(&peer, Request::new(RequestCode::CLONE_GROUP_OFFSET).header(&clone)).await;
+    assert_eq!(body::<LiteGroupInfo>(&peer, group_info("h", None)).await.total_lag_count, 1);
+}
