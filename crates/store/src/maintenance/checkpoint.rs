@@ -2,6 +2,9 @@
 //!
 //! 4096 bytes; i64 at 0 the log's timestamp, at 8 the queues', at 16 the index's, at 24 the flushed offset of the
 //! master, at 32 the confirmed log offset (Java: `store/StoreCheckpoint.java`).
+//!
+//! At 40 is the offset of a record before which the queues are durable, or 0. Only RocketMQ 5.5 reads it: after a crash
+//! it resumes there, so it must never be ahead of the queues or point into a record.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,7 +20,7 @@ const FILE_BYTES: u64 = 4096;
 /// RocketMQ's safety margin before the timestamps: records of the same millisecond may be on both sides.
 const MARGIN_MS: i64 = 3_000;
 
-/// The five fields of the file.
+/// The five fields that every version of the file has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checkpoint {
     /// Store timestamp of the last record on disk.
@@ -79,21 +82,23 @@ pub(crate) struct CheckpointFile {
     file: OnceLock<Arc<dyn LogFile>>,
     /// The file's content. The lock is not held during disk I/O, because I/O threads read the value.
     written: Mutex<Checkpoint>,
-    /// Serializes updates.
-    changing: Mutex<()>,
+    /// The offset at 40. The lock serializes updates.
+    queues_offset: Mutex<i64>,
 }
 
 impl CheckpointFile {
     /// Reads the file without changing it. A file of the wrong length is ignored.
     pub(crate) fn load(disk: &dyn Disk, root: &Path) -> Result<CheckpointFile, LayoutError> {
         let path = root.join("checkpoint");
-        let value = match disk.read(&path, FILE_BYTES) {
-            Ok(bytes) => bytes.first_chunk().filter(|_| bytes.len() as u64 == FILE_BYTES).map(Checkpoint::decode),
-            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => None,
+        let bytes = match disk.read(&path, FILE_BYTES) {
+            Ok(bytes) => bytes,
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => Vec::new(),
             Err(error) => return Err(LayoutError::io(&path)(error)),
         };
-        let written = Mutex::new(value.unwrap_or_default());
-        Ok(CheckpointFile { path, file: OnceLock::new(), written, changing: Mutex::new(()) })
+        let fields = bytes.split_first_chunk().filter(|_| bytes.len() as u64 == FILE_BYTES);
+        let written = Mutex::new(fields.map(|(fields, _)| Checkpoint::decode(fields)).unwrap_or_default());
+        let queues_offset = fields.and_then(|(_, rest)| rest.first_chunk().copied()).map_or(0, i64::from_be_bytes);
+        Ok(CheckpointFile { path, file: OnceLock::new(), written, queues_offset: Mutex::new(queues_offset) })
     }
 
     /// Opens the file for writing. Creates it if it is missing or has the wrong length.
@@ -121,17 +126,27 @@ impl CheckpointFile {
 
     /// Applies `change`, and writes the checkpoint if it changed.
     pub(crate) fn update(&self, change: impl FnOnce(&mut Checkpoint)) -> io::Result<()> {
-        let _changing = self.changing.lock();
+        self.update_with_offset(|checkpoint, _| change(checkpoint))
+    }
+
+    /// Like [`CheckpointFile::update`]. `change` also gets the log offset before which the queues are durable.
+    pub(crate) fn update_with_offset(&self, change: impl FnOnce(&mut Checkpoint, &mut i64)) -> io::Result<()> {
+        let mut queues_offset = self.queues_offset.lock();
         let written = self.value();
-        let mut next = written;
-        change(&mut next);
-        if next == written {
+        let (mut next, mut next_offset) = (written, *queues_offset);
+        change(&mut next, &mut next_offset);
+        if next.queues_timestamp_ms == 0 {
+            // No queue entry is known to be durable.
+            next_offset = 0;
+        }
+        if (next, next_offset) == (written, *queues_offset) {
             return Ok(());
         }
         // All fields are in one sector, so a crash leaves either the old or the new values.
         let file = self.file.get().ok_or(io::ErrorKind::NotFound)?;
-        file.write_at(0, &next.encode())?;
+        file.write_at(0, &[&next.encode()[..], &next_offset.to_be_bytes()].concat())?;
         file.sync()?;
+        *queues_offset = next_offset;
         *self.written.lock() = next;
         Ok(())
     }
@@ -154,13 +169,27 @@ mod tests {
             master_flushed_offset: 4,
             confirm_offset: 5,
         };
-        file.update(|checkpoint| *checkpoint = value).unwrap();
+        file.update_with_offset(|checkpoint, queues_offset| (*checkpoint, *queues_offset) = (value, 6)).unwrap();
         let bytes = disk.read(Path::new("/s/checkpoint"), 5000).unwrap();
         assert_eq!(bytes.len(), 4096);
-        for number in 0..5 {
+        for number in 0..6 {
             assert_eq!(bytes[number * 8..number * 8 + 8], (number as i64 + 1).to_be_bytes());
         }
         assert_eq!(CheckpointFile::load(&disk, Path::new("/s")).unwrap().value(), value);
+    }
+
+    #[test]
+    fn the_offset_of_the_queues_is_kept_until_they_are_rebuilt() {
+        let disk = MemoryDisk::default();
+        let offset_after = |change: fn(&mut Checkpoint, &mut i64)| {
+            let file = CheckpointFile::load(&disk, Path::new("/s")).unwrap();
+            file.prepare(&disk).unwrap();
+            file.update_with_offset(change).unwrap();
+            disk.read(Path::new("/s/checkpoint"), 5000).unwrap()[47]
+        };
+        assert_eq!(offset_after(|checkpoint, offset| (checkpoint.queues_timestamp_ms, *offset) = (1, 9)), 9);
+        assert_eq!(offset_after(|checkpoint, _| checkpoint.confirm_offset = 3), 9);
+        assert_eq!(offset_after(|checkpoint, _| checkpoint.queues_timestamp_ms = 0), 0);
     }
 
     #[test]
