@@ -107,7 +107,7 @@ const COMMANDS: &[Command] = &[
     Command {
         name: "store",
         script: "",
-        about: "check, dump or convert a store directory offline",
+        about: "check, dump, convert or import a store directory offline",
         run: tool::store::run,
     },
     Command {

@@ -5,5 +5,6 @@
 
 pub(crate) mod budget;
 pub(crate) mod failure;
+pub(crate) mod import_command;
 pub(crate) mod limits;
 pub(crate) mod responses;

@@ -1,4 +1,7 @@
 //! Recall of a timer message (370): a marker is added to the message's slot, where it cancels the message.
+//!
+//! RocketMQ 5.3.3 honors only a marker that names the message as `topic+key`, and 5.5 by default only one with the key
+//! alone. Either may be a slave or take over the store, so both are stored.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{URL_SAFE, URL_SAFE_NO_PAD};
@@ -8,7 +11,8 @@ use raptormq_protocol::header::{FieldSink, FieldValue, RecallMessageRequestHeade
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::Responder;
-use raptormq_store::NewMessage;
+use raptormq_store::timer::RECALL_ALIAS_PROPERTY;
+use raptormq_store::{NewMessage, Staging};
 
 use super::call::{Call, Reply};
 use super::send::response::{SendKind, StagedSend};
@@ -48,11 +52,13 @@ pub(crate) fn recall(
     let routing = timer::routing(&broker.deferred, header.topic, 0, broker.deferred.timer.options.slot_ms(deliver_ms));
     let (queue, routing) =
         routing.filter(|_| broker.core.settings().store.timer_wheel_enable).ok_or_else(not_stored)?;
+    let has_topic = broker.core.settings().store.append_topic_for_timer_delete_key;
+    let recalled = if has_topic { format!("{}+{key}", header.topic) } else { key.clone() };
     let text = properties::encode([
         (name::PGROUP, header.producer_group.filter(|group| is_value(group)).unwrap_or_default()),
         (name::TAGS, MARKER_TAG),
         (name::UNIQ_KEY, key.as_str()),
-        (name::TIMER_DEL_UNIQKEY, format!("{}+{key}", header.topic).as_str()),
+        (name::TIMER_DEL_UNIQKEY, recalled.as_str()),
         (name::TIMER_DELIVER_MS, deliver_ms.to_string().as_str()),
         (name::BORN_TIMESTAMP, now_ms.to_string().as_str()),
         (name::TRACE_CONTEXT, ""),
@@ -64,7 +70,13 @@ pub(crate) fn recall(
         ..broker.core.system_message(b"0", &pieces)
     };
     let rule = replicas::sync_rule(&broker.core).map_err(|_| not_stored())?;
-    let (slot, key) = call.turn.stage(&key, |staging| staging.put(&queue, &marker)).map_err(|_| not_stored())?;
+    // Without a unique key, a search for the message finds one recall.
+    let alias = properties::encode([(name::TIMER_DEL_UNIQKEY, key.as_str()), (RECALL_ALIAS_PROPERTY, "1")]);
+    let put = |staging: &mut Staging| match staging.put(&queue, &marker) {
+        Ok(_) if has_topic => staging.put(&queue, &NewMessage { properties: &[&alias, &routing], ..marker }),
+        staged => staged,
+    };
+    let (slot, key) = call.turn.stage(&key, put).map_err(|_| not_stored())?;
     Ok(Reply::Turn(StagedResponse::Send(StagedSend {
         to: call.exchange(),
         slot,

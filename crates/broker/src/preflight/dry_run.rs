@@ -82,7 +82,7 @@ fn is_same_directory(one: &Path, other: &Path) -> bool {
 fn check_store(settings: &BrokerSettings, state: &LoadedState, disk: &Arc<dyn Disk>) -> Result<(), StartError> {
     let root = &state.store_options.root;
     let accept = |store: &StorePreflight<'_>| {
-        takeover::check(settings, store, &**disk, root)?;
+        takeover::check(settings, store, disk, root)?;
         let fence = settings.elects_master().then_some("raptormq.fence");
         for path in WRITTEN_IN_PLACE.into_iter().chain(fence).map(|name| root.join(name)) {
             ignore_missing(disk.open(&path).map(drop)).map_err(|error| LayoutError::Io { path, error })?;

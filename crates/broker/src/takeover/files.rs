@@ -1,10 +1,9 @@
-//! Data that RocketMQ 5 stores outside the commit log: compaction logs, RocksDB databases, tiered storage metadata.
+//! Data outside the commit log that only RocketMQ 5 can serve: compaction logs and tiered storage.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use raptormq_config::TERMINAL;
 use raptormq_protocol::json;
 use raptormq_store::disk::Disk;
 use serde::Deserialize;
@@ -17,26 +16,12 @@ const NAMED_MAX: usize = 5;
 /// Maximum size of the tiered storage metadata that is read.
 const TIERED_BYTES_MAX: u64 = 1 << 30;
 
-/// RocksDB databases of `storeType=defaultRocksDB`, and the files that they can be exported to.
-const EXPORTED: [(&str, &str); 4] = [
-    ("config/topics", "config/topics.json"),
-    ("config/subscriptionGroups", "config/subscriptionGroup.json"),
-    ("config/consumerOffsets", "config/consumerOffset.json"),
-    ("config/metadata", "config/consumerOffset.json"),
-];
-
-/// RocksDB databases that cannot be exported: path, content and advice.
-const NOT_EXPORTED: [(&str, &str, &str); 2] = [
-    ("config/rdb", "topics, groups and offsets", "copy them by running as a slave of RocketMQ on an empty store"),
-    ("kvStore", "the state of popped messages", "let consumers finish them on RocketMQ, then move the directory away"),
-];
-
 /// Topics that have messages in a compaction log.
 pub(super) fn compaction(takeover: &Takeover<'_>) -> io::Result<Option<String>> {
     let directory = takeover.root.join("compaction/compactionLog");
     let mut topics = Vec::new();
     for topic in takeover.disk.list(&directory)? {
-        if topic.is_folder && has_records(takeover.disk, &directory.join(&topic.name))? {
+        if topic.is_folder && has_records(&**takeover.disk, &directory.join(&topic.name))? {
             topics.push(topic.name);
         }
     }
@@ -61,44 +46,6 @@ fn has_records(disk: &dyn Disk, topic: &Path) -> io::Result<bool> {
         }
     }
     Ok(false)
-}
-
-/// Returns the databases that have not been exported, and warns about the others.
-pub(super) fn rocksdb(takeover: &Takeover<'_>) -> io::Result<Vec<String>> {
-    let modified_ms = |name: &str| match takeover.disk.modified_ms(&takeover.root.join(name)) {
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
-        modified => modified.map(Some),
-    };
-    // RocksDB writes this file whenever it opens a database.
-    let opened_ms = |directory: &str| modified_ms(&format!("{directory}/CURRENT"));
-    let mut found = Vec::new();
-    let mut unexported = Vec::new();
-    for (directory, file) in EXPORTED {
-        let Some(opened_ms) = opened_ms(directory)? else { continue };
-        if modified_ms(file)?.is_some_and(|exported_ms| exported_ms > opened_ms) {
-            let directory = takeover.root.join(directory);
-            tracing::warn!(target: TERMINAL, "RocksDB in {} is not read: {file} is newer and is used", directory.display());
-        } else {
-            unexported.push(directory);
-        }
-    }
-    if !unexported.is_empty() {
-        found.push(format!(
-            "metadata in RocksDB in {} (export it from the running RocketMQ: mqadmin rocksDBConfigToJson -n NAMESRV \
-             -c CLUSTER -t 'topics;subscriptionGroups;consumerOffsets')",
-            unexported.join(", ")
-        ));
-    }
-    for (directory, what, advice) in NOT_EXPORTED {
-        if opened_ms(directory)?.is_some() {
-            found.push(format!("{what} in RocksDB in {directory} ({advice})"));
-        }
-    }
-    if let Some(directory) = takeover.store.rocksdb_queues().filter(|_| found.is_empty()) {
-        let directory = directory.display();
-        tracing::warn!(target: TERMINAL, "RocksDB in {directory} is not read: consume queues are built from the commit log");
-    }
-    Ok(found)
 }
 
 /// The relevant part of `tieredStoreMetadata.json`.

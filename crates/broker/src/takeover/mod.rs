@@ -1,28 +1,42 @@
-//! Checks that a RocketMQ 5 store can be taken over without losing data.
+//! Takes over a RocketMQ 5 store without losing data.
 //!
-//! Before the store is modified, it is searched for data that this broker cannot serve: the [`files`] of compaction,
-//! RocksDB and tiered storage. Such data prevents the start. It only causes a warning if RaptorMQ has run on the store
-//! before, or is configured to ignore it.
+//! Before the store is modified, it is searched for data that this broker cannot serve: the [`files`] of compaction and
+//! tiered storage, and state in [`rocksdb`] that is still [`unimported`]. Such data prevents the start. It only causes a
+//! warning if RaptorMQ has run on the store since, or is configured to ignore it. [`import`] converts the RocksDB
+//! state, and records that in the [`ledger`].
 //!
 //! Layer: below `core`, because it runs before the store is open.
 
 mod files;
+pub(crate) mod import;
+mod ledger;
+mod rocksdb;
+mod root;
+mod unimported;
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use raptormq_config::{BrokerSettings, TERMINAL};
 use raptormq_store::disk::Disk;
 use raptormq_store::{Clock, LayoutError, OpenError, Preflight, Store, StoreOptions};
 
+use self::ledger::Ledger;
+use self::rocksdb::Source;
+use self::rocksdb::database::Database;
+
 /// The store that is checked.
 struct Takeover<'a> {
+    settings: &'a BrokerSettings,
     store: &'a Preflight<'a>,
-    disk: &'a dyn Disk,
+    disk: &'a Arc<dyn Disk>,
     root: &'a Path,
-    /// Unsupported data only causes a warning.
-    is_accepted: bool,
+    ledger: Ledger,
+    /// The write-ahead logs that were found to end within a write.
+    torn_logs: RefCell<BTreeSet<PathBuf>>,
 }
 
 /// Opens the store, unless data would be lost.
@@ -33,56 +47,122 @@ pub(crate) fn open_store(
     clock: Arc<dyn Clock>,
 ) -> Result<Store, OpenError> {
     let root = options.root.clone();
-    Store::open_if(options, Arc::clone(&disk), clock, |store| check(settings, store, &*disk, &root))
+    Store::open_if(options, Arc::clone(&disk), clock, |store| check(settings, store, &disk, &root))
 }
 
 /// Rejects a store in which data would be lost. Does not modify it.
 pub(crate) fn check(
     settings: &BrokerSettings,
     store: &Preflight<'_>,
-    disk: &dyn Disk,
+    disk: &Arc<dyn Disk>,
     root: &Path,
 ) -> Result<(), LayoutError> {
-    let is_accepted = settings.system.ignore_unsupported_store_data || store.served_until().is_some();
-    Takeover { store, disk, root, is_accepted }.validate()
+    if settings.store.timer_stop_enqueue && settings.store.timer_rocksdb_enable {
+        tracing::warn!(
+            target: TERMINAL,
+            "timerStopEnqueue=true is ignored beside timerRocksDBEnable=true, because RaptorMQ has only the timer wheel; \
+             remove both lines"
+        );
+    }
+    let is_ignored = settings.system.ignore_unsupported_store_data;
+    let has_run = store.served_until().is_some();
+    let searched = Takeover::new(settings, store, disk, root).and_then(|takeover| {
+        root::warn_of_unknown_entries(&takeover)?;
+        Ok((takeover.unsupported()?, unimported::search(&takeover)?))
+    });
+    let (unsupported, unimported) = match searched {
+        Ok(found) => found,
+        Err(error) if !is_ignored && !has_run => return Err(LayoutError::Io { path: root.to_owned(), error }),
+        Err(error) => {
+            tracing::warn!(target: TERMINAL, "cannot scan {} for RocketMQ 5 data: {error}", root.display());
+            return Ok(());
+        }
+    };
+    let is_accepted = is_ignored || has_run && unimported.is_none();
+    let found = unsupported.into_iter().chain(unimported).collect::<Vec<_>>().join(", and ");
+    if found.is_empty() {
+        return Ok(());
+    }
+    if !is_accepted {
+        return Err(rejection(root, found));
+    }
+    tracing::warn!(
+        target: TERMINAL,
+        "{} has data that only RocketMQ 5 can serve: {found}; the files are kept, but the commit log expires after \
+         fileReservedTime",
+        root.display()
+    );
+    Ok(())
 }
 
-impl Takeover<'_> {
-    fn validate(&self) -> Result<(), LayoutError> {
-        let root = self.root.display();
-        let unsupported = match self.search() {
-            Ok(unsupported) => unsupported,
-            Err(error) if !self.is_accepted => return Err(LayoutError::Io { path: self.root.to_owned(), error }),
-            Err(error) => {
-                tracing::warn!(target: TERMINAL, "cannot scan {root} for RocketMQ 5 data: {error}");
-                return Ok(());
-            }
-        };
-        let found = unsupported.join(", and ");
-        if !unsupported.is_empty() && !self.is_accepted {
-            return Err(LayoutError::Wrong {
-                path: self.root.to_owned(),
-                expected: "no data that only RocketMQ 5 can serve".to_owned(),
-                found,
-                advice: "nothing was changed: go back to RocketMQ, or set ignoreUnsupportedStoreData=true to discard that data",
-            });
-        }
-        if !unsupported.is_empty() {
-            tracing::warn!(
-                target: TERMINAL,
-                "{root} has data that only RocketMQ 5 can serve: {found}; the files are kept, but the commit log \
-                 expires after fileReservedTime"
-            );
-        }
-        Ok(())
+fn rejection(root: &Path, found: String) -> LayoutError {
+    LayoutError::Wrong {
+        path: root.to_owned(),
+        expected: "no data that only RocketMQ 5 can serve".to_owned(),
+        found,
+        advice: "nothing was changed: do that, go back to RocketMQ, or set ignoreUnsupportedStoreData=true to discard that data",
+    }
+}
+
+impl<'a> Takeover<'a> {
+    fn new(
+        settings: &'a BrokerSettings,
+        store: &'a Preflight<'a>,
+        disk: &'a Arc<dyn Disk>,
+        root: &'a Path,
+    ) -> io::Result<Takeover<'a>> {
+        Ok(Takeover {
+            settings,
+            store,
+            disk,
+            root,
+            ledger: Ledger::load(&**disk, root)?,
+            torn_logs: RefCell::default(),
+        })
     }
 
-    /// Describes the unsupported data: its kind, its amount, and in parentheses how to save it.
-    fn search(&self) -> io::Result<Vec<String>> {
-        let mut unsupported = Vec::from_iter(files::compaction(self)?);
-        unsupported.extend(files::rocksdb(self)?);
-        unsupported.extend(files::tiered_storage(self)?);
-        Ok(unsupported)
+    /// Describes the data that cannot be imported: its kind, its amount, and in parentheses how to save it.
+    fn unsupported(&self) -> io::Result<Vec<String>> {
+        Ok(files::compaction(self)?.into_iter().chain(files::tiered_storage(self)?).collect())
+    }
+
+    /// Whether the last broker was stopped cleanly.
+    fn was_clean(&self) -> bool {
+        self.ledger.unfinished.map_or(self.store.was_clean(), |outset| outset.was_clean)
+    }
+
+    /// Whether the last broker was RaptorMQ. A copied store has lost the proof.
+    fn has_run_last(&self) -> bool {
+        self.ledger.unfinished.is_none() && self.store.served_until() == Some(i64::MAX)
+    }
+
+    /// Whether RaptorMQ has run after RocketMQ last opened these databases.
+    fn has_run_since(&self, source: &Source) -> bool {
+        let is_later = || self.modified_ms("raptormq.queues").is_ok_and(|ms| ms >= Some(source.opened_ms));
+        self.has_run_last() || self.store.served_until().is_some() && !self.was_imported(source) && is_later()
+    }
+
+    /// Whether an earlier state of these databases was imported.
+    fn was_imported(&self, source: &Source) -> bool {
+        self.ledger.imported.contains_key(&source.part)
+    }
+
+    fn has_queue_files(&self) -> io::Result<bool> {
+        Ok(self.disk.list(&self.root.join("consumequeue"))?.iter().any(|entry| entry.is_folder))
+    }
+
+    /// When a file of the store was last written; `None` if it does not exist.
+    fn modified_ms(&self, name: &str) -> io::Result<Option<i64>> {
+        match self.disk.modified_ms(&self.root.join(name)) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
+            modified => modified.map(Some),
+        }
+    }
+
+    fn open(&self, directory: &str) -> io::Result<Database> {
+        let database = Database::open(self.root, directory)?;
+        self.torn_logs.borrow_mut().extend(database.torn_log());
+        Ok(database)
     }
 
     /// The content of a file in `config/`; empty when there is none.

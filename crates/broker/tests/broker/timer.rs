@@ -85,7 +85,33 @@ async fn the_handles_are_javas_and_recall_their_message_until_its_slot_begins() 
     clock.advance(1);
     assert_rejected(&recall("plain").await, ResponseCode::ILLEGAL_OPERATION, "recall failed, timestamp invalid");
     clock.advance(71_999);
-    assert_eq!(delivered(&peer, 6, &clock).await, ["done", "plain", "rolled", "far"]);
+    assert_eq!(delivered(&peer, 7, &clock).await, ["done", "plain", "rolled", "far"]);
+}
+
+#[tokio::test]
+async fn a_recall_is_stored_in_the_form_of_each_rocketmq_version_and_counted_once() {
+    for (has_topic, forms) in [(true, &["T+a", "a"][..]), (false, &["a"])] {
+        let (mut rig, clock) = rig_at(START_MS, |settings| {
+            settings.broker.recall_message_enable = true;
+            settings.store.append_topic_for_timer_delete_key = has_topic;
+        });
+        let peer = rig.peer();
+        let sent = send(&peer, "a", "TIMER_DELAY_SEC", 10).await;
+        send(&peer, "b", "TIMER_DELAY_SEC", 10).await;
+        let recall_handle = sent.fields.get("recallHandle").unwrap();
+        let header = RecallMessageRequestHeader { producer_group: None, topic: "T", recall_handle };
+        assert!(peer.get(RequestCode::RECALL_MESSAGE, &header).await.is_success());
+        let markers = messages(&peer.pull(Pull::new("rmq_sys_wheel_timer", 2)).await);
+        assert_eq!(Vec::from_iter(markers.iter().filter_map(|marker| marker.property("TIMER_DEL_UNIQKEY"))), forms);
+        let end = 2 + forms.len() as i64;
+        delivered(&peer, end, &clock).await;
+        rig.restart().await;
+        let peer = rig.peer();
+        delivered(&peer, end, &clock).await;
+        assert_eq!(peer.runtime().await["timerCongestNum"], "1");
+        clock.advance(10_000);
+        assert_eq!(delivered(&peer, end, &clock).await, ["b"]);
+    }
 }
 
 #[tokio::test]

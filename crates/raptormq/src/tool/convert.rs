@@ -10,7 +10,7 @@ use raptormq_store::disk::real::RealDisk;
 use raptormq_store::{DledgerLog, DledgerSummary, Offline};
 
 /// The directories that cannot be rebuilt from the log.
-const COPIED: [&str; 2] = ["config", "compaction"];
+const COPIED: [&str; 4] = ["config", "compaction", "kvStore", "rocksdbstore"];
 
 #[derive(clap::Args)]
 pub(super) struct Conversion {

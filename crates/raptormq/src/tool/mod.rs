@@ -23,6 +23,7 @@ pub(crate) mod doctor;
 mod embedded;
 pub(crate) mod find;
 pub(crate) mod health;
+mod import;
 mod lines;
 mod printer;
 pub(crate) mod quickstart;

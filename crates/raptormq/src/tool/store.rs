@@ -1,6 +1,6 @@
-//! `raptormq store`: inspects the store directory of a stopped broker without modifying it.
+//! `raptormq store`: inspects or converts the store directory of a stopped broker.
 
-use std::io::{BufWriter, Write};
+use std::io::{BufWriter, StdoutLock, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const EXIT_UNREADABLE: u8 = 2;
 /// Maximum number of findings to print.
 const FINDINGS_MAX: u64 = 1_000;
 
-/// Inspects the store directory of a stopped broker without modifying it.
+/// Inspects or converts the store directory of a stopped broker.
 #[derive(clap::Parser)]
 struct Options {
     #[command(subcommand)]
@@ -56,6 +56,8 @@ enum Action {
         #[arg(short, long, default_value_t = i64::MAX)]
         count: i64,
     },
+    /// Convert the state that RocketMQ keeps in RocksDB; the databases stay in place
+    Import(super::import::Import),
 }
 
 /// The location of the store.
@@ -77,9 +79,25 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         Ok(options) => options,
         Err(status) => return status,
     };
-    let location = match &options.action {
-        Action::Check { store } | Action::Convert { store, .. } | Action::Dump { store, .. } => store,
-    };
+    match &options.action {
+        Action::Check { store } => read(&invocation, store, check),
+        Action::Convert { store, convert } => {
+            read(&invocation, store, |opened, out| convert.run(opened, &store.path, out).map(|()| ExitCode::SUCCESS))
+        }
+        Action::Dump { store, topic, queue, offset, count } => {
+            let selection = Selection { topic, queue: *queue, offsets: *offset..offset.saturating_add(*count) };
+            read(&invocation, store, |opened, out| dump(opened, &selection, out))
+        }
+        Action::Import(import) => import.run(&invocation),
+    }
+}
+
+/// Runs a subcommand that does not modify the store.
+fn read(
+    invocation: &Invocation,
+    location: &StoreLocation,
+    action: impl FnOnce(&Offline, &mut BufWriter<StdoutLock<'static>>) -> std::io::Result<ExitCode>,
+) -> ExitCode {
     let mut out = BufWriter::new(std::io::stdout().lock());
     let done = match location.open() {
         Err(error @ OpenError::Unfit(LayoutError::Wrong { .. })) => {
@@ -90,16 +108,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
             eprintln!("{}: {error}", invocation.program);
             return ExitCode::from(EXIT_UNREADABLE);
         }
-        Ok(store) => match &options.action {
-            Action::Check { .. } => check(&store, &mut out),
-            Action::Convert { convert, .. } => {
-                convert.run(&store, &location.path, &mut out).map(|()| ExitCode::SUCCESS)
-            }
-            Action::Dump { topic, queue, offset, count, .. } => {
-                let offsets = *offset..offset.saturating_add(*count);
-                dump(&store, &Selection { topic, queue: *queue, offsets }, &mut out)
-            }
-        },
+        Ok(store) => action(&store, &mut out),
     };
     match done.and_then(|status| out.flush().map(|()| status)) {
         Ok(status) => status,

@@ -1,4 +1,5 @@
-//! Inspection of a store that is locked but not yet recovered, to decide whether to open it.
+//! Inspection of a store that is locked but not yet recovered, to decide whether to open it, and what an import of
+//! RocketMQ's RocksDB state needs from the store.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,9 +8,10 @@ use std::sync::Arc;
 use raptormq_protocol::message::record::RecordView;
 
 use crate::commit_log::recover::Step;
-use crate::consume_queue::Queue;
+use crate::consume_queue::entry::QueueEntry;
+use crate::consume_queue::{NewEntry, Queue};
 use crate::startup::open::Loaded;
-use crate::store::Shared;
+use crate::store::{Shared, Store};
 
 /// A store as its last broker left it: see [`Store::open_if`](crate::Store::open_if).
 pub struct Preflight<'a> {
@@ -68,9 +70,66 @@ impl Preflight<'_> {
         });
         walked.map(drop)
     }
+
+    /// Whether the last broker was stopped cleanly.
+    pub fn was_clean(&self) -> bool {
+        !self.found.abort
+    }
+
+    /// Offset of the first record that is still in the log.
+    pub fn log_min_offset(&self) -> i64 {
+        self.shared.log.min_offset()
+    }
+
+    /// Visits every record of the log, in order.
+    pub fn read_log(&self, visit: &mut dyn FnMut(&RecordView<'_>)) -> io::Result<()> {
+        self.shared.read_log(visit)
+    }
+
+    /// Makes the next start rebuild the consume queues from the start of the log, and add missing keys to the index.
+    /// The store must not be opened with this [`Preflight`].
+    pub fn outdate_queues(&self) -> io::Result<()> {
+        let Shared { disk, options, checkpoint, tails, .. } = self.shared;
+        if !self.found.abort {
+            disk.replace(&options.root.join("abort"), &[])?;
+        }
+        tails.void()?;
+        checkpoint.prepare(&**disk)?;
+        checkpoint.update(|checkpoint| checkpoint.queues_timestamp_ms = 0)
+    }
+}
+
+impl Store {
+    /// Visits every record of the log, in order. For offline tools.
+    pub fn read_log(&self, visit: &mut dyn FnMut(&RecordView<'_>)) -> io::Result<()> {
+        self.shared.read_log(visit)
+    }
+
+    /// Makes a queue without entries continue after its last message, which was at `queue_offset` and has expired from
+    /// `log_offset`. For offline tools.
+    pub fn restore_queue_end(&self, queue: &Arc<Queue>, queue_offset: i64, log_offset: i64) -> io::Result<()> {
+        let Shared { files, log, .. } = &*self.shared;
+        let entry = QueueEntry { log_offset, size: 1, tags_code: 0 };
+        queue.replay(files, &NewEntry { entry, queue_offset, count: 1, store_timestamp_ms: 0, bit_map: &[] }, false)?;
+        queue.write_behind(files, i64::MAX)?;
+        queue.correct_min_offset(files, log.min_offset())
+    }
 }
 
 impl Shared {
+    /// Like recovery, continues with the next file after a corrupt record.
+    fn read_log(&self, visit: &mut dyn FnMut(&RecordView<'_>)) -> io::Result<()> {
+        let mut from = Some(self.log.min_offset());
+        while let Some(start) = from {
+            let walked = self.log.walk(start, |record| {
+                visit(record);
+                Ok(Step::Next)
+            })?;
+            from = self.log.segment(walked.end).map(|segment| segment.end);
+        }
+        Ok(())
+    }
+
     /// See [`Preflight::rocksdb_queues`]. Every RocksDB database has a file `CURRENT`.
     pub(crate) fn rocksdb_queues(&self) -> Option<PathBuf> {
         let directories = ["consumequeue", "consumequeue_rocksdb"].map(|name| self.options.root.join(name));

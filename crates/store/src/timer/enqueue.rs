@@ -86,12 +86,13 @@ impl Timer {
 
 impl TimerOptions {
     /// The timer entry for a record with this store timestamp.
-    fn entry_of(&self, queued: &QueueEntry, timed: &Timed<'_>, stored_ms: i64) -> TimerEntry {
+    pub(super) fn entry_of(&self, queued: &QueueEntry, timed: &Timed<'_>, stored_ms: i64) -> TimerEntry {
         let (slot_ms, enqueue_ms) = self.first_slot_ms(stored_ms, timed.out_ms);
         TimerEntry {
             previous: -1,
             is_roll: slot_ms < timed.out_ms,
             is_recall: timed.recalls.is_some(),
+            is_alias: timed.recalls.is_some() && timed.is_alias,
             enqueue_ms,
             slot_ms,
             log_offset: queued.log_offset,

@@ -98,7 +98,7 @@ impl Timer {
         disk.create_folder(&path_of(store, "config"))?;
         disk.create_folder(&directory)?;
         // Then RocketMQ fills the wheel from the whole timer log, and the timer log from the queue if it has no entry.
-        let CheckpointFile { checkpoint: kept, extension } = read_checkpoint(store)?;
+        let CheckpointFile { checkpoint: kept, extension } = read_checkpoint(&**disk, &store.shared.options.root)?;
         // In case of a crash, this checkpoint must be valid for both the old timer log and the new one.
         let mut extension = extension.unwrap_or(Extension {
             oldest_position: i64::MAX,
@@ -109,6 +109,7 @@ impl Timer {
         extension.retired_ms = extension.retired_ms.min(snapshot.extension.retired_ms);
         let checkpoint = TimerCheckpoint { timer_log_end: 0, enqueued_offset: 0, ..kept };
         write_checkpoint(store, &CheckpointFile { checkpoint, extension: Some(extension) })?;
+        remove_wheel_snapshots(store)?;
         create(store, path_of(store, WHEEL_FILE), self.options.wheel_slots as u64 * SLOT_BYTES as u64)?;
         self.state.lock().log.files.retain(|start, _| *start < end);
         for queued in disk.list(&directory)?.iter().rev() {
@@ -187,6 +188,18 @@ fn write_wheel(store: &Store, wheel_slots: i64, slots: &[(i64, WheelSlot)]) -> i
         file.write_at(index(&run[0]) * SLOT_BYTES as u64, &bytes)?;
     }
     file.sync()
+}
+
+/// With `timerWheelSnapshotFlush`, RocketMQ prefers its last `timerwheel.N` to the wheel, however outdated that is.
+fn remove_wheel_snapshots(store: &Store) -> io::Result<()> {
+    for entry in store.shared.disk.list(&store.shared.options.root)? {
+        let position = entry.name.strip_prefix(WHEEL_FILE).and_then(|rest| rest.strip_prefix('.'));
+        if !entry.is_folder && position.is_some_and(|position| position.parse::<u64>().is_ok()) {
+            tracing::info!(name = entry.name, "removing a snapshot of the timer wheel; the timer log replaces it");
+            remove(store, &path_of(store, &entry.name))?;
+        }
+    }
+    Ok(())
 }
 
 fn write_checkpoint(store: &Store, file: &CheckpointFile) -> io::Result<()> {

@@ -24,6 +24,8 @@ const CHECKPOINT_BYTES: usize = 56;
 const MAGIC: i32 = 1;
 const MAGIC_ROLL: i32 = 2;
 const MAGIC_RECALL: i32 = 4;
+/// In place of the distance to the referenced record, which a recall does not have.
+const DISTANCE_OF_ALIAS: i64 = -1;
 const MAGIC_BLANK: u32 = 0xCBD4_3194;
 const MAGIC_EXTENSION: u32 = u32::from_be_bytes(*b"RMT1");
 
@@ -35,6 +37,8 @@ pub(super) struct TimerEntry {
     /// The message is not due after this slot, but is stored again in the timer topic.
     pub(super) is_roll: bool,
     pub(super) is_recall: bool,
+    /// It repeats the recall of another entry.
+    pub(super) is_alias: bool,
     pub(super) enqueue_ms: i64,
     pub(super) slot_ms: i64,
     pub(super) log_offset: i64,
@@ -55,7 +59,8 @@ impl TimerEntry {
         out.put_i64(self.log_offset);
         out.put_i32(self.size);
         out.put_i32(self.topic_hash);
-        out.put_i64(self.reference.map_or(0, |reference| self.log_offset - reference));
+        let distance = self.reference.map_or(0, |reference| self.log_offset - reference);
+        out.put_i64(if self.is_alias { DISTANCE_OF_ALIAS } else { distance });
     }
 
     /// Decodes the entry at the start of `bytes`, if it is valid.
@@ -66,6 +71,7 @@ impl TimerEntry {
             previous,
             is_roll: magic & MAGIC_ROLL != 0,
             is_recall: magic & MAGIC_RECALL != 0,
+            is_alias: false,
             enqueue_ms,
             slot_ms: enqueue_ms.checked_add(bytes.get_i32().into())?,
             log_offset: bytes.get_i64(),
@@ -74,6 +80,7 @@ impl TimerEntry {
             reference: None,
         };
         let distance = bytes.get_i64();
+        entry.is_alias = entry.is_recall && distance == DISTANCE_OF_ALIAS;
         entry.reference = (1..=entry.log_offset).contains(&distance).then(|| entry.log_offset - distance);
         let is_entry = len == ENTRY_BYTES as i32 && magic & !(MAGIC_ROLL | MAGIC_RECALL) == MAGIC;
         (is_entry && previous >= -1 && entry.log_offset >= 0 && entry.size > 0).then_some(entry)
@@ -96,7 +103,7 @@ impl TimerEntry {
 
     /// The entry's contribution to the count of pending messages.
     pub(super) fn weight(&self) -> i64 {
-        if self.is_recall { -1 } else { 1 }
+        if self.is_recall { -i64::from(!self.is_alias) } else { 1 }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Loading: the wheel is built from the timer log, as far as that agrees with the timer topic. No file is changed.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -11,6 +12,7 @@ use super::log::damaged;
 use super::records::{Records, Timed};
 use super::{Progress, REFERENCE_GRACE_MS, State, TOPIC, Timer, TimerOptions, least};
 use crate::Store;
+use crate::disk::Disk;
 use crate::startup::layout::file_start;
 
 /// Bytes of the timer log that are read at once.
@@ -23,7 +25,7 @@ impl Timer {
     pub fn load(store: &Store, options: TimerOptions) -> io::Result<Option<Timer>> {
         let Some(queue) = store.queue(TOPIC, 0).filter(|queue| queue.max_offset() > 0) else { return Ok(None) };
         store.shared.clean.retain_from(0);
-        let file = read_checkpoint(store)?;
+        let file = read_checkpoint(&*store.shared.disk, &store.shared.options.root)?;
         // A power failure may have cut RocketMQ's commit log after its checkpoint.
         let cut = |of: Progress| Progress { queue_offset: of.queue_offset.clamp(0, queue.max_offset()), ..of };
         let earlier = file.extension.iter().flat_map(|extension| &extension.earlier).copied().map(cut);
@@ -151,9 +153,9 @@ impl Timer {
 }
 
 /// Without a checkpoint nothing counts as delivered.
-pub(super) fn read_checkpoint(store: &Store) -> io::Result<CheckpointFile> {
-    let path = store.shared.options.root.join(CHECKPOINT_FILE);
-    let bytes = match store.shared.disk.read(&path, CHECKPOINT_BYTES_MAX) {
+pub(super) fn read_checkpoint(disk: &dyn Disk, root: &Path) -> io::Result<CheckpointFile> {
+    let path = root.join(CHECKPOINT_FILE);
+    let bytes = match disk.read(&path, CHECKPOINT_BYTES_MAX) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(CheckpointFile::default()),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Vec::new(),
         read => read?,

@@ -14,6 +14,7 @@ mod flush;
 mod format;
 mod load;
 mod log;
+mod pending;
 mod records;
 mod roll;
 
@@ -31,6 +32,7 @@ pub use self::dequeue::{Dequeue, Destination};
 pub use self::format::TimerCheckpoint;
 use self::format::{ENTRY_BYTES, TimerEntry, WHEEL_SLOTS, WheelSlot};
 use self::log::TimerLog;
+pub use self::pending::PendingTimers;
 use self::roll::Successors;
 use crate::Queue;
 
@@ -46,6 +48,10 @@ pub const TOPIC: &str = raptormq_protocol::names::TIMER_TOPIC;
 /// A property by which a broker's own timer message names an earlier commit log offset that it needs when it is due, as
 /// a pop checkpoint needs its messages. The commit log does not expire from there on meanwhile.
 pub const REFERENCE_PROPERTY: &str = "REFERENCED_LOG_OFFSET";
+
+/// Marks the second of two records that recall one message, so that the recall is counted once. RocketMQ's versions
+/// name the message differently, and each honors only its own form.
+pub const RECALL_ALIAS_PROPERTY: &str = "TIMER_DEL_ALIAS";
 
 /// Maximum bytes of unflushed entries; beyond that, enqueuing pauses.
 const UNWRITTEN_BYTES_MAX: usize = 64 << 20;

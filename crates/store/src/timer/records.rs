@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
 
-use super::{REFERENCE_PROPERTY, TOPIC};
+use super::{RECALL_ALIAS_PROPERTY, REFERENCE_PROPERTY, TOPIC};
 use crate::commit_log::check_record;
 use crate::{ReadError, Store};
 
@@ -67,6 +67,8 @@ pub(super) struct Timed<'a> {
     pub(super) unique_key: &'a str,
     /// The unique key of the message that it recalls.
     pub(super) recalls: Option<&'a str>,
+    /// See [`RECALL_ALIAS_PROPERTY`].
+    pub(super) is_alias: bool,
     pub(super) roll_times: u32,
     /// See [`REFERENCE_PROPERTY`].
     pub(super) reference: Option<i64>,
@@ -81,6 +83,7 @@ impl<'a> Timed<'a> {
             queue_id: -1,
             unique_key: "",
             recalls: None,
+            is_alias: false,
             roll_times: 0,
             reference: None,
         };
@@ -91,6 +94,7 @@ impl<'a> Timed<'a> {
                 name::REAL_QID => timed.queue_id = value.parse().unwrap_or(-1),
                 name::UNIQ_KEY => timed.unique_key = value,
                 name::TIMER_DEL_UNIQKEY => timed.recalls = Some(value),
+                RECALL_ALIAS_PROPERTY => timed.is_alias = true,
                 name::TIMER_ROLL_TIMES => timed.roll_times = value.parse().unwrap_or(0),
                 REFERENCE_PROPERTY => timed.reference = value.parse().ok(),
                 _ => {}

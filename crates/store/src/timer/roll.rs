@@ -109,7 +109,7 @@ impl Timer {
 
 impl TimerOptions {
     /// The time in the wheel's first rotation that maps to the same position as the empty slot before `read_ms`.
-    fn free_ms(&self, read_ms: i64) -> i64 {
+    pub(super) fn free_ms(&self, read_ms: i64) -> i64 {
         (read_ms / self.precision_ms - 1).rem_euclid(self.wheel_slots) * self.precision_ms
     }
 

@@ -135,7 +135,9 @@ impl Shared<'_> {
             });
             (*first_term == term).then(|| {
                 let config = &deferred.core.settings().store;
-                (dequeue.stops_enqueue, dequeue.stops_dequeue) = (config.timer_stop_enqueue, config.timer_stop_dequeue);
+                // RocketMQ stops its wheel in favor of its RocksDB engine, but here the wheel is the only one.
+                dequeue.stops_enqueue = config.timer_stop_enqueue && !config.timer_rocksdb_enable;
+                dequeue.stops_dequeue = config.timer_stop_dequeue;
                 let stepped = dequeue.step(self, now_ms);
                 deferred.timer.delivered_until_ms.store(dequeue.delivered_until_ms(), Ordering::Release);
                 stepped

@@ -1,0 +1,380 @@
+//! `raptormq store import`: converts the state that RocketMQ keeps in RocksDB. The databases are not changed.
+//!
+//! 1. Everything that is needed is read and verified.
+//! 2. The ledger marks the import as unfinished, so that no broker starts, and the [`tables`] are merged into their
+//!    files.
+//! 3. The store is opened, which rebuilds the consume [`queues`] and the index.
+//! 4. A scan of the commit log finds the pending timers, the open [`transactions`], and the pop [`checkpoints`] that it
+//!    lacks. The timer's files are rebuilt, and a master appends the rest.
+//! 5. The ledger records the databases as imported.
+//!
+//! Each step derives its work from the store's current state, so the import can be repeated from any point.
+
+mod checkpoints;
+mod merge;
+mod queues;
+pub(super) mod tables;
+mod transactions;
+mod writer;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use raptormq_config::{BrokerRole, BrokerSettings};
+use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::names::is_lmq;
+use raptormq_store::disk::Disk;
+use raptormq_store::timer::{PendingTimers, TimerOptions};
+use raptormq_store::{Clock, LayoutError, Store, StoreOptions};
+
+use self::checkpoints::Checkpoints;
+use self::tables::Tables;
+use self::transactions::OpenTransactions;
+use self::writer::Writer;
+use super::ledger::{Ledger, Outset};
+use super::rocksdb::messages::{Messages, Uses};
+use super::rocksdb::pop::{self, Pops};
+use super::rocksdb::queues::QueueEnds;
+use super::rocksdb::{self, Part, Source};
+use super::{Takeover, counted};
+use crate::error::StartError;
+use crate::metadata::topics::is_batch;
+use crate::options;
+
+/// How to import.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct ImportOptions {
+    /// Verify and count, but change nothing.
+    pub is_dry_run: bool,
+    /// Whether the broker was the master of its group. By default `brokerRole` tells, except with elections.
+    pub is_master: Option<bool>,
+}
+
+/// What an import has found and done. It is displayed as a line for each kind of state.
+#[derive(Debug, Default)]
+pub struct ImportReport {
+    lines: Vec<(&'static str, String)>,
+}
+
+/// Why an import failed. The message says whether the store was changed, and what to do.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ImportError(String);
+
+/// The databases' content, apart from the tables.
+struct Plan<'a> {
+    settings: &'a BrokerSettings,
+    sources: Vec<Source>,
+    outset: Outset,
+    is_master: bool,
+    queues: Option<QueueEnds>,
+    messages: Option<Messages>,
+    pops: Pops,
+}
+
+/// What remains to do once the tables are written.
+struct Remainder<'a> {
+    plan: Plan<'a>,
+    ledger: Ledger,
+    options: StoreOptions,
+}
+
+/// The result of a scan of the commit log.
+struct Scan<'a> {
+    timers: Option<PendingTimers>,
+    transactions: Option<OpenTransactions<'a>>,
+    checkpoints: Checkpoints<'a>,
+}
+
+/// Converts the RocksDB state in the store of a stopped broker.
+pub fn import_store(
+    settings: &BrokerSettings,
+    import: ImportOptions,
+    disk: Arc<dyn Disk>,
+    clock: Arc<dyn Clock>,
+) -> Result<ImportReport, ImportError> {
+    let unchanged = |error: &dyn fmt::Display| ImportError(format!("{error}; nothing was changed"));
+    let unfinished =
+        |error: io::Error| ImportError(format!("{error}; the import is unfinished: fix that and repeat it"));
+    let options = options::store_options(&settings.store).map_err(|error| unchanged(&error))?;
+    let (root, now_ms) = (options.root.clone(), clock.now_ms());
+    let mut report = ImportReport::default();
+    let mut begun = None;
+    // The store is locked and inspected, but not opened yet.
+    let stopped = Store::open_if(options.clone(), Arc::clone(&disk), Arc::clone(&clock), |store| {
+        begun = Some(Takeover::new(settings, store, &disk, &root).map_err(|error| unchanged(&error)).and_then(
+            |takeover| {
+                match prepare(&takeover, settings, import, now_ms, &mut report).map_err(|error| unchanged(&error))? {
+                    Some((plan, tables)) => {
+                        begin(&takeover, plan, &tables, options, now_ms).map(Some).map_err(unfinished)
+                    }
+                    None => Ok(None),
+                }
+            },
+        ));
+        Err(LayoutError::Io { path: root.clone(), error: io::ErrorKind::Interrupted.into() })
+    });
+    let remainder = match begun {
+        Some(begun) => begun?,
+        None => stopped.map(|_| None).map_err(|error| ImportError(StartError::from(error).to_string()))?,
+    };
+    if let Some(remainder) = remainder {
+        remainder.finish(&disk, clock, &mut report).map_err(unfinished)?;
+        report.add("result", "imported; the RocksDB directories are unchanged, and no longer needed".to_owned());
+    }
+    Ok(report)
+}
+
+/// Step 1. `None` if nothing is to be changed.
+fn prepare<'a>(
+    takeover: &Takeover<'_>,
+    settings: &'a BrokerSettings,
+    import: ImportOptions,
+    now_ms: i64,
+    report: &mut ImportReport,
+) -> io::Result<Option<(Plan<'a>, Tables)>> {
+    let unsupported = takeover.unsupported()?;
+    // After the import, the broker would take this store for one that it has run on, and only warn.
+    if !unsupported.is_empty()
+        && !settings.system.ignore_unsupported_store_data
+        && takeover.store.served_until().is_none()
+    {
+        let found = unsupported.join(", and ");
+        return Err(io::Error::other(format!(
+            "cannot import {found}; set ignoreUnsupportedStoreData=true to discard that data"
+        )));
+    }
+    let mut sources = rocksdb::unimported(takeover)?;
+    let is_idle =
+        matches!(&sources[..], [only] if only.part == Part::Messages) && Uses::read(takeover)? == Uses::default();
+    if is_idle && takeover.ledger.unfinished.is_none() {
+        sources.clear();
+    }
+    if sources.is_empty() && takeover.ledger.unfinished.is_none() {
+        report.add("result", "nothing to import: the store has no RocksDB state, or it is imported".to_owned());
+        return Ok(None);
+    }
+    let mut tables = Tables::plan(takeover, &sources, now_ms, report)?;
+    let plan = Plan::read(takeover, settings, sources, import.is_master, report)?;
+    let has_revive_topic = tables.files.topics.topic_config_table.contains_key(&checkpoints::revive_topic(settings));
+    if !plan.pops.is_empty() && !has_revive_topic && settings.broker.broker_config_path.is_empty() {
+        return Err(io::Error::other(
+            "popped messages need the broker's brokerClusterName: name its configuration file with -c",
+        ));
+    }
+    // With `enablePopBufferMerge`, the offset also holds back pops that were only in memory.
+    let is_stale = plan.sources.iter().any(|source| source.part == Part::Pop && takeover.has_run_since(source));
+    if !settings.broker.enable_pop_buffer_merge && !is_stale {
+        tables.skip_popped(&plan.pops, now_ms);
+    }
+    check_torn_logs(takeover, report)?;
+    plan.report_queues(takeover.store.log_min_offset(), report);
+    if import.is_dry_run {
+        let scan = plan.scan(&**takeover.disk, takeover.root, |visit| takeover.store.read_log(visit))?;
+        plan.report_scan(&scan, report);
+        report.add("result", "dry run: the databases are intact, and nothing was changed".to_owned());
+        return Ok(None);
+    }
+    Ok(Some((plan, tables)))
+}
+
+/// A kill leaves a write-ahead log that ends within a write. After a clean stop, it has been truncated.
+fn check_torn_logs(takeover: &Takeover<'_>, report: &mut ImportReport) -> io::Result<()> {
+    for path in takeover.torn_logs.borrow().iter() {
+        let is_known_clean = takeover.was_clean() && takeover.store.served_until().is_none();
+        if is_known_clean && !takeover.settings.system.ignore_unsupported_store_data {
+            return Err(io::Error::other(format!(
+                "{} is truncated, although the broker was stopped cleanly; restore the file, or set \
+                 ignoreUnsupportedStoreData=true to import it without its end",
+                path.display()
+            )));
+        }
+        report.add("warning", format!("{} ends within a write, which is skipped as RocketMQ would", path.display()));
+    }
+    Ok(())
+}
+
+/// Step 2.
+fn begin<'a>(
+    takeover: &Takeover<'_>,
+    plan: Plan<'a>,
+    tables: &Tables,
+    mut options: StoreOptions,
+    now_ms: i64,
+) -> io::Result<Remainder<'a>> {
+    let (disk, root) = (&**takeover.disk, takeover.root);
+    let mut ledger = Ledger { unfinished: Some(plan.outset), ..takeover.ledger.clone() };
+    ledger.write(disk, root)?;
+    tables.write(takeover, now_ms)?;
+    // Opening the store destroys the evidence of which broker ran last, so the tables must not be merged again.
+    let merged = plan.sources.iter().filter(|source| matches!(source.part, Part::Metadata | Part::Users));
+    ledger.imported.extend(merged.map(|source| (source.part, source.fingerprint.clone())));
+    ledger.write(disk, root)?;
+    if plan.queues.is_some() || plan.rebuilds_index() {
+        takeover.store.outdate_queues()?;
+    }
+    if plan.rebuilds_index() {
+        // The files may lack any range of the log.
+        for file in disk.list(&root.join("index"))?.iter().rev().filter(|entry| !entry.is_folder) {
+            disk.remove(&root.join("index").join(&file.name))?;
+            disk.sync_folder(&root.join("index"))?;
+        }
+    }
+    let batch_topics = tables.files.topics.topic_config_table.iter().filter(|(_, config)| is_batch(config));
+    options.batch_topics = batch_topics.map(|(name, _)| name.clone()).collect();
+    // Without the configuration file, LMQs would be missing when the broker starts with it.
+    options.light_enabled |= plan.queues.iter().flat_map(|ends| ends.queues.keys()).any(|(topic, _)| is_lmq(topic));
+    Ok(Remainder { plan, ledger, options })
+}
+
+impl Remainder<'_> {
+    /// Steps 3 to 5.
+    fn finish(mut self, disk: &Arc<dyn Disk>, clock: Arc<dyn Clock>, report: &mut ImportReport) -> io::Result<()> {
+        let (plan, root) = (&self.plan, self.options.root.clone());
+        if plan.queues.is_some() || plan.messages.is_some() || !plan.pops.is_empty() {
+            // Without its threads, the store deletes no expired log files.
+            let store =
+                Store::open_manual(self.options, Arc::clone(disk), Arc::clone(&clock)).map_err(io::Error::other)?;
+            if let Some(ends) = &plan.queues {
+                queues::restore_ends(&store, ends)?;
+                if !plan.outset.had_queue_files {
+                    queues::drop_deleted(&store, ends)?;
+                }
+            }
+            let scan = plan.scan(&**disk, &root, |visit| store.read_log(visit))?;
+            scan.timers.iter().try_for_each(|timers| timers.install(&store, clock.now_ms()))?;
+            if plan.is_master {
+                let mut writer = Writer::new(&store);
+                scan.transactions.iter().try_for_each(|transactions| transactions.append(&mut writer))?;
+                scan.checkpoints.append(&mut writer, clock.now_ms())?;
+            }
+            store.close()?;
+            if !plan.outset.was_clean {
+                // The broker corrects offsets that are beyond their queues only after a crash.
+                disk.replace(&root.join("abort"), &[])?;
+            }
+            plan.report_scan(&scan, report);
+        }
+        self.ledger.imported.extend(plan.sources.iter().map(|source| (source.part, source.fingerprint.clone())));
+        self.ledger.unfinished = None;
+        self.ledger.write(&**disk, &root)
+    }
+}
+
+impl<'a> Plan<'a> {
+    fn read(
+        takeover: &Takeover<'_>,
+        settings: &'a BrokerSettings,
+        sources: Vec<Source>,
+        is_master: Option<bool>,
+        report: &mut ImportReport,
+    ) -> io::Result<Plan<'a>> {
+        let source = |part: Part| sources.iter().find(|source| source.part == part);
+        let queues = source(Part::Queues).map(|source| read_queue_ends(takeover, source, report)).transpose()?;
+        let messages = source(Part::Messages).map(|_| Messages::read(takeover)).transpose()?;
+        let pops = source(Part::Pop).map(|_| pop::read(takeover)).transpose()?.unwrap_or_default();
+        let was_elected =
+            settings.broker.broker_config_path.is_empty() && takeover.modified_ms("brokerIdentity")?.is_some();
+        let configured =
+            (!settings.elects_master() && !was_elected).then(|| settings.store.broker_role != BrokerRole::Slave);
+        let is_master = is_master.or(configured);
+        if is_master.is_none() && (!pops.is_empty() || messages.as_ref().is_some_and(|of| of.uses.transactions)) {
+            return Err(io::Error::other(
+                "transactions and popped messages are appended to the commit log, which only one broker of a group may \
+                 do: pass --role master for the last master, and start it first; pass --role slave for the others",
+            ));
+        }
+        let current = Outset { was_clean: takeover.was_clean(), had_queue_files: takeover.has_queue_files()? };
+        let outset = takeover.ledger.unfinished.unwrap_or(current);
+        Ok(Plan { settings, sources, outset, is_master: is_master.unwrap_or(false), queues, messages, pops })
+    }
+
+    fn rebuilds_index(&self) -> bool {
+        self.settings.store.message_index_enable && self.messages.as_ref().is_some_and(|of| of.uses.index)
+    }
+
+    fn scan(
+        &self,
+        disk: &dyn Disk,
+        root: &Path,
+        read_log: impl FnOnce(&mut dyn FnMut(&RecordView<'_>)) -> io::Result<()>,
+    ) -> io::Result<Scan<'_>> {
+        // After a kill, the database may be empty although it was in use.
+        let messages =
+            |is_used: fn(Uses) -> bool| self.messages.as_ref().filter(|of| is_used(of.uses) || !self.outset.was_clean);
+        let timers = messages(|uses| uses.timers)
+            .map(|of| PendingTimers::new(disk, root, timer_options(self.settings), of.timer_progress));
+        let mut scan = Scan {
+            timers: timers.transpose()?,
+            transactions: messages(|uses| uses.transactions).map(OpenTransactions::new),
+            checkpoints: Checkpoints::new(self.settings, &self.pops),
+        };
+        if scan.timers.is_some() || scan.transactions.is_some() || !self.pops.is_empty() {
+            read_log(&mut |record| {
+                scan.timers.iter_mut().for_each(|timers| timers.visit(record));
+                scan.transactions.iter_mut().for_each(|transactions| transactions.visit(record));
+                scan.checkpoints.visit(record);
+            })?;
+        }
+        Ok(scan)
+    }
+
+    fn report_queues(&self, log_min: i64, report: &mut ImportReport) {
+        if let Some(ends) = &self.queues {
+            let expired = queues::expired(ends, log_min).count();
+            report
+                .add("queues", format!("to rebuild from the commit log; {expired} expired, which keep their offsets"));
+        }
+        if self.rebuilds_index() {
+            report.add("index", "to rebuild from the commit log".to_owned());
+        }
+    }
+
+    fn report_scan(&self, scan: &Scan<'_>, report: &mut ImportReport) {
+        let by_whom = if self.is_master { "" } else { ", left to the master's import" };
+        if let Some(timers) = &scan.timers {
+            report.add("timers", format!("{} pending", timers.count()));
+        }
+        if let Some(count) = self.messages.as_ref().map(|of| of.expired_timer_count).filter(|count| *count > 0) {
+            let messages = counted(count as u64, "timer message");
+            report.add("warning", format!("the commit log no longer has {messages} that RocksDB lists as pending"));
+        }
+        if let Some(transactions) = &scan.transactions {
+            report.add("transactions", format!("{} open{by_whom}", transactions.count()));
+        }
+        if !self.pops.is_empty() {
+            report.add("popped", format!("{} unacknowledged{by_whom}", scan.checkpoints.message_count()));
+        }
+    }
+}
+
+/// The commit log has everything but the ends of expired queues, so a damaged database matters only if it has expired.
+fn read_queue_ends(takeover: &Takeover<'_>, source: &Source, report: &mut ImportReport) -> io::Result<QueueEnds> {
+    QueueEnds::read(takeover, source).or_else(|error| {
+        if takeover.store.log_min_offset() > 0 && !takeover.settings.system.ignore_unsupported_store_data {
+            let advice = "with ignoreUnsupportedStoreData=true, queues without messages start again at offset 0";
+            return Err(io::Error::other(format!("{error}; {advice}")));
+        }
+        report.add("warning", format!("{error}; the queues are rebuilt without that database"));
+        Ok(QueueEnds::default())
+    })
+}
+
+fn timer_options(settings: &BrokerSettings) -> TimerOptions {
+    let config = &settings.store;
+    TimerOptions::new(config.timer_precision_ms, config.timer_roll_window_slot, config.mapped_file_size_timer_log)
+}
+
+impl ImportReport {
+    fn add(&mut self, label: &'static str, text: String) {
+        self.lines.push((label, text));
+    }
+}
+
+impl fmt::Display for ImportReport {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.lines.iter().try_for_each(|(label, text)| writeln!(out, "{label:<14}{text}"))
+    }
+}

@@ -1,0 +1,266 @@
+//! Imports topics, groups, offsets and users into their files in `config/`.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use raptormq_auth::Users;
+use raptormq_protocol::body::{
+    ConsumerOffsetSerializeWrapper, DataVersion, SubscriptionGroupConfig, SubscriptionGroupWrapper, TopicConfig,
+    TopicConfigSerializeWrapper,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::ImportReport;
+use super::merge::{FileAge, merge};
+use crate::metadata::persister::{Persister, Table};
+use crate::options;
+use crate::takeover::rocksdb::metadata::Metadata;
+use crate::takeover::rocksdb::pop::{MESSAGES_MAX, Pops};
+use crate::takeover::rocksdb::{Part, Source, users};
+use crate::takeover::{Takeover, ledger};
+
+const BASE_FILE: &str = "raptormq.import-base";
+const USERS_FILE: &str = "config/auth.json";
+
+/// The databases as they were last imported. They show what RocketMQ has changed if it runs on the store again.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Base {
+    topics: BTreeMap<String, TopicConfig>,
+    groups: BTreeMap<String, SubscriptionGroupConfig>,
+    forbidden: BTreeMap<String, BTreeMap<String, i32>>,
+    offsets: BTreeMap<String, BTreeMap<i32, i64>>,
+    users: BTreeMap<String, Value>,
+}
+
+/// The tables as a broker would load them.
+pub(in crate::takeover) struct Files {
+    persister: Persister<()>,
+    pub(super) topics: TopicConfigSerializeWrapper,
+    groups: SubscriptionGroupWrapper,
+    offsets: ConsumerOffsetSerializeWrapper,
+}
+
+/// The merged tables, before they are written.
+pub(super) struct Tables {
+    pub(super) files: Files,
+    changed: Vec<Table>,
+    /// `None` if the file does not change.
+    users: Option<Users>,
+    base: Base,
+}
+
+impl Files {
+    pub(in crate::takeover) fn load(takeover: &Takeover<'_>) -> io::Result<Files> {
+        let Takeover { settings, disk, root, .. } = *takeover;
+        let persister = Persister::new(Arc::clone(disk), root, settings.store.enable_lmq, options::intervals(settings));
+        Ok(Files {
+            topics: persister.load(Table::Topics).map_err(io::Error::other)?,
+            groups: persister.load(Table::Groups).map_err(io::Error::other)?,
+            offsets: persister.load_offsets().map_err(io::Error::other)?,
+            persister,
+        })
+    }
+
+    /// Whether a table of the databases was changed after its file.
+    pub(in crate::takeover) fn are_behind(&self, metadata: &Metadata) -> bool {
+        let versions = [metadata.topics.version, metadata.groups.version, metadata.offsets.version];
+        self.timestamps().into_iter().zip(versions).any(|(ms, version)| version.is_some_and(|of| of.timestamp > ms))
+    }
+
+    fn timestamps(&self) -> [i64; 3] {
+        [self.topics.data_version, self.groups.data_version, self.offsets.data_version.unwrap_or_default()]
+            .map(|version| version.timestamp)
+    }
+}
+
+impl Tables {
+    /// Reads and merges. Changes no file.
+    pub(super) fn plan(
+        takeover: &Takeover<'_>,
+        sources: &[Source],
+        now_ms: i64,
+        report: &mut ImportReport,
+    ) -> io::Result<Tables> {
+        let base = ledger::load(&**takeover.disk, &takeover.root.join(BASE_FILE))?;
+        let mut tables = Tables { files: Files::load(takeover)?, changed: Vec::new(), users: None, base };
+        for source in sources {
+            match source.part {
+                Part::Metadata => tables.merge_metadata(takeover, source, now_ms, report)?,
+                Part::Users => tables.merge_users(takeover, source, report)?,
+                Part::Queues | Part::Messages | Part::Pop => {}
+            }
+        }
+        Ok(tables)
+    }
+
+    /// Moves each group's offset past its last pop. With its pop state in RocksDB, RocketMQ stores the offset at which
+    /// that pop began, so its messages would be delivered at once, and again when their invisible time ends.
+    pub(super) fn skip_popped(&mut self, pops: &Pops, now_ms: i64) {
+        let file = &mut self.files.offsets;
+        for (pop, popped) in pops {
+            let queues = file.offset_table.get_mut(&format!("{}@{}", pop.topic_id, pop.group_id));
+            let Some((offset, last)) = queues.and_then(|of| of.get_mut(&pop.queue_id)).zip(popped.last()) else {
+                continue;
+            };
+            // An offset that is further behind was reset, or was not written before a kill.
+            if (0..MESSAGES_MAX as i64).contains(&last.saturating_sub(*offset)) {
+                *offset = last.saturating_add(1);
+                if !self.changed.contains(&Table::Offsets) {
+                    let version = file.data_version.unwrap_or_default();
+                    file.data_version = Some(next_version(version, version, now_ms));
+                    self.changed.push(Table::Offsets);
+                }
+            }
+        }
+    }
+
+    /// Writes the files that have changed. Each earlier file is kept as `NAME.before-import`.
+    pub(super) fn write(&self, takeover: &Takeover<'_>, now_ms: i64) -> io::Result<()> {
+        let (disk, Files { persister, topics, groups, offsets }) = (takeover.disk, &self.files);
+        persister.quarantine_damaged_files(now_ms);
+        for table in &self.changed {
+            file_names(*table).iter().try_for_each(|name| back_up(takeover, name))?;
+            let written = match table {
+                Table::Topics => persister.replace(*table, topics),
+                Table::Groups => persister.replace(*table, groups),
+                _ => persister.replace_offsets(offsets.clone()),
+            };
+            written.map_err(io::Error::other)?;
+        }
+        if let Some(users) = &self.users {
+            back_up(takeover, USERS_FILE)?;
+            disk.replace_private(&takeover.root.join(USERS_FILE), &serde_json::to_vec_pretty(users)?)?;
+        }
+        disk.replace_private(&takeover.root.join(BASE_FILE), &serde_json::to_vec(&self.base)?)
+    }
+
+    fn merge_metadata(
+        &mut self,
+        takeover: &Takeover<'_>,
+        source: &Source,
+        now_ms: i64,
+        report: &mut ImportReport,
+    ) -> io::Result<()> {
+        let database = Metadata::read(takeover, source)?;
+        report.add("metadata", format!("from {}", database.directories.join(", ")));
+        let age = |table: Table, file_ms: i64, version: Option<DataVersion>| -> io::Result<FileAge> {
+            let is_newer = match version.filter(|version| version.timestamp != file_ms) {
+                Some(version) => file_ms > version.timestamp,
+                None => last_modified_ms(takeover, file_names(table))? > Some(database.opened_ms),
+            };
+            Ok(file_age(takeover, source, is_newer))
+        };
+        let [topics_ms, groups_ms, offsets_ms] = self.files.timestamps();
+        let (Files { topics, groups, offsets, .. }, base) = (&mut self.files, &mut self.base);
+
+        let topics_age = age(Table::Topics, topics_ms, database.topics.version)?;
+        let of_topics = merge(&mut topics.topic_config_table, &database.topics.entries, &base.topics, topics_age);
+        let groups_age = age(Table::Groups, groups_ms, database.groups.version)?;
+        let of_groups = merge(&mut groups.subscription_group_table, &database.groups.entries, &base.groups, groups_age);
+        let forbidden = groups.forbidden_table.get_or_insert_default();
+        let of_forbidden = merge(forbidden, &database.forbidden.entries, &base.forbidden, groups_age);
+        let offsets_age = age(Table::Offsets, offsets_ms, database.offsets.version)?;
+        let mut imported_offsets = database.offsets.entries.clone();
+        if offsets_age == FileAge::Newer && takeover.modified_ms("config/liteOffsets")?.is_some() {
+            // The broker would move these from the file over its own.
+            imported_offsets.retain(|key, _| !key.starts_with(raptormq_protocol::lite::QUEUE_PREFIX));
+        }
+        let of_offsets = merge(&mut offsets.offset_table, &imported_offsets, &base.offsets, offsets_age);
+
+        for (label, changes, table, version, imported) in [
+            ("topics", of_topics, Table::Topics, &mut topics.data_version, database.topics.version),
+            ("groups", of_groups, Table::Groups, &mut groups.data_version, database.groups.version),
+            (
+                "offsets",
+                of_offsets,
+                Table::Offsets,
+                offsets.data_version.get_or_insert_default(),
+                database.offsets.version,
+            ),
+        ] {
+            report.add(label, changes.to_string());
+            if changes.changes_file() || table == Table::Groups && of_forbidden.changes_file() {
+                *version = next_version(*version, imported.unwrap_or_default(), now_ms);
+                self.changed.push(table);
+            }
+        }
+        if !database.forbidden.entries.is_empty() || of_forbidden.changes_file() {
+            report.add("forbidden", of_forbidden.to_string());
+        }
+        (base.topics, base.groups) = (database.topics.entries, database.groups.entries);
+        (base.forbidden, base.offsets) = (database.forbidden.entries, database.offsets.entries);
+        Ok(())
+    }
+
+    fn merge_users(&mut self, takeover: &Takeover<'_>, source: &Source, report: &mut ImportReport) -> io::Result<()> {
+        let database = by_name(&users::read(takeover, source)?)?;
+        let written_ms = takeover.modified_ms(USERS_FILE)?;
+        let mut file = by_name(&ledger::load(&**takeover.disk, &takeover.root.join(USERS_FILE))?)?;
+        let age = match written_ms.map(|ms| file_age(takeover, source, ms >= source.opened_ms)) {
+            Some(FileAge::Newer) => FileAge::Newer,
+            _ => FileAge::Older,
+        };
+        if age == FileAge::Newer && self.base.users.is_empty() {
+            // They were copied by other means, and a user that is missing may have been deleted since.
+            self.base.users.clone_from(&database);
+        }
+        let changes = merge(&mut file, &database, &self.base.users, age);
+        report.add("users", changes.to_string());
+        if changes.changes_file() || written_ms.is_none() {
+            self.users = Some(serde_json::from_value(serde_json::json!({"users": Vec::from_iter(file.values())}))?);
+        }
+        self.base.users = database;
+        Ok(())
+    }
+}
+
+/// `looks_newer` is what the file's own version or time says. That counts only if the store's history is unknown.
+fn file_age(takeover: &Takeover<'_>, source: &Source, looks_newer: bool) -> FileAge {
+    if takeover.has_run_since(source) || looks_newer && !takeover.was_imported(source) {
+        FileAge::Newer
+    } else if takeover.store.served_until().is_some() || takeover.was_imported(source) {
+        FileAge::Older
+    } else {
+        FileAge::Obsolete
+    }
+}
+
+/// A version above both, so that name servers, slaves and RocketMQ itself prefer the file.
+fn next_version(file: DataVersion, database: DataVersion, now_ms: i64) -> DataVersion {
+    DataVersion {
+        counter: file.counter.max(database.counter).saturating_add(1),
+        state_version: file.state_version.max(database.state_version),
+        timestamp: now_ms.max(file.timestamp.max(database.timestamp).saturating_add(1)),
+    }
+}
+
+fn file_names(table: Table) -> &'static [&'static str] {
+    match table {
+        Table::Topics => &["config/topics.json"],
+        Table::Groups => &["config/subscriptionGroup.json"],
+        _ => &["config/consumerOffset.json", "config/lmqConsumerOffset.json"],
+    }
+}
+
+fn last_modified_ms(takeover: &Takeover<'_>, names: &[&str]) -> io::Result<Option<i64>> {
+    names.iter().try_fold(None, |last, name| Ok(last.max(takeover.modified_ms(name)?)))
+}
+
+/// Copies a file, unless it is missing or an earlier import has copied it.
+fn back_up(takeover: &Takeover<'_>, name: &str) -> io::Result<()> {
+    let backup = format!("{name}.before-import");
+    if takeover.modified_ms(name)?.is_none() || takeover.modified_ms(&backup)?.is_some() {
+        return Ok(());
+    }
+    let content = takeover.disk.read(&takeover.root.join(name), ledger::FILE_BYTES_MAX)?;
+    takeover.disk.replace_private(&takeover.root.join(backup), &content)
+}
+
+/// Each user with its policies, as `config/auth.json` has it.
+fn by_name(users: &Users) -> io::Result<BTreeMap<String, Value>> {
+    let listed: Vec<Value> = serde_json::from_value(serde_json::to_value(users)?["users"].take())?;
+    Ok(users.users().map(|user| user.username).zip(listed).collect())
+}

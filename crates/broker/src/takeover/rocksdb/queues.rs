@@ -1,0 +1,62 @@
+//! Where the consume queues end. Their entries are not read, because the commit log has the same facts. Java:
+//! `store/queue/RocksDBConsumeQueueOffsetTable.java`.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use bytes::Buf as _;
+use raptormq_protocol::names::CHECKPOINT_TOPIC;
+
+use super::Source;
+use super::database::{number, skip, take_text};
+use crate::takeover::Takeover;
+
+pub(super) const DIRECTORIES: [&str; 2] = ["consumequeue", "consumequeue_rocksdb"];
+
+/// The last message of a queue.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::takeover) struct LastMessage {
+    pub(in crate::takeover) log_offset: i64,
+    pub(in crate::takeover) queue_offset: i64,
+}
+
+#[derive(Default)]
+pub(in crate::takeover) struct QueueEnds {
+    /// By topic and queue id.
+    pub(in crate::takeover) queues: BTreeMap<(String, i32), LastMessage>,
+    /// The log offset before which every record was dispatched.
+    pub(in crate::takeover) dispatched: i64,
+}
+
+impl QueueEnds {
+    /// Reads the database that is further ahead, if there are two.
+    pub(in crate::takeover) fn read(takeover: &Takeover<'_>, source: &Source) -> io::Result<QueueEnds> {
+        let mut newest = QueueEnds::default();
+        for directory in &source.directories {
+            let mut ends = QueueEnds::default();
+            takeover.open(directory)?.read("offset", "the offsets of a queue", |key, value| ends.add(key, value))?;
+            if ends.dispatched >= newest.dispatched {
+                newest = ends;
+            }
+        }
+        Ok(newest)
+    }
+
+    fn add(&mut self, mut key: &[u8], mut value: &[u8]) -> Option<()> {
+        let len = key.try_get_u32().ok()?;
+        skip(&mut key, &[1])?;
+        let topic = take_text(&mut key, len as usize)?;
+        if skip(&mut key, b"\x01min\x01").is_some() {
+            return Some(());
+        }
+        skip(&mut key, b"\x01max\x01")?;
+        match number(value).filter(|_| topic == CHECKPOINT_TOPIC) {
+            Some(dispatched) => self.dispatched = dispatched,
+            None => {
+                let last = LastMessage { log_offset: value.try_get_i64().ok()?, queue_offset: number(value)? };
+                self.queues.insert((topic, key.try_get_i32().ok()?), last);
+            }
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,66 @@
+//! Entries of the store's root that no known version of RocketMQ or RaptorMQ writes. A later one may keep data there.
+
+use std::io;
+use std::path::Path;
+
+use raptormq_config::TERMINAL;
+
+use super::Takeover;
+
+/// Maximum number of entries that the warning names.
+const NAMED_MAX: usize = 20;
+
+/// Each also counts with a suffix after a dot, as in `abort.bak` and `timerwheel.52`.
+const KNOWN: [&str; 19] = [
+    "abort",
+    "batchconsumequeue",
+    "brokerIdentity",
+    "brokerIdentity-temp",
+    "checkpoint",
+    "commitlog",
+    "compaction",
+    "config",
+    "consumequeue",
+    "consumequeue_ext",
+    "consumequeue_rocksdb",
+    "epochFileCheckpoint",
+    "index",
+    "kvStore",
+    "lock",
+    "raptormq",
+    "rocksdbstore",
+    "timerlog",
+    "timerwheel",
+];
+
+pub(super) fn warn_of_unknown_entries(takeover: &Takeover<'_>) -> io::Result<()> {
+    let config = &takeover.settings.store;
+    let paths = [
+        &config.store_path_commit_log,
+        &config.read_only_commit_log_store_paths,
+        &config.store_path_epoch_file,
+        &config.store_path_broker_identity,
+    ];
+    let configured = paths.into_iter().flat_map(|paths| paths.split(',')).map(|path| Path::new(path.trim()));
+    let configured: Vec<&Path> = configured.collect();
+    let is_known = |name: &str| {
+        let stem = name.split('.').next().unwrap_or_default();
+        // Hidden files and `lost+found` belong to the volume. A DLedger log has its own check.
+        matches!(stem, "" | "lost+found")
+            || KNOWN.contains(&stem)
+            || name.starts_with("dledger-")
+            || configured.iter().any(|path| path.starts_with(takeover.root.join(stem)))
+    };
+    let entries = takeover.disk.list(takeover.root)?;
+    let unknown: Vec<&str> = entries.iter().map(|entry| &*entry.name).filter(|name| !is_known(name)).collect();
+    if !unknown.is_empty() {
+        let more = if unknown.len() > NAMED_MAX { ", …" } else { "" };
+        tracing::warn!(
+            target: TERMINAL,
+            "{} has entries that RaptorMQ does not know and does not read: {}{more}; if RocketMQ keeps data there, it is not served",
+            takeover.root.display(),
+            unknown[..unknown.len().min(NAMED_MAX)].join(", ").escape_debug()
+        );
+    }
+    Ok(())
+}
