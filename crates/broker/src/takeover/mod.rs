@@ -47,7 +47,13 @@ pub(crate) fn open_store(
     clock: Arc<dyn Clock>,
 ) -> Result<Store, OpenError> {
     let root = options.root.clone();
-    Store::open_if(options, Arc::clone(&disk), clock, |store| check(settings, store, &disk, &root))
+    let config = &settings.store;
+    let store = Store::open_if(options, Arc::clone(&disk), clock, |store| {
+        store.set_index_tags(config.index_tags_enable);
+        check(settings, store, &disk, &root)
+    })?;
+    store.set_lite_quotas(config.lite_topics_max as usize, config.enable_lmq_quota);
+    Ok(store)
 }
 
 /// Rejects a store in which data would be lost. Does not modify it.

@@ -21,6 +21,7 @@ mod convert;
 pub(crate) mod dist;
 pub(crate) mod doctor;
 mod embedded;
+mod export_lite_topics;
 pub(crate) mod find;
 pub(crate) mod health;
 mod import;

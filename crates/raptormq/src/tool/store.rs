@@ -56,6 +56,8 @@ enum Action {
         #[arg(short, long, default_value_t = i64::MAX)]
         count: i64,
     },
+    /// Write lite topics and their offsets in RocketMQ's format, before going back to RocketMQ 5.5
+    ExportLiteTopics(super::export_lite_topics::ExportLiteTopics),
     /// Convert the state that RocketMQ keeps in RocksDB; the databases stay in place
     Import(super::import::Import),
 }
@@ -88,6 +90,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
             let selection = Selection { topic, queue: *queue, offsets: *offset..offset.saturating_add(*count) };
             read(&invocation, store, |opened, out| dump(opened, &selection, out))
         }
+        Action::ExportLiteTopics(export) => export.run(&invocation),
         Action::Import(import) => import.run(&invocation),
     }
 }
