@@ -30,7 +30,7 @@
 //! | `stats` | counters and their samples |
 //! | `access` | permission checks |
 //! | `core` | settings, clock, store, metadata, role |
-//! | `takeover` | checks of a RocketMQ 5 store |
+//! | `takeover` | checks and imports a RocketMQ 5 store |
 //! | `options` | converts settings into the options of other crates |
 //! | `error` | [`StartError`] |
 //! | `metadata` | topics, groups, offsets, users, and their files |
@@ -68,3 +68,4 @@ pub use metadata::persister::KeptError;
 pub use preflight::dry_run::{DryRun, PortCheck, dry_run};
 pub use raptormq_metrics::Health;
 pub use startup::{RunningBroker, check, start, start_with};
+pub use takeover::import::{ImportError, ImportOptions, ImportReport, import_store};
