@@ -9,7 +9,8 @@ use bytes::Bytes;
 use raptormq_protocol::body::{ConsumeQueueData, QueryConsumeQueueResponseBody};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{
-    IndexTypeHeader, QueryConsumeQueueRequestHeader, QueryMessageRequestHeader, QueryMessageResponseHeader, ViewMessageRequestHeader,
+    IndexTypeHeader, QueryConsumeQueueRequestHeader, QueryMessageRequestHeader, QueryMessageResponseHeader,
+    ViewMessageRequestHeader,
 };
 use raptormq_protocol::json;
 use raptormq_protocol::message::properties::{Properties, name};

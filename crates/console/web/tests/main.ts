@@ -21,7 +21,20 @@ import { topicTypes } from "./topicTypes";
 const wanted = process.argv.slice(2);
 await until("the shop has its dead letters", () => stored("%DLQ%billing").length >= 3, 3 * TIMEOUT_MS);
 
-const suites = [changes, messages, shell, start, looks, finding, lag, letters, topicTypes, outages, controllers, guarded];
+const suites = [
+  changes,
+  messages,
+  shell,
+  start,
+  looks,
+  finding,
+  lag,
+  letters,
+  topicTypes,
+  outages,
+  controllers,
+  guarded,
+];
 for (const [name, run] of suites.flatMap((cases) => Object.entries(cases))) {
   if (wanted.length && !wanted.some((prefix) => name.startsWith(prefix))) continue;
   try {

@@ -151,7 +151,7 @@ export type ExportFormat = "csv" | "json" | "ndjson" | "xlsx";
 /**
  * The kind of messages that a topic accepts.
  */
-export type MessageType = "UNSPECIFIED" | "NORMAL" | "DELAY" | "FIFO" | "TRANSACTION" | "MIXED";
+export type MessageType = "UNSPECIFIED" | "NORMAL" | "DELAY" | "FIFO" | "TRANSACTION" | "MIXED" | "PRIORITY" | "LITE";
 export type Order = "newest" | "oldest";
 export type ReplicaRole = "master" | "slave" | "actingMaster" | "leader" | "follower";
 export type ResendReason = "alreadyResent" | "unconfirmed" | "notConsumed" | "retriesNotRead" | "orderlyConsumer";
@@ -269,6 +269,10 @@ export interface Schemas {
   GroupRates: GroupRates;
   KeyChange: KeyChange;
   LagCause: LagCause;
+  LiteGroupLag: LiteGroupLag;
+  LiteSubscriber: LiteSubscriber;
+  LiteTopic: LiteTopic;
+  LiteTopicLag: LiteTopicLag;
   LoginRequest: LoginRequest;
   Message: Message;
   MessageDetail: MessageDetail;
@@ -282,6 +286,7 @@ export interface Schemas {
   OffsetResetList: OffsetResetList;
   Order: Order;
   Overview: Overview;
+  ParentTopic: ParentTopic;
   PolicyEntry: PolicyEntry;
   PolicyType: PolicyType;
   ProxyList: ProxyList;
@@ -1558,6 +1563,44 @@ export interface GroupList {
   errors: ServerError[];
   rows: Group[];
 }
+export interface LiteGroupLag {
+  /**
+   * The servers that could not be queried, each with its first error.
+   */
+  errors: ServerError[];
+  /**
+   * In all lite topics. Null if a broker did not respond.
+   */
+  lag: number | null;
+  /**
+   * The age of the oldest unconsumed message. Null if a broker did not respond.
+   */
+  lagSeconds: number | null;
+  /**
+   * The hundred lite topics with the most lag.
+   */
+  rows: LiteTopicLag[];
+}
+export interface LiteTopicLag {
+  broker: string;
+  lag: number;
+  lagSeconds: number | null;
+  liteTopic: string;
+}
+export interface LiteSubscriber {
+  /**
+   * `*` for a wildcard group.
+   */
+  clientId: string;
+  group: string;
+}
+export interface LiteTopic {
+  broker: string;
+  lastProduced: number;
+  maxOffset: number;
+  minOffset: number;
+  subscribers: LiteSubscriber[];
+}
 export interface LoginRequest {
   password: string;
   user: string;
@@ -1695,7 +1738,18 @@ export interface Topic {
   name: string;
   outRate: number | null;
   queues: number | null;
-  type: "UNSPECIFIED" | "NORMAL" | "DELAY" | "FIFO" | "TRANSACTION" | "MIXED" | "RETRY" | "DLQ" | "SYSTEM";
+  type:
+    | "UNSPECIFIED"
+    | "NORMAL"
+    | "DELAY"
+    | "FIFO"
+    | "TRANSACTION"
+    | "MIXED"
+    | "PRIORITY"
+    | "LITE"
+    | "RETRY"
+    | "DLQ"
+    | "SYSTEM";
   /**
    * Present if it has more write queues than read queues.
    */
@@ -1711,6 +1765,24 @@ export interface UnreadQueues {
    */
   messages: number;
   queues: number;
+}
+export interface ParentTopic {
+  /**
+   * The number of lite topics. Null if a broker did not respond.
+   */
+  count: number | null;
+  /**
+   * The servers that could not be queried, each with its first error.
+   */
+  errors: ServerError[];
+  /**
+   * The requested lite topic, on each broker that has its messages or should get them.
+   */
+  found: LiteTopic[];
+  /**
+   * The groups that are bound to the topic.
+   */
+  groups: string[];
 }
 export interface ProxyList {
   /**
@@ -2001,6 +2073,10 @@ export interface SaveTopicRequest {
   brokers?: string[] | null;
   clusters?: string[] | null;
   /**
+   * Minutes after its last message at which a lite topic is deleted; 0 for never. If omitted, it stays as it is.
+   */
+  liteExpirationMinutes?: number | null;
+  /**
    * If omitted, an existing topic keeps its message type.
    */
   messageType?: MessageType | null;
@@ -2030,7 +2106,7 @@ export interface SaveWhiteListRequest {
   clusters?: string[] | null;
 }
 /**
- * At most one of `delayLevel`, `deliverAt`, `orderKey` and `transaction` may be set.
+ * At most one of `delayLevel`, `deliverAt`, `orderKey`, `transaction`, `priority` and `liteTopic` may be set.
  */
 export interface SendRequest {
   body?: string | null;
@@ -2045,7 +2121,9 @@ export interface SendRequest {
    * Separated by spaces.
    */
   keys?: string | null;
+  liteTopic?: string | null;
   orderKey?: string | null;
+  priority?: number | null;
   properties?: {
     [k: string]: string;
   } | null;
@@ -2167,6 +2245,10 @@ export interface TopicBroker {
   };
   broker: string;
   cluster: string;
+  /**
+   * Present if the topic's lite topics expire.
+   */
+  liteExpirationMinutes?: number | null;
   messageType: MessageType | null;
   order: boolean | null;
   perm: number;
@@ -2259,6 +2341,7 @@ export interface GetResponses {
   "deadletters/groups": DeadLetterGroupList;
   formats: FormatList;
   group: GroupDetail;
+  "group/lite": LiteGroupLag;
   groups: GroupList;
   message: MessageDetail;
   "message/state": MessageState;
@@ -2270,6 +2353,7 @@ export interface GetResponses {
   session: SessionInfo;
   settings: Settings;
   topic: TopicDetail;
+  "topic/lite": ParentTopic;
   topics: TopicList;
   trace: Trace;
 }

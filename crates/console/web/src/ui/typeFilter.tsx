@@ -8,7 +8,14 @@ import type { Tone } from "./status";
 type Type = Topic["type"];
 
 const INTERNAL: Type[] = ["RETRY", "DLQ", "SYSTEM"];
-const TONES: Partial<Record<Type, Tone>> = { FIFO: "info", TRANSACTION: "good", DELAY: "warn", PRIORITY: "info", LITE: "info", DLQ: "bad" };
+const TONES: Partial<Record<Type, Tone>> = {
+  FIFO: "info",
+  TRANSACTION: "good",
+  DELAY: "warn",
+  PRIORITY: "info",
+  LITE: "info",
+  DLQ: "bad",
+};
 
 export const typeName = (type: Type) => word("type", type);
 export const typeColumn = badge<{ type: Type }>(

@@ -17,7 +17,10 @@ import { locationLabel } from "./location";
 export { ResendMessages } from "./resend";
 
 const DELIVERIES = ["now", "ordered", "level", "at", "commit", "rollback", "priority", "lite"] as const;
-const USUAL_DELIVERY: Partial<Record<Topic["type"], (typeof DELIVERIES)[number]>> = { PRIORITY: "priority", LITE: "lite" };
+const USUAL_DELIVERY: Partial<Record<Topic["type"], (typeof DELIVERIES)[number]>> = {
+  PRIORITY: "priority",
+  LITE: "lite",
+};
 
 export function SendButton({ topic, type }: { topic?: string; type?: Topic["type"] }) {
   return (
@@ -31,7 +34,15 @@ export function SendButton({ topic, type }: { topic?: string; type?: Topic["type
   );
 }
 
-export function SendMessage({ topic = "", type = "NORMAL", like }: { topic?: string; type?: Topic["type"]; like?: Message }) {
+export function SendMessage({
+  topic = "",
+  type = "NORMAL",
+  like,
+}: {
+  topic?: string;
+  type?: Topic["type"];
+  like?: Message;
+}) {
   const { fields, content } = useContent(like);
   const [delivery, setDelivery] = useState(USUAL_DELIVERY[type] ?? "now");
   const [{ orderKey, delayLevel, deliverAt, priority, liteTopic, ...form }, bind] = useForm({

@@ -42,7 +42,13 @@ export function LiteTopics({ of: { topic, brokers } }: { of: TopicDetail }) {
                 format={(value) => (value ? duration(value * MINUTE_MS) : t("lite.never"))}
               />
             </dl>
-            <Table titled name="groups" empty="empty.liteGroups" rows={groups.map((group) => ({ group }))} columns={[GROUP]} />
+            <Table
+              titled
+              name="groups"
+              empty="empty.liteGroups"
+              rows={groups.map((group) => ({ group }))}
+              columns={[GROUP]}
+            />
           </>
         )}
       </Loaded>

@@ -59,7 +59,13 @@ export function SaveTopic({ topic = "", at }: { topic?: string; at?: TopicDetail
         {...bind("messageType")}
       />
       {form.messageType === "LITE" && (
-        <Integer label="lite.expirationMinutes" hint="lite.expiration.hint" max={EXPIRATION_MINUTES_MAX} value={minutes} onChange={setMinutes} />
+        <Integer
+          label="lite.expirationMinutes"
+          hint="lite.expiration.hint"
+          max={EXPIRATION_MINUTES_MAX}
+          value={minutes}
+          onChange={setMinutes}
+        />
       )}
       <div class="fields">
         <Integer label="writeQueues" {...bind("writeQueues")} />
