@@ -112,8 +112,6 @@ class ControlledCluster(Cluster):
             self.stop("proxy")
         for name in list(self._java):
             self.stop(name)
-        if self._jars != JARS:
-            self._exclude_stores_from_check()
         super().__exit__(*error)
 
     @property
@@ -245,13 +243,6 @@ class ControlledCluster(Cluster):
         assert self.job.run("nft", "nft", rules).status == 0
         yield
         assert self.job.run("nft", "nft", "delete table ip cut").status == 0
-
-    def _exclude_stores_from_check(self) -> None:
-        """`raptormq store check` knows the files of 5.3.3. RocketMQ 5.5 also indexes tags, and has a longer checkpoint."""
-        for name in self._started.keys() & PORTS:
-            self.stop(name)
-        for store in self.job.directory.glob("ours-*/store"):
-            store.rename(store.with_name("unchecked-store"))
 
     def _wait_for_log(self, name: str, end: int) -> None:
         until_served(f"{name} has {end} bytes of log", lambda: self.log_end(name) >= end)
