@@ -21,6 +21,7 @@ mod filters;
 mod formats;
 mod group;
 mod health;
+mod import;
 mod lifecycle;
 mod lite;
 mod lite_state;
