@@ -119,8 +119,8 @@ impl Message {
         self.put(name::TIMER_DELIVER_MS, since.as_millis().to_string())
     }
 
-    /// Sets the priority, for a topic with `message.type=PRIORITY`. A [`SimpleConsumer`](crate::SimpleConsumer) receives
-    /// higher priorities first.
+    /// Sets the priority, for a topic with `message.type=PRIORITY`. A [`SimpleConsumer`](crate::SimpleConsumer)
+    /// receives higher priorities first.
     ///
     /// The levels are the topic's queues, numbered from 0, and a larger number counts as the highest level. Brokers
     /// ignore the priority of a delayed or transactional message. Requires RaptorMQ or RocketMQ 5.4.

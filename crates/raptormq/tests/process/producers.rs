@@ -148,6 +148,6 @@ fn an_unknown_class_fails_with_the_list_of_classes() {
     assert_eq!(ended.status.code(), Some(1));
     assert_eq!(
         String::from_utf8_lossy(&ended.stderr),
-        "org.apache.rocketmq.example.simple.PopConsumer: the Rust client does not support pop consumption; simple.PushConsumer consumes the same topic\n"
+        "org.apache.rocketmq.example.simple.PopConsumer: only the Rust SimpleConsumer pops; simple.PushConsumer consumes the same topic\n"
     );
 }

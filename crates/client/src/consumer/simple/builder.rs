@@ -115,7 +115,7 @@ impl SimpleConsumerBuilder {
         }
         if matches!(settings.from, ConsumeFrom::Time(_)) {
             return Err(Error::invalid(
-                "a simple consumer cannot start at a time: use ConsumeFrom::First or Last, or mqadmin resetOffsetByTime",
+                "a simple consumer cannot start at a time: use ConsumeFrom::First, or mqadmin resetOffsetByTime",
             ));
         }
         let shared = Arc::new(Shared {

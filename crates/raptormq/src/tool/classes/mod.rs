@@ -38,7 +38,7 @@ fn classes() -> impl Iterator<Item = &'static Class> {
     [producers::CLASSES, consumers::CLASSES, pulls::CLASSES, benchmark::CLASSES].into_iter().flatten()
 }
 
-const NO_POP: &str = "the Rust client does not support pop consumption; simple.PushConsumer consumes the same topic";
+const NO_POP: &str = "only the Rust SimpleConsumer pops; simple.PushConsumer consumes the same topic";
 const NO_OPEN_MESSAGING: &str = "OpenMessaging is a Java API; simple.Producer, simple.PushConsumer and \
                                  simple.PullConsumer do the same";
 const NO_OPEN_TRACING: &str = "it requires a Java tracer; tracemessage.TraceProducer and tracemessage.TracePushConsumer \
