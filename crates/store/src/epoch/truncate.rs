@@ -141,7 +141,8 @@ impl Shared {
         // The master's next records may be older than the dropped ones.
         let until_ms = end.store_timestamp_ms;
         let changed = self.tails.forget().and_then(|()| {
-            self.checkpoint.update(|checkpoint| {
+            self.checkpoint.update_with_offset(|checkpoint, queues_offset| {
+                *queues_offset = (*queues_offset).min(end.offset);
                 checkpoint.log_timestamp_ms = checkpoint.log_timestamp_ms.min(until_ms);
                 checkpoint.queues_timestamp_ms = checkpoint.queues_timestamp_ms.min(until_ms);
                 checkpoint.index_timestamp_ms = checkpoint.index_timestamp_ms.min(until_ms.max(1) - 1);

@@ -267,7 +267,7 @@ impl Shared {
             .write_queues(self.queues_due(now_ms))
             .and_then(|written| {
                 self.persist_lite_topics(now_ms)?;
-                self.sync_queues(now_ms, written.until_ms)?;
+                self.sync_queues(now_ms, &written)?;
                 self.persist_tails(now_ms, written.from_offset)
             })
             .and_then(|()| self.persist_index(now_ms));
@@ -336,7 +336,7 @@ impl Shared {
     }
 
     /// Syncs the queue files when enough was written to them or it is time, and moves the checkpoint.
-    fn sync_queues(&self, now_ms: i64, until_ms: i64) -> io::Result<()> {
+    fn sync_queues(&self, now_ms: i64, written: &Written) -> io::Result<()> {
         let options = &self.options;
         let bytes = self.files.unsynced_bytes();
         let thorough = self.schedule.lock().syncing.is_over(now_ms);
@@ -347,7 +347,7 @@ impl Shared {
         self.files.sync()?;
         // Without an index file, recovery would only reindex records after the checkpoint.
         self.index.write(false)?;
-        self.move_checkpoint(until_ms)
+        self.move_checkpoint(written)
     }
 
     /// Takes a snapshot of the queue ends if one is due; see [`crate::consume_queue::tails`]. Every record before
@@ -409,13 +409,14 @@ impl Shared {
         }
     }
 
-    fn move_checkpoint(&self, queues_timestamp_ms: i64) -> io::Result<()> {
+    fn move_checkpoint(&self, written: &Written) -> io::Result<()> {
         let log_timestamp_ms = self.schedule.lock().log_timestamp_ms;
         let confirm_offset = self.confirm_offset_for_rocketmq();
-        self.checkpoint.update(|checkpoint| {
+        self.checkpoint.update_with_offset(|checkpoint, queues_offset| {
             checkpoint.confirm_offset = confirm_offset.unwrap_or(checkpoint.confirm_offset);
             checkpoint.log_timestamp_ms = checkpoint.log_timestamp_ms.max(log_timestamp_ms);
-            checkpoint.queues_timestamp_ms = checkpoint.queues_timestamp_ms.max(queues_timestamp_ms);
+            checkpoint.queues_timestamp_ms = checkpoint.queues_timestamp_ms.max(written.until_ms);
+            *queues_offset = written.from_offset.min(self.log.flushed.value());
         })
     }
 
@@ -423,11 +424,11 @@ impl Shared {
     pub(crate) fn write_everything(&self) -> io::Result<()> {
         let end = self.log.flush()?;
         self.note_flushed(end);
-        let until_ms = self.write_queues(usize::MAX)?.until_ms;
+        let written = self.write_queues(usize::MAX)?;
         self.close_lite_topics()?;
         self.files.sync()?;
         self.index.close()?;
         self.note_full_index()?;
-        self.move_checkpoint(until_ms)
+        self.move_checkpoint(&written)
     }
 }
