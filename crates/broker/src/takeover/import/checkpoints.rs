@@ -23,8 +23,15 @@ const LEAD_MS: i64 = 1000;
 /// The checkpoints that the commit log lacks.
 pub(super) struct Checkpoints<'a> {
     settings: &'a BrokerSettings,
-    /// The pop and its queue offsets, by the checkpoint's unique key.
-    missing: BTreeMap<String, (&'a Pop, Vec<i64>)>,
+    /// By unique key.
+    missing: BTreeMap<String, Checkpoint<'a>>,
+}
+
+struct Checkpoint<'a> {
+    pop: &'a Pop,
+    /// An ack counts only if it names this offset. If it is unknown, the first of `offsets` is the best guess.
+    start_offset: i64,
+    offsets: Vec<i64>,
 }
 
 pub(super) fn revive_topic(settings: &BrokerSettings) -> String {
@@ -34,14 +41,15 @@ pub(super) fn revive_topic(settings: &BrokerSettings) -> String {
 impl<'a> Checkpoints<'a> {
     pub(super) fn new(settings: &'a BrokerSettings, pops: &'a Pops) -> Checkpoints<'a> {
         let mut missing = BTreeMap::new();
-        for (pop, offsets) in pops {
+        for (pop, popped) in pops {
             let Pop { topic_id, queue_id, group_id, pop_time, invisible_time, .. } = pop;
-            let mut offsets = offsets.iter().copied().peekable();
+            let mut offsets = popped.offsets.iter().copied().peekable();
             while let Some(first) = offsets.peek().copied() {
                 let near =
                     std::iter::from_fn(|| offsets.next_if(|offset| offset.saturating_sub(first) <= DISTANCE_MAX));
                 let key = format!("{topic_id}@{queue_id}@{first}@{group_id}@{pop_time}@{invisible_time}@ck");
-                missing.insert(key, (pop, near.take(MESSAGES_MAX).collect()));
+                let start_offset = popped.start_offset.unwrap_or(first);
+                missing.insert(key, Checkpoint { pop, start_offset, offsets: near.take(MESSAGES_MAX).collect() });
             }
         }
         Checkpoints { settings, missing }
@@ -58,7 +66,7 @@ impl<'a> Checkpoints<'a> {
     }
 
     pub(super) fn message_count(&self) -> usize {
-        self.missing.values().map(|(_, offsets)| offsets.len()).sum()
+        self.missing.values().map(|checkpoint| checkpoint.offsets.len()).sum()
     }
 
     /// Appends each as a timer message, also if it is due: the timer brings them into the order of their times.
@@ -66,7 +74,7 @@ impl<'a> Checkpoints<'a> {
         let ip = self.settings.broker.broker_ip1.parse().unwrap_or(Ipv4Addr::LOCALHOST.into());
         let host = SocketAddr::new(ip, self.settings.server.listen_port);
         let (topic, timer) = (revive_topic(self.settings), super::timer_options(self.settings));
-        for (key, (pop, offsets)) in &self.missing {
+        for (key, checkpoint @ Checkpoint { pop, offsets, .. }) in &self.missing {
             let deliver_ms = pop.pop_time.saturating_add(pop.invisible_time).saturating_sub(LEAD_MS);
             let mut text = properties::encode([
                 (name::TAGS, "ck"),
@@ -90,7 +98,7 @@ impl<'a> Checkpoints<'a> {
                 store_host: host,
                 reconsume_times: 0,
                 prepared_transaction_offset: 0,
-                body: &self.body(pop, offsets)?,
+                body: &self.body(checkpoint)?,
                 properties: &[&text],
             };
             writer.put(TIMER_TOPIC, &message)?;
@@ -98,18 +106,17 @@ impl<'a> Checkpoints<'a> {
         Ok(())
     }
 
-    /// An ack matches if it names the first offset. RocksDB does not have the offset at which the pop began.
-    fn body(&self, pop: &Pop, offsets: &[i64]) -> serde_json::Result<Vec<u8>> {
+    fn body(&self, Checkpoint { pop, start_offset, offsets }: &Checkpoint<'_>) -> serde_json::Result<Vec<u8>> {
         serde_json::to_vec(&serde_json::json!({
             "bm": 0,
             "bn": self.settings.broker.broker_name,
             "c": pop.group_id,
-            "d": Vec::from_iter(offsets.iter().map(|offset| offset - offsets[0])),
+            "d": Vec::from_iter(offsets.iter().map(|offset| offset - start_offset)),
             "it": pop.invisible_time,
             "n": offsets.len(),
             "pt": pop.pop_time,
             "q": pop.queue_id,
-            "so": offsets[0],
+            "so": start_offset,
             "sp": pop.suspend,
             "t": pop.topic_id,
         }))

@@ -103,7 +103,7 @@ pub fn import_store(
     let mut report = ImportReport::default();
     let mut begun = None;
     // The store is locked and inspected, but not opened yet.
-    let stopped = Store::open_if(options.clone(), Arc::clone(&disk), Arc::clone(&clock), |store| {
+    let stopped = Store::open_manual_if(options.clone(), Arc::clone(&disk), Arc::clone(&clock), |store| {
         begun = Some(Takeover::new(settings, store, &disk, &root).map_err(|error| unchanged(&error)).and_then(
             |takeover| {
                 match prepare(&takeover, settings, import, now_ms, &mut report).map_err(|error| unchanged(&error))? {
@@ -157,7 +157,7 @@ fn prepare<'a>(
         return Ok(None);
     }
     let mut tables = Tables::plan(takeover, &sources, now_ms, report)?;
-    let plan = Plan::read(takeover, settings, sources, import.is_master, report)?;
+    let mut plan = Plan::read(takeover, settings, sources, import.is_master, report)?;
     let has_revive_topic = tables.files.topics.topic_config_table.contains_key(&checkpoints::revive_topic(settings));
     if !plan.pops.is_empty() && !has_revive_topic && settings.broker.broker_config_path.is_empty() {
         return Err(io::Error::other(
@@ -167,7 +167,7 @@ fn prepare<'a>(
     // With `enablePopBufferMerge`, the offset also holds back pops that were only in memory.
     let is_stale = plan.sources.iter().any(|source| source.part == Part::Pop && takeover.has_run_since(source));
     if !settings.broker.enable_pop_buffer_merge && !is_stale {
-        tables.skip_popped(&plan.pops, now_ms);
+        tables.skip_popped(&mut plan.pops, now_ms);
     }
     check_torn_logs(takeover, report)?;
     plan.report_queues(takeover.store.log_min_offset(), report);
@@ -235,8 +235,11 @@ impl Remainder<'_> {
         let (plan, root) = (&self.plan, self.options.root.clone());
         if plan.queues.is_some() || plan.messages.is_some() || !plan.pops.is_empty() {
             // Without its threads, the store deletes no expired log files.
-            let store =
-                Store::open_manual(self.options, Arc::clone(disk), Arc::clone(&clock)).map_err(io::Error::other)?;
+            let store = Store::open_manual_if(self.options, Arc::clone(disk), Arc::clone(&clock), |store| {
+                store.set_index_tags(plan.settings.store.index_tags_enable);
+                Ok(())
+            });
+            let store = store.map_err(io::Error::other)?;
             if let Some(ends) = &plan.queues {
                 queues::restore_ends(&store, ends)?;
                 if !plan.outset.had_queue_files {

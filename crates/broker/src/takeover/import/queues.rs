@@ -56,5 +56,10 @@ pub(super) fn drop_deleted(store: &Store, ends: &QueueEnds) -> io::Result<()> {
         }
     }
     store.doomed_queues(|queue| deleted.contains(&(queue.topic.clone(), queue.queue_id))).delete()?;
+    for queue in store.lite_parents().iter().flat_map(|(parent, _)| store.lite_topics(parent)) {
+        if was_deleted(&queue)? {
+            store.delete_lite_topic(&queue, queue.max_offset());
+        }
+    }
     Ok(())
 }

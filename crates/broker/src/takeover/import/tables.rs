@@ -98,15 +98,17 @@ impl Tables {
 
     /// Moves each group's offset past its last pop. With its pop state in RocksDB, RocketMQ stores the offset at which
     /// that pop began, so its messages would be delivered at once, and again when their invisible time ends.
-    pub(super) fn skip_popped(&mut self, pops: &Pops, now_ms: i64) {
+    pub(super) fn skip_popped(&mut self, pops: &mut Pops, now_ms: i64) {
         let file = &mut self.files.offsets;
         for (pop, popped) in pops {
             let queues = file.offset_table.get_mut(&format!("{}@{}", pop.topic_id, pop.group_id));
-            let Some((offset, last)) = queues.and_then(|of| of.get_mut(&pop.queue_id)).zip(popped.last()) else {
+            let Some((offset, last)) = queues.and_then(|of| of.get_mut(&pop.queue_id)).zip(popped.offsets.last())
+            else {
                 continue;
             };
             // An offset that is further behind was reset, or was not written before a kill.
             if (0..MESSAGES_MAX as i64).contains(&last.saturating_sub(*offset)) {
+                popped.start_offset = Some(*offset).filter(|start| Some(start) <= popped.offsets.first());
                 *offset = last.saturating_add(1);
                 if !self.changed.contains(&Table::Offsets) {
                     let version = file.data_version.unwrap_or_default();

@@ -34,8 +34,15 @@ struct Message {
     offset: i64,
 }
 
-/// The queue offsets of each pop's unacknowledged messages.
-pub(in crate::takeover) type Pops = BTreeMap<Pop, BTreeSet<i64>>;
+#[derive(Default)]
+pub(in crate::takeover) struct Popped {
+    /// The queue offsets of the unacknowledged messages.
+    pub(in crate::takeover) offsets: BTreeSet<i64>,
+    /// Where the pop began, which its acks name. The database does not have it.
+    pub(in crate::takeover) start_offset: Option<i64>,
+}
+
+pub(in crate::takeover) type Pops = BTreeMap<Pop, Popped>;
 
 pub(in crate::takeover) fn is_empty(takeover: &Takeover<'_>) -> io::Result<bool> {
     takeover.open(DIRECTORY)?.is_empty(FAMILY)
@@ -45,7 +52,7 @@ pub(in crate::takeover) fn read(takeover: &Takeover<'_>) -> io::Result<Pops> {
     let mut pops = Pops::new();
     takeover.open(DIRECTORY)?.read(FAMILY, "a popped message", |_, value| {
         let Message { offset } = json::from_slice(value).ok()?;
-        pops.entry(json::from_slice(value).ok()?).or_default().insert(offset);
+        pops.entry(json::from_slice(value).ok()?).or_default().offsets.insert(offset);
         Some(())
     })?;
     Ok(pops)

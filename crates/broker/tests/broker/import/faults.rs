@@ -96,7 +96,7 @@ fn after_a_crash_at_any_step_no_broker_starts_and_a_repeated_import_has_the_same
 }
 
 #[test]
-fn a_damaged_truncated_or_missing_file_is_named_and_nothing_is_changed() {
+fn a_database_with_a_damaged_truncated_or_missing_file_is_named_and_nothing_is_changed() {
     let store = JavaStore::unpack("5.5-v1-stopped");
     let is_read = |path: &Path| {
         let name = path.file_name().unwrap().to_str().unwrap();
@@ -110,7 +110,8 @@ fn a_damaged_truncated_or_missing_file_is_named_and_nothing_is_changed() {
         let assert_named = |damage: &str| {
             assert!(dry_run().is_err(), "{path:?} is {damage}");
             let error = store.import_error();
-            assert!(error.contains(path.to_str().unwrap()) && error.contains("nothing was changed"), "{error}");
+            let database = path.parent().unwrap().to_str().unwrap();
+            assert!(error.contains(database) && error.contains("nothing was changed"), "{error}");
         };
         let mut flipped = content.clone();
         flipped[content.len().min(40) / 2] ^= 1;

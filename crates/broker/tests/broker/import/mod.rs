@@ -38,6 +38,7 @@ struct JavaStore {
     directory: TempDir,
     settings: BrokerSettings,
     clock: Arc<ManualClock>,
+    notes: Value,
 }
 
 impl JavaStore {
@@ -57,7 +58,7 @@ impl JavaStore {
         config.mapped_file_size_consume_queue = 6000;
         config.mapped_file_size_timer_log = 52_000;
         (config.max_hash_slot_num, config.max_index_num) = (100, 1000);
-        JavaStore { directory, settings, clock }
+        JavaStore { directory, settings, clock, notes }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -232,14 +233,30 @@ async fn assert_continues(name: &str, timer_topics: &[&str]) {
     assert_metadata(&store, &peer).await;
     assert_open_transaction_is_checked(&store, &peer).await;
     assert_eq!(pop(&peer).await, [("waiting".to_owned(), 0)]);
+    let popped = &store.notes["pops"]["popped"];
+    let [time, invisible, queue] = ["popTime", "invisibleTime", "reviveQid"].map(|name| popped[name].as_str().unwrap());
+    let ack = Request::new(RequestCode::ACK_MESSAGE).field("consumerGroup", "PopsAGroup").field("topic", "PopsA");
+    let ack = ack.field("queueId", "0").field("offset", "1");
+    assert!(
+        peer.call(ack.field("extraInfo", &format!("0 {time} {invisible} {queue} 0 broker-x 0 1"))).await.is_success()
+    );
+    until("the ack is in the commit log", async || {
+        store.clock.advance(10);
+        let timers = messages(&peer.pull(Pull::new("rmq_sys_wheel_timer", 0)).await);
+        timers
+            .iter()
+            .filter(|timer| timer.property("TAGS") == Some("ack"))
+            .any(|ack| ack.body.starts_with(br#"{"ao":1,"#))
+    })
+    .await;
     store.advance(&peer, 120_000).await;
     let mut retried = Vec::new();
     until("the popped messages return", async || {
         retried.extend(pop(&peer).await);
-        retried.len() >= 2
+        !retried.is_empty()
     })
     .await;
-    assert_eq!(retried, [("acknowledged at the next broker".to_owned(), 1), ("in flight".to_owned(), 1)]);
+    assert_eq!(retried, [("in flight".to_owned(), 1)]);
     let delivered = ["delivered", "last", "recalled by the next broker", "pending", "distant"];
     for (ms, count) in [(0, 4), (2 * DAY_MS, 5)] {
         store.advance(&peer, ms).await;
@@ -266,7 +283,8 @@ async fn a_broker_with_one_database_and_both_timer_engines_is_continued() {
 
 #[tokio::test]
 async fn a_broker_of_5_3_3_is_continued_in_both_layouts() {
-    assert_continues("5.3.3-v1-killed", &["TimersA"]).await;
+    // Its timers are in the wheel, which after a kill repeats the deliveries since its last checkpoint.
+    assert_continues("5.3.3-v1-killed", &[]).await;
     assert_continues("5.3.3-v2-stopped", &["TimersA"]).await;
 }
 
@@ -298,6 +316,9 @@ fn users_and_offsets_of_lite_topics_are_imported() {
             json!(users.acl("User:UsersA").unwrap())["policies"],
             json!([{"policyType": "Custom", "entries": [entry]}])
         );
+        let opened = store.open();
+        let end = opened.queue("%LMQ%$LiteA$a", 0).map(|queue| queue.max_offset());
+        assert_eq!(end, name.starts_with("5.5").then_some(3));
         let lite = &store.table("consumerOffset.json", "offsetTable")["%LMQ%$LiteA$a@LiteAGroup"];
         assert_eq!(*lite, if name.starts_with("5.5") { json!({"0": 2}) } else { Value::Null });
     }
