@@ -112,7 +112,7 @@ fn doctor_rejects_every_configuration_that_fails_to_start() {
         ("", &[("store/config/topics.json", "{")], "topics.json"),
         ("", &[("store/config/consumerOffset.json", "{")], "consumerOffset.json"),
         ("", &[("store/config/consumerOrderInfo.json", "{")], "consumerOrderInfo.json"),
-        ("", &[("store/config/topics/CURRENT", "x")], "RocksDB"),
+        ("", &[("store/config/topics/CURRENT", "x")], "raptormq store import"),
         ("", &[("store/commitlog/00000000000000000000", "too short")], "00000000000000000000"),
         ("", &[("store/abort/file", "x")], "abort"),
         ("", &[("store", "a file")], "store"),
@@ -141,6 +141,8 @@ fn doctor_gives_the_warnings_of_the_start() {
     let cases: &[Case<'_>] = &[
         ("authenticationEnabled=true", &[], "there is no user"),
         ("metricsExporterType=PROMETHEUS", &[], "PROMETHEUS"),
+        ("", &[("store/future/data", "x"), ("store/timerwheel.52", "x")], "does not read: future;"),
+        ("timerRocksDBEnable=true\ntimerStopEnqueue=true", &[], "timerStopEnqueue=true is ignored"),
         ("diskMaxUsedSpaceRatio=95.0\ndeleteWhen=24\nstoreType=defaultRocksDB", &[], "95.0 is read as 95"),
         // The resolver rejects this name without a query.
         ("brokerIP1=1..2", &[], "brokerIP1=1..2 cannot be resolved here"),
