@@ -52,6 +52,7 @@ impl JavaStore {
         settings.broker.broker_name = "broker-x".into();
         settings.broker.broker_config_path = "/etc/my broker.conf".into();
         settings.broker.transaction_check_interval = 50;
+        settings.broker.transaction_check_max = 1000;
         settings.broker.revive_interval = 10;
         let config = &mut settings.store;
         config.mapped_file_size_commit_log = LOG_FILE_BYTES;
@@ -189,7 +190,9 @@ async fn assert_open_transaction_is_checked(store: &JavaStore, peer: &Peer) {
     let producer_data_set = vec![ProducerData { group_name: group.into() }];
     peer.call(heartbeat_request(&HeartbeatData { client_id: "c".into(), producer_data_set, ..Default::default() }))
         .await;
+    let begun = std::time::Instant::now();
     let check = loop {
+        assert!(begun.elapsed() < LONG, "timed out waiting for a transaction check");
         store.clock.advance(50);
         if let Ok(check) = tokio::time::timeout(std::time::Duration::from_millis(500), peer.next_request()).await {
             break check;
