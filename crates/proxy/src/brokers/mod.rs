@@ -220,7 +220,7 @@ impl Brokers {
     }
 
     /// A timeout includes connecting, so it is extended by the amount that `connectTimeoutMillis` exceeds the default.
-    fn extended_timeout(&self, timeout: Duration) -> Duration {
+    pub(crate) fn extended_timeout(&self, timeout: Duration) -> Duration {
         timeout + self.shared.options.connect_timeout.saturating_sub(TIMEOUT)
     }
 

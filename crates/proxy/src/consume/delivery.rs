@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raptormq_grpc::unstable as pb;
 use raptormq_grpc::unstable::receive_message_response::Content;
+use raptormq_protocol::message::properties::name;
 use raptormq_protocol::message::record::RecordView;
 
 use super::lease::Lease;
@@ -52,6 +53,10 @@ impl Delivery {
         let mut message = message::to_client(&self.proxy, &view, record);
         if view.topic != lease.location.source.topic {
             message.topic = pb::resource(&lease.location.source.topic);
+        }
+        if lease.location.retry != 0 {
+            // Set by the broker. Elsewhere the name is free for users.
+            message.user_properties.remove(name::ORIGIN_GROUP);
         }
         let system = message.system_properties.get_or_insert_default();
         system.receipt_handle = Some(lease.location.handle(lease.first));

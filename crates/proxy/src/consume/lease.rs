@@ -15,10 +15,10 @@ use raptormq_remoting::{Request, Response};
 use tokio::sync::Mutex;
 
 use super::lite;
-use super::receipt::{Location, Receipt};
-use crate::Proxy;
+use super::receipt::{Location, Receipt, Source};
 use crate::brokers::{BrokerError, TIMEOUT, success};
 use crate::status::RpcError;
+use crate::{Proxy, session};
 
 /// Errors of an ack or a change of invisible time that a retry cannot fix.
 const FINAL_CODES: [ResponseCode; 3] =
@@ -107,7 +107,14 @@ impl Lease {
             unit_mode: false,
             max_reconsume_times: Some(0),
         };
-        self.call(proxy, timeout, Request::new(RequestCode::CONSUMER_SEND_MSG_BACK).header(&header)).await?;
+        let Source { group, broker, .. } = &*self.location.source;
+        let request = if self.location.lite_topic.is_some() && !session::lists_clients(proxy, broker).await? {
+            let record = self.view(proxy, timeout).await?.body;
+            lite::dead_letter_for_java(group, &RecordView::parse(&record).map_err(BrokerError::malformed)?)
+        } else {
+            Request::new(RequestCode::CONSUMER_SEND_MSG_BACK).header(&header)
+        };
+        self.call(proxy, timeout, request).await?;
         // Clients retry a failed call indefinitely, and each retry would store another copy.
         if let Err(error) = self.ack(proxy, timeout).await {
             proxy.consumers.renewals.remove(self);
@@ -124,12 +131,10 @@ impl Lease {
         if *log_offset < 0 {
             return Err(invalid("commit log offset is empty"));
         }
-        let header = ViewMessageRequestHeader { topic: Some(&topic), offset: *log_offset };
-        let response =
-            match self.call(proxy, timeout, Request::new(RequestCode::VIEW_MESSAGE_BY_ID).header(&header)).await {
-                Err(BrokerError::Rejected { code: ResponseCode::SYSTEM_ERROR, remark }) => return Err(invalid(remark)),
-                response => response?,
-            };
+        let response = match self.view(proxy, timeout).await {
+            Err(BrokerError::Rejected { code: ResponseCode::SYSTEM_ERROR, remark }) => return Err(invalid(remark)),
+            response => response?,
+        };
         let is_at_position = |view: &RecordView<'_>| match &self.location.lite_topic {
             Some(name) => lite::position(&view.properties()) == Some((name, *queue_offset)),
             None => (view.queue_id, view.queue_offset) == (*queue_id, *queue_offset),
@@ -138,6 +143,13 @@ impl Lease {
             Ok(view) if view.topic == topic && is_at_position(&view) => Ok(()),
             _ => Err(invalid("the commit log offset in the receipt handle belongs to another message")),
         }
+    }
+
+    /// The body of the response is the stored record.
+    async fn view(&self, proxy: &Proxy, timeout: Duration) -> Result<Response, BrokerError> {
+        let header =
+            ViewMessageRequestHeader { topic: Some(&self.location.stored_topic()), offset: self.location.log_offset };
+        self.call(proxy, timeout, Request::new(RequestCode::VIEW_MESSAGE_BY_ID).header(&header)).await
     }
 
     async fn end_with(&self, proxy: &Proxy, timeout: Duration, action: Action) -> Result<Receipt, RpcError> {

@@ -7,10 +7,14 @@ use std::time::Duration;
 use raptormq_grpc::unstable::Code;
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::header::{PopLiteMessageRequestHeader, PopMessageRequestHeader};
+use raptormq_protocol::header::{PopLiteMessageRequestHeader, PopMessageRequestHeader, SendMessageRequestHeaderV2};
 use raptormq_protocol::heartbeat::{EXPRESSION_TAG, SubscriptionData};
 use raptormq_protocol::lite::{NAME_BYTES_MAX, split_queue_name};
-use raptormq_protocol::message::properties::{Properties, name};
+use raptormq_protocol::message::id::OffsetMessageId;
+use raptormq_protocol::message::properties::{self, Properties, name};
+use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::message::sys_flag;
+use raptormq_protocol::names::retry_topic;
 use raptormq_remoting::{Request, Response};
 use tokio::time::{Instant, sleep};
 
@@ -149,6 +153,39 @@ pub(super) fn position(properties: &str) -> Option<(&str, i64)> {
 pub(super) fn repeats(order_count_info: &str, count: usize) -> Vec<i32> {
     let counts = order_count_info.split(';').map(|entry| entry.rsplit(' ').next()?.parse().ok());
     counts.collect::<Option<Vec<_>>>().filter(|counts| counts.len() == count).unwrap_or_else(|| vec![0; count])
+}
+
+/// A send that makes a Java broker store a copy of the record as a dead letter. It would append the result of
+/// CONSUMER_SEND_MSG_BACK to the lite topic with the original's offset, where it could never be acknowledged.
+pub(super) fn dead_letter_for_java(group: &str, record: &RecordView<'_>) -> Request {
+    const DROPPED: [&str; 7] = [
+        name::INNER_MULTI_DISPATCH,
+        name::INNER_MULTI_QUEUE_OFFSET,
+        name::TRAN_MSG,
+        name::DELAY,
+        name::TIMER_DELIVER_MS,
+        name::TIMER_DELAY_MS,
+        name::TIMER_DELAY_SEC,
+    ];
+    let origin = OffsetMessageId { store_host: record.store_host, log_offset: record.log_offset }.text();
+    let added = [(name::RETRY_TOPIC, record.topic), (name::ORIGIN_MESSAGE_ID, &origin)];
+    let stored = record.properties();
+    let kept = Properties(&stored).iter().filter(|(key, _)| !DROPPED.contains(key));
+    let topic = retry_topic(group);
+    let header = SendMessageRequestHeaderV2 {
+        producer_group: group,
+        topic: &topic,
+        default_topic: &topic,
+        sys_flag: record.sys_flag & !sys_flag::TRANSACTION_MASK,
+        born_timestamp: record.born_timestamp_ms,
+        flag: record.flag,
+        properties: Some(&properties::encode(kept.chain(added))),
+        // A retry beyond the limit goes to the dead-letter queue.
+        reconsume_times: Some(1),
+        max_reconsume_times: Some(0),
+        ..Default::default()
+    };
+    Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body(record.body.to_vec())
 }
 
 /// Adds the lite topic that a call names to a handle without one, such as RocketMQ's proxy creates.

@@ -13,7 +13,6 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::PopMessageResponseHeader;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
-use raptormq_protocol::names::DEAD_LETTER_PREFIX;
 use raptormq_remoting::{Request, Response};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
@@ -53,8 +52,7 @@ pub(super) struct Pop {
 
 /// A popped message that is not delivered to the client.
 enum Undeliverable {
-    /// It has another tag, or is the echo of a dead letter.
-    Skipped(Arc<Lease>),
+    OtherTag(Arc<Lease>),
     OutOfAttempts(Arc<Lease>),
 }
 
@@ -217,10 +215,8 @@ impl Pop {
             // A dead letter keeps the retry count of the group that gave up on it. Its reader must still get it at
             // least once.
             let is_first = retry == 0 && repeats == 0;
-            // Java's brokers append a dead letter to its lite topic again, where it would fail forever.
-            let is_echo = self.lite.is_some() && view.topic.starts_with(DEAD_LETTER_PREFIX);
-            if is_echo || (!self.tags.is_empty() && !self.tags.contains(property(name::TAGS))) {
-                undeliverable.push(Undeliverable::Skipped(lease));
+            if !self.tags.is_empty() && !self.tags.contains(property(name::TAGS)) {
+                undeliverable.push(Undeliverable::OtherTag(lease));
             } else if retries > self.retries_max && !is_first {
                 undeliverable.push(Undeliverable::OutOfAttempts(lease));
             } else {
@@ -234,7 +230,7 @@ impl Pop {
 impl Undeliverable {
     async fn dispose(self, proxy: &Proxy) {
         let (result, lease) = match &self {
-            Undeliverable::Skipped(lease) => (lease.ack(proxy, TIMEOUT).await, lease),
+            Undeliverable::OtherTag(lease) => (lease.ack(proxy, TIMEOUT).await, lease),
             Undeliverable::OutOfAttempts(lease) => (lease.dead_letter(proxy, TIMEOUT).await, lease),
         };
         if let Err(error) = result {

@@ -101,6 +101,7 @@ async fn prepare(proxy: &Arc<Proxy>, call: &Call, mut request: pb::ReceiveMessag
     };
     // A push consumer has a receive for each broker. A simple consumer has one for all.
     let waits_at_all = !request.auto_renew && route.readable.len() > 1;
+    require!(!route.readable.is_empty(), Code::Forbidden, "no readable queue");
     let group_config = proxy.brokers.group(group, Some(topic)).await?.ok_or_else(|| {
         let text = format!("subscription group [{group}] does not exist; create it with mqadmin updateSubGroup");
         RpcError::new(Code::ConsumerGroupNotFound, text)
@@ -116,7 +117,7 @@ async fn prepare(proxy: &Arc<Proxy>, call: &Call, mut request: pb::ReceiveMessag
         // Lite simple consumers always name the first broker, whose backlog would starve the others.
         Some(lite) if waits_at_all => choose_broker(proxy, &route, None, lite.subscriber.next_receive()),
         _ => choose_broker(proxy, &route, named, number),
-    }?;
+    };
     if !group_config.consume_message_orderly && !is_lite {
         order_warning::check(proxy, group, topic);
     }
@@ -181,13 +182,13 @@ fn polling_time(config: &ProxyConfig, requested: Duration, left: Duration) -> Re
     }
 }
 
-/// The broker that the client names, if it is readable. Otherwise one is chosen round-robin.
-fn choose_broker(proxy: &Proxy, route: &Route, named: Option<&pb::Broker>, turn: usize) -> Result<Arc<str>, RpcError> {
+/// The broker that the client names, if it is readable. Otherwise one is chosen round-robin. The route must have one.
+fn choose_broker(proxy: &Proxy, route: &Route, named: Option<&pb::Broker>, turn: usize) -> Arc<str> {
     let all = &route.readable;
-    let rotated = || all.iter().cycle().skip(turn % all.len().max(1)).take(all.len());
+    let rotated = || all.iter().cycle().skip(turn % all.len()).take(all.len());
     let named = named.and_then(|named| all.iter().find(|name| ***name == *named.name));
     let chosen = named.or_else(|| rotated().min_by_key(|name| proxy.brokers.is_failing(name)));
-    chosen.cloned().ok_or_else(|| RpcError::new(Code::Forbidden, "no readable queue"))
+    chosen.unwrap_or(&all[0]).clone()
 }
 
 #[cfg(test)]

@@ -137,7 +137,8 @@ pub(crate) async fn wait_for_renewed(proxy: &Proxy) {
 /// any proxy. Also waits for the messages of cancelled pops to be released.
 pub(crate) async fn release_all(proxy: &Arc<Proxy>) {
     let cancelled_pops = timeout(CANCELLED_POPS_WAIT, proxy.consumers.tasks.closed());
-    let renewed = timeout(TIMEOUT, release(proxy.clone(), proxy.consumers.renewals.take_all_renewed()));
+    let renewed = release(proxy.clone(), proxy.consumers.renewals.take_all_renewed());
+    let renewed = timeout(proxy.brokers.extended_timeout(TIMEOUT), renewed);
     if tokio::join!(renewed, cancelled_pops).0.is_err() {
         tracing::warn!(
             "timed out releasing the messages of push consumers; the rest will be redelivered after their invisible time"

@@ -75,7 +75,7 @@ fn read_properties(record: &RecordView<'_>) -> (pb::SystemProperties, HashMap<St
                 continue;
             }
             name::INNER_MULTI_DISPATCH if value.starts_with(lite::QUEUE_PREFIX) => continue,
-            name::ORIGIN_GROUP if record.topic.starts_with(names::RETRY_PREFIX) => continue,
+            name::ORIGIN_GROUP if names::is_group_topic(record.topic) => continue,
             _ => {}
         }
         if !is_reserved(key) {

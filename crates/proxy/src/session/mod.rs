@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use raptormq_grpc::unstable::{self as pb, ClientType};
 
+pub(crate) use self::register::lists_clients;
 pub(crate) use self::relay::{FromBrokers, inbound};
 pub(crate) use self::table::{Presence, Sessions};
 pub(crate) use self::telemetry::telemetry;

@@ -188,8 +188,8 @@ impl Registered {
     }
 }
 
-/// Finds out whether the broker lists individual clients, using a heartbeat that joins no group.
-async fn lists_clients(proxy: &Proxy, broker: &str) -> Result<bool, BrokerError> {
+/// Finds out whether the broker lists individual clients, using a heartbeat that joins no group. Java's do not.
+pub(crate) async fn lists_clients(proxy: &Proxy, broker: &str) -> Result<bool, BrokerError> {
     let request = heartbeat(&HeartbeatData { client_id: PROXY_ID.to_owned(), ..Default::default() }).header(&proxied());
     let response: Response = success(proxy.brokers.call(broker, request, TIMEOUT).await?)?;
     Ok(response.header().is_ok_and(|header: ProxiedHeartbeatResponseHeader| header.proxied == Some(true)))

@@ -14,7 +14,7 @@ use crate::receiving::{ack, change, fixture, forward, receive, receive_request, 
 use crate::support::*;
 
 /// Waits until the route of `T` satisfies a condition.
-async fn route_is(cluster: &Cluster, condition: impl Fn(TopicRouteData) -> bool) {
+pub(crate) async fn route_is(cluster: &Cluster, condition: impl Fn(TopicRouteData) -> bool) {
     let name_server = Peer::new(cluster.namesrv_addr());
     until("the route", async || {
         let response = name_server.call(Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).field("topic", "T")).await;
@@ -90,7 +90,7 @@ async fn registered(cluster: &Cluster) -> BTreeMap<i64, String> {
 }
 
 /// The address of the master, once all three members are registered.
-async fn master(cluster: &Cluster) -> String {
+pub(crate) async fn master(cluster: &Cluster) -> String {
     let mut address = None;
     until("a master of three", async || {
         let all = registered(cluster).await;
@@ -102,7 +102,7 @@ async fn master(cluster: &Cluster) -> String {
 }
 
 /// A DLedger group of three that has `T`.
-async fn dledger_group() -> (Cluster, Vec<Slave>) {
+pub(crate) async fn dledger_group() -> (Cluster, Vec<Slave>) {
     let mut cluster = Cluster::start().await.unwrap();
     cluster.stop_broker().await;
     let peers = [0, 1, 2].map(|id| format!("n{id}-127.0.0.1:{}", free_broker_port())).join(";");

@@ -9,7 +9,7 @@ use raptormq_testkit::{Peer, rejections};
 use crate::receiving::{receive, receive_request};
 use crate::support::{Client, Fixture, Mode, Queues, call, code, consumer, plain, producer, until};
 
-const ACCOUNTS: &str = "
+pub(crate) const ACCOUNTS: &str = "
 accounts:
 - {accessKey: operator, secretKey: '12345678', admin: true}
 - {accessKey: outsider, secretKey: '12345678', defaultTopicPerm: DENY, defaultGroupPerm: DENY}
@@ -54,7 +54,7 @@ async fn topic_calls(client: &Client, name: &str) -> [i32; 4] {
     ]
 }
 
-async fn consumer_calls(client: &Client, group_name: &str, topic_name: &str) -> [i32; 6] {
+async fn consumer_calls(client: &Client, group_name: &str, topic_name: &str) -> [i32; 7] {
     let (group, topic) = (pb::resource(group_name), pb::resource(topic_name));
     [
         client.receive(group_name, topic_name).await.0,
@@ -62,6 +62,7 @@ async fn consumer_calls(client: &Client, group_name: &str, topic_name: &str) -> 
         code_of!(client.ack_message(AckMessageRequest { group, topic })),
         code_of!(client.change_invisible_duration(ChangeInvisibleDurationRequest { group, topic })),
         code_of!(client.forward_message_to_dead_letter_queue(ForwardMessageToDeadLetterQueueRequest { group, topic })),
+        code_of!(client.sync_lite_subscription(SyncLiteSubscriptionRequest { group, topic })),
         settings_code(client, consumer(group_name, topic_name, "*")).await,
     ]
 }
@@ -86,10 +87,10 @@ async fn every_call_is_checked(mode: Mode, switches: &[&str]) {
 
     assert_eq!(topic_calls(&shopping, "Secret").await, [40100; 4]);
     for (group, topic) in [("G", "Secret"), ("Other", "T"), ("G", "%RETRY%Other"), ("G", "%DLQ%Other")] {
-        assert_eq!(consumer_calls(&shopping, group, topic).await, [40100; 6], "{group} {topic}");
+        assert_eq!(consumer_calls(&shopping, group, topic).await, [40100; 7], "{group} {topic}");
     }
     assert_eq!(topic_calls(&unsigned, "T").await, [40100; 4]);
-    assert_eq!(consumer_calls(&unsigned, "G", "T").await, [40100; 6]);
+    assert_eq!(consumer_calls(&unsigned, "G", "T").await, [40100; 7]);
 
     // With plain_acl.yml, any account may query any route.
     let topic = pb::resource("Secret");

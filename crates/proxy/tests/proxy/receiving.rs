@@ -140,6 +140,19 @@ pub(crate) async fn change(client: &Client, handle: &str, invisible_ms: i64) -> 
     (code(response.status), response.receipt_handle)
 }
 
+/// Changes the invisible time without counting a delivery attempt.
+pub(crate) async fn suspend(client: &Client, handle: &str, invisible_ms: i64) -> i32 {
+    let request = pb::ChangeInvisibleDurationRequest {
+        group: pb::resource("G"),
+        topic: pb::resource("T"),
+        receipt_handle: handle.to_owned(),
+        invisible_duration: Some(pb::duration(invisible_ms)),
+        suspend: Some(true),
+        ..Default::default()
+    };
+    code(call!(client.change_invisible_duration(request)).status)
+}
+
 pub(crate) async fn forward(client: &Client, message_id: &str, handle: &str) -> i32 {
     let request = pb::ForwardMessageToDeadLetterQueueRequest {
         group: pb::resource("G"),

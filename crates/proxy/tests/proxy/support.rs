@@ -1,5 +1,6 @@
 //! A broker with a proxy, and a raw gRPC client that can send requests that official clients would reject.
 
+use std::net::SocketAddr;
 use std::time::SystemTime;
 
 use raptormq_auth::Credentials;
@@ -119,8 +120,11 @@ pub(crate) use call;
 
 impl Client {
     pub(crate) fn new(proxy: &RunningProxy, id: &str) -> Client {
-        let channel =
-            Endpoint::from_shared(format!("http://{}", proxy.grpc_address().unwrap())).unwrap().connect_lazy();
+        Client::at(proxy.grpc_address().unwrap(), id)
+    }
+
+    pub(crate) fn at(address: SocketAddr, id: &str) -> Client {
+        let channel = Endpoint::from_shared(format!("http://{address}")).unwrap().connect_lazy();
         Client { channel, headers: Vec::new() }.with("x-mq-client-id", id)
     }
 
