@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use raptormq_admin::{Invocation, Style, run_on};
 use raptormq_client::{Client, Message};
+use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::message::record::{self, Placement, RecordParts};
-use raptormq_testkit::{Cluster, Controllers, TIMEOUT, until};
+use raptormq_remoting::Request;
+use raptormq_testkit::{Cluster, Controllers, Peer, TIMEOUT, until};
 
 use crate::cluster::call;
 
@@ -114,6 +116,17 @@ const ONLINE: &[Step] = &[
     some("consumerStatus -g listeners -i {client}", &["#", "PROP_CONSUME_TYPE", "PROP_CONSUMEORDERLY"]),
     all("getConsumerStatus -g listeners -t Orders"),
     all("startMonitoring --json"),
+];
+
+/// With the parent topic `Chats`, three messages in two lite topics, and a subscriber in the group `chatters`.
+const LITE: &[Step] = &[
+    all("getBrokerLiteInfo -b {broker} -d"),
+    all("getParentTopicInfo -p Chats"),
+    all("getLiteTopicInfo -p Chats -l room-1 -s"),
+    all("getLiteClientInfo -p Chats -g chatters -c phone-1 -s"),
+    all("getLiteGroupInfo -p Chats -g chatters -l room-1"),
+    all("triggerLiteDispatch -p Chats -g chatters"),
+    all("switchTimerEngine -b {broker} -e F"),
 ];
 
 /// The life cycle of a user under access control 2.0.
@@ -232,6 +245,25 @@ impl Scenario<'_> {
         }
     }
 
+    async fn play_lite_topics(&mut self) {
+        self.run("updateTopic -c DefaultCluster -t Chats -r 1 -w 1 -a +message.type=LITE,+lite.topic.expiration=60")
+            .await;
+        self.run("updateSubGroup -c DefaultCluster -g chatters --attributes +lite.bind.topic=Chats").await;
+        let client = Client::connect(self.cluster.namesrv_addr()).await.unwrap();
+        let producer = client.producer("senders").timeout(TIMEOUT).start().await.unwrap();
+        for name in ["room-1", "room-1", "room-2"] {
+            producer.send(Message::new("Chats", "hello").lite_topic(name)).await.unwrap();
+        }
+        let subscription = serde_json::json!({ "subscriptionSet": [{
+            "action": "PARTIAL_ADD", "clientId": "phone-1", "group": "chatters", "topic": "Chats",
+            "liteTopicSet": ["room-1", "room-2"], "offsetOption": { "type": "OFFSET", "value": 1 },
+        }]});
+        let subscriber = Peer::new(self.cluster.broker_addr());
+        subscriber.ok(Request::new(RequestCode::LITE_SUBSCRIPTION_CTL).body(subscription.to_string())).await;
+        self.play(LITE).await;
+        producer.shutdown().await;
+    }
+
     async fn play_controller_mode(&mut self) {
         let (cluster, controllers) = (self.cluster, Controllers::start(1).unwrap());
         let start = || {
@@ -291,6 +323,7 @@ const MASKS: &[(&str, &str)] = &[
     (r"\b[0-9.]+@reporter", "10.0.0.7@reporter"),
     (r"\b0\.\d{4}\b", "0.1600"),
     (r"(EpochEntry.*endOffset=)\d+", "${1}4096"),
+    (r"\(\d+ s ago\)", "(4 s ago)"),
     (r"rt=\d+ms", "rt=1ms"),
     (r"(?m)(true {17,})\d+$", "${1}1"),
     (r"(?m)(Avg RT: )\d+\.\d\d", "${1}0.42"),
@@ -405,6 +438,7 @@ async fn every_command_matches_its_snapshot() {
     client.shutdown().await;
     scenario.play(USERS).await;
     scenario.play(REMOVING).await;
+    scenario.play_lite_topics().await;
     scenario.play_controller_mode().await;
 
     let declared: BTreeSet<String> = raptormq_admin::working_commands().into_iter().map(str::to_owned).collect();

@@ -167,7 +167,7 @@ fn entity(option: &Known) -> Entity {
     match option.long.trim_end() {
         _ if option.about.contains("host:port") => Entity::Address,
         _ if option.value_name != "VALUE" => Entity::Nothing,
-        "topic" | "topicName" | "lmqParentTopic" | "traceTopic" => Entity::Topic,
+        "topic" | "topicName" | "lmqParentTopic" | "traceTopic" | "parentTopic" | "routeTopic" => Entity::Topic,
         "group" | "groupName" | "consumerGroup" | "producerGroup" | "srcGroup" | "destGroup" | "consumer" => {
             Entity::Group
         }
@@ -196,12 +196,14 @@ impl Fixture {
     }
 
     /// A valid value for an option.
-    fn good(&self, option: &Known) -> String {
+    fn good(&self, command: &Command, option: &Known) -> String {
         let in_directory = |name: &str| self.directory.path().join(name).to_str().unwrap().to_owned();
         let text = match (entity(option), option.long.trim_end()) {
             (Entity::Address, "controllerAddress") => self.controller.as_str(),
             (Entity::Address, _) => &self.broker,
+            (Entity::Topic, "parentTopic") => "Chats",
             (Entity::Topic, _) => "Orders",
+            (Entity::Group, _) if command.name.contains("Lite") => "chatters",
             (Entity::Group, "destGroup") => "heirs",
             (Entity::Group, _) => "readers",
             (Entity::Broker, _) => "broker-a",
@@ -215,6 +217,7 @@ impl Fixture {
             (Entity::Nothing, "role") => "producer",
             (Entity::Nothing, "topics") => "Orders",
             (Entity::Nothing, "mode") => "PULL",
+            (Entity::Nothing, "engineType") => "F",
             (Entity::Nothing, "method") => "get",
             (Entity::Nothing, "timeoutMillis") => "1000",
             (Entity::Nothing, "perm") => "4",
@@ -248,8 +251,11 @@ impl Fixture {
                 }
             };
             if is_one || is_needed {
-                let value =
-                    if let (true, Some((_, value))) = (is_one, one) { value.to_owned() } else { self.good(option) };
+                let value = if let (true, Some((_, value))) = (is_one, one) {
+                    value.to_owned()
+                } else {
+                    self.good(command, option)
+                };
                 words.extend([dashed(option), value]);
                 is_chosen |= is_one;
             }
@@ -355,8 +361,8 @@ fn registration(address: &str) -> Request {
         ..Default::default()
     };
     let mut body = RegisterBrokerBody::default();
-    for name in ["Orders", "%RETRY%readers", "broker-a", "DefaultCluster", "RMQ_SYS_TRACE_TOPIC", "OFFSET_MOVED_EVENT"]
-    {
+    let system = ["broker-a", "DefaultCluster", "RMQ_SYS_TRACE_TOPIC", "OFFSET_MOVED_EVENT"];
+    for name in ["Orders", "Chats", "%RETRY%readers"].into_iter().chain(system) {
         let topic = TopicConfig { topic_name: name.to_owned(), ..Default::default() };
         body.topic_config_serialize_wrapper.topic_config_table.insert(name.to_owned(), topic);
     }
@@ -418,7 +424,7 @@ fn an_unknown_attribute_is_rejected_with_the_valid_ones() {
     with_cluster(|fixture| {
         for (line, advice) in [
             ("updateTopic -t Orders -a +no.such=1", "topics have message.type"),
-            ("updateSubGroup -g readers --attributes +no.such=1", "groups have no attributes"),
+            ("updateSubGroup -g readers --attributes +no.such=1", "groups have priority.factor"),
         ] {
             let words = format!("{line} -b {} -n {}", fixture.broker, fixture.namesrv);
             let result = call(words.split(' ').map(str::to_owned).collect());
@@ -616,6 +622,8 @@ fn with_cluster(test: impl FnOnce(&Fixture)) {
     });
     fixture.prepare("updateTopic -c DefaultCluster -t Orders -r 1 -w 1");
     fixture.prepare("updateSubGroup -c DefaultCluster -g readers");
+    fixture.prepare("updateTopic -c DefaultCluster -t Chats -r 1 -w 1 -a +message.type=LITE");
+    fixture.prepare("updateSubGroup -c DefaultCluster -g chatters --attributes +lite.bind.topic=Chats");
     fixture.prepare(&format!("resetOffsetByTime -g readers -t Orders -s 0 -b {} -q 0 -o 0", fixture.broker));
     fixture.prepare("createUser -c DefaultCluster -u 1 -p secret");
     fixture.prepare("createAcl -c DefaultCluster -s User:1 -r Topic:Orders -a Pub -d Allow");

@@ -8,6 +8,7 @@ mod crowd;
 mod namespaces;
 mod ordered;
 mod polling;
+mod simple;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
