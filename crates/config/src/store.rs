@@ -100,7 +100,7 @@ config! {
         pub timer_metric_small_threshold: u32 = "timerMetricSmallThreshold" => 1_000_000, no_effect;
         /// Milliseconds between log lines about the timer.
         pub timer_progress_log_interval_ms: u64 = "timerProgressLogIntervalMs" => 10_000, no_effect;
-        /// Store type. Only `default` is supported. RaptorMQ has no RocksDB store.
+        /// Store type. Only `default` is supported; `raptormq store import` converts a RocksDB store.
         pub store_type: String = "storeType" => "default", important;
         /// Size of a consume queue file in bytes, rounded up to a multiple of the 20-byte entry size.
         pub mapped_file_size_consume_queue: u64 = "mappedFileSizeConsumeQueue" [20..=2147483647] => 6_000_000;
@@ -427,8 +427,8 @@ config! {
         pub enable_accelerated_recovery: bool = "enableAcceleratedRecovery" => false, later, no_effect;
         /// Log entries built twice in a recovery (5.4).
         pub enable_log_consume_queue_repeatedly_build_when_recover: bool = "enableLogConsumeQueueRepeatedlyBuildWhenRecover" => false, later, no_effect;
-        /// Name the recalled timer message by topic and key, as RocketMQ 5.3.3 does. If false, by key alone, as
-        /// RocketMQ 5.5 does by default. RaptorMQ honors both forms (5.5).
+        /// Store each recall in two forms: by topic and key for RocketMQ 5.3.3, and by key alone for 5.5. If false, only
+        /// by key. RaptorMQ honors both (5.5).
         pub append_topic_for_timer_delete_key: bool = "appendTopicForTimerDeleteKey" => true, dynamic, later;
         /// Count lite topics against maxLmqConsumeQueueNum (5.5).
         pub enable_lmq_quota: bool = "enableLmqQuota" => false, dynamic, later;
@@ -448,7 +448,7 @@ config! {
         pub trans_rocksdb_enable: bool = "transRocksDBEnable" => false, later, no_effect;
         /// Write half messages to RMQ_SYS_TRANS_HALF_TOPIC (5.4). RaptorMQ always does.
         pub trans_write_origin_trans_half_enable: bool = "transWriteOriginTransHalfEnable" => true, later, no_effect;
-        /// Store timers in RocksDB (5.4).
+        /// Store timers in RocksDB (5.4). If true, timerStopEnqueue is ignored.
         pub timer_rocksdb_enable: bool = "timerRocksDBEnable" => false, later, no_effect;
         /// RocksDB timers: stop reading new timer messages (5.4).
         pub timer_rocksdb_stop_scan: bool = "timerRocksDBStopScan" => false, later, no_effect;

@@ -13,16 +13,13 @@ use raptormq_config::{BrokerSettings, TERMINAL};
 use raptormq_store::disk::Disk;
 
 use crate::base::failure::Failure;
+use crate::base::import_command::import_command;
 
 /// Maximum file size: about 50,000 policy entries, which still fit in one response.
 const FILE_BYTES_MAX: u64 = 15 << 20;
 
 const HOW_TO_REPAIR: &str = "no client can be authenticated. Repair the file or copy it from another broker; if you move it away, only \
                              the users named in the settings are created";
-const HOW_TO_EXPORT: &str = "users and policies are in RocksDB, which RaptorMQ does not read; nothing was changed. \
-    1. Start RocketMQ again, and beside it a RaptorMQ broker with the same access control settings, another listenPort, an \
-    empty storePathRootDir and no namesrvAddr. 2. Run `mqadmin copyUser -f ROCKETMQ -t RAPTORMQ`, then `mqadmin copyAcl` \
-    likewise. 3. Copy config/auth.json of that broker into this store. To discard them, write {\"users\":[]} into config/auth.json";
 
 /// The file. All changes to the users of an [`AccessControl`] go through it.
 pub(crate) struct UserFile {
@@ -42,7 +39,7 @@ impl UserFile {
         now_ms: i64,
     ) -> Result<(UserFile, Option<Users>), AclError> {
         let path = Path::new(&settings.store.store_path_root_dir).join("config").join("auth.json");
-        let read_both = || Ok::<_, AclError>((read(&*disk, &path)?, initial(settings, now_ms)?));
+        let read_both = || Ok::<_, AclError>((read(settings, &*disk, &path)?, initial(settings, now_ms)?));
         let (users, initial) = match settings.auth.keeps_users().then(read_both).transpose() {
             Ok(both) => both.unzip(),
             Err(error) if settings.auth.authentication_enabled => return Err(error),
@@ -133,14 +130,22 @@ impl UserFile {
     }
 }
 
-fn read(disk: &dyn Disk, path: &Path) -> Result<Users, AclError> {
+fn read(settings: &BrokerSettings, disk: &dyn Disk, path: &Path) -> Result<Users, AclError> {
     let rocksdb = path.with_file_name("users");
     match disk.read(path, FILE_BYTES_MAX) {
         Ok(text) => serde_json::from_slice(&raptormq_config::text::to_utf8(&text))
             .map_err(|error| AclError::Content { path: path.into(), reason: format!("{error}; {HOW_TO_REPAIR}") }),
         Err(source) if source.kind() != ErrorKind::NotFound => Err(AclError::File { path: path.into(), source }),
         Err(_) if disk.list(&rocksdb).is_ok_and(|files| files.is_empty()) => Ok(Users::default()),
-        Err(_) => Err(AclError::Content { path: rocksdb, reason: HOW_TO_EXPORT.to_owned() }),
+        Err(_) => {
+            let reason = format!(
+                "users and policies are in RocksDB; nothing was changed. To convert them, run `{}`, or copy them from the \
+                 running RocketMQ with `mqadmin copyUser` and `copyAcl`. To discard them, write {{\"users\":[]}} into \
+                 config/auth.json",
+                import_command(settings)
+            );
+            Err(AclError::Content { path: rocksdb, reason })
+        }
     }
 }
 

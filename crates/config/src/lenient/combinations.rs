@@ -67,7 +67,7 @@ impl Corrections<'_> {
     fn store(&mut self) {
         // The broker still rejects a store that has data in RocksDB.
         if self.file.get("storeType").is_some_and(|name| name.trim() != "default") {
-            self.ignore("storeType", "this version of RaptorMQ has only the store type `default`");
+            self.ignore("storeType", "RaptorMQ has only the store type `default`, and `raptormq store import` converts a store that uses RocksDB");
         }
         self.map_list("deleteWhen", "expected hours from 0 to 23, such as 04;16", |item| {
             let digits = &item[..item.find(|c: char| !c.is_ascii_digit()).unwrap_or(item.len())];
