@@ -1,12 +1,12 @@
 //! Pulls that wait for their queue's next message (long polling).
 //!
 //! A suspended pull is registered with its queue, and occupies no thread and no lock. At the end of its turn, the I/O
-//! thread that appends a message wakes the matching pulls ([`wake_after_turn`]), whichever thread owns their connections.
-//! One task handles timeouts ([`run`]). Either way the pull runs once more and responds without waiting again; it is revalidated
-//! if topics, groups or settings have changed. Each queue counts its suspended pulls, so an append to a queue without
-//! any costs one load. With SYNC_FLUSH a message is readable only once it is on disk. If the turn ends before that, a
-//! task wakes the pulls after the flush ([`run_flushed`]). Java: `longpolling/PullRequestHoldService.java`, which only
-//! checks deadlines at its next tick.
+//! thread that appends a message wakes the matching pulls ([`wake_after_turn`]), whichever thread owns their
+//! connections. One task handles timeouts ([`run`]). Either way the pull runs once more and responds without waiting
+//! again; it is revalidated if topics, groups or settings have changed. Each queue counts its suspended pulls, so an
+//! append to a queue without any costs one load. With SYNC_FLUSH a message is readable only once it is on disk. If the
+//! turn ends before that, a task wakes the pulls after the flush ([`run_flushed`]). Java:
+//! `longpolling/PullRequestHoldService.java`, which only checks deadlines at its next tick.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

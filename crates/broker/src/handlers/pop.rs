@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{
-    LiteNotificationHeader, NotificationResponseHeader, PollingInfoResponseHeader, PopMessageRequestHeader, PopMessageResponseHeader,
+    LiteNotificationHeader, NotificationResponseHeader, PollingInfoResponseHeader, PopMessageRequestHeader,
+    PopMessageResponseHeader,
 };
 use raptormq_remoting::{Connection, Exchange, Output, Responder};
 use tokio::sync::{Notify, oneshot};

@@ -38,7 +38,10 @@ fn run(
     header: &PullMessageRequestHeader<'_>,
     is_lite: bool,
 ) -> Result<Reply, Failure> {
-    let pull = validate(&broker.consumers, call.peer.peer_addr(), header, is_lite, &call.turn.last_topic)?;
+    let pull = match validate(&broker.consumers, call.peer.peer_addr(), header, is_lite, &call.turn.last_topic) {
+        Ok(pull) => pull,
+        Err(failure) => return super::lite::pull_by_queue_name(broker, call, header, is_lite).unwrap_or(Err(failure)),
+    };
     if let Some(name) = super::lite::named_in(call) {
         return super::lite::pull(broker, call, header, pull, name);
     }

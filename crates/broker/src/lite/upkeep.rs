@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::Lite;
-use super::group::Group;
+use super::group::{Group, State};
 
 /// The longest sleep, because the clock may jump forward, and the interval between checks of the groups' settings.
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -34,11 +34,17 @@ impl Alarm {
 /// Runs for as long as the broker does.
 pub(crate) async fn run(lite: Arc<Lite>) {
     let (mut checked, mut expired) = (Instant::now(), Instant::now());
+    let mut log_end = 0;
     loop {
         let interval = Duration::from_millis(lite.core.settings().broker.lite_subscription_check_interval);
         if checked.elapsed() >= WAIT_MAX {
             checked = Instant::now();
             forget_invalid(&lite);
+            // Messages that an acting master still copies from its master do not pass through `arrivals`.
+            let before = std::mem::replace(&mut log_end, lite.core.store.log_max_offset());
+            if log_end != before && lite.core.is_slave() {
+                lite.all_groups().iter().for_each(|group| group.with(State::request_scan));
+            }
         }
         if expired.elapsed() >= interval {
             expired = Instant::now();

@@ -10,8 +10,8 @@ use crate::broker::Broker;
 use crate::cluster::{address_server, membership, registration, routes, slave_lag};
 use crate::consume::{long_polling, read_pools, rebalance, slow_groups};
 use crate::core::access_control;
-use crate::{lite, metrics};
 use crate::stats::SAMPLE_INTERVAL;
+use crate::{lite, metrics};
 
 /// How often the ACL files are checked for changes. Java: 5 s in `AclFileWatchService`.
 const ACL_INTERVAL: Duration = Duration::from_secs(1);

@@ -86,8 +86,11 @@ async fn messages_are_found_by_their_tag_only_if_tags_are_indexed() {
         for (name, body) in [("TAGS", "tagged"), ("KEYS", "keyed")] {
             peer.call(Message::new("T").property(name, "A").request(body)).await;
         }
-        let query = QueryMessageRequestHeader { topic: "T", key: "A", max_num: 9, begin_timestamp: 0, end_timestamp: i64::MAX };
-        let find = async |kind| peer.get(RequestCode::QUERY_MESSAGE, &(query.clone(), IndexTypeHeader { index_type: Some(kind) })).await;
+        let query =
+            QueryMessageRequestHeader { topic: "T", key: "A", max_num: 9, begin_timestamp: 0, end_timestamp: i64::MAX };
+        let find = async |kind| {
+            peer.get(RequestCode::QUERY_MESSAGE, &(query.clone(), IndexTypeHeader { index_type: Some(kind) })).await
+        };
         assert_eq!(bodies(&find("K").await), ["keyed"]);
         match is_indexed {
             true => assert_eq!(bodies(&find("T").await), ["tagged"]),

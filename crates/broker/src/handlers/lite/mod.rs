@@ -10,7 +10,7 @@ mod subscription;
 pub(super) use self::ack::{ack, change};
 pub(super) use self::pop::notification;
 pub(crate) use self::pop::pop;
-pub(super) use self::pull::pull;
+pub(super) use self::pull::{pull, pull_by_queue_name};
 pub(crate) use self::subscription::{subscribe, trigger};
 use super::call::Call;
 

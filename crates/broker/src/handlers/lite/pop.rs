@@ -65,8 +65,8 @@ pub(crate) fn notification(
     run(broker, call, request, poll_timeout(left_ms(&broker.core, header.born_time, header.poll_time)))
 }
 
-/// Whether the request must fail with SUBSCRIPTION_NOT_EXIST unless the broker has the client's complete set. RaptorMQ's
-/// proxy then repeats that set, so that a client need not wait for its own next repetition after a failover.
+/// Whether the request must fail with SUBSCRIPTION_NOT_EXIST unless the broker has the client's complete set.
+/// RaptorMQ's proxy then repeats that set, so that a client need not wait for its own next repetition after a failover.
 fn requires_subscription(call: &Call<'_, '_>) -> bool {
     call.request.fields.get("requireSubscription") == Some("true")
 }

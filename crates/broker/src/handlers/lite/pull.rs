@@ -4,19 +4,39 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_protocol::header::PullMessageRequestHeader;
-use raptormq_protocol::lite::queue_name;
+use raptormq_protocol::lite::{queue_name, split_queue_name};
 
+use crate::access::sender::Sender;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::consume::pull::Pull;
 use crate::consume::pull::response::without_queue;
-use crate::consume::pull::validation::pull_flag;
+use crate::consume::pull::validation::{pull_flag, validate};
 use crate::handlers::call::{Call, Reply};
 use crate::lite::validation::check_name;
 use crate::pop::polling::POLL_BYTES;
 
 /// How long a long poll waits at most for a lite topic that does not exist yet, and so cannot wake it.
 const ABSENT_WAIT_MS_MAX: i64 = 500;
+
+/// Serves a pull whose topic is the name of a lite topic's LMQ, as tools send it; `None` for any other topic.
+#[cold]
+pub(crate) fn pull_by_queue_name(
+    broker: &Broker,
+    call: &mut Call<'_, '_>,
+    header: &PullMessageRequestHeader<'_>,
+    is_lite_pull: bool,
+) -> Option<Result<Reply, Failure>> {
+    let (topic, name) = split_queue_name(header.topic)?;
+    let (core, header) = (&*broker.core, PullMessageRequestHeader { topic, ..header.clone() });
+    // The request was admitted for the name of the LMQ, but the permissions are those of the parent.
+    let validated = Sender::of(core, call.incoming())
+        .and_then(|sender| sender.may_consume(core, topic, header.consumer_group))
+        .and_then(|()| {
+            validate(&broker.consumers, call.peer.peer_addr(), &header, is_lite_pull, &call.turn.last_topic)
+        });
+    Some(validated.and_then(|validated| pull(broker, call, &header, validated, name)))
+}
 
 /// Serves a pull that was validated for the parent topic from its lite topic `name`.
 #[cold]

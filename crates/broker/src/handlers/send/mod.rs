@@ -130,19 +130,21 @@ fn accept(broker: &Broker, call: &mut Call<'_, '_>, send: Send<'_>) -> Result<Re
     if target.topic.kind != TopicKind::Ordinary || may_name_lmqs {
         return typed::accept(broker, call, &send, &parsed, &target);
     }
-    admit(broker, call, &send, &parsed, &target, call.request.body)
+    admit(broker, call, Message { send: &send, parsed: &parsed, body: call.request.body }, &target)
+}
+
+/// What a send stores.
+#[derive(Clone, Copy)]
+struct Message<'a> {
+    send: &'a Send<'a>,
+    parsed: &'a SendProperties<'a>,
+    body: &'a [u8],
 }
 
 /// The second half of [`accept`], once the target and the properties are final.
 #[inline(always)]
-fn admit(
-    broker: &Broker,
-    call: &Call<'_, '_>,
-    send: &Send<'_>,
-    parsed: &SendProperties<'_>,
-    target: &Target,
-    body: &[u8],
-) -> Result<Reply, Failure> {
+fn admit(broker: &Broker, call: &Call<'_, '_>, message: Message<'_>, target: &Target) -> Result<Reply, Failure> {
+    let Message { send, parsed, body } = message;
     let mut mode = match send.is_batch {
         true => {
             validation::batch(send)?;
@@ -156,7 +158,7 @@ fn admit(
     if body.is_empty() {
         return Err(validation::illegal(&broker.core));
     }
-    stage(broker, call, send, parsed, body, Destination { target, mode }).map(Reply::Turn)
+    stage(broker, call, message, Destination { target, mode }).map(Reply::Turn)
 }
 
 /// When a message reaches its destination queue.
@@ -210,9 +212,7 @@ struct Destination<'a> {
 fn stage(
     broker: &Broker,
     call: &Call<'_, '_>,
-    send: &Send<'_>,
-    parsed: &SendProperties<'_>,
-    body: &[u8],
+    Message { send, parsed, body }: Message<'_>,
     Destination { target, mode }: Destination<'_>,
 ) -> Result<StagedResponse, Failure> {
     let core = &*broker.core;

@@ -8,7 +8,7 @@ use raptormq_protocol::message::properties::{self, NAME_VALUE_SEPARATOR, PROPERT
 
 use super::send_properties::SendProperties;
 use super::validation::{self, Target};
-use super::{Send, admit};
+use super::{Message, Send, admit};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::core::Core;
@@ -42,7 +42,8 @@ pub(super) fn accept(
     if parsed.is_deferred() {
         check_quota(&broker.core, &text[queue_name])?;
     }
-    admit_typed(broker, call, &Send { properties: &text, ..*send }, &parsed, target, call.request.body)
+    let send = &Send { properties: &text, ..*send };
+    admit_typed(broker, call, Message { send, parsed: &parsed, body: call.request.body }, target)
 }
 
 fn accept_rewritten(broker: &Broker, call: &Call<'_, '_>, send: &Send<'_>, target: &Target) -> Result<Reply, Failure> {
@@ -72,20 +73,13 @@ fn accept_rewritten(broker: &Broker, call: &Call<'_, '_>, send: &Send<'_>, targe
     };
     let body = body.as_deref().unwrap_or(call.request.body);
     let target = Target { queue_id, topic: target.topic.clone(), ..*target };
-    admit_typed(broker, call, &Send { properties: &text, ..*send }, &parsed, &target, body)
+    admit_typed(broker, call, Message { send: &Send { properties: &text, ..*send }, parsed: &parsed, body }, &target)
 }
 
 /// The one copy of [`admit`] for these sends.
 #[inline(never)]
-fn admit_typed(
-    broker: &Broker,
-    call: &Call<'_, '_>,
-    send: &Send<'_>,
-    parsed: &SendProperties<'_>,
-    target: &Target,
-    body: &[u8],
-) -> Result<Reply, Failure> {
-    admit(broker, call, send, parsed, target, body)
+fn admit_typed(broker: &Broker, call: &Call<'_, '_>, message: Message<'_>, target: &Target) -> Result<Reply, Failure> {
+    admit(broker, call, message, target)
 }
 
 /// The properties with the message's lite topic as its only LMQ. A producer cannot name a lite topic's queue itself,

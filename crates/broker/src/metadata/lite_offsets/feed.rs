@@ -59,6 +59,10 @@ impl Feed {
         (self.first..=self.end()).contains(&next)
     }
 
+    fn drop_old_before(&mut self, saved: &Cursor) {
+        self.drop_first_while(|feed, added| feed.first < saved.next && added.elapsed() > RETENTION);
+    }
+
     fn drop_first_while(&mut self, is_dropped: impl Fn(&Feed, Instant) -> bool) {
         while let Some((chunk, added)) = self.chunks.front()
             && is_dropped(self, *added)
@@ -78,18 +82,19 @@ impl LiteOffsets {
         Cursor { next: feed.end(), snapshot: None }
     }
 
-    /// All changes after the cursor, and the new cursor; `None` if some are no longer retained.
+    /// All changes after the file's cursor, and the new cursor; `None` if some are no longer retained.
     pub(super) fn changes_after(&self, cursor: &Cursor) -> Option<(Vec<Bytes>, Cursor)> {
         let mut feed = self.feed.lock();
         self.collect_changes(&mut feed);
+        feed.drop_old_before(cursor);
         let chunks = feed.chunks.iter().skip(cursor.next.checked_sub(feed.first)? as usize);
         Some((chunks.map(|(chunk, _)| chunk.clone()).collect(), Cursor { next: feed.end(), snapshot: None }))
     }
 
-    /// Whether anything has changed after the cursor. Also frees the old changes before it.
+    /// Whether anything has changed after the file's cursor.
     pub(super) fn has_changes_after(&self, cursor: &Cursor) -> bool {
         let mut feed = self.feed.lock();
-        feed.drop_first_while(|feed, added| feed.first < cursor.next && added.elapsed() > RETENTION);
+        feed.drop_old_before(cursor);
         cursor.next != feed.end() || self.shared.has_changes.load(Ordering::Acquire)
     }
 

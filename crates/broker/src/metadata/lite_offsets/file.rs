@@ -57,6 +57,7 @@ impl OffsetsFile {
 
 impl LiteOffsets {
     /// Loads the table, and moves the offsets of lite topics that RocketMQ has written from `ordinary` into it.
+    #[expect(clippy::too_many_arguments, reason = "it runs before the core, which has all of these, exists")]
     pub(crate) fn open<C>(
         settings: &BrokerSettings,
         store: &Store,

@@ -288,7 +288,12 @@ async fn a_broker_with_one_database_and_both_timer_engines_is_continued() {
 async fn a_broker_of_5_3_3_is_continued_in_both_layouts() {
     // Its timers are in the wheel, which after a kill repeats the deliveries since its last checkpoint.
     assert_continues("5.3.3-v1-killed", &[]).await;
-    assert_continues("5.3.3-v2-stopped", &["TimersA"]).await;
+    // This one has only its metadata in RocksDB, and ran until its timers and popped messages were due.
+    let store = JavaStore::unpack("5.3.3-v2-stopped");
+    store.import();
+    let rig = store.start();
+    assert_metadata(&store, &rig.peer()).await;
+    assert_open_transaction_is_checked(&store, &rig.peer()).await;
 }
 
 #[tokio::test]

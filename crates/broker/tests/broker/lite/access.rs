@@ -19,7 +19,8 @@ fn requests(topic: &str, group: &str) -> [String; 5] {
     ]
 }
 
-/// The sender may consume `topicC` in `groupC`, neither of which exists, and has no permission for `topicA` and `groupA`.
+/// The sender may consume `topicC` in `groupC`, neither of which exists, and has no permission for `topicA` and
+/// `groupA`.
 async fn check(peer: &Peer, login: &str) {
     for text in requests("topicC", "groupC") {
         let (code, remark) = call(peer, &format!("{login} {text}")).await;

@@ -36,6 +36,7 @@ async fn pulls_and_searches_read_a_lite_topic_without_a_subscription() {
     fixture.clock.advance(1000);
     fixture.send("a1").await;
     assert_eq!(bodies(&fixture.ok(pull("a", Pull::new("P", 0))).await), ["a0", "a1"]);
+    assert_eq!(bodies(&fixture.ok(Pull::new("%LMQ%$P$b", 1).request()).await), ["b1"]);
     let search = crate::group::about(RequestCode::SEARCH_OFFSET_BY_TIMESTAMP, "P");
     let search = search.field("timestamp", &fixture.clock.now_ms().to_string());
     assert_eq!(offset(&fixture.ok(search.clone().field("liteTopic", "a")).await), 1);

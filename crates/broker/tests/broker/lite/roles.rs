@@ -1,6 +1,7 @@
 //! Lite topics across changes of the broker's role.
 
 use raptormq_protocol::body::OffsetOptionType;
+use raptormq_testkit::Cluster;
 
 use super::*;
 use crate::failover::in_both_modes;
@@ -80,4 +81,44 @@ async fn a_master_that_becomes_a_slave_ends_its_pops_and_forgets_its_clients() {
         .await;
     fixture.ok(subscribe("c", CompleteAdd, "a")).await;
     assert_eq!(fixture.consume("c").await, "a0");
+}
+
+#[tokio::test]
+async fn an_acting_master_delivers_and_the_returning_master_continues_from_its_offsets() {
+    let acting = [
+        ("enableSlaveActingMaster", "true"),
+        ("totalReplicas", "2"),
+        ("slaveReadEnable", "true"),
+        ("syncBrokerMemberGroupPeriod", "100"),
+        ("brokerHeartbeatInterval", "100"),
+    ];
+    let builder = acting.iter().fold(Cluster::builder(), |builder, (key, value)| builder.set(key, value));
+    let builder = builder.set_namesrv("supportActingMaster", "true").set_namesrv("notifyMinBrokerIdChanged", "true");
+    let mut cluster = builder.start().await.unwrap();
+    let peer_at = |address: &str| Peer::new(address.rsplit(':').next().unwrap().parse().unwrap());
+    let master = peer_at(cluster.broker_addr());
+    for request in [create_parent("P"), create_group("g", &[]), message("a").request("a0"), message("a").request("a1")]
+    {
+        assert!(master.call(request).await.is_success());
+    }
+    let slave = cluster.slave(1, &acting).await.unwrap();
+    let peer = peer_at(&slave.addr());
+    let has_group = Request::new(RequestCode::TRIGGER_LITE_DISPATCH).field("group", "g");
+    until("the slave has everything", async || {
+        bodies(&peer.call(Pull::new("P", 0).request()).await).len() == 2
+            && peer.call(has_group.clone()).await.is_success()
+    })
+    .await;
+    cluster.stop_broker().await;
+
+    until("the slave acts", async || peer.call(subscribe("c", CompleteAdd, "a")).await.is_success()).await;
+    let received = deliveries(&peer.call(pop("c", 32)).await);
+    assert_eq!(names(&received), "a0 a1");
+    assert!(peer.call(received[0].ack()).await.is_success());
+
+    cluster.restart_broker().await.unwrap();
+    let master = peer_at(cluster.broker_addr());
+    assert!(master.call(subscribe("c", CompleteAdd, "a")).await.is_success());
+    assert_eq!(names_in(&master.call(pop("c", 32)).await), "a1");
+    assert_eq!(peer.call(poll("c")).await.code, ResponseCode::SLAVE_NOT_AVAILABLE);
 }
