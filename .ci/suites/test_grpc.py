@@ -12,7 +12,6 @@ from runner.result import Failure, is_rpc_timeout
 from runner.users import INNER
 
 pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
-JARS_5_5 = CACHE / "java-cluster-5.5/lib"
 SIGNED = {"ACCESS_KEY": "consumer", "PRODUCER_ACCESS_KEY": "producer", "BOTH_ACCESS_KEY": "both", "SECRET_KEY": "kit-secret"}
 AUTO_CREATE = {"grpcAutoCreateTopicEnable": True, "grpcAutoCreateTopicQueueNums": 4}
 # Together they cover each message type, and both kinds of consumer.

@@ -8,6 +8,7 @@ stem ends the names of its topics and groups. The others read it.
 import json
 import os
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +16,7 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 import wire  # noqa: E402
 from launcher import TIMEOUT_S, until  # noqa: E402
-from wire import Broker, Message, now_ms  # noqa: E402
+from wire import Broker, Message, Response, now_ms  # noqa: E402
 
 # One broker must stop and the next one start before the pending work is due.
 DUE_MS = 1000 * int(os.environ.get("DUE_SECONDS", 100))
@@ -53,6 +54,20 @@ class Kind:
 
     def wait_for(self, body: str) -> None:
         until(f"{self.topic} has the message {body}", lambda: body in self.bodies(), PENDING_TIMEOUT_S)
+
+    def pop(self) -> Response:
+        return self.broker.pop(self.topic, self.group, 32, HOUR_MS)
+
+    def first_batch(self, pop: Callable[[], Response]) -> Response:
+        """A busy broker responds to a pop that has waited too long as if there were no messages."""
+        responses: list[Response] = []
+
+        def has_messages() -> bool:
+            responses.append(pop())
+            return bool(responses[-1].body)
+
+        until(f"a pop of {self.topic} has messages", has_messages)
+        return responses[-1]
 
     def check_not_due(self) -> None:
         if now_ms() > self.notes["due"] - 5000:
@@ -122,7 +137,7 @@ class Lite(Kind):
         self.broker.create_group(self.group, attributes={"+lite.bind.topic": self.topic})
         self.send("a 0", "b 0", "a 1")
         until("the lite topic has its messages", lambda: self.broker.read(self.topic, liteTopic="a") == ["a 0", "a 1"])
-        popped = self.broker.pop_lite(self.topic, self.group, ["a"], HOUR_MS)
+        popped = self.first_batch(lambda: self.broker.pop_lite(self.topic, self.group, ["a"], HOUR_MS))
         expect("a lite topic is popped", popped.bodies(), ["a 0", "a 1"])
         for offset in range(2):
             self.broker.ack(self.topic, self.group, popped.fields, offset, liteTopic="a")
@@ -156,7 +171,7 @@ class Priority(Kind):
         self.wait_for("0")
 
     def finish(self) -> None:
-        found = [(message.queue, message.body) for message in self.broker.pop(self.topic, self.group, 32, HOUR_MS).messages()]
+        found = [(message.queue, message.body) for message in self.first_batch(self.pop).messages()]
         expect("messages are popped by priority", found, [(3, "3"), (3, "9"), (2, "2"), (1, "1"), (0, "0")])
 
 
@@ -227,7 +242,7 @@ class Pops(Kind):
         for body in ["acknowledged", "acknowledged at the next broker", "in flight", "waiting"]:
             self.broker.send(self.topic, body)
         self.wait_for("waiting")
-        popped = self.broker.pop(self.topic, self.group, 3, DUE_MS)
+        popped = self.first_batch(lambda: self.broker.pop(self.topic, self.group, 3, DUE_MS))
         expect("messages are popped", len(popped.bodies()), 3)
         self.broker.ack(self.topic, self.group, popped.fields, 0)
         self.notes |= {"popped": popped.fields, "due": int(popped.fields["popTime"]) + DUE_MS}
@@ -235,20 +250,17 @@ class Pops(Kind):
     def resume(self) -> None:
         self.check_not_due()
         self.broker.ack(self.topic, self.group, self.notes["popped"], 1)
-        expect("messages in flight stay invisible", self.pop(), ["waiting"])
+        expect("messages in flight stay invisible", self.first_batch(self.pop).bodies(), ["waiting"])
 
     def finish(self) -> None:
         received: list[str] = []
 
         def is_redelivered() -> bool:
-            received.extend(self.pop())
+            received.extend(self.pop().bodies())
             return "in flight" in received
 
         until("the message in flight is redelivered", is_redelivered, PENDING_TIMEOUT_S)
-        expect("the messages that are redelivered", received + self.pop(), ["in flight"])
-
-    def pop(self) -> list[str]:
-        return self.broker.pop(self.topic, self.group, 32, HOUR_MS).bodies()
+        expect("the messages that are redelivered", received + self.pop().bodies(), ["in flight"])
 
 
 # Those with a deadline come last.
