@@ -3,7 +3,7 @@
 use raptormq_protocol::lite::{QUEUE_PREFIX, split_queue_name};
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::message::sys_flag;
-use raptormq_protocol::names::DEAD_LETTER_PREFIX;
+use raptormq_protocol::names::{DEAD_LETTER_PREFIX, TRANS_CHECK_MAX_TIME_TOPIC};
 
 use crate::consume_queue::lmq;
 use crate::consume_queue::table::is_directory_name;
@@ -24,12 +24,14 @@ pub(crate) fn begins_with_own(names: &str, parent: &str) -> bool {
 }
 
 /// Whether a message of `topic` that names a lite topic is added to it. Only the parent's messages are, unless LMQs are
-/// enabled: then any topic can feed any LMQ. `facts` are the message's.
+/// enabled: then any topic can feed any LMQ. Dead letters and uncommitted transactions never do. `facts` are the
+/// message's.
 pub(crate) fn feeds(name: &str, topic: &str, facts: &DispatchProperties<'_>, has_lmqs: bool) -> bool {
     (has_lmqs || begins_with_own(name, topic))
         && facts.inner_base.is_none()
         && !topic.starts_with(DEAD_LETTER_PREFIX)
         && !topic.starts_with(TRANSACTION_TOPIC_PREFIX)
+        && topic != TRANS_CHECK_MAX_TIME_TOPIC
 }
 
 /// The lite topics of a record in the log, with its offsets there.

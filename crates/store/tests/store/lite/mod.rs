@@ -95,9 +95,15 @@ fn only_the_parent_feeds_a_lite_topic_unless_lmqs_are_enabled() {
         let options = StoreOptions { light_enabled, ..mixed_options() };
         let [master, slave] = [(); 2].map(|()| open_with(options.clone(), &MemoryDisk::default(), &clock()));
         send(&master, "a", 0..2);
-        for topic in
-            ["%RETRY%g", "%DLQ%g", "rmq_sys_wheel_timer", "SCHEDULE_TOPIC_XXXX", "RMQ_SYS_TRANS_HALF_TOPIC", "B"]
-        {
+        for topic in [
+            "%RETRY%g",
+            "%DLQ%g",
+            "rmq_sys_wheel_timer",
+            "SCHEDULE_TOPIC_XXXX",
+            "RMQ_SYS_TRANS_HALF_TOPIC",
+            "TRANS_CHECK_MAX_TIME_TOPIC",
+            "B",
+        ] {
             put(&master, topic, 0, &message(&9_u32.to_be_bytes(), &[&forged]));
         }
         // A stored message brings its old offset when it is stored again.
