@@ -41,7 +41,13 @@ pub(crate) fn query_consumer_offset(
         header.queue_id,
         known.as_deref(),
     );
-    if let Some(offset) = known.and_then(|progress| broker.pops.offset(&progress)).filter(|offset| *offset >= 0) {
+    let committed = known.and_then(|progress| broker.pops.offset(&progress)).filter(|offset| *offset >= 0);
+    // A start moves the offsets in the LMQs of lite topics to their own table, also those of groups that pull.
+    let in_lite_topic = || {
+        let queue = find_queue(core, header.topic, header.queue_id).filter(|queue| queue.is_lite())?;
+        core.lite_offsets.get(&core.store, header.consumer_group, &queue)
+    };
+    if let Some(offset) = committed.or_else(in_lite_topic) {
         return Ok(call.success_with(&OffsetResponseHeader { offset }));
     }
     let not_found = |remark| Err(Failure::new(ResponseCode::QUERY_NOT_FOUND, remark));

@@ -176,6 +176,7 @@ async fn offsets_go_to_rocketmq_and_back_with_or_without_lmqs() {
         let peer = rig.peer();
         assert_eq!((position(&peer, "a").await, position(&peer, "b").await), (Some((2, 3)), Some((0, 3))));
         assert_eq!(offset(&peer.call(about(RequestCode::QUERY_CONSUMER_OFFSET, "T")).await), 3);
+        assert_eq!(offset(&peer.call(about(RequestCode::QUERY_CONSUMER_OFFSET, "%LMQ%$P$a")).await), 2);
         ok(&peer, commit(4)).await;
         ok(&peer, move_to("a", 3)).await;
         rig.restart().await;
