@@ -147,14 +147,15 @@ impl Subject<'_> {
     }
 
     fn unacked(&self, unacked: Unacked, is_discarded: bool) -> Reading {
-        let Unacked { pop_time_ms, due_ms, is_postponed, repeats, is_settled } = unacked;
-        let has_failed = due_ms <= self.pops.core.now_ms() || (is_postponed && self.history.is_push);
-        let reading = match (is_discarded, has_failed) {
+        let Unacked { pop_time_ms, due_ms, is_postponed, is_suspended, repeats, is_settled } = unacked;
+        let is_returned = due_ms <= self.pops.core.now_ms() || is_suspended || (is_postponed && self.history.is_push);
+        let reading = match (is_discarded, is_returned) {
             // If it was revived, its retry supersedes this.
             _ if is_settled => Reading::unknown(Reason::OffsetJumped),
             (true, true) => Reading::new(Skipped, Some(Reason::OffsetReset)),
             (false, true) => {
-                Reading { next_ms: Some(due_ms), repeats: repeats.saturating_add(1), ..Reading::new(Retrying, None) }
+                let repeats = repeats.saturating_add(i32::from(!is_suspended));
+                Reading { next_ms: Some(due_ms), repeats, ..Reading::new(Retrying, None) }
             }
             (_, false) => Reading { next_ms: Some(due_ms), repeats, ..Reading::new(InFlight, None) },
         };

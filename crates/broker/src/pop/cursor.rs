@@ -108,6 +108,16 @@ impl Buffered {
     fn new(buffer: &Buffer, receipt: Receipt, offsets: Vec<i64>, held_since_ms: Option<i64>) -> Buffered {
         Buffered { receipt, offsets, held_since_ms, is_postponed: false, is_suspended: false, _counted: buffer.clone() }
     }
+
+    fn unacked(&self) -> Unacked {
+        Unacked {
+            pop_time_ms: self.receipt.pop_time_ms,
+            due_ms: self.receipt.due_ms(),
+            is_postponed: self.is_postponed,
+            is_suspended: self.is_suspended,
+            ..Unacked::default()
+        }
+    }
 }
 
 /// An offset that may be stored once the records that were drained with it are durable.
@@ -196,7 +206,7 @@ impl Cursor {
             if !state.is_retired {
                 state.written.expire(now_ms);
                 for (_, checkpoint) in state.checkpoints.extract_if(.., |_, checkpoint| !stays(checkpoint)) {
-                    state.written.add(remembered, checkpoint.receipt, &checkpoint.offsets, checkpoint.is_postponed);
+                    state.written.add(remembered, checkpoint.receipt, &checkpoint.offsets, checkpoint.unacked());
                     records.push(self.record(checkpoint));
                 }
                 let acks = std::mem::take(&mut state.acks).into_values();
@@ -340,13 +350,11 @@ impl State {
             return popped;
         }
         let buffered = self.checkpoints.values().filter(|checkpoint| checkpoint.offsets.contains(&offset));
-        let buffered = buffered.map(|&Buffered { receipt, is_postponed, .. }| Unacked {
-            pop_time_ms: receipt.pop_time_ms,
-            due_ms: receipt.due_ms(),
-            is_postponed,
-            ..Unacked::default()
-        });
-        match buffered.chain(self.written.pops_of(offset)).max_by_key(|unacked| unacked.pop_time_ms) {
+        match buffered
+            .map(Buffered::unacked)
+            .chain(self.written.pops_of(offset))
+            .max_by_key(|unacked| unacked.pop_time_ms)
+        {
             Some(unacked) => Popped::Unacked(unacked),
             None if self.written.is_complete_for(offset) => Popped::Closed,
             None => Popped::Unknown,

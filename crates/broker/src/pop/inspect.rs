@@ -28,6 +28,8 @@ pub(crate) struct Unacked {
     pub(crate) due_ms: i64,
     /// The consumer has chosen that time after it received the message.
     pub(crate) is_postponed: bool,
+    /// The next delivery does not count as another attempt.
+    pub(crate) is_suspended: bool,
     /// For an ordered pop: how often the message was delivered before.
     pub(crate) repeats: i32,
     /// The checkpoint has been revived or discarded.
@@ -119,7 +121,7 @@ impl PopLog {
         for (position, entry) in (from..).zip(&entries) {
             let code = core.store.extension(queue, entry)?.map_or(entry.tags_code, |extension| extension.tags_code);
             let record = if codes.contains(&code) { revive::read(core, entry)? } else { None };
-            let Some((Record { id, is_ack, offsets, due_ms, .. }, _)) = record else { continue };
+            let Some((Record { id, is_ack, offsets, due_ms, is_suspended, .. }, _)) = record else { continue };
             let is_wanted = |offset: &i64| {
                 messages.contains(&Position { topic: &id.topic, queue_id: id.queue_id, offset: *offset })
             };
@@ -130,7 +132,7 @@ impl PopLog {
                     let (pop_time_ms, is_settled) = (id.pop_time_ms, position <= settled);
                     self.checkpoints.insert(
                         (id.clone(), offset),
-                        Unacked { pop_time_ms, due_ms, is_settled, ..Unacked::default() },
+                        Unacked { pop_time_ms, due_ms, is_suspended, is_settled, ..Unacked::default() },
                     );
                 }
             }

@@ -27,8 +27,7 @@ pub(super) struct WrittenCheckpoints {
 
 struct Open {
     offsets: Vec<i64>,
-    due_ms: i64,
-    is_postponed: bool,
+    pop: Unacked,
     _counted: Buffer,
 }
 
@@ -38,10 +37,9 @@ impl WrittenCheckpoints {
     }
 
     /// Remembers a checkpoint that is being written. `count` counts the entries of all cursors.
-    pub(super) fn add(&mut self, count: &Buffer, receipt: Receipt, offsets: &[i64], is_postponed: bool) {
+    pub(super) fn add(&mut self, count: &Buffer, receipt: Receipt, offsets: &[i64], pop: Unacked) {
         if count.len() < COUNT_MAX {
-            let open =
-                Open { offsets: offsets.to_vec(), due_ms: receipt.due_ms(), is_postponed, _counted: count.clone() };
+            let open = Open { offsets: offsets.to_vec(), pop, _counted: count.clone() };
             self.open.insert(receipt.key(), open);
             return;
         }
@@ -73,13 +71,7 @@ impl WrittenCheckpoints {
 
     /// The remembered pops of a message that have no ack.
     pub(super) fn pops_of(&self, offset: i64) -> impl Iterator<Item = Unacked> {
-        let own = self.open.iter().filter(move |(_, open)| open.offsets.contains(&offset));
-        own.map(|(&(_, pop_time_ms), &Open { due_ms, is_postponed, .. })| Unacked {
-            pop_time_ms,
-            due_ms,
-            is_postponed,
-            ..Unacked::default()
-        })
+        self.open.values().filter(move |open| open.offsets.contains(&offset)).map(|open| open.pop)
     }
 
     /// Whether every open checkpoint of a message is known to be in memory.
@@ -88,7 +80,7 @@ impl WrittenCheckpoints {
     }
 
     pub(super) fn expire(&mut self, now_ms: i64) {
-        for (_, open) in self.open.extract_if(.., |_, open| now_ms >= open.due_ms.saturating_add(LATE_MS)) {
+        for (_, open) in self.open.extract_if(.., |_, open| now_ms >= open.pop.due_ms.saturating_add(LATE_MS)) {
             self.forgotten_max = self.forgotten_max.max(open.offsets.last().copied());
         }
     }

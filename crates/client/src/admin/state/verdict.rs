@@ -198,11 +198,28 @@ fn reading(copy: &StoredCopy, group: &str) -> Option<Reading> {
         _ if copy.is_waiting() => Reading { next_ms: copy.due_ms, ..Reading::new(DeliveryState::Waiting, None) },
         _ => copy.readings.get(group)?.clone(),
     };
-    let is_retry = copy.audience != Audience::Topic && copy.reconsume_times > 0;
+    let is_retry = copy.audience != Audience::Topic && (copy.reconsume_times > 0 || is_revived(copy));
     Some(match reading.state {
         DeliveryState::Waiting if is_retry => Reading { state: DeliveryState::Retrying, ..reading },
         _ => reading,
     })
+}
+
+/// Whether the broker stored the copy when the invisible time of a pop ended.
+fn is_revived(copy: &StoredCopy) -> bool {
+    // The broker also moves messages from the pull retry topic, which name their original topic.
+    copy.property(name::FIRST_POP_TIME).is_some() && copy.property(name::RETRY_TOPIC).is_none()
+}
+
+/// Whether the copy is the return of a suspended message, which keeps the count of the copy before it.
+fn is_resumed(copy: &StoredCopy, previous: Option<&StoredCopy>) -> bool {
+    let first_pop = copy.property(name::FIRST_POP_TIME);
+    let is_same_attempt = |previous: &StoredCopy| {
+        (&previous.topic, previous.reconsume_times) == (&copy.topic, copy.reconsume_times)
+            && first_pop.is_some()
+            && previous.property(name::FIRST_POP_TIME) == first_pop
+    };
+    (copy.reconsume_times <= 0 && is_revived(copy)) || previous.is_some_and(is_same_attempt)
 }
 
 fn group_events(steps: &[(&BrokerCopy, Reading)]) -> Vec<Event> {
@@ -212,6 +229,7 @@ fn group_events(steps: &[(&BrokerCopy, Reading)]) -> Vec<Event> {
     own_copies.sort_by_key(|own| (own.copy.stored_ms, own.copy.log_offset));
     for own in own_copies {
         let copy = &own.copy;
+        let was_suspended = is_resumed(copy, previous);
         // A retry is stored again when it is due, and when it moves to a pop retry topic.
         let is_moved = previous.replace(copy).is_some_and(|previous| {
             (&previous.audience, previous.reconsume_times) == (&copy.audience, copy.reconsume_times)
@@ -221,6 +239,7 @@ fn group_events(steps: &[(&BrokerCopy, Reading)]) -> Vec<Event> {
         match copy.audience {
             _ if is_moved => {}
             Audience::DeadLetter(_) => events.push(own.event(EventKind::DeadLettered)),
+            _ if was_suspended => {}
             _ if copy.reconsume_times <= 0 => events.push(own.event(EventKind::Resent)),
             _ => events
                 .push(Event { attempt: Some(copy.reconsume_times.saturating_add(1)), ..own.event(EventKind::Retry) }),

@@ -54,6 +54,25 @@ async fn a_revived_message_is_retried_and_then_consumed_or_dead_lettered() {
 }
 
 #[tokio::test]
+async fn a_suspension_is_neither_a_failed_attempt_nor_a_resend() {
+    let mut scene = Scene::start(&[]).await;
+    scene.send("later soon").await;
+    let popped = scene.pop("g", "").await;
+    scene.settle("g", &popped[0], &format!("invisibleTime={HOUR_MS},suspend=true")).await;
+    scene.settle("g", &popped[1], "invisibleTime=0,suspend=true").await;
+    assert_eq!(scene.states("g", "later soon").await, "Retrying#1 Retrying#1");
+    for (count, change) in [(1, "invisibleTime=0"), (2, "invisibleTime=0,suspend=true")] {
+        until("it is revived", async || scene.peer.max_offset("%RETRY%g_T", 0).await == count).await;
+        assert_eq!(scene.states("g", "soon").await, format!("Retrying#{count}"));
+        scene.settle("g", &scene.pop("g", "pollTime=5000").await[0], change).await;
+    }
+    until("it is revived", async || scene.peer.max_offset("%RETRY%g_T", 0).await == 3).await;
+    assert_eq!(scene.timeline("g", "soon").await, [EventKind::Retry]);
+    scene.restart().await;
+    assert_eq!(scene.states("g", "later soon").await, "Retrying#1 Retrying#2");
+}
+
+#[tokio::test]
 async fn a_late_start_a_filter_and_a_reset_are_not_taken_for_consumption() {
     let scene = Scene::start(&[("initPopOffsetByCheckMsgInMem", "false")]).await;
     scene.send("early other").await;
