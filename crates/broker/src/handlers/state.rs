@@ -50,7 +50,7 @@ pub(crate) fn of_message(
     later(broker, call, &broker.consumers.read_pools.queries, move |broker, sender| {
         let (unique_key, group) = (unique_key.as_deref(), group.as_deref());
         let header = MessageStateRequestHeader { topic: &topic, unique_key, log_offset, group };
-        message_state::report(&broker.pops, sender, &header).map_err(disk_failure)
+        message_state::report(&broker.lite, sender, &header).map_err(disk_failure)
     })
 }
 

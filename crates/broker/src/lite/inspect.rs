@@ -6,6 +6,7 @@ use raptormq_protocol::body::LiteSubscriber;
 use raptormq_store::Queue;
 
 use super::Lite;
+use crate::pop::inspect::Popped;
 
 /// The client id that represents all members of a wildcard group.
 const WILDCARD_CLIENT: &str = "*";
@@ -81,6 +82,11 @@ impl Lite {
             });
         }
         counts
+    }
+
+    /// The state of a message in the group's last batch of a lite topic; `None` if it is not in that batch.
+    pub(crate) fn popped(&self, group: &str, queue: &Queue, offset: i64) -> Option<Popped> {
+        self.group(group)?.with(|state| state.batches.get(queue)?.popped(offset))
     }
 
     /// The unacknowledged messages of the batch that blocks a lite topic.

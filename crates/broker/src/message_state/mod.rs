@@ -1,10 +1,11 @@
 //! Where a message is, and what each group has done with it. [`copies`] finds its records through the index, and
-//! [`readings`] compares them with the groups' offsets, histories and pops. The client combines the reports of all
-//! brokers. Everything here may wait for the disk.
+//! [`readings`] compares them with the groups' offsets, histories and pops; [`lite_groups`] does so for lite topics. The
+//! client combines the reports of all brokers. Everything here may wait for the disk.
 //!
 //! Layer: above `group_state`. It has no state of its own.
 
 mod copies;
+mod lite_groups;
 mod readings;
 
 use std::collections::BTreeSet;
@@ -19,6 +20,7 @@ use self::readings::Readings;
 use crate::access::sender::Sender;
 use crate::core::Core;
 use crate::group_state;
+use crate::lite::Lite;
 use crate::metadata::names::{self, TIMER_TOPIC};
 use crate::pop::Pops;
 
@@ -52,15 +54,19 @@ pub(crate) fn find(pops: &Pops, sender: &Sender, request: &FindRequest) -> io::R
 }
 
 /// The copies of one message, and their state in the groups that the sender may see.
-pub(crate) fn report(pops: &Pops, sender: &Sender, request: &MessageStateRequestHeader<'_>) -> io::Result<CopyReport> {
-    let (core, topic) = (&*pops.core, request.topic);
+pub(crate) fn report(lite: &Lite, sender: &Sender, request: &MessageStateRequestHeader<'_>) -> io::Result<CopyReport> {
+    let (core, pops, topic) = (&*lite.core, &*lite.pops, request.topic);
     let is_asked = |group: &str| request.group.is_none_or(|only| only == group);
     let is_wanted = |copy: &StoredCopy| copy.origin == topic && copy.audience.group().is_none_or(is_asked);
     let mut search = Search::new(pops, sender, &is_wanted);
     let mut readers = core.offsets.groups_of(topic);
     readers.extend(core.offsets.histories.groups_of(topic));
     readers.extend(pops.consumers.clients.groups_of(topic));
+    let bound = lite_groups::of_parent(core, topic);
+    readers.extend(bound.iter().cloned());
     readers.retain(|group| is_asked(group) && !names::is_system_group(group) && sender.can_see_group(core, group));
+    let (lite_readers, mut readers): (BTreeSet<String>, BTreeSet<String>) =
+        readers.into_iter().partition(|group| bound.contains(group));
     // A group is done with a copy only after its retry is stored. So copies are searched again after they were read.
     let (mut read_count, mut from_ms, started_ms) = (0, 0, core.now_ms());
     for round in 0.. {
@@ -79,9 +85,11 @@ pub(crate) fn report(pops: &Pops, sender: &Sender, request: &MessageStateRequest
             break;
         }
         Readings::new(pops, search.deadline).add(unread, &readers)?;
+        lite_groups::add_readings(lite, unread, &lite_readers)?;
         (read_count, from_ms) = (search.report.copies.len(), started_ms - RECENT_MS);
     }
     let mut report = search.report;
+    readers.extend(lite_readers);
     readers.extend(report.copies.iter().filter_map(|copy| copy.audience.group()).map(str::to_owned));
     for group in readers {
         let queue_id = report.copies.iter().find(|copy| copy.topic == topic).map_or(0, |copy| copy.queue_id);

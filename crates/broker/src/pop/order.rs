@@ -110,14 +110,15 @@ impl OrderInfo {
     }
 
     /// The state of a message; `None` if it does not belong to this pop.
-    pub(super) fn popped(&self, offset: i64) -> Option<Popped> {
+    pub(crate) fn popped(&self, offset: i64) -> Option<Popped> {
         if self.acked & (1 << self.offsets().position(|popped| popped == offset)?) != 0 {
             return Some(Popped::AckedInOrder);
         }
         let due_ms =
             self.visible_ms.get(&offset).copied().unwrap_or(self.pop_time_ms.saturating_add(self.invisible_ms));
         let repeats = self.counts.get(&offset).copied().unwrap_or(0);
-        Some(Popped::Unacked(Unacked { pop_time_ms: self.pop_time_ms, due_ms, repeats, ..Unacked::default() }))
+        let (pop_time_ms, is_suspended) = (self.pop_time_ms, self.is_suspended);
+        Some(Popped::Unacked(Unacked { pop_time_ms, due_ms, is_suspended, repeats, ..Unacked::default() }))
     }
 
     /// Acknowledges a message and returns the group's new offset; `None` if it does not belong to this pop.

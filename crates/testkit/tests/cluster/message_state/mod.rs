@@ -3,6 +3,7 @@
 
 mod access;
 mod brokers;
+mod lite;
 mod pop;
 mod pull;
 mod search;

@@ -1,0 +1,72 @@
+//! What a group that consumes lite topics has done with a message, judging by its offset and its batch. The broker
+//! keeps no history for lite topics, so it cannot tell whether an offset passed a message by an ack or by a reset.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use raptormq_protocol::lite::split_queue_name;
+use raptormq_protocol::message::properties::name;
+use raptormq_protocol::state::DeliveryState::{Consumed, Filtered, InFlight, Retrying, Unknown, Waiting};
+use raptormq_protocol::state::{Audience, Reading, Reason, StoredCopy};
+
+use crate::core::Core;
+use crate::lite::Lite;
+use crate::pop::inspect::{Popped, Unacked};
+
+/// The groups that are bound to a topic and do not read its own queues.
+pub(super) fn of_parent(core: &Core, topic: &str) -> BTreeSet<String> {
+    let mut groups = BTreeSet::new();
+    core.groups.for_each_lite(|group, settings| {
+        if settings.parent == topic && !core.offsets.has_any(group, topic) {
+            groups.insert(group.to_owned());
+        }
+    });
+    groups
+}
+
+/// Adds the readings of these groups to the copies that are in the parent topic.
+pub(super) fn add_readings(lite: &Lite, copies: &mut [StoredCopy], groups: &BTreeSet<String>) -> io::Result<()> {
+    for copy in copies.iter_mut().filter(|copy| copy.audience == Audience::Topic && !copy.is_waiting()) {
+        for group in groups {
+            let reading = read(lite, group, copy)?;
+            copy.readings.insert(group.clone(), reading);
+        }
+    }
+    Ok(())
+}
+
+fn read(lite: &Lite, group: &str, copy: &StoredCopy) -> io::Result<Reading> {
+    let (core, store) = (&*lite.core, &lite.core.store);
+    let Some((queue_name, offset)) = place(copy) else { return Ok(Reading::new(Filtered, None)) };
+    let queue = match store.queue(queue_name, 0) {
+        Some(queue) if store.log_offset_of(&queue, offset)? == Some(copy.log_offset) => queue,
+        // The lite topic was deleted, and the group's offset with it.
+        _ => return Ok(Reading::new(Unknown, None)),
+    };
+    // The batch is read before the offset, or a message that is acknowledged in between would seem to be waiting.
+    let popped = lite.popped(group, &queue, offset);
+    Ok(match popped {
+        _ if core.lite_offsets.get(store, group, &queue).is_some_and(|committed| offset < committed) => {
+            Reading::unknown(Reason::UnsupportedBroker)
+        }
+        _ if core.is_slave() => Reading::unknown(Reason::NoMaster),
+        Some(Popped::Unacked(Unacked { pop_time_ms, due_ms, is_suspended, repeats, .. })) => {
+            let (state, repeats) = match (is_suspended, due_ms <= core.now_ms()) {
+                (true, _) => (Retrying, repeats),
+                (false, true) => (Retrying, repeats.saturating_add(1)),
+                (false, false) => (InFlight, repeats),
+            };
+            Reading { next_ms: Some(due_ms), repeats, since_ms: pop_time_ms, ..Reading::new(state, None) }
+        }
+        Some(Popped::AckedInOrder) => Reading::new(Consumed, None),
+        _ => Reading::new(Waiting, None),
+    })
+}
+
+/// The queue of the message's lite topic, and its offset there.
+fn place(copy: &StoredCopy) -> Option<(&str, i64)> {
+    let queue_names = copy.property(name::INNER_MULTI_DISPATCH)?.split(',');
+    let mut places = queue_names.zip(copy.property(name::INNER_MULTI_QUEUE_OFFSET)?.split(','));
+    let (queue_name, offset) = places.find(|(queue_name, _)| split_queue_name(queue_name).is_some())?;
+    Some((queue_name, offset.parse().ok()?))
+}
