@@ -261,6 +261,15 @@ mod tests {
     }
 
     #[test]
+    fn the_sums_over_lite_topics_blame_no_message() {
+        let queue = MessageQueue { topic: "P".into(), broker_name: "b".into(), queue_id: -1 };
+        let offsets = OffsetWrapper { consumer_offset: 1, pull_offset: 3, broker_offset: 3, last_timestamp: 0 };
+        let progress = QueueProgress { stuck: true, ..QueueProgress::new(queue.clone(), &offsets) };
+        let facts = QueueFacts { queue: &queue, state: None, report: None, has_members: true, is_fifo: false };
+        assert!(of_standstill(&[facts.interpret(&progress)], 2).is_none());
+    }
+
+    #[test]
     fn filtered_messages_may_wait_for_a_long_poll() {
         let code = |client, lag_seconds| {
             let idle = Queue { is_stuck: false, lag_seconds, ..caching(0, 0) };

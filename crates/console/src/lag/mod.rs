@@ -84,7 +84,8 @@ pub(crate) async fn diagnose(
         rates: group.rates,
         listing,
     });
-    let heads = lagging.into_iter().map(|queue| queue.head).collect();
+    // The sums over a group's lite topics have the queue id -1, and no head.
+    let heads = lagging.into_iter().map(|queue| queue.head).filter(|head| head.queue_id >= 0).collect();
     Diagnosis { cause, rates: group.rates, mode, heads }
 }
 

@@ -88,7 +88,15 @@ pub(super) struct QueueFacts<'a> {
 }
 
 impl QueueFacts<'_> {
+    /// Whether the offsets are the sums over a group's lite topics, which locate no message.
+    fn is_sum(&self) -> bool {
+        self.queue.queue_id < 0
+    }
+
     pub(super) fn mode(&self) -> Option<Mode> {
+        if self.is_sum() {
+            return None;
+        }
         if let Some(report) = self.report.filter(|report| report.mq_table.contains_key(self.queue)) {
             let is_orderly = report.properties.get(ORDERLY_PROPERTY).is_some_and(|value| value == "true");
             return Some(if is_orderly { Mode::Orderly } else { Mode::Pull });
@@ -114,7 +122,8 @@ impl QueueFacts<'_> {
     }
 
     pub(super) fn interpret(&self, progress: &QueueProgress) -> LaggingQueue {
-        let (mode, standstill) = (self.mode(), progress.stuck.then(|| self.standstill(progress)).flatten());
+        let is_stuck = progress.stuck && !self.is_sum();
+        let (mode, standstill) = (self.mode(), is_stuck.then(|| self.standstill(progress)).flatten());
         let is_in_listener = self.held().is_some_and(|held| held.transaction_msg_count > 0) && !self.is_failing();
         let head = Head {
             topic: progress.topic.clone(),

@@ -37,6 +37,8 @@ async fn lite_topics_are_counted_looked_up_and_ranked_by_lag() {
     assert_eq!(caller.request("topic/lite?topic=T&liteTopic=a.b", None).await.status_code, 400);
     let lag = caller.until("group/lite?group=g", |lag| lag["lag"] == 4).await;
     assert_eq!(column(&lag["rows"], "liteTopic"), ["many", "few"]);
+    let group = caller.until("group?group=g", |detail| detail["queues"][0]["lag"] == 4).await;
+    assert_eq!(group["diagnosis"]["heads"], json!([]));
 
     let location =
         json!({ "topic": "T", "broker": sent["broker"], "queueId": sent["queueId"], "offset": sent["offset"] });
