@@ -45,6 +45,9 @@ impl Message {
     pub fn copy_of(stored: &MessageExt) -> Message {
         const COPIED: [&str; 5] = [name::UNIQ_KEY, name::TAGS, name::KEYS, name::SHARDING_KEY, name::TRACE_CONTEXT];
         let copied = stored.properties.iter().filter(|(key, _)| COPIED.contains(key) || !name::ALL.contains(key));
+        // A broker sets the group on the retries of a pop.
+        let was_retried = stored.property(name::FIRST_POP_TIME).is_some();
+        let copied = copied.filter(|(key, _)| !(was_retried && *key == name::ORIGIN_GROUP));
         let copy = Message::new(&stored.topic, stored.body.clone()).flag(stored.flag);
         copied.fold(copy, |copy, (key, value)| copy.put(key, value.to_owned()))
     }

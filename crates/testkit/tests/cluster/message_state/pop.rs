@@ -1,6 +1,7 @@
 //! Groups that pop, as gRPC consumers do.
 
 use raptormq_client::state::{ConsumeMode, EventKind, SkipOutcome};
+use raptormq_client::{Message, MessageExt};
 use raptormq_protocol::code::RequestCode;
 
 use super::{HOUR_MS, Scene, queue};
@@ -51,6 +52,11 @@ async fn a_revived_message_is_retried_and_then_consumed_or_dead_lettered() {
     assert_eq!(scene.states("g_1", "second dead").await, "Consumed#2 DeadLettered");
     assert_eq!(scene.timeline("g_1", "dead").await, [EventKind::Retry, EventKind::DeadLettered]);
     assert_eq!(scene.admin.message_state(&retry, None).await.unwrap().message.location.topic, "T");
+
+    assert_eq!(retry.property("ORIGIN_GROUP"), Some("g_1"));
+    scene.send_message(Message::copy_of(&MessageExt { topic: "T".to_owned(), ..retry })).await;
+    until("the copy is readable", async || !scene.peer.pull("T", 0, 2).await.messages.is_empty()).await;
+    assert_eq!(scene.peer.pull("T", 0, 2).await.messages[0].property("ORIGIN_GROUP"), None);
 }
 
 #[tokio::test]
