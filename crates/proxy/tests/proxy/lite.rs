@@ -1,7 +1,6 @@
 //! Lite topics of the parent `T`, consumed in the group `G`.
 
 mod failover;
-mod java;
 
 use raptormq_grpc::unstable::LiteSubscriptionAction::{self as Action, CompleteAdd, PartialAdd, PartialRemove};
 use raptormq_grpc::unstable::offset_option::OffsetType;
