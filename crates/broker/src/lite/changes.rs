@@ -136,12 +136,13 @@ impl<'a> Change<'a> {
         for name in &old {
             state.unsubscribe(self.client_id, name, self.lite.queue(self.parent, name).as_ref());
         }
-        self.check_total(new.len())?;
-        self.subscribe(state, &new)?;
-        new.iter().for_each(|name| self.offer(state, self.lite.queue(self.parent, name)));
+        // Even if the new names are rejected, so that the client's other subscriptions are served.
         if !was_synced {
             self.join(state, settings);
         }
+        self.check_total(new.len())?;
+        self.subscribe(state, &new)?;
+        new.iter().for_each(|name| self.offer(state, self.lite.queue(self.parent, name)));
         Ok(())
     }
 

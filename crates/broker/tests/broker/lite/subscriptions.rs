@@ -151,6 +151,15 @@ async fn quotas_reject_whole_additions_and_leave_the_rest() {
 }
 
 #[tokio::test]
+async fn a_client_whose_first_complete_set_exceeds_the_quota_is_still_served() {
+    let fixture = Fixture::with(&[], |settings| settings.broker.max_lite_subscription_count = 1).await;
+    fixture.send("a0 b0").await;
+    fixture.ok(subscribe("c", PartialAdd, "a")).await;
+    assert_eq!(fixture.code(subscribe("c", CompleteAdd, "a b")).await, OVER_QUOTA);
+    assert_eq!(names_in(&fixture.ok(checked_pop("c")).await), "a0");
+}
+
+#[tokio::test]
 async fn subscriptions_count_against_the_memory_limit_for_clients() {
     let fixture = Fixture::with(&[], |settings| settings.broker.client_bytes_max = 1 << 20).await;
     let many = |count: usize| (0..count).map(|number| format!("t{number} ")).collect::<String>();
