@@ -53,8 +53,8 @@ struct Counted(Arc<AtomicUsize>);
 #[derive(Default)]
 pub(super) struct Subscribers {
     pub(super) clients: SmallVec<[ClientId; 1]>,
-    /// The first client has taken the lite topic over. The others have only restored an older subscription since, for
-    /// example after a reconnect, and receive nothing while it stays.
+    /// Only the first client receives messages: it has taken the lite topic over, or was the first to restore it in an
+    /// exclusive group. The others have restored an older subscription since, and succeed it in this order.
     has_owner: bool,
 }
 
@@ -109,7 +109,9 @@ impl State {
         let name = SmolStr::from(name);
         client.lost.remove(&name);
         client.subscriptions.insert(name.clone(), subscription);
-        self.subscribers.entry(name).or_default().clients.push(Arc::clone(&client.id));
+        let subscribers = self.subscribers.entry(name).or_default();
+        subscribers.has_owner |= self.is_exclusive && subscribers.clients.is_empty();
+        subscribers.clients.push(Arc::clone(&client.id));
     }
 
     /// Removes a subscription; returns whether the client had it. `queue` is the lite topic, if it exists.
@@ -121,7 +123,7 @@ impl State {
         let Some(subscribers) = self.subscribers.get_mut(name) else { return false };
         let Some(at) = subscribers.clients.iter().position(|id| **id == *client_id) else { return false };
         subscribers.clients.remove(at);
-        let was_owner = at == 0 && std::mem::take(&mut subscribers.has_owner);
+        let was_owner = at == 0 && subscribers.has_owner;
         if subscribers.clients.is_empty() {
             self.subscribers.remove(name);
         } else if let Some(queue) = queue.filter(|_| was_owner) {

@@ -80,6 +80,22 @@ async fn a_client_that_restores_its_set_receives_nothing_while_another_has_taken
     assert_eq!(fixture.consume("returning").await, "a0");
 }
 
+/// As after a restart, when clients that ignore the notification of a takeover repeat their sets.
+#[tokio::test]
+async fn clients_that_restore_the_same_exclusive_lite_topic_do_not_share_it() {
+    let fixture = Fixture::new(&[EXCLUSIVE]).await;
+    for client_id in ["first", "second", "third"] {
+        fixture.ok(subscribe(client_id, CompleteAdd, "a")).await;
+    }
+    fixture.send("a0").await;
+    assert_eq!(fixture.consume("second").await, "");
+    assert_eq!(fixture.consume("first").await, "a0");
+    fixture.send("a1").await;
+    fixture.ok(subscribe("first", CompleteRemove, "")).await;
+    assert_eq!(fixture.consume("third").await, "");
+    assert_eq!(fixture.consume("second").await, "a1");
+}
+
 #[tokio::test]
 async fn the_reset_attributes_rewind_at_a_takeover_and_after_unsubscribing() {
     let resets =
