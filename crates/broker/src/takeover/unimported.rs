@@ -79,7 +79,7 @@ fn is_exported(takeover: &Takeover<'_>, source: &Source) -> io::Result<bool> {
             "config/consumerOffsets" => &files[2..],
             _ => files,
         };
-        let opened_ms = takeover.modified_ms(&format!("{directory}/CURRENT"))?;
+        let opened_ms = takeover.modified_ms(&format!("{directory}/CURRENT"))?.or(Some(source.opened_ms));
         for names in tables {
             let times = names.iter().map(|name| takeover.modified_ms(&format!("config/{name}.json")));
             if times.collect::<io::Result<Vec<_>>>()?.into_iter().max().flatten() <= opened_ms {

@@ -98,6 +98,7 @@ fn compaction_rocksdb_and_tiered_storage_count_where_they_hold_something() {
         ("config/topics/CURRENT", "x", Some("run `raptormq store import /store`")),
         ("config/rdb/CURRENT", "x", Some("RocksDB in config/rdb")),
         ("kvStore/CURRENT", "x", Some("RocksDB in kvStore")),
+        ("kvStore/MANIFEST-000005", "x", Some("RocksDB in kvStore, which cannot be read")),
         ("consumequeue/CURRENT", "x", None),
         ("consumequeue_rocksdb/CURRENT", "x", None),
         ("rocksdbstore/CURRENT", "x", None),

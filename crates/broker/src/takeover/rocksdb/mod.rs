@@ -58,12 +58,21 @@ pub(super) fn unimported(takeover: &Takeover<'_>) -> io::Result<Vec<Source>> {
     for part in Part::ALL {
         let mut source = Source { part, directories: Vec::new(), fingerprint: String::new(), opened_ms: i64::MIN };
         for directory in part.directories() {
-            // RocksDB writes this file, and starts a manifest, whenever it opens a database.
-            let Some(opened_ms) = takeover.modified_ms(&format!("{directory}/CURRENT"))? else { continue };
-            source.opened_ms = source.opened_ms.max(opened_ms);
+            let mut files = match takeover.disk.list(&takeover.root.join(directory)) {
+                Err(error) if error.kind() == io::ErrorKind::NotADirectory => continue,
+                files => files?,
+            };
+            files.retain(|file| !file.is_folder);
+            // RocksDB writes `CURRENT` whenever it opens a database. One that has lost this file is damaged, not absent.
+            let witness = files.iter().find(|file| file.name == "CURRENT").or_else(|| {
+                files.iter().rfind(|file| file.name.starts_with("MANIFEST-") || file.name.ends_with(".sst"))
+            });
+            let Some(witness) = witness else { continue };
+            let opened_ms = takeover.modified_ms(&format!("{directory}/{}", witness.name))?;
+            source.opened_ms = source.opened_ms.max(opened_ms.unwrap_or(0));
             source.directories.push(directory);
-            for file in takeover.disk.list(&takeover.root.join(directory))? {
-                if !file.is_folder && (file.name.starts_with("MANIFEST-") || file.name.ends_with(".log")) {
+            for file in &files {
+                if file.name.starts_with("MANIFEST-") || file.name.ends_with(".log") {
                     // Writing to a string does not fail.
                     let _ = write!(source.fingerprint, "{directory}/{}:{} ", file.name, file.len);
                 }

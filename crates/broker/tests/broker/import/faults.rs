@@ -134,6 +134,18 @@ fn a_database_with_a_damaged_truncated_or_missing_file_is_named_and_nothing_is_c
 }
 
 #[test]
+fn a_database_without_its_current_file_is_damaged_and_not_absent() {
+    let store = JavaStore::unpack("5.5-v1-stopped");
+    for database in ["config/topics", "config/acls", "rocksdbstore", "kvStore"] {
+        let path = store.path(database).join("CURRENT");
+        let content = fs::read(&path).unwrap();
+        fs::remove_file(&path).unwrap();
+        assert!(store.import_error().contains(path.to_str().unwrap()), "{database}");
+        fs::write(path, content).unwrap();
+    }
+}
+
+#[test]
 fn a_locked_store_or_one_with_data_that_cannot_be_imported_is_left_alone() {
     let store = JavaStore::unpack("5.3.3-v2-stopped");
     let lock = RealDisk.lock(&store.path("")).unwrap();
