@@ -46,6 +46,11 @@ impl Preflight<'_> {
         self.shared.queues.of_topic(topic)
     }
 
+    /// All queues but those of lite topics, if RaptorMQ has listed them at a clean shutdown and no broker has run since.
+    pub fn queues_at_shutdown(&self) -> Option<Vec<Arc<Queue>>> {
+        (!self.found.abort && self.found.tails.is_some()).then(|| self.shared.queues.all())
+    }
+
     /// Visits the whole records of a queue from an offset on.
     pub fn read(&self, queue: &Queue, from: i64, mut visit: impl FnMut(&RecordView<'_>)) -> io::Result<()> {
         let Shared { files, log, .. } = self.shared;

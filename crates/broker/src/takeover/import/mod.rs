@@ -29,6 +29,7 @@ use raptormq_store::timer::{PendingTimers, TimerOptions};
 use raptormq_store::{Clock, LayoutError, Store, StoreOptions};
 
 use self::checkpoints::Checkpoints;
+use self::queues::ServedQueues;
 use self::tables::Tables;
 use self::transactions::OpenTransactions;
 use self::writer::Writer;
@@ -70,6 +71,7 @@ struct Plan<'a> {
     outset: Outset,
     is_master: bool,
     queues: Option<QueueEnds>,
+    served: Option<ServedQueues>,
     messages: Option<Messages>,
     pops: Pops,
 }
@@ -240,6 +242,7 @@ impl Remainder<'_> {
                 Ok(())
             });
             let store = store.map_err(io::Error::other)?;
+            plan.served.iter().try_for_each(|served| served.drop_others(&store))?;
             if let Some(ends) = &plan.queues {
                 queues::restore_ends(&store, ends)?;
                 if !plan.outset.had_queue_files {
@@ -291,7 +294,8 @@ impl<'a> Plan<'a> {
         }
         let current = Outset { was_clean: takeover.was_clean(), had_queue_files: takeover.has_queue_files()? };
         let outset = takeover.ledger.unfinished.unwrap_or(current);
-        Ok(Plan { settings, sources, outset, is_master: is_master.unwrap_or(false), queues, messages, pops })
+        let served = ServedQueues::read(takeover.store);
+        Ok(Plan { settings, sources, outset, is_master: is_master.unwrap_or(false), queues, served, messages, pops })
     }
 
     fn rebuilds_index(&self) -> bool {

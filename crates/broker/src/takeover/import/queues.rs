@@ -5,9 +5,28 @@ use std::io;
 use std::sync::Arc;
 
 use raptormq_protocol::lite;
-use raptormq_store::{Queue, QueueType, Store};
+use raptormq_protocol::names::is_lmq;
+use raptormq_store::{Preflight, Queue, QueueType, Store};
 
 use crate::takeover::rocksdb::queues::{LastMessage, QueueEnds};
+
+/// The queues that had messages when RaptorMQ was stopped, by topic and queue id.
+pub(super) struct ServedQueues(HashSet<(String, i32)>);
+
+impl ServedQueues {
+    /// `None` unless RaptorMQ was the last broker, and was stopped cleanly.
+    pub(super) fn read(store: &Preflight<'_>) -> Option<ServedQueues> {
+        let filled = store.queues_at_shutdown()?.into_iter().filter(|queue| queue.max_offset() > 0);
+        Some(ServedQueues(filled.map(|queue| (queue.topic.to_string(), queue.queue_id)).collect()))
+    }
+
+    /// Deletes again the queues that RaptorMQ had deleted. LMQs stay, because a start without an import can miss them.
+    pub(super) fn drop_others(&self, store: &Store) -> io::Result<()> {
+        let was_served = |queue: &Queue| self.0.contains(&(queue.topic.to_string(), queue.queue_id));
+        let doomed = store.doomed_queues(|queue| queue.max_offset() > 0 && !is_lmq(&queue.topic) && !was_served(queue));
+        doomed.delete().map(drop)
+    }
+}
 
 /// The queues whose messages have all expired. A lite topic ends with its last message.
 pub(super) fn expired(ends: &QueueEnds, log_min: i64) -> impl Iterator<Item = (&str, i32, LastMessage)> {

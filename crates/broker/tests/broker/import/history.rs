@@ -34,6 +34,22 @@ async fn a_store_that_raptormq_has_run_on_opens_and_keeps_its_newer_state() {
 }
 
 #[tokio::test]
+async fn the_messages_of_a_topic_that_raptormq_has_deleted_do_not_return() {
+    let mut store = JavaStore::unpack("5.5-v1-stopped");
+    store.settings.system.ignore_unsupported_store_data = true;
+    let mut rig = store.start();
+    change_topic(&rig.peer(), "MetadataA").await;
+    let delete = Request::new(RequestCode::DELETE_TOPIC_IN_BROKER).field("topic", "MetadataA");
+    assert!(rig.peer().call(delete).await.is_success());
+    change_topic(&rig.peer(), "MetadataA").await;
+    rig.stop().await;
+
+    store.import();
+    let queues = store.state()["queues"].take();
+    assert_eq!([&queues["MetadataA-0"], &queues["PopsA-0"]], [&Value::Null, &json!([0, 4])]);
+}
+
+#[tokio::test]
 async fn a_store_that_went_back_to_rocketmq_is_imported_again_without_repeating_anything() {
     let store = JavaStore::unpack("5.5-v1-stopped");
     store.import();
