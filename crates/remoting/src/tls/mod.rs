@@ -275,6 +275,9 @@ fn server_config(keys: &TlsConfig, protocols: &[&str]) -> Result<rustls::ServerC
         true => material::self_signed(&provider)?,
         false => material::server_identity(keys, &provider)?,
     };
+    if let Some(problem) = suites::key_mismatch(&provider, identity.key.algorithm()) {
+        tracing::warn!(target: raptormq_config::TERMINAL, "{problem}");
+    }
     let builder = rustls::ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(&versions)?;
     let builder = match trust::client_verifier(keys, &provider)? {
         Some(verifier) => builder.with_client_cert_verifier(verifier),

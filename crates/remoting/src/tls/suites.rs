@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raptormq_config::{TERMINAL, TlsConfig};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::{ALL_VERSIONS, ProtocolVersion, SupportedCipherSuite, SupportedProtocolVersion};
+use rustls::{ALL_VERSIONS, ProtocolVersion, SignatureAlgorithm, SupportedCipherSuite, SupportedProtocolVersion};
 
 use super::TlsError;
 
@@ -50,6 +50,17 @@ pub(super) fn warn_of_unsupported(keys: &TlsConfig) {
     warn("tls.ciphers", names(&keys.ciphers).filter(|name| !is_suite(name)).collect());
 }
 
+/// A warning if no allowed suite works with the server's key. Plaintext connections still do.
+pub(super) fn key_mismatch(provider: &CryptoProvider, key: SignatureAlgorithm) -> Option<String> {
+    let is_usable = provider.cipher_suites.iter().any(|suite| suite.usable_for_signature_algorithm(key));
+    (!is_usable).then(|| {
+        format!(
+            "tls.ciphers: no suite works with the server's {key:?} key, so every TLS handshake fails; add one that does, \
+             such as TLS_AES_128_GCM_SHA256 (TLSv1.3)"
+        )
+    })
+}
+
 fn names(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|name| !name.is_empty())
 }
@@ -90,6 +101,14 @@ mod tests {
         assert_eq!(allowed("", "TLSv1.1, TLSv1.3"), Ok((3, 1)));
         assert_eq!(allowed("TLS_AES_256_GCM_SHA384,TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", ""), Ok((2, 2)));
         assert_eq!(allowed("ECDHE-RSA-AES128-GCM-SHA256,ECDHE-ECDSA-CHACHA20-POLY1305,AES128-SHA", ""), Ok((2, 1)));
+    }
+
+    #[test]
+    fn suites_for_another_kind_of_key_cause_a_warning() {
+        let keys = TlsConfig { ciphers: "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256".into(), ..TlsConfig::default() };
+        let provider = Allowed::of(&keys).unwrap().provider;
+        assert_eq!(key_mismatch(&provider, SignatureAlgorithm::RSA), None);
+        assert!(key_mismatch(&provider, SignatureAlgorithm::ECDSA).unwrap().contains("ECDSA key"));
     }
 
     #[test]
