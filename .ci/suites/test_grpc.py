@@ -7,6 +7,7 @@ import sys
 import pytest
 from runner import CACHE, INTEROP, clients, grpc, users
 from runner.cluster import BROKER_A, PORT_A, Cluster
+from runner.kits import JARS_5_5
 from runner.machine import until
 from runner.result import Failure, is_rpc_timeout
 from runner.users import INNER
