@@ -101,7 +101,7 @@ async fn sweep<'c>(
     horizons: &BTreeMap<String, Horizon>,
     cutoffs: &'c BTreeMap<String, i64>,
 ) -> BTreeMap<&'c str, i64> {
-    let store = &lite.core.store;
+    let Core { store, topics, .. } = &*lite.core;
     let (mut expired, mut count) = (BTreeMap::new(), 0);
     for queues in (0..).map_while(|part| store.lite_topics_part(part)).filter(|queues| !queues.is_empty()) {
         let log_start = store.log_min_offset();
@@ -111,6 +111,8 @@ async fn sweep<'c>(
             let Some((parent, _)) = queue.lite_topic().filter(|_| end > 0) else { continue };
             let (stored_ms, log_offset) = (queue.lite_last_stored_ms(), queue.lite_last_log_offset());
             let is_empty = queue.min_offset() >= end || log_offset.is_some_and(|last| last < log_start);
+            // An ordinary LMQ with such a name keeps its offsets, because consumers that pull it rely on them.
+            let is_empty = is_empty && (!topics.is_lmq_enabled || topics.is_lite_parent(parent));
             let is_before = |horizon: &Horizon| {
                 stored_ms < horizon.stored_before_ms && log_offset.is_some_and(|last| last < horizon.log_end)
             };

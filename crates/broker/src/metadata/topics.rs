@@ -345,6 +345,11 @@ impl Topics {
         Some(topic)
     }
 
+    /// Whether the topic exists and has the type LITE.
+    pub(crate) fn is_lite_parent(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|topic| topic.kind == TopicKind::Lite)
+    }
+
     /// Raises the topic's queue count to at least `queues`; `None` if it does not exist.
     pub(crate) fn grow(&self, name: &str, queues: i32, now_ms: i64) -> Option<Arc<Topic>> {
         let mut version = self.version.lock();

@@ -53,7 +53,7 @@ fn accept_rewritten(broker: &Broker, call: &Call<'_, '_>, send: &Send<'_>, targe
         // RocketMQ, as a slave or later, would put a dead letter in its lite topic again.
         text = if names_lite_queue(&text) { without_lmqs(&text) } else { text };
     } else if send.topic != names::TIMER_TOPIC {
-        text = directed(target, &text, None)?;
+        text = directed(core, target, &text, None)?;
     }
     if target.topic.kind == TopicKind::Priority && !send.is_batch {
         queue_id = level(target, &mut text)?.unwrap_or(queue_id);
@@ -84,7 +84,7 @@ fn admit_typed(broker: &Broker, call: &Call<'_, '_>, message: Message<'_>, targe
 
 /// The properties with the message's lite topic as its only LMQ. A producer cannot name a lite topic's queue itself,
 /// which would bypass the checks of names and permissions. `of_batch` is the lite topic that the whole batch names.
-fn directed(target: &Target, text: &str, of_batch: Option<&str>) -> Result<String, Failure> {
+fn directed(core: &Core, target: &Target, text: &str, of_batch: Option<&str>) -> Result<String, Failure> {
     let lite_topic = Properties(text).get(name::LITE_TOPIC).or(of_batch);
     let is_parent = target.topic.kind == TopicKind::Lite;
     match (lite_topic, names_lite_queue(text)) {
@@ -96,6 +96,10 @@ fn directed(target: &Target, text: &str, of_batch: Option<&str>) -> Result<Strin
         (_, false) => Ok(text.to_owned()),
         // A message that was consumed from a lite topic, and is sent on with all its properties.
         (Some(_), true) => Ok(without_lmqs(text)),
+        // Before lite topics existed, these were ordinary names of LMQs, and had no effect unless LMQs were enabled.
+        (None, true) if !named_parents(text).any(|parent| core.topics.is_lite_parent(parent)) => {
+            Ok(if core.topics.is_lmq_enabled { text.to_owned() } else { without_lmqs(text) })
+        }
         (None, true) => Err(illegal(format!(
             "the property {} cannot name the queue of a lite topic; send the message to the parent topic, with the lite \
              topic's name in the property {}",
@@ -111,8 +115,13 @@ fn without_lmqs(text: &str) -> String {
 }
 
 fn names_lite_queue(text: &str) -> bool {
+    named_parents(text).next().is_some()
+}
+
+/// The parent in each name of the form `%LMQ%$parent$name` among the message's LMQs.
+fn named_parents(text: &str) -> impl Iterator<Item = &str> {
     let lists = Properties(text).iter().filter(|(name, _)| *name == name::INNER_MULTI_DISPATCH);
-    lists.flat_map(|(_, list)| list.split(',')).any(|queue_name| lite::split_queue_name(queue_name).is_some())
+    lists.flat_map(|(_, list)| list.split(',')).filter_map(|queue_name| Some(lite::split_queue_name(queue_name)?.0))
 }
 
 /// The body of a batch with each message [`directed`], or `None` if nothing changes. RocketMQ acknowledges such a batch
@@ -131,7 +140,7 @@ fn directed_batch(
     let mut rewritten = Vec::with_capacity(body.len());
     for message in batch::decode(body) {
         let message = message.map_err(|error| illegal(error.to_string()))?;
-        let properties = &directed(target, message.properties, of_batch)?;
+        let properties = &directed(core, target, message.properties, of_batch)?;
         batch::encode(&InnerMessage { properties, ..message }, &mut rewritten)
             .map_err(|_| validation::illegal(core))?;
     }

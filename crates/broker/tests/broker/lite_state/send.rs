@@ -137,3 +137,22 @@ async fn a_priority_selects_the_queue_of_a_priority_topic() {
         assert_eq!(first.property("_SYS_MSG_PRIORITY_"), kept);
     }
 }
+
+#[tokio::test]
+async fn an_lmq_that_is_only_named_like_a_lite_topic_works_as_before() {
+    for is_enabled in [true, false] {
+        let mut rig = Rig::with(|settings| {
+            (settings.store.enable_lmq, settings.store.enable_multi_dispatch) = (is_enabled, is_enabled);
+        });
+        let message = Message::new("T").property("INNER_MULTI_DISPATCH", "%LMQ%$device$1,%LMQ%$T$2");
+        ok(&rig.peer(), message.request("x")).await;
+        rig.restart().await;
+        let peer = rig.peer();
+        for lmq in ["%LMQ%$device$1", "%LMQ%$T$2"] {
+            assert_eq!(offset(&peer.call(about(RequestCode::GET_MAX_OFFSET, lmq)).await), i64::from(is_enabled));
+            if is_enabled {
+                assert_eq!(bodies(&peer.pull(Pull::new(lmq, 0)).await), ["x"]);
+            }
+        }
+    }
+}
