@@ -329,11 +329,6 @@ impl Offsets {
         self.table.pin().get(&Key { group, topic }).is_some_and(|queues| queues.read().values().any(has_begun))
     }
 
-    /// Whether the group has pulled, popped or committed in the topic.
-    pub(crate) fn has_topic(&self, group: &str, topic: &str) -> bool {
-        self.table.pin().contains_key(&Key { group, topic })
-    }
-
     /// Atomically sets these offsets, by queue id, unless the group has any in the topic.
     pub(crate) fn begin_all(&self, group: &str, topic: &str, offsets: &[(i32, i64)]) {
         let pin = self.table.pin();

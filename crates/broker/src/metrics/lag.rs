@@ -3,6 +3,8 @@
 use std::time::{Duration, Instant};
 
 use raptormq_metrics::{Metric, Snapshot};
+use raptormq_protocol::attributes::LiteGroup;
+use raptormq_protocol::body::SubscriptionGroupConfig;
 
 use super::age_ms;
 use crate::broker::Broker;
@@ -59,7 +61,7 @@ fn collect_lite(broker: &Broker, out: &mut Snapshot) {
     }
     broker.core.groups.for_each_lite(|group, settings| {
         // A group that has also pulled from the parent has these series already.
-        if broker.core.offsets.has_topic(group, settings.parent) {
+        if broker.core.offsets.has_any(group, settings.parent) {
             return;
         }
         let Ok(totals) = lite::lag::totals(&broker.lite, group, settings) else { return };
@@ -96,9 +98,13 @@ pub(super) fn for_each(broker: &Broker, mut each: impl FnMut(&str, &str, &Lag)) 
 /// Whether to report lag for the group and topic. Offsets outlive their group and subscription, so they do not prove
 /// that it is consumed.
 fn is_consumed(broker: &Broker, group: &str, topic: &str) -> bool {
+    // The parent topic only holds the statistics of a lite group's deliveries, and its lag would always be 0.
+    let is_only_lite = |config: &SubscriptionGroupConfig| {
+        LiteGroup::of(config).is_some_and(|lite| lite.parent == topic) && !broker.core.offsets.has_any(group, topic)
+    };
     ![transaction::GROUP, revive::GROUP].contains(&group)
         && !topic.starts_with(LMQ_PREFIX)
-        && broker.core.groups.get(group).is_some()
+        && broker.core.groups.get(group).is_some_and(|config| !is_only_lite(&config))
         && group_state::is_consumed(&broker.pops, group, topic)
 }
 
