@@ -21,7 +21,7 @@ use crate::consume::Connection;
 const LINGER: Duration = Duration::from_secs(2);
 
 /// Spawns a task that serves the connection. Pings are acknowledged however often they arrive.
-pub(super) fn spawn(ports: Arc<Ports>, accepted: Accepted, mut stopping: watch::Receiver<bool>) {
+pub(super) fn spawn(ports: Arc<Ports>, mut accepted: Accepted, mut stopping: watch::Receiver<bool>) {
     let peer = Peer { socket: accepted.peer, client: accepted.client };
     let (idle_time, calls_max) = (ports.idle_time(), ports.proxy.config.grpc_max_concurrent_calls_per_connection);
     let shared = Connection::new(&ports.proxy.consumers);
@@ -31,29 +31,41 @@ pub(super) fn spawn(ports: Arc<Ports>, accepted: Accepted, mut stopping: watch::
         ports.services.call(request, &shared)
     });
     let calls = Calls(Arc::new(Mutex::new(Activity { open: 0, last_end: Instant::now() })));
-    let mut connection = Builder::new(calls.clone())
-        .max_concurrent_streams(calls_max)
-        // A consumer that stops cancels all its polls at once.
-        .max_pending_accept_reset_streams(calls_max as usize)
-        // Request ids and dates would fill the table, whose entries keep old read buffers alive: 18 KiB per idle
-        // client.
-        .header_table_size(0)
-        .auto_date_header(false)
-        .serve_connection(TokioIo::new(accepted), service);
-    let serve = async move {
-        let log_end = |end| tracing::debug!(peer = %peer.socket, ?end, "gRPC connection closed");
-        tokio::select! {
-            end = &mut connection => return log_end(end),
-            () = calls.idle_for(idle_time) => {}
-            _ = stopping.wait_for(|is_stopping| *is_stopping) => {}
+    tokio::spawn(async move {
+        let mut connection = Builder::new(calls.clone())
+            .max_concurrent_streams(calls_max)
+            // A consumer that stops cancels all its polls at once.
+            .max_pending_accept_reset_streams(calls_max as usize)
+            // Request ids and dates would fill the table, whose entries keep old read buffers alive: 18 KiB per idle
+            // client.
+            .header_table_size(0)
+            .auto_date_header(false)
+            .serve_connection(TokioIo::new(&mut accepted), service);
+        let mut end = tokio::select! {
+            end = &mut connection => Some(end),
+            () = calls.idle_for(idle_time) => None,
+            _ = stopping.wait_for(|is_stopping| *is_stopping) => None,
+        };
+        if end.is_none() {
+            Pin::new(&mut connection).graceful_shutdown();
+            end = tokio::select! {
+                end = &mut connection => Some(end),
+                () = calls.idle_for(LINGER) => None,
+            };
         }
-        Pin::new(&mut connection).graceful_shutdown();
-        tokio::select! {
-            end = &mut connection => log_end(end),
-            () = calls.idle_for(LINGER) => {}
+        drop(connection);
+        ending.end();
+        tracing::debug!(peer = %peer.socket, ?end, "gRPC connection closed");
+        if matches!(end, Some(Ok(()))) {
+            wait_for_close(accepted).await;
         }
-    };
-    tokio::spawn(serve.map(move |()| ending.end()));
+    });
+}
+
+/// Discards what the client still sends. On a closed socket that would cause a reset, at which a load balancer drops
+/// the last responses.
+async fn wait_for_close(mut accepted: Accepted) {
+    let _ = tokio::time::timeout(LINGER, tokio::io::copy(&mut accepted, &mut tokio::io::sink())).await;
 }
 
 /// The executor for the calls of a connection. It tracks whether any is open.

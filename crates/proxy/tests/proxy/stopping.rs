@@ -188,7 +188,6 @@ async fn a_stop_waits_for_renewed_messages_and_releases_the_rest_without_an_atte
             request.message_queue.as_mut().unwrap().broker.as_mut().unwrap().name = "observed".into();
         });
         let got = take(&client, request).await;
-        eprintln!("DBG {seconds} {:?}", got.handles);
         observer.received(RequestCode::CHANGE_MESSAGE_INVISIBLETIME, 1).await;
         if is_acked {
             let late_ack = async {
@@ -199,9 +198,9 @@ async fn a_stop_waits_for_renewed_messages_and_releases_the_rest_without_an_atte
             assert_eq!(tokio::join!(stop(stopping), late_ack).1, 20000);
         } else {
             stop(stopping).await;
-            eprintln!("DBG {:?}", observer.exchanges().iter().filter(|e| e.0.code.0 == 200053).collect::<Vec<_>>());
-            let request = receive_request(|request| request.auto_renew = true);
-            assert_eq!(take(&fixture.client("c"), request).await.names, ["a:1"]);
+            let mut requests = observer.exchanges().into_iter().map(|(request, _)| request);
+            let release = requests.rfind(|request| request.code == RequestCode::CHANGE_MESSAGE_INVISIBLETIME).unwrap();
+            assert_eq!(["suspend", "invisibleTime"].map(|name| release.fields.get(name)), [Some("true"), Some("1000")]);
         }
     }
 }
