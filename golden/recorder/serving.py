@@ -501,17 +501,19 @@ def topics():
     yield ask(GET_TOPIC, topic="Odd")
     yield topic("Odd", topicFilterType="NONSENSE")
     yield ask(GET_TOPIC, topic="NoSuchTopic")
+    more_types = {"differs": "the remark also lists the message types of RocketMQ 5.5"}
     for attributes in ["+message.type=FIFO", "+message.type=FIFO", "+message.type=fifo", "+message.type=", "+message.type",
                        "message.type=FIFO", "+odd.key=1", "+message.type=MIXED", "+reserve.time=-2", "+reserve.time=x",
                        "+reserve.time=100", "+queue.type=BatchCQ", "-message.type", "-message.type", "-odd.key", "-",
                        "+", "=", "+=", "+cleanup.policy=DELETE,+message.type=NORMAL", "+message.type=FIFO,+message.type=NORMAL", "", ",",
                        "+cleanup.policy=COMPACTION", "-reserve.time", "+reserve.time=-1"]:
-        yield topic("Attributes", attributes=attributes)
+        yield topic("Attributes", attributes=attributes) | (more_types if attributes == "+message.type=fifo" else {})
         yield ask(GET_TOPIC, topic="Attributes")
     for number, attributes in enumerate(["+message.type=FIFO", "-message.type", "+queue.type=BatchCQ", "+reserve.time=-1",
                                          "+odd.key=1", "message.type=FIFO", "+cleanup.policy=COMPACTION",
                                          "+queue.type=x", "+cleanup.policy=x", "+message.type=x", "+queue.type=SimpleCQ"]):
-        for step in [topic(f"Fresh{number}", attributes=attributes), ask(GET_TOPIC, topic=f"Fresh{number}")]:
+        create = topic(f"Fresh{number}", attributes=attributes) | (more_types if attributes == "+message.type=x" else {})
+        for step in [create, ask(GET_TOPIC, topic=f"Fresh{number}")]:
             yield {**step, "differs": "there is no compaction"} if "COMPACTION" in attributes else step
     yield topic("Gone")
     yield send("Gone")

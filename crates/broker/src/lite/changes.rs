@@ -58,8 +58,14 @@ pub(crate) fn apply(lite: &Lite, request: &LiteSubscriptionChange, connection: &
         }
         // The legal names apply all the same, or one illegal name would make all others expire.
         LiteSubscriptionAction::CompleteAdd => change.replace().and_then(|()| check_names()),
-        LiteSubscriptionAction::PartialRemove => Ok(change.remove()),
-        LiteSubscriptionAction::CompleteRemove => Ok(change.remove_client()),
+        LiteSubscriptionAction::PartialRemove => {
+            change.remove();
+            Ok(())
+        }
+        LiteSubscriptionAction::CompleteRemove => {
+            change.remove_client();
+            Ok(())
+        }
     };
     change.send_notices();
     outcome.map(|()| change.has_reset)

@@ -39,7 +39,7 @@ pub(crate) const OF_TOPICS: &[Attribute] = &[
     Attribute { name: "cleanup.policy", is_changeable: false, values: Values::OneOf(&["DELETE", "COMPACTION"]) },
     Attribute::changeable(
         MESSAGE_TYPE,
-        Values::OneOf(&["UNSPECIFIED", "TRANSACTION", "FIFO", PRIORITY, "MIXED", "DELAY", LITE, "NORMAL"]),
+        Values::OneOf(&["UNSPECIFIED", "MIXED", "TRANSACTION", PRIORITY, "FIFO", "DELAY", LITE, "NORMAL"]),
     ),
     Attribute::changeable("reserve.time", Values::Range(-1, i64::MAX)),
     Attribute::changeable(name::LITE_EXPIRATION, Values::Range(-1, name::LITE_EXPIRATION_MINUTES_MAX)),

@@ -57,7 +57,7 @@ pub(crate) async fn rig(permissions: &[(&str, &str)]) -> (Rig, Peer) {
 #[tokio::test]
 async fn every_request_needs_a_signature_and_a_permission() {
     let (_rig, peer) = rig(&[("Topic:other", "All"), ("Group:other", "All"), ("Cluster:other", "All")]).await;
-    let body = r#"{"subscriptionSet":[{"group":"g","topic":"t"}],"consumerDataSet":[{"groupName":"g"}],"acks":[{"c":"g","t":"t"}],"topicConfigList":[{"topicName":"t"}],"groupConfigList":[{"groupName":"g"}]}"#;
+    let body = r#"{"topicList":["t"],"groupNameList":["g"],"subscriptionSet":[{"group":"g","topic":"t"}],"consumerDataSet":[{"groupName":"g"}],"acks":[{"c":"g","t":"t"}],"topicConfigList":[{"topicName":"t"}],"groupConfigList":[{"groupName":"g"}]}"#;
     for code in RequestCode::NAMED.iter().map(|(code, _)| code.0).chain([7777]) {
         let text = format!("{code} topic=t consumerGroup=g body={body}");
         rejected(&peer, "- -", &text, "username cannot be null.").await;

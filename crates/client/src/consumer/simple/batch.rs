@@ -105,7 +105,9 @@ fn pairs(list: Option<&str>) -> impl Iterator<Item = (&str, &str)> {
 mod tests {
     use super::*;
 
-    fn read(starts: &str, offsets: &str, counts: &str) -> Option<Vec<(u8, i32, i64, i64, i32)>> {
+    type Row = (u8, i32, i64, i64, i32);
+
+    fn read(starts: &str, offsets: &str, counts: &str) -> Option<Vec<Row>> {
         let header = PopMessageResponseHeader {
             start_offset_info: Some(starts),
             msg_offset_info: Some(offsets),

@@ -208,8 +208,8 @@ async fn filters_select_by_tag_and_by_property() {
     let producer = producer(&client).await;
     for topic in ["Tagged", "Priced"] {
         create(&admin, cluster.broker_addr(), topic, 1, "NORMAL").await;
-        // The first two tags have the same hash code.
-        for (tag, price) in [("BB", 1), ("Aa", 2), ("C", 3)] {
+        // The last two tags have the same hash code.
+        for (tag, price) in [("C", 1), ("BB", 2), ("Aa", 3)] {
             let message = Message::new(topic, format!("{topic} {tag}")).tag(tag).property("price", price.to_string());
             producer.send(message).await.unwrap();
         }
@@ -218,7 +218,7 @@ async fn filters_select_by_tag_and_by_property() {
     assert_eq!(invalid.kind(), ErrorKind::InvalidArgument, "{invalid}");
     let both = builder(&client).subscribe("Tagged", "Aa").subscribe_sql("Priced", "price > 2").start().await.unwrap();
     let deliveries = take(&both, 2).await;
-    assert_eq!(BTreeSet::from_iter(bodies(&deliveries)), ["Priced C", "Tagged Aa"].map(str::to_owned).into());
+    assert_eq!(BTreeSet::from_iter(bodies(&deliveries)), ["Priced Aa", "Tagged Aa"].map(str::to_owned).into());
     for delivery in deliveries {
         delivery.ack().await.unwrap();
     }
