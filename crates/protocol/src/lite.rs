@@ -5,11 +5,20 @@ pub const QUEUE_PREFIX: &str = "%LMQ%$";
 /// The longest name of a lite topic.
 pub const NAME_BYTES_MAX: usize = 64;
 
+/// A table, because every send checks a name.
+static IS_NAME_BYTE: [bool; 256] = {
+    let (mut table, mut byte) = ([false; 256], 0u8);
+    while byte.is_ascii() {
+        table[byte as usize] = byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+        byte += 1;
+    }
+    table
+};
+
 /// Whether the name has 1 to [`NAME_BYTES_MAX`] letters, digits, `-` and `_`.
 #[inline]
 pub fn is_valid_name(name: &str) -> bool {
-    (1..=NAME_BYTES_MAX).contains(&name.len())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
+    (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(|byte| IS_NAME_BYTE[usize::from(byte)])
 }
 
 /// The name of a lite topic's LMQ.

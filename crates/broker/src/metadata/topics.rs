@@ -57,6 +57,7 @@ pub(crate) struct Topic {
     /// Whether clients may send to this name. Precomputed, because every message needs it.
     pub(crate) accepts_sends: bool,
     pub(crate) kind: TopicKind,
+    pub(crate) requires_keys: bool,
     has_batch_queues: bool,
     /// Whether this is still the table's entry for the name.
     is_current: AtomicBool,
@@ -79,8 +80,9 @@ impl Topic {
             config if attributes::is_priority_topic(config) => TopicKind::Priority,
             _ => TopicKind::Ordinary,
         };
-        let has_batch_queues = is_batch(&config);
-        Topic { config, accepts_sends, kind, has_batch_queues, is_current: AtomicBool::new(false), queues }
+        let (requires_keys, has_batch_queues) = (is_compacted(&config), is_batch(&config));
+        let is_current = AtomicBool::new(false);
+        Topic { config, accepts_sends, kind, requires_keys, has_batch_queues, is_current, queues }
     }
 
     /// The number of queues that exist for reading or writing.

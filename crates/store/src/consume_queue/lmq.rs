@@ -18,9 +18,17 @@ pub(crate) fn is_dispatched(names: &str, topic: &str, has_lmqs: bool) -> bool {
     (has_lmqs || super::lite::names::begins_with_own(names, topic)) && may_have_lmqs(topic)
 }
 
+/// Splits a list at its commas, at a fraction of the cost of `str::split`.
+#[inline]
+pub(crate) fn split(list: &str) -> impl Iterator<Item = &str> {
+    let mut start = 0;
+    let ends = memchr::memchr_iter(b',', list.as_bytes()).chain([list.len()]);
+    ends.map(move |end| &list[std::mem::replace(&mut start, end + 1)..end])
+}
+
 /// The LMQs that a message has, with its offsets there.
 pub(crate) fn places<'a>(names: &'a str, offsets: &'a str) -> impl Iterator<Item = (&'a str, i64)> {
-    let pairs = names.split(',').zip(offsets.split(','));
+    let pairs = split(names).zip(split(offsets));
     pairs.filter(|(name, _)| is_lmq(name)).filter_map(|(name, offset)| Some((name, offset.parse().ok()?)))
 }
 

@@ -559,7 +559,7 @@ impl Staging {
         // A transaction's half message was acknowledged too.
         let was_accepted = self.is_for_stored || message.prepared_transaction_offset != 0;
         let mut lmqs = LmqSlots::new();
-        for name in names.split(',') {
+        for name in lmq::split(names) {
             if lmqs.len() == lmq::NAMES_MAX {
                 return Err(PutError::MessageIllegal);
             }

@@ -32,7 +32,7 @@ use crate::broker::Broker;
 use crate::core::{Core, replicas};
 use crate::deferred::timer;
 use crate::deferred::transaction::Transactions;
-use crate::metadata::topics::{TopicKind, is_compacted};
+use crate::metadata::topics::TopicKind;
 use crate::stats::Unconfirmed;
 
 /// The fields that all send requests have in common.
@@ -177,7 +177,7 @@ enum DeliveryMode {
 impl DeliveryMode {
     #[inline(always)]
     fn of(core: &Core, send: &Send<'_>, parsed: &SendProperties<'_>, target: &Target) -> Result<DeliveryMode, Failure> {
-        if parsed.facts.keys.is_none() && is_compacted(&target.topic.config) {
+        if parsed.facts.keys.is_none() && target.topic.requires_keys {
             return Err(Failure::new(ResponseCode::MESSAGE_ILLEGAL, "Required message key is missing"));
         }
         // Old consumers send transactional messages back as delayed messages, with all their properties.
