@@ -35,6 +35,8 @@ ABSENT = [
 ]
 # Declared since RocketMQ 5.5, so not on the recorded page.
 NEWER = {("rocketmq_lmq_number", "gauge", "")}
+# Since RocketMQ 5.5 a retry names its group, so the one retry of the recording is longer.
+RETRY_BYTES, ORIGIN_GROUP = r'^rocketmq_throughput_out_total.*is_retry="true".*topic="Jobs"', "ORIGIN_GROUP\x01workers\x02"
 # Series whose values depend on neither time nor machine.
 EXACT = (
     r'^rocketmq_(\w+_(total|messages)\{.*topic="(Orders|Payments|Timed|Jobs)"'
@@ -82,8 +84,9 @@ def differences_from_java(page):
     for series, value in samples(JAVA_PAGE).items():
         if any(re.search(pattern, series) for pattern in ABSENT):
             continue
-        if series not in ours or (re.search(EXACT, series) and ours[series] != value):
-            problems.append(f"{series} is {ours.get(series)}, Java has {value}")
+        expected = value + len(ORIGIN_GROUP) if re.search(RETRY_BYTES, series) else value
+        if series not in ours or (re.search(EXACT, series) and ours[series] != expected):
+            problems.append(f"{series} is {ours.get(series)}, expected {expected}")
     types = {(f"{name}_{unit}".rstrip("_"), kind, "") for name, kind, unit in declared(JAVA_PAGE)}
     return problems + sorted((types | NEWER) ^ declared(page))
 

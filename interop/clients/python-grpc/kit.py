@@ -455,6 +455,8 @@ def case_lite_simple(_):
 
     consumer = LiteSimpleConsumer(topic("Lite"), conf(), group("Lite"), await_duration=5, tls_enable=TLS)
     with Open(producer(topic("Lite")), consumer) as (p, c):
+        # This consumer starts without waiting for its settings, and its quota is 0 until they arrive.
+        assert c._init_settings_event.wait(120), "no settings"
         c.subscribe_lite("a")
         send_lite(p, [0], "a", "b")
         (held,) = expect(c, 0)

@@ -132,9 +132,10 @@ async fn a_rolling_restart_under_load_fails_no_call() {
         }
         progress().await;
         is_done.set(true);
+        (serving, standby)
     };
     let scenario = async {
-        tokio::join!(producing, restarting);
+        let ((), _running) = tokio::join!(producing, restarting);
         until("all messages", async || slowest() >= sent.get()).await;
     };
     tokio::select! {
