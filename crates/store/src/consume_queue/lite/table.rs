@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use foldhash::quality::RandomState;
+use foldhash::quality::{FixedState, RandomState};
 use parking_lot::{Mutex, RwLock};
 
 use crate::consume_queue::table::new_queue;
@@ -20,8 +20,8 @@ pub(crate) const PARTS: usize = 256;
 pub(crate) struct LiteTable {
     /// Allocated with the first lite topic.
     parts: OnceLock<Box<[Part]>>,
-    /// Selects a name's part.
-    hasher: RandomState,
+    /// Selects a name's part. It is fixed, so that a restart fills one part at a time, within the CPU's cache.
+    hasher: FixedState,
     count: AtomicUsize,
     /// The number of lite topics of each parent. Locked after a part.
     parents: Mutex<BTreeMap<String, usize>>,
