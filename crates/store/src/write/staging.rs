@@ -28,6 +28,8 @@ use crate::write::offset_property::{LmqSlot, LmqSlots, OffsetProperty};
 const RECORD_OVERHEAD_MAX: usize = 64 << 10;
 /// Buffer capacity retained between turns; any excess is freed.
 const RETAINED_BUFFER_BYTES: usize = 1 << 20;
+/// Usually enough for the properties that the store adds to a record.
+const EXTRA_BYTES: usize = 64;
 
 /// A message to be stored. The topic and queue id are those of its [`Queue`].
 #[derive(Clone, Copy, Debug)]
@@ -521,7 +523,7 @@ impl Staging {
         if !is_based && !options.append_property_crc && lmqs.is_none() {
             return Ok(None);
         }
-        let mut extra = Extra { text: String::new(), offset_property: None, replaced: None };
+        let mut extra = Extra { text: String::with_capacity(EXTRA_BYTES), offset_property: None, replaced: None };
         if is_based {
             // RocketMQ acknowledges a single message to a batch queue but never delivers it. These properties make it a
             // batch of one, for RocketMQ too.
