@@ -298,7 +298,9 @@ impl Scenario<'_> {
         {
             text = text.replace(address, shown);
         }
-        text = text.replace(self.cluster.broker_addr().trim_start_matches("127.0.0.1:"), "10911");
+        // The port's digits may also occur inside a checksum or a timestamp.
+        let port = regex::Regex::new(&format!(r"\b{}\b", self.cluster.broker_addr().trim_start_matches("127.0.0.1:")));
+        text = port.unwrap().replace_all(&text, "10911").into();
         // This machine's address may have any length, so a column with a client id is padded again.
         let column = regex::Regex::new(r"\b[0-9.]+@reporter {2,}").unwrap();
         text = column

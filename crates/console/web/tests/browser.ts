@@ -23,15 +23,23 @@ page.setDefaultTimeout(TIMEOUT_MS);
 
 /** Errors in the browser's console, and requests to other hosts. */
 export const browserErrors: string[] = [];
+let expectedErrors: RegExp[] = [];
 page.on("pageerror", (error) => browserErrors.push(error.stack ?? error.message));
-page.on("console", (line) => line.type() === "error" && browserErrors.push(`${line.text()} ${line.location().url}`));
+page.on("console", (line) => {
+  const text = `${line.text()} ${line.location().url}`;
+  if (line.type() === "error" && !expectedErrors.some((pattern) => pattern.test(text))) browserErrors.push(text);
+});
 page.on("request", (request) => {
   const isElsewhere = !request.isNavigationRequest() && new URL(request.url()).origin !== new URL(page.url()).origin;
   if (isElsewhere) browserErrors.push(`a request to ${request.url()}`);
 });
 
-/** Ignores the errors that Chromium logs when a case provokes a rejected request. */
+/**
+ * Ignores the errors that Chromium logs when a case provokes a rejected request. Some may still be in flight, so this
+ * holds until the next visit has loaded.
+ */
 export function ignoreErrors(pattern: RegExp) {
+  expectedErrors.push(pattern);
   browserErrors.push(...browserErrors.splice(0).filter((line) => !pattern.test(line)));
 }
 
@@ -65,6 +73,7 @@ export async function visit(path: string, console = STANDALONE) {
   await page.goto(`${console}/#/${path}`);
   await page.locator("nav [aria-current=page], .login").first().waitFor({ state: "attached" });
   await loaded();
+  expectedErrors = [];
 }
 
 /** Confirms a dialog that closes on success. */
