@@ -19,16 +19,24 @@ use crate::verdict;
 
 /// Bytes of the file system.
 const FILE_SYSTEM_BYTES: u64 = 512 << 20;
-/// Calls `EXT4_IOC_SHUTDOWN` without flushing the journal, and then kills the given process, if any.
+/// Calls `EXT4_IOC_SHUTDOWN` without flushing the journal, after killing the broker or while it is paused.
+///
+/// The broker must not see the result of a sync that overlaps the call: ext4 reports success for most of those, but
+/// discards their data.
 ///
 /// The script prints a line when it is ready and waits until its input is closed, so that the caller knows the exact
 /// time.
-const SHUT_DOWN: &str = "import fcntl, os, sys
-root = os.open(sys.argv[1], os.O_RDONLY)
+const SHUT_DOWN: &str = "import fcntl, glob, os, signal, sys
+root, broker, survives = os.open(sys.argv[1], os.O_RDONLY), int(sys.argv[2]), sys.argv[3] == 'true'
+def is_running(status):
+    try: return open(status).read().rpartition(') ')[2][0] in 'RSD'
+    except OSError: return False
 print(flush=True)
 sys.stdin.read()
+os.kill(broker, signal.SIGSTOP if survives else signal.SIGKILL)
+while survives and any(map(is_running, glob.glob(f'/proc/{broker}/task/*/stat'))): os.sched_yield()
 fcntl.ioctl(root, 0x8004587D, (2).to_bytes(4, 'little'))
-if len(sys.argv) > 2: os.kill(int(sys.argv[2]), 9)";
+if survives: os.kill(broker, signal.SIGCONT)";
 /// How long a broker keeps running after it has lost its disk.
 const SURVIVAL_TIME: Duration = Duration::from_secs(1);
 /// `flushIntervalCommitLog`, plus an allowance for the flush itself and for responses in flight when nothing stalls.
@@ -118,7 +126,7 @@ impl Cut {
         let canary = Canary::start(&setup.home).map_err(verdict::inconclusive)?;
         let senders = Senders::start(&setup.address(), &topic, self.cycle);
         tokio::time::sleep(self.lifetime).await;
-        let cut_at = file_system.shut_down(if self.survives { None } else { Some(id) }).await?;
+        let cut_at = file_system.shut_down(id, self.survives).await?;
         if self.survives {
             tokio::time::sleep(SURVIVAL_TIME).await;
         }
@@ -221,10 +229,10 @@ impl FileSystem {
         tool(Command::new("mount").args(["-o", "loop"]).arg(&self.image).arg(&self.mount_point))
     }
 
-    /// Cuts the power and kills the process, if one is given. Returns the time of the cut.
-    pub(crate) async fn shut_down(&self, id: Option<u32>) -> anyhow::Result<Instant> {
+    /// Cuts the power under the process `broker`, which is killed unless it `survives`. Returns the time of the cut.
+    pub(crate) async fn shut_down(&self, broker: u32, survives: bool) -> anyhow::Result<Instant> {
         let mut command = Command::new("python3");
-        command.args(["-c", SHUT_DOWN]).arg(&self.mount_point).args(id.map(|id| id.to_string()));
+        command.args(["-c", SHUT_DOWN]).arg(&self.mount_point).args([broker.to_string(), survives.to_string()]);
         // Use a thread, so that the senders keep running.
         let (sender, cut_at) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || drop(sender.send(when_ready(&mut command))));

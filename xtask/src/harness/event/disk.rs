@@ -243,8 +243,8 @@ pub(super) fn kill_disk(scene: &mut Scene<'_>) -> Result<()> {
     let runtime = scene.replicas().runtime.clone();
     let paused = if scene.shape() == Shape::Controlled { &[victim][..] } else { &[] };
     scene.pause_with_full_set(paused)?;
-    runtime.block_on(scene.member(victim).device()?.shut_down(None))?;
-    paused.iter().try_for_each(|victim| scene.member(*victim).signal("CONT"))?;
+    let member = scene.member(victim);
+    runtime.block_on(member.device()?.shut_down(member.id()?, true))?;
     scene.serve_after_hand_over(victim)?;
     scene.member(victim).kill()?;
     scene.member(victim).device()?.mount_again()
@@ -262,7 +262,7 @@ pub(super) fn lose_power(scene: &mut Scene<'_>) -> Result<()> {
     let runtime = scene.replicas().runtime.clone();
     for victim in &victims {
         let member = scene.member(*victim);
-        runtime.block_on(member.device()?.shut_down(Some(member.id()?)))?;
+        runtime.block_on(member.device()?.shut_down(member.id()?, false))?;
         member.kill()?;
         member.device()?.mount_again()?;
     }
