@@ -21,8 +21,8 @@ use crate::verdict;
 const FILE_SYSTEM_BYTES: u64 = 512 << 20;
 /// Calls `EXT4_IOC_SHUTDOWN` without flushing the journal, after killing the broker or while it is paused.
 ///
-/// The broker must not see the result of a sync that overlaps the call: ext4 reports success for most of those, but
-/// discards their data.
+/// The broker must not see the result of a sync that overlaps the call, because ext4 may report success and still
+/// discard the data.
 ///
 /// The script prints a line when it is ready and waits until its input is closed, so that the caller knows the exact
 /// time.
