@@ -6,7 +6,7 @@
 use std::any::TypeId;
 use std::marker::PhantomData;
 
-use prost::bytes::Buf as _;
+use prost::bytes::{Buf as _, Bytes};
 use prost::encoding::{self, DecodeContext, WireType};
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
@@ -47,18 +47,33 @@ impl<U: prost::Message + Default + 'static> Decoder for Bounded<U> {
     type Error = Status;
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
-        let may_be_over = buffer.remaining() > FIELD_BYTES_MAX / ENTRY_BYTES;
-        if may_be_over && field_bytes(buffer.chunk(), path_to_body::<U>()).is_none_or(|bytes| bytes > FIELD_BYTES_MAX) {
-            let text =
-                format!("the message is not valid protobuf, or exceeds {FIELD_BYTES_MAX} bytes excluding its bodies");
-            return Err(Status::resource_exhausted(text));
-        }
+        check_size::<U>(buffer.chunk())?;
         self.0.decode(buffer)
     }
 
     fn buffer_settings(&self) -> BufferSettings {
         self.0.buffer_settings()
     }
+}
+
+/// Decodes a message without copying its bodies.
+///
+/// # Errors
+/// Fails if the message is not valid protobuf, or if its other fields are too large.
+#[inline]
+pub fn decode<U: prost::Message + Default + 'static>(encoded: Bytes) -> Result<U, Status> {
+    check_size::<U>(&encoded)?;
+    U::decode(encoded).map_err(|error| Status::internal(error.to_string()))
+}
+
+fn check_size<U: 'static>(encoded: &[u8]) -> Result<(), Status> {
+    let may_be_over = encoded.len() > FIELD_BYTES_MAX / ENTRY_BYTES;
+    if may_be_over && field_bytes(encoded, path_to_body::<U>()).is_none_or(|bytes| bytes > FIELD_BYTES_MAX) {
+        let text =
+            format!("the message is not valid protobuf, or exceeds {FIELD_BYTES_MAX} bytes excluding its bodies");
+        return Err(Status::resource_exhausted(text));
+    }
+    Ok(())
 }
 
 /// The field numbers that lead from a message to a body.

@@ -13,4 +13,5 @@ mod generated {
 pub use self::fields::*;
 pub use self::generated::*;
 pub use crate::FILE_DESCRIPTOR_SET;
+pub use crate::codec::decode;
 pub use crate::time::*;
