@@ -7,14 +7,14 @@ use std::error::Error;
 use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::{Builder, SendResponse};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
-use tokio::io::{AsyncWrite, AsyncWriteExt};
+use tokio::io::AsyncWrite;
 use tokio::net::{TcpListener, TcpStream};
 
 const BATCH: usize = 32;
@@ -46,31 +46,31 @@ async fn serve(mut stream: TcpStream, builder: Builder, bodies: Rc<Bodies>) -> R
     let (reader, mut writer) = stream.split();
     let output = Output::default();
     let mut connection = builder.handshake(tokio::io::join(reader, output.clone())).await?;
-    let (mut calls, mut writing) = (Vec::new(), Vec::new());
-    loop {
-        std::future::poll_fn(|context| {
-            loop {
-                while let Poll::Ready(accepted) = connection.poll_accept(context) {
-                    let (request, respond) = accepted.ok_or("closed")??;
-                    let body = bodies.for_path(request.uri().path());
-                    calls.push(Call { request: request.into_body(), respond, body });
-                }
-                let open = calls.len();
-                calls.retain_mut(|call| call.poll(context).is_pending());
-                if calls.len() == open {
-                    return if output.0.borrow().is_empty() {
-                        Poll::Pending
-                    } else {
-                        Poll::Ready(Ok::<_, Box<dyn Error>>(()))
-                    };
-                }
+    let mut calls = Vec::new();
+    std::future::poll_fn(|context| {
+        // Each poll runs the whole connection, so a call gets only two: one reads it and one flushes its response. The first
+        // has no waker, because queueing a response would wake this task again.
+        let mut accepted = connection.poll_accept(&mut Context::from_waker(Waker::noop()));
+        loop {
+            if let Poll::Ready(call) = accepted {
+                let (request, respond) = call.ok_or("closed")??;
+                let body = bodies.for_path(request.uri().path());
+                calls.push(Call { request: request.into_body(), respond, body });
             }
-        })
-        .await?;
-        std::mem::swap(&mut writing, &mut output.0.borrow_mut());
-        writer.write_all(&writing).await?;
-        writing.clear();
-    }
+            calls.retain_mut(|call| call.poll(context).is_pending());
+            accepted = connection.poll_accept(context);
+            if accepted.is_pending() {
+                break;
+            }
+        }
+        let mut output = output.0.borrow_mut();
+        while !output.is_empty() {
+            let count = ready!(Pin::new(&mut writer).poll_write(context, &output))?;
+            output.drain(..count);
+        }
+        Poll::Pending
+    })
+    .await
 }
 
 struct Call {
@@ -82,9 +82,8 @@ struct Call {
 impl Call {
     /// Responds when the request's data has arrived. That also ends a telemetry stream, after its settings.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
-        if let Some(data) = std::task::ready!(self.request.poll_data(context)) {
-            self.request.flow_control().release_capacity(data?.len())?;
-        }
+        // Dropping the stream returns its capacity to the connection.
+        ready!(self.request.poll_data(context)).transpose()?;
         let mut response = Response::new(());
         response.headers_mut().insert(CONTENT_TYPE, const { HeaderValue::from_static("application/grpc") });
         let mut trailers = HeaderMap::new();
