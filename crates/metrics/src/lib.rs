@@ -2,14 +2,17 @@
 //! This is an internal part of the RaptorMQ server, shared by the broker and the proxy; applications do not need it.
 //!
 //! There is no registry and no background sampling. On each scrape or export, the [`Exporter`] calls every [`Source`]
-//! to write its current values into a [`Snapshot`]. `page` formats the snapshot for `server`, and `push` exports it.
+//! to write its current values into a [`Snapshot`]. `page` formats the snapshot, `server` sends it as a `body`, and
+//! `push` exports it.
 //! A [`Tally`] counts events for which a source has no counter. Probes report the sources' [`Health`], which is also
 //! published as a metric.
 #![forbid(unsafe_code)]
 
+mod body;
 mod connections;
 mod exporter;
 mod health;
+mod labels;
 mod metric;
 mod node;
 mod options;

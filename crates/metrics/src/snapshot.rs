@@ -1,9 +1,14 @@
 //! The values of all metrics at one moment.
 
 use std::collections::BTreeMap;
+use std::hash::BuildHasher;
+use std::ops::Range;
 
-use smol_str::SmolStr;
+use foldhash::HashMap;
+use foldhash::fast::FixedState;
+use hashbrown::HashTable;
 
+use crate::labels::{Key, LabelSets, SetId};
 use crate::metric::{Kind, Metric};
 
 /// OpenTelemetry's label for the series that aggregates all series beyond the limit.
@@ -12,54 +17,36 @@ const OVERFLOW: (&str, &str) = ("otel_metric_overflow", "true");
 /// Values by metric and labels. A metric has a limited number of series; the rest are aggregated into one.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
-    pub(crate) families: BTreeMap<&'static str, Family>,
-    /// The labels that series share. The first entry is `metricsLabel`, the last one is in use.
-    nodes: Vec<BTreeMap<String, String>>,
+    families: HashMap<&'static str, Family>,
+    pub(crate) sets: LabelSets,
     series_max: usize,
+    /// Reused for the key of each added value.
+    buffer: Vec<u8>,
 }
 
+/// The series of a metric in the order in which they were added, stored by column. A series is an index into those.
 #[derive(Clone, Debug)]
 pub(crate) struct Family {
     pub(crate) metric: Metric,
-    pub(crate) series: BTreeMap<Labels, Value>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Labels {
-    /// An index into [`Snapshot::nodes`].
-    node: usize,
-    own: OwnLabels,
-}
-
-type OwnLabels = Box<[(&'static str, SmolStr)]>;
-
-#[derive(Clone, Debug)]
-pub(crate) struct Value {
+    pub(crate) sets: Vec<SetId>,
     /// For a histogram, the sum of its observations.
-    pub(crate) number: f64,
-    /// For a histogram, the non-cumulative count of each bucket.
-    pub(crate) buckets: Box<[u64]>,
-    /// The start time of a series that appeared or was reset after the first export.
-    pub(crate) start_ns: Option<u64>,
-}
-
-impl Value {
-    /// Whether a counter or histogram has not been reset since it had the value `before`.
-    fn continues(&self, before: &Value) -> bool {
-        before.number <= self.number && before.buckets.iter().sum::<u64>() <= self.buckets.iter().sum()
-    }
+    pub(crate) numbers: Vec<f64>,
+    /// For a histogram, the non-cumulative count of each bucket of each series.
+    buckets: Vec<u64>,
+    /// The start time of each series that appeared or was reset after the first export. Empty until it is set.
+    start_ns: Vec<Option<u64>>,
+    /// The series, by the hash of its set.
+    index: HashTable<u32>,
 }
 
 impl Snapshot {
     pub(crate) fn new(labels: BTreeMap<String, String>, series_max: usize) -> Snapshot {
-        Snapshot { families: BTreeMap::new(), nodes: vec![labels], series_max }
+        Snapshot { families: HashMap::default(), sets: LabelSets::new(labels), series_max, buffer: Vec::new() }
     }
 
     /// Sets the shared labels of the series that are added from now on.
     pub fn set_node(&mut self, labels: &[(&str, &str)]) {
-        let mut node = self.nodes[0].clone();
-        node.extend(labels.iter().map(|(name, value)| (name.to_string(), value.to_string())));
-        self.nodes.push(node);
+        self.sets.set_node(labels);
     }
 
     /// Adds to the series of a counter or gauge, or records one observation in a histogram.
@@ -69,51 +56,35 @@ impl Snapshot {
 
     /// Records `count` observations with this sum in a histogram. All are counted in the bucket of their mean.
     pub fn add_many(&mut self, metric: Metric, labels: &[(&'static str, &str)], count: u64, sum: f64) {
-        let value = self.add_number(metric, owned(labels), sum);
-        if let Kind::Histogram(bounds) = metric.kind {
-            value.buckets[bounds.partition_point(|bound| *bound < sum / count as f64)] += count;
+        let key = self.sets.key_of(labels, &mut self.buffer);
+        let family = self.families.entry(metric.name).or_insert_with(|| Family::new(metric));
+        let series = family.add(&mut self.sets, key, self.series_max, sum);
+        if let Kind::Histogram(bounds) = family.metric.kind {
+            family.buckets_mut(series)[bounds.partition_point(|bound| *bound < sum / count as f64)] += count;
         }
     }
 
     /// Adds all series of another snapshot, under the current node.
-    pub(crate) fn merge(&mut self, other: Snapshot) {
-        for Family { metric, series } in other.families.into_values() {
-            for (labels, Value { number, buckets, .. }) in series {
-                let value = self.add_number(metric, labels.own, number);
-                value.buckets.iter_mut().zip(buckets).for_each(|(count, more)| *count += more);
+    pub(crate) fn merge(&mut self, other: &Snapshot) {
+        for from in other.families.values() {
+            let family = self.families.entry(from.metric.name).or_insert_with(|| Family::new(from.metric));
+            for (added, set) in from.sets.iter().enumerate() {
+                let key = other.sets.key(*set);
+                let shape = self.sets.shape_of(other.sets.shapes[key.shape].names.iter().copied());
+                let series = family.add(&mut self.sets, Key { shape, ..key }, self.series_max, from.numbers[added]);
+                family.buckets_mut(series).iter_mut().zip(from.buckets(added)).for_each(|(count, more)| *count += more);
             }
         }
     }
 
-    fn add_number(&mut self, metric: Metric, own: OwnLabels, number: f64) -> &mut Value {
-        let series = &mut self.families.entry(metric.name).or_insert(Family { metric, series: BTreeMap::new() }).series;
-        let mut labels = Labels { node: self.nodes.len() - 1, own };
-        if (series.len() + 1) * metric.line_count() > self.series_max && !series.contains_key(&labels) {
-            labels.own = owned(&[OVERFLOW]);
-        }
-        let bucket_count = if let Kind::Histogram(bounds) = metric.kind { bounds.len() + 1 } else { 0 };
-        let value = series.entry(labels).or_insert_with(|| Value {
-            number: 0.0,
-            buckets: vec![0; bucket_count].into(),
-            start_ns: None,
-        });
-        value.number = if let Kind::Age = metric.kind { value.number.max(number) } else { value.number + number };
-        value
-    }
-
     /// Converts counters and histograms to deltas. A series that was reset keeps its full value.
     pub(crate) fn subtract(&mut self, earlier: &Snapshot) {
-        for (name, family) in &mut self.families {
-            let Some(earlier) = earlier.families.get(name).filter(|_| family.metric.is_cumulative()) else { continue };
-            for (labels, value) in &mut family.series {
-                if let Some(before) = earlier.series.get(labels).filter(|before| value.continues(before)) {
-                    value.number -= before.number;
-                    value
-                        .buckets
-                        .iter_mut()
-                        .zip(&before.buckets)
-                        .for_each(|(now, then)| *now = now.saturating_sub(*then));
-                }
+        for family in self.families.values_mut().filter(|family| family.metric.is_cumulative()) {
+            for series in 0..family.sets.len() {
+                let Some((before, at)) = earlier.predecessor(&self.sets, family, series) else { continue };
+                family.numbers[series] -= before.numbers[at];
+                let buckets = family.buckets_mut(series).iter_mut().zip(before.buckets(at));
+                buckets.for_each(|(now, then)| *now = now.saturating_sub(*then));
             }
         }
     }
@@ -121,27 +92,97 @@ impl Snapshot {
     /// Sets the start times of counters and histograms. A series that is new or was reset, for example because its
     /// topic was deleted, starts at `earlier_ns`, the time of the earlier snapshot.
     pub(crate) fn set_start_times(&mut self, earlier: &Snapshot, earlier_ns: u64) {
-        for (name, family) in self.families.iter_mut().filter(|(_, family)| family.metric.is_cumulative()) {
-            let earlier = earlier.families.get(name);
-            for (labels, value) in &mut family.series {
-                let before = earlier.and_then(|earlier| earlier.series.get(labels));
-                let before = before.filter(|before| value.continues(before));
-                value.start_ns = before.map_or(Some(earlier_ns), |before| before.start_ns);
-            }
+        for family in self.families.values_mut().filter(|family| family.metric.is_cumulative()) {
+            let before = (0..family.sets.len()).map(|series| earlier.predecessor(&self.sets, family, series));
+            let starts = before.map(|before| before.map_or(Some(earlier_ns), |(before, at)| before.start_ns(at)));
+            family.start_ns = starts.collect();
         }
     }
 
-    /// All labels of a series, by name. The series' own labels override shared ones.
-    pub(crate) fn labels<'a>(&'a self, labels: &'a Labels) -> BTreeMap<&'a str, &'a str> {
-        let mut all = BTreeMap::new();
-        all.extend(self.nodes[labels.node].iter().map(|(name, value)| (name.as_str(), value.as_str())));
-        all.extend(labels.own.iter().map(|(name, value)| (*name, value.as_str())));
-        all
+    /// Finds a counter or histogram series of a later snapshot in this one, unless it has been reset in between.
+    fn predecessor(&self, sets: &LabelSets, later: &Family, series: usize) -> Option<(&Family, usize)> {
+        let family = self.families.get(later.metric.name)?;
+        let at = family.find(self.sets.find_same(sets, later.sets[series])?)?;
+        let continues = family.numbers[at] <= later.numbers[series] && family.count(at) <= later.count(series);
+        continues.then_some((family, at))
+    }
+
+    /// The families, sorted by name.
+    pub(crate) fn families(&self) -> Vec<&Family> {
+        let mut families: Vec<_> = self.families.values().collect();
+        families.sort_unstable_by_key(|family| family.metric.name);
+        families
+    }
+
+    /// The label sets, and the families sorted by name.
+    pub(crate) fn into_parts(self) -> (LabelSets, Vec<Family>) {
+        let families: BTreeMap<_, _> = self.families.into_iter().collect();
+        (self.sets, families.into_values().collect())
     }
 }
 
-fn owned(labels: &[(&'static str, &str)]) -> OwnLabels {
-    labels.iter().map(|(name, value)| (*name, SmolStr::new(value))).collect()
+impl Family {
+    fn new(metric: Metric) -> Family {
+        let (sets, numbers, buckets, start_ns, index) = Default::default();
+        Family { metric, sets, numbers, buckets, start_ns, index }
+    }
+
+    /// Adds to the series with these labels, or beyond the limit to the overflow series, and returns it.
+    fn add(&mut self, sets: &mut LabelSets, key: Key<'_>, series_max: usize, number: f64) -> usize {
+        let set = sets.find(key);
+        let series = match set.and_then(|set| self.find(set)) {
+            Some(series) => series,
+            None if (self.sets.len() + 1) * self.metric.line_count() > series_max => {
+                let mut buffer = Vec::new();
+                let key = sets.key_of(&[OVERFLOW], &mut buffer);
+                return self.add(sets, key, usize::MAX, number);
+            }
+            None => self.push(set.unwrap_or_else(|| sets.insert(key))),
+        };
+        let value = &mut self.numbers[series];
+        *value = if let Kind::Age = self.metric.kind { value.max(number) } else { *value + number };
+        series
+    }
+
+    fn find(&self, set: SetId) -> Option<usize> {
+        self.index.find(hash(set), |series| self.sets[*series as usize] == set).map(|series| *series as usize)
+    }
+
+    fn push(&mut self, set: SetId) -> usize {
+        let series = self.sets.len();
+        self.sets.push(set);
+        self.numbers.push(0.0);
+        self.buckets.resize(self.bucket_range(series).end, 0);
+        self.index.insert_unique(hash(set), series as u32, |series| hash(self.sets[*series as usize]));
+        series
+    }
+
+    fn bucket_range(&self, series: usize) -> Range<usize> {
+        let count = if let Kind::Histogram(bounds) = self.metric.kind { bounds.len() + 1 } else { 0 };
+        series * count..(series + 1) * count
+    }
+
+    pub(crate) fn buckets(&self, series: usize) -> &[u64] {
+        &self.buckets[self.bucket_range(series)]
+    }
+
+    fn buckets_mut(&mut self, series: usize) -> &mut [u64] {
+        let range = self.bucket_range(series);
+        &mut self.buckets[range]
+    }
+
+    /// The number of a histogram's observations.
+    pub(crate) fn count(&self, series: usize) -> u64 {
+        self.buckets(series).iter().sum()
+    }
+
+    pub(crate) fn start_ns(&self, series: usize) -> Option<u64> {
+        self.start_ns.get(series).copied().flatten()
+    }
+}
+
+fn hash(set: SetId) -> u64 {
+    FixedState::default().hash_one(set)
 }
 
 #[cfg(test)]
@@ -158,7 +199,19 @@ mod tests {
         };
         let mut now = snapshot([7.0, 2.0, 7.0]);
         now.subtract(&snapshot([4.0; 3]));
-        let values = now.families.values().flat_map(|family| family.series.values());
-        assert_eq!(values.map(|value| value.number).collect::<Vec<_>>(), [3.0, 2.0, 7.0]);
+        assert_eq!(Vec::from_iter(now.families().iter().map(|family| family.numbers[0])), [3.0, 2.0, 7.0]);
+    }
+
+    #[test]
+    fn series_are_matched_by_their_labels_in_any_order() {
+        let snapshot = |values: &[(&'static str, &str, f64)]| {
+            let (mut snapshot, metric) = (Snapshot::new(BTreeMap::new(), 10), Metric::counter("a", ""));
+            values.iter().for_each(|(name, value, number)| snapshot.add(metric, &[(name, value)], *number));
+            snapshot
+        };
+        let mut now = snapshot(&[("group", "x", 10.0), ("topic", "y", 20.0)]);
+        now.merge(&snapshot(&[("topic", "x", 30.0), ("group", "x", 5.0)]));
+        now.subtract(&snapshot(&[("topic", "x", 1.0), ("group", "y", 2.0), ("group", "x", 3.0)]));
+        assert_eq!(now.families()[0].numbers, [12.0, 20.0, 29.0]);
     }
 }

@@ -92,13 +92,9 @@ impl Sources {
         }
     }
 
-    /// Collects, and runs `then` on the same thread. Fails if a source panics.
+    /// Collects on a thread that may block. Fails if a source panics.
     #[expect(clippy::disallowed_methods, reason = "this runtime's pool is the one thread metrics-collect")]
-    pub(crate) async fn collect<T: Send + 'static>(
-        &self,
-        naming: NamingScheme,
-        then: impl FnOnce(Snapshot) -> T + Send + 'static,
-    ) -> Result<T, JoinError> {
+    pub(crate) async fn collect(&self, naming: NamingScheme) -> Result<Snapshot, JoinError> {
         let guard = Arc::clone(&self.collection_lock).lock_owned().await;
         let (list, mut snapshot) = (self.list.lock().clone(), self.empty.clone());
         let work = move || {
@@ -113,7 +109,7 @@ impl Sources {
                     NamingScheme::Legacy => source.collect_legacy(&mut snapshot),
                 }
             }
-            then(snapshot)
+            snapshot
         };
         tokio::task::spawn_blocking(work).await
     }

@@ -24,6 +24,6 @@ impl Tally {
     /// Adds the counts to the snapshot.
     pub fn collect(&self, snapshot: &mut Snapshot) {
         let counted = self.0.lock().clone();
-        snapshot.merge(counted);
+        snapshot.merge(&counted);
     }
 }

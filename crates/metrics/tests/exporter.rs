@@ -1,10 +1,10 @@
 //! An exporter as scrapers, probes and collectors see it, including misbehaving ones.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use std::io::{Read, Write};
+use std::io::{BufRead, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Barrier};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raptormq_metrics::{Exporter, Health, Metric, Node, Options, Snapshot, Source, Status};
 
@@ -200,19 +200,75 @@ fn the_checks_of_all_sources_are_published_while_a_stalled_one_blocks_the_collec
     stalled.1.wait();
 }
 
-#[test]
-fn slow_scrapers_retain_a_bounded_number_of_large_pages() {
-    // Larger than the send and receive buffers together.
-    let large = Metric::gauge("large", "x".repeat(48 << 20).leak());
-    let exporter = start(prom(), move |snapshot| snapshot.add(large, &[], 1.0));
-    let (statuses, slow): (Vec<_>, Vec<_>) = (0..5).map(|_| get_status(&exporter, "GET /metrics")).unzip();
-    assert_eq!(statuses, [200, 200, 200, 200, 503]);
-    assert_eq!(get_status(&exporter, "GET /metrics?name[]=small").0, 200);
-    drop(slow);
-    let begin = Instant::now();
-    while get_status(&exporter, "GET /metrics").0 != 200 {
-        assert!(begin.elapsed() < TIMEOUT, "the pages of closed connections are still held");
+/// An exporter whose page has this many series of 4 KiB, and the text of the page.
+fn with_long_series(count: usize) -> (Exporter, String) {
+    let padding = "x".repeat(4096);
+    let line = |n| format!("sent_total{{otel_scope_name=\"s\",n=\"{n}\",padding=\"{padding}\"}} {n}\n");
+    let page =
+        "# HELP sent_total Sent.\n# TYPE sent_total counter\n".to_owned() + &String::from_iter((0..count).map(line));
+    let exporter = start(Options { labels: format!("padding:{padding}"), ..prom() }, move |snapshot| {
+        (0..count).for_each(|n| snapshot.add(SENT, &[("n", &n.to_string())], n as f64));
+    });
+    (exporter, page)
+}
+
+/// Reads the rest of a response. Returns its head and its body, or `None` if a chunked body is incomplete.
+fn read_response(mut stream: TcpStream) -> Option<(String, Vec<u8>)> {
+    let mut bytes = Vec::new();
+    stream.read_to_end(&mut bytes).unwrap();
+    let (head, mut rest) = bytes.split_at(bytes.windows(4).position(|window| window == b"\r\n\r\n").unwrap() + 4);
+    let head = String::from_utf8(head.to_vec()).unwrap();
+    if !head.contains("transfer-encoding: chunked") {
+        return Some((head, rest.to_vec()));
     }
+    let mut body = Vec::new();
+    while rest != b"0\r\n\r\n" {
+        let mut size = String::new();
+        rest.read_line(&mut size).unwrap();
+        let size = usize::from_str_radix(size.trim(), 16).ok()?;
+        body.extend_from_slice(rest.get(..size)?);
+        rest = rest.get(size + 2..)?;
+    }
+    Some((head, body))
+}
+
+#[test]
+fn a_small_page_has_a_length_and_a_large_one_is_chunked() {
+    for (count, has_length) in [(200, true), (400, false)] {
+        let (exporter, page) = with_long_series(count);
+        for encoding in ["identity", "gzip"] {
+            let request = format!("GET /metrics?name[]=sent_total HTTP/1.1\r\nAccept-Encoding: {encoding}\r\n\r\n");
+            let (head, body) = read_response(send(&exporter, &request)).unwrap();
+            assert_eq!(head.contains(&format!("content-length: {}\r\n", body.len())), has_length, "{head}");
+            let text = match encoding {
+                "gzip" => std::io::read_to_string(flate2::read::GzDecoder::new(&*body)),
+                _ => std::io::read_to_string(&*body),
+            };
+            assert!(text.unwrap() == page, "{count} series, {encoding}");
+        }
+    }
+}
+
+#[test]
+fn a_fifth_large_page_displaces_one_whose_scraper_is_silent() {
+    // Larger than the send and receive buffers together.
+    let (exporter, page) = with_long_series(12_000);
+    let scrape = || get_status(&exporter, "GET /metrics?name[]=sent_total").1;
+    let is_complete = |stream| read_response(stream).is_some_and(|(_, body)| body == page.as_bytes());
+    let silent = [(); 4].map(|()| scrape());
+    assert_eq!(["GET /readyz", "GET /metrics?name[]=small"].map(|request| get_status(&exporter, request).0), [200; 2]);
+    assert!(is_complete(scrape()));
+    assert_eq!(silent.map(is_complete).iter().filter(|is_complete| **is_complete).count(), 3);
+}
+
+#[test]
+fn numbers_are_written_in_full() {
+    let numbers = [0.0, -3.0, 0.25, 1e-7, 2f64.powi(53), 2f64.powi(63), 1e30, f64::NAN];
+    let exporter = start(prom(), move |snapshot| {
+        numbers.into_iter().for_each(|number| snapshot.add(SENT, &[("n", &number.to_string())], number));
+    });
+    let expected = numbers.map(|number| format!(r#"sent_total{{otel_scope_name="s",n="{number}"}} {number}"#));
+    assert_eq!(body(&exporter, "GET /metrics?name[]=sent_total").lines().skip(2).collect::<Vec<_>>(), expected);
 }
 
 #[test]

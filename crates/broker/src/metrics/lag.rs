@@ -6,7 +6,7 @@ use raptormq_metrics::{Metric, Snapshot};
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::SubscriptionGroupConfig;
 
-use super::age_ms;
+use super::{age_ms, retry_labels};
 use crate::broker::Broker;
 use crate::deferred::transaction;
 use crate::group_state;
@@ -15,7 +15,6 @@ use crate::lite;
 use crate::metadata::names::{self, LMQ_PREFIX};
 use crate::metadata::retry_topics;
 use crate::pop::revive;
-use crate::stats::labels::{flag, group_labels};
 
 const LAG: Metric = Metric::gauge("rocketmq_consumer_lag_messages", "Messages that the group has not consumed.");
 const IN_FLIGHT: Metric = Metric::gauge("rocketmq_consumer_inflight_messages", "Messages delivered and not consumed.");
@@ -44,7 +43,7 @@ pub(super) fn collect(broker: &Broker, out: &mut Snapshot) {
         if origin.starts_with(names::RETRY_PREFIX) {
             return;
         }
-        let labels = [&group_labels(&broker.core, group, origin)[..], &[("is_retry", flag(origin != topic))]].concat();
+        let labels = retry_labels(&broker.core, group, origin, origin != topic);
         let ages = [LAG_AGE, READY_AGE].into_iter().zip(lag.ages_ms.into_iter().flatten());
         for (metric, value) in ages.chain([(LAG, lag.messages()), (IN_FLIGHT, lag.in_flight), (READY, lag.ready)]) {
             out.add(metric, &labels, value as f64);
@@ -65,7 +64,7 @@ fn collect_lite(broker: &Broker, out: &mut Snapshot) {
             return;
         }
         let Ok(totals) = lite::lag::totals(&broker.lite, group, settings) else { return };
-        let labels = [&group_labels(&broker.core, group, settings.parent)[..], &[("is_retry", flag(false))]].concat();
+        let labels = retry_labels(&broker.core, group, settings.parent, false);
         if config.lite_lag_count_metrics_enable {
             out.add(LAG, &labels, totals.messages() as f64);
         }

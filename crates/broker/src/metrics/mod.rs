@@ -30,7 +30,9 @@ use raptormq_store::Queue;
 
 use self::watchdog::Watchdog;
 use crate::broker::Broker;
+use crate::core::Core;
 use crate::options::exporter_options;
+use crate::stats::labels::{flag, group_labels};
 
 /// The broker as a source of metrics. It is created before the broker, so that probes are served during recovery.
 pub(crate) struct Monitor {
@@ -163,6 +165,12 @@ impl Source for Monitor {
     fn is_stalled(&self) -> bool {
         self.broker().is_some_and(|broker| broker.watchdog_sample.load().blocks_requests())
     }
+}
+
+/// The labels of a group's activity in a topic, followed by `is_retry`.
+fn retry_labels<'a>(core: &Core, group: &'a str, topic: &'a str, is_retry: bool) -> [(&'static str, &'a str); 4] {
+    let [group, topic, is_system] = group_labels(core, group, topic);
+    [group, topic, is_system, ("is_retry", flag(is_retry))]
 }
 
 /// The age of the message at `offset`, or of the first message if that one is deleted; 0 at the end of the queue.

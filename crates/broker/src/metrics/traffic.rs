@@ -4,12 +4,13 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use raptormq_metrics::{Metric, Snapshot};
 
+use super::retry_labels;
 use crate::broker::Broker;
 use crate::metadata::attributes::MESSAGE_TYPE;
 use crate::metadata::names::{self, LMQ_PREFIX};
 use crate::metadata::retry_topics;
 use crate::pop::revive;
-use crate::stats::labels::{flag, group_labels};
+use crate::stats::labels::flag;
 
 const MESSAGES_IN: Metric = Metric::counter("rocketmq_messages_in_total", "Messages that were stored.");
 const BYTES_IN: Metric = Metric::counter("rocketmq_throughput_in_total", "Bytes that were stored.");
@@ -59,12 +60,12 @@ pub(super) fn outgoing(broker: &Broker, out: &mut Snapshot) {
         if messages == 0 || !is_counted(origin) {
             return;
         }
-        let mut labels = group_labels(&broker.core, group, origin).to_vec();
-        if queues.values().any(|progress| broker.pops.in_flight(progress).is_some()) {
-            labels.push(("is_retry", flag(origin != topic)));
-        }
-        out.add(MESSAGES_OUT, &labels, messages as f64);
-        out.add(BYTES_OUT, &labels, bytes as f64);
+        let labels = retry_labels(&broker.core, group, origin, origin != topic);
+        // Only groups that pop have the last label.
+        let is_popped = queues.values().any(|progress| broker.pops.in_flight(progress).is_some());
+        let labels = &labels[..labels.len() - usize::from(!is_popped)];
+        out.add(MESSAGES_OUT, labels, messages as f64);
+        out.add(BYTES_OUT, labels, bytes as f64);
     });
 }
 

@@ -5,14 +5,15 @@ mod log;
 mod otlp;
 
 use std::error::Error;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use self::collector::Collector;
 use crate::options::ExporterType;
-use crate::snapshot::{Labels, Value};
+use crate::snapshot::Family;
 use crate::source::{NamingScheme, Sources};
-use crate::{Metric, Options, Snapshot, StartError};
+use crate::{Options, Snapshot, StartError};
 
 /// The maximum number of series in one request or log line. Collectors accept requests of up to 4 MiB.
 const BATCH_SERIES_MAX: usize = 1000;
@@ -44,7 +45,7 @@ struct Export {
 }
 
 /// Series of one metric.
-type MetricChunk<'a> = (Metric, Vec<(&'a Labels, &'a Value)>);
+type MetricChunk<'a> = (&'a Family, Range<usize>);
 
 impl Push {
     /// Returns `None` for exporter types that do not push.
@@ -86,7 +87,7 @@ impl Push {
         };
         let export = tokio::select! {
             biased;
-            snapshot = sources.collect(NamingScheme::Current, |snapshot| snapshot) => self.timeline.advance(snapshot?, now_ns()),
+            snapshot = sources.collect(NamingScheme::Current) => self.timeline.advance(snapshot?, now_ns()),
             checks = sources.checks_when_stalled() => self.timeline.at(checks, now_ns()),
         };
         for batch in batches(&export.snapshot) {
@@ -128,25 +129,26 @@ impl Timeline {
 }
 
 impl Export {
-    fn start_ns_of(&self, value: &Value) -> u64 {
-        value.start_ns.map_or(self.start_ns, |start_ns| start_ns.min(self.time_ns))
+    fn start_ns_of(&self, family: &Family, series: usize) -> u64 {
+        family.start_ns(series).map_or(self.start_ns, |start_ns| start_ns.min(self.time_ns))
     }
 }
 
 /// All series, in batches of at most [`BATCH_SERIES_MAX`].
 fn batches(snapshot: &Snapshot) -> Vec<Vec<MetricChunk<'_>>> {
     let (mut batches, mut capacity) = (Vec::<Vec<MetricChunk<'_>>>::new(), 0);
-    for family in snapshot.families.values() {
-        for series in Vec::from_iter(&family.series).chunks(BATCH_SERIES_MAX) {
-            let chunk = (family.metric, series.to_vec());
-            match batches.last_mut().filter(|_| series.len() <= capacity) {
+    for family in snapshot.families() {
+        for start in (0..family.sets.len()).step_by(BATCH_SERIES_MAX) {
+            let count = BATCH_SERIES_MAX.min(family.sets.len() - start);
+            let chunk = (family, start..start + count);
+            match batches.last_mut().filter(|_| count <= capacity) {
                 Some(batch) => batch.push(chunk),
                 None => {
                     batches.push(vec![chunk]);
                     capacity = BATCH_SERIES_MAX;
                 }
             }
-            capacity -= series.len();
+            capacity -= count;
         }
     }
     batches
@@ -170,6 +172,7 @@ fn now_ns() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Metric;
 
     #[test]
     fn a_counter_that_restarts_gets_a_new_start_time() {
@@ -180,8 +183,7 @@ mod tests {
             snapshot.add(Metric::counter("a_steady", ""), &[], time_ns as f64);
             number.into_iter().for_each(|number| snapshot.add(Metric::counter("b_deleted", ""), &[], number));
             let export = timeline.advance(snapshot, time_ns);
-            let values = export.snapshot.families.values().flat_map(|family| family.series.values());
-            values.map(|value| export.start_ns_of(value)).collect::<Vec<_>>()
+            export.snapshot.families().iter().map(|family| export.start_ns_of(family, 0)).collect::<Vec<_>>()
         });
         assert_eq!(starts, [&[1, 1][..], &[1, 1], &[1, 20], &[1, 20], &[1], &[1, 50]]);
     }

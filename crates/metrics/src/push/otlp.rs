@@ -12,7 +12,6 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 
 use super::{Export, MetricChunk};
 use crate::metric::Kind;
-use crate::snapshot::{Labels, Value};
 use crate::source::Sources;
 
 /// Back ends turn it into the label `job`, and the shipped `prometheus.yml` has this job name.
@@ -30,30 +29,32 @@ pub(super) fn request(export: &Export, sources: &Sources, batch: &[MetricChunk<'
     ExportMetricsServiceRequest { resource_metrics: vec![resource_metrics] }
 }
 
-fn metric(export: &Export, (metric, series): &MetricChunk<'_>) -> Metric {
+fn metric(export: &Export, (family, series): &MetricChunk<'_>) -> Metric {
+    let metric = family.metric;
+    let attributes = |series: usize| export.snapshot.sets.labels(family.sets[series]).map(attribute).collect();
     let temporality = if export.in_delta { AggregationTemporality::Delta } else { AggregationTemporality::Cumulative };
     let aggregation_temporality = temporality.into();
     // RocketMQ's counters and gauges are integers, and some back ends reject a series whose type changes.
     let is_fraction = matches!(metric.unit, "ratio" | "seconds");
-    let number = |(labels, value): &(&Labels, &Value)| NumberDataPoint {
-        attributes: attributes(export, labels),
-        start_time_unix_nano: export.start_ns_of(value),
+    let number = |series: usize| NumberDataPoint {
+        attributes: attributes(series),
+        start_time_unix_nano: export.start_ns_of(family, series),
         time_unix_nano: export.time_ns,
-        value: Some(if is_fraction { AsDouble(value.number) } else { AsInt(value.number as i64) }),
+        value: Some(if is_fraction { AsDouble(family.numbers[series]) } else { AsInt(family.numbers[series] as i64) }),
         ..Default::default()
     };
-    let numbers = || series.iter().map(number).collect();
+    let numbers = || series.clone().map(number).collect();
     let data = match metric.kind {
         Kind::Gauge | Kind::Age => Data::Gauge(Gauge { data_points: numbers() }),
         Kind::Counter => Data::Sum(Sum { data_points: numbers(), aggregation_temporality, is_monotonic: true }),
         Kind::Histogram(bounds) => {
-            let points = series.iter().map(|(labels, value)| HistogramDataPoint {
-                attributes: attributes(export, labels),
-                start_time_unix_nano: export.start_ns_of(value),
+            let points = series.clone().map(|series| HistogramDataPoint {
+                attributes: attributes(series),
+                start_time_unix_nano: export.start_ns_of(family, series),
                 time_unix_nano: export.time_ns,
-                count: value.buckets.iter().sum(),
-                sum: Some(value.number),
-                bucket_counts: value.buckets.to_vec(),
+                count: family.count(series),
+                sum: Some(family.numbers[series]),
+                bucket_counts: family.buckets(series).to_vec(),
                 explicit_bounds: bounds.to_vec(),
                 ..Default::default()
             });
@@ -62,10 +63,6 @@ fn metric(export: &Export, (metric, series): &MetricChunk<'_>) -> Metric {
     };
     let [name, description, unit] = [metric.name, metric.help, metric.unit].map(str::to_owned);
     Metric { name, description, unit, data: Some(data), ..Default::default() }
-}
-
-fn attributes(export: &Export, labels: &Labels) -> Vec<KeyValue> {
-    export.snapshot.labels(labels).into_iter().map(attribute).collect()
 }
 
 fn attribute((key, text): (&str, &str)) -> KeyValue {
