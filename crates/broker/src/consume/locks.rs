@@ -1,5 +1,8 @@
 //! Queue locks for ordered consumption. A lock expires unless it is renewed in time.
 //! Java: `client/rebalance/RebalanceLockManager.java`.
+//!
+//! With elections, the log records who holds a queue but not when the lock was renewed. A broker that reads the
+//! holders counts all locks as just renewed, and reads them once more when it becomes the master.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -17,17 +20,16 @@ struct Lock {
     client_id: Box<str>,
     /// The last moment at which it is valid.
     until_ms: i64,
-    /// When it was taken or renewed, by the clock of the master that did so.
-    renewed_ms: i64,
     _reservation: Reservation,
 }
 
 /// A lock as it is replicated to the other brokers of the group.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Holder {
     queue: MessageQueue,
     client_id: Box<str>,
+    /// Written as 0 and otherwise ignored. Version 0.2.0 requires the field.
     renewed_ms: i64,
 }
 
@@ -67,10 +69,10 @@ impl Locks {
         let mut locked = BTreeSet::new();
         for queue in wanted {
             match locks.get_mut(&queue) {
-                Some(lock) if *lock.client_id == *client_id => (lock.until_ms, lock.renewed_ms) = (until_ms, now_ms),
+                Some(lock) if *lock.client_id == *client_id => lock.until_ms = until_ms,
                 Some(lock) if !lock.is_expired(now_ms) => continue,
                 _ => {
-                    let Some(lock) = self.new_lock(group, client_id, &queue, now_ms) else { continue };
+                    let Some(lock) = self.new_lock(group, client_id, &queue, until_ms) else { continue };
                     locks.insert(queue.clone(), lock);
                 }
             }
@@ -83,47 +85,60 @@ impl Locks {
     }
 
     /// Creates a lock, if the budget allows.
-    fn new_lock(&self, group: &str, client_id: &str, queue: &MessageQueue, now_ms: i64) -> Option<Lock> {
+    fn new_lock(&self, group: &str, client_id: &str, queue: &MessageQueue, until_ms: i64) -> Option<Lock> {
         let names = group.len() + client_id.len() + queue.topic.len() + queue.broker_name.len();
         let reservation = self.budget.take(LOCK_BYTES + names).ok()?;
-        let until_ms = now_ms.saturating_add(self.live_ms);
-        Some(Lock { client_id: client_id.into(), until_ms, renewed_ms: now_ms, _reservation: reservation })
+        Some(Lock { client_id: client_id.into(), until_ms, _reservation: reservation })
     }
 
-    /// Renewals are replicated in batches at this interval. Otherwise each renewal would append all locks of its group
-    /// to the log again.
-    fn report_interval_ms(&self) -> i64 {
+    /// The longest time for which a master acknowledges renewals without a quorum confirming a record.
+    fn interval_ms(&self) -> i64 {
         (self.live_ms / 6).max(1)
     }
 
-    /// The valid locks by group, sorted by queue. A lock that was renewed in the last half of its lifetime counts as
-    /// renewed at the start of this [interval](Locks::report_interval_ms), so a timely renewal changes nothing.
+    /// The valid locks by group, sorted by queue, as they are written to the log.
+    ///
+    /// If there are any, an empty row is named after the current [interval](Locks::interval_ms). Renewals wait until a
+    /// quorum has that small change, so a master that was replaced without noticing cannot go on renewing.
+    ///
+    /// Each lock is listed twice. Version 0.2.0 lets a lock expire whose entry has not changed, but takes the second
+    /// entry of a queue for a new lock, and so also counts all locks as renewed whenever it reads the table.
     pub(crate) fn holders(&self, now_ms: i64) -> BTreeMap<String, Vec<Holder>> {
         let mut all: BTreeMap<String, Vec<Holder>> = BTreeMap::new();
-        let round_down = |ms: i64| ms - ms.rem_euclid(self.report_interval_ms());
         for (group, locks) in self.table.lock().iter() {
-            for (queue, lock) in locks.iter().filter(|(_, lock)| !lock.is_expired(now_ms)) {
-                let renewed_ms = round_down(now_ms.min(lock.renewed_ms.saturating_add(self.live_ms / 2)));
-                let holder = Holder { queue: queue.clone(), client_id: lock.client_id.clone(), renewed_ms };
-                all.entry(group.to_string()).or_default().push(holder);
-            }
+            let valid = locks.iter().filter(|(_, lock)| !lock.is_expired(now_ms));
+            let holders = valid.map(|(queue, lock)| Holder {
+                queue: queue.clone(),
+                client_id: lock.client_id.clone(),
+                renewed_ms: 0,
+            });
+            all.insert(group.to_string(), holders.collect());
         }
-        all.values_mut().for_each(|holders| holders.sort_by(|one, other| one.queue.cmp(&other.queue)));
+        all.retain(|_, holders| !holders.is_empty());
+        for holders in all.values_mut() {
+            holders.extend_from_within(..);
+            holders.sort_by(|one, other| one.queue.cmp(&other.queue));
+        }
+        if !all.is_empty() {
+            all.entry(format!("@{}", now_ms / self.interval_ms())).or_default();
+        }
         all
     }
 
-    /// Replaces the locks with another broker's [`holders`](Locks::holders). Clocks differ, so a lock's lifetime starts
-    /// when its renewal is first seen here, plus the interval in which there may have been another.
+    /// Replaces the locks with another broker's [`holders`](Locks::holders). Clocks differ, so each lock's lifetime
+    /// starts now, plus the interval in which that broker may still renew it.
     pub(crate) fn replace(&self, all: BTreeMap<String, Vec<Holder>>, now_ms: i64) {
         let mut table = self.table.lock();
-        let (mut before, latest_ms) = (std::mem::take(&mut *table), now_ms.saturating_add(self.report_interval_ms()));
-        for (group, holders) in all {
+        let mut before = std::mem::take(&mut *table);
+        let until_ms = now_ms.saturating_add(self.live_ms).saturating_add(self.interval_ms());
+        for (group, mut holders) in all.into_iter().filter(|(_, holders)| !holders.is_empty()) {
+            holders.dedup();
             let mut before = before.remove(&*group).unwrap_or_default();
-            let locks = holders.into_iter().filter_map(|Holder { queue, client_id, renewed_ms }| {
-                let known =
-                    before.remove(&queue).filter(|lock| lock.client_id == client_id && lock.renewed_ms == renewed_ms);
-                let lock = known.or_else(|| self.new_lock(&group, &client_id, &queue, latest_ms))?;
-                Some((queue, Lock { renewed_ms, ..lock }))
+            let locks = holders.into_iter().filter_map(|Holder { queue, client_id, .. }| {
+                // A known lock keeps its reservation, which a full budget might not grant again.
+                let known = before.remove(&queue).filter(|lock| lock.client_id == client_id);
+                let lock = known.or_else(|| self.new_lock(&group, &client_id, &queue, until_ms))?;
+                Some((queue, Lock { until_ms, ..lock }))
             });
             table.insert(group.as_str().into(), locks.collect());
         }
@@ -208,30 +223,26 @@ mod tests {
     }
 
     #[test]
-    fn a_copied_lock_lasts_from_its_last_renewal_by_the_own_clock() {
-        let [master, slave] = [(); 2].map(|()| Locks::new(Budget::new(1 << 20), 120));
-        master.lock("g", "a", [MessageQueue::default()].into(), 0);
-        slave.replace(master.holders(0), 5_000);
-        slave.replace(master.holders(19), 5_019);
-        assert_eq!([5_140, 5_141].map(|now_ms| slave.has_any("g", now_ms)), [true, false]);
-        master.lock("g", "a", [MessageQueue::default()].into(), 60);
-        slave.replace(master.holders(60), 5_060);
-        assert!(slave.has_any("g", 5_200));
-        slave.replace(master.holders(181), 5_070);
-        assert!(!slave.has_any("g", 5_070));
+    fn a_copied_lock_lasts_from_the_last_copy_by_the_own_clock() {
+        let [master, slave] = [(); 2].map(|()| Locks::new(Budget::new(LOCK_BYTES as u64 + 10), 120));
+        master.lock("g", "a", queues(&[0]), 0);
+        for copied_ms in [5_000, 5_200, -5_000] {
+            slave.replace(master.holders(0), copied_ms);
+            assert_eq!([140, 141].map(|later_ms| slave.has_any("g", copied_ms + later_ms)), [true, false]);
+        }
+        slave.replace(master.holders(121), -5_000);
+        assert!(!slave.has_any("g", -5_000));
     }
 
     #[test]
-    fn renewals_of_many_clients_change_what_is_reported_once_an_interval() {
+    fn renewals_change_only_the_name_of_an_empty_row() {
         let locks = Locks::new(Budget::new(1 << 20), LOCK_TTL_MS);
-        let mut reports = Vec::new();
-        for second in 0..80 {
-            locks.lock("g", &format!("client {}", second % 20), queues(&[second % 20]), i64::from(second) * 1000);
-            reports.push(serde_json::to_string(&locks.holders(i64::from(second) * 1000)).unwrap());
+        let holder = r#"{"queue":{"brokerName":"b","queueId":0,"topic":"T"},"clientId":"a","renewedMs":0}"#;
+        for (now_ms, interval) in [(0, 0), (9_999, 0), (10_000, 1), (65_000, 6), (3_000, 0)] {
+            locks.lock("g", "a", queues(&[0]), now_ms);
+            let expected = format!(r#"{{"@{interval}":[],"g":[{holder},{holder}]}}"#);
+            assert_eq!(serde_json::to_string(&locks.holders(now_ms)).unwrap(), expected);
         }
-        // Start when all clients have their locks.
-        let mut reports = reports.split_off(20);
-        reports.dedup();
-        assert_eq!(reports.len(), 6);
+        assert!(locks.holders(3_001 + LOCK_TTL_MS).is_empty());
     }
 }
