@@ -87,6 +87,16 @@ impl Acceptor {
     }
 }
 
+impl Accepted {
+    /// Moves it to the caller's runtime.
+    ///
+    /// # Errors
+    /// The runtime cannot register the socket.
+    pub fn adopt(self) -> io::Result<Accepted> {
+        Ok(Accepted { tcp: self.tcp.convert(TcpStream::into_std)?.convert(TcpStream::from_std)?, ..self })
+    }
+}
+
 impl AsyncRead for Accepted {
     fn poll_read(
         mut self: Pin<&mut Self>,

@@ -14,7 +14,38 @@ use raptormq_protocol::header::Header;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::{CallError, Connection, Response};
+use crate::message::FIELD_BYTES;
+use crate::{CallError, Connection, Request, Response};
+
+/// The arguments of [`Client::try_begin`](crate::Client::try_begin).
+#[derive(Clone, Copy, Debug)]
+pub struct Outgoing<'a> {
+    /// The request, which the caller keeps in order to repeat it.
+    pub request: &'a Request,
+    /// A key and a value to send in addition to its fields. The key must need no escaping in JSON.
+    pub field: Option<(&'static str, &'a str)>,
+    /// When the call began.
+    pub began: Instant,
+    /// How long after that the response may arrive.
+    pub timeout: Duration,
+}
+
+impl Outgoing<'_> {
+    /// See [`Request::size_hint`].
+    #[inline]
+    pub(crate) fn size_hint(&self) -> usize {
+        self.request.size_hint() + self.field.map_or(0, |(key, value)| key.len() + value.len() + FIELD_BYTES)
+    }
+}
+
+/// A call whose request has been sent.
+#[must_use = "the response is lost unless it is used"]
+pub enum Begun {
+    /// A server in this process has already responded.
+    Ready(Response),
+    /// The response comes later.
+    Waiting(ResponseFuture),
+}
 
 /// A request with a callback for its response. See [`Client::begin_with_callback`](crate::Client::begin_with_callback).
 pub trait CallbackRequest: Send + Sized + 'static {
@@ -52,12 +83,19 @@ impl NoResponse {
     }
 }
 
+/// Completes a [`ResponseFuture`].
+pub(crate) type ResponseSender = oneshot::Sender<Result<Response, NoResponse>>;
+
 /// The recipient of a response.
 pub(crate) enum Recipient {
     /// A future, which needs an owned copy of the response.
-    Future(oneshot::Sender<Result<Response, NoResponse>>),
+    Future(ResponseSender),
     /// A callback, which borrows the response from the read buffer.
     Callback(Box<dyn Callback>),
+    /// The future of a direct call, whose request and response bypass the connection's task.
+    Direct(ResponseSender),
+    /// Nobody yet: this response to a direct call has come before the call was registered.
+    Unclaimed(Box<Response>),
 }
 
 /// The object-safe part of [`CallbackRequest`] that remains after the request is sent.
@@ -102,9 +140,15 @@ impl Waiter {
     pub(crate) fn complete(self, response: Result<&Command<'_>, NoResponse>) {
         match self.recipient {
             // The caller may have stopped waiting.
-            Recipient::Future(sender) => drop(sender.send(response.map(Response::of))),
+            Recipient::Future(sender) | Recipient::Direct(sender) => drop(sender.send(response.map(Response::of))),
             Recipient::Callback(callback_request) => callback_request.complete(response),
+            Recipient::Unclaimed(_) => {}
         }
+    }
+
+    /// Whether the request was written to the connection, so that a timeout may mean that the connection is dead.
+    pub(crate) fn was_written(&self) -> bool {
+        matches!(self.recipient, Recipient::Future(_) | Recipient::Callback(_))
     }
 }
 
@@ -128,11 +172,12 @@ impl Calls {
         self.next_deadline
     }
 
-    /// Returns the opaque for the next request. Opaques wrap after 2³² requests; those still in flight are skipped.
+    /// Returns the opaque for the next request. Opaques wrap after 2³¹ requests; those still in flight are skipped.
+    /// The negative ones are left to direct calls.
     pub(crate) fn free_opaque(&mut self) -> i32 {
         loop {
             let opaque = self.next_opaque;
-            self.next_opaque = opaque.wrapping_add(1);
+            self.next_opaque = opaque.wrapping_add(1) & i32::MAX;
             if !self.waiters.contains_key(&opaque) {
                 return opaque;
             }
@@ -199,7 +244,7 @@ impl Hasher for OpaqueHasher {
 }
 
 /// The future response of a call that was sent. Dropping it unregisters the call.
-pub(crate) struct ResponseFuture {
+pub struct ResponseFuture {
     connection: Connection,
     opaque: i32,
     receiver: oneshot::Receiver<Result<Response, NoResponse>>,
@@ -218,6 +263,7 @@ impl ResponseFuture {
 impl Future for ResponseFuture {
     type Output = Result<Response, NoResponse>;
 
+    #[inline]
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         // The sender is dropped unused only when the connection itself is dropped.
         let lost = |_| NoResponse::Lost("the connection was dropped".to_owned());
@@ -226,6 +272,7 @@ impl Future for ResponseFuture {
 }
 
 impl Drop for ResponseFuture {
+    #[inline]
     fn drop(&mut self) {
         if !self.receiver.is_terminated() {
             self.connection.forget_call(self.opaque);
@@ -244,14 +291,14 @@ mod tests {
     #[test]
     fn opaques_in_use_are_skipped_and_expired_calls_are_removed() {
         let now = Instant::now();
-        let mut calls = Calls { next_opaque: -1, ..Calls::default() };
+        let mut calls = Calls { next_opaque: i32::MAX, ..Calls::default() };
         calls.insert(0, waiter(now + Duration::from_secs(2)));
-        assert_eq!([calls.free_opaque(), calls.free_opaque()], [-1, 1]);
-        calls.insert(-1, waiter(now + Duration::from_secs(1)));
+        assert_eq!([calls.free_opaque(), calls.free_opaque()], [i32::MAX, 1]);
+        calls.insert(1, waiter(now + Duration::from_secs(1)));
         assert_eq!(calls.expired(now).len(), 0);
         assert_eq!(calls.expired(now + Duration::from_secs(1)).len(), 1);
         assert_eq!((calls.len(), calls.next_deadline()), (1, Some(now + Duration::from_secs(2))));
-        assert!(calls.remove(-1).is_none() && calls.remove(0).is_some());
+        assert!(calls.remove(1).is_none() && calls.remove(0).is_some());
         assert_eq!(calls.take_all().count(), 0);
     }
 

@@ -1,13 +1,12 @@
 //! Owned requests and responses, which do not borrow from a buffer.
 
-use std::fmt::Write as _;
-
 use bytes::Bytes;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::{Command, Head, Language, Version};
+use raptormq_protocol::frame::{Frame, PREFIX_BYTES, Serialization};
 use raptormq_protocol::header::{FieldSink, FieldValue, Header, HeaderError};
 
-use crate::Output;
+use crate::{Output, OwnedFields};
 
 /// The parts of a request that are needed to respond to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,51 +23,8 @@ impl From<&Command<'_>> for Exchange {
     }
 }
 
-/// Header fields that own their text.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OwnedFields {
-    text: String,
-    /// For each field, the offsets in `text` of the key's start, the value's start and the value's end.
-    offsets: Vec<[u32; 3]>,
-}
-
-impl OwnedFields {
-    /// The value of `key`. If the key is repeated, the last value wins.
-    pub fn get(&self, key: &str) -> Option<&str> {
-        self.iter().rev().find(|(name, _)| *name == key).map(|(_, value)| value)
-    }
-
-    /// Keys and values in insertion order.
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&str, &str)> + ExactSizeIterator {
-        self.offsets.iter().map(|[key, value, end]| {
-            (&self.text[*key as usize..*value as usize], &self.text[*value as usize..*end as usize])
-        })
-    }
-
-    /// Preallocates for this many fields and bytes of text, to avoid reallocating while fields are added.
-    fn with_capacity(fields: usize, bytes: usize) -> OwnedFields {
-        OwnedFields { text: String::with_capacity(bytes), offsets: Vec::with_capacity(fields) }
-    }
-
-    fn push(&mut self, key: &str, write: impl FnOnce(&mut String)) {
-        let start = self.text.len() as u32;
-        self.text.push_str(key);
-        let middle = self.text.len() as u32;
-        write(&mut self.text);
-        self.offsets.push([start, middle, self.text.len() as u32]);
-    }
-}
-
-impl FieldSink for OwnedFields {
-    fn field(&mut self, key: &str, value: FieldValue<'_>) {
-        self.push(key, |text| match value {
-            FieldValue::Text(value) => text.push_str(value),
-            // Writing to a String cannot fail.
-            FieldValue::Integer(number) => drop(write!(text, "{number}")),
-            FieldValue::Boolean(truth) => text.push_str(if truth { "true" } else { "false" }),
-        });
-    }
-}
+/// A key and a value that are sent in addition to a request's own fields.
+pub(crate) type ExtraField<'a> = Option<(&'static str, &'a str)>;
 
 /// A request to send.
 #[derive(Clone, Debug)]
@@ -83,13 +39,15 @@ pub struct Request {
 
 impl Request {
     /// A request without fields and body.
+    #[inline]
     pub fn new(code: RequestCode) -> Request {
         Request { code, fields: OwnedFields::default(), body: Bytes::new() }
     }
 
     /// Adds the fields of `header`.
+    #[inline]
     pub fn header<'f>(mut self, header: &impl Header<'f>) -> Request {
-        if self.fields.offsets.is_empty() {
+        if self.fields.iter().len() == 0 {
             self.fields = OwnedFields::with_capacity(HEADER_FIELDS, HEADER_BYTES);
         }
         header.encode(&mut self.fields);
@@ -102,15 +60,24 @@ impl Request {
         self
     }
 
+    /// Adds one field whose key needs no escaping in JSON.
+    #[inline]
+    pub fn known_field(mut self, key: &'static str, value: FieldValue<'_>) -> Request {
+        self.fields.known_field(key, value);
+        self
+    }
+
     /// Sets the body.
+    #[inline]
     pub fn body(mut self, body: impl Into<Bytes>) -> Request {
         self.body = body.into();
         self
     }
 
     /// Upper bound of the request's size on the wire, not counting escapes.
+    #[inline]
     pub(crate) fn size_hint(&self) -> usize {
-        self.fields.text.len() + FIELD_BYTES * self.fields.offsets.len() + self.body.len() + HEAD_BYTES
+        self.fields.text_bytes() + FIELD_BYTES * self.fields.iter().len() + self.body.len() + HEAD_BYTES
     }
 }
 
@@ -193,7 +160,7 @@ impl Response {
         let bytes = command.fields.iter().map(|(key, value)| key.len() + value.len()).sum();
         let mut fields = OwnedFields::with_capacity(command.fields.iter().len(), bytes);
         for (key, value) in command.fields.iter() {
-            fields.push(key, |text| text.push_str(value));
+            fields.field(key, FieldValue::Text(value));
         }
         Response {
             code: ResponseCode(command.code),
@@ -204,13 +171,50 @@ impl Response {
             body: Bytes::copy_from_slice(command.body),
         }
     }
+
+    /// Takes the response out of an output that has binary headers and no other command.
+    #[inline]
+    pub(crate) fn take_from(output: &mut Output) -> Option<Response> {
+        let bytes = &output.buffer()[..];
+        let [_, _, _, _, _, high, middle, low] = *bytes.first_chunk::<PREFIX_BYTES>()?;
+        let end = PREFIX_BYTES + u32::from_be_bytes([0, high, middle, low]) as usize;
+        let header = bytes.get(PREFIX_BYTES..end)?;
+        let mut response = Response::of_short_binary(header).or_else(|| Response::of_binary(header))?;
+        response.body = output.take_after(end);
+        Some(response)
+    }
+
+    /// Like [`Response::of_binary`], for a header whose fields need not be copied one by one.
+    #[inline]
+    fn of_short_binary(header: &[u8]) -> Option<Response> {
+        // Code, language, version, opaque, flag, and the length of the remark.
+        let (&[c0, c1, language, v0, v1, .., r0, r1, r2, r3], rest) = header.split_first_chunk::<17>()?;
+        let (remark, rest) = rest.split_at_checked(u32::from_be_bytes([r0, r1, r2, r3]) as usize)?;
+        Some(Response {
+            code: ResponseCode(i16::from_be_bytes([c0, c1]).into()),
+            remark: if remark.is_empty() { None } else { Some(str::from_utf8(remark).ok()?.to_owned()) },
+            language: Language(language),
+            version: Version(i16::from_be_bytes([v0, v1]).into()),
+            fields: OwnedFields::of_short_binary(rest.get(size_of::<u32>()..)?)?,
+            body: Bytes::new(),
+        })
+    }
+
+    /// A response with this binary header and no body.
+    #[inline(never)]
+    fn of_binary(header: &[u8]) -> Option<Response> {
+        let end = header.len();
+        let frame = Frame { serialization: Serialization::Rocketmq, header: 0..end, body: end..end };
+        Command::decode(header, &frame, &mut Vec::new()).ok().as_ref().map(Response::of)
+    }
 }
 
-/// Writes a request's or response's head, fields and body.
-pub(crate) fn write(out: &mut Output, head: Head<'_>, fields: &OwnedFields, body: &Bytes) {
+/// Writes a request's or response's head, fields and body. `field` is added to the fields.
+pub(crate) fn write(out: &mut Output, head: Head<'_>, fields: &OwnedFields, field: ExtraField<'_>, body: &Bytes) {
     let mut writer = out.writer(head);
-    for (key, value) in fields.iter() {
-        writer.field(key, FieldValue::Text(value));
+    fields.encode(&mut writer);
+    if let Some((key, value)) = field {
+        writer.known_field(key, FieldValue::Text(value));
     }
     if body.len() <= COPY_BYTES_MAX {
         writer.finish(body);
@@ -267,7 +271,7 @@ const SEALED: &str = "!Sealed";
 /// Upper bound of a command's size without its fields and body.
 const HEAD_BYTES: usize = 160;
 /// Upper bound of a field's size without its key and value.
-const FIELD_BYTES: usize = 8;
+pub(crate) const FIELD_BYTES: usize = 8;
 
 /// Initial field capacity, which is enough for most headers.
 const HEADER_FIELDS: usize = 16;
@@ -290,6 +294,21 @@ mod tests {
         assert_eq!(fields, [("topic", "T"), ("queueId", "3"), ("committed", "false"), ("x", "")]);
         assert_eq!(request.fields.get("queueId"), Some("3"));
         assert_eq!(request.fields.get("nothing"), None);
+    }
+
+    #[test]
+    fn a_response_is_taken_from_an_output_as_it_was_written() {
+        for (length, body_bytes) in
+            [0, 1, 127, 128, 256, 0xC280].into_iter().zip([0, 1, 2048, 2049].into_iter().cycle())
+        {
+            let (text, mut output) = ("v".repeat(length), Output::new(Serialization::Rocketmq));
+            let written = Response::new(ResponseCode(17)).remark("why").field("é", "ü").body(vec![7; body_bytes]);
+            output.respond_with(Exchange { opaque: -1, oneway: false }, &written.clone().field("key", &text));
+            let expected = if length == 0 { written } else { written.field("key", &text) };
+            let taken = Response::take_from(&mut output).expect("a response");
+            assert_eq!(format!("{taken:?}"), format!("{expected:?}"));
+            assert!(Response::take_from(&mut output).is_none());
+        }
     }
 
     #[test]

@@ -105,7 +105,7 @@ impl Output {
                 version: response.version,
                 ..Head::response(response.code.0, opaque, response.remark.as_deref())
             };
-            message::write(self, head, &response.fields, &response.body);
+            message::write(self, head, &response.fields, None, &response.body);
         }
     }
 
@@ -140,6 +140,35 @@ impl Output {
     pub(crate) fn take_buffer(&mut self) -> Vec<u8> {
         self.reset();
         std::mem::take(&mut self.buffer)
+    }
+
+    /// Empties the output, and returns what followed the first `start` bytes of its buffer. Nothing must have been sent.
+    /// A single attached slice is not copied.
+    #[inline]
+    pub(crate) fn take_after(&mut self, start: usize) -> Bytes {
+        if self.len() == start {
+            self.reset();
+            return Bytes::new();
+        }
+        self.take_parts_after(start)
+    }
+
+    fn take_parts_after(&mut self, mut start: usize) -> Bytes {
+        let length = self.len() - start;
+        let bytes = self.slices.pop_front_if(|(_, slice)| slice.len() == length).map(|(_, slice)| slice);
+        let bytes = bytes.unwrap_or_else(|| {
+            let mut joined = Vec::with_capacity(length);
+            for (at, slice) in &self.slices {
+                joined.extend_from_slice(&self.buffer[start..*at]);
+                joined.extend_from_slice(slice);
+                start = *at;
+            }
+            joined.extend_from_slice(&self.buffer[start..]);
+            joined.into()
+        });
+        self.reset();
+        self.trim();
+        bytes
     }
 
     /// Frees the memory left by a large burst. Everything must have been sent.
@@ -225,8 +254,9 @@ impl Output {
         }
     }
 
+    /// Discards the contents.
     #[inline]
-    fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.buffer.clear();
         self.sent = 0;
         self.slice_bytes = 0;
@@ -260,6 +290,13 @@ mod tests {
                 let out = if index < cut { &mut first } else { &mut second };
                 if *attached { out.attach(bytes.into()) } else { out.buffer().extend_from_slice(&bytes) }
             }
+            let mut whole = Output::default();
+            whole.buffer().push(0);
+            for (index, (attached, size)) in parts.iter().enumerate() {
+                let bytes = vec![index as u8; *size];
+                if *attached { whole.attach(bytes.into()) } else { whole.buffer().extend_from_slice(&bytes) }
+            }
+            prop_assert_eq!(&whole.take_after(1), &expected);
             let mut got = Vec::new();
             let mut step = 0;
             let mut write = |slices: &[IoSlice<'_>]| {

@@ -152,8 +152,9 @@ impl<'a> Fields<'a> {
         self.pairs.is_empty()
     }
 
+    /// Adds a field, unless there are [`FIELDS_MAX`] already.
     #[inline(always)]
-    fn push(&mut self, key: &'a str, value: &'a str) -> Result<(), CommandError> {
+    pub fn push(&mut self, key: &'a str, value: &'a str) -> Result<(), CommandError> {
         if self.pairs.len() == FIELDS_MAX {
             return Err(CommandError::TooManyFields);
         }

@@ -1,8 +1,9 @@
 //! The task that reads and writes one client connection.
 
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -40,6 +41,7 @@ pub(super) async fn drive(connection: Connection, socket: Socket, address: Box<s
         silence: Silence::default(),
         blocked: false,
         is_read_paused: false,
+        has_yielded: false,
         closing: None,
         end: None,
     };
@@ -64,6 +66,8 @@ struct Link {
     blocked: bool,
     /// Whether reading is paused until the pending output is sent.
     is_read_paused: bool,
+    /// Whether the last poll let other tasks add to the outbox.
+    has_yielded: bool,
     /// The reason for closing once the pending output is sent.
     closing: Option<String>,
     /// The reason why the connection was closed.
@@ -87,6 +91,12 @@ impl Link {
         if let Poll::Ready(reason) = self.read(context) {
             return Poll::Ready(reason);
         }
+        if !std::mem::take(&mut self.has_yielded) && self.expects_more_requests() {
+            // A work-stealing runtime runs this task right after the one that woke it, which would cost a write for
+            // each request. Unlike a plain wake-up, this runs it after all ready tasks, and wakes no other thread.
+            self.has_yielded = true;
+            return pin!(tokio::task::yield_now()).poll(context).map(|()| unreachable!("it yields before it is ready"));
+        }
         match self.connection.collect(&mut self.output) {
             Some(close) if close.immediate => return Poll::Ready(close.reason),
             Some(close) => drop(self.closing.get_or_insert(close.reason)),
@@ -109,6 +119,12 @@ impl Link {
             return Poll::Ready(reason);
         }
         self.watch(timer, context)
+    }
+
+    fn expects_more_requests(&self) -> bool {
+        self.pool.coalesces_writes.load(Ordering::Relaxed)
+            && self.connection.is_notified()
+            && self.connection.call_count() > 1
     }
 
     fn read(&mut self, context: &mut Context<'_>) -> Poll<String> {
@@ -202,8 +218,13 @@ impl Link {
 
     /// Fails the calls that have timed out. Returns a reason to close if they show that the connection is dead.
     fn expire(&mut self, now: Instant, context: &mut Context<'_>) -> Poll<String> {
+        if self.connection.take_direct_activity() {
+            self.active = true;
+            self.silence.record_activity(now);
+        }
         let expired = self.connection.take_expired(now);
-        let silence = expired.iter().filter_map(|call| self.silence.timed_out(call.timing.began, now)).max();
+        let written = expired.iter().filter(|call| call.was_written());
+        let silence = written.filter_map(|call| self.silence.timed_out(call.timing.began, now)).max();
         if silence.is_some() {
             // Remove it before failing the calls, so that a retry uses another connection.
             self.pool.forget(&self.address, &self.connection);
@@ -234,7 +255,7 @@ impl Link {
                 return Poll::Ready(reason);
             }
             if now >= self.idle_at {
-                if !std::mem::take(&mut self.active) && !self.connection.has_calls() {
+                if !std::mem::take(&mut self.active) && self.connection.call_count() == 0 {
                     return Poll::Ready(format!("idle for {} s", self.pool.options.idle_timeout.as_secs()));
                 }
                 self.idle_at = now + self.pool.options.idle_timeout.clamp(Duration::from_millis(1), TIMEOUT_MAX);

@@ -11,6 +11,7 @@ mod tls;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use raptormq_protocol::frame::{FRAME_BYTES_MAX, Serialization};
 use tokio::time::Instant;
 
 use self::pool::Pool;
-use crate::calls::{ResponseFuture, Timing};
+use crate::calls::{Begun, Outgoing, ResponseFuture, Timing};
 use crate::connection::{EnqueueError, Limit, Settings};
 use crate::tls::ClientTls;
 use crate::{CallError, CallbackRequest, Connection, InProcess, Output, Request, Response};
@@ -156,6 +157,31 @@ impl Client {
     /// Creates a client whose connections all go to `server` through memory. An address only identifies a connection.
     pub fn in_process(server: InProcess, options: ClientOptions, inbound: Arc<dyn Inbound>) -> Client {
         Client { shared: Arc::new(Shared { pool: Arc::new(Pool::in_process(server, options, inbound)) }) }
+    }
+
+    /// Lets the other tasks that are ready run before a connection with several calls in flight writes, so that their
+    /// requests share the write. For a client that many tasks of a multi-threaded runtime use.
+    pub fn coalescing_writes(self) -> Client {
+        self.shared.pool.coalesces_writes.store(true, Ordering::Relaxed);
+        self
+    }
+
+    /// Sends a request if that needs no waiting, connecting or signing. Otherwise nothing is sent, and the caller uses
+    /// [`Client::call`], which also reports any error. After GO_AWAY, the caller decides whether to retry.
+    ///
+    /// If an in-process client calls this on one of its server's I/O threads, it makes a *direct call*: the thread's
+    /// service handles the request before this returns. That may overtake requests that were sent in another way.
+    #[inline]
+    pub fn try_begin(&self, address: &str, call: &Outgoing<'_>) -> Option<Begun> {
+        let pool = &self.shared.pool;
+        if pool.options.signer.is_some() {
+            return None;
+        }
+        let (id, find) = (Arc::as_ptr(pool).addr(), || pool.open_link(address));
+        match pool.server.as_ref().and_then(|server| server.call_directly(id, address, find, call)) {
+            None => find()?.try_begin(call).map(Begun::Waiting),
+            direct => direct,
+        }
     }
 
     /// Sends a request to `address` (`host:port`) and waits for the response. `timeout` includes the time to connect.

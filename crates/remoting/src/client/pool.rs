@@ -1,13 +1,13 @@
 //! Opens connections on demand and caches one per address.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use foldhash::HashMap;
 use parking_lot::Mutex;
 use raptormq_protocol::code::RequestCode;
 use tokio::net::TcpStream;
@@ -30,7 +30,9 @@ pub(super) struct Pool {
     pub(super) options: ClientOptions,
     pub(super) inbound: Arc<dyn Inbound>,
     /// The target of all connections, for an in-process client.
-    server: Option<InProcess>,
+    pub(super) server: Option<InProcess>,
+    /// See [`Client::coalescing_writes`](super::Client::coalescing_writes).
+    pub(super) coalesces_writes: AtomicBool,
     next_id: AtomicU64,
     state: Mutex<State>,
 }
@@ -62,7 +64,14 @@ struct Backoff {
 
 impl Pool {
     pub(super) fn new(options: ClientOptions, inbound: Arc<dyn Inbound>) -> Pool {
-        Pool { options, inbound, server: None, next_id: AtomicU64::new(1), state: Mutex::default() }
+        Pool {
+            options,
+            inbound,
+            server: None,
+            coalesces_writes: false.into(),
+            next_id: AtomicU64::new(1),
+            state: Mutex::default(),
+        }
     }
 
     pub(super) fn in_process(server: InProcess, options: ClientOptions, inbound: Arc<dyn Inbound>) -> Pool {
@@ -88,7 +97,7 @@ impl Pool {
         if let Some(wait) = backoff.retry_at.and_then(|at| at.checked_duration_since(Instant::now())) {
             return Err(connect_error(format!("{}; next attempt in {} ms", backoff.reason, wait.as_millis())));
         }
-        let (socket, endpoints) = match self.open(address, &mut backoff).await {
+        let (socket, link) = match self.open(address, &mut backoff).await {
             Ok(opened) => opened,
             Err(error) => {
                 if let CallError::Connect { reason, .. } = &error {
@@ -98,7 +107,7 @@ impl Pool {
             }
         };
         *backoff = Backoff::default();
-        let link = self.start(address, socket, endpoints);
+        self.start(address, socket, &link);
         *slot.link.lock() = Some(link.clone());
         if self.state.lock().closed {
             link.close("the client is closed");
@@ -136,29 +145,35 @@ impl Pool {
         Some(slot)
     }
 
-    async fn open(&self, address: &str, backoff: &mut Backoff) -> Result<(Socket, Endpoints), CallError> {
+    async fn open(&self, address: &str, backoff: &mut Backoff) -> Result<(Socket, Connection), CallError> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        let new_link =
+            |endpoints| Connection::new(endpoints, self.options.settings(), Notifier::Task(Mutex::default()));
         if let Some(server) = &self.server {
             let ended =
                 || CallError::Connect { address: address.to_owned(), reason: "the server has stopped".to_owned() };
-            return Ok((Socket::Pipe(server.connect().ok_or_else(ended)?), Endpoints::in_process(id)));
+            let link = new_link(Endpoints::in_process(id));
+            return Ok((Socket::Pipe(server.connect(link.clone()).ok_or_else(ended)?), link));
         }
         let unknown = |error: io::Error| CallError::Address { address: address.to_owned(), reason: error.to_string() };
         let candidates = backoff.resolve(address).await.map_err(unknown)?;
         let tls = self.options.tls.as_ref().map(|tls| tls.for_server(address));
         let attempts = candidates.into_iter().map(|candidate| socket(id, candidate, tls.clone()));
         let opened = dial::first(attempts, self.options.connect_timeout).await;
-        opened.map_err(|reason| CallError::Connect { address: address.to_owned(), reason })
+        let (socket, endpoints) =
+            opened.map_err(|reason| CallError::Connect { address: address.to_owned(), reason })?;
+        Ok((socket, new_link(endpoints)))
     }
 
-    fn start(self: &Arc<Self>, address: &str, socket: Socket, endpoints: Endpoints) -> Connection {
-        let link = Connection::new(endpoints, self.options.settings(), Notifier::Task(Mutex::default()));
-        if let Some(Err(error)) = self.inbound.opening(address).map(|first| link.oneway(&self.signed(address, &first)))
-        {
-            tracing::warn!(address, %error, "cannot send the first request of a connection");
+    fn start(self: &Arc<Self>, address: &str, socket: Socket, link: &Connection) {
+        if let Some(first) = self.inbound.opening(address) {
+            // A direct call could overtake it.
+            link.bar_direct_calls();
+            if let Err(error) = link.oneway(&self.signed(address, &first)) {
+                tracing::warn!(address, %error, "cannot send the first request of a connection");
+            }
         }
         tokio::spawn(link::drive(link.clone(), socket, address.into(), self.clone()));
-        link
     }
 
     /// Removes `link` from the pool, so that the next call opens another connection. It closes once the calls in flight
@@ -170,6 +185,7 @@ impl Pool {
 
     /// Removes `link` from the pool.
     pub(super) fn forget(&self, address: &str, link: &Connection) {
+        link.bar_direct_calls();
         let state = self.state.lock();
         if let Some(slot) = state.slots.get(address) {
             slot.link.lock().take_if(|known| known == link);

@@ -2,6 +2,7 @@
 //!
 //! The *owner* of a connection is the task that does its I/O.
 
+mod direct;
 mod responder;
 mod wait_queue;
 
@@ -19,10 +20,11 @@ use raptormq_protocol::frame::Serialization;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 
+use self::direct::DirectEnd;
 pub use self::responder::Responder;
 use self::wait_queue::WaitQueue;
-use crate::calls::{Calls, NoResponse, Recipient, ResponseFuture, Timing, Waiter};
-use crate::message;
+use crate::calls::{Calls, NoResponse, Outgoing, Recipient, ResponseFuture, Timing, Waiter};
+use crate::message::{self, ExtraField};
 use crate::{CallError, CallbackRequest, Exchange, Output, Request, Response};
 
 /// A connection to a peer, on the client or the server side. Cheap to clone; does not keep the socket open.
@@ -45,6 +47,7 @@ pub(crate) struct Peer {
     waiting: WaitQueue,
     /// The client address from a PROXY header.
     proxied: OnceLock<SocketAddr>,
+    direct: DirectEnd,
 }
 
 /// Settings shared by all connections of one server or client.
@@ -119,6 +122,8 @@ struct Outbox {
     overflow: Option<OwnedSemaphorePermit>,
     /// Permits for excess bytes that the owner has collected and is sending.
     overflow_collected: Option<OwnedSemaphorePermit>,
+    /// Where the deferred response to a direct call is written.
+    direct_output: Option<Box<Output>>,
     calls: Calls,
     /// Why the connection was closed. Nothing more is accepted once this is set.
     end: Option<String>,
@@ -160,6 +165,7 @@ impl Connection {
             output: Output::new(settings.serialization),
             overflow: None,
             overflow_collected: None,
+            direct_output: None,
             calls: Calls::default(),
             end: None,
             close: None,
@@ -178,6 +184,7 @@ impl Connection {
             outbox: Mutex::new(outbox),
             waiting: WaitQueue::new(),
             proxied: OnceLock::new(),
+            direct: DirectEnd::default(),
         };
         Connection { peer: Arc::new(peer) }
     }
@@ -235,7 +242,7 @@ impl Connection {
 
     /// Queues a one-way request. Success does not mean that it arrived.
     pub fn oneway(&self, request: &Request) -> Result<(), CallError> {
-        let sent = self.admit(request.size_hint(), false).map(|outbox| self.put_request(outbox, request, None));
+        let sent = self.admit(request.size_hint(), false).map(|outbox| self.put_request(outbox, request, None, None));
         sent.map(drop).map_err(|error| self.call_error(error, request))
     }
 
@@ -251,6 +258,7 @@ impl Connection {
 
     /// Closes the connection as soon as no call is in flight.
     pub(crate) fn close_when_drained(&self) {
+        self.bar_direct_calls();
         self.peer.outbox.lock().retired = true;
         self.notify();
     }
@@ -263,6 +271,7 @@ impl Connection {
 
     /// Closes the connection after its queued output is sent. `reason` is for the log.
     pub fn close(&self, reason: &str) {
+        self.bar_direct_calls();
         let mut outbox = self.peer.outbox.lock();
         if outbox.end.is_none() && outbox.close.is_none() {
             outbox.close = Some(Close { reason: reason.to_owned(), immediate: false });
@@ -274,10 +283,13 @@ impl Connection {
     /// Sends a request and returns a future of its response. The future has no timer: the deadline is enforced by
     /// whoever calls [`Connection::take_expired`], or by the caller.
     pub(crate) fn begin(&self, request: &Request, timing: Timing) -> Result<ResponseFuture, EnqueueError> {
-        let outbox = self.admit(request.size_hint(), true)?;
-        let (sender, receiver) = oneshot::channel();
-        let opaque = self.put_request(outbox, request, Some(Waiter { timing, recipient: Recipient::Future(sender) }));
-        Ok(ResponseFuture::new(self.clone(), opaque, receiver))
+        self.admit(request.size_hint(), true).map(|outbox| self.put_call(outbox, request, None, timing))
+    }
+
+    /// Like [`Connection::begin`], but does not overtake calls that are waiting for capacity.
+    pub(crate) fn try_begin(&self, call: &Outgoing<'_>) -> Option<ResponseFuture> {
+        let outbox = self.admit(call.size_hint(), true).ok().filter(|_| self.peer.waiting.is_empty())?;
+        Some(self.put_call(outbox, call.request, call.field, Timing::new(call.began, call.timeout)))
     }
 
     /// Sends a request whose response goes to a callback. A rejected request is returned with the error.
@@ -315,6 +327,7 @@ impl Connection {
                 self.put_request(
                     outbox,
                     signed,
+                    None,
                     Some(Waiter { timing, recipient: Recipient::Callback(callback_request) }),
                 );
                 Ok(())
@@ -343,18 +356,42 @@ impl Connection {
         Ok(outbox)
     }
 
+    /// The language field of this end's requests.
+    #[inline]
+    pub(crate) fn language(&self) -> Language {
+        self.peer.settings.language
+    }
+
     fn head<'h>(&self, head: Head<'h>) -> Head<'h> {
-        Head { language: self.peer.settings.language, ..head }
+        Head { language: self.language(), ..head }
+    }
+
+    fn put_call(
+        &self,
+        outbox: MutexGuard<'_, Outbox>,
+        request: &Request,
+        field: ExtraField<'_>,
+        timing: Timing,
+    ) -> ResponseFuture {
+        let (sender, receiver) = oneshot::channel();
+        let waiter = Waiter { timing, recipient: Recipient::Future(sender) };
+        ResponseFuture::new(self.clone(), self.put_request(outbox, request, field, Some(waiter)), receiver)
     }
 
     /// Writes a request to the outbox and returns its opaque. Without a `waiter`, the request is one-way.
-    fn put_request(&self, mut outbox: MutexGuard<'_, Outbox>, request: &Request, waiter: Option<Waiter>) -> i32 {
+    fn put_request(
+        &self,
+        mut outbox: MutexGuard<'_, Outbox>,
+        request: &Request,
+        field: ExtraField<'_>,
+        waiter: Option<Waiter>,
+    ) -> i32 {
         let opaque = outbox.calls.free_opaque();
         let head = match waiter {
             Some(_) => Head::request(request.code.0, opaque),
             None => Head::oneway(request.code.0, opaque),
         };
-        message::write(&mut outbox.output, self.head(head), &request.fields, &request.body);
+        message::write(&mut outbox.output, self.head(head), &request.fields, field, &request.body);
         self.put(outbox, opaque, waiter);
         opaque
     }
@@ -461,13 +498,14 @@ impl Connection {
         self.peer.outbox.lock().calls.next_deadline()
     }
 
-    /// Whether any call is in flight.
-    pub(crate) fn has_calls(&self) -> bool {
-        self.peer.outbox.lock().calls.len() > 0
+    /// The number of calls in flight.
+    pub(crate) fn call_count(&self) -> usize {
+        self.peer.outbox.lock().calls.len()
     }
 
     /// Marks the connection as closed: rejects further output and fails the calls in flight.
     pub(crate) fn ended(&self, reason: &str) {
+        self.bar_direct_calls();
         let mut outbox = self.peer.outbox.lock();
         outbox.end.get_or_insert_with(|| reason.to_owned());
         outbox.output = Output::new(self.peer.settings.serialization);

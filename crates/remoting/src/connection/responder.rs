@@ -47,8 +47,13 @@ impl Responder {
         if outbox.end.is_some() || outbox.close.is_some() {
             return;
         }
-        outbox.output.lend_buffer(|| Vec::with_capacity(512));
-        write(self.to, &mut outbox.output);
+        let is_direct = peer.is_in_process && self.to.opaque < 0;
+        let output = if is_direct { outbox.direct_output() } else { &mut outbox.output };
+        output.lend_buffer(|| Vec::with_capacity(512));
+        write(self.to, output);
+        if is_direct {
+            return self.connection.respond_directly(outbox, self.to.opaque);
+        }
         let waiting = outbox.output.len();
         if waiting > peer.settings.outbox_bytes_max && !overflow(peer, &mut outbox) {
             let reason =

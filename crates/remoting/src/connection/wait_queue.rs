@@ -21,10 +21,14 @@ impl WaitQueue {
         WaitQueue { bytes: AtomicUsize::new(0), front: Semaphore::new(1), capacity_freed: Notify::new() }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) == 0
+    }
+
     /// Signals that capacity may be available. A call is counted before it locks the outbox, so whoever frees capacity
     /// afterwards sees it.
     pub(super) fn wake(&self) {
-        if self.bytes.load(Ordering::Relaxed) > 0 {
+        if !self.is_empty() {
             self.capacity_freed.notify_one();
         }
     }
@@ -56,7 +60,7 @@ impl Connection {
             }
             begun => Some(begun),
         };
-        if waiting.bytes.load(Ordering::Relaxed) == 0
+        if waiting.is_empty()
             && let Some(begun) = attempt()
         {
             return begun;

@@ -12,11 +12,11 @@ use tokio::sync::mpsc;
 use super::Common;
 use super::blocking::BlockedSince;
 use super::thread::Control;
-use crate::Accepted;
 use crate::connection::Endpoints;
 use crate::pipe::Pipe;
 use crate::resolve::canonical;
 use crate::socket::Tcp;
+use crate::{Accepted, Connection};
 
 /// Backoff when the system has no file descriptor or memory for another connection.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);
@@ -67,7 +67,8 @@ pub(super) enum Stream {
     Tcp(TcpStream),
     /// A socket whose first bytes have already been inspected.
     Begun(Tcp<TcpStream>),
-    Pipe(Pipe),
+    /// The server's end of a pipe, and the client's connection.
+    Pipe(Pipe, Connection),
 }
 
 /// A handle through which an [in-process client](crate::Client::in_process) connects to a server. Does not keep the
@@ -76,31 +77,66 @@ pub(super) enum Stream {
 pub struct InProcess(pub(super) Distributor);
 
 impl InProcess {
-    /// Returns the client's end of a new connection, or `None` if the server has stopped. The connection limit does not
-    /// apply, so network clients cannot crowd it out.
-    pub(crate) fn connect(&self) -> Option<Pipe> {
-        let (client, server) = Pipe::pair();
-        self.0.assign(Stream::Pipe(server), Endpoints::in_process(self.0.next_id())).then_some(client)
+    /// Runs the future that `start` returns on the I/O thread that has the fewest connections, but never on the spare
+    /// thread. It counts as a connection of that thread until it ends, and is dropped when the server stops. Returns
+    /// `false` if the server has already stopped.
+    ///
+    /// The future can make [direct calls](crate::Client::try_begin). It must not block.
+    pub fn spawn<F, T>(&self, start: F) -> bool
+    where
+        F: FnOnce() -> T + Send + 'static,
+        T: Future<Output = ()> + 'static,
+    {
+        let Some(thread) = least_busy(self.0.threads.iter().filter(|thread| !thread.is_spare)) else { return false };
+        let load = Load::add_to(thread);
+        let spawn = move || {
+            tokio::task::spawn_local(async move {
+                let _load = load;
+                start().await;
+            });
+        };
+        thread.control.send(Control::Spawn(Box::new(spawn))).is_ok()
+    }
+
+    /// Returns the pipe for `client`, a new connection, or `None` if the server has stopped. The connection limit does
+    /// not apply, so network clients cannot crowd it out.
+    pub(crate) fn connect(&self, client: Connection) -> Option<Pipe> {
+        let (near, far) = Pipe::pair();
+        self.0.assign(Stream::Pipe(far, client), Endpoints::in_process(self.0.next_id())).then_some(near)
+    }
+}
+
+/// Counts toward a thread's load until it is dropped.
+struct Load(Arc<AtomicUsize>);
+
+impl Load {
+    fn add_to(thread: &ThreadHandle) -> Load {
+        thread.load.fetch_add(1, Ordering::Relaxed);
+        Load(thread.load.clone())
+    }
+}
+
+impl Drop for Load {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// Counts a connection as open until it is dropped.
 pub(super) struct ConnectionSlot {
     common: Arc<Common>,
-    load: Arc<AtomicUsize>,
+    _load: Load,
 }
 
 impl ConnectionSlot {
-    fn take(common: &Arc<Common>, load: &Arc<AtomicUsize>) -> ConnectionSlot {
-        load.fetch_add(1, Ordering::Relaxed);
+    fn take(common: &Arc<Common>, thread: &ThreadHandle) -> ConnectionSlot {
         common.connections.fetch_add(1, Ordering::Relaxed);
-        ConnectionSlot { common: common.clone(), load: load.clone() }
+        ConnectionSlot { common: common.clone(), _load: Load::add_to(thread) }
     }
 }
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        self.load.fetch_sub(1, Ordering::Relaxed);
         self.common.connections.fetch_sub(1, Ordering::Relaxed);
     }
 }
@@ -158,14 +194,17 @@ impl Distributor {
 
     /// Assigns a connection to a thread. Returns `false` if that thread has stopped.
     fn assign(&self, stream: Stream, endpoints: Endpoints) -> bool {
-        let now = Instant::now();
-        let cost = |thread: &&ThreadHandle| {
-            (thread.blocked_since.is_stalled(now), thread.is_spare, thread.load.load(Ordering::Relaxed))
-        };
-        let Some(ThreadHandle { control, load, .. }) = self.threads.iter().min_by_key(cost) else { return false };
+        let Some(thread) = least_busy(self.threads.iter()) else { return false };
+        let slot = ConnectionSlot::take(&self.common, thread);
         // The control channel is bounded by connections_max.
-        control
-            .send(Control::Serve(Assignment { stream, endpoints, slot: ConnectionSlot::take(&self.common, load) }))
-            .is_ok()
+        thread.control.send(Control::Serve(Assignment { stream, endpoints, slot })).is_ok()
     }
+}
+
+/// Prefers a thread that is not stalled, then one that is not the spare thread, then the one with the least load.
+fn least_busy<'t>(threads: impl Iterator<Item = &'t ThreadHandle>) -> Option<&'t ThreadHandle> {
+    let now = Instant::now();
+    threads.min_by_key(|thread| {
+        (thread.blocked_since.is_stalled(now), thread.is_spare, thread.load.load(Ordering::Relaxed))
+    })
 }

@@ -74,6 +74,10 @@ pub(super) async fn serve<S: Service>(thread: Rc<Thread<S>>, conn: Rc<Conn<S>>) 
     let guard = CloseGuard { thread, conn };
     let CloseGuard { thread, conn } = &guard;
     thread.service.opened(&conn.public);
+    if let Some(client) = conn.public.other_end() {
+        // Direct calls are possible from now on.
+        client.set_other_end(&conn.public);
+    }
     poll_fn(|context| conn.poll(thread, context)).await;
 }
 
@@ -121,7 +125,7 @@ impl<S: Service> Conn<S> {
 
     /// The time of the last activity, as precise as the idle check interval.
     pub(super) fn idle_since(&self, now: Instant) -> Instant {
-        if self.active.take() {
+        if self.active.take() | self.public.take_direct_activity() {
             self.idle_since.set(now);
         }
         self.idle_since.get()

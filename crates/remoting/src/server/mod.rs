@@ -1,12 +1,14 @@
 //! The server: listeners, I/O threads and the [`Service`] that handles requests.
 //!
 //! [`accept`] accepts connections and distributes them among the threads. [`thread`] owns a thread's connections and
-//! ends its turns. [`conn`] reads, dispatches and writes for one connection. [`watch`] reloads certificates,
-//! [`blocking`] tracks blocked threads, and [`probe`] checks that threads are alive.
+//! ends its turns. [`conn`] reads, dispatches and writes for one connection, and [`direct`] serves the calls
+//! that are made on the thread itself. [`watch`] reloads certificates, [`blocking`] tracks blocked threads, and
+//! [`probe`] checks that threads are alive.
 
 mod accept;
 mod blocking;
 mod conn;
+mod direct;
 mod frame_budget;
 mod listen;
 mod probe;
@@ -56,7 +58,8 @@ pub trait Service: 'static {
     /// Called when a connection opens.
     fn opened(&self, _peer: &Connection) {}
 
-    /// Called when a connection has closed. None of its responses are pending any more.
+    /// Called when a connection has closed. None of its responses are pending any more, except that another
+    /// thread may still be serving an [in-process](Connection::is_in_process) one.
     fn closed(&self, peer: &Connection);
 }
 

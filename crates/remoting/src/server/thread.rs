@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::accept::{Assignment, Distributor, Stream};
 use super::conn::{Conn, serve};
+use super::direct::{DirectCalls, Entered};
 use super::frame_budget::FrameBudget;
 use super::{Common, Service};
 use crate::calls::TIMEOUT_MAX;
@@ -33,6 +34,8 @@ pub(super) enum Control {
     Accept(Vec<TcpListener>, Distributor),
     /// Serve this connection.
     Serve(Assignment),
+    /// Run this, which spawns a task.
+    Spawn(Box<dyn FnOnce() + Send>),
     /// Clear this flag, to show that the event loop runs.
     Ping(Arc<AtomicBool>),
     /// Shut down gracefully and report completion.
@@ -70,6 +73,7 @@ pub(super) struct Thread<S: Service> {
     pub(super) input: RefCell<Vec<u8>>,
     pub(super) reader: RefCell<CommandReader>,
     pub(super) frame_budget: Rc<FrameBudget>,
+    pub(super) direct: DirectCalls<S::Ticket>,
     connections: RefCell<HashMap<u64, Rc<Conn<S>>>>,
     /// Connections whose requests wait for the end of the turn.
     turn: RefCell<Vec<Rc<Conn<S>>>>,
@@ -99,6 +103,7 @@ pub(super) fn run<S: Service>(
     let service = make_service();
     runtime.block_on(async {
         let thread = Thread::new(service, common).await;
+        let _entered = Entered::new(thread.clone());
         // `Server::start` is waiting for this.
         let _ = ready.send(Ok(()));
         thread.serve(controls).await;
@@ -131,6 +136,7 @@ impl<S: Service> Thread<S> {
             input: RefCell::new(input),
             reader: RefCell::default(),
             frame_budget,
+            direct: DirectCalls::new(),
             connections: RefCell::default(),
             turn: RefCell::default(),
             mailbox,
@@ -159,6 +165,7 @@ impl<S: Service> Thread<S> {
                     }
                 }
                 Control::Serve(assignment) => self.admit(assignment),
+                Control::Spawn(spawn) => spawn(),
                 Control::Ping(is_pinged) => is_pinged.store(false, Ordering::Relaxed),
                 Control::Shutdown(done) => {
                     acceptors.iter().for_each(|acceptor| acceptor.abort());
@@ -175,11 +182,15 @@ impl<S: Service> Thread<S> {
 
     fn admit(self: &Rc<Self>, assignment: Assignment) {
         let Assignment { stream, endpoints, slot } = assignment;
+        let mut client = None;
         let socket = match stream {
             Stream::Tcp(stream) => tokio::net::TcpStream::from_std(stream)
                 .and_then(|stream| Socket::accepted(stream, self.common.tls.clone())),
             Stream::Begun(tcp) => tcp.convert(tokio::net::TcpStream::from_std).map(Socket::Tcp),
-            Stream::Pipe(pipe) => Ok(Socket::Pipe(pipe)),
+            Stream::Pipe(pipe, other_end) => {
+                client = Some(other_end);
+                Ok(Socket::Pipe(pipe))
+            }
         };
         let socket = match socket {
             Ok(socket) => socket,
@@ -190,6 +201,9 @@ impl<S: Service> Thread<S> {
         };
         let notifier = Notifier::Mailbox(self.mailbox.clone());
         let public = Connection::new(endpoints, self.common.options.settings(), notifier);
+        if let Some(client) = client {
+            public.set_other_end(&client);
+        }
         let conn = Rc::new(Conn::new(public, socket, slot));
         self.connections.borrow_mut().insert(endpoints.id, conn.clone());
         spawn_local(serve(self.clone(), conn));
@@ -215,18 +229,30 @@ impl<S: Service> Thread<S> {
     pub(super) fn join_turn(&self, conn: &Rc<Conn<S>>) {
         let mut turn = self.turn.borrow_mut();
         if turn.is_empty() {
-            self.mailbox.wake();
+            self.schedule_end_of_turn();
         }
         turn.push(conn.clone());
     }
 
+    /// Ends the turn after the tasks that are ready now have run.
+    #[inline]
+    pub(super) fn schedule_end_of_turn(&self) {
+        self.mailbox.wake();
+    }
+
     fn end_turn(&self) {
         let mut turn = std::mem::take(&mut *self.turn.borrow_mut());
-        if !turn.is_empty() && catch_unwind(AssertUnwindSafe(|| self.service.end_turn())).is_err() {
+        let has_direct_calls = self.direct.has_pending();
+        if (!turn.is_empty() || has_direct_calls) && catch_unwind(AssertUnwindSafe(|| self.service.end_turn())).is_err()
+        {
             tracing::error!("the service panicked at the end of a turn; closing the turn's connections");
             for conn in turn.drain(..) {
                 conn.abort();
             }
+            self.direct.abort();
+        }
+        if has_direct_calls {
+            self.direct.finish_turn(&self.service);
         }
         let mut notified = Vec::new();
         self.mailbox.collect(&mut notified);

@@ -5,6 +5,7 @@ mod addresses;
 mod begin;
 mod bursts;
 mod client;
+mod direct;
 mod hostile;
 mod peer_tls;
 mod server;

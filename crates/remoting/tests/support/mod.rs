@@ -48,6 +48,10 @@ pub const PANIC_AT_END: i32 = 7;
 /// Responds after advancing the I/O thread's clock by [`LEAP_TIME`].
 pub const LEAP: i32 = 8;
 pub const LEAP_TIME: Duration = Duration::from_secs(60);
+/// Responds through a responder before the handler returns, with the connection's id as the remark.
+pub const EARLY: i32 = 9;
+/// Responds from a local task.
+pub const TASK: i32 = 10;
 
 /// Blocks an I/O thread, so that a test can control what is ready when it resumes.
 #[derive(Default)]
@@ -138,6 +142,11 @@ impl Service for Counting {
                     tokio::time::resume();
                     responder.respond(ResponseCode::SUCCESS, None);
                 });
+            }
+            EARLY => peer.responder(request).respond(ResponseCode::SUCCESS, Some(&peer.id().to_string())),
+            TASK => {
+                let responder = peer.responder(request);
+                tokio::task::spawn_local(async move { responder.respond(ResponseCode::SUCCESS, None) });
             }
             PANIC => panic!("intentional panic"),
             PANIC_AT_END => {

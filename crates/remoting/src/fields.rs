@@ -1,0 +1,160 @@
+//! Header fields that own their text.
+
+use std::fmt;
+
+use raptormq_protocol::header::{FieldSink, FieldValue};
+
+/// Header fields that own their text.
+#[derive(Clone, Default)]
+pub struct OwnedFields {
+    text: String,
+    entries: Vec<Entry>,
+    /// The total length of the keys that are not in `text`.
+    known_bytes: usize,
+}
+
+#[derive(Clone, Copy)]
+struct Entry {
+    key: Key,
+    value: Span,
+}
+
+#[derive(Clone, Copy)]
+enum Key {
+    /// A key that the protocol defines, which is not copied.
+    Known(&'static str),
+    Copied(Span),
+}
+
+/// A range of [`OwnedFields::text`].
+#[derive(Clone, Copy)]
+struct Span {
+    start: u32,
+    end: u32,
+}
+
+impl OwnedFields {
+    /// The value of `key`. If the key is repeated, the last value wins.
+    pub fn get(&self, key: &str) -> Option<&str> {
+        let has_key = |entry: &&Entry| match entry.key {
+            Key::Known(known) => known == key,
+            Key::Copied(span) => span.len() == key.len() && self.text(span) == key,
+        };
+        self.entries.iter().rfind(has_key).map(|entry| self.text(entry.value))
+    }
+
+    /// Keys and values in insertion order.
+    #[inline]
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&str, &str)> + ExactSizeIterator {
+        self.entries.iter().map(|entry| match entry.key {
+            Key::Known(key) => (key, self.text(entry.value)),
+            Key::Copied(key) => (self.text(key), self.text(entry.value)),
+        })
+    }
+
+    /// The total length of the keys and values, or a few bytes more for each field of a response.
+    #[inline]
+    pub fn text_bytes(&self) -> usize {
+        self.text.len() + self.known_bytes
+    }
+
+    /// Preallocates for this many fields and bytes of text, to avoid reallocating while fields are added.
+    #[inline]
+    pub(crate) fn with_capacity(fields: usize, bytes: usize) -> OwnedFields {
+        OwnedFields { text: String::with_capacity(bytes), entries: Vec::with_capacity(fields), known_bytes: 0 }
+    }
+
+    /// Copies the field block of a binary header as a whole. Returns `None` unless it consists of complete fields that
+    /// are shorter than 128 bytes, whose lengths are therefore valid text too.
+    pub(crate) fn of_short_binary(block: &[u8]) -> Option<OwnedFields> {
+        /// More than a send's or a pop's response has.
+        const FIELDS: usize = 8;
+        if block.is_empty() {
+            return Some(OwnedFields::default());
+        }
+        let text = str::from_utf8(block).ok()?;
+        let (mut entries, mut rest) = (Vec::with_capacity(FIELDS), block);
+        let ending_at = |rest: &[u8], length: u8| {
+            let end = (block.len() - rest.len()) as u32;
+            Span { start: end - u32::from(length), end }
+        };
+        while let [0, key_length @ ..0x80, after @ ..] = rest {
+            rest = after.get(usize::from(*key_length)..)?;
+            let key = Key::Copied(ending_at(rest, *key_length));
+            let [0, 0, 0, value_length @ ..0x80, after @ ..] = rest else { return None };
+            rest = after.get(usize::from(*value_length)..)?;
+            // The binary form treats an empty value as missing.
+            if *value_length > 0 {
+                entries.push(Entry { key, value: ending_at(rest, *value_length) });
+            }
+        }
+        rest.is_empty().then(|| OwnedFields { text: text.to_owned(), entries, known_bytes: 0 })
+    }
+
+    /// Adds all fields to `sink`.
+    pub(crate) fn encode(&self, sink: &mut impl FieldSink) {
+        for entry in &self.entries {
+            let value = FieldValue::Text(self.text(entry.value));
+            match entry.key {
+                Key::Known(key) => sink.known_field(key, value),
+                Key::Copied(key) => sink.field(self.text(key), value),
+            }
+        }
+    }
+
+    #[inline]
+    fn text(&self, span: Span) -> &str {
+        &self.text[span.start as usize..span.end as usize]
+    }
+
+    #[inline(always)]
+    fn append(&mut self, value: FieldValue<'_>) -> Span {
+        let start = self.text.len() as u32;
+        match value {
+            FieldValue::Text(text) => self.text.push_str(text),
+            FieldValue::Integer(digit @ 0..10) => self.text.push(char::from(b'0' + digit as u8)),
+            FieldValue::Integer(number) => self.append_integer(number),
+            FieldValue::Boolean(true) => self.text.push_str("true"),
+            FieldValue::Boolean(false) => self.text.push_str("false"),
+        }
+        Span { start, end: self.text.len() as u32 }
+    }
+
+    fn append_integer(&mut self, number: i64) {
+        self.text.push_str(itoa::Buffer::new().format(number));
+    }
+}
+
+impl Span {
+    fn len(self) -> usize {
+        (self.end - self.start) as usize
+    }
+}
+
+impl FieldSink for OwnedFields {
+    fn field(&mut self, key: &str, value: FieldValue<'_>) {
+        let entry = Entry { key: Key::Copied(self.append(FieldValue::Text(key))), value: self.append(value) };
+        self.entries.push(entry);
+    }
+
+    #[inline]
+    fn known_field(&mut self, key: &'static str, value: FieldValue<'_>) {
+        let entry = Entry { key: Key::Known(key), value: self.append(value) };
+        self.entries.push(entry);
+        self.known_bytes += key.len();
+    }
+}
+
+impl PartialEq for OwnedFields {
+    fn eq(&self, other: &OwnedFields) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+impl Eq for OwnedFields {}
+
+impl fmt::Debug for OwnedFields {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.iter()).finish()
+    }
+}
