@@ -3,10 +3,10 @@
 //! "Not found" is never cached, so a topic or group is usable as soon as it is created. While refreshes fail, the last
 //! value is used.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use foldhash::HashMap;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
@@ -18,6 +18,8 @@ use super::BrokerError;
 const REFRESH_WAIT: Duration = Duration::from_millis(200);
 /// The refresh interval after a failure, and for a value that is expected to change.
 pub(super) const SHORT_REFRESH: Duration = Duration::from_secs(1);
+/// A longer refresh interval is shortened, so that adding it to an `Instant` cannot overflow.
+const FRESH_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 /// The time and size limits of a cache.
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +53,8 @@ struct Entry<V> {
     used_at: Instant,
     /// When the last fetch started or finished.
     fetched_at: Instant,
-    fresh_for: Duration,
+    /// The value is used without a refresh until then.
+    stale_at: Instant,
     fetch: Option<Shared<Fetch<V>>>,
 }
 
@@ -67,6 +70,22 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
         key: &str,
         fetch: impl FnOnce(Option<V>) -> Fetch<V>,
     ) -> Result<V, BrokerError> {
+        if let Some(value) = self.fresh(key) {
+            return Ok(value);
+        }
+        // Boxed, so that the future of a hit stays small.
+        Box::pin(self.refresh(key, fetch)).await
+    }
+
+    fn fresh(&self, key: &str) -> Option<V> {
+        let now = Instant::now();
+        let mut entries = self.entries.lock();
+        let entry = entries.get_mut(key).filter(|entry| now < entry.stale_at)?;
+        entry.used_at = now;
+        entry.value.clone()
+    }
+
+    async fn refresh(self: &Arc<Self>, key: &str, fetch: impl FnOnce(Option<V>) -> Fetch<V>) -> Result<V, BrokerError> {
         let now = Instant::now();
         let (old, new, fetched_at) = {
             let mut entries = self.entries.lock();
@@ -76,11 +95,11 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
             };
             entry.used_at = now;
             let old = match entry.value.clone() {
-                Some(value) if now - entry.fetched_at < entry.fresh_for => return Ok(value),
+                Some(value) if now < entry.stale_at => return Ok(value),
                 old => old,
             };
             let new = entry.fetch.get_or_insert_with(|| {
-                (entry.fetched_at, entry.fresh_for) = (now, Duration::ZERO);
+                (entry.fetched_at, entry.stale_at) = (now, now);
                 self.spawn(key.to_owned(), fetch(old.clone()))
             });
             (old, new.clone(), entry.fetched_at)
@@ -99,13 +118,13 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
 
     /// Marks every value as stale once it has reached this age.
     pub(super) fn expire_after(&self, age: Duration) {
-        self.entries.lock().values_mut().for_each(|entry| entry.fresh_for = entry.fresh_for.min(age));
+        self.entries.lock().values_mut().for_each(|entry| entry.stale_at = entry.stale_at.min(entry.fetched_at + age));
     }
 
     /// Marks one value as stale.
     pub(super) fn expire(&self, key: &str) {
         if let Some(entry) = self.entries.lock().get_mut(key) {
-            entry.fresh_for = Duration::ZERO;
+            entry.stale_at = entry.fetched_at;
         }
     }
 
@@ -116,7 +135,7 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
             let limit = *uses.select_nth_unstable(entries.len() / 8).1;
             entries.retain(|_, entry| entry.used_at > limit);
         }
-        let entry = Entry { value: None, used_at: now, fetched_at: now, fresh_for: Duration::ZERO, fetch: None };
+        let entry = Entry { value: None, used_at: now, fetched_at: now, stale_at: now, fetch: None };
         entries.entry(key.to_owned()).insert_entry(entry).into_mut()
     }
 
@@ -141,8 +160,9 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
                 return Err(error);
             }
         };
-        entry.fresh_for = if is_transient { SHORT_REFRESH.min(self.limits.refresh) } else { self.limits.refresh };
+        let refresh = if is_transient { SHORT_REFRESH.min(self.limits.refresh) } else { self.limits.refresh };
         (entry.value, entry.fetched_at, entry.fetch) = (Some(value.clone()), Instant::now(), None);
+        entry.stale_at = entry.fetched_at + refresh.min(self.limits.expiry).min(FRESH_MAX);
         Ok(value)
     }
 }

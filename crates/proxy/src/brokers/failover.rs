@@ -4,14 +4,16 @@
 //! request is sent again within its timeout. Calls are suspended only during the first
 //! [`OUTAGE_MAX`](super::masters::OUTAGE_MAX) of an outage, so calls to a broker that stays down fail immediately.
 
+use std::borrow::Borrow;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_remoting::{CallError, Request, Response};
+use raptormq_remoting::{Begun, CallError, NoResponse, Outgoing, Request, Response};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{BrokerError, Brokers, TIMEOUT, addressed, check_header};
+use super::{BrokerError, Brokers, TIMEOUT, addressed, broker_field, check_header};
 
 /// The maximum number of suspended calls. Further calls fail immediately.
 pub(super) const SUSPENDED_CALLS_MAX: usize = 65_536;
@@ -69,12 +71,13 @@ enum Symptom {
     Silent,
 }
 
-/// A call whose first attempt has failed.
-struct SuspendedCall<'a> {
+/// The arguments of a call to a broker's master.
+#[derive(Clone, Copy)]
+struct MasterCall<'a> {
     broker: &'a str,
-    request: Request,
+    request: &'a Request,
     began: Instant,
-    deadline: Instant,
+    timeout: Duration,
 }
 
 /// The address that a request was sent to, and the result.
@@ -91,7 +94,7 @@ impl Brokers {
     pub(crate) fn call(
         &self,
         broker: &str,
-        request: Request,
+        request: impl Borrow<Request>,
         timeout: Duration,
     ) -> impl Future<Output = Result<Response, BrokerError>> {
         self.call_unless(broker, request, timeout, || false)
@@ -99,32 +102,84 @@ impl Brokers {
 
     /// Like [`Brokers::call`], but stops waiting for a master and returns the failure as soon as `gives_up` returns
     /// `true`.
-    pub(crate) async fn call_unless(
+    #[expect(clippy::manual_async_fn, reason = "the future of an async fn would hold the request twice")]
+    pub(crate) fn call_unless(
         &self,
         broker: &str,
-        request: Request,
+        request: impl Borrow<Request>,
         timeout: Duration,
         gives_up: impl Fn() -> bool,
-    ) -> Result<Response, BrokerError> {
-        let (began, request) = (Instant::now(), addressed(request, broker));
-        check_header(&request)?;
-        let address = self.master(broker).await?;
-        let result = self.client(&address).call(&address, request.clone(), self.extended_timeout(timeout)).await;
-        if Symptom::of(request.code, &result).is_none() {
-            return Ok(result?);
+    ) -> impl Future<Output = Result<Response, BrokerError>> {
+        async move {
+            let call = MasterCall { broker, request: request.borrow(), began: Instant::now(), timeout };
+            let rest = if let Ok(address) = self.shared.masters.address(broker)
+                && let Some(begun) = self.try_begin(&address, &call)
+            {
+                let result = match begun {
+                    Begun::Ready(response) => Ok(response),
+                    Begun::Waiting(response) => response.await,
+                };
+                match result {
+                    Ok(response) if Symptom::of_response(call.request.code, &response).is_none() => {
+                        return Ok(response);
+                    }
+                    result => self.finish_call(call, Some((address, result)), gives_up),
+                }
+            } else {
+                self.finish_call(call, None, gives_up)
+            };
+            rest.await
         }
-        let call = SuspendedCall { broker, request, began, deadline: began + timeout };
-        // Boxed, so that the future of an ordinary call stays small.
-        Ok(Box::pin(self.retry(call, Attempt { address, result }, gives_up)).await?)
+    }
+
+    /// Sends the request if the connection to `address` is ready for it.
+    #[inline]
+    fn try_begin(&self, address: &str, call: &MasterCall<'_>) -> Option<Begun> {
+        let MasterCall { broker, request, began, timeout } = *call;
+        check_header(request).ok()?;
+        let (field, timeout) = (broker_field(request, broker), self.extended_timeout(timeout));
+        self.client(address).try_begin(address, &Outgoing { request, field, began, timeout })
+    }
+
+    /// Continues a call that could not begin at once, or whose `first` attempt has failed. Boxed, so that the future of
+    /// an ordinary call stays small.
+    #[inline(never)]
+    fn finish_call(
+        &self,
+        call: MasterCall<'_>,
+        first: Option<(Arc<str>, Result<Response, NoResponse>)>,
+        gives_up: impl Fn() -> bool,
+    ) -> Pin<Box<impl Future<Output = Result<Response, BrokerError>>>> {
+        Box::pin(async move {
+            let (code, timeout) = (call.request.code, self.extended_timeout(call.timeout));
+            // After GO_AWAY, a new connection may reach a broker that has restarted.
+            let first = first.filter(|(_, result)| !result.as_ref().is_ok_and(|it| it.code == ResponseCode::GO_AWAY));
+            let attempt = match first {
+                Some((address, result)) => {
+                    Attempt { result: result.map_err(|why| why.explain(&*address, code, timeout)), address }
+                }
+                None => {
+                    let request = addressed(call.request.clone(), call.broker);
+                    check_header(&request)?;
+                    let address = self.master(call.broker).await?;
+                    Attempt { result: self.client(&address).call(&address, request, timeout).await, address }
+                }
+            };
+            if Symptom::of(code, &attempt.result).is_none() {
+                return Ok(attempt.result?);
+            }
+            // Boxed again, because every signed request comes this far.
+            Ok(Box::pin(self.retry(call, attempt, gives_up)).await?)
+        })
     }
 
     async fn retry(
         &self,
-        call: SuspendedCall<'_>,
+        call: MasterCall<'_>,
         mut last: Attempt,
         gives_up: impl Fn() -> bool,
     ) -> Result<Response, CallError> {
-        let SuspendedCall { broker, request, began, deadline } = call;
+        let (MasterCall { broker, request, began, .. }, deadline) = (call, call.began + call.timeout);
         let (masters, until) = (&self.shared.masters, deadline - ATTEMPT_MIN);
         let permit = self.shared.suspended_calls.try_acquire();
         let (mut pause, mut uncertain_count) = (PAUSE_MIN, 0);
@@ -151,7 +206,7 @@ impl Brokers {
             }
             // A master that restarts or regains its majority has the same address.
             let address = next.unwrap_or(last.address);
-            let (request, left) = (shortened(&request, began.elapsed()), deadline - Instant::now());
+            let (request, left) = (addressed(shortened(request, began.elapsed()), broker), deadline - Instant::now());
             last = Attempt {
                 result: self.client(&address).call(&address, request, self.extended_timeout(left)).await,
                 address,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -22,6 +23,8 @@ const AVOID_TIME: Duration = Duration::from_secs(10);
 /// server that has just started with an empty table does not stop acks.
 pub(super) struct Masters {
     table: Mutex<BTreeMap<String, Master>>,
+    /// Whether any master may be failing. Written only under the lock of `table`.
+    has_failures: AtomicBool,
     changed: watch::Sender<()>,
 }
 
@@ -42,7 +45,7 @@ struct Master {
 impl Masters {
     pub(super) fn new(local: Option<&LocalBroker>) -> Masters {
         let table = local.iter().map(|local| (local.name.clone(), Master::at(&local.address))).collect();
-        Masters { table: Mutex::new(table), changed: watch::Sender::new(()) }
+        Masters { table: Mutex::new(table), has_failures: false.into(), changed: watch::Sender::new(()) }
     }
 
     /// Applies a name server's information about some brokers.
@@ -70,11 +73,13 @@ impl Masters {
     /// Applies a name server's list of all brokers.
     pub(super) fn learn_all(&self, cluster: &ClusterInfo) {
         self.learn(cluster.broker_addr_table.values());
-        for (name, master) in self.table.lock().iter_mut() {
+        let mut table = self.table.lock();
+        for (name, master) in table.iter_mut() {
             if !cluster.broker_addr_table.contains_key(name) {
                 master.vacant_since.get_or_insert_with(Instant::now);
             }
         }
+        self.has_failures.store(table.values().any(Master::is_failing), Ordering::Relaxed);
     }
 
     pub(super) fn address(&self, broker: &str) -> Result<Arc<str>, BrokerError> {
@@ -127,6 +132,7 @@ impl Masters {
         self.with(broker, address, |master| {
             master.failed_at = Some(Instant::now());
             master.is_silent |= is_silent;
+            self.has_failures.store(true, Ordering::Relaxed);
         });
     }
 
@@ -148,9 +154,7 @@ impl Masters {
     }
 
     pub(super) fn is_failing(&self, broker: &str) -> bool {
-        let is_failing =
-            |master: &Master| master.is_silent || master.failed_at.is_some_and(|at| at.elapsed() < AVOID_TIME);
-        self.table.lock().get(broker).is_some_and(is_failing)
+        self.has_failures.load(Ordering::Relaxed) && self.table.lock().get(broker).is_some_and(Master::is_failing)
     }
 
     /// Calls `visit` on the master of `broker` if it still has this address.
@@ -168,6 +172,10 @@ impl Masters {
 impl Master {
     fn at(address: &str) -> Master {
         Master { address: Some(address.into()), ..Master::default() }
+    }
+
+    fn is_failing(&self) -> bool {
+        self.is_silent || self.failed_at.is_some_and(|at| at.elapsed() < AVOID_TIME)
     }
 }
 

@@ -1,8 +1,9 @@
 //! The proxy's client for brokers and name servers: remoting requests by broker name, and cached metadata.
 //!
-//! Local mode is cluster mode with one address that is reached through memory instead of a socket. [`masters`] tracks
-//! the master of each broker, [`metadata`] fetches routes, topic types and groups, and [`cache`] stores them.
-//! [`failover`] follows a change of master, and [`roster`] remembers the brokers that are down.
+//! Local mode is cluster mode with one address that is reached through memory instead of a socket, and without
+//! leaving the thread if that is one of the broker's I/O threads. [`masters`] tracks the master of each broker,
+//! [`metadata`] fetches routes, topic types and groups, and [`cache`] stores them. [`failover`] follows a change of
+//! master, and [`roster`] remembers the brokers that are down.
 
 mod cache;
 mod error;
@@ -119,7 +120,8 @@ impl Brokers {
             suspended_calls,
             master_failed,
         };
-        Brokers::of(Arc::new(shared), language, inbound)
+        let brokers = Brokers::of(Arc::new(shared), language, inbound);
+        Brokers { sockets: brokers.sockets.coalescing_writes(), ..brokers }
     }
 
     /// The same brokers over separate connections, which close when the last clone of the result is dropped.
@@ -232,10 +234,18 @@ impl Brokers {
 
 /// Rejects an oversized header. A server would close the connection over it, and all clients share that connection.
 fn check_header(request: &Request) -> Result<(), BrokerError> {
-    let bytes: usize = request.fields.iter().map(|(key, value)| key.len() + value.len() + 1).sum();
+    let bytes = request.fields.text_bytes() + request.fields.iter().len();
     if bytes > FIELD_BYTES_MAX { Err(BrokerError::HeaderTooLong(bytes)) } else { Ok(()) }
 }
 
+/// The field that names the broker, unless the request already has it.
+fn broker_field<'b>(request: &Request, broker: &'b str) -> Option<(&'static str, &'b str)> {
+    request.fields.get(BROKER_FIELD).is_none().then_some((BROKER_FIELD, broker))
+}
+
 fn addressed(request: Request, broker: &str) -> Request {
-    if request.fields.get(BROKER_FIELD).is_some() { request } else { request.field(BROKER_FIELD, broker) }
+    match broker_field(&request, broker) {
+        Some((key, value)) => request.field(key, value),
+        None => request,
+    }
 }
