@@ -67,7 +67,8 @@ impl BrokerService {
 impl Service for BrokerService {
     type Ticket = StagedResponse;
 
-    #[inline]
+    // Inlined like `finish`, so that requests from sockets pay nothing for sharing it with direct calls.
+    #[inline(always)]
     fn handle(&self, peer: &Connection, request: &Command<'_>, out: &mut Output) -> Outcome<StagedResponse> {
         let mut call = Call { request, peer, out, turn: &self.turn };
         match dispatch::handle(&self.broker, &mut call) {
@@ -113,6 +114,7 @@ impl Service for BrokerService {
         }
     }
 
+    #[inline(always)]
     fn finish(&self, peer: &Connection, staged_response: StagedResponse, out: &mut Output) {
         let staging = self.turn.staging.borrow();
         match staged_response {
