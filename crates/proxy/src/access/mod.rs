@@ -7,10 +7,9 @@ mod cluster;
 mod readiness;
 
 use std::fmt::{self, Display};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 #[doc(hidden)]
 pub use raptormq_auth::AccessError as Refused;
 use raptormq_auth::{AccessControl, Authority, Checking, PlainAcl, Principal, Receiver};
@@ -19,7 +18,7 @@ use raptormq_config::AuthConfig;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Command;
 use raptormq_remoting::RejectionLog;
-use tokio::time::Instant;
+use tokio::time::sleep;
 
 pub use self::cluster::AskBrokers;
 use self::cluster::Cluster;
@@ -49,7 +48,7 @@ struct Checker {
     own: Checks,
     /// Whether the proxy signs its requests, and therefore has permissions that its clients lack.
     signs: bool,
-    file_checked_at: Mutex<Instant>,
+    following: Once,
     rejections: RejectionLog,
 }
 
@@ -101,8 +100,8 @@ impl Access {
                  dead-letter topic; set authorizationEnabled or aclEnable in broker.conf"
             );
         }
-        let (file_checked_at, rejections) = (Mutex::new(Instant::now()), RejectionLog::default());
-        Access(Some(Arc::new(Checker { source, own, signs, file_checked_at, rejections })))
+        let (following, rejections) = (Once::new(), RejectionLog::default());
+        Access(Some(Arc::new(Checker { source, own, signs, following, rejections })))
     }
 
     /// Authenticates a gRPC call by its `authorization` and `x-mq-date-time` headers. `request` is the name of the
@@ -117,6 +116,9 @@ impl Access {
         date_time: Option<&str>,
         from: Origin,
     ) -> Result<Caller, AccessError> {
+        if self.0.is_none() {
+            return Ok(Caller::default());
+        }
         let admit = || self.admit(from, |authority| authority.caller(request, authorization, date_time, from));
         if let Ok(caller) = admit() {
             return Ok(caller);
@@ -136,10 +138,14 @@ impl Access {
         caller.principal.authorize(request, "*").map(|()| caller)
     }
 
-    /// Fetches the brokers' access control now. The first call also starts periodic fetches. Does nothing in local
-    /// mode.
+    /// In cluster mode, fetches the brokers' access control now. The first call also starts periodic fetches, and
+    /// periodic checks of the proxy's own accounts for changes.
     pub async fn refresh(&self) {
-        if let Some(Checker { source: Source::Cluster(cluster), .. }) = self.0.as_deref() {
+        let Some(checker) = &self.0 else { return };
+        if checker.own.plain.is_some() {
+            checker.following.call_once(|| checker.follow_own_file());
+        }
+        if let Source::Cluster(cluster) = &checker.source {
             cluster.follow();
             cluster.refresh().await;
         }
@@ -204,10 +210,7 @@ impl Checker {
             },
         };
         Ok(match (of_brokers, &self.own.plain) {
-            (Authority::Open, Some(plain)) => {
-                self.follow(plain);
-                (Authority::Accounts(Arc::clone(&plain.rules())), true)
-            }
+            (Authority::Open, Some(plain)) => (Authority::Accounts(Arc::clone(&plain.rules())), true),
             (Authority::Users(users, mut checking), _) if own.authorization_enabled && !checking.has_rights => {
                 Arc::make_mut(&mut checking).has_rights = true;
                 (Authority::Users(users, checking), false)
@@ -216,14 +219,23 @@ impl Checker {
         })
     }
 
-    fn follow(&self, plain: &PlainAcl) {
-        let due = self
-            .file_checked_at
-            .try_lock()
-            .filter(|seen| seen.elapsed() >= FILE_INTERVAL)
-            .map(|mut seen| *seen = Instant::now());
+    /// Reloads the proxy's own file when it changes, until `self` is dropped. Calls never do, because they may run on a
+    /// broker's I/O thread.
+    fn follow_own_file(self: &Arc<Self>) {
+        let weak = Arc::downgrade(self);
+        tokio::spawn(async move {
+            loop {
+                sleep(FILE_INTERVAL).await;
+                let Some(checker) = weak.upgrade() else { return };
+                checker.reload_own_file();
+            }
+        });
+    }
+
+    fn reload_own_file(&self) {
+        let is_in_use = self.authority().is_ok_and(|(_, is_own_file)| is_own_file);
         // The timestamp only dates the file's version, which is never requested from a proxy.
-        if let Some(Err(error)) = due.map(|()| plain.follow(0)) {
+        if let Some(Err(error)) = self.own.plain.as_ref().filter(|_| is_in_use).map(|plain| plain.follow(0)) {
             tracing::warn!(%error, "cannot reload plain_acl.yml; keeping the previous accounts");
         }
     }
@@ -239,6 +251,7 @@ impl Caller {
     ///
     /// # Errors
     /// Fails if the caller lacks the permission.
+    #[inline]
     pub fn may(&self, want: Want<'_>) -> Result<(), AccessError> {
         self.check(want).inspect_err(|rejection| {
             if let Some((from, call)) = self.call {
@@ -252,6 +265,7 @@ impl Caller {
         self.check(want).is_ok()
     }
 
+    #[inline]
     fn check(&self, want: Want<'_>) -> Result<(), AccessError> {
         match &self.access.0 {
             Some(checker) if self.name().is_some() => checker.authority()?.0.renew(&self.principal)?.may(want),

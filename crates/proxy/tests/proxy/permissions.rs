@@ -1,8 +1,10 @@
 //! No gRPC call bypasses the broker's access control, even though the proxy's own settings enable none.
 
+use raptormq_auth::PlainAcl;
 use raptormq_grpc::unstable as pb;
 use raptormq_grpc::unstable::telemetry_command::Command;
 use raptormq_protocol::code::RequestCode;
+use raptormq_proxy::access::{Access, Checks, Origin};
 use raptormq_remoting::Request;
 use raptormq_testkit::{Peer, rejections};
 
@@ -26,9 +28,11 @@ const DATE: &str = "20200101T000000Z";
 pub(crate) const SIGNATURE: &str = "3f1acbcd1b305be1bb21a1c4686f6415e450b68d";
 
 pub(crate) fn signed(client: &Client, user: &str, signature: &str) -> Client {
-    let header =
-        format!("MQv2-HMAC-SHA1 Credential={user}//Rocketmq, SignedHeaders=x-mq-date-time, Signature={signature}");
-    client.with("x-mq-date-time", DATE).with("authorization", &header)
+    client.with("x-mq-date-time", DATE).with("authorization", &authorization(user, signature))
+}
+
+fn authorization(user: &str, signature: &str) -> String {
+    format!("MQv2-HMAC-SHA1 Credential={user}//Rocketmq, SignedHeaders=x-mq-date-time, Signature={signature}")
 }
 
 /// The code of a unary call with these fields.
@@ -137,6 +141,25 @@ async fn with_users_and_policies() {
         every_call_is_checked(mode, &["authenticationEnabled", "authorizationEnabled", "migrateAuthFromV1Enabled"])
             .await;
     }
+}
+
+#[tokio::test]
+async fn the_proxy_follows_changes_of_its_own_accounts() {
+    let (fixture, home) = (Fixture::start().await, tempfile::tempdir().unwrap());
+    let path = home.path().join("plain_acl.yml");
+    std::fs::write(&path, ACCOUNTS).unwrap();
+    let own = Checks { plain: Some(PlainAcl::open(home.path(), &path, 0).unwrap()), ..Checks::default() };
+    let access = Access::local(fixture.cluster.broker().unwrap().access_control(), own);
+    access.refresh().await;
+    let is_admitted = async |user| {
+        let from = Origin { peer: [127, 0, 0, 1].into(), client: [127, 0, 0, 1].into() };
+        access.grpc("HeartbeatRequest", Some(&authorization(user, SIGNATURE)), Some(DATE), from).await.is_ok()
+    };
+    assert!(is_admitted("shopping").await && !is_admitted("checkout-2").await);
+
+    std::fs::write(&path, ACCOUNTS.replace("shopping", "checkout-2")).unwrap();
+    until("the new account", async || is_admitted("checkout-2").await).await;
+    assert!(!is_admitted("shopping").await);
 }
 
 #[tokio::test]
