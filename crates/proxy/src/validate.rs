@@ -32,7 +32,7 @@ pub(crate) fn group(resource: &Option<pb::Resource>) -> Result<&str, RpcError> {
 /// Checks the name of a lite topic.
 pub(crate) fn lite_topic(name: &str, bytes_max: u32) -> Result<(), RpcError> {
     const CODE: Code = Code::IllegalLiteTopic;
-    require!(!name.trim().is_empty(), CODE, "lite topic cannot be the char sequence of whitespace");
+    require!(!is_blank(name), CODE, "lite topic cannot be the char sequence of whitespace");
     require!(name.len() <= bytes_max as usize, CODE, "lite topic exceed the max size {bytes_max}");
     require!(
         lite::is_valid_name(name),
@@ -56,8 +56,14 @@ pub(crate) fn subscription(topic: &str, filter: Option<&pb::FilterExpression>) -
     SubscriptionData::build(topic, text, kind).map_err(|error| illegal(error.to_string()))
 }
 
+/// Whether the text is empty or all whitespace.
+#[inline]
+pub(crate) fn is_blank(text: &str) -> bool {
+    text.chars().all(char::is_whitespace)
+}
+
 fn well_formed(name: &str, what: &str, bytes_max: usize, code: Code) -> Result<(), RpcError> {
-    require!(!name.trim().is_empty(), code, "The specified {what} is blank");
+    require!(!is_blank(name), code, "The specified {what} is blank");
     require!(name.len() <= bytes_max, code, "The specified {what} is longer than {what} max length {bytes_max}.");
     require!(
         names::has_legal_characters(name),

@@ -1,95 +1,169 @@
 //! The response stream of ReceiveMessage: a status, the messages, and a timestamp.
 
+use std::array;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use raptormq_grpc::unstable as pb;
 use raptormq_grpc::unstable::receive_message_response::Content;
-use raptormq_protocol::message::properties::name;
+use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
 
 use super::lease::Lease;
+use super::receipt::{Location, Receipt};
 use super::renewal;
+use crate::Proxy;
 use crate::context::now_ms;
+use crate::message::{Converter, Digest, LANES};
 use crate::status::RpcError;
-use crate::{Proxy, message};
+
+/// About how much larger an encoded message is than its record, at most.
+const MESSAGE_OVERHEAD_BYTES: usize = 256;
+/// The usual size of the status and the timestamp together.
+const OTHER_PARTS_BYTES: usize = 128;
 
 /// A message as the broker returned it.
 pub(super) struct Popped {
-    pub(super) lease: Arc<Lease>,
+    pub(super) location: Location,
+    pub(super) receipt: Receipt,
     /// Already validated as a record.
     pub(super) record: Bytes,
+    pub(super) is_plain: bool,
     /// 1 for the first delivery.
     pub(super) attempt: i32,
 }
 
+impl Popped {
+    pub(super) fn lease(&self, client_id: &Arc<str>) -> Arc<Lease> {
+        let message_id = Properties(&self.view().properties()).get(name::UNIQ_KEY).unwrap_or_default().to_owned();
+        Lease::new(client_id.clone(), message_id, self.location.clone(), self.receipt)
+    }
+
+    #[inline]
+    fn view(&self) -> RecordView<'_> {
+        RecordView::parse_after(&self.record, &self.location.source.topic)
+            .expect("the record was validated when it was popped")
+    }
+}
+
 /// The parts of a response. Clients only use a complete response, so if this is dropped early, all its messages are
 /// released for redelivery.
-pub(crate) struct Delivery {
+pub(crate) struct Delivery(Box<Parts>);
+
+struct Parts {
     proxy: Arc<Proxy>,
-    status: Option<pb::Status>,
+    client_id: Arc<str>,
     messages: Vec<Popped>,
-    sent: usize,
-    is_complete: bool,
+    /// Empty until they are needed, which they rarely are for a simple consumer.
+    leases: Vec<Arc<Lease>>,
+    /// How many parts have been taken.
+    taken_count: usize,
+    /// The status at first, and then the part that was taken last.
+    current: pb::ReceiveMessageResponse,
+    converter: Converter,
+    /// The digests of the group of messages that the current one is in.
+    digests: [Option<Digest>; LANES],
 }
 
 impl Delivery {
-    pub(super) fn new(proxy: Arc<Proxy>, status: pb::Status, messages: Vec<Popped>) -> Delivery {
-        Delivery { proxy, status: Some(status), messages, sent: 0, is_complete: false }
+    pub(super) fn new(proxy: Arc<Proxy>, client_id: Arc<str>, status: pb::Status, messages: Vec<Popped>) -> Delivery {
+        Delivery(Box::new(Parts {
+            converter: Converter::new(&proxy.config),
+            proxy,
+            client_id,
+            messages,
+            leases: Vec::new(),
+            taken_count: 0,
+            current: pb::ReceiveMessageResponse { content: Some(Content::Status(status)) },
+            digests: [None; LANES],
+        }))
     }
 
     /// An error response without messages.
     pub(crate) fn failed(proxy: Arc<Proxy>, error: RpcError) -> Delivery {
-        Delivery::new(proxy, error.into(), Vec::new())
+        Delivery::new(proxy, Arc::default(), error.into(), Vec::new())
     }
 
-    pub(super) fn leases(&self) -> impl Iterator<Item = &Arc<Lease>> {
-        self.messages.iter().map(|popped| &popped.lease)
+    /// An estimate of the size of all encoded parts, unless a body [is compressed](Delivery::is_compressed).
+    pub(crate) fn size_hint_bytes(&self) -> usize {
+        let sizes = self.0.messages.iter().map(|popped| popped.record.len() + MESSAGE_OVERHEAD_BYTES);
+        OTHER_PARTS_BYTES + sizes.sum::<usize>()
     }
 
-    /// Built only when the client can accept it, since the body may be decompressed here.
-    fn message(&self, Popped { lease, record, attempt }: &Popped) -> pb::Message {
-        let view = RecordView::parse(record).expect("the record was validated when it was popped");
-        let mut message = message::to_client(&self.proxy, &view, record);
-        if view.topic != lease.location.source.topic {
-            message.topic = pb::resource(&lease.location.source.topic);
+    /// Whether [`Delivery::next_part`] will decompress a body.
+    pub(crate) fn is_compressed(&self) -> bool {
+        self.0.messages.iter().any(|popped| !popped.is_plain)
+    }
+
+    /// Builds the next part in place of the previous one. Bodies are decompressed and digested here, so call it only
+    /// when the client can accept the part.
+    pub(crate) fn next_part(&mut self) -> Option<&pb::ReceiveMessageResponse> {
+        let parts = &mut *self.0;
+        match parts.taken_count.checked_sub(1) {
+            None => {}
+            Some(index) if index < parts.messages.len() => parts.build_message(index),
+            Some(_) if parts.is_complete() => return None,
+            Some(_) => parts.current.content = Some(Content::DeliveryTimestamp(pb::timestamp(now_ms()))),
         }
-        if lease.location.retry != 0 {
-            // Set by the broker. Elsewhere the name is free for users.
-            message.user_properties.remove(name::ORIGIN_GROUP);
+        parts.taken_count += 1;
+        Some(&parts.current)
+    }
+
+    pub(super) fn leases(&mut self) -> &[Arc<Lease>] {
+        let Parts { leases, messages, client_id, .. } = &mut *self.0;
+        if leases.is_empty() {
+            leases.extend(messages.iter().map(|popped| popped.lease(client_id)));
         }
-        let system = message.system_properties.get_or_insert_default();
-        system.receipt_handle = Some(lease.location.handle(lease.first));
-        system.delivery_attempt = Some(*attempt);
-        if let Some(name) = &lease.location.lite_topic {
-            (system.lite_topic, system.queue_offset) = (Some(name.to_string()), Some(lease.location.queue_offset));
-        }
-        message
+        leases
     }
 }
 
-impl Iterator for Delivery {
-    type Item = pb::ReceiveMessageResponse;
-
-    fn next(&mut self) -> Option<pb::ReceiveMessageResponse> {
-        let content = if let Some(status) = self.status.take() {
-            Content::Status(status)
-        } else if let Some(popped) = self.messages.get(self.sent) {
-            self.sent += 1;
-            Content::Message(self.message(popped))
-        } else if !std::mem::replace(&mut self.is_complete, true) {
-            Content::DeliveryTimestamp(pb::timestamp(now_ms()))
-        } else {
-            return None;
-        };
-        Some(pb::ReceiveMessageResponse { content: Some(content) })
+impl Parts {
+    /// Whether the status, the messages and the timestamp have been taken.
+    fn is_complete(&self) -> bool {
+        self.taken_count == self.messages.len() + 2
     }
+
+    fn build_message(&mut self, index: usize) {
+        if index == 0 {
+            self.current.content = Some(Content::Message(pb::Message::default()));
+        }
+        if index.is_multiple_of(LANES) {
+            self.digests = leading_digests(&self.messages[index..]);
+        }
+        let Some(Content::Message(message)) = &mut self.current.content else { unreachable!("set at the first index") };
+        let popped @ Popped { location, receipt, record, attempt, .. } = &self.messages[index];
+        let view = RecordView { topic: &location.source.topic, ..popped.view() };
+        self.converter.overwrite(message, &view, record, self.digests[index % LANES]);
+        if location.retry != 0 {
+            // Set by the broker. Elsewhere the name is free for users.
+            message.user_properties.remove(name::ORIGIN_GROUP);
+        }
+        let system = message.system_properties.get_or_insert_with(Default::default);
+        location.overwrite_handle(*receipt, system.receipt_handle.get_or_insert_default());
+        system.delivery_attempt = Some(*attempt);
+        if let Some(name) = &location.lite_topic {
+            (system.lite_topic, system.queue_offset) = (Some(name.to_string()), Some(location.queue_offset));
+        }
+    }
+}
+
+/// The digests of the plain bodies among the first messages. A single body is quicker to digest by itself.
+fn leading_digests(messages: &[Popped]) -> [Option<Digest>; LANES] {
+    let bodies: [_; LANES] =
+        array::from_fn(|lane| messages.get(lane).filter(|popped| popped.is_plain).map(|popped| popped.view().body));
+    if bodies.iter().flatten().count() < 2 {
+        return [None; LANES];
+    }
+    let digests = Digest::of_each(bodies.map(Option::unwrap_or_default));
+    array::from_fn(|lane| bodies[lane].map(|_| digests[lane]))
 }
 
 impl Drop for Delivery {
     fn drop(&mut self) {
-        if !self.is_complete {
-            renewal::spawn_release(&self.proxy, self.leases().cloned().collect());
+        if !self.0.is_complete() {
+            let leases = self.leases().to_vec();
+            renewal::spawn_release(&self.0.proxy, leases);
         }
     }
 }

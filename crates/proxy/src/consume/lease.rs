@@ -1,5 +1,6 @@
 //! A message that is invisible on behalf of one client, and the broker requests that operate on it.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -192,40 +193,71 @@ impl Lease {
         receipt: Receipt,
         action: Action,
     ) -> Result<Response, RpcError> {
-        let location = &self.location;
-        if proxy.consumers.clocks.is_expired(&location.source.broker, receipt) {
-            return Err(invalid("receipt handle is expired"));
-        }
-        let invisible_time = match action {
-            Action::Ack => None,
-            Action::Release(ms) | Action::Suspend(ms) | Action::Renew(ms) => Some(ms),
-        };
-        let code = invisible_time.map_or(RequestCode::ACK_MESSAGE, |_| RequestCode::CHANGE_MESSAGE_INVISIBLETIME);
-        let request = Request::new(code).header(&AckMessageRequestHeader {
-            consumer_group: &location.source.group,
-            topic: &location.stored_topic(),
-            queue_id: location.queue_id,
-            extra_info: &location.extra_info(receipt),
-            offset: location.queue_offset,
-            invisible_time,
-        });
-        let request = request.header(&LiteTopicHeader { lite_topic: location.lite_topic.as_deref() });
-        let request = match action {
-            Action::Renew(_) => request.field(RENEWAL_FIELD, "true"),
-            Action::Suspend(_) => request.header(&SuspendHeader { suspend: true }),
-            Action::Ack | Action::Release(_) => request,
-        };
-        match self.call(proxy, timeout, request).await {
-            Err(error @ BrokerError::Rejected { code, .. }) if FINAL_CODES.contains(&code) => {
-                Err(invalid(format!("the broker has no message for this receipt handle ({error})")))
-            }
-            response => Ok(response?),
-        }
+        let request = request(proxy, &self.location, receipt, None, action)?;
+        checked(proxy.brokers.call(&self.location.source.broker, &request, timeout).await)
     }
 
     async fn call(&self, proxy: &Proxy, timeout: Duration, request: Request) -> Result<Response, BrokerError> {
         proxy.brokers.call(&self.location.source.broker, request, timeout).await.and_then(success)
     }
+}
+
+/// Acknowledges a message that has no lease at this proxy. `handle` is the text that was parsed as the other two.
+pub(super) async fn ack_handle(
+    proxy: &Proxy,
+    timeout: Duration,
+    handle: &str,
+    (location, receipt): &(Location, Receipt),
+) -> Result<(), RpcError> {
+    // Brokers must not get the name of a lite topic in it.
+    let extra_info = Some(handle).filter(|_| location.lite_topic.is_none());
+    let request = request(proxy, location, *receipt, extra_info, Action::Ack)?;
+    checked(proxy.brokers.call(&location.source.broker, &request, timeout).await).map(drop)
+}
+
+/// An ack, or a change of the invisible time. `extra_info` is formatted unless the caller has it.
+fn request(
+    proxy: &Proxy,
+    location: &Location,
+    receipt: Receipt,
+    extra_info: Option<&str>,
+    action: Action,
+) -> Result<Request, RpcError> {
+    if proxy.consumers.clocks.is_expired(&location.source.broker, receipt) {
+        return Err(invalid("receipt handle is expired"));
+    }
+    let invisible_time = match action {
+        Action::Ack => None,
+        Action::Release(ms) | Action::Suspend(ms) | Action::Renew(ms) => Some(ms),
+    };
+    let code = invisible_time.map_or(RequestCode::ACK_MESSAGE, |_| RequestCode::CHANGE_MESSAGE_INVISIBLETIME);
+    let mut request = Request::new(code).header(&AckMessageRequestHeader {
+        consumer_group: &location.source.group,
+        topic: &location.stored_topic(),
+        queue_id: location.queue_id,
+        extra_info: &extra_info.map_or_else(|| Cow::Owned(location.extra_info(receipt)), Cow::Borrowed),
+        offset: location.queue_offset,
+        invisible_time,
+    });
+    if let Some(name) = &location.lite_topic {
+        request = request.header(&LiteTopicHeader { lite_topic: Some(name) });
+    }
+    Ok(match action {
+        Action::Renew(_) => request.field(RENEWAL_FIELD, "true"),
+        Action::Suspend(_) => request.header(&SuspendHeader { suspend: true }),
+        Action::Ack | Action::Release(_) => request,
+    })
+}
+
+/// The response to a [`request`], if it has succeeded.
+#[inline]
+fn checked(result: Result<Response, BrokerError>) -> Result<Response, RpcError> {
+    result.and_then(success).map_err(|error| match error {
+        BrokerError::Rejected { code, .. } if FINAL_CODES.contains(&code) => {
+            invalid(format!("the broker has no message for this receipt handle ({error})"))
+        }
+        _ => error.into(),
+    })
 }
 
 /// The only error after which push consumers stop retrying an ack.

@@ -101,7 +101,7 @@ impl LiteConsumer {
     pub(super) async fn pop(
         &self,
         broker: &Arc<str>,
-        request: Request,
+        request: &Request,
         polling: Duration,
         gives_up: impl Fn() -> bool,
     ) -> Result<Response, BrokerError> {
@@ -119,7 +119,7 @@ impl LiteConsumer {
             // Without time left, or after a cancellation that the broker has already seen, the pop must not wait.
             let is_late = !polling.is_zero() && gives_up();
             let time = if is_late { Duration::ZERO } else { poll_time.saturating_sub(began.elapsed()) };
-            let mut pop = with_poll_time(&request, time);
+            let mut pop = with_poll_time(request, time);
             if subscriber.is_complete() {
                 pop = pop.field(REQUIRE_SUBSCRIPTION, "true");
             }

@@ -4,8 +4,10 @@
 //! Each message has a [`lease`] until a call in [`settle`] ends it by its [`receipt`] handle. Push consumers specify no
 //! invisible time, so [`renewal`] extends their leases. Only the broker tracks which messages are due or acknowledged.
 //! A simple consumer waits for an [`arrival`] on any broker of its topic. [`lite`] has what differs for lite topics.
+//! A pop, or a change to a renewed lease, runs to [`completion`] even if its call is cancelled.
 
 mod arrival;
+mod completion;
 mod connection;
 mod delivery;
 mod lease;
@@ -33,6 +35,8 @@ pub(crate) use self::renewal::{release_all, release_client, release_silent_clien
 pub(crate) use self::settle::{ack, change_invisible_duration, forward_to_dead_letters};
 use crate::status::RpcError;
 
+/// The maximum number of messages that a broker returns for one pop.
+const BATCH_MAX: i32 = 32;
 /// The maximum number of concurrent pops. A connection to a broker carries 65,535 calls, and sends and acks need some
 /// of them.
 const POPS_MAX: usize = 50_000;

@@ -21,10 +21,10 @@ use super::delivery::{Delivery, Popped};
 use super::lease::Lease;
 use super::lite::{self, LiteConsumer};
 use super::receipt::{Location, Receipt, Source};
-use super::{Connection, arrival};
-use crate::Proxy;
+use super::{BATCH_MAX, Connection, arrival};
 use crate::brokers::{BrokerError, Route, TIMEOUT, is_master_failure, success, with_poll_time};
 use crate::status::RpcError;
+use crate::{Proxy, message};
 
 /// How long a pop waits after a notification. This prevents a busy loop when a broker reports messages but returns
 /// none.
@@ -57,7 +57,7 @@ enum Undeliverable {
 }
 
 impl Pop {
-    /// Runs in a separate task, since messages may still arrive after the client has cancelled the call.
+    /// Must run to completion, since messages may still arrive after the client has cancelled the call.
     pub(super) async fn run(mut self, mut client: DeliverySender) {
         let _task = self.proxy.consumers.tasks.subscribe();
         let result = self.deliver(&mut client).await;
@@ -69,7 +69,7 @@ impl Pop {
         let permit = self.proxy.consumers.admit()?;
         let response = match &self.route {
             None => {
-                let response = self.pop(client, &self.source, self.request.clone(), self.polling).await;
+                let response = self.pop(client, &self.source, &self.request, self.polling).await;
                 response.map_err(|error| self.error(error))?
             }
             Some(route) => {
@@ -87,12 +87,14 @@ impl Pop {
             }
             _ => self.partition(&success(response).map_err(|error| self.error(error))?)?,
         };
-        // Must precede the response, or a pop with the same attempt id would return them again.
-        join_all(undeliverable.into_iter().map(|message| message.dispose(&self.proxy))).await;
+        if !undeliverable.is_empty() {
+            // Must precede the response, or a pop with the same attempt id would return them again.
+            join_all(undeliverable.into_iter().map(|message| message.dispose(&self.proxy))).await;
+        }
         if messages.is_empty() {
             return Err(RpcError::new(Code::MessageNotFound, "no match message"));
         }
-        Ok(Delivery::new(self.proxy.clone(), pb::Status::ok(), messages))
+        Ok(Delivery::new(self.proxy.clone(), self.client_id.clone(), pb::Status::ok(), messages))
     }
 
     /// Pops from the chosen broker, and then from each one that reports a message, until one returns messages or the
@@ -104,7 +106,7 @@ impl Pop {
     ) -> Result<(Arc<Source>, Response), RpcError> {
         const POP: RequestCode = RequestCode::POP_MESSAGE;
         let until = Instant::now() + self.polling;
-        let mut last = self.pop(client, &self.source, self.request.clone(), Duration::ZERO).await;
+        let mut last = self.pop(client, &self.source, &self.request, Duration::ZERO).await;
         if !last.as_ref().is_ok_and(is_empty) && !is_master_failure(POP, &last) {
             return Ok((self.source.clone(), last.map_err(|error| self.error(error))?));
         }
@@ -120,8 +122,8 @@ impl Pop {
                 () = sleep_until(until) => break,
                 (arrival, ..) = select_all(waits) => arrival,
             };
-            last =
-                self.pop(client, &arrival.source, with_poll_time(&self.request, NOTIFIED_POLL), Duration::ZERO).await;
+            let request = with_poll_time(&self.request, NOTIFIED_POLL);
+            last = self.pop(client, &arrival.source, &request, Duration::ZERO).await;
             match last {
                 Ok(response) if response.is_success() => return Ok((arrival.source, response)),
                 Ok(ref response) if is_empty(response) => {}
@@ -141,7 +143,7 @@ impl Pop {
         &self,
         client: &mut DeliverySender,
         source: &Source,
-        request: Request,
+        request: &Request,
         polling: Duration,
     ) -> Result<Response, BrokerError> {
         let (brokers, began, is_cancelled) = (&self.proxy.brokers, Instant::now(), AtomicBool::new(false));
@@ -193,34 +195,27 @@ impl Pop {
         let body = self.connection.counted(response.body.clone());
         let mut rest = &body[..];
         for PopEntry { retry, lite_topic, queue_id, start_offset, queue_offset, repeats } in pop_entries {
-            let view = RecordView::parse(rest).map_err(BrokerError::malformed)?;
-            let record = body.slice_ref(&rest[..view.size]);
-            rest = &rest[view.size..];
-            let text = view.properties();
-            let property = |name| Properties(&text).get(name).unwrap_or_default();
-            let lease = Lease::new(
-                self.client_id.clone(),
-                property(name::UNIQ_KEY).to_owned(),
-                Location {
-                    source: self.source.clone(),
-                    retry,
-                    lite_topic,
-                    queue_id,
-                    queue_offset,
-                    log_offset: view.log_offset,
-                },
-                Receipt { start_offset, pop_time_ms, invisible_ms, revive_queue_id: revive_qid },
-            );
+            let view = RecordView::parse_after(rest, &self.source.topic).map_err(BrokerError::malformed)?;
             let retries = if repeats > 0 { repeats } else { view.reconsume_times };
+            let (source, log_offset) = (self.source.clone(), view.log_offset);
+            let popped = Popped {
+                location: Location { source, retry, lite_topic, queue_id, queue_offset, log_offset },
+                receipt: Receipt { start_offset, pop_time_ms, invisible_ms, revive_queue_id: revive_qid },
+                record: body.slice_ref(&rest[..view.size]),
+                is_plain: message::is_plain(&view),
+                attempt: retries.saturating_add(1),
+            };
+            rest = &rest[view.size..];
             // A dead letter keeps the retry count of the group that gave up on it. Its reader must still get it at
             // least once.
             let is_first = retry == 0 && repeats == 0;
-            if !self.tags.is_empty() && !self.tags.contains(property(name::TAGS)) {
-                undeliverable.push(Undeliverable::OtherTag(lease));
+            let has_tag = || self.tags.contains(Properties(&view.properties()).get(name::TAGS).unwrap_or_default());
+            if !self.tags.is_empty() && !has_tag() {
+                undeliverable.push(Undeliverable::OtherTag(popped.lease(&self.client_id)));
             } else if retries > self.retries_max && !is_first {
-                undeliverable.push(Undeliverable::OutOfAttempts(lease));
+                undeliverable.push(Undeliverable::OutOfAttempts(popped.lease(&self.client_id)));
             } else {
-                messages.push(Popped { lease, record, attempt: retries.saturating_add(1) });
+                messages.push(popped);
             }
         }
         Ok((messages, undeliverable))
@@ -264,7 +259,7 @@ struct PopEntry {
 }
 
 fn pop_entries(header: &PopMessageResponseHeader<'_>) -> Option<Vec<PopEntry>> {
-    let mut pop_entries = Vec::new();
+    let mut pop_entries = Vec::with_capacity(BATCH_MAX as usize);
     for (queue, offsets) in entries(header.msg_offset_info?) {
         let (retry, queue_id) = queue.split_once(' ')?;
         let (retry, queue_id) = (retry.parse().ok()?, queue_id.parse().ok()?);

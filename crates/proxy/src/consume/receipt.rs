@@ -12,8 +12,11 @@ use raptormq_protocol::names::RETRY_PREFIX;
 
 use crate::context::now_ms;
 
-/// The size limit of a handle, which consists of eight numbers and a broker name.
-const HANDLE_BYTES_MAX: usize = 1024;
+/// The size limit of a handle, which consists of eight numbers, a broker name and perhaps a lite topic.
+const HANDLE_BYTES_MAX: usize = 1024 + lite::NAME_BYTES_MAX;
+const USUAL_HANDLE_BYTES: usize = 96;
+/// The digits of the largest offset. No number of that length overflows a `u64`.
+const DIGITS_MAX: usize = 19;
 
 /// The group, topic and broker of a pop.
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -48,45 +51,97 @@ pub(super) struct Receipt {
 
 /// Parses a handle that was sent with this group and topic.
 pub(super) fn parse(handle: &str, group: &str, topic: &str) -> Option<(Location, Receipt)> {
-    let (handle, lite_topic) = match handle.rsplit_once(" $") {
-        Some((fields, name)) if lite::is_valid_name(name) => (fields, Some(name.into())),
-        _ => (handle, None),
-    };
-    let mut fields = (handle.len() <= HANDLE_BYTES_MAX).then(|| handle.split(' '))?;
+    let mut fields = (handle.len() <= HANDLE_BYTES_MAX).then_some(Fields(handle))?;
     let receipt = Receipt {
-        start_offset: fields.next()?.parse().ok()?,
-        pop_time_ms: fields.next()?.parse().ok()?,
-        invisible_ms: fields.next()?.parse().ok()?,
-        revive_queue_id: fields.next()?.parse().ok()?,
+        start_offset: fields.number()?,
+        pop_time_ms: fields.number()?,
+        invisible_ms: fields.number()?,
+        revive_queue_id: fields.number()?,
     };
-    let location = Location {
-        retry: fields.next()?.parse().ok().filter(|retry| *retry <= 2)?,
-        source: Arc::new(Source { group: group.to_owned(), topic: topic.to_owned(), broker: fields.next()?.into() }),
-        lite_topic,
-        queue_id: fields.next()?.parse().ok()?,
-        queue_offset: fields.next()?.parse().ok()?,
-        // Java's proxy in local mode inserts a 0 before it when it changes a handle.
-        log_offset: fields.next_back().unwrap_or("-1").parse().ok()?,
+    let mut location = Location {
+        retry: fields.number().filter(|retry| *retry <= 2)?,
+        source: Arc::new(Source { group: group.to_owned(), topic: topic.to_owned(), broker: fields.word()?.into() }),
+        lite_topic: None,
+        queue_id: fields.number()?,
+        queue_offset: fields.number()?,
+        log_offset: -1,
     };
+    while !fields.0.is_empty() {
+        if let Some(name) = fields.0.strip_prefix('$') {
+            location.lite_topic = Some(lite::is_valid_name(name).then(|| name.into())?);
+            break;
+        }
+        // The last number counts: Java's proxy in local mode inserts a 0 before it when it changes a handle.
+        location.log_offset = fields.number()?;
+    }
     Some((location, receipt))
+}
+
+/// The unread fields of a handle. Every ack has one, and splitting it before parsing the numbers takes twice as long.
+struct Fields<'a>(&'a str);
+
+impl<'a> Fields<'a> {
+    /// A field that is not the last.
+    fn word(&mut self) -> Option<&'a str> {
+        let (word, rest) = self.0.split_at(self.0.bytes().position(|byte| byte == b' ')?);
+        self.0 = &rest[1..];
+        Some(word)
+    }
+
+    #[inline]
+    fn number<T: TryFrom<i64>>(&mut self) -> Option<T> {
+        let (sign, text) = self.0.strip_prefix('-').map_or((1, self.0), |digits| (-1, digits));
+        let (mut value, mut count) = (0_u64, 0);
+        for digit in text.bytes().map(|byte| byte.wrapping_sub(b'0')).take_while(|digit| *digit < 10) {
+            (value, count) = (value.wrapping_mul(10).wrapping_add(digit.into()), count + 1);
+        }
+        self.0 = if count == text.len() { "" } else { text[count..].strip_prefix(' ')? };
+        let value = i64::try_from(value).ok().filter(|_| (1..=DIGITS_MAX).contains(&count))?;
+        T::try_from(sign * value).ok()
+    }
 }
 
 impl Location {
     /// The handle for a client.
     pub(super) fn handle(&self, receipt: Receipt) -> String {
-        let mut handle = self.extra_info(receipt);
-        handle.extend(self.lite_topic.iter().flat_map(|name| [" $", name]));
+        let mut handle = String::new();
+        self.overwrite_handle(receipt, &mut handle);
         handle
+    }
+
+    /// Like [`Location::handle`], but reuses a buffer.
+    pub(super) fn overwrite_handle(&self, receipt: Receipt, handle: &mut String) {
+        handle.clear();
+        self.push_fields(receipt, handle);
+        if let Some(name) = &self.lite_topic {
+            handle.extend([" $", name]);
+        }
     }
 
     /// The handle for a broker.
     pub(super) fn extra_info(&self, receipt: Receipt) -> String {
-        let Receipt { start_offset, pop_time_ms, invisible_ms, revive_queue_id } = receipt;
-        let Location { source, retry, queue_id, queue_offset, log_offset, .. } = self;
-        format!(
-            "{start_offset} {pop_time_ms} {invisible_ms} {revive_queue_id} {retry} {} {queue_id} {queue_offset} {log_offset}",
-            source.broker
-        )
+        let mut text = String::new();
+        self.push_fields(receipt, &mut text);
+        text
+    }
+
+    fn push_fields(&self, receipt: Receipt, text: &mut String) {
+        fn push(text: &mut String, number: impl itoa::Integer) {
+            text.push_str(itoa::Buffer::new().format(number));
+            text.push(' ');
+        }
+        text.reserve(USUAL_HANDLE_BYTES);
+        push(text, receipt.start_offset);
+        push(text, receipt.pop_time_ms);
+        push(text, receipt.invisible_ms);
+        push(text, receipt.revive_queue_id);
+        push(text, self.retry);
+        text.push_str(&self.source.broker);
+        text.push(' ');
+        push(text, self.queue_id);
+        push(text, self.queue_offset);
+        push(text, self.log_offset);
+        text.pop();
     }
 
     /// The topic that the message is stored in.
@@ -129,6 +184,15 @@ mod tests {
         assert_eq!(again("0 2 3 999 0 b 0 6 7 $a-1").unwrap(), "0 2 3 999 0 b 0 6 7 $a-1");
         for broken in ["", "0 2 3 999 0 b 0 6 7 $../a", "1 2 3 4 1 b 5", "1 2 3 4 3 b 5 6 7", "1 x 3 4 1 b 5 6 7"] {
             assert_eq!(again(broken), None, "{broken}");
+        }
+    }
+
+    #[test]
+    fn numbers_are_read_as_by_the_standard_library() {
+        let large = ["9223372036854775807", "9223372036854775808", "18446744073709551617", "-9223372036854775807"];
+        for text in ["", "-", "--1", "0", "-1", "007", "1x", "1é", "é", "4294967296"].into_iter().chain(large) {
+            assert_eq!(Fields(text).number::<i64>(), text.parse().ok(), "{text}");
+            assert_eq!(Fields(&format!("{text} 5")).number::<i32>(), text.parse().ok(), "{text}");
         }
     }
 

@@ -14,18 +14,17 @@ use raptormq_remoting::Request;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
+use super::completion::run_to_completion;
 use super::delivery::Delivery;
 use super::lite::LiteConsumer;
 use super::pop::{Pop, no_new_message};
 use super::receipt::Source;
-use super::{order_warning, renewal, settle, signed};
+use super::{BATCH_MAX, order_warning, renewal, settle, signed};
 use crate::brokers::{BrokerError, Route, TIMEOUT};
 use crate::call::Call;
 use crate::status::{RpcError, require};
 use crate::{Proxy, auto_create, validate};
 
-/// The maximum number of messages that a broker returns for one pop.
-const BATCH_MAX: i32 = 32;
 /// A poll ends this long before the call's deadline, so that the response arrives in time.
 const MARGIN: Duration = Duration::from_millis(500);
 /// How long a stopping proxy waits for a pop that it has cancelled. Java's brokers do not respond to that.
@@ -53,11 +52,10 @@ pub(crate) async fn receive(
         proxy.consumers.closed().await;
         sleep(CANCEL_WAIT).await;
     };
-    let (client, popped) = oneshot::channel();
-    tokio::spawn(pop.run(client));
-    let delivery = tokio::select! {
+    let (client, mut popped) = oneshot::channel();
+    let mut delivery = tokio::select! {
         biased;
-        popped = popped => popped.map_err(|_| no_new_message())??,
+        () = run_to_completion(pop.run(client)) => popped.try_recv().map_err(|_| no_new_message())??,
         () = is_stopped => return Err(no_new_message()),
     };
     if !proxy.sessions.contains(&call.client_id) {
@@ -66,7 +64,7 @@ pub(crate) async fn receive(
     call.connection.may_deliver()?;
     if is_renewed {
         let count_max = proxy.config.receipt_handles_max as usize;
-        proxy.consumers.renewals.insert(delivery.leases(), &call.connection, attempt, count_max);
+        proxy.consumers.renewals.insert(delivery.leases().iter(), &call.connection, attempt, count_max);
     }
     Ok(delivery)
 }
@@ -144,10 +142,10 @@ async fn prepare(proxy: &Arc<Proxy>, call: &Call, mut request: pb::ReceiveMessag
     };
     Ok(Pop {
         proxy: proxy.clone(),
-        client_id: call.client_id.as_str().into(),
+        client_id: call.client_id.clone(),
         connection: call.connection.clone(),
         source: Arc::new(Source { group: group.to_owned(), topic: topic.to_owned(), broker }),
-        request: call.on_behalf(pop.field("pollId", &number.to_string())),
+        request: call.on_behalf(pop.field("pollId", itoa::Buffer::new().format(number))),
         lite,
         route: waits_at_all.then_some(route),
         is_ordered: header.order,

@@ -47,7 +47,7 @@ pub(super) struct Attempt(u64);
 
 #[derive(Default)]
 struct Table {
-    clients: HashMap<Arc<str>, ClientLeases>,
+    clients: foldhash::HashMap<Arc<str>, ClientLeases>,
     count: usize,
     /// The number of leases that exceeded the limit since the last warning.
     overflow_count: usize,
@@ -56,7 +56,7 @@ struct Table {
 /// The leases of one client.
 #[derive(Default)]
 struct ClientLeases {
-    entries: HashMap<Location, Entry>,
+    entries: foldhash::HashMap<Location, Entry>,
     /// The attempts of the entries, including entries that have ended since the last pass.
     attempts: HashSet<Attempt>,
     /// Messages delivered up to this time may have been acknowledged at another proxy.

@@ -7,8 +7,10 @@ use futures_util::{StreamExt, stream};
 use raptormq_config::ProxyConfig;
 use raptormq_grpc::unstable::{self as pb, Code};
 
-use super::lease::{Lease, invalid};
-use super::{CONCURRENT_CALLS_MAX, lite, receipt, signed};
+use super::completion::run_to_completion;
+use super::lease::{self, Lease, invalid};
+use super::receipt::{self, Location, Receipt};
+use super::{CONCURRENT_CALLS_MAX, lite, signed};
 use crate::brokers::TIMEOUT;
 use crate::call::Call;
 use crate::status::RpcError;
@@ -27,12 +29,14 @@ pub(crate) async fn ack(
     if !(1..=ENTRIES_MAX).contains(&request.entries.len()) {
         return Err(RpcError::new(Code::BadRequest, format!("entries must have 1 to {ENTRIES_MAX} receipt handles")));
     }
-    let acks = stream::iter(request.entries).map(|entry| async move {
-        let status = consumer.ack(&entry).await.map_or_else(Into::into, |()| pb::Status::ok());
-        let pb::AckMessageEntry { message_id, receipt_handle, .. } = entry;
-        pb::AckMessageResultEntry { message_id, receipt_handle, status: Some(status) }
-    });
-    let entries: Vec<_> = acks.buffered(CONCURRENT_CALLS_MAX).collect().await;
+    let entries = match <[_; 1]>::try_from(request.entries) {
+        Ok([entry]) => {
+            let result = consumer.ack(&entry).await;
+            vec![result_entry(entry, result)]
+        }
+        // Boxed, so that the future of an ordinary ack stays small.
+        Err(entries) => Box::pin(consumer.ack_each(entries)).await,
+    };
     // Applications match on this text, which is the name of the code. The entries have the explanations.
     let status = Some(pb::Status::total(entries.iter().flat_map(|entry| &entry.status).map(pb::Status::code)));
     Ok(pb::AckMessageResponse { status, entries })
@@ -46,15 +50,15 @@ pub(crate) async fn change_invisible_duration(
 ) -> Result<pb::ChangeInvisibleDurationResponse, RpcError> {
     let consumer = Consumer::new(proxy, call, &request.group, &request.topic)?;
     let invisible_ms = invisible_ms(&proxy.config, request.invisible_duration, 0)?;
-    let (ResolvedLease::Renewed(lease) | ResolvedLease::Claimed(lease)) =
-        consumer.find(&request.message_id, &request.receipt_handle, request.lite_topic())?;
+    let found = consumer.find(&request.message_id, &request.receipt_handle, request.lite_topic())?;
     let (proxy, timeout, is_suspended) = (proxy.clone(), consumer.timeout, request.suspend());
+    let lease = found.into_lease(call, request.message_id);
     let receipt_handle = run_to_completion(async move {
         let receipt = match is_suspended {
             true => lease.suspend(&proxy, timeout, invisible_ms).await?,
             false => lease.release(&proxy, timeout, invisible_ms).await?,
         };
-        Ok(lease.location.handle(receipt))
+        Ok::<_, RpcError>(lease.location.handle(receipt))
     })
     .await?;
     Ok(pb::ChangeInvisibleDurationResponse { status: Some(pb::Status::ok()), receipt_handle })
@@ -69,7 +73,8 @@ pub(crate) async fn forward_to_dead_letters(
     let consumer = Consumer::new(proxy, call, &request.group, &request.topic)?;
     let lease = match consumer.find(&request.message_id, &request.receipt_handle, request.lite_topic())? {
         ResolvedLease::Renewed(lease) => lease,
-        ResolvedLease::Claimed(lease) => {
+        claimed @ ResolvedLease::Claimed(_) => {
+            let lease = claimed.into_lease(call, request.message_id);
             lease.check_log_offset(proxy, consumer.timeout).await?;
             lease
         }
@@ -110,7 +115,7 @@ enum ResolvedLease {
     /// This proxy delivered the message, and has its newest receipt.
     Renewed(Arc<Lease>),
     /// Built from the client's handle alone, which has not been verified.
-    Claimed(Arc<Lease>),
+    Claimed((Location, Receipt)),
 }
 
 impl<'a> Consumer<'a> {
@@ -140,30 +145,47 @@ impl<'a> Consumer<'a> {
         lite::complete_location(&mut location, receipt, lite_topic)?;
         Ok(match renewals.get(self.client_id, &location) {
             Some(lease) => ResolvedLease::Renewed(lease),
-            None => ResolvedLease::Claimed(Lease::new(self.client_id.into(), message_id.to_owned(), location, receipt)),
+            None => ResolvedLease::Claimed((location, receipt)),
         })
     }
 
     async fn ack(&self, entry: &pb::AckMessageEntry) -> Result<(), RpcError> {
         match self.find(&entry.message_id, &entry.receipt_handle, entry.lite_topic())? {
-            ResolvedLease::Claimed(lease) => {
-                lease.ack(self.proxy, self.timeout).await?;
+            ResolvedLease::Claimed(ref claim) => {
+                lease::ack_handle(self.proxy, self.timeout, &entry.receipt_handle, claim).await?;
                 // Another proxy delivered it, so that proxy may also receive the acks for messages delivered here.
                 self.proxy.consumers.renewals.doubt_all(self.client_id);
                 Ok(())
             }
             ResolvedLease::Renewed(lease) => {
+                // Otherwise the proxy might renew a message whose ack the broker has received.
                 let (proxy, timeout) = (self.proxy.clone(), self.timeout);
                 run_to_completion(async move { lease.ack(&proxy, timeout).await }).await
             }
         }
     }
+
+    async fn ack_each(&self, entries: Vec<pb::AckMessageEntry>) -> Vec<pb::AckMessageResultEntry> {
+        let acks = stream::iter(entries).map(|entry| async move {
+            let result = self.ack(&entry).await;
+            result_entry(entry, result)
+        });
+        acks.buffered(CONCURRENT_CALLS_MAX).collect().await
+    }
 }
 
-/// Continues even if the client cancels its call. Otherwise the proxy might renew a message whose ack the broker has
-/// received.
-async fn run_to_completion<T: Send + 'static>(
-    work: impl Future<Output = Result<T, RpcError>> + Send + 'static,
-) -> Result<T, RpcError> {
-    tokio::spawn(work).await.map_err(|error| RpcError::new(Code::InternalServerError, error.to_string()))?
+impl ResolvedLease {
+    fn into_lease(self, call: &Call, message_id: String) -> Arc<Lease> {
+        match self {
+            ResolvedLease::Renewed(lease) => lease,
+            ResolvedLease::Claimed((location, receipt)) => {
+                Lease::new(call.client_id.clone(), message_id, location, receipt)
+            }
+        }
+    }
+}
+
+fn result_entry(entry: pb::AckMessageEntry, result: Result<(), RpcError>) -> pb::AckMessageResultEntry {
+    let status = Some(result.map_or_else(Into::into, |()| pb::Status::ok()));
+    pb::AckMessageResultEntry { message_id: entry.message_id, receipt_handle: entry.receipt_handle, status }
 }

@@ -1,6 +1,7 @@
 //! Validates a producer's messages, in the same order as RocketMQ, and converts them to the form that brokers accept.
 
 use std::collections::HashMap;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use raptormq_config::ProxyConfig;
@@ -18,8 +19,8 @@ use crate::validate;
 
 /// A validated message that is ready to be sent to a broker.
 #[derive(Debug)]
-pub(crate) struct PreparedMessage {
-    pub(crate) message_id: String,
+pub(crate) struct PreparedMessage<'a> {
+    pub(crate) message_id: &'a str,
     /// Derived from the message's fields, regardless of its declared type.
     pub(crate) kind: TopicType,
     pub(crate) has_lite_topic: bool,
@@ -32,16 +33,18 @@ pub(crate) struct PreparedMessage {
 }
 
 /// Validates and converts all messages of a send. Fails at the first invalid one.
-pub(crate) fn from_client(
+pub(crate) fn from_client<'a>(
     config: &ProxyConfig,
     call: &Call,
-    messages: &[pb::Message],
-) -> Result<Vec<PreparedMessage>, RpcError> {
-    let (now_ms, absent) = (now_ms(), pb::SystemProperties::default());
-    let mut budget_bytes = body::plain_bytes_max(config);
-    let checked = |message: &pb::Message| {
-        require!(message.topic == messages[0].topic, Code::MessageCorrupted, "topic in message is not same");
-        let system = message.system_properties.as_ref().unwrap_or(&absent);
+    messages: &'a [pb::Message],
+) -> Result<Vec<PreparedMessage<'a>>, RpcError> {
+    static ABSENT: LazyLock<pb::SystemProperties> = LazyLock::new(Default::default);
+    let (now_ms, mut budget_bytes) = (now_ms(), body::plain_bytes_max(config));
+    let mut prepared = Vec::with_capacity(messages.len());
+    for message in messages {
+        let has_same_topic = prepared.is_empty() || message.topic == messages[0].topic;
+        require!(has_same_topic, Code::MessageCorrupted, "topic in message is not same");
+        let system = message.system_properties.as_ref().unwrap_or_else(|| &ABSENT);
         check_body(config, &message.body)?;
         check_properties(config, &message.user_properties, system)?;
         check_delivery(config, system, now_ms)?;
@@ -56,9 +59,9 @@ pub(crate) fn from_client(
             sent.body = body::as_zlib(sent.body, &mut budget_bytes)?;
             sent.sys_flag |= sys_flag::COMPRESSED;
         }
-        Ok(sent)
-    };
-    messages.iter().map(checked).collect()
+        prepared.push(sent);
+    }
+    Ok(prepared)
 }
 
 fn check_body(config: &ProxyConfig, body: &[u8]) -> Result<(), RpcError> {
@@ -97,7 +100,7 @@ fn check_properties(
     }
     let max = config.max_user_property_size as usize;
     require!(bytes <= max, TOO_LARGE, "the total size of user property is too large, max is {max}");
-    require!(!system.message_id.trim().is_empty(), Code::IllegalMessageId, "message id cannot be empty");
+    require!(!validate::is_blank(&system.message_id), Code::IllegalMessageId, "message id cannot be empty");
     check_text(&system.message_id, "message id", Code::IllegalMessageId)?;
     check_text(&system.born_host, "born host", Code::BadRequest)?;
     check_text(system.trace_context(), "trace context", Code::BadRequest)
@@ -130,15 +133,23 @@ fn is_within(value: i64, max: i64) -> bool {
     max <= 0 || value <= max
 }
 
+#[inline]
 fn check_word(text: &str, what: &str, code: Code) -> Result<(), RpcError> {
-    require!(text.is_empty() || !text.trim().is_empty(), code, "{what} cannot be the char sequence of whitespace");
+    require!(text.is_empty() || !validate::is_blank(text), code, "{what} cannot be the char sequence of whitespace");
     check_text(text, what, code)
 }
 
 /// Control characters separate stored properties, so a text that contains one could inject properties.
+#[inline]
 fn check_text(text: &str, what: &str, code: Code) -> Result<(), RpcError> {
-    require!(!text.contains(char::is_control), code, "{what} cannot contain control character");
+    require!(text.is_empty() || !has_control_character(text), code, "{what} cannot contain control character");
     Ok(())
+}
+
+fn has_control_character(text: &str) -> bool {
+    // Without an early exit, this compiles to vector instructions.
+    let is_printable_ascii = text.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
+    !is_printable_ascii && text.contains(char::is_control)
 }
 
 fn is_transactional(system: &pb::SystemProperties) -> bool {
@@ -149,13 +160,13 @@ fn recovery_seconds(system: &pb::SystemProperties) -> Option<i64> {
     system.orphaned_transaction_recovery_duration.filter(|_| is_transactional(system)).map(|duration| duration.seconds)
 }
 
-fn convert(
+fn convert<'a>(
     config: &ProxyConfig,
     call: &Call,
     message: &pb::Message,
-    system: &pb::SystemProperties,
+    system: &'a pb::SystemProperties,
     now_ms: i64,
-) -> PreparedMessage {
+) -> PreparedMessage<'a> {
     let born_timestamp_ms = system.born_timestamp.map_or(now_ms, pb::timestamp_ms);
     let group = match system.message_group() {
         "" => message.user_properties.get(name::SHARDING_KEY).map_or("", String::as_str),
@@ -176,50 +187,67 @@ fn convert(
         TopicType::Normal
     };
 
-    let (mut text, mut number) = (String::with_capacity(256), itoa::Buffer::new());
-    let mut add = |name: &str, value: &str| {
-        if !value.is_empty() {
-            properties::append(&mut text, name, value);
-        }
-    };
-    message.user_properties.iter().for_each(|(key, value)| add(key, value));
-    add(name::UNIQ_KEY, &system.message_id);
-    add(name::TAGS, system.tag());
-    add(name::KEYS, &system.keys.join(" "));
-    add(name::SHARDING_KEY, system.message_group());
-    add(name::LITE_TOPIC, lite_topic);
-    if let Some(priority) = system.priority {
-        add(name::PRIORITY, number.format(priority));
+    let (mut text, mut number) = (PropertyText(String::with_capacity(256)), itoa::Buffer::new());
+    message.user_properties.iter().for_each(|(key, value)| text.add(key, value));
+    text.add(name::UNIQ_KEY, &system.message_id);
+    text.add(name::TAGS, system.tag());
+    match &system.keys[..] {
+        [] => {}
+        [key] => text.add(name::KEYS, key),
+        keys => text.add(name::KEYS, &keys.join(" ")),
     }
-    add(name::TRACE_CONTEXT, system.trace_context());
-    add(name::PGROUP, pb::name(&message.topic));
-    add(name::BORN_TIMESTAMP, number.format(born_timestamp_ms));
-    add(name::RECONSUME_TIME, "0");
+    text.add(name::SHARDING_KEY, system.message_group());
+    text.add(name::LITE_TOPIC, lite_topic);
+    if let Some(priority) = system.priority {
+        text.add(name::PRIORITY, number.format(priority));
+    }
+    text.add(name::TRACE_CONTEXT, system.trace_context());
+    text.add(name::PGROUP, pb::name(&message.topic));
+    text.add(name::BORN_TIMESTAMP, number.format(born_timestamp_ms));
+    text.add(name::RECONSUME_TIME, "0");
     match system.born_host.trim() {
-        "" => add(name::BORN_HOST, &call.peer.client.to_string()),
-        host => add(name::BORN_HOST, host),
+        "" => text.add(name::BORN_HOST, &call.peer.client.to_string()),
+        host => text.add(name::BORN_HOST, host),
     }
     if let Some(due_ms) = system.delivery_timestamp.map(pb::timestamp_ms) {
-        add(name::TIMER_DELIVER_MS, number.format(due_ms));
+        text.add(name::TIMER_DELIVER_MS, number.format(due_ms));
         if config.use_delay_level {
-            add(name::DELAY, number.format(delay_level(&config.message_delay_level, due_ms.saturating_sub(now_ms))));
+            text.add(
+                name::DELAY,
+                number.format(delay_level(&config.message_delay_level, due_ms.saturating_sub(now_ms))),
+            );
         }
     }
     if is_transactional(system) {
-        add(name::TRAN_MSG, "true");
+        text.add(name::TRAN_MSG, "true");
     }
     if let Some(seconds) = recovery_seconds(system) {
-        add(name::CHECK_IMMUNITY_TIME_IN_SECONDS, number.format(seconds));
+        text.add(name::CHECK_IMMUNITY_TIME_IN_SECONDS, number.format(seconds));
     }
     PreparedMessage {
-        message_id: system.message_id.clone(),
+        message_id: &system.message_id,
         kind,
         has_lite_topic: !lite_topic.is_empty(),
         group_hash: [lite_topic, group].into_iter().find(|key| !key.is_empty()).map(java_hash),
         sys_flag: if is_transactional(system) { sys_flag::TRANSACTION_PREPARED } else { 0 },
         born_timestamp_ms,
-        properties: text,
+        properties: text.0,
         body: message.body.clone(),
+    }
+}
+
+struct PropertyText(String);
+
+impl PropertyText {
+    /// Skips an empty value. Inlined, so that a constant name is stored without a call of `memcpy`.
+    #[inline(always)]
+    fn add(&mut self, name: &str, value: &str) {
+        if !value.is_empty() {
+            self.0.push_str(name);
+            self.0.push(properties::NAME_VALUE_SEPARATOR);
+            self.0.push_str(value);
+            self.0.push(properties::PROPERTY_SEPARATOR);
+        }
     }
 }
 
@@ -235,6 +263,12 @@ fn delay_level(levels: &str, delay_ms: i64) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn control_characters_are_found_in_any_script() {
+        let texts = [" plain~", "订单", "a\u{1}b", "\u{7F}", "é\u{85}"];
+        assert_eq!(texts.map(has_control_character), [false, false, true, true, true]);
+    }
 
     #[test]
     fn a_delay_is_rounded_up_to_a_level() {

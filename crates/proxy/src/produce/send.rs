@@ -46,7 +46,7 @@ async fn create_and_store(
     proxy: &Arc<Proxy>,
     call: &Call,
     topic: &str,
-    messages: &[PreparedMessage],
+    messages: &[PreparedMessage<'_>],
 ) -> Result<pb::SendMessageResponse, RpcError> {
     let kind = messages[0].kind;
     require!(
@@ -68,7 +68,7 @@ async fn store(
     proxy: &Proxy,
     call: &Call,
     topic: &str,
-    messages: &[PreparedMessage],
+    messages: &[PreparedMessage<'_>],
 ) -> Result<pb::SendMessageResponse, RpcError> {
     let route = auto_create::route(proxy, topic).await?;
     for same_kind in messages.chunk_by(|one, next| one.kind == next.kind) {
@@ -109,7 +109,7 @@ async fn send_batch<'r>(
     call: &Call,
     topic: &str,
     route: &'r Route,
-    batch: &[PreparedMessage],
+    batch: &[PreparedMessage<'_>],
 ) -> (&'r Queue, Result<Response, BrokerError>) {
     let (brokers, mut is_first) = (&proxy.brokers, true);
     loop {
@@ -117,9 +117,8 @@ async fn send_batch<'r>(
         let is_alternative = |other: &Queue| other.broker != queue.broker && !brokers.is_failing(&other.broker);
         let may_move = || is_first && batch[0].group_hash.is_none() && route.writable.iter().any(is_alternative);
         let request = call.on_behalf(send_request(topic, queue, batch));
-        let code = request.code;
-        let response = brokers.call_unless(&queue.broker, request, call.timeout(TIMEOUT), may_move).await;
-        if !(is_master_failure(code, &response) && call.has_time_left() && may_move()) {
+        let response = brokers.call_unless(&queue.broker, &request, call.timeout(TIMEOUT), may_move).await;
+        if !(is_master_failure(request.code, &response) && call.has_time_left() && may_move()) {
             return (queue, response);
         }
         is_first = false;
@@ -128,9 +127,9 @@ async fn send_batch<'r>(
 
 /// The leading messages that fit into one request, at least one. A batch has one queue, no system flag and no delay.
 /// Brokers ignore priorities and lite topics in it.
-fn next_batch<'m>(topic: &str, messages: &'m [PreparedMessage]) -> &'m [PreparedMessage] {
+fn next_batch<'m>(topic: &str, messages: &'m [PreparedMessage<'_>]) -> &'m [PreparedMessage<'m>] {
     let mut bytes = 0;
-    let fits = |message: &&PreparedMessage| {
+    let fits = |message: &&PreparedMessage<'_>| {
         bytes += RECORD_BYTES + message.properties.len() + message.body.len();
         let needs_own_request =
             matches!(message.kind, TopicType::Delay | TopicType::Priority) || message.has_lite_topic;
@@ -140,7 +139,7 @@ fn next_batch<'m>(topic: &str, messages: &'m [PreparedMessage]) -> &'m [Prepared
     &messages[..messages.iter().take_while(fits).count().max(1)]
 }
 
-fn send_request(topic: &str, queue: &Queue, messages: &[PreparedMessage]) -> Request {
+fn send_request(topic: &str, queue: &Queue, messages: &[PreparedMessage<'_>]) -> Request {
     let mut header = SendMessageRequestHeaderV2 {
         producer_group: topic,
         topic,
@@ -167,7 +166,7 @@ fn send_request(topic: &str, queue: &Queue, messages: &[PreparedMessage]) -> Req
 fn add_entries(
     response: Response,
     queue: &Queue,
-    messages: &[PreparedMessage],
+    messages: &[PreparedMessage<'_>],
     entries: &mut Vec<pb::SendResultEntry>,
 ) -> Result<Option<String>, BrokerError> {
     if let Some(status) = durability_failure(response.code) {
@@ -210,8 +209,8 @@ fn with_remark(status: pb::Status, remark: Option<&str>) -> pb::Status {
     }
 }
 
-fn entry(message: &PreparedMessage, status: pb::Status) -> pb::SendResultEntry {
-    pb::SendResultEntry { status: Some(status), message_id: message.message_id.clone(), ..Default::default() }
+fn entry(message: &PreparedMessage<'_>, status: pb::Status) -> pb::SendResultEntry {
+    pb::SendResultEntry { status: Some(status), message_id: message.message_id.to_owned(), ..Default::default() }
 }
 
 #[cfg(test)]

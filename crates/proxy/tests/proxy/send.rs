@@ -2,6 +2,7 @@
 
 use std::io::Read as _;
 
+use md5::{Digest as _, Md5};
 use raptormq_grpc::unstable::{self as pb, Encoding, MessageType};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::SendMessageRequestHeaderV2;
@@ -178,6 +179,22 @@ async fn every_consumer_can_read_every_compression() {
         got.iter().map(|one| (&*one.body, one.system_properties.as_ref().unwrap().body_encoding())).collect();
     assert_eq!(got[..6], [(&b"abc"[..], Encoding::Identity); 6]);
     assert_eq!(got[6], (&b"damaged"[..], Encoding::Gzip));
+}
+
+#[tokio::test]
+async fn each_message_of_a_response_has_the_digest_of_its_own_body() {
+    let fixture = Fixture::start().await;
+    let client = fixture.client("client");
+    // Bodies are digested in groups of four: here a mixed one, a full one, and one with a single message.
+    let bodies = [1, 56, 64, 1024, 55, 3000, 119, 120, 7].map(|length| vec![length as u8; length]);
+    let mut messages = bodies.clone().map(|body| pb::Message { body: body.into(), ..plain("T", "id") });
+    messages[1] = compressed(compress(Compression::Zlib, 1, &bodies[1]).unwrap());
+    assert_eq!(code(client.send(messages).await.status), 20000);
+    for (message, body) in client.received(bodies.len()).await.into_iter().zip(bodies) {
+        assert_eq!(message.body, body);
+        let checksum = message.system_properties.unwrap().body_digest.unwrap().checksum;
+        assert_eq!(checksum, format!("{:X}", Md5::digest(body)));
+    }
 }
 
 #[tokio::test]
