@@ -7,7 +7,6 @@ use raptormq_protocol::body::TopicList;
 use raptormq_protocol::route::QueueData;
 
 use super::Routes;
-use super::registration::has_capacity;
 
 /// Bit of a topic's system flag: it belongs to a unit. Java: `TopicSysFlag`.
 const FLAG_UNIT: i32 = 1;
@@ -28,7 +27,7 @@ pub(crate) enum UnitTopics {
 impl Routes {
     /// All topics.
     pub(crate) fn topic_list(&self) -> TopicList {
-        TopicList { broker_addr: None, topic_list: self.topics.keys().cloned().collect() }
+        self.topics_where(|_| true)
     }
 
     /// The topics that a group of this cluster serves.
@@ -69,7 +68,7 @@ impl Routes {
     /// broker registers a changed topic table.
     pub(crate) fn change_write_permission(&mut self, broker_name: &str, change: impl Fn(i32) -> i32) -> i32 {
         let mut count = 0;
-        for queues in self.topics.values_mut().filter_map(|brokers| brokers.get_mut(broker_name)) {
+        for queues in self.topics.of_broker_mut(broker_name) {
             queues.perm = change(queues.perm);
             count += 1;
         }
@@ -78,25 +77,15 @@ impl Routes {
 
     /// Removes a topic.
     pub(crate) fn delete_topic(&mut self, topic: &str) {
-        self.topics.remove(topic);
-        self.mappings.remove(topic);
+        self.topics.remove(topic, |_| true);
+        self.mappings.remove(topic, |_| true);
     }
 
     /// Removes a topic from one cluster.
     pub(crate) fn delete_topic_of_cluster(&mut self, topic: &str, cluster: &str) {
         let Some(names) = self.clusters.get(cluster) else { return };
-        if let Some(brokers) = self.topics.get_mut(topic) {
-            brokers.retain(|name, _| !names.contains(name));
-            if brokers.is_empty() {
-                self.topics.remove(topic);
-            }
-        }
-        if let Some(brokers) = self.mappings.get_mut(topic) {
-            brokers.retain(|name, _| !names.contains(name));
-            if brokers.is_empty() {
-                self.mappings.remove(topic);
-            }
-        }
+        self.topics.remove(topic, |name| names.contains(name));
+        self.mappings.remove(topic, |name| names.contains(name));
     }
 
     /// Adds a topic for registered groups. As in Java, the first unknown group and all after it are silently ignored.
@@ -104,11 +93,12 @@ impl Routes {
     pub(crate) fn register_topic(&mut self, topic: &str, queues: Vec<QueueData>, config: &NamesrvConfig) {
         let known: Vec<QueueData> =
             queues.into_iter().take_while(|queues| self.groups.contains_key(&queues.broker_name)).collect();
-        if topic.is_empty() || known.is_empty() || !has_capacity(&self.topics, known.len(), config.topics_max) {
+        if topic.is_empty() || known.is_empty() || !self.topics.has_capacity(known.len(), config.topics_max) {
             return;
         }
-        let brokers = self.topics.entry(topic.to_owned()).or_default();
-        brokers.extend(known.into_iter().map(|queues| (queues.broker_name.clone(), queues)));
+        for queues in known {
+            self.topics.insert(topic, &queues.broker_name.clone(), queues);
+        }
     }
 }
 

@@ -6,6 +6,7 @@
 //!
 //! Java: `namesrv/…/namesrv/routeinfo/RouteInfoManager.java`.
 
+mod by_topic;
 mod duplicates;
 mod lists;
 mod query;
@@ -17,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use raptormq_protocol::body::DataVersion;
 use raptormq_protocol::route::{BrokerData, QueueData, TopicQueueMappingInfo};
 
+use self::by_topic::ByTopic;
 use self::duplicates::Duplicate;
 pub(crate) use self::lists::UnitTopics;
 pub(crate) use self::query::filter_by_zone;
@@ -34,9 +36,9 @@ pub(crate) type ConnectionId = u64;
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
     /// Topic to broker name to that group's queues. Java: `topicQueueTable`.
-    topics: BTreeMap<String, BTreeMap<String, QueueData>>,
+    topics: ByTopic<QueueData>,
     /// Static topic to broker name to that group's mapping. Java: `topicQueueMappingInfoTable`.
-    mappings: BTreeMap<String, BTreeMap<String, TopicQueueMappingInfo>>,
+    mappings: ByTopic<TopicQueueMappingInfo>,
     /// Broker name to the addresses of the group, never empty. Java: `brokerAddrTable`.
     groups: BTreeMap<String, BrokerData>,
     /// Cluster to the names of its groups, never empty. Java: `clusterAddrTable`.

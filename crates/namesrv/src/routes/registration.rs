@@ -1,13 +1,12 @@
 //! Broker registration: a broker's address and the topics it serves.
 
-use std::collections::BTreeMap;
-
 use raptormq_config::NamesrvConfig;
 use raptormq_protocol::body::{PERM_WRITE, TopicConfig, TopicConfigAndMappingSerializeWrapper};
 use raptormq_protocol::header::RegisterBrokerRequestHeader;
 use raptormq_protocol::route::{BrokerData, QueueData};
 use thiserror::Error;
 
+use super::by_topic::ByTopic;
 use super::{BrokerKey, ConnectionId, Departure, LiveBroker, MASTER_ID, MinBrokerIdChanged, Routes, min_id};
 use crate::networks::Endpoints;
 
@@ -182,7 +181,7 @@ impl Routes {
         let new_queues = new_entries(&self.topics, registration.topics.topic_config_table.keys(), broker_name);
         let mappings = registration.topics.topic_queue_mapping_info_map.keys();
         let new_mappings = new_entries(&self.mappings, mappings, broker_name);
-        if !has_capacity(&self.topics, new_queues, max) || !has_capacity(&self.mappings, new_mappings, max) {
+        if !self.topics.has_capacity(new_queues, max) || !self.mappings.has_capacity(new_mappings, max) {
             return Err(RegisterError::Full { what: "topics", max, key: "topicsMax" });
         }
         Ok(())
@@ -224,43 +223,24 @@ impl Routes {
             && !registration.is_partial
             && topics.topic_queue_mapping_info_map.is_empty()
         {
-            self.topics.retain(|topic, brokers| {
-                if !topics.topic_config_table.contains_key(topic) {
-                    brokers.remove(broker_name);
-                }
-                !brokers.is_empty()
-            });
+            self.topics.retain(|topic, name, _| name != broker_name || topics.topic_config_table.contains_key(topic));
         }
         for (topic, config) in &topics.topic_config_table {
-            let brokers = match self.topics.get_mut(topic) {
-                Some(brokers) => brokers,
-                None => self.topics.entry(topic.clone()).or_default(),
-            };
-            if is_changed || !brokers.contains_key(broker_name) {
-                brokers.insert(broker_name.to_owned(), queue_data(broker_name, config, perm_mask));
+            if is_changed || !self.topics.contains(topic, broker_name) {
+                self.topics.insert(topic, broker_name, queue_data(broker_name, config, perm_mask));
             }
         }
         if is_changed {
             for (topic, mapping) in &topics.topic_queue_mapping_info_map {
-                let brokers = self.mappings.entry(topic.clone()).or_default();
-                brokers.insert(broker_name.to_owned(), mapping.clone());
+                self.mappings.insert(topic, broker_name, mapping.clone());
             }
         }
     }
 }
 
 /// Counts the topics that do not have an entry for this broker group yet.
-fn new_entries<'a, T>(
-    table: &BTreeMap<String, BTreeMap<String, T>>,
-    topics: impl Iterator<Item = &'a String>,
-    broker_name: &str,
-) -> usize {
-    topics.filter(|topic| !table.get(*topic).is_some_and(|brokers| brokers.contains_key(broker_name))).count()
-}
-
-/// Whether a table can take `new` more entries. A registration that adds nothing always fits.
-pub(super) fn has_capacity<T>(table: &BTreeMap<String, BTreeMap<String, T>>, new: usize, max: u32) -> bool {
-    new == 0 || table.values().map(BTreeMap::len).sum::<usize>() + new <= max as usize
+fn new_entries<'a, T>(table: &ByTopic<T>, topics: impl Iterator<Item = &'a String>, broker_name: &str) -> usize {
+    topics.filter(|topic| !table.contains(topic, broker_name)).count()
 }
 
 fn check_names(registration: &Registration<'_>) -> Result<(), RegisterError> {

@@ -61,19 +61,13 @@ impl Routes {
         if removed.is_empty() && read_only.is_empty() {
             return;
         }
-        self.topics.retain(|_, brokers| {
-            brokers.retain(|name, queues| {
-                if read_only.contains(name.as_str()) {
-                    queues.perm &= !PERM_WRITE;
-                }
-                !removed.contains(name.as_str())
-            });
-            !brokers.is_empty()
+        self.topics.retain(|_, name, queues| {
+            if read_only.contains(name) {
+                queues.perm &= !PERM_WRITE;
+            }
+            !removed.contains(name)
         });
-        self.mappings.retain(|_, brokers| {
-            brokers.retain(|name, _| !removed.contains(name.as_str()));
-            !brokers.is_empty()
-        });
+        self.mappings.retain(|_, name, _| !removed.contains(name));
         self.clusters.retain(|_, names| {
             names.retain(|name| !removed.contains(name.as_str()));
             !names.is_empty()
