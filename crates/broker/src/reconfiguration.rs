@@ -96,9 +96,7 @@ fn apply(broker: &Broker, new: BrokerSettings, store: StoreOptions) {
         controlled.apply_settings(&new);
     }
     role::apply_settings(&broker.core, &new);
-    let is_permission_new = old.broker.broker_permission != new.broker.broker_permission;
-    if broker.core.topics.apply_settings(&old, &new, now_ms) || is_permission_new {
-        broker.core.topics.touch(now_ms);
+    if broker.core.topics.apply_settings(&old, &new, now_ms) {
         broker.core.topics_changed();
     }
 }

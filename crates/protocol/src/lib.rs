@@ -11,6 +11,8 @@ pub mod allocate;
 #[doc(hidden)]
 pub mod attributes;
 pub mod body;
+#[doc(hidden)]
+pub mod change_log;
 pub mod code;
 pub mod command;
 mod digits;

@@ -23,6 +23,7 @@ use super::offset_sync::OffsetSync;
 use super::{Cluster, timer_sync};
 use crate::core::Core;
 use crate::group_state::deletion::QueueEnds;
+use crate::metadata::change_feed::Tracked;
 use crate::metadata::history;
 use crate::metadata::lite_offsets::rocketmq;
 use crate::metadata::persister::Table;
@@ -196,7 +197,7 @@ async fn copy_topics(core: &Core, client: &Client, master: &str) -> Result<(), S
 }
 
 async fn copy_groups(core: &Core, client: &Client, master: &str) -> Result<(), String> {
-    let known = core.groups.snapshot().data_version;
+    let known = core.groups.revision().version;
     let mut all = SubscriptionGroupWrapper::default();
     let mut version: Option<DataVersion> = None;
     for _ in 0..PAGES_MAX {

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use raptormq_protocol::attributes::LiteGroup;
-use raptormq_protocol::body::{DataVersion, GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList};
+use raptormq_protocol::body::{GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{
     DeleteSubscriptionGroupRequestHeader, FieldValue, GetAllSubscriptionGroupRequestHeader,
@@ -120,12 +120,10 @@ pub(crate) fn all(
     call: &mut Call<'_, '_>,
     header: GetAllSubscriptionGroupRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
-    let mut wrapper = broker.core.groups.snapshot();
-    let total = wrapper.subscription_group_table.len();
-    let known = header.data_version.and_then(|version| json::from_slice::<DataVersion>(version.as_bytes()).ok());
-    let page =
-        Page { first: header.group_seq, count: header.max_group_num, is_same: known == Some(wrapper.data_version) };
-    wrapper.subscription_group_table = page.of(&broker.core, wrapper.subscription_group_table);
+    let core = &*broker.core;
+    let page = Page::new(core, header.group_seq, header.max_group_num, header.data_version);
+    let listing = core.groups.list_for_paging(page.continued, core.now_ms());
+    let (wrapper, total) = (core.groups.wrap(page.of(&listing), listing.revision), listing.entries.len());
     let body = json::to_vec(&wrapper).map_err(Failure::encoding)?;
     Ok(call.success_fields_body(|field| field("totalGroupNum", FieldValue::Integer(total as i64)), body))
 }

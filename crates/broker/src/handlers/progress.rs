@@ -178,7 +178,7 @@ fn all_progress(broker: &Broker, is_order: bool, pop_offset: PopOffset) -> Resul
             topics.entry(group.to_owned()).or_default().insert(topic.to_owned());
         }
     });
-    for group in broker.core.groups.snapshot().subscription_group_table.into_keys() {
+    for group in broker.core.groups.list().entries.iter().map(|config| config.group_name.clone()) {
         let mut of_group = Vec::new();
         let (mut topics, parent) = (topics.remove(&group).unwrap_or_default(), parent_of(&broker.core, &group));
         topics.retain(|topic| is_consumed(&broker.pops, &group, topic));

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use raptormq_protocol::body::{
-    CreateTopicListRequestBody, TopicConfig, TopicConfigAndMappingSerializeWrapper, TopicConfigAndQueueMapping,
-    TopicFilterType, TopicList, TopicOffset, TopicStatsTable,
+    CreateTopicListRequestBody, DataVersion, TopicConfig, TopicConfigAndMappingSerializeWrapper,
+    TopicConfigAndQueueMapping, TopicFilterType, TopicList, TopicOffset, TopicStatsTable,
 };
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{
@@ -22,9 +23,10 @@ use crate::cluster::elected::forwarding;
 use crate::core::Core;
 use crate::group_state::{deletion, queue_count};
 use crate::metadata::attributes::{self, Changes, MESSAGE_TYPE};
+use crate::metadata::listings::Listing;
 use crate::metadata::names;
 use crate::metadata::persister::Table;
-use crate::metadata::topics::{QUEUES_MAX, Topic, is_batch, is_compacted};
+use crate::metadata::topics::{self, QUEUES_MAX, Topic, is_batch, is_compacted};
 use crate::stats::events::Timing;
 
 /// UPDATE_AND_CREATE_TOPIC (17).
@@ -119,13 +121,12 @@ fn put_all(broker: &Broker, call: &mut Call<'_, '_>, configs: Vec<TopicConfig>, 
         broker.core.topics.put(config, broker.core.now_ms());
         is_changed = true;
     }
-    if !is_changed {
-        timing.succeed();
-        return call.success_when_replicated(&broker.core);
+    if is_changed {
+        broker.core.topics_changed();
     }
-    broker.cluster.registrar.topics_changed();
+    // An unchanged topic may stem from a request that is still waiting, or whose write has failed.
     let (persisted, registered) =
-        (broker.core.persister.persist(Table::Topics), broker.cluster.registrar.topics_registered());
+        (broker.core.persister.persisted(Table::Topics), broker.cluster.registrar.topics_registered());
     call.success_when_persisted_and(&broker.core, persisted, async move {
         registered.await;
         timing.succeed();
@@ -170,41 +171,45 @@ pub(crate) fn all(
     call: &mut Call<'_, '_>,
     header: GetAllTopicConfigRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
-    let table = broker.core.topics.snapshot();
-    let total = table.topic_config_table.len();
-    let page = Page {
-        first: header.topic_seq,
-        count: header.max_topic_num,
-        is_same: header.data_version.is_some_and(|version| {
-            json::from_slice(version.as_bytes())
-                .is_ok_and(|version: raptormq_protocol::body::DataVersion| version == table.data_version)
-        }),
-    };
+    let core = &*broker.core;
+    let page = Page::new(core, header.topic_seq, header.max_topic_num, header.data_version);
+    let listing = core.topics.list_for_paging(page.continued, core.now_ms());
     let wrapper = TopicConfigAndMappingSerializeWrapper {
-        data_version: table.data_version,
-        topic_config_table: page.of(&broker.core, table.topic_config_table),
+        data_version: listing.revision.version,
+        topic_config_table: topics::configs(page.of(&listing)),
         ..Default::default()
     };
-    let body = json::to_vec(&wrapper).map_err(Failure::encoding)?;
-    Ok(call.success_fields_body(|field| field("totalTopicNum", FieldValue::Integer(total as i64)), body))
+    let (body, total) = (json::to_vec(&wrapper).map_err(Failure::encoding)?, listing.entries.len() as i64);
+    Ok(call.success_fields_body(|field| field("totalTopicNum", FieldValue::Integer(total)), body))
 }
 
 /// The requested page of a table.
-pub(crate) struct Page {
-    /// The index of the first entry, or `None` for the whole table.
-    pub(crate) first: Option<i32>,
-    pub(crate) count: Option<i32>,
-    /// The table is unchanged since the previous page. If it has changed, paging restarts at the first page.
-    pub(crate) is_same: bool,
+pub(super) struct Page {
+    first: usize,
+    count: usize,
+    /// The version of the earlier pages. If that is no longer available, paging restarts at the first page.
+    pub(super) continued: Option<DataVersion>,
 }
 
 impl Page {
-    pub(crate) fn of<T>(&self, core: &Core, table: BTreeMap<String, T>) -> BTreeMap<String, T> {
-        let Some(first) = self.first.filter(|_| core.settings().broker.enable_split_metadata) else { return table };
-        let first = if self.is_same { usize::try_from(first).unwrap_or(0) } else { 0 };
-        let most = usize::try_from(core.settings().broker.split_metadata_size).unwrap_or(usize::MAX);
-        let count = self.count.and_then(|count| usize::try_from(count).ok()).unwrap_or(most).min(most);
-        table.into_iter().skip(first).take(count).collect()
+    /// A request without `first` gets the whole table.
+    pub(super) fn new(core: &Core, first: Option<i32>, count: Option<i32>, version: Option<&str>) -> Page {
+        let config = &core.settings().broker;
+        let Some(first) = first.filter(|_| config.enable_split_metadata) else {
+            return Page { first: 0, count: usize::MAX, continued: None };
+        };
+        let (first, most) = (usize::try_from(first).unwrap_or(0), config.split_metadata_size as usize);
+        Page {
+            first,
+            count: count.and_then(|count| usize::try_from(count).ok()).unwrap_or(most).min(most),
+            continued: version.filter(|_| first > 0).and_then(|version| json::from_slice(version.as_bytes()).ok()),
+        }
+    }
+
+    pub(super) fn of<'a, T>(&self, listing: &'a Listing<T>) -> &'a [Arc<T>] {
+        let first = if self.continued == Some(listing.revision.version) { self.first } else { 0 };
+        let rest = listing.entries.get(first..).unwrap_or_default();
+        &rest[..rest.len().min(self.count)]
     }
 }
 

@@ -10,7 +10,10 @@ use parking_lot::{Mutex, RwLock};
 use raptormq_config::BrokerSettings;
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{DataVersion, SubscriptionGroupConfig, SubscriptionGroupWrapper};
+use raptormq_protocol::change_log::Delta;
 
+use super::change_feed::{ChangeFeed, Revision, Tracked};
+use super::listings::{Listing, Listings};
 use super::names;
 
 /// Maximum number of groups. Clients can create groups, so there must be a limit.
@@ -19,14 +22,18 @@ const GROUPS_MAX: usize = 1 << 20;
 /// The read bit in the forbidden table. Java: `PermName.INDEX_PERM_READ`.
 const READ: i32 = 1 << 2;
 
+/// By group and topic: the forbidden operations, as bits in RocketMQ's format.
+pub(crate) type Forbidden = BTreeMap<String, BTreeMap<String, i32>>;
+
 /// All subscription groups.
 #[derive(Debug)]
 pub(crate) struct Groups {
     table: papaya::HashMap<Arc<str>, Arc<SubscriptionGroupConfig>, RandomState>,
-    /// Locked while the table changes, so that a version identifies one state.
-    version: Mutex<DataVersion>,
-    /// By group and topic: the forbidden operations, as bits in RocketMQ's format.
-    forbidden: RwLock<BTreeMap<String, BTreeMap<String, i32>>>,
+    /// Locked while `table` or `forbidden` changes, so that a version identifies one state.
+    feed: Mutex<ChangeFeed>,
+    /// Locked before `feed`.
+    listings: Listings<SubscriptionGroupConfig>,
+    forbidden: RwLock<Forbidden>,
     /// Whether anything is forbidden at all. Pulls check this first.
     is_any_forbidden: AtomicBool,
     auto_create: AtomicBool,
@@ -35,10 +42,6 @@ pub(crate) struct Groups {
 impl Groups {
     /// Restores the persisted groups and adds the built-in ones.
     pub(crate) fn new(settings: &BrokerSettings, persisted: SubscriptionGroupWrapper, now_ms: i64) -> Groups {
-        let mut version = persisted.data_version;
-        if version.timestamp == 0 {
-            version.timestamp = now_ms;
-        }
         let table = papaya::HashMap::default();
         let pin = table.pin();
         for name in names::PRESET_GROUPS {
@@ -53,7 +56,8 @@ impl Groups {
         let forbidden = persisted.forbidden_table.unwrap_or_default();
         Groups {
             table,
-            version: Mutex::new(version),
+            feed: Mutex::new(ChangeFeed::new(persisted.data_version, now_ms)),
+            listings: Listings::new(),
             is_any_forbidden: AtomicBool::new(!forbidden.is_empty()),
             forbidden: RwLock::new(forbidden),
             auto_create,
@@ -81,7 +85,7 @@ impl Groups {
         {
             return None;
         }
-        let mut version = self.version.lock();
+        let mut feed = self.feed.lock();
         let pin = self.table.pin();
         if let Some(group) = pin.get(name) {
             return Some((Arc::clone(group), false));
@@ -89,57 +93,103 @@ impl Groups {
         if pin.len() >= GROUPS_MAX {
             return None;
         }
-        let group = Arc::new(named(name));
-        pin.insert(name.into(), Arc::clone(&group));
-        version.next(now_ms);
+        let group = self.insert(&mut feed, named(name));
+        feed.version.next(now_ms);
         Some((group, true))
+    }
+
+    fn insert(&self, feed: &mut ChangeFeed, config: SubscriptionGroupConfig) -> Arc<SubscriptionGroupConfig> {
+        let group = Arc::new(config);
+        self.table.pin().insert(group.group_name.as_str().into(), Arc::clone(&group));
+        feed.record(&group.group_name, self.len());
+        group
     }
 
     /// Creates or replaces a group.
     pub(crate) fn put(&self, config: SubscriptionGroupConfig, now_ms: i64) {
-        let mut version = self.version.lock();
-        self.table.pin().insert(config.group_name.as_str().into(), Arc::new(config));
-        version.next(now_ms);
+        let mut feed = self.feed.lock();
+        self.insert(&mut feed, config);
+        feed.version.next(now_ms);
     }
 
     /// Disables consumption for a group; `false` if it is already disabled or does not exist.
     pub(crate) fn stop(&self, name: &str, now_ms: i64) -> bool {
-        let mut version = self.version.lock();
+        let mut feed = self.feed.lock();
         let pin = self.table.pin();
         let Some(group) = pin.get(name).filter(|group| group.consume_enable) else { return false };
         let stopped = SubscriptionGroupConfig { consume_enable: false, ..SubscriptionGroupConfig::clone(group) };
-        pin.insert(name.into(), Arc::new(stopped));
-        version.next(now_ms);
+        self.insert(&mut feed, stopped);
+        feed.version.next(now_ms);
         true
     }
 
     /// Replaces the table and its version with the master's.
     pub(crate) fn copy_from_master(&self, master: SubscriptionGroupWrapper) {
-        let mut version = self.version.lock();
+        let (mut feed, table) = (self.feed.lock(), master.subscription_group_table);
+        self.update(&mut feed, Delta { removed: self.absent_from(&table), changed: table });
+        self.update_forbidden(&mut feed, master.forbidden_table.unwrap_or_default());
+        feed.version = master.data_version;
+    }
+
+    /// Replaces the groups, but not their forbidden entries.
+    pub(crate) fn replace(&self, table: BTreeMap<String, SubscriptionGroupConfig>, now_ms: i64) {
+        self.apply(Delta { removed: self.absent_from(&table), changed: table }, now_ms);
+    }
+
+    /// Applies a master's changes of the groups.
+    pub(crate) fn apply(&self, delta: Delta<BTreeMap<String, SubscriptionGroupConfig>>, now_ms: i64) {
+        let mut feed = self.feed.lock();
+        self.update(&mut feed, delta);
+        feed.version.next(now_ms);
+    }
+
+    /// Replaces the forbidden entries of all groups.
+    pub(crate) fn replace_forbidden(&self, table: Forbidden, now_ms: i64) {
+        let mut feed = self.feed.lock();
+        if self.update_forbidden(&mut feed, table) {
+            feed.version.next(now_ms);
+        }
+    }
+
+    /// The groups that `table` lacks.
+    fn absent_from(&self, table: &BTreeMap<String, SubscriptionGroupConfig>) -> Vec<String> {
+        self.table.pin().keys().filter(|name| !table.contains_key(&***name)).map(ToString::to_string).collect()
+    }
+
+    fn update(&self, feed: &mut ChangeFeed, delta: Delta<BTreeMap<String, SubscriptionGroupConfig>>) {
         let pin = self.table.pin();
-        let table = master.subscription_group_table;
-        for name in pin.keys().filter(|name| !table.contains_key(&***name)).cloned().collect::<Vec<_>>() {
-            pin.remove(&name);
+        for name in &delta.removed {
+            pin.remove(name.as_str());
+            feed.record(name, pin.len());
         }
-        for (name, config) in table.into_iter().take(GROUPS_MAX) {
-            pin.insert(Arc::from(name.as_str()), Arc::new(SubscriptionGroupConfig { group_name: name, ..config }));
+        for (name, config) in delta.changed {
+            let config = SubscriptionGroupConfig { group_name: name, ..config };
+            if pin.get(config.group_name.as_str()).map_or_else(|| pin.len() < GROUPS_MAX, |old| **old != config) {
+                self.insert(feed, config);
+            }
         }
+    }
+
+    /// Returns whether anything has changed.
+    fn update_forbidden(&self, feed: &mut ChangeFeed, table: Forbidden) -> bool {
         let mut forbidden = self.forbidden.write();
-        *forbidden = master.forbidden_table.unwrap_or_default();
-        self.is_any_forbidden.store(!forbidden.is_empty(), Ordering::Relaxed);
-        *version = master.data_version;
+        for name in forbidden.keys().chain(table.keys()).filter(|name| forbidden.get(*name) != table.get(*name)) {
+            feed.record(name, self.len());
+        }
+        self.is_any_forbidden.store(!table.is_empty(), Ordering::Relaxed);
+        std::mem::replace(&mut *forbidden, table) != *forbidden
     }
 
     /// Removes a group and its forbidden entries; `false` if it does not exist.
     pub(crate) fn remove(&self, name: &str, now_ms: i64) -> bool {
-        let mut version = self.version.lock();
+        let mut feed = self.feed.lock();
         let removed = self.table.pin().remove(name).is_some();
         let mut forbidden = self.forbidden.write();
-        forbidden.remove(name);
-        self.is_any_forbidden.store(!forbidden.is_empty(), Ordering::Relaxed);
-        if removed {
-            version.next(now_ms);
+        if forbidden.remove(name).is_some() || removed {
+            feed.record(name, self.len());
+            feed.version.next(now_ms);
         }
+        self.is_any_forbidden.store(!forbidden.is_empty(), Ordering::Relaxed);
         removed
     }
 
@@ -156,7 +206,7 @@ impl Groups {
 
     /// Forbids or allows the group to read the topic.
     pub(crate) fn forbid(&self, group: &str, topic: &str, is_forbidden: bool, now_ms: i64) {
-        let mut version = self.version.lock();
+        let mut feed = self.feed.lock();
         let mut forbidden = self.forbidden.write();
         let topics = forbidden.entry(group.to_owned()).or_default();
         let bits = topics.get(topic).copied().unwrap_or(0).max(0);
@@ -168,7 +218,8 @@ impl Groups {
             forbidden.remove(group);
         }
         self.is_any_forbidden.store(!forbidden.is_empty(), Ordering::Relaxed);
-        version.next(now_ms);
+        feed.record(group, self.len());
+        feed.version.next(now_ms);
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -182,15 +233,70 @@ impl Groups {
         }
     }
 
-    /// The whole table with its version.
-    pub(crate) fn snapshot(&self) -> SubscriptionGroupWrapper {
-        let version = self.version.lock();
-        let pin = self.table.pin();
+    /// The forbidden entries; `None` if there are none.
+    pub(crate) fn forbidden(&self) -> Option<Forbidden> {
+        Some(self.forbidden.read().clone()).filter(|forbidden| !forbidden.is_empty())
+    }
+
+    /// All groups, without copying them.
+    pub(crate) fn list(&self) -> Listing<SubscriptionGroupConfig> {
+        let feed = self.feed.lock();
+        let (revision, mut entries) = (feed.revision(), Vec::from_iter(self.table.pin().values().cloned()));
+        drop(feed);
+        entries.sort_unstable_by(|one, other| one.group_name.cmp(&other.group_name));
+        Listing { revision, entries }
+    }
+
+    /// The list for a reader of pages, whose earlier pages had the version `continued`.
+    pub(crate) fn list_for_paging(
+        &self,
+        continued: Option<DataVersion>,
+        now_ms: i64,
+    ) -> Arc<Listing<SubscriptionGroupConfig>> {
+        self.listings.get(continued, self.revision(), now_ms, || self.list())
+    }
+
+    /// Some groups of a list, with the forbidden entries of all groups. These may be newer than `revision`, which is
+    /// harmless: whoever continues from there gets them again.
+    pub(crate) fn wrap(&self, groups: &[Arc<SubscriptionGroupConfig>], revision: Revision) -> SubscriptionGroupWrapper {
         SubscriptionGroupWrapper {
-            data_version: *version,
-            forbidden_table: Some(self.forbidden.read().clone()).filter(|forbidden| !forbidden.is_empty()),
-            subscription_group_table: pin.iter().map(|(name, group)| (name.to_string(), (**group).clone())).collect(),
+            data_version: revision.version,
+            forbidden_table: self.forbidden(),
+            subscription_group_table: groups
+                .iter()
+                .map(|group| (group.group_name.clone(), (**group).clone()))
+                .collect(),
         }
+    }
+}
+
+impl Tracked for Groups {
+    type Content = SubscriptionGroupWrapper;
+
+    fn revision(&self) -> Revision {
+        self.feed.lock().revision()
+    }
+
+    fn content(&self) -> (Self::Content, Revision) {
+        let Listing { revision, entries } = self.list();
+        (self.wrap(&entries, revision), revision)
+    }
+
+    fn changes_since(&self, old: Revision) -> Option<(Delta<Self::Content>, Revision)> {
+        let (feed, pin) = (self.feed.lock(), self.table.pin());
+        let forbidden = self.forbidden.read();
+        let mut changed = SubscriptionGroupWrapper { data_version: feed.version, ..Default::default() };
+        let mut removed = Vec::new();
+        for name in feed.names_since(old)? {
+            match pin.get(name) {
+                Some(group) => drop(changed.subscription_group_table.insert(name.to_owned(), (**group).clone())),
+                None => removed.push(name.to_owned()),
+            }
+            if let Some(topics) = forbidden.get(name) {
+                changed.forbidden_table.get_or_insert_default().insert(name.to_owned(), topics.clone());
+            }
+        }
+        Some((Delta { changed, removed }, feed.revision()))
     }
 }
 
@@ -216,7 +322,7 @@ mod tests {
         let (group, is_new) = groups.get_or_create("g", 9).unwrap();
         assert!(is_new && group.consume_enable && group.retry_max_times == 16);
         assert!(!groups.get_or_create("g", 10).unwrap().1);
-        assert_eq!(groups.snapshot().data_version, DataVersion { counter: 1, state_version: 0, timestamp: 9 });
+        assert_eq!(groups.revision().version, DataVersion { counter: 1, state_version: 0, timestamp: 9 });
         assert!(groups.get_or_create("not a name", 9).is_none());
     }
 

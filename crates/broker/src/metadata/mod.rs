@@ -1,16 +1,18 @@
 //! The tables that the broker persists in `store/config`: [`topics`], [`groups`], [`offsets`] and their [`history`],
 //! [`lite_offsets`], [`request_modes`], [`deleted_topics`] and [`users`]. [`names`], [`retry_topics`] and [`attributes`]
 //! define what they may contain, and the [`persister`] reads and writes the files, the history through
-//! [`history_files`].
+//! [`history_files`]. Topics and groups can be many, so they are read through a [`change_feed`] or in [`listings`].
 //!
 //! Layer: above `base`.
 
 pub(crate) mod attributes;
+pub(crate) mod change_feed;
 pub(crate) mod deleted_topics;
 pub(crate) mod file_modes;
 pub(crate) mod groups;
 pub(crate) mod history;
 pub(crate) mod history_files;
+pub(crate) mod listings;
 pub(crate) mod lite_offsets;
 pub(crate) mod names;
 pub(crate) mod offsets;

@@ -16,10 +16,13 @@ use raptormq_protocol::attributes;
 use raptormq_protocol::body::{
     DataVersion, PERM_INHERIT, PERM_READ, PERM_WRITE, TopicConfig, TopicConfigSerializeWrapper,
 };
+use raptormq_protocol::change_log::Delta;
 use raptormq_store::{Queue, QueueType, Store};
 use smallvec::SmallVec;
 use smol_str::SmolStr;
 
+use super::change_feed::{ChangeFeed, Revision, Tracked};
+use super::listings::{Listing, Listings};
 use super::names::{self, SystemTopics};
 
 /// The topic attribute with the consume queue type.
@@ -166,8 +169,10 @@ pub(crate) struct TopicRequest<'a> {
 pub(crate) struct Topics {
     table: papaya::HashMap<SmolStr, Arc<Topic>, RandomState>,
     /// Locked while the table changes, so that a version identifies one state.
-    version: Mutex<DataVersion>,
-    /// See [`Topics::exclusively`]. Locked before `version`.
+    feed: Mutex<ChangeFeed>,
+    /// Locked before `feed`.
+    listings: Listings<Topic>,
+    /// See [`Topics::exclusively`]. Locked before `feed`.
     requested_change: Mutex<()>,
     /// The names of the system topics.
     pub(crate) system: SystemTopics,
@@ -185,7 +190,8 @@ impl Topics {
     pub(crate) fn new(settings: &BrokerSettings, persisted: TopicConfigSerializeWrapper, now_ms: i64) -> Topics {
         let topics = Topics {
             table: papaya::HashMap::default(),
-            version: Mutex::new(persisted.data_version),
+            feed: Mutex::new(ChangeFeed::new(persisted.data_version, now_ms)),
+            listings: Listings::new(),
             requested_change: Mutex::default(),
             system: SystemTopics::default(),
             auto_create: AtomicBool::new(settings.broker.auto_create_topic_enable),
@@ -201,17 +207,13 @@ impl Topics {
             configs.insert(name.clone(), TopicConfig { topic_name: name, ..config });
         }
         for config in configs.into_values() {
-            topics.insert(config);
+            topics.insert_entry(config);
         }
-        let mut version = topics.version.lock();
-        if version.timestamp == 0 {
-            version.timestamp = now_ms;
-        }
-        drop(version);
         topics
     }
 
-    /// Creates or updates the built-in topics that the changed settings affect. Returns whether there were any.
+    /// Creates or updates the built-in topics that the changed settings affect. Returns whether the name servers need a
+    /// new registration.
     pub(crate) fn apply_settings(&self, old: &BrokerSettings, new: &BrokerSettings, now_ms: i64) -> bool {
         self.auto_create.store(new.broker.auto_create_topic_enable, Ordering::Relaxed);
         let before = builtin_topics(old);
@@ -221,12 +223,14 @@ impl Topics {
             self.put(config, now_ms);
             is_changed = true;
         }
+        // Each topic is registered with the broker's permission applied.
+        if old.broker.broker_permission != new.broker.broker_permission {
+            let mut feed = self.feed.lock();
+            feed.record_all();
+            feed.version.next(now_ms);
+            is_changed = true;
+        }
         is_changed
-    }
-
-    /// Advances the version, because the data registered with the name servers has changed.
-    pub(crate) fn touch(&self, now_ms: i64) {
-        self.version.lock().next(now_ms);
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<Arc<Topic>> {
@@ -245,18 +249,23 @@ impl Topics {
         last.clone()
     }
 
-    /// Inserts a new entry. The caller holds the version lock.
-    fn insert(&self, config: TopicConfig) -> Arc<Topic> {
+    fn insert(&self, feed: &mut ChangeFeed, config: TopicConfig) -> Arc<Topic> {
+        let topic = self.insert_entry(config);
+        feed.record(&topic.config.topic_name, self.len());
+        topic
+    }
+
+    fn insert_entry(&self, config: TopicConfig) -> Arc<Topic> {
         self.invalidate(&config.topic_name);
         let topic = Arc::new(Topic { is_current: AtomicBool::new(true), ..Topic::new(config) });
         self.table.pin().insert(topic.config.topic_name.as_str().into(), Arc::clone(&topic));
         topic
     }
 
-    /// Returns whether the table had the topic. The caller holds the version lock.
-    fn remove_entry(&self, name: &str) -> bool {
+    /// Returns whether the table had the topic.
+    fn remove_entry(&self, feed: &mut ChangeFeed, name: &str) -> bool {
         self.invalidate(name);
-        self.table.pin().remove(name).is_some()
+        self.table.pin().remove(name).inspect(|_| feed.record(name, self.len())).is_some()
     }
 
     /// Invalidates cached references to the entry. This comes first, so that no thread uses it once others see the
@@ -268,7 +277,7 @@ impl Topics {
     }
 
     pub(crate) fn version(&self) -> DataVersion {
-        *self.version.lock()
+        self.feed.lock().version
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -280,12 +289,23 @@ impl Topics {
         self.table.pin().values().filter(|topic| topic.kind == TopicKind::Lite).cloned().collect()
     }
 
-    /// The whole table with its version.
-    pub(crate) fn snapshot(&self) -> TopicConfigSerializeWrapper {
-        let version = self.version.lock();
-        let pin = self.table.pin();
-        let topic_config_table = pin.iter().map(|(name, topic)| (name.to_string(), topic.config.clone())).collect();
-        TopicConfigSerializeWrapper { data_version: *version, topic_config_table }
+    /// Whether there is any topic besides the system topics.
+    pub(crate) fn has_user_topics(&self) -> bool {
+        self.table.pin().keys().any(|name| !self.system.contains(name))
+    }
+
+    /// All topics, without copying them.
+    pub(crate) fn list(&self) -> Listing<Topic> {
+        let feed = self.feed.lock();
+        let (revision, mut entries) = (feed.revision(), Vec::from_iter(self.table.pin().values().cloned()));
+        drop(feed);
+        entries.sort_unstable_by(|one, other| one.config.topic_name.cmp(&other.config.topic_name));
+        Listing { revision, entries }
+    }
+
+    /// The list for a reader of pages, whose earlier pages had the version `continued`.
+    pub(crate) fn list_for_paging(&self, continued: Option<DataVersion>, now_ms: i64) -> Arc<Listing<Topic>> {
+        self.listings.get(continued, self.revision(), now_ms, || self.list())
     }
 
     /// Creates the topic of a send from its template, if that exists and allows it.
@@ -334,7 +354,7 @@ impl Topics {
 
     /// Creates the topic unless another thread just has, and returns the entry.
     fn create(&self, config: TopicConfig, now_ms: i64) -> Option<Arc<Topic>> {
-        let mut version = self.version.lock();
+        let mut feed = self.feed.lock();
         let pin = self.table.pin();
         if let Some(topic) = pin.get(config.topic_name.as_str()) {
             return Some(Arc::clone(topic));
@@ -342,8 +362,8 @@ impl Topics {
         if pin.len() >= TOPICS_MAX {
             return None;
         }
-        let topic = self.insert(config);
-        version.next(now_ms);
+        let topic = self.insert(&mut feed, config);
+        feed.version.next(now_ms);
         Some(topic)
     }
 
@@ -354,43 +374,30 @@ impl Topics {
 
     /// Raises the topic's queue count to at least `queues`; `None` if it does not exist.
     pub(crate) fn grow(&self, name: &str, queues: i32, now_ms: i64) -> Option<Arc<Topic>> {
-        let mut version = self.version.lock();
+        let mut feed = self.feed.lock();
         let pin = self.table.pin();
         let mut config = pin.get(name)?.config.clone();
         config.read_queue_nums = config.read_queue_nums.max(queues);
         config.write_queue_nums = config.write_queue_nums.max(queues);
-        let topic = self.insert(config);
-        version.next(now_ms);
+        let topic = self.insert(&mut feed, config);
+        feed.version.next(now_ms);
         Some(topic)
     }
 
     /// Creates or replaces a topic.
     pub(crate) fn put(&self, config: TopicConfig, now_ms: i64) {
-        let mut version = self.version.lock();
-        self.insert(config);
-        version.next(now_ms);
+        let mut feed = self.feed.lock();
+        self.insert(&mut feed, config);
+        feed.version.next(now_ms);
     }
 
     /// Replaces the table and its version with the master's. Unchanged topics keep their entries. Returns whether the
     /// version changed.
     pub(crate) fn copy_from_master(&self, table: BTreeMap<String, TopicConfig>, data_version: DataVersion) -> bool {
-        let mut version = self.version.lock();
-        self.fill(table);
-        std::mem::replace(&mut *version, data_version) != data_version
-    }
-
-    /// Replaces all entries with those in `table`. The caller holds the version lock.
-    fn fill(&self, table: BTreeMap<String, TopicConfig>) {
-        let pin = self.table.pin();
-        for name in pin.keys().filter(|name| !table.contains_key(&***name)).cloned().collect::<Vec<_>>() {
-            self.remove_entry(&name);
-        }
-        for (name, config) in table.into_iter().take(TOPICS_MAX) {
-            let config = TopicConfig { topic_name: name, ..config };
-            if pin.get(config.topic_name.as_str()).is_none_or(|known| known.config != config) {
-                self.insert(config);
-            }
-        }
+        let mut feed = self.feed.lock();
+        let removed = self.absent_from(&table);
+        self.update(&mut feed, Delta { changed: table, removed });
+        std::mem::replace(&mut feed.version, data_version) != data_version
     }
 
     /// Replaces the table, and adds the built-in topics.
@@ -398,25 +405,87 @@ impl Topics {
         for config in builtin_topics(settings) {
             table.entry(config.topic_name.clone()).or_insert(config);
         }
-        let mut version = self.version.lock();
-        self.fill(table);
-        version.next(now_ms);
+        self.apply(settings, Delta { removed: self.absent_from(&table), changed: table }, now_ms);
+    }
+
+    /// Applies a master's changes. A built-in topic returns to its default instead of being removed.
+    pub(crate) fn apply(
+        &self,
+        settings: &BrokerSettings,
+        mut delta: Delta<BTreeMap<String, TopicConfig>>,
+        now_ms: i64,
+    ) {
+        let defaults = builtin_topics(settings).into_iter().filter(|config| delta.removed.contains(&config.topic_name));
+        delta.changed.extend(defaults.map(|config| (config.topic_name.clone(), config)));
+        let mut feed = self.feed.lock();
+        self.update(&mut feed, delta);
+        feed.version.next(now_ms);
+    }
+
+    /// The topics that `table` lacks.
+    fn absent_from(&self, table: &BTreeMap<String, TopicConfig>) -> Vec<String> {
+        self.table.pin().keys().filter(|name| !table.contains_key(&***name)).map(ToString::to_string).collect()
+    }
+
+    fn update(&self, feed: &mut ChangeFeed, delta: Delta<BTreeMap<String, TopicConfig>>) {
+        let pin = self.table.pin();
+        for name in &delta.removed {
+            self.remove_entry(feed, name);
+        }
+        for (name, config) in delta.changed {
+            let config = TopicConfig { topic_name: name, ..config };
+            if pin.get(config.topic_name.as_str()).map_or_else(|| pin.len() < TOPICS_MAX, |old| old.config != config) {
+                self.insert(feed, config);
+            }
+        }
     }
 
     /// Sets the epoch that is reported to the name servers.
     pub(crate) fn set_state_version(&self, epoch: i64) {
-        self.version.lock().state_version = epoch;
+        self.feed.lock().version.state_version = epoch;
     }
 
     /// Removes a topic, if it exists, and calls `delete` for its data. It cannot be recreated until that returns: it
     /// would adopt queues that are about to be deleted, and lose the messages sent to them.
     pub(crate) fn remove<T>(&self, name: &str, now_ms: i64, delete: impl FnOnce() -> T) -> T {
-        let mut version = self.version.lock();
-        if self.remove_entry(name) {
-            version.next(now_ms);
+        let mut feed = self.feed.lock();
+        if self.remove_entry(&mut feed, name) {
+            feed.version.next(now_ms);
         }
         delete()
     }
+}
+
+impl Tracked for Topics {
+    type Content = TopicConfigSerializeWrapper;
+
+    fn revision(&self) -> Revision {
+        self.feed.lock().revision()
+    }
+
+    fn content(&self) -> (Self::Content, Revision) {
+        let Listing { revision, entries } = self.list();
+        let topic_config_table = configs(&entries);
+        (TopicConfigSerializeWrapper { data_version: revision.version, topic_config_table }, revision)
+    }
+
+    fn changes_since(&self, old: Revision) -> Option<(Delta<Self::Content>, Revision)> {
+        let (feed, pin) = (self.feed.lock(), self.table.pin());
+        let mut delta = Delta::<Self::Content>::default();
+        delta.changed.data_version = feed.version;
+        for name in feed.names_since(old)? {
+            match pin.get(name) {
+                Some(topic) => drop(delta.changed.topic_config_table.insert(name.to_owned(), topic.config.clone())),
+                None => delta.removed.push(name.to_owned()),
+            }
+        }
+        Some((delta, feed.revision()))
+    }
+}
+
+/// The settings of these topics, by name.
+pub(crate) fn configs(topics: &[Arc<Topic>]) -> BTreeMap<String, TopicConfig> {
+    topics.iter().map(|topic| (topic.config.topic_name.clone(), topic.config.clone())).collect()
 }
 
 /// The built-in topics. Java: `TopicConfigManager.init`.
@@ -553,9 +622,9 @@ mod tests {
         persisted.topic_config_table.insert("TBW102".into(), config);
         let topics = Topics::new(&BrokerSettings::new(&Environment::default()), persisted, 5);
         assert_eq!(topics.get("TBW102").unwrap().queue_count(), 3);
-        assert_eq!(topics.snapshot().data_version.counter, 7);
+        assert_eq!(topics.version().counter, 7);
         for now_ms in [6, 7] {
-            topics.remove("TBW102", now_ms, || assert!(topics.version.is_locked(), "nobody makes it again meanwhile"));
+            topics.remove("TBW102", now_ms, || assert!(topics.feed.is_locked(), "nobody makes it again meanwhile"));
         }
         assert_eq!(topics.version().counter, 8);
     }

@@ -107,12 +107,12 @@ impl LoadedState {
         let access = Access::open(settings, Arc::clone(disk), now_ms)?;
         let root = settings.store.store_path_root_dir.as_ref();
         let persister = Persister::new(Arc::clone(disk), root, settings.store.enable_lmq, options::intervals(settings));
-        let topics: TopicConfigSerializeWrapper = persister.load(Table::Topics)?;
+        let topics: TopicConfigSerializeWrapper = persister.load_logged(Table::Topics)?;
         let mut store_options = options::store_options(&settings.store)?;
         let batch_topics = topics.topic_config_table.iter().filter(|(_, config)| is_batch(config));
         store_options.batch_topics = batch_topics.map(|(name, _)| name.clone()).collect();
         let filters = persister.load(Table::Filters)?;
-        let groups = persister.load(Table::Groups)?;
+        let groups = persister.load_logged(Table::Groups)?;
         let request_modes = persister.load(Table::RequestModes)?;
         let deleted_topics = DeletedTopics::new(persister.load(Table::DeletedTopics)?);
         // These three are read again once the store is locked.

@@ -11,8 +11,8 @@ impl Owner for Broker {
     fn write(&self, table: Table) -> Result<(), String> {
         match table {
             Table::DeletedTopics => self.core.persister.replace(table, &self.core.deleted_topics.snapshot()),
-            Table::Topics => self.core.persister.replace(table, &self.core.topics.snapshot()),
-            Table::Groups => self.core.persister.replace(table, &self.core.groups.snapshot()),
+            Table::Topics => self.core.persister.write_logged(table, &self.core.topics),
+            Table::Groups => self.core.persister.write_logged(table, &self.core.groups),
             Table::History | Table::HistorySeal | Table::Offsets => {
                 history_files::write(&self.core.persister, &self.core.offsets)
                     .and(self.core.lite_offsets.persist(&self.core.store))

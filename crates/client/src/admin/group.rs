@@ -66,8 +66,7 @@ impl Admin {
     /// All groups of a broker.
     #[doc(alias = "getAllSubscriptionGroup")]
     pub async fn all_groups(&self, address: &str) -> Result<SubscriptionGroupWrapper> {
-        let request = Request::new(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG);
-        self.fetch(address, request, "a list of groups").await
+        self.fetch_pages(address).await
     }
 
     /// Sets whether a group consumes a topic by pull or by pop on a broker.

@@ -14,6 +14,7 @@ mod group;
 mod lite;
 mod message;
 mod name_server;
+mod pages;
 mod progress;
 mod role;
 pub mod state;

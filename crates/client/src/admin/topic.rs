@@ -74,7 +74,7 @@ impl Admin {
     /// All topics of a broker.
     #[doc(alias = "getAllTopicConfig")]
     pub async fn all_topics(&self, address: &str) -> Result<TopicConfigSerializeWrapper> {
-        self.fetch(address, Request::new(RequestCode::GET_ALL_TOPIC_CONFIG), "a list of topics").await
+        self.fetch_pages(address).await
     }
 
     /// A broker's system topics.

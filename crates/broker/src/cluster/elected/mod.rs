@@ -154,8 +154,7 @@ impl MemberHost for Replica {
     /// A member creates no topics before its group has a master, so any non-system topics were copied from an earlier
     /// broker.
     fn expects_log(&self) -> bool {
-        let topics = &self.cluster.core.topics;
-        topics.snapshot().topic_config_table.keys().any(|name| !topics.system.contains(name))
+        self.cluster.core.topics.has_user_topics()
     }
 }
 

@@ -1,12 +1,14 @@
 //! Registers the broker with each name server: at the start, periodically, and when topics change.
 //!
 //! Each name server has its own [`task`], so a slow or unreachable one delays neither the others nor the broker.
-//! [`requests`] builds the requests. The list of name servers comes from the settings or from a [`Source`]. Java:
+//! [`topics`] decides which topics it needs, and [`requests`] builds the requests.
+//! The list of name servers comes from the settings or from a [`Source`]. Java:
 //! `out/BrokerOuterAPI.java`.
 
 mod requests;
 mod signing;
 mod task;
+mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,9 +21,9 @@ use raptormq_protocol::frame::FRAME_BYTES_MAX;
 use raptormq_remoting::{Client, ClientOptions, ClientTls, Signer};
 use tokio::sync::watch;
 
-use self::requests::TopicTable;
 pub(crate) use self::requests::unregister;
 use self::signing::Signing;
+use self::topics::TopicTable;
 use super::address_server::Source;
 use super::{Cluster, ha};
 use crate::core::Core;
@@ -278,6 +280,11 @@ fn timeout(core: &Core) -> Duration {
     Duration::from_millis(core.settings().broker.register_broker_timeout_mills)
 }
 
+/// The frame limit between servers. A lower configured limit applies only to frames that clients send.
+fn frame_bytes_max(settings: &BrokerSettings) -> usize {
+    FRAME_BYTES_MAX.max(settings.server.frame_bytes_max as usize)
+}
+
 /// The signer for requests to brokers and name servers, if `innerClientAuthenticationCredentials` is set.
 fn signer(settings: &BrokerSettings) -> Result<Option<Arc<dyn Signer>>, StartError> {
     let inner = Credentials::inner(&settings.auth).map_err(StartError::InnerCredentials)?;
@@ -301,8 +308,7 @@ pub(super) fn client_signing(settings: &BrokerSettings, signer: Option<Arc<dyn S
         signer,
         serialization: crate::options::serialization(settings),
         retry_max: RECONNECT_PAUSE,
-        // A lower configured limit applies only to frames that clients send.
-        frame_bytes_max: FRAME_BYTES_MAX.max(settings.server.frame_bytes_max as usize),
+        frame_bytes_max: frame_bytes_max(settings),
         ..ClientOptions::default()
     };
     Ok(Client::new(options, Arc::new(())))

@@ -7,28 +7,36 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_remoting::{Client, Connection};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
-use super::requests::{self, NotRegistered, TopicTable};
+use super::requests::{NameServer, NotRegistered};
+use super::topics::Registered;
 use super::{PERIOD_MAX, timeout};
 use crate::cluster::{Cluster, membership};
 use crate::core::members::MASTER_ID;
 
-/// The longest pause between two registrations while topics change.
+/// The longest pause after a registration of the whole table.
 const REST_MAX: Duration = Duration::from_secs(1);
 /// The retry interval while unregistered, and the interval of checks while registered.
 const TICK: Duration = Duration::from_secs(1);
 /// The retry interval after a rejection. It is longer because the name server logs each one.
 const REJECTED_PAUSE: Duration = Duration::from_secs(3);
 
+/// Why the task contacts the name server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    /// The topics, the role or an address may have changed.
+    Change,
+    Period,
+    /// The broker is not known to be registered, or needs the address of its master.
+    Outdated,
+}
+
 struct Task {
     cluster: Arc<Cluster>,
     client: Client,
     name_server: String,
-    /// The connection that the broker is registered on.
-    connection: Option<Connection>,
-    /// The topics that the name server last accepted from this broker as a master.
-    registered: Option<Arc<TopicTable>>,
+    registered: Registered,
     /// The master that the name server reported at the last check.
     shown_master: Option<String>,
     /// Since when the name server has not listed the master that caused this broker's rejection.
@@ -43,18 +51,20 @@ pub(super) async fn run(cluster: Arc<Cluster>, client: Client, index: usize, nam
         cluster: Arc::clone(&cluster),
         client,
         name_server,
-        connection: None,
-        registered: None,
+        registered: Registered::default(),
         shown_master: None,
         other_missing_since: None,
     };
     let mut failure = None;
-    let mut is_periodic = false;
+    let mut check_at = Instant::now() + TICK;
+    let (mut cause, mut period_end) = (Cause::Outdated, Instant::now());
     loop {
         // Any change from now on triggers another registration.
         let changes_seen = *changes.borrow_and_update();
         let begin = Instant::now();
-        let outcome = if is_periodic { task.renew().await } else { task.register().await }.err();
+        let sent = task.register(cause).await;
+        let is_whole = !matches!(sent, Ok(false));
+        let outcome = sent.err();
         let is_first = !cluster.registrar.first_results.lock().contains_key(&task.name_server);
         if is_first {
             cluster.registrar.first_results.lock().insert(task.name_server.clone(), outcome.is_none());
@@ -75,54 +85,62 @@ pub(super) async fn run(cluster: Arc<Cluster>, client: Client, index: usize, nam
                 *attempt = changes_seen + 1;
             }
         });
-        // Pause, so that a large table is not sent continuously while thousands of topics are created.
-        sleep(begin.elapsed().min(REST_MAX)).await;
-        let pause = match failure {
-            None => cluster.registrar.period,
-            Some(NotRegistered::Rejected(_)) => REJECTED_PAUSE,
-            Some(_) => TICK,
-        };
-        is_periodic = tokio::select! {
-            () = sleep(pause) => failure.is_none(),
+        if is_whole || cause == Cause::Period {
+            // Pause, so that a large table is not sent continuously while thousands of topics are deleted.
+            sleep(begin.elapsed().min(REST_MAX)).await;
+            period_end = Instant::now()
+                + match failure {
+                    None => cluster.registrar.period,
+                    Some(NotRegistered::Rejected(_)) => REJECTED_PAUSE,
+                    Some(_) => TICK,
+                };
+        }
+        let next = tokio::select! {
+            biased;
+            () = sleep_until(period_end) => Cause::Period,
+            () = task.outdated(&mut check_at), if failure.is_none() => Cause::Outdated,
             // The sender lives as long as the broker.
-            _ = changes.changed() => false,
-            () = task.outdated(), if failure.is_none() => false,
+            _ = changes.changed() => Cause::Change,
         };
+        cause = if failure.is_some() { Cause::Outdated } else { next };
     }
 }
 
 impl Task {
-    async fn register(&mut self) -> Result<(), NotRegistered> {
+    /// Returns whether the whole table was sent.
+    async fn register(&mut self, cause: Cause) -> Result<bool, NotRegistered> {
+        if cause == Cause::Period && !self.cluster.core.is_slave() {
+            self.warn_if_replaced().await;
+        }
         self.give_way().await?;
         self.check_not_superseded().await?;
-        let outcome = self.send_topics().await;
+        let outcome = self.send_topics(cause).await;
         match &outcome {
             Ok(_) => *self.cluster.registrar.other_master.lock() = None,
             Err(NotRegistered::OtherMaster(addr)) => *self.cluster.registrar.other_master.lock() = Some(addr.clone()),
             Err(_) => {}
         }
-        self.connection = outcome?;
-        Ok(())
+        outcome
     }
 
-    /// Sends the topics that have changed since the last registration, then all of them.
-    async fn send_topics(&mut self) -> Result<Option<Connection>, NotRegistered> {
-        let Task { cluster, client, name_server, registered, .. } = self;
-        let (table, is_master) = (TopicTable::current(cluster), !cluster.core.is_slave());
-        // `enableSingleTopicRegister` is set where RocketMQ name servers delete the topics that a registration omits.
-        let sends_changes = is_master && !cluster.core.settings().broker.enable_single_topic_register;
-        registered.take_if(|old| !sends_changes || old.version.state_version != table.version.state_version);
-        if let Some(old) = registered.as_ref().filter(|old| old.version != table.version)
-            && requests::register_changes(cluster, client, name_server, old, &table).await?
-        {
-            *registered = Some(Arc::clone(&table));
+    /// Without `forceRegister`, the periodic registration is skipped if the name server has this version of the topics.
+    async fn send_topics(&mut self, cause: Cause) -> Result<bool, NotRegistered> {
+        let server = NameServer { cluster: &self.cluster, client: &self.client, address: &self.name_server };
+        let core = &*self.cluster.core;
+        let is_whole = match cause {
+            Cause::Change => !self.registered.update(server).await?,
+            Cause::Period => {
+                let is_forced = core.settings().broker.force_register;
+                is_forced
+                    || server.needs_register(core.topics.version()).await?
+                    || !self.registered.is_current(&self.cluster)
+            }
+            Cause::Outdated => true,
+        };
+        if is_whole {
+            self.registered.register(server).await?;
         }
-        let connection = requests::register(cluster, client, name_server, &table).await?;
-        // A name server ignores the changes in a table whose version it already has.
-        if sends_changes && registered.as_ref().is_none_or(|old| old.version != table.version) {
-            *registered = Some(table);
-        }
-        Ok(connection)
+        Ok(is_whole)
     }
 
     /// Name servers of 4.x do not compare epochs, so an elected master without a quorum must not take id 0 back
@@ -138,25 +156,13 @@ impl Task {
         }
     }
 
-    /// The periodic registration. Without `forceRegister`, it is skipped if the name server has this version of the
-    /// topics.
-    async fn renew(&mut self) -> Result<(), NotRegistered> {
-        if !self.cluster.core.is_slave() {
-            self.warn_if_replaced().await;
-        }
-        let (is_forced, version) =
-            (self.cluster.core.settings().broker.force_register, self.cluster.core.topics.version());
-        if is_forced || requests::needs_register(&self.cluster, &self.client, &self.name_server, version).await? {
-            self.register().await?;
-        }
-        Ok(())
-    }
-
-    /// Waits until the name server has dropped the broker, or reports a new master for this slave.
-    async fn outdated(&mut self) {
+    /// Waits until the name server has dropped the broker, or reports a new master for this slave. `check_at` outlives
+    /// the call, so that frequent changes do not postpone the check.
+    async fn outdated(&mut self, check_at: &mut Instant) {
         loop {
-            sleep(TICK).await;
-            if self.connection.as_ref().is_none_or(Connection::is_closed) {
+            sleep_until(*check_at).await;
+            *check_at = Instant::now() + TICK;
+            if self.registered.connection.as_ref().is_none_or(Connection::is_closed) {
                 return;
             }
             if !self.cluster.core.is_slave() {

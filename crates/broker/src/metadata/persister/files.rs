@@ -9,13 +9,14 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raptormq_config::TERMINAL;
+use raptormq_protocol::change_log::Base;
 use raptormq_protocol::json;
 use raptormq_store::LayoutError;
 use raptormq_store::disk::Disk;
 use serde::de::DeserializeOwned;
 
 /// Maximum size of a file that is read: several million topics.
-const FILE_BYTES_MAX: u64 = 1 << 30;
+pub(super) const FILE_BYTES_MAX: u64 = 1 << 30;
 
 /// Minimum time between two backups. The file itself is replaced atomically; the backup guards against external damage.
 const BACKUP_INTERVAL: Duration = Duration::from_secs(5);
@@ -39,7 +40,7 @@ pub enum KeptError {
 /// The `config` directory.
 pub(super) struct Files {
     pub(super) disk: Arc<dyn Disk>,
-    directory: PathBuf,
+    pub(super) directory: PathBuf,
     /// By file name. Used by one thread at a time: first the startup thread, then the persister.
     states: Mutex<BTreeMap<&'static str, State>>,
 }
@@ -69,6 +70,14 @@ impl Files {
 
     /// Loads a file, falling back to its backup; `None` if neither exists. Does not modify the disk.
     pub(super) fn load<T: DeserializeOwned>(&self, name: &'static str) -> Result<Option<T>, KeptError> {
+        Ok(self.load_with_base(name)?.map(|(persisted, _)| persisted))
+    }
+
+    /// Like [`Files::load`], and identifies the bytes that were read.
+    pub(super) fn load_with_base<T: DeserializeOwned>(
+        &self,
+        name: &'static str,
+    ) -> Result<Option<(T, Base)>, KeptError> {
         let path = self.directory.join(name);
         self.states.lock().remove(name);
         let defect = match self.read(&path)? {
@@ -93,12 +102,13 @@ impl Files {
         }
     }
 
-    fn read<T: DeserializeOwned>(&self, path: &Path) -> Result<Result<T, Defect>, KeptError> {
+    fn read<T: DeserializeOwned>(&self, path: &Path) -> Result<Result<(T, Base), Defect>, KeptError> {
         match self.disk.read(path, FILE_BYTES_MAX) {
             Ok(text) if text.trim_ascii().is_empty() => Ok(Err(Defect::Empty)),
             Ok(text) => {
-                let text = raptormq_config::text::to_utf8(&text);
-                Ok(json::from_slice(&text).map_err(|error| Defect::Damaged(error.with_line(&text))))
+                let (base, text) = (Base::of(&text), raptormq_config::text::to_utf8(&text));
+                let parsed = json::from_slice(&text).map_err(|error| Defect::Damaged(error.with_line(&text)));
+                Ok(parsed.map(|persisted| (persisted, base)))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Err(Defect::Missing)),
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => {

@@ -2,12 +2,14 @@
 //!
 //! One thread writes them ([`run`]), so that no I/O thread waits for the disk. A request that must not respond before
 //! its change is durable waits for [`Persister::persist`]. Changes that arrive during a write are batched into the next
-//! one.
+//! one. Large tables of topics and groups have [`change_logs`].
 //! Java: `common/ConfigManager.java`.
 
+mod change_logs;
 mod files;
 pub(crate) mod offset_files;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,12 +17,14 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use raptormq_protocol::body::{ConsumerOffsetSerializeWrapper, DelayOffsetSerializeWrapper};
+use raptormq_protocol::change_log::Replay;
 use raptormq_protocol::json;
 use raptormq_store::disk::Disk;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
+use self::change_logs::ChangeLog;
 use self::files::Files;
 pub use self::files::KeptError;
 use crate::base::failure::Failure;
@@ -93,7 +97,7 @@ pub(crate) trait Owner {
     /// A settings change with its pending response.
     type Change;
 
-    /// Passes the current content of a table to [`Persister::replace`].
+    /// Passes the current content of a table to [`Persister::replace`] or [`Persister::write_logged`].
     fn write(&self, table: Table) -> Result<(), String>;
 
     /// Whether a periodic table has changed since the last call.
@@ -106,6 +110,10 @@ pub(crate) trait Owner {
 /// The files and the pending writes. `C` is the [`Owner::Change`].
 pub(crate) struct Persister<C> {
     files: Files,
+    /// The tables whose next change can be appended to a log.
+    logs: Mutex<BTreeMap<Table, ChangeLog>>,
+    /// The logs that were found at the start, until they are reported.
+    replayed: Mutex<BTreeMap<Table, Replay>>,
     /// `enableLmq`; see [`offset_files`].
     is_lmq_enabled: bool,
     writes_both_offset_files: AtomicBool,
@@ -154,6 +162,8 @@ impl<C> Persister<C> {
     pub(crate) fn new(disk: Arc<dyn Disk>, store_root: &Path, is_lmq_enabled: bool, intervals: Intervals) -> Self {
         Persister {
             files: Files::new(disk, store_root.join("config")),
+            logs: Mutex::default(),
+            replayed: Mutex::default(),
             is_lmq_enabled,
             writes_both_offset_files: AtomicBool::new(false),
             intervals: Mutex::new(intervals),
@@ -195,7 +205,7 @@ impl<C> Persister<C> {
         self.wake.notify_one();
     }
 
-    /// Loads a table other than the offsets; the default if it has no file.
+    /// Loads a table other than the topics, groups and offsets; the default if it has no file.
     pub(crate) fn load<T: DeserializeOwned + Default>(&self, table: Table) -> Result<T, KeptError> {
         Ok(self.files.load(table.file_name())?.unwrap_or_default())
     }
@@ -203,6 +213,7 @@ impl<C> Persister<C> {
     /// Reports the files that were loaded from backups, and saves the damaged ones. Called once the store is locked.
     pub(crate) fn quarantine_damaged_files(&self, now_ms: i64) {
         self.files.quarantine_damaged_files(now_ms);
+        self.settle_logs(now_ms);
     }
 
     /// A version that changes whenever topics, groups or settings do.
@@ -344,8 +355,9 @@ pub(crate) fn run<O: Owner>(persister: &Persister<O::Change>, owner: &O) {
     let mut next_writes = Table::PERIODIC.map(|table| NextWrite { table, due: persister.due(table) });
     let mut failures = Failures::new();
     loop {
-        let until = next_writes.iter().map(|next_write| next_write.due).min().unwrap_or_else(Instant::now);
-        let mut work = persister.next(until);
+        let rewrites = persister.rewrites();
+        let times = next_writes.iter().map(|next_write| next_write.due).chain(rewrites.iter().map(|(_, due)| *due));
+        let mut work = persister.next(times.min().unwrap_or_else(Instant::now));
         for change in std::mem::take(&mut work.changes) {
             owner.change(change);
             next_writes
@@ -357,6 +369,7 @@ pub(crate) fn run<O: Owner>(persister: &Persister<O::Change>, owner: &O) {
             work.dirty.extend(Table::PERIODIC.into_iter().filter(|table| owner.take_dirty(*table)));
         } else {
             let now = Instant::now();
+            work.dirty.extend(rewrites.iter().filter(|(_, due)| now >= *due).map(|(table, _)| *table));
             for next_write in next_writes.iter_mut().filter(|next_write| now >= next_write.due) {
                 next_write.due = persister.due(next_write.table);
                 work.dirty.extend(failures.iter().map(|(table, _)| *table));

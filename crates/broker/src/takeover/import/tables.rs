@@ -57,8 +57,8 @@ impl Files {
         let Takeover { settings, disk, root, .. } = *takeover;
         let persister = Persister::new(Arc::clone(disk), root, settings.store.enable_lmq, options::intervals(settings));
         Ok(Files {
-            topics: persister.load(Table::Topics).map_err(io::Error::other)?,
-            groups: persister.load(Table::Groups).map_err(io::Error::other)?,
+            topics: persister.load_logged(Table::Topics).map_err(io::Error::other)?,
+            groups: persister.load_logged(Table::Groups).map_err(io::Error::other)?,
             offsets: persister.load_offsets().map_err(io::Error::other)?,
             persister,
         })
@@ -126,8 +126,8 @@ impl Tables {
         for table in &self.changed {
             file_names(*table).iter().try_for_each(|name| back_up(takeover, name))?;
             let written = match table {
-                Table::Topics => persister.replace(*table, topics),
-                Table::Groups => persister.replace(*table, groups),
+                Table::Topics => persister.replace_logged(*table, topics).map(drop),
+                Table::Groups => persister.replace_logged(*table, groups).map(drop),
                 _ => persister.replace_offsets(offsets.clone()),
             };
             written.map_err(io::Error::other)?;

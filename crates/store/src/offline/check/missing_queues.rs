@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use raptormq_protocol::body::TopicConfigSerializeWrapper;
+use raptormq_protocol::change_log::{self, Base};
 use raptormq_protocol::json;
 
-use super::Check;
+use super::{CONFIG_BYTES_MAX, Check};
 use crate::consume_queue::tails::TailsFile;
 use crate::consume_queue::{Queue, QueueType};
 
@@ -13,9 +14,8 @@ impl Check<'_> {
     /// Reports those of the given queues without files that should have files.
     pub(super) fn missing_queues(&mut self, queues: &[Arc<Queue>]) {
         let store = self.store;
-        let text = self.text_of(&store.options.root.join("config/topics.json")).unwrap_or_default();
         // An invalid `topics.json` is reported separately.
-        let Ok(topics) = json::from_slice::<TopicConfigSerializeWrapper>(&text) else { return };
+        let Some(topics) = self.topics() else { return };
         // Only this file, which RocketMQ does not write, distinguishes a lost queue from a recreated topic.
         let filled = TailsFile::new(store.disk.clone(), store.options.clone()).filled_at(self.summary.log_end);
         let are_all_gone = self.summary.unit_count == 0;
@@ -38,5 +38,15 @@ impl Check<'_> {
             let is_unwritten = store.has_abort && !caveat.is_empty();
             self.find(&store.files.queue_directory(queue), 0, reason, is_rebuilt || is_unwritten);
         }
+    }
+
+    /// The topics as a broker would load them.
+    fn topics(&self) -> Option<TopicConfigSerializeWrapper> {
+        let path = self.store.options.root.join("config/topics.json");
+        let log = self.store.disk.read(&path.with_extension(change_log::EXTENSION), CONFIG_BYTES_MAX);
+        let text = self.text_of(&path).ok()?;
+        let mut topics = json::from_slice(&text).ok()?;
+        change_log::replay(&mut topics, Base::of(&text), &log.unwrap_or_default());
+        Some(topics)
     }
 }

@@ -6,6 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
+use raptormq_protocol::change_log::Delta;
 use raptormq_store::Queue;
 
 use super::entry::{self, Entry, Kind};
@@ -26,7 +27,10 @@ pub(crate) fn write(cluster: &Cluster) -> io::Result<()> {
     lite_offsets::Writer::default().write(&cluster.core)?;
     let mut entry = Entry::new();
     for table in tables() {
-        entry.insert(table.name.to_owned(), changes(&Rows::new(), (table.read)(cluster)?));
+        entry.insert(
+            table.name.to_owned(),
+            changes(&Rows::new(), Delta { changed: (table.read)(cluster)?, removed: Vec::new() }),
+        );
     }
     entry::append(&cluster.core, &queue(&cluster.core)?, Kind::Snapshot, &entry).map(drop)
 }

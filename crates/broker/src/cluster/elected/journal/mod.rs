@@ -8,6 +8,7 @@
 mod entry;
 pub(super) mod floor;
 pub(crate) mod handover;
+mod large_tables;
 mod lite_offsets;
 mod tables;
 
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use raptormq_controller::Epoch;
+use raptormq_protocol::change_log::Delta;
 use raptormq_store::{Queue, Term};
 use serde_json::value::RawValue;
 
@@ -26,22 +28,29 @@ use self::tables::{HISTORY, OFFSETS, Rows, TABLES, UNKNOWN_TO_ROCKETMQ};
 use super::Context;
 use crate::cluster::Cluster;
 use crate::core::Core;
+use crate::metadata::change_feed::Revision;
 use crate::metadata::names;
 
-/// The maximum number of entries between two snapshots, which bounds what a start has to read.
-const CHANGES_MAX: usize = 512;
+/// The number of entries between two snapshots, which bounds what a start has to read. Between these bounds, a snapshot
+/// is due once the entries have as many rows as the tables, so that large tables do not multiply the cost of a change.
+const CHANGES_MIN: usize = 512;
+const CHANGES_MAX: usize = 16_384;
 
 /// The tables as recorded in the log.
 #[derive(Default)]
 pub(super) struct Journal {
     tables: BTreeMap<String, Rows>,
-    /// Tables that were read but not yet applied to the broker.
-    untaken: BTreeSet<String>,
+    /// Tables that were read but not yet applied to the broker, with the changed keys of the [`large_tables`].
+    untaken: BTreeMap<String, BTreeSet<String>>,
+    /// The revision at which each large table last equaled its rows here. A table without one is compared in full.
+    revisions: BTreeMap<&'static str, Revision>,
     /// Queue offset of the first record that was not read.
     next: i64,
     /// Log offset of the snapshot that the tables began with.
     snapshot: Option<i64>,
+    /// The entries since that snapshot, and their rows.
     changes_count: usize,
+    changed_row_count: usize,
     /// The value of [`Persister::rules`](crate::metadata::persister::Persister::rules) when the tables were last
     /// written.
     rules: Option<u64>,
@@ -82,8 +91,11 @@ impl Journal {
         if self.snapshot.is_none() {
             tracing::info!("the commit log has no current metadata; using this broker's topics, groups and offsets");
         }
-        self.untaken = self.tables.keys().cloned().collect();
+        self.untaken = self.tables.keys().map(|name| (name.clone(), BTreeSet::new())).collect();
+        self.revisions.clear();
         self.take(cluster)?;
+        // The journal may lack built-in topics of this broker.
+        self.revisions.clear();
         // The journal's users have replaced those that this broker created at its start.
         cluster.core.access.file.add_initial(&cluster.core.access.control);
         Ok(())
@@ -102,11 +114,9 @@ impl Journal {
 
     /// Appends what has changed at the master, if anything has or a slave has connected.
     pub(super) fn write(&mut self, cluster: &Cluster, term: &Term) -> io::Result<()> {
-        // Retention never deletes the last file, so that file must contain a snapshot.
-        let is_old = self.snapshot.is_none_or(|log_offset| log_offset < cluster.core.store.log_last_file_start());
-        let kind = if is_old || self.changes_count >= CHANGES_MAX { Kind::Snapshot } else { Kind::Changes };
+        let kind = if self.needs_snapshot(&cluster.core) { Kind::Snapshot } else { Kind::Changes };
         let rules = Some(cluster.core.persister.rules());
-        let (mut entry, mut history_version) = (Entry::new(), None);
+        let (mut entry, mut history_version, mut revisions) = (Entry::new(), None, Vec::new());
         for table in TABLES.iter().filter(|table| kind == Kind::Snapshot || !table.is_rule || self.rules != rules) {
             if table.name == HISTORY {
                 history_version = Some(cluster.core.offsets.histories.version());
@@ -115,7 +125,14 @@ impl Journal {
                 }
             }
             let before = self.tables.get(table.name).filter(|_| kind == Kind::Changes);
-            let changes = changes(before.unwrap_or(&Rows::new()), (table.read)(cluster)?);
+            let large = large_tables::find(table.name);
+            revisions.extend(large.map(|large| (table.name, (large.revision)(&cluster.core))));
+            let since = large.zip(self.revisions.get(table.name)).filter(|_| before.is_some());
+            let delta = match since.and_then(|(large, old)| (large.read)(&cluster.core, *old)) {
+                Some(delta) => delta?,
+                None => replacement(before.unwrap_or(&Rows::new()), (table.read)(cluster)?),
+            };
+            let changes = changes(before.unwrap_or(&Rows::new()), delta);
             if before.is_none() || !changes.is_empty() {
                 entry.insert(table.name.to_owned(), changes);
             }
@@ -134,7 +151,15 @@ impl Journal {
             self.apply(kind, entry, log_offset);
         }
         (self.rules, self.history_version, self.slaves) = (rules, history_version, slaves);
+        self.revisions.extend(revisions);
         self.lite_offsets.write(&cluster.core)
+    }
+
+    fn needs_snapshot(&self, core: &Core) -> bool {
+        let row_count: usize = self.tables.values().map(Rows::len).sum();
+        // Retention never deletes the last file, so that file must contain a snapshot.
+        self.snapshot.is_none_or(|log_offset| log_offset < core.store.log_last_file_start())
+            || self.changes_count >= if self.changed_row_count >= row_count { CHANGES_MIN } else { CHANGES_MAX }
     }
 
     fn read(&mut self, context: &Context, queue: &Arc<Queue>, end: i64) -> io::Result<()> {
@@ -151,7 +176,7 @@ impl Journal {
             match entry::read(&core.store, queue, last)? {
                 Some(mut entry) if last.kind == Kind::Snapshot || self.snapshot.is_some() => {
                     self.check_history(last.kind, &mut entry);
-                    self.untaken.extend(entry.keys().cloned());
+                    self.note_untaken(last.kind, &entry);
                     self.apply(last.kind, entry, last.log_offset);
                 }
                 _ => *self = Journal::default(),
@@ -174,10 +199,24 @@ impl Journal {
         }
     }
 
+    fn note_untaken(&mut self, kind: Kind, entry: &Entry) {
+        if kind == Kind::Snapshot {
+            self.revisions.clear();
+        }
+        for (name, changes) in entry {
+            let keys = self.untaken.entry(name.clone()).or_default();
+            if self.revisions.contains_key(name.as_str()) {
+                keys.extend(changes.keys().cloned());
+            }
+        }
+    }
+
     fn apply(&mut self, kind: Kind, entry: Entry, log_offset: i64) {
         self.changes_count += 1;
+        self.changed_row_count += entry.values().map(BTreeMap::len).sum::<usize>();
         if kind == Kind::Snapshot {
-            (self.tables, self.snapshot, self.changes_count) = (BTreeMap::new(), Some(log_offset), 0);
+            (self.tables, self.snapshot) = (BTreeMap::new(), Some(log_offset));
+            (self.changes_count, self.changed_row_count) = (0, 0);
         }
         for (name, changes) in entry {
             let rows = self.tables.entry(name).or_default();
@@ -191,10 +230,16 @@ impl Journal {
     }
 
     fn take(&mut self, cluster: &Cluster) -> io::Result<bool> {
-        for table in TABLES.iter().filter(|table| self.untaken.contains(table.name)) {
-            if let Some(rows) = self.tables.get(table.name) {
-                (table.take)(cluster, rows)?;
+        let core = &*cluster.core;
+        for table in TABLES {
+            let Some((keys, rows)) = self.untaken.get(table.name).zip(self.tables.get(table.name)) else { continue };
+            let (large, old) = (large_tables::find(table.name), self.revisions.remove(table.name));
+            // Replacing the whole table also undoes any changes that this slave has made itself.
+            match large.filter(|large| old == Some((large.revision)(core))) {
+                Some(large) => (large.take)(core, rows, keys)?,
+                None => (table.take)(cluster, rows)?,
             }
+            self.revisions.extend(large.map(|large| (table.name, (large.revision)(core))));
         }
         Ok(!std::mem::take(&mut self.untaken).is_empty())
     }
@@ -204,10 +249,16 @@ fn queue(core: &Core) -> io::Result<Arc<Queue>> {
     core.store.queue_or_create(names::METADATA_TOPIC, names::JOURNAL_QUEUE_ID).map_err(io::Error::other)
 }
 
-fn changes(before: &Rows, now: Rows) -> BTreeMap<String, Option<Box<RawValue>>> {
-    let gone = before.keys().filter(|key| !now.contains_key(*key));
-    let mut changes: BTreeMap<_, _> = gone.map(|key| (key.clone(), None)).collect();
-    let new = now.into_iter().filter(|(key, value)| before.get(key).is_none_or(|known| known.get() != value.get()));
+/// Replaces all rows of `before` with those of `now`.
+fn replacement(before: &Rows, now: Rows) -> Delta<Rows> {
+    Delta { removed: before.keys().filter(|key| !now.contains_key(*key)).cloned().collect(), changed: now }
+}
+
+/// The rows of `delta` that differ from `before`.
+fn changes(before: &Rows, Delta { changed, removed }: Delta<Rows>) -> BTreeMap<String, Option<Box<RawValue>>> {
+    let gone = removed.into_iter().filter(|key| before.contains_key(key));
+    let mut changes: BTreeMap<_, _> = gone.map(|key| (key, None)).collect();
+    let new = changed.into_iter().filter(|(key, value)| before.get(key).is_none_or(|old| old.get() != value.get()));
     changes.extend(new.map(|(key, value)| (key, Some(value))));
     changes
 }

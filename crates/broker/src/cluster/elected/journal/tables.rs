@@ -2,21 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use raptormq_protocol::body::{MessageRequestModeSerializeWrapper, SubscriptionGroupWrapper};
+use raptormq_protocol::body::MessageRequestModeSerializeWrapper;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Result;
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::cluster::Cluster;
-use crate::core::Core;
 use crate::deferred::timer;
+use crate::metadata::change_feed::Tracked;
 use crate::metadata::persister;
 use crate::pop::order::OrderTable;
 
 /// The values of a table as JSON, by key.
 pub(super) type Rows = BTreeMap<String, Box<RawValue>>;
 
+pub(super) const TOPICS: &str = "topics";
+pub(super) const GROUPS: &str = "groups";
 pub(super) const OFFSETS: &str = "offsets";
 pub(super) const HISTORY: &str = "history";
 
@@ -33,9 +35,9 @@ pub(super) struct Table {
 
 pub(super) const TABLES: &[Table] = &[
     Table {
-        name: "topics",
+        name: TOPICS,
         is_rule: true,
-        read: |cluster| encode(cluster.core.topics.snapshot().topic_config_table),
+        read: |cluster| encode(cluster.core.topics.content().0.topic_config_table),
         take: |cluster, rows| {
             cluster.core.topics.replace(&cluster.core.settings(), decode(rows)?, cluster.core.now_ms());
             cluster.core.topics_changed();
@@ -43,19 +45,23 @@ pub(super) const TABLES: &[Table] = &[
         },
     },
     Table {
-        name: "groups",
+        name: GROUPS,
         is_rule: true,
-        read: |cluster| encode(cluster.core.groups.snapshot().subscription_group_table),
+        read: |cluster| encode(cluster.core.groups.content().0.subscription_group_table),
         take: |cluster, rows| {
-            decode(rows).map(|table| change_groups(&cluster.core, |all| all.subscription_group_table = table))
+            cluster.core.groups.replace(decode(rows)?, cluster.core.now_ms());
+            cluster.core.persister.changed(persister::Table::Groups);
+            Ok(())
         },
     },
     Table {
         name: "forbidden",
         is_rule: true,
-        read: |cluster| encode(cluster.core.groups.snapshot().forbidden_table.unwrap_or_default()),
+        read: |cluster| encode(cluster.core.groups.forbidden().unwrap_or_default()),
         take: |cluster, rows| {
-            decode(rows).map(|table| change_groups(&cluster.core, |all| all.forbidden_table = Some(table)))
+            cluster.core.groups.replace_forbidden(decode(rows)?, cluster.core.now_ms());
+            cluster.core.persister.changed(persister::Table::Groups);
+            Ok(())
         },
     },
     // A single row, so that a master without user management does not delete the other members' users.
@@ -163,15 +169,7 @@ pub(super) const TABLES: &[Table] = &[
     },
 ];
 
-fn change_groups(core: &Core, change: impl FnOnce(&mut SubscriptionGroupWrapper)) {
-    let mut all = core.groups.snapshot();
-    change(&mut all);
-    all.data_version.next(core.now_ms());
-    core.groups.copy_from_master(all);
-    core.persister.changed(persister::Table::Groups);
-}
-
-fn encode<T: Serialize>(table: impl IntoIterator<Item = (String, T)>) -> Result<Rows> {
+pub(super) fn encode<T: Serialize>(table: impl IntoIterator<Item = (String, T)>) -> Result<Rows> {
     table.into_iter().map(|(key, value)| Ok((key, to_raw_value(&value)?))).collect()
 }
 

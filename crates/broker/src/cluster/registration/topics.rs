@@ -1,0 +1,221 @@
+//! Keeps one name server's copy of the topics current: with the changed topics if it is certain to have all others, and
+//! otherwise with the whole table.
+//!
+//! A name server overwrites every topic of a registration whose version is new to it, which undoes `wipeWritePerm`, and
+//! may ignore the topics of one whose version it has. So it must have the table's version exactly when it has all of
+//! the table's topics.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use raptormq_protocol::body::{DataVersion, TopicConfig};
+use raptormq_protocol::change_log::Delta;
+use raptormq_remoting::Connection;
+
+use super::requests::{self, NameServer, NotRegistered};
+use super::{Addresses, frame_bytes_max};
+use crate::cluster::Cluster;
+use crate::core::Core;
+use crate::metadata::change_feed::{Revision, Tracked};
+use crate::metadata::listings::Listing;
+use crate::metadata::topics::{self, Topic};
+
+/// The minimum number of topics in a part: name servers reject a first registration with only one.
+const PART_TOPICS_MIN: usize = 2;
+/// The space in a frame that is left for the header.
+const HEADER_BYTES_MAX: usize = 16 << 10;
+
+/// What one name server has of this broker.
+#[derive(Default)]
+pub(super) struct Registered {
+    /// The connection that the broker is registered on. The name server drops the broker when it closes.
+    pub(super) connection: Option<Connection>,
+    /// The topics that the name server last accepted, and from whom.
+    accepted: Option<(Revision, Identity)>,
+    /// Requests with only some topics were not all accepted on one connection. The name server may have restarted, and
+    /// now have the version without the other topics.
+    is_in_doubt: bool,
+}
+
+/// What a registration says apart from the topics. A change of it needs the whole table.
+#[derive(PartialEq, Eq)]
+struct Identity {
+    broker_id: i64,
+    epoch: i64,
+    addresses: Addresses,
+}
+
+/// One revision of all topics.
+pub(super) struct TopicTable {
+    listing: Listing<Topic>,
+    /// The register body, encoded on first use; `None` if the table is sent in parts.
+    body: OnceLock<Option<Bytes>>,
+}
+
+impl Registered {
+    /// Sends the topics that have changed. Returns `false` if the name server needs the whole table.
+    pub(super) async fn update(&mut self, server: NameServer<'_>) -> Result<bool, NotRegistered> {
+        let core = &*server.cluster.core;
+        let Some(old) = self.continuable(server.cluster) else { return Ok(false) };
+        let Some((Delta { changed, removed }, revision)) = core.topics.changes_since(old) else { return Ok(false) };
+        if revision == old {
+            return Ok(self.connection.as_ref().is_some_and(|connection| !connection.is_closed()));
+        }
+        // Only a whole table makes a name server with `deleteTopicWithBrokerRegistration` delete topics.
+        if !removed.is_empty() && !TopicTable::was_split(server.cluster) {
+            return Ok(false);
+        }
+        self.send_changes(server, old, changed.topic_config_table, revision).await
+    }
+
+    /// Sends the whole table.
+    pub(super) async fn register(&mut self, server: NameServer<'_>) -> Result<(), NotRegistered> {
+        let cluster = server.cluster;
+        // Each change causes an attempt, so a large table is not encoded for a name server that is down.
+        if server.connection().is_none() && cluster.core.topics.len() > part_size(&cluster.core) {
+            server.needs_register(cluster.core.topics.version()).await?;
+        }
+        let (identity, table) = (Identity::of(cluster), TopicTable::current(cluster));
+        let revision = table.listing.revision;
+        // After the changes, the table has a known version, so it only adds and deletes topics.
+        if let Some(old) = self.continuable(cluster).filter(|old| *old != revision)
+            && let Some((delta, _)) = cluster.core.topics.changes_since(old)
+        {
+            let names = delta.changed.topic_config_table.into_keys().chain(delta.removed);
+            let changed = names.filter_map(|name| table.find(&name).map(|config| (name, config))).collect();
+            self.send_changes(server, old, changed, revision).await?;
+        }
+        if self.is_in_doubt {
+            server.register_part(BTreeMap::new(), variant(revision.version, 1)).await?;
+            self.accepted = None;
+        }
+        self.connection = match table.body(&cluster.core)? {
+            Some(body) => {
+                requests::apply_response(cluster, &server.register(body).await?);
+                self.is_in_doubt = false;
+                server.connection()
+            }
+            None => {
+                let is_changed = server.needs_register(revision.version).await?;
+                self.send_parts(server, topics::configs(&table.listing.entries), revision.version, is_changed).await?
+            }
+        };
+        self.accepted = Some((revision, identity));
+        Ok(())
+    }
+
+    /// Whether nothing has changed since the name server last accepted a registration.
+    pub(super) fn is_current(&self, cluster: &Cluster) -> bool {
+        let now = (cluster.core.topics.revision(), Identity::of(cluster));
+        !self.is_in_doubt && self.accepted.as_ref() == Some(&now)
+    }
+
+    /// The revision that changes can be sent from.
+    fn continuable(&self, cluster: &Cluster) -> Option<Revision> {
+        // `enableSingleTopicRegister` is set where RocketMQ name servers delete the topics that a registration omits.
+        let is_allowed = !self.is_in_doubt && !cluster.core.settings().broker.enable_single_topic_register;
+        let (revision, identity) = self.accepted.as_ref()?;
+        (is_allowed && *identity == Identity::of(cluster)).then_some(*revision)
+    }
+
+    /// Moves the name server from `old` to `new`. Returns whether it had the one and now has the other.
+    async fn send_changes(
+        &mut self,
+        server: NameServer<'_>,
+        old: Revision,
+        changed: BTreeMap<String, TopicConfig>,
+        new: Revision,
+    ) -> Result<bool, NotRegistered> {
+        let Some(checked) = server.connection() else { return Ok(false) };
+        if server.needs_register(old.version).await? {
+            return Ok(false);
+        }
+        let connection = match self.send_parts(server, changed, new.version, true).await {
+            Err(error @ NotRegistered::Unreachable(_)) => return Err(error),
+            // The whole table's registration reports a rejection.
+            sent => sent.ok().flatten().filter(|connection| connection.id() == checked.id()),
+        };
+        self.is_in_doubt = connection.is_none() || self.continuable(server.cluster).is_none();
+        if let Some((revision, _)) = self.accepted.as_mut().filter(|_| !self.is_in_doubt) {
+            (*revision, self.connection) = (new, connection);
+        }
+        Ok(!self.is_in_doubt)
+    }
+
+    /// Returns the connection, if one carried all parts.
+    async fn send_parts(
+        &mut self,
+        server: NameServer<'_>,
+        topics: BTreeMap<String, TopicConfig>,
+        version: DataVersion,
+        is_changed: bool,
+    ) -> Result<Option<Connection>, NotRegistered> {
+        let size = part_size(&server.cluster.core);
+        let (count, mut topics, first) = (topics.len().div_ceil(size).max(1), topics.into_iter(), server.connection());
+        self.is_in_doubt = true;
+        for left in (0..count).rev() {
+            // Each part of changed topics gets a version of its own, and the last part gets the table's.
+            let version = if is_changed { variant(version, -(left as i64)) } else { version };
+            let response = server.register_part(topics.by_ref().take(size).collect(), version).await?;
+            if left == count - 1 {
+                requests::apply_response(server.cluster, &response);
+            }
+        }
+        let connection = server.connection().filter(|last| first.is_some_and(|first| first.id() == last.id()));
+        self.is_in_doubt = connection.is_none();
+        Ok(connection)
+    }
+}
+
+impl Identity {
+    fn of(cluster: &Cluster) -> Identity {
+        let (broker_id, epoch) = (cluster.core.role.broker_id(), cluster.core.topics.version().state_version);
+        Identity { broker_id, epoch, addresses: cluster.registrar.addresses.lock().clone() }
+    }
+}
+
+impl TopicTable {
+    /// All name servers share it.
+    fn current(cluster: &Cluster) -> Arc<TopicTable> {
+        let (mut cached, topics) = (cluster.registrar.table.lock(), &cluster.core.topics);
+        cached.take_if(|table| table.listing.revision != topics.revision());
+        Arc::clone(cached.get_or_insert_with(|| Arc::new(TopicTable { listing: topics.list(), body: OnceLock::new() })))
+    }
+
+    /// Whether the last table was sent in parts, which delete nothing.
+    fn was_split(cluster: &Cluster) -> bool {
+        cluster.registrar.table.lock().as_ref().is_some_and(|table| table.body.get() == Some(&None))
+    }
+
+    fn find(&self, name: &str) -> Option<TopicConfig> {
+        let entries = &self.listing.entries;
+        let index = entries.binary_search_by(|topic| topic.config.topic_name.as_str().cmp(name)).ok()?;
+        Some(entries[index].config.clone())
+    }
+
+    /// The whole table in one body; `None` if it must be split.
+    fn body(&self, core: &Core) -> Result<Option<Bytes>, NotRegistered> {
+        if let Some(body) = self.body.get() {
+            return Ok(body.clone());
+        }
+        let (settings, Listing { revision, entries }) = (core.settings(), &self.listing);
+        let mut body = None;
+        if !settings.broker.enable_split_registration || entries.len() <= part_size(core) {
+            let whole = requests::encode(core, topics::configs(entries), revision.version)?;
+            let fits = whole.len() + HEADER_BYTES_MAX <= frame_bytes_max(&settings);
+            body = (fits || settings.broker.enable_single_topic_register).then_some(whole);
+        }
+        Ok(self.body.get_or_init(|| body).clone())
+    }
+}
+
+/// The maximum number of topics in a part.
+fn part_size(core: &Core) -> usize {
+    (core.settings().broker.split_registration_size as usize).max(PART_TOPICS_MIN)
+}
+
+/// A version that the table never has, unless `offset` is 0.
+fn variant(version: DataVersion, offset: i64) -> DataVersion {
+    DataVersion { timestamp: version.timestamp.wrapping_add(offset), ..version }
+}
