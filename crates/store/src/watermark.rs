@@ -49,6 +49,21 @@ impl Watermark {
         }
     }
 
+    /// The first half of [`Watermark::advance`], for a caller that holds a lock. It must call [`Watermark::wake`] after
+    /// releasing the lock, because waking another thread is a system call.
+    pub(crate) fn advance_quietly(&self, value: i64) {
+        self.value.fetch_max(value, Ordering::SeqCst);
+    }
+
+    /// Wakes the waiters that the watermark has reached. None is missed: one that registers after `waiting` was read
+    /// here sees the new value.
+    #[inline]
+    pub(crate) fn wake(&self) {
+        if self.waiting.load(Ordering::SeqCst) > 0 {
+            self.wake_up_to(self.value());
+        }
+    }
+
     /// Ends all waiting. Current and future waiters for a higher offset get [`Stopped`].
     pub fn stop(&self) {
         self.stopped.store(true, Ordering::SeqCst);
@@ -178,6 +193,20 @@ mod tests {
         drop(second);
         watermark.advance(40);
         assert_eq!(far.0.load(Ordering::SeqCst), 0);
+    }
+
+    #[test]
+    fn a_quiet_advance_is_visible_at_once_and_wakes_later() {
+        let watermark = Watermark::new(10);
+        let waker = Arc::new(CountingWaker::default());
+        let (mut near, mut far) = (watermark.reached(20), watermark.reached(21));
+        assert_eq!((poll(&mut near, &waker), poll(&mut far, &waker)), (Poll::Pending, Poll::Pending));
+        watermark.advance_quietly(20);
+        watermark.advance_quietly(15);
+        assert_eq!(poll(&mut watermark.reached(20), &waker), Poll::Ready(Ok(())));
+        assert_eq!(waker.0.load(Ordering::SeqCst), 0);
+        watermark.wake();
+        assert_eq!(waker.0.load(Ordering::SeqCst), 1);
     }
 
     #[test]

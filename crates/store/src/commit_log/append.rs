@@ -18,10 +18,12 @@ const PAGE_BYTES: usize = 4 << 10;
 impl CommitLog {
     /// Assigns each staged record its queue offset, log offset and store timestamp, and writes the records. The results
     /// are stored in `staging`. `hand_over` runs last, under the lock, so a lock that it takes is acquired in log
-    /// order.
+    /// order. The caller must wake the waiters of `appended` once it holds no lock.
     ///
     /// This allocates, logs or blocks only to create a file that was not prepared in time, for records with [offset
-    /// properties](crate::write::offset_property), and after an error.
+    /// properties](crate::write::offset_property), and after an error. Not inlined, so that a profile shows what runs
+    /// under the lock; `bench/serial` relies on that.
+    #[inline(never)]
     pub(crate) fn append<G>(&self, staging: &mut Staging, now_ms: i64, hand_over: impl FnOnce() -> G) -> G {
         let mut tail = self.tail.lock();
         tail.store_timestamp_ms = tail.store_timestamp_ms.max(now_ms);
@@ -29,7 +31,8 @@ impl CommitLog {
             set_status(&mut staging.puts, PutStatus::ServiceNotAvailable);
             return hand_over();
         }
-        let mut run = 0..0;
+        // The puts that the next write covers, and their bytes.
+        let (mut run, mut pending) = (0..0, 0);
         for position in 0..staging.puts.len() {
             if self.has_failed() {
                 set_status(&mut staging.puts[position..], PutStatus::ServiceNotAvailable);
@@ -38,12 +41,11 @@ impl CommitLog {
             if staging.has_offset_property {
                 staging.settle(position);
             }
-            let len = staging.puts[position].bytes.len() as i64;
-            let pending = pending_bytes(staging, &run);
-            let is_deleted = staging.puts[position].queue.is_deleted();
-            if is_deleted || !tail.has_space(pending + len) {
+            let put = &staging.puts[position];
+            let is_deleted = put.queue.is_deleted();
+            if is_deleted || !tail.has_space(pending + put.bytes.len() as i64) {
                 self.write_run(&mut tail, staging, run);
-                run = position..position;
+                (run, pending) = (position..position, 0);
                 if tail.unwiped > 0 {
                     set_status(&mut staging.puts[position..], PutStatus::ServiceNotAvailable);
                     break;
@@ -57,20 +59,19 @@ impl CommitLog {
                     set_status(&mut staging.puts[position..], status);
                     break;
                 }
+                if staging.has_offset_property {
+                    // A run that failed to write has released its offsets.
+                    staging.settle(position);
+                }
             }
-            let pending = pending_bytes(staging, &run);
-            if staging.has_offset_property {
-                // A run that failed to write has released its offsets.
-                staging.settle(position);
-            }
-            assign(&tail, staging, position, pending);
+            pending = assign(&tail, staging, position, pending);
             if self.options.append_property_crc {
                 seal(staging, position);
             }
             run.end = position + 1;
         }
         self.write_run(&mut tail, staging, run);
-        self.appended.advance(tail.offset);
+        self.appended.advance_quietly(tail.offset);
         if !tail.has_requested_next && tail.is_used(PREPARE_AT_PERCENT) {
             tail.has_requested_next = true;
             self.wants_segment.store(true, Ordering::Release);
@@ -108,15 +109,14 @@ impl CommitLog {
 
     /// Appends bytes to the log and advances its end. On failure, any partial write is erased.
     pub(super) fn write_end(&self, tail: &mut Tail, bytes: &[u8]) -> io::Result<()> {
+        self.wait_for_fill(tail, bytes.len() as i64);
         let segment = tail.segment.as_ref().expect("a write requires an open segment");
         let at = (tail.offset - segment.start) as u64;
         debug_assert!(tail.offset + bytes.len() as i64 <= segment.end, "a run must not span two files");
-        let file = segment.file.clone();
-        self.wait_for_fill(tail, bytes.len() as i64);
         if let Some((piece, piece_bytes)) = range_to_preallocate(at, bytes.len(), self.options.sync_flush) {
-            file.make_room(piece, piece_bytes);
+            segment.file.make_room(piece, piece_bytes);
         }
-        match file.write_at(at, bytes) {
+        match segment.file.write_at(at, bytes) {
             Ok(()) => {
                 tail.offset += bytes.len() as i64;
                 tail.recovered();
@@ -232,17 +232,10 @@ impl Tail {
     }
 }
 
-/// Total size of the puts in a run.
-fn pending_bytes(staging: &Staging, run: &Range<usize>) -> i64 {
-    match (staging.puts[run.clone()].first(), staging.puts[run.clone()].last()) {
-        (Some(first), Some(last)) => (last.bytes.end - first.bytes.start) as i64,
-        _ => 0,
-    }
-}
-
 /// Patches offsets and timestamp into the records of a put that starts `pending` bytes after the end of the log.
+/// Returns how far after that end the put ends.
 #[inline(always)]
-fn assign(tail: &Tail, staging: &mut Staging, position: usize, pending: i64) {
+fn assign(tail: &Tail, staging: &mut Staging, position: usize, pending: i64) -> i64 {
     let put = &mut staging.puts[position];
     let mut log_offset = tail.offset + pending;
     let mut next = put.queue.next_offset.load(Ordering::Relaxed);
@@ -265,6 +258,7 @@ fn assign(tail: &Tail, staging: &mut Staging, position: usize, pending: i64) {
     put.placed.store_timestamp_ms = tail.store_timestamp_ms;
     put.placed.log_end = log_offset;
     put.queue.next_offset.store(next, Ordering::Relaxed);
+    log_offset - tail.offset
 }
 
 /// Writes each record's CRC into its last property. The records must be complete.

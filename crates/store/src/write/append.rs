@@ -77,13 +77,26 @@ fn reject(staging: &mut Staging) {
     staging.puts.iter_mut().for_each(|put| put.placed.status = PutStatus::ServiceNotAvailable);
 }
 
+/// What a turn has added to the queues and the index.
+struct Dispatched {
+    bytes: u64,
+    count: u64,
+    /// Whether a queue or the index has enough unwritten data to be written now.
+    overdue: bool,
+}
+
 impl Shared {
     fn append(&self, staging: &mut Staging) {
         let now_ms = self.clock.now_ms();
         let mut dispatch = self.log.append(staging, now_ms, || self.dispatch.lock());
-        let overdue = self.dispatch(&mut dispatch, staging);
+        let Dispatched { bytes, count, overdue } = self.dispatch(&mut dispatch, staging);
         drop(dispatch);
+        self.appended_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.appended_count.fetch_add(count, Ordering::Relaxed);
         self.dispatched.advance(staging.log_end());
+        // Only the wake-up is deferred: `appended` itself advanced under the log's lock, after the write and before any
+        // queue entry. Each append wakes for its own advance, so no waiter depends on a later one.
+        self.log.appended.wake();
         if overdue {
             self.write_overdue(staging.puts.iter().map(|put| &put.queue));
         }
@@ -92,9 +105,10 @@ impl Shared {
         }
     }
 
-    /// Adds the appended records to the queues and the index. Returns whether either has enough unwritten data to be
-    /// written now.
-    fn dispatch(&self, dispatch: &mut Dispatch, staging: &Staging) -> bool {
+    /// Adds the appended records to the queues and the index. Not inlined, so that a profile shows what runs under the
+    /// dispatch lock; `bench/serial` relies on that.
+    #[inline(never)]
+    fn dispatch(&self, dispatch: &mut Dispatch, staging: &Staging) -> Dispatched {
         let mut overdue = false;
         let mut bytes = 0;
         let mut count = 0;
@@ -126,9 +140,7 @@ impl Shared {
             }
         }
         overdue |= index.is_some_and(|index| index.is_overdue());
-        self.appended_bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.appended_count.fetch_add(count, Ordering::Relaxed);
-        overdue
+        Dispatched { bytes, count, overdue }
     }
 
     /// Writes some flushed entries of the queues that have many unwritten ones, and likewise for the index. After an
