@@ -22,8 +22,8 @@ use crate::{Host, hello, secret};
 
 /// Maximum size of one write, which may contain several frames.
 const WRITE_BYTES: usize = 512 << 10;
-/// Above this rate, a slave gets the log once per millisecond instead of after each append. Otherwise wake-ups would
-/// dominate the cost on both sides, and take CPU time from producers.
+/// Above this rate, a slave that no send waits for gets the log once per millisecond instead of after each append.
+/// Otherwise wake-ups would dominate the cost on both sides, and take CPU time from producers.
 const STREAM_BYTES_PER_SECOND: u64 = 8 << 20;
 /// A sleep of this length lasts until the next tick of the runtime's clock, which counts whole milliseconds.
 const TICK: Duration = Duration::from_nanos(1);
@@ -206,11 +206,16 @@ pub(crate) async fn write<H: Host>(
     (encoder, intervals): (impl Encoder, Intervals),
 ) -> Disconnect {
     let host = &fetcher.host;
-    let mut next = from;
+    let (mut next, mut is_catching_up) = (from, true);
     loop {
         let flow = host.slaves().flow();
         if let Some(pause) = flow.bytes_per_second_max.and_then(|max| slave.rate.pause(max)) {
             tokio::time::sleep(pause).await;
+        }
+        let is_awaited = flow.sends_wait && !slave.is_surplus();
+        if !is_awaited && !is_catching_up && slave.rate.per_second() >= STREAM_BYTES_PER_SECOND {
+            // The pause ends early if the last write turns out to complete a majority.
+            let _ = timeout(TICK, slave.became_needed.notified()).await;
         }
         let mut frames = Frames::default();
         match read_part(fetcher, next).await {
@@ -243,9 +248,7 @@ pub(crate) async fn write<H: Host>(
             }
         }
         slave.sent.store(next, Ordering::Release);
-        if !flow.sends_wait && len < WRITE_BYTES && slave.rate.per_second() >= STREAM_BYTES_PER_SECOND {
-            tokio::time::sleep(TICK).await;
-        }
+        is_catching_up = len >= WRITE_BYTES;
     }
 }
 

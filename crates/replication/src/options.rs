@@ -26,7 +26,8 @@ pub struct Options {
     pub shared_secret: String,
     /// A master sends, and a slave reports, only data that it has flushed (`flushDiskType` is `SYNC_FLUSH`).
     pub is_sync_flush: bool,
-    /// Sends wait until slaves have the message (`brokerRole` is `SYNC_MASTER`), so frames never wait for batching.
+    /// Sends wait until slaves have the message (`brokerRole` is `SYNC_MASTER`), so frames that they wait for are
+    /// never delayed for batching.
     pub sends_wait: bool,
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use raptormq_store::Watermark;
+use tokio::sync::Notify;
 
 use crate::options::{Flow, Options};
 use crate::rate::Rate;
@@ -34,7 +35,23 @@ pub(crate) struct ConnectedSlave {
     pub(crate) sent: AtomicI64,
     /// In controller mode, whether it is in the committed sync state set.
     pub(crate) is_member: AtomicBool,
+    /// In DLedger mode, whether a majority already had what it acknowledged last, so that no send waited for it.
+    is_surplus: AtomicBool,
+    /// Notified when `is_surplus` is cleared.
+    pub(crate) became_needed: Notify,
     pub(crate) rate: Rate,
+}
+
+impl ConnectedSlave {
+    pub(crate) fn is_surplus(&self) -> bool {
+        self.is_surplus.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_surplus(&self, is_surplus: bool) {
+        if self.is_surplus.swap(is_surplus, Ordering::Relaxed) && !is_surplus {
+            self.became_needed.notify_waiters();
+        }
+    }
 }
 
 /// A slave's replication progress.
@@ -142,6 +159,8 @@ impl Slaves {
             acked: AtomicI64::new(acked),
             sent: AtomicI64::new(acked),
             is_member: AtomicBool::new(false),
+            is_surplus: AtomicBool::new(false),
+            became_needed: Notify::new(),
             rate: Rate::default(),
         });
         self.connected.lock().push(slave.clone());

@@ -128,7 +128,12 @@ impl<H: Host> Master<H> {
         self.members.lock().insert(member, Arc::downgrade(&registration.slave));
         self.confirm();
         let acknowledge = |has| {
-            registration.slave.acked.store(has, Ordering::Release);
+            let slave = &registration.slave;
+            if slave.acked.swap(has, Ordering::AcqRel) < has {
+                // This only paces the stream. The slaves that form the majority report an offset before it is confirmed,
+                // so they are not paced; if one of them stalls, a paced slave takes its place with its next report.
+                slave.set_surplus(has <= self.term.confirmed().value());
+            }
             self.confirm();
             Ok(())
         };

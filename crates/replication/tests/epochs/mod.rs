@@ -1,12 +1,13 @@
 //! Replication in a group that elects its master.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use raptormq_replication::{Master, StreamEnd, follow_epoch};
 use raptormq_store::Stopped;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::assert_same;
 use crate::support::*;
@@ -91,6 +92,37 @@ async fn a_majority_is_counted_by_members_and_not_by_connections() {
     tokio::spawn(async move { alone.run().await });
     put(&a.store, 1, 100);
     until("one of one has it", || visible(&a) == 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_master_paces_only_the_slave_that_the_majority_does_not_need() {
+    let a = Arc::new(node(None, |options| options.sends_wait = true));
+    a.store.enable_epochs().unwrap();
+    let (master, slaves) = (lead(&a, 1, 3), [member(0, 0), member(0, 0)]);
+    let links = [0, 1].map(|number| connect(&master, &slaves[number], number as u64));
+    master.established().await.unwrap();
+    let has_all = |slave: &Arc<Node>| slave.store.log_max_offset() == a.store.log_max_offset();
+    let send = async || {
+        put(&a.store, 1, 100);
+        master.term().confirmed().reached(a.store.log_max_offset()).await.unwrap();
+    };
+    put(&a.store, 140, 60_000);
+    until("both have a second's worth of a busy log", || slaves.iter().all(has_all)).await;
+    sleep(Duration::from_millis(1100)).await;
+
+    // The paused clock moves only if a send waits for a timer.
+    let before = Instant::now();
+    for _ in 0..20 {
+        send().await;
+    }
+    assert_eq!(Instant::now(), before);
+    let needed = slaves.iter().position(has_all).unwrap();
+    assert!(!has_all(&slaves[1 - needed]));
+
+    links[needed].abort();
+    send().await;
+    send().await;
+    assert_same(&a.store, &slaves[1 - needed].store);
 }
 
 #[tokio::test]
