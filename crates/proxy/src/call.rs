@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raptormq_grpc::unstable::{self as pb, Code};
+use http::{HeaderMap, HeaderValue};
+use raptormq_grpc::unstable::Code;
 use raptormq_protocol::command::{Language, Version};
 use raptormq_remoting::Request;
 use tokio::time::Instant;
@@ -21,7 +22,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// The proxy times out this much earlier than its client, so that the client's next attempt goes to another broker.
 const TIMEOUT_MARGIN: Duration = Duration::from_millis(250);
 
-/// The origin of a connection. The listener adds it to each request's extensions, which the client cannot set.
+/// The origin of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Peer {
     pub(crate) socket: SocketAddr,
@@ -32,7 +33,7 @@ pub(crate) struct Peer {
 /// An authenticated call. Its handler checks the permissions.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
-    pub(crate) client_id: String,
+    pub(crate) client_id: Arc<str>,
     pub(crate) caller: Caller,
     pub(crate) peer: Peer,
     pub(crate) connection: Arc<Connection>,
@@ -41,38 +42,101 @@ pub(crate) struct Call {
     pub(crate) deadline: Option<Instant>,
 }
 
-impl Call {
-    /// Verifies the signature and the client id. White lists identify a call by the name of its message type.
-    pub(crate) async fn admit<T: NamedRequest>(
-        proxy: &Proxy,
-        request: tonic::Request<T>,
-    ) -> Result<(Call, T), RpcError> {
-        let (headers, extensions, message) = request.into_parts();
-        let headers = headers.into_headers();
-        let header = |name| headers.get(name).and_then(|value| str::from_utf8(value.as_bytes()).ok());
-        let deadline = header("grpc-timeout").and_then(timeout).and_then(|timeout| Instant::now().checked_add(timeout));
+/// The headers of a call that has not been authenticated yet.
+pub(crate) struct Metadata {
+    client: Arc<Client>,
+    deadline: Option<Instant>,
+    authorization: Option<HeaderValue>,
+    date_time: Option<HeaderValue>,
+}
 
-        let peer = *extensions.get::<Peer>().expect("the listener adds the peer to every request");
-        let connection =
-            extensions.get::<Arc<Connection>>().expect("the listener adds the connection to every request").clone();
+/// What a client says about itself. It repeats this in every call.
+struct Client {
+    /// The id, language and version as they were sent. Copied, because a header value keeps its read buffer alive.
+    headers: [Box<[u8]>; 3],
+    id: Arc<str>,
+    language: Language,
+    version: Version,
+}
+
+/// The client of a connection's last call.
+#[derive(Default)]
+pub(crate) struct ClientCache(Option<Arc<Client>>);
+
+impl Metadata {
+    /// Reads the headers in one pass. Also returns `grpc-encoding`. Of a repeated header, the first value counts.
+    pub(crate) fn read<'h>(headers: &'h HeaderMap, clients: &mut ClientCache) -> (Metadata, Option<&'h HeaderValue>) {
+        let [mut id, mut language, mut version, mut time_left, mut authorization, mut date_time, mut encoding] =
+            [None; 7];
+        for (name, value) in headers {
+            let field = match name.as_str() {
+                "x-mq-client-id" => &mut id,
+                "x-mq-language" => &mut language,
+                "x-mq-client-version" => &mut version,
+                "grpc-timeout" => &mut time_left,
+                "authorization" => &mut authorization,
+                "x-mq-date-time" => &mut date_time,
+                "grpc-encoding" => &mut encoding,
+                _ => continue,
+            };
+            field.get_or_insert(value);
+        }
+        let client = clients.get([id, language, version].map(|value| value.map_or(&[][..], HeaderValue::as_bytes)));
+        let deadline = text(time_left).and_then(timeout).and_then(|timeout| Instant::now().checked_add(timeout));
+        (Metadata { client, deadline, authorization: authorization.cloned(), date_time: date_time.cloned() }, encoding)
+    }
+}
+
+impl ClientCache {
+    fn get(&mut self, headers: [&[u8]; 3]) -> Arc<Client> {
+        match &self.0 {
+            Some(last) if last.headers.iter().zip(headers).all(|(last, new)| **last == *new) => last.clone(),
+            _ => self.0.insert(Arc::new(Client::parse(headers))).clone(),
+        }
+    }
+}
+
+impl Client {
+    #[cold]
+    fn parse(headers: [&[u8]; 3]) -> Client {
+        let [id, language, release] = headers.map(|bytes| str::from_utf8(bytes).unwrap_or_default());
+        Client {
+            headers: headers.map(Box::from),
+            id: id.trim().into(),
+            language: Language::from_name(language),
+            version: version(release).unwrap_or(Version::V5_0_0),
+        }
+    }
+}
+
+impl Call {
+    /// Verifies the signature and the client id. White lists identify a call by the `name` of its message type.
+    pub(crate) async fn admit(
+        proxy: &Proxy,
+        name: &'static str,
+        metadata: &mut Metadata,
+        peer: &Peer,
+        connection: &Arc<Connection>,
+    ) -> Result<Call, RpcError> {
         let from = Origin { peer: peer.socket.ip(), client: peer.client.ip() };
-        let (name, authorization) = (T::NAME, header("authorization"));
-        let caller = (proxy.access.grpc(name, authorization, header("x-mq-date-time"), from).await)
+        let authorization = text(metadata.authorization.as_ref());
+        let caller = (proxy.access.grpc(name, authorization, text(metadata.date_time.as_ref()), from).await)
             .inspect_err(|rejection| {
                 proxy.access.log_rejection(from, authorization.and_then(claimed_user), name, rejection)
             })?
             .in_call(from, name);
+        // A stream or a long poll must not keep their buffer alive.
+        (metadata.authorization, metadata.date_time) = (None, None);
 
-        let client_id = header("x-mq-client-id").unwrap_or_default().trim();
-        require!(!client_id.is_empty(), Code::ClientIdRequired, "client id cannot be empty");
+        let Client { ref id, language, version, .. } = *metadata.client;
+        require!(!id.is_empty(), Code::ClientIdRequired, "client id cannot be empty");
         require!(
-            client_id.len() <= CLIENT_ID_BYTES_MAX,
+            id.len() <= CLIENT_ID_BYTES_MAX,
             Code::BadRequest,
             "x-mq-client-id is longer than {CLIENT_ID_BYTES_MAX} bytes"
         );
-        let language = Language::from_name(header("x-mq-language").unwrap_or_default());
-        let version = header("x-mq-client-version").and_then(version).unwrap_or(Version::V5_0_0);
-        Ok((Call { client_id: client_id.to_owned(), caller, peer, connection, language, version, deadline }, message))
+        let (client_id, connection, deadline) = (id.clone(), connection.clone(), metadata.deadline);
+        Ok(Call { client_id, caller, peer: *peer, connection, language, version, deadline })
     }
 
     /// The timeout for a request to a broker: roughly the time left until the client's deadline, or `default` if there
@@ -93,35 +157,8 @@ impl Call {
     }
 }
 
-/// The request type of a call that the proxy serves.
-pub(crate) trait NamedRequest {
-    /// The protobuf message name without its package. Operators list it in `authenticationWhitelist` and
-    /// `authorizationWhitelist`, so it must not change.
-    const NAME: &str;
-}
-
-macro_rules! request_names {
-    ($($request:ty => $name:literal,)*) => {
-        $(impl NamedRequest for $request {
-            const NAME: &str = $name;
-        })*
-    };
-}
-
-request_names! {
-    pb::QueryRouteRequest => "QueryRouteRequest",
-    pb::QueryAssignmentRequest => "QueryAssignmentRequest",
-    pb::SendMessageRequest => "SendMessageRequest",
-    pb::EndTransactionRequest => "EndTransactionRequest",
-    pb::RecallMessageRequest => "RecallMessageRequest",
-    pb::ReceiveMessageRequest => "ReceiveMessageRequest",
-    pb::AckMessageRequest => "AckMessageRequest",
-    pb::ChangeInvisibleDurationRequest => "ChangeInvisibleDurationRequest",
-    pb::ForwardMessageToDeadLetterQueueRequest => "ForwardMessageToDeadLetterQueueRequest",
-    pb::SyncLiteSubscriptionRequest => "SyncLiteSubscriptionRequest",
-    pb::HeartbeatRequest => "HeartbeatRequest",
-    pb::NotifyClientTerminationRequest => "NotifyClientTerminationRequest",
-    tonic::Streaming<pb::TelemetryCommand> => "TelemetryCommand",
+fn text(value: Option<&HeaderValue>) -> Option<&str> {
+    str::from_utf8(value?.as_bytes()).ok()
 }
 
 /// The user name in an `authorization` header. It has not been verified.
@@ -154,33 +191,7 @@ fn version(text: &str) -> Option<Version> {
 
 #[cfg(test)]
 mod tests {
-    use prost::Message as _;
-
     use super::*;
-
-    #[test]
-    fn white_list_names_equal_the_protobuf_message_names() {
-        let files = prost_types::FileDescriptorSet::decode(pb::FILE_DESCRIPTOR_SET).unwrap().file;
-        let service = files.iter().flat_map(|file| &file.service).find(|one| one.name() == "MessagingService").unwrap();
-        for (rpc, name) in [
-            ("QueryRoute", pb::QueryRouteRequest::NAME),
-            ("QueryAssignment", pb::QueryAssignmentRequest::NAME),
-            ("SendMessage", pb::SendMessageRequest::NAME),
-            ("EndTransaction", pb::EndTransactionRequest::NAME),
-            ("RecallMessage", pb::RecallMessageRequest::NAME),
-            ("ReceiveMessage", pb::ReceiveMessageRequest::NAME),
-            ("AckMessage", pb::AckMessageRequest::NAME),
-            ("ChangeInvisibleDuration", pb::ChangeInvisibleDurationRequest::NAME),
-            ("ForwardMessageToDeadLetterQueue", pb::ForwardMessageToDeadLetterQueueRequest::NAME),
-            ("SyncLiteSubscription", pb::SyncLiteSubscriptionRequest::NAME),
-            ("Heartbeat", pb::HeartbeatRequest::NAME),
-            ("NotifyClientTermination", pb::NotifyClientTerminationRequest::NAME),
-            ("Telemetry", tonic::Streaming::<pb::TelemetryCommand>::NAME),
-        ] {
-            let method = service.method.iter().find(|method| method.name() == rpc).unwrap();
-            assert_eq!(method.input_type(), format!(".apache.rocketmq.v2.{name}"));
-        }
-    }
 
     #[test]
     fn a_malformed_timeout_is_ignored() {

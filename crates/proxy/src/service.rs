@@ -1,80 +1,88 @@
-//! Dispatches gRPC calls to their handlers.
+//! The calls of the messaging service, and their handlers.
 
 use std::sync::Arc;
 
 use raptormq_grpc::unstable as pb;
-use raptormq_grpc::unstable::messaging_service_server::{MessagingService, MessagingServiceServer};
-use tonic::codegen::BoxStream;
-use tonic::{Request, Response, Streaming};
 
 use crate::call::Call;
+use crate::consume::Delivery;
+use crate::ports::{Method, Payload, Reply, Route};
+use crate::status::RpcError;
 use crate::{Proxy, consume, lite, produce, route, session};
 
-type GrpcResult<T> = Result<Response<T>, tonic::Status>;
-
-/// The service that the listener mounts. Each request must have a [`Peer`](crate::call::Peer) among its extensions.
-pub(crate) fn messaging(proxy: Arc<Proxy>) -> MessagingServiceServer<Proxy> {
-    let bytes_max = proxy.config.grpc_max_inbound_message_size as usize;
-    MessagingServiceServer::from_arc(proxy).max_decoding_message_size(bytes_max)
-}
-
-/// Implements the service. Every call passes [`Call::admit`] before its handler, and an error becomes the status of the
-/// response.
+/// Defines [`route()`], and implements [`Method`] for each request type.
 macro_rules! calls {
-    (unary { $($name:ident($request:ident) -> $response:ident = $handler:path;)* } streams { $($stream:tt)* }) => {
-        #[tonic::async_trait]
-        impl MessagingService for Proxy {
-            $(async fn $name(self: Arc<Self>, request: Request<pb::$request>) -> GrpcResult<pb::$response> {
-                let result = match Call::admit(&self, request).await {
-                    Ok((call, request)) => $handler(&self, &call, request).await,
-                    Err(error) => Err(error),
-                };
-                #[allow(clippy::needless_update, reason = "some responses have only a status")]
-                Ok(Response::new(result.unwrap_or_else(|error| {
-                    tracing::debug!(call = stringify!($name), ?error, "gRPC call failed");
-                    pb::$response { status: Some(error.into()), ..Default::default() }
-                })))
-            })*
-            $($stream)*
+    ($($name:ident($request:ident: $payload:ident) -> $response:ident = $place:ident $handler:path;)*) => {
+        /// Looks up a call by its name.
+        pub(crate) fn route(name: &str) -> Option<Route> {
+            match name {
+                $(stringify!($name) => Some(Route::of::<pb::$request>()),)*
+                "Telemetry" => Some(Route::TELEMETRY),
+                _ => None,
+            }
         }
+
+        #[cfg(test)]
+        const REQUEST_NAMES: &[(&str, &str)] = &[$((stringify!($name), pb::$request::NAME)),*];
+
+        $(impl Method for pb::$request {
+            const NAME: &str = stringify!($request);
+            const PAYLOAD: Payload = Payload::$payload;
+            const IS_INLINE: bool = calls!(@$place);
+
+            fn handle(
+                self,
+                proxy: &Arc<Proxy>,
+                call: &Call,
+            ) -> impl Future<Output = Result<impl Reply, RpcError>> + Send {
+                $handler(proxy, call, self)
+            }
+
+            #[allow(clippy::needless_update, reason = "some responses have only a status")]
+            fn failure(_proxy: &Arc<Proxy>, error: RpcError) -> impl Reply + use<> {
+                calls!(@failure $response, _proxy, error)
+            }
+        })*
+    };
+    (@inline) => { true };
+    (@spawned) => { false };
+    (@failure Delivery, $proxy:ident, $error:ident) => { Delivery::failed($proxy.clone(), $error) };
+    (@failure $response:ident, $proxy:ident, $error:ident) => {
+        pb::$response { status: Some($error.into()), ..Default::default() }
     };
 }
 
 calls! {
-    unary {
-        query_route(QueryRouteRequest) -> QueryRouteResponse = route::query_route;
-        query_assignment(QueryAssignmentRequest) -> QueryAssignmentResponse = route::query_assignment;
-        send_message(SendMessageRequest) -> SendMessageResponse = produce::send;
-        end_transaction(EndTransactionRequest) -> EndTransactionResponse = produce::end_transaction;
-        recall_message(RecallMessageRequest) -> RecallMessageResponse = produce::recall;
-        ack_message(AckMessageRequest) -> AckMessageResponse = consume::ack;
-        change_invisible_duration(ChangeInvisibleDurationRequest) -> ChangeInvisibleDurationResponse
-            = consume::change_invisible_duration;
-        forward_message_to_dead_letter_queue(ForwardMessageToDeadLetterQueueRequest)
-            -> ForwardMessageToDeadLetterQueueResponse = consume::forward_to_dead_letters;
-        sync_lite_subscription(SyncLiteSubscriptionRequest) -> SyncLiteSubscriptionResponse = lite::sync;
-        heartbeat(HeartbeatRequest) -> HeartbeatResponse = session::heartbeat;
-        notify_client_termination(NotifyClientTerminationRequest) -> NotifyClientTerminationResponse
-            = session::terminate;
-    }
-    streams {
-        async fn receive_message(
-            self: Arc<Self>,
-            request: Request<pb::ReceiveMessageRequest>,
-        ) -> GrpcResult<BoxStream<pb::ReceiveMessageResponse>> {
-            let result = match Call::admit(&self, request).await {
-                Ok((call, request)) => consume::receive(&self, &call, request).await,
-                Err(error) => Err(error),
-            };
-            let parts = result.unwrap_or_else(|error| consume::Delivery::failed(self, error));
-            Ok(Response::new(Box::pin(futures_util::stream::iter(parts.map(Ok)))))
-        }
+    SendMessage(SendMessageRequest: Bodies) -> SendMessageResponse = inline produce::send;
+    ReceiveMessage(ReceiveMessageRequest: Fields) -> Delivery = inline consume::receive;
+    AckMessage(AckMessageRequest: Fields) -> AckMessageResponse = inline consume::ack;
+    ChangeInvisibleDuration(ChangeInvisibleDurationRequest: Fields) -> ChangeInvisibleDurationResponse
+        = inline consume::change_invisible_duration;
+    EndTransaction(EndTransactionRequest: Fields) -> EndTransactionResponse = inline produce::end_transaction;
+    RecallMessage(RecallMessageRequest: Fields) -> RecallMessageResponse = spawned produce::recall;
+    ForwardMessageToDeadLetterQueue(ForwardMessageToDeadLetterQueueRequest: Fields)
+        -> ForwardMessageToDeadLetterQueueResponse = spawned consume::forward_to_dead_letters;
+    QueryRoute(QueryRouteRequest: Fields) -> QueryRouteResponse = spawned route::query_route;
+    QueryAssignment(QueryAssignmentRequest: Fields) -> QueryAssignmentResponse = spawned route::query_assignment;
+    SyncLiteSubscription(SyncLiteSubscriptionRequest: Fields) -> SyncLiteSubscriptionResponse = spawned lite::sync;
+    Heartbeat(HeartbeatRequest: Fields) -> HeartbeatResponse = spawned session::heartbeat;
+    NotifyClientTermination(NotifyClientTerminationRequest: Fields) -> NotifyClientTerminationResponse
+        = spawned session::terminate;
+}
 
-        async fn telemetry(
-            self: Arc<Self>,
-            request: Request<Streaming<pb::TelemetryCommand>>,
-        ) -> GrpcResult<BoxStream<pb::TelemetryCommand>> {
-            Ok(Response::new(session::telemetry(self, request).await))
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn white_list_names_equal_the_protobuf_message_names() {
+        let files = prost_types::FileDescriptorSet::decode(pb::FILE_DESCRIPTOR_SET).unwrap().file;
+        let service = files.iter().flat_map(|file| &file.service).find(|one| one.name() == "MessagingService").unwrap();
+        for (rpc, name) in REQUEST_NAMES.iter().chain(&[("Telemetry", session::Telemetry::NAME)]) {
+            let method = service.method.iter().find(|method| method.name() == *rpc).unwrap();
+            assert_eq!(method.input_type(), format!(".apache.rocketmq.v2.{name}"));
         }
     }
 }

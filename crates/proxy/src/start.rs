@@ -9,8 +9,8 @@ use raptormq_auth::{AccessControl, Credentials, PlainAcl};
 use raptormq_config::{ConfigError, MetricCollectorMode, ProxySettings, TERMINAL};
 use raptormq_metrics::{Exporter, Source};
 use raptormq_remoting::StartError::{Thread, Tls};
-use raptormq_remoting::{Acceptor, ClientOptions, ClientTls, Inbound, Warnings};
-use tokio::sync::{oneshot, watch};
+use raptormq_remoting::{Acceptor, ClientOptions, ClientTls, Inbound};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic_health::server::HealthReporter;
@@ -198,16 +198,10 @@ impl Serving {
         let proxy = Arc::new(context(settings, local, inbound)?);
         let reporter = HealthReporter::new();
         let limits = Arc::new(RequestLimits::new(settings));
-        let ports = Arc::new(Ports {
-            proxy: proxy.clone(),
-            acceptor: acceptor(settings)?,
-            services: Services::new(proxy.clone(), settings, reporter.clone()),
-            remoting: remoting::server(proxy.clone(), limits.clone(), &settings.server)?,
-            connections_max: settings.server.connections_max as usize,
-            connections_rejected: 0.into(),
-            stopping: watch::Sender::new(false),
-            warnings: Warnings::default(),
-        });
+        let acceptor = acceptor(settings)?;
+        let services = Services::new(proxy.clone(), settings, reporter.clone());
+        let remoting = remoting::server(proxy.clone(), limits.clone(), &settings.server)?;
+        let ports = Arc::new(Ports::new(acceptor, services, remoting, settings.server.connections_max as usize));
         let readiness = Arc::new(Readiness::new(&ports, reporter, settings).await);
         if let Some(url) = settings.address_server() {
             tokio::spawn(follow_address_server(proxy.brokers.clone(), url));
@@ -243,6 +237,8 @@ impl Serving {
         // In case the timeout has cut the drain short.
         proxy.consumers.close();
         consume::release_all(proxy).await;
+        proxy.sessions.close();
+        self.ports.close().await;
         proxy.brokers.close();
         self.ports.remoting.shutdown().await;
     }

@@ -69,7 +69,7 @@ async fn create_if_absent(proxy: &Proxy, call: &Call, topic: &str, kind: TopicTy
         let has_lost_race = proxy.brokers.has_topic(first, topic).await.unwrap_or(false);
         return if has_lost_race { Ok(()) } else { Err(failed(first, error)) };
     }
-    let (client_id, user) = (call.client_id.as_str(), call.caller.name());
+    let (client_id, user) = (&*call.client_id, call.caller.name());
     tracing::info!(topic, message_type = %kind, client_id, user, "created a topic for its first send");
     for (broker, result) in others.iter().zip(join_all(others.iter().copied().map(create_on)).await) {
         if let Err(error) = result {

@@ -1,15 +1,11 @@
 //! A consumer's gRPC connection: whether it has ended, and how many bytes it has yet to read.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use hyper::body::{Body, Frame};
 use raptormq_grpc::unstable::Code;
-use tonic::Status;
 
 use super::Consumers;
 use crate::status::{RpcError, require};
@@ -19,7 +15,6 @@ const UNREAD_BYTES_MAX: usize = 64 << 20;
 /// The same limit for all connections together.
 const ALL_UNREAD_BYTES_MAX: usize = 1 << 30;
 
-/// The listener adds it to each request's extensions.
 #[derive(Debug, Default)]
 pub(crate) struct Connection {
     is_ended: AtomicBool,
@@ -28,10 +23,7 @@ pub(crate) struct Connection {
 }
 
 /// Bytes that count as unread until they are dropped.
-struct CountedBytes(Arc<Connection>, Bytes);
-
-/// A response body whose encoded bytes count as unread until they are written, which may be after the call has ended.
-struct CountedBody(Arc<Connection>, tonic::body::Body);
+struct CountedBytes<T: AsRef<[u8]>>(Arc<Connection>, T);
 
 impl Connection {
     pub(crate) fn new(consumers: &Consumers) -> Arc<Connection> {
@@ -52,19 +44,15 @@ impl Connection {
 
     /// The check for pops that have already started. Their limit is higher, because releasing a message costs it a
     /// delivery attempt.
-    pub(super) fn may_deliver(&self) -> Result<(), RpcError> {
+    pub(crate) fn may_deliver(&self) -> Result<(), RpcError> {
         self.check_unread(2)
     }
 
     /// Wraps the bytes so that they count as unread while any slice of them is alive.
-    pub(super) fn counted(self: &Arc<Self>, bytes: Bytes) -> Bytes {
-        self.unread_bytes.fetch_add(bytes.len(), Relaxed);
-        self.all_unread_bytes.fetch_add(bytes.len(), Relaxed);
+    pub(crate) fn counted(self: &Arc<Self>, bytes: impl AsRef<[u8]> + Send + 'static) -> Bytes {
+        self.unread_bytes.fetch_add(bytes.as_ref().len(), Relaxed);
+        self.all_unread_bytes.fetch_add(bytes.as_ref().len(), Relaxed);
         Bytes::from_owner(CountedBytes(self.clone(), bytes))
-    }
-
-    pub(crate) fn counted_body(self: Arc<Self>, body: tonic::body::Body) -> tonic::body::Body {
-        tonic::body::Body::new(CountedBody(self, body))
     }
 
     fn check_unread(&self, factor: usize) -> Result<(), RpcError> {
@@ -83,30 +71,16 @@ impl Connection {
     }
 }
 
-impl AsRef<[u8]> for CountedBytes {
+impl<T: AsRef<[u8]>> AsRef<[u8]> for CountedBytes<T> {
     fn as_ref(&self) -> &[u8] {
-        &self.1
+        self.1.as_ref()
     }
 }
 
-impl Drop for CountedBytes {
+impl<T: AsRef<[u8]>> Drop for CountedBytes<T> {
     fn drop(&mut self) {
         let CountedBytes(connection, bytes) = self;
-        connection.unread_bytes.fetch_sub(bytes.len(), Relaxed);
-        connection.all_unread_bytes.fetch_sub(bytes.len(), Relaxed);
-    }
-}
-
-impl Body for CountedBody {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let CountedBody(connection, body) = self.get_mut();
-        Pin::new(body).poll_frame(context).map_ok(|frame| frame.map_data(|bytes| connection.counted(bytes)))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.1.is_end_stream()
+        connection.unread_bytes.fetch_sub(bytes.as_ref().len(), Relaxed);
+        connection.all_unread_bytes.fetch_sub(bytes.as_ref().len(), Relaxed);
     }
 }

@@ -1,9 +1,15 @@
 //! The proxy's two ports. Each connection is dispatched to [`http2`] or to the remoting server by its first bytes.
-//! [`services`] routes gRPC calls, and [`request_body`] limits their request bodies.
+//!
+//! [`http2`] drives a gRPC connection, with [`socket`] below it and [`wakeups`] to decide what to poll. [`services`]
+//! routes each call, and [`exchange`] runs it: [`request_body`] reads its messages, and [`response`] writes the result.
 
+mod exchange;
 mod http2;
 mod request_body;
+mod response;
 mod services;
+mod socket;
+mod wakeups;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -15,13 +21,17 @@ use raptormq_config::ProxySettings;
 use raptormq_metrics::Connections;
 use raptormq_remoting::{Accepted, Acceptor, Server, Warnings};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
-pub(crate) use self::services::Services;
+pub(crate) use self::exchange::{Method, Reply};
+pub(crate) use self::request_body::Payload;
+pub(crate) use self::services::{Route, Services};
 use crate::{Proxy, StartError};
 
 /// The pause after the system has run out of descriptors or memory for new connections.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);
+/// How long a stopping proxy waits for a blocked I/O thread of the broker to drop its connections.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A port of the proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,20 +68,52 @@ impl Port {
     }
 }
 
+/// How far the proxy has come in stopping.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    Serving,
+    /// Connections get GOAWAY, and finish their open calls.
+    Draining,
+    /// Connections are dropped with their calls.
+    Closed,
+}
+
+impl Phase {
+    async fn reached(self, current: &mut watch::Receiver<Phase>) {
+        drop(current.wait_for(|current| *current >= self).await);
+    }
+}
+
 /// The state that the connections of both ports share.
 pub(crate) struct Ports {
     pub(crate) proxy: Arc<Proxy>,
-    pub(crate) acceptor: Acceptor,
-    pub(crate) services: Services,
+    acceptor: Acceptor,
+    services: Arc<Services>,
     pub(crate) remoting: Server,
-    pub(crate) connections_max: usize,
-    pub(crate) connections_rejected: AtomicU64,
+    connections_max: usize,
+    connections_rejected: AtomicU64,
+    /// A permit for each gRPC connection that may have an HPACK table.
+    header_tables: Semaphore,
     /// Has one receiver for each connection that the remoting server has not adopted.
-    pub(crate) stopping: watch::Sender<bool>,
-    pub(crate) warnings: Warnings,
+    phase: watch::Sender<Phase>,
+    warnings: Warnings,
 }
 
 impl Ports {
+    pub(crate) fn new(acceptor: Acceptor, services: Services, remoting: Server, connections_max: usize) -> Ports {
+        Ports {
+            proxy: services.proxy.clone(),
+            acceptor,
+            services: Arc::new(services),
+            remoting,
+            connections_max,
+            connections_rejected: 0.into(),
+            header_tables: Semaphore::new(http2::HEADER_TABLES_MAX),
+            phase: watch::Sender::new(Phase::Serving),
+            warnings: Warnings::default(),
+        }
+    }
+
     /// Accepts connections until its task is dropped.
     pub(crate) async fn accept(self: Arc<Self>, listener: TcpListener, port: Port) {
         loop {
@@ -81,7 +123,7 @@ impl Ports {
                     self.log_closed(peer, "too many connections; connectionsMax sets the limit");
                 }
                 Ok((stream, peer)) => {
-                    drop(tokio::spawn(self.clone().dispatch(stream, peer, port, self.stopping.subscribe())))
+                    drop(tokio::spawn(self.clone().dispatch(stream, peer, port, self.phase.subscribe())))
                 }
                 // The peer disconnected while it was in the backlog.
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
@@ -97,13 +139,19 @@ impl Ports {
 
     /// Waits until no gRPC connection is left, but no longer than `time`.
     pub(crate) async fn wait_for_departures(&self, time: Duration) {
-        tokio::time::timeout(time, self.stopping.closed()).await.unwrap_or_default();
+        tokio::time::timeout(time, self.phase.closed()).await.unwrap_or_default();
     }
 
     /// Sends GOAWAY to gRPC clients, and waits until their connections have closed.
     pub(crate) async fn drain(&self) {
-        self.stopping.send_replace(true);
-        self.stopping.closed().await;
+        self.phase.send_replace(Phase::Draining);
+        self.phase.closed().await;
+    }
+
+    /// Drops the remaining gRPC connections. Those on the broker's threads would not end with the proxy's runtime.
+    pub(crate) async fn close(&self) {
+        self.phase.send_replace(Phase::Closed);
+        self.wait_for_departures(CLOSE_TIMEOUT).await;
     }
 
     /// The number of connections on both ports, with its limit.
@@ -112,7 +160,7 @@ impl Ports {
     }
 
     fn connections(&self) -> usize {
-        self.stopping.receiver_count() + self.remoting.connections()
+        self.phase.receiver_count() + self.remoting.connections()
     }
 
     fn idle_time(&self) -> Duration {
@@ -124,16 +172,16 @@ impl Ports {
         stream: TcpStream,
         peer: SocketAddr,
         port: Port,
-        mut stopping: watch::Receiver<bool>,
+        mut phase: watch::Receiver<Phase>,
     ) {
         let accepted = tokio::select! {
             accepted = self.acceptor.accept(stream) => accepted,
             () = tokio::time::sleep(self.idle_time()) => return,
-            _ = stopping.wait_for(|is_stopping| *is_stopping) => return,
+            () = Phase::Draining.reached(&mut phase) => return,
         };
         let serves_grpc = port == Port::Grpc || self.proxy.config.enable_remoting_local_proxy_grpc;
         match accepted {
-            Ok(connection @ Accepted { is_http2: true, .. }) if serves_grpc => http2::spawn(self, connection, stopping),
+            Ok(connection @ Accepted { is_http2: true, .. }) if serves_grpc => http2::spawn(self, connection, phase),
             Ok(Accepted { is_http2: true, .. }) => {
                 self.log_closed(peer, "received gRPC on the remoting port, but enableRemotingLocalProxyGrpc=false");
             }

@@ -3,7 +3,7 @@
 //! A session starts with whichever comes first: a Telemetry stream, a heartbeat or a receive. No call depends on an
 //! earlier one, so clients are served immediately after a restart, and by any proxy behind a load balancer.
 //!
-//! [`table`] stores the sessions. [`mod@telemetry`] is a client's stream, on which [`settings`] are exchanged.
+//! [`table`] stores the sessions. [`telemetry`] is a client's stream, on which [`settings`] are exchanged.
 //! [`register`] registers clients with brokers, and [`relay`] forwards the brokers' requests to them. [`identity`]
 //! tells brokers which proxy a client uses.
 
@@ -22,7 +22,7 @@ use raptormq_grpc::unstable::{self as pb, ClientType};
 pub(crate) use self::register::lists_clients;
 pub(crate) use self::relay::{FromBrokers, inbound};
 pub(crate) use self::table::{Presence, Sessions};
-pub(crate) use self::telemetry::telemetry;
+pub(crate) use self::telemetry::Telemetry;
 use crate::access::Want;
 use crate::call::Call;
 use crate::status::RpcError;
@@ -67,7 +67,7 @@ pub(crate) async fn terminate(
 ) -> Result<pb::NotifyClientTerminationResponse, RpcError> {
     check_group(call, &request.group)?;
     let subscriber = proxy.sessions.terminate(call)?;
-    tracing::debug!(client_id = call.client_id, "gRPC client terminated");
+    tracing::debug!(client_id = &*call.client_id, "gRPC client terminated");
     consume::release_client(proxy, &call.client_id);
     // Only here: a client that times out or loses its stream may have moved to another proxy.
     if let Some(subscriber) = subscriber {

@@ -113,7 +113,8 @@ async fn keep_registered(proxy: Arc<Proxy>, broker: String, mut desired: watch::
             registered.lists_clients = None;
         }
         if let Err(error) = registered.update(&proxy, &broker, members).await {
-            if is_new_round {
+            // A stopping proxy closes its connections to the brokers.
+            if is_new_round && !proxy.sessions.is_closed() {
                 tracing::warn!(%error, "cannot register gRPC clients with a broker; its transaction checks are delayed");
             }
             drop(timeout(PAUSE_AFTER_FAILURE, desired.wait_for(|desired| desired.round != round)).await);

@@ -204,6 +204,10 @@ impl Sessions {
         table.sessions.values_mut().for_each(|session| session.streams.clear());
     }
 
+    pub(super) fn is_closed(&self) -> bool {
+        self.table.lock().is_closed
+    }
+
     /// Applies a client's settings. It remains a producer of topics that it has sent to but does not list.
     pub(super) fn apply_settings(&self, call: &Call, mut roles: Roles) -> Result<(), RpcError> {
         self.update(call, |known| {
@@ -369,7 +373,7 @@ impl Table {
 impl Client {
     fn new(call: &Call, roles: Roles) -> Arc<Client> {
         Arc::new(Client {
-            id: call.client_id.as_str().into(),
+            id: call.client_id.clone(),
             address: call.peer.client,
             language: call.language,
             version: call.version,

@@ -1,15 +1,12 @@
-//! A client's Telemetry stream. It needs no task: polling for responses also reads what the client sends.
+//! A client's Telemetry stream: handles the client's commands, and queues those for the client.
 
 use std::sync::{Arc, Weak};
 
-use futures_util::stream;
 use parking_lot::Mutex;
 use prost::Message as _;
 use raptormq_grpc::unstable::telemetry_command::Command;
 use raptormq_grpc::unstable::{self as pb, Code, TelemetryCommand};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tonic::Streaming;
-use tonic::codegen::BoxStream;
 
 use super::settings;
 use crate::Proxy;
@@ -42,30 +39,20 @@ struct State {
     waiters: Vec<(String, oneshot::Sender<TelemetryCommand>)>,
 }
 
-struct Telemetry {
+/// An open stream, which the transport drives.
+pub(crate) struct Telemetry {
     proxy: Arc<Proxy>,
     call: Call,
-    incoming: Streaming<TelemetryCommand>,
     commands: mpsc::UnboundedReceiver<Waiting>,
     outbox: Weak<Outbox>,
     has_failed: bool,
 }
 
-/// Returns before anything is read: some clients send their settings only when they have the response headers.
-pub(crate) async fn telemetry(
-    proxy: Arc<Proxy>,
-    request: tonic::Request<Streaming<TelemetryCommand>>,
-) -> BoxStream<TelemetryCommand> {
-    match Call::admit(&proxy, request).await.and_then(|(call, incoming)| Telemetry::open(proxy, call, incoming)) {
-        Ok(open) => {
-            Box::pin(stream::unfold(open, |mut open| async move { open.next().await.map(|next| (next, open)) }))
-        }
-        Err(error) => Box::pin(stream::iter([Ok(error_command(error))])),
-    }
-}
-
 impl Telemetry {
-    fn open(proxy: Arc<Proxy>, call: Call, incoming: Streaming<TelemetryCommand>) -> Result<Box<Telemetry>, RpcError> {
+    /// The name of the call in white lists.
+    pub(crate) const NAME: &str = "TelemetryCommand";
+
+    pub(crate) fn open(proxy: Arc<Proxy>, call: Call) -> Result<Box<Telemetry>, RpcError> {
         let (sender, commands) = mpsc::unbounded_channel();
         let capacity = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
         let owned =
@@ -74,32 +61,33 @@ impl Telemetry {
         if !proxy.sessions.stream_opened(&call, owned)? {
             proxy.consumers.renewals.doubt_all(&call.client_id);
         }
-        Ok(Box::new(Telemetry { proxy, call, incoming, commands, outbox, has_failed: false }))
+        Ok(Box::new(Telemetry { proxy, call, commands, outbox, has_failed: false }))
     }
 
-    async fn next(&mut self) -> Option<Result<TelemetryCommand, tonic::Status>> {
-        while !self.has_failed {
-            let received = tokio::select! {
-                waiting = self.commands.recv() => return waiting.map(|waiting| Ok(waiting.0)),
-                received = self.incoming.message() => match received {
-                    Ok(received) => Box::new(received?),
-                    Err(status) => return Some(Err(status)),
-                },
-            };
-            // Boxed to keep the future of an idle stream small.
-            if let Some(response) = Box::pin(self.handle(*received)).await {
-                return Some(response);
-            }
-        }
-        None
+    /// The last command of a stream that is rejected.
+    pub(crate) fn failure(error: RpcError) -> TelemetryCommand {
+        TelemetryCommand { status: Some(error.into()), command: None }
     }
 
-    /// Handles a command from the client, and returns the response if it needs one.
-    async fn handle(&mut self, received: TelemetryCommand) -> Option<Result<TelemetryCommand, tonic::Status>> {
-        let outbox = self.outbox.upgrade()?;
+    /// Whether the stream must end, because the client has been sent a [`Telemetry::failure`].
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// Waits for a command for the client. Returns `None` when the session has ended the stream.
+    pub(crate) async fn queued(&mut self) -> Option<TelemetryCommand> {
+        self.commands.recv().await.map(|waiting| waiting.0)
+    }
+
+    /// Handles a command from the client, and returns the response if it needs one. An error ends the stream.
+    pub(crate) async fn handle(
+        &mut self,
+        received: TelemetryCommand,
+    ) -> Result<Option<TelemetryCommand>, tonic::Status> {
+        let Some(outbox) = self.outbox.upgrade() else { return Ok(None) };
         let Some(Command::Settings(received)) = received.command else {
             outbox.handle_result(received);
-            return None;
+            return Ok(None);
         };
         let error = match settings::exchange(&self.proxy, &self.call, received).await {
             Ok(settings) => {
@@ -108,21 +96,22 @@ impl Telemetry {
                     state.to_repeat = Some(Box::new(settings.clone()));
                 }
                 state.has_settings = true;
-                return Some(Ok(command(Command::Settings(settings))));
+                return Ok(Some(command(Command::Settings(settings))));
             }
             Err(error) => error,
         };
-        tracing::debug!(client_id = self.call.client_id, ?error, "client settings rejected");
+        tracing::debug!(client_id = &*self.call.client_id, ?error, "client settings rejected");
         let text = format!("process client telemetryCommand failed. {error}");
-        let last = match error.code {
-            Code::Unauthorized => Ok(error_command(error)),
+        match error.code {
+            Code::Unauthorized => {
+                self.has_failed = true;
+                Ok(Some(Telemetry::failure(error)))
+            }
             code if code < Code::TooManyRequests => Err(tonic::Status::invalid_argument(text)),
             // The client continues with its current settings, and keeps its stream.
-            _ if outbox.has_settings() => return None,
+            _ if outbox.has_settings() => Ok(None),
             _ => Err(tonic::Status::unavailable(text)),
-        };
-        self.has_failed = true;
-        Some(last)
+        }
     }
 }
 
@@ -196,8 +185,4 @@ impl Outbox {
 
 fn command(command: Command) -> TelemetryCommand {
     TelemetryCommand { status: Some(pb::Status::ok()), command: Some(command) }
-}
-
-fn error_command(error: RpcError) -> TelemetryCommand {
-    TelemetryCommand { status: Some(error.into()), command: None }
 }

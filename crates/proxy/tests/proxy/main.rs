@@ -20,3 +20,4 @@ mod signatures;
 mod stopping;
 mod support;
 mod transactions;
+mod transport;

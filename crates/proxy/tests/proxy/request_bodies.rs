@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use hyper::body::{Body, Frame};
+use http_body::{Body, Frame};
 use raptormq_grpc::unstable::messaging_service_server::SERVICE_NAME;
 use raptormq_testkit::TIMEOUT;
 use tokio::time::timeout;
