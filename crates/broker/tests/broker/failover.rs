@@ -1,5 +1,6 @@
 //! The state that survives a change of the elected master, in DLedger mode and in controller mode.
 
+use std::path::Path;
 use std::time::Duration;
 
 use raptormq_auth::Credentials;
@@ -33,6 +34,7 @@ pub(crate) use in_both_modes;
 
 in_both_modes! {
     the_next_master_has_all_that_the_dead_one_acknowledged,
+    renewals_are_not_logged_and_the_next_master_grants_a_lock_one_more_lifetime,
     the_next_master_checks_open_transactions_and_commits_none_twice,
     with_accounts_every_member_checks_permissions_and_nobody_reads_the_metadata,
     a_master_that_is_stopped_forwards_to_its_successor_until_its_producers_have_left,
@@ -68,6 +70,43 @@ async fn the_next_master_has_all_that_the_dead_one_acknowledged(mode: Mode) {
     assert_eq!(group.bodies("T", 0).await, ["plain"]);
     assert_eq!(group.bodies("T", 1).await, ["delayed"]);
     assert_eq!(group.bodies("%RETRY%g", 0).await, ["plain"]);
+}
+
+async fn renewals_are_not_logged_and_the_next_master_grants_a_lock_one_more_lifetime(mode: Mode) {
+    let mut group = Group::in_mode(mode, 3, |settings| {
+        // Each new log file begins with a snapshot, which names the holders.
+        settings.store.mapped_file_size_commit_log = 1 << 20;
+    });
+    for _ in 0..6 {
+        group.clock.advance(20_000);
+        assert!(group.is_locked_for("first-holder").await);
+    }
+    let master = group.settled().await;
+    let log = Path::new(&group.rigs[master].settings.store.store_path_root_dir).join("commitlog/00000000000000000000");
+    let log = String::from_utf8_lossy(&std::fs::read(log).unwrap()).into_owned();
+    let changes = log.split("SNAPSHOT").flat_map(|part| part.rsplit("CHANGES").skip(1));
+    assert!(changes.filter(|entry| entry.contains("first-holder")).count() <= 1);
+    assert!(log.contains("first-holder"));
+
+    // The holder dies with the master, 59 s after its last renewal.
+    group.clock.advance(59_000);
+    group.rigs[master].kill();
+    assert!(!group.is_locked_for("second").await);
+    group.rigs[master].start();
+    group.clock.advance(60_000);
+    assert!(!group.is_locked_for("second").await);
+    until("the lock expires", async || {
+        group.clock.advance(11_000);
+        group.is_locked_for("second").await
+    })
+    .await;
+
+    group.settled().await;
+    group.rigs.iter_mut().for_each(Rig::kill);
+    group.clock.advance(3_600_000);
+    group.rigs.iter_mut().for_each(Rig::start);
+    assert!(!group.is_locked_for("first-holder").await);
+    assert!(group.is_locked_for("second").await);
 }
 
 async fn the_next_master_checks_open_transactions_and_commits_none_twice(mode: Mode) {
