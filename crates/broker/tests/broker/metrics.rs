@@ -175,7 +175,7 @@ async fn the_limit_and_the_switches_cut_the_page() {
     for topic in ["A", "B", "C", "D", "E"] {
         assert!(rig.peer().send(topic, "x").await.is_success());
     }
-    assert_eq!(values(&rig, "rocketmq_messages_in_total"), [3, 1, 1]);
+    assert_eq!(values(&rig, "rocketmq_messages_in_total"), [1, 1, 3]);
     assert!(values(&rig, "rocketmq_storage_size_bytes").is_empty());
 }
 
