@@ -91,6 +91,10 @@ pub(crate) async fn has_message(
     rules: u64,
     deadline: Instant,
 ) -> Result<(), Failure> {
+    // One report confirms many sends, so most of them need not set up a wait.
+    if is_confirmed(core, term, log_end, rules) {
+        return Ok(());
+    }
     let quorum = core.quorum.load_full();
     let quorum = quorum.filter(|quorum| quorum.term.epoch == term.epoch).ok_or_else(unconfirmed)?;
     quorum.has(log_end, rules, deadline).await
@@ -99,12 +103,15 @@ pub(crate) async fn has_message(
 /// Whether a send that was just appended in `term` can be acknowledged without [waiting](has_message).
 #[inline(never)]
 pub(crate) fn has_message_now(core: &Core, term: &Term, log_end: i64) -> bool {
-    let has_topic = |quorum: &Arc<Quorum>| {
-        quorum.term.epoch == term.epoch && quorum.rules.load(Ordering::Acquire) >= core.persister.rules()
-    };
-    term.confirmed().value() >= log_end
-        && core.quorum.load().as_ref().is_some_and(has_topic)
+    is_confirmed(core, term, log_end, core.persister.rules())
         && replicas::check_sync_state_size(core, replicas::sync_state_size_min(&core.settings())).is_ok()
+}
+
+/// Whether the quorum of `term` has its log up to `log_end`, and the topics and groups of version `rules`.
+fn is_confirmed(core: &Core, term: &Term, log_end: i64, rules: u64) -> bool {
+    let has_topic =
+        |quorum: &Arc<Quorum>| quorum.term.epoch == term.epoch && quorum.rules.load(Ordering::Acquire) >= rules;
+    term.confirmed().value() >= log_end && core.quorum.load().as_ref().is_some_and(has_topic)
 }
 
 /// The error for a request that was executed, but may be undone by a failover.

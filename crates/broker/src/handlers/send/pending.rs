@@ -10,13 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::command::SentIds;
 use raptormq_protocol::header::SendMessageResponseHeader;
 use raptormq_remoting::Responder;
 use raptormq_store::Term;
 use tokio::task::spawn_local;
 use tokio::time::Instant;
 
-use super::response::write_sent;
+use super::response::{SendKind, is_usual, push_message_id, write_sent};
 use crate::base::limits::Permit;
 use crate::base::responses::reject_pending;
 use crate::broker::Broker;
@@ -29,13 +30,15 @@ use crate::stats::Unconfirmed;
 /// A send whose response is written after its turn.
 pub(super) struct PendingSend {
     pub(super) responder: Responder,
-    pub(super) message_id: String,
+    /// The offset message ids of a batch. That of a single message follows from `log_offset`.
+    pub(super) batch_ids: Option<String>,
     pub(super) key: String,
-    pub(super) is_recall: bool,
+    pub(super) kind: SendKind,
     pub(super) recall_handle: Option<String>,
     pub(super) is_inner_batch: bool,
     pub(super) queue_id: i32,
     pub(super) queue_offset: i64,
+    pub(super) log_offset: i64,
     /// The log offset after the message.
     pub(super) log_end: i64,
     /// The response code if all remaining waits succeed.
@@ -144,18 +147,28 @@ impl PendingSend {
         // If both failed, RocketMQ reports the replication failure.
         let confirmed = replicated.and(flushed).inspect_err(|code| broker.stats.counters.count_response(*code));
         let code = confirmed.err().unwrap_or(ResponseCode::SUCCESS);
-        if self.is_recall {
+        if self.kind == SendKind::Recall {
             return recall::respond(core, self.responder, code, &self.key);
         }
-        let header = SendMessageResponseHeader {
-            msg_id: &self.message_id,
-            queue_id: self.queue_id,
-            queue_offset: self.queue_offset,
-            transaction_id: (!self.key.is_empty()).then_some(self.key.as_str()),
-            batch_uniq_id: self.is_inner_batch.then_some(self.key.as_str()),
-            recall_handle: self.recall_handle.as_deref(),
-        };
+        let PendingSend { log_offset, queue_id, queue_offset, .. } = self;
+        let key = self.key.as_str();
         self.responder.write_response(|to, out| {
+            if is_usual(code, self.kind, key, out) {
+                let ids = SentIds { opaque: to.opaque, log_offset, queue_id, queue_offset, key };
+                return core.identity.precomputed.load().sent.write(out.buffer(), &ids);
+            }
+            let mut message_ids = self.batch_ids.unwrap_or_default();
+            if message_ids.is_empty() {
+                push_message_id(core, log_offset, &mut message_ids);
+            }
+            let header = SendMessageResponseHeader {
+                msg_id: &message_ids,
+                queue_id,
+                queue_offset,
+                transaction_id: (!key.is_empty()).then_some(key),
+                batch_uniq_id: self.is_inner_batch.then_some(key),
+                recall_handle: self.recall_handle.as_deref(),
+            };
             if let Some(writer) = out.write_response(to, code, replicas::remark(code)) {
                 write_sent(core, writer, &header);
             }

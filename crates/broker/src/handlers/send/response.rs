@@ -97,15 +97,17 @@ pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: AppendedSend
     if is_of_timer || flush == Flush::Waited || staged_response.waits_for_topic || slaves.is_some() || awaits_quorum {
         let pending_send = PendingSend {
             responder: peer.responder(staged_response.to),
-            message_id: message_ids(core, staging, &staged_response, text).to_owned(),
+            batch_ids: (staged_response.kind == SendKind::Batch)
+                .then(|| message_ids(core, staging, &staged_response, text).to_owned()),
             key: key.to_owned(),
-            is_recall: staged_response.kind == SendKind::Recall,
+            kind: staged_response.kind,
             recall_handle: (staged_response.kind == SendKind::Timed)
                 .then(|| recall::handle_of(core, placed.log_offset))
                 .flatten(),
             is_inner_batch: staged_response.is_inner_batch,
             queue_id: staged_response.queue_id,
             queue_offset: placed.queue_offset,
+            log_offset: placed.log_offset,
             log_end: placed.log_end,
             code,
             flush,
@@ -123,8 +125,7 @@ pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: AppendedSend
     if flush == Flush::Late && code == ResponseCode::SUCCESS {
         code = ResponseCode::FLUSH_DISK_TIMEOUT;
     }
-    let is_usual = code == ResponseCode::SUCCESS && staged_response.kind == SendKind::Single && !key.is_empty();
-    if is_usual && out.serialization() == Serialization::Json {
+    if is_usual(code, staged_response.kind, key, out) {
         let PutResult { log_offset, queue_offset, .. } = placed;
         let ids = SentIds {
             opaque: staged_response.to.opaque,
@@ -149,6 +150,15 @@ pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: AppendedSend
     if let Some(writer) = out.write_response(staged_response.to, code, replicas::remark(code)) {
         write_sent(core, writer, &header);
     }
+}
+
+/// Whether a response has the form that [`ReadySent`] writes.
+#[inline(always)]
+pub(super) fn is_usual(code: ResponseCode, kind: SendKind, key: &str, out: &Output) -> bool {
+    code == ResponseCode::SUCCESS
+        && kind == SendKind::Single
+        && !key.is_empty()
+        && out.serialization() == Serialization::Json
 }
 
 /// The offset message ids of a send, separated by commas.
