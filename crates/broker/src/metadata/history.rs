@@ -4,6 +4,8 @@
 //! each move of an offset that is not the result of consuming, and each change of a subscription. Ordinary consumption
 //! records nothing. The oldest records are dropped, and the messages that they cover are then reported as unknown.
 
+mod queue_map;
+
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
@@ -14,6 +16,7 @@ use raptormq_protocol::heartbeat::{EXPRESSION_TAG, SUBSCRIBE_ALL};
 use raptormq_protocol::state::ConsumeMode;
 use serde::{Deserialize, Serialize};
 
+use self::queue_map::QueueMap;
 use super::names;
 
 /// The pairs of a group and a topic that have a history. The messages of further ones are reported as unknown.
@@ -73,7 +76,7 @@ pub(crate) struct History {
     /// The members pass messages to a listener, and change an invisible time only to request a retry.
     pub(crate) is_push: bool,
     /// By queue id: the offset from which the history is complete.
-    known_from: BTreeMap<i32, i64>,
+    known_from: QueueMap<i64>,
     /// Oldest first.
     moves: Vec<Move>,
     periods: Vec<Period>,
@@ -95,7 +98,7 @@ struct Move {
     kind: MoveKind,
     time_ms: i64,
     /// By queue id: the messages between the old and the new offset.
-    queues: BTreeMap<i32, Range<i64>>,
+    queues: QueueMap<Range<i64>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,7 +124,7 @@ struct Period {
     since_ms: i64,
     filters: Vec<Filter>,
     /// By queue id: the messages in flight at its start. Queues that the group had not read are omitted.
-    in_flight: BTreeMap<i32, Range<i64>>,
+    in_flight: QueueMap<Range<i64>>,
 }
 
 /// A subscription's expression. The default is an unknown one.
@@ -264,22 +267,24 @@ impl History {
 
     /// Begins the history of a queue at the group's current offset, unless it has begun.
     pub(crate) fn observe(&mut self, queue_id: i32, offset: i64) {
-        self.is_changed |= !self.known_from.contains_key(&queue_id);
-        self.known_from.entry(queue_id).or_insert(offset);
+        if self.known_from.get(queue_id).is_none() {
+            self.known_from.insert(queue_id, offset);
+            self.is_changed = true;
+        }
     }
 
     /// Records a move over these messages, if there are any.
     pub(crate) fn add(&mut self, kind: MoveKind, queue_id: i32, offsets: Range<i64>, now_ms: i64) {
         self.observe(queue_id, if kind == MoveKind::Rewind { offsets.end } else { offsets.start });
-        let last = self.moves.iter().rposition(|known| known.queues.contains_key(&queue_id));
+        let last = self.moves.iter().rposition(|known| known.queues.get(queue_id).is_some());
         if offsets.is_empty() || self.last_move(queue_id) == Some((kind, offsets.clone())) {
             return;
         }
         self.is_changed = true;
         let is_same = |known: &&mut Move| known.kind == kind && now_ms - known.time_ms < OPERATION_MS_MAX;
         match self.moves[last.map_or(0, |last| last + 1)..].iter_mut().rfind(is_same) {
-            Some(operation) => drop(operation.queues.insert(queue_id, offsets)),
-            None => self.moves.push(Move { kind, time_ms: now_ms, queues: [(queue_id, offsets)].into() }),
+            Some(operation) => operation.queues.insert(queue_id, offsets),
+            None => self.moves.push(Move { kind, time_ms: now_ms, queues: QueueMap::from_iter([(queue_id, offsets)]) }),
         }
         if self.moves.len() > MOVES_MAX {
             let dropped = self.moves.remove(0);
@@ -304,13 +309,13 @@ impl History {
     }
 
     fn last_move(&self, queue_id: i32) -> Option<(MoveKind, Range<i64>)> {
-        self.moves.iter().rev().find_map(|known| Some((known.kind, known.queues.get(&queue_id)?.clone())))
+        self.moves.iter().rev().find_map(|known| Some((known.kind, known.queues.get(queue_id)?.clone())))
     }
 
-    fn forget_before(&mut self, queues: &BTreeMap<i32, Range<i64>>) {
-        for (queue_id, offsets) in queues {
-            let known_from = self.known_from.entry(*queue_id).or_default();
-            *known_from = offsets.end.max(*known_from);
+    fn forget_before(&mut self, queues: &QueueMap<Range<i64>>) {
+        for (queue_id, offsets) in queues.iter() {
+            let known_from = self.known_from.get(queue_id).copied().unwrap_or(0);
+            self.known_from.insert(queue_id, offsets.end.max(known_from));
         }
     }
 
@@ -335,7 +340,7 @@ impl History {
             return;
         }
         self.is_changed = true;
-        self.periods.push(Period { since_ms: now_ms, filters, in_flight: in_flight() });
+        self.periods.push(Period { since_ms: now_ms, filters, in_flight: in_flight().into_iter().collect() });
         if self.periods.len() > PERIODS_MAX {
             self.periods.remove(0);
             self.forget_before(&self.periods[0].in_flight.clone());
@@ -344,7 +349,7 @@ impl History {
 
     /// The filters that may have applied when the group read a message after `since_ms`.
     pub(crate) fn filters_at(&self, queue_id: i32, offset: i64, since_ms: i64) -> Vec<&Filter> {
-        let in_flight = |period: &Period| period.in_flight.get(&queue_id).cloned().unwrap_or(0..0);
+        let in_flight = |period: &Period| period.in_flight.get(queue_id).cloned().unwrap_or(0..0);
         let has_begun = |period: &Period| period.since_ms <= since_ms || offset >= in_flight(period).start;
         let has_ended = |next: &Period| next.since_ms <= since_ms || offset >= in_flight(next).end;
         let applies = |(index, period): &(usize, &Period)| {
@@ -361,9 +366,9 @@ impl History {
 
     /// What has happened to a message, assuming that the group's offset is past it now.
     pub(crate) fn passage(&self, queue_id: i32, offset: i64) -> Passage {
-        let covers = |known: &&Move| known.queues.get(&queue_id).is_some_and(|offsets| offsets.contains(&offset));
+        let covers = |known: &&Move| known.queues.get(queue_id).is_some_and(|offsets| offsets.contains(&offset));
         let moves: Vec<_> = self.moves.iter().filter(covers).map(|known| (known.kind, known.time_ms)).collect();
-        let is_known = self.known_from.get(&queue_id).is_some_and(|from| offset >= *from);
+        let is_known = self.known_from.get(queue_id).is_some_and(|from| offset >= *from);
         // The offset is before the message at first and after each rewind. It was read unless a move comes next.
         let is_read = |next: usize| moves.get(next).is_none_or(|(kind, _)| *kind == MoveKind::Rewind);
         let rewinds =
