@@ -1,5 +1,5 @@
 //! Counts the allocations of the whole process, including background threads, during sends and pulls. The test's client
-//! does not allocate, so the count is the broker's.
+//! does not allocate, so the count is the broker's. Also measures the memory that idle pop groups keep.
 //!
 //! `cargo test -p raptormq-broker --test allocations -- --nocapture` prints the measurements.
 #![allow(clippy::unwrap_used, reason = "tests")]
@@ -12,14 +12,21 @@ use std::time::Instant;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::{CommandWriter, Head};
 use raptormq_protocol::frame::Serialization;
-use raptormq_protocol::header::{Header, PullMessageRequestHeader, SendMessageRequestHeaderV2};
+use raptormq_protocol::header::{
+    AckMessageRequestHeader, Header, PopMessageRequestHeader, PopMessageResponseHeader, PullMessageRequestHeader,
+    SendMessageRequestHeaderV2,
+};
+use raptormq_remoting::Request;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
 mod support;
-use support::{Rig, SUBSCRIPTION};
+use support::{Message, Peer, Rig, SUBSCRIPTION, still_clock, until};
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
+
+/// Held by each test, because the counts are those of the process.
+static MEASURING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// Warm-up requests, during which buffers reach their final size.
 const WARM_UP: usize = 10_000;
@@ -96,6 +103,7 @@ impl Wire {
 
 #[test]
 fn in_the_steady_state_sends_and_pulls_allocate_nothing() {
+    let _alone = MEASURING.blocking_lock();
     let rig = Rig::with(|settings| {
         settings.server.io_threads = 1;
         settings.store.mapped_file_size_commit_log = 1 << 30;
@@ -137,4 +145,73 @@ fn in_the_steady_state_sends_and_pulls_allocate_nothing() {
         failed.extend(counted.into_iter().filter(|made| *made > A_REQUEST_MAX));
     }
     assert!(failed.is_empty(), "{failed:?} allocations a request");
+}
+
+/// Pops up to 32 messages of topic T, at most one from each queue, and acknowledges them.
+async fn pop_and_ack(peer: &Peer, consumer_group: &str) {
+    let pop = PopMessageRequestHeader {
+        consumer_group,
+        topic: "T",
+        queue_id: -1,
+        max_msg_nums: 32,
+        invisible_time: 60_000,
+        ..PopMessageRequestHeader::default()
+    };
+    let response = peer.get(RequestCode::POP_MESSAGE, &pop).await;
+    let PopMessageResponseHeader { pop_time, revive_qid, start_offset_info, .. } = response.header().unwrap();
+    for start in start_offset_info.unwrap_or_default().split_terminator(';') {
+        let queue_id = start.split(' ').nth(1).unwrap().parse().unwrap();
+        let extra_info = &format!("0 {pop_time} 60000 {revive_qid} 0 broker-a {queue_id} 0");
+        let ack = AckMessageRequestHeader {
+            consumer_group,
+            topic: "T",
+            queue_id,
+            extra_info,
+            offset: 0,
+            invisible_time: None,
+        };
+        assert!(peer.get(RequestCode::ACK_MESSAGE, &ack).await.is_success());
+    }
+}
+
+#[tokio::test]
+async fn idle_pop_groups_keep_no_cursors() {
+    const QUEUE_COUNT: usize = 256;
+    /// The bytes allowed for a group's offset in a queue: packed, and shared. A cursor takes more than 400.
+    const PACKED_BYTES_MAX: isize = 48;
+    const SHARED_BYTES_MAX: isize = 250;
+    let _alone = MEASURING.lock().await;
+    let clock = still_clock();
+    let rig = Rig::with_clock(clock.clone(), |settings| settings.broker.revive_interval = 10);
+    let (peer, count) = (rig.peer(), QUEUE_COUNT.to_string());
+    let topic = [("topic", "T"), ("readQueueNums", &count), ("writeQueueNums", &count), ("perm", "6")];
+    let create = Request::new(RequestCode::UPDATE_AND_CREATE_TOPIC).field("topicFilterType", "SINGLE_TAG");
+    assert!(peer.call(topic.iter().fold(create, |request, (key, value)| request.field(key, value))).await.is_success());
+    pop_and_ack(&peer, "first").await;
+    let groups: Vec<_> = (0..200).map(|number| format!("g{number}")).collect();
+    let bytes_per_queue = |region: &Region<'_, System>, group_count: usize| {
+        let stats = region.change();
+        (stats.bytes_allocated as isize - stats.bytes_deallocated as isize) / (group_count * QUEUE_COUNT) as isize
+    };
+
+    // The clock stands still, so nothing is evicted.
+    let region = Region::new(ALLOCATOR);
+    for group in &groups {
+        pop_and_ack(&peer, group).await;
+    }
+    until("empty pops keep packed offsets", async || bytes_per_queue(&region, groups.len()) <= PACKED_BYTES_MAX).await;
+
+    for queue_id in 0..QUEUE_COUNT as i32 {
+        assert!(peer.call(Message::new("T").queue(queue_id).request("x")).await.is_success());
+    }
+    let (region, consuming) = (Region::new(ALLOCATOR), &groups[..16]);
+    for group in consuming.iter().flat_map(|group| [group; QUEUE_COUNT / 32]) {
+        pop_and_ack(&peer, group).await;
+    }
+    assert!(bytes_per_queue(&region, consuming.len()) > SHARED_BYTES_MAX, "consuming creates cursors");
+    until("the cursors are evicted", async || {
+        clock.advance(10_000);
+        bytes_per_queue(&region, consuming.len()) <= SHARED_BYTES_MAX
+    })
+    .await;
 }

@@ -2,17 +2,21 @@
 //! suspended pulls; the requests themselves wait in `pop::polling`.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering, fence};
 
+use foldhash::quality::FixedState;
 use parking_lot::Mutex;
 use raptormq_config::BrokerConfig;
 use raptormq_store::Queue;
 use smallvec::SmallVec;
 use tokio::sync::{Notify, watch};
 
-use super::long_polling::address_of;
 use crate::base::budget::Budget;
+
+/// The table does not shrink while it has no more capacity than this.
+const KEPT_CAPACITY: usize = 256;
 
 /// The type of a request, which determines how it handles available messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,8 +48,25 @@ pub(crate) struct Polls {
 #[derive(Default)]
 struct Table {
     waiting: HashMap<Target, Waiting>,
-    /// Keyed by the memory addresses of the queue and of the signal.
-    signals: BTreeMap<(usize, usize), Arc<Signal>>,
+    signals: Signals,
+}
+
+/// Keyed by the scope and by the memory address of the signal.
+type Signals = BTreeMap<(Scope, usize), Arc<Signal>>;
+
+/// The queues whose appends raise a signal. A request for a whole topic needs one entry, however many queues that has.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Scope {
+    /// A collision only causes a needless pass.
+    topic_hash: u64,
+    /// `None` for all queues.
+    queue_id: Option<i32>,
+}
+
+impl Scope {
+    fn of_topic(topic: &str) -> Scope {
+        Scope { topic_hash: FixedState::default().hash_one(topic), queue_id: None }
+    }
 }
 
 /// The requests of one target.
@@ -98,7 +119,7 @@ impl Polls {
         let Table { waiting, signals } = &mut *table;
         if let Some(waiting) = waiting.get_mut(target).filter(|waiting| waiting.rules < Some(rules)) {
             waiting.rules = Some(rules);
-            waiting.set_queues(signals, queues.collect());
+            waiting.set_queues(signals, target, queues.collect());
         }
         // An append that misses this has already moved the end of its queue, which the next pass sees.
         fence(Ordering::SeqCst);
@@ -111,8 +132,11 @@ impl Polls {
         if let Some(own) = waiting.get_mut(target) {
             *own.count(kind) -= 1;
             if own.pops + own.notifications == 0 {
-                own.set_queues(signals, Vec::new());
+                own.set_queues(signals, target, Vec::new());
                 waiting.remove(target);
+                if waiting.capacity() > KEPT_CAPACITY.max(8 * waiting.len()) {
+                    waiting.shrink_to(2 * waiting.len());
+                }
             }
         }
         self.count.fetch_sub(1, Ordering::SeqCst);
@@ -124,25 +148,32 @@ impl Polls {
     }
 
     /// Wakes the requests on a queue that may have messages to pop.
-    pub(crate) fn wake(&self, queue: &Arc<Queue>) {
-        if self.count.load(Ordering::SeqCst) > 0 {
-            self.wake_between(address_of(queue), address_of(queue));
+    pub(crate) fn wake(&self, queue: &Queue) {
+        if self.count.load(Ordering::SeqCst) == 0 {
+            return;
         }
+        let (whole, table) = (Scope::of_topic(&queue.topic), self.table.lock());
+        let scopes = [whole, Scope { queue_id: Some(queue.queue_id), ..whole }];
+        let found = scopes.into_iter().flat_map(|scope| table.signals.range((scope, 0)..=(scope, usize::MAX)));
+        let signals: SmallVec<[Arc<Signal>; 8]> = found.map(|(_, signal)| signal.clone()).collect();
+        drop(table);
+        signals.iter().for_each(|signal| signal.raise());
     }
 
     /// Wakes all requests, because the rules that allowed them have changed.
     pub(crate) fn wake_all(&self) {
-        self.wake_between(0, usize::MAX);
-    }
-
-    fn wake_between(&self, first: usize, last: usize) {
-        let range = (first, 0)..=(last, usize::MAX);
-        let signals: SmallVec<[Arc<Signal>; 8]> =
-            self.table.lock().signals.range(range).map(|(_, one)| one.clone()).collect();
+        let signals: Vec<_> = self.table.lock().waiting.values().map(|waiting| waiting.signal.clone()).collect();
         for signal in signals {
-            signal.one.notify_one();
-            signal.all.send_replace(());
+            signal.one.notify_waiters();
+            signal.raise();
         }
+    }
+}
+
+impl Signal {
+    fn raise(&self) {
+        self.one.notify_one();
+        self.all.send_replace(());
     }
 }
 
@@ -151,16 +182,27 @@ impl Waiting {
         if kind == Kind::Pop { &mut self.pops } else { &mut self.notifications }
     }
 
-    /// Registers the signal with exactly these queues.
-    fn set_queues(&mut self, signals: &mut BTreeMap<(usize, usize), Arc<Signal>>, queues: Vec<Arc<Queue>>) {
+    /// Registers the signal for exactly these queues of the target and its retry topics.
+    fn set_queues(&mut self, signals: &mut Signals, target: &Target, queues: Vec<Arc<Queue>>) {
         let own = Arc::as_ptr(&self.signal).addr();
         for queue in &queues {
             queue.holds.fetch_add(1, Ordering::SeqCst);
         }
-        for queue in std::mem::replace(&mut self.queues, queues) {
-            signals.remove(&(address_of(&queue), own));
+        let old = std::mem::replace(&mut self.queues, queues);
+        for queue in &old {
             queue.holds.fetch_sub(1, Ordering::SeqCst);
         }
-        signals.extend(self.queues.iter().map(|queue| ((address_of(queue), own), Arc::clone(&self.signal))));
+        for scope in scopes(target, &old) {
+            signals.remove(&(scope, own));
+        }
+        signals.extend(scopes(target, &self.queues).map(|scope| ((scope, own), Arc::clone(&self.signal))));
     }
+}
+
+/// One scope for each topic of these queues.
+fn scopes(target: &Target, queues: &[Arc<Queue>]) -> impl Iterator<Item = Scope> {
+    queues.chunk_by(|one, next| one.topic == next.topic).map(|queues| {
+        let topic = &*queues[0].topic;
+        Scope { queue_id: target.queue_id.filter(|_| topic == target.topic), ..Scope::of_topic(topic) }
+    })
 }

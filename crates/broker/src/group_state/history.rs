@@ -193,7 +193,7 @@ pub(crate) fn in_flight(pops: &Pops, progress: &Progress) -> Range<i64> {
 
 fn all_in_flight(pops: &Pops, group: &str, topic: &str) -> BTreeMap<i32, Range<i64>> {
     let queue_count = pops.core.topics.get(topic).map_or(0, |topic| topic.queue_count());
-    let of_queue = |id| Some((id, in_flight(pops, &*pops.core.offsets.progress(group, topic, id)?)));
+    let of_queue = |id| Some((id, in_flight(pops, &*pops.core.offsets.view(group, topic, id)?)));
     (0..queue_count).filter_map(of_queue).filter(|(_, offsets)| offsets.end > 0).collect()
 }
 

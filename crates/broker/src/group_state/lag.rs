@@ -50,7 +50,7 @@ pub(crate) fn of_topic(pops: &Pops, group: &str, topic: &Topic) -> impl Iterator
 
 /// The lag in one queue, whether the group pulls, pops or has changed between the two. May wait for the disk.
 pub(crate) fn of_queue(pops: &Pops, group: &str, topic: &str, queue_id: i32) -> io::Result<QueueLag> {
-    let progress = pops.core.offsets.progress(group, topic, queue_id);
+    let progress = pops.core.offsets.view(group, topic, queue_id);
     let progress = progress.as_deref();
     let popped = progress.and_then(|progress| pops.position(progress)).unwrap_or_default();
     let offset = popped.next.or_else(|| progress?.consumed()).unwrap_or(0).max(0);

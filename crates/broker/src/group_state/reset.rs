@@ -15,7 +15,7 @@ use super::{history, pop_retry_topics};
 use crate::consume::{long_polling, recreated_topics};
 use crate::core::Core;
 use crate::metadata::names;
-use crate::metadata::offsets::Progress;
+use crate::metadata::offsets::{GroupQueue, Progress};
 use crate::metadata::persister::Table;
 use crate::pop::{Pops, worker};
 
@@ -77,7 +77,8 @@ impl Reset<'_> {
                 let progress = pops.core.offsets.progress_or_new(self.group, &queue.topic, queue.queue_id);
                 let next = pops.offset(&progress).unwrap_or(0);
                 history::note_reset(pops, self.group, &queue.topic, queue.queue_id, offset.max(next));
-                set(pops, &progress, &queue.topic, queue.queue_id, offset.max(next));
+                let retries = GroupQueue { group: self.group, topic: &queue.topic, queue_id: queue.queue_id };
+                set(pops, retries, &progress, offset.max(next));
                 skip_checkpoints(pops, &progress, offset);
                 io::Result::Ok(())
             })?;
@@ -119,18 +120,24 @@ pub(crate) fn clone(pops: &Pops, topic: &str, from: &str, to: &str) -> bool {
     for (queue_id, offset) in source {
         recreated_topics::note_reset(core, topic, to, queue_id);
         history::note_reset(pops, to, topic, queue_id, offset);
-        set(pops, &core.offsets.progress_or_new(to, topic, queue_id), topic, queue_id, offset);
+        let progress = core.offsets.progress_or_new(to, topic, queue_id);
+        set(pops, GroupQueue { group: to, topic, queue_id }, &progress, offset);
     }
     true
 }
 
 /// Stores an offset. A group that pops continues there at once, and its FIFO lock on the queue is released.
-pub(crate) fn set(pops: &Pops, progress: &Progress, topic: &str, queue_id: i32, offset: i64) {
+pub(crate) fn set(pops: &Pops, queue: GroupQueue<'_>, progress: &Arc<Progress>, offset: i64) {
     let core = &*pops.core;
-    if !pops.reset(&core.offsets, progress, offset, core.now_ms()) {
-        return core.offsets.commit_to(progress, offset, core.now_ms());
+    // A notification waits without a cursor.
+    let is_rewind = Some(offset) < progress.consumed();
+    let has_cursor = pops.reset(queue, progress, offset);
+    if !has_cursor {
+        core.offsets.commit_to(progress, offset, core.now_ms());
     }
-    if let Some(queue) = core.store.queue(topic, queue_id) {
+    if (has_cursor || is_rewind)
+        && let Some(queue) = core.store.queue(queue.topic, queue.queue_id)
+    {
         pops.consumers.pop_polls.wake(&queue);
     }
 }
@@ -140,7 +147,7 @@ pub(crate) fn set(pops: &Pops, progress: &Progress, topic: &str, queue_id: i32, 
 pub(super) fn move_consumers(pops: &Pops, group: &str, topic: &str, queue_id: i32, offset: i64) -> bool {
     let core = &*pops.core;
     recreated_topics::note_reset(core, topic, group, queue_id);
-    set(pops, &core.offsets.progress_or_new(group, topic, queue_id), topic, queue_id, offset);
+    set(pops, GroupQueue { group, topic, queue_id }, &core.offsets.progress_or_new(group, topic, queue_id), offset);
     core.offsets.reset(group, topic, queue_id, offset);
     core.store.queue(topic, queue_id).is_some_and(|queue| long_polling::end(&pops.consumers, &queue, group))
 }

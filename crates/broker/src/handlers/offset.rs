@@ -21,7 +21,7 @@ use crate::broker::Broker;
 use crate::consume::start_log;
 use crate::core::Core;
 use crate::group_state;
-use crate::metadata::offsets::QueueOffset;
+use crate::metadata::offsets::{GroupQueue, QueueOffset};
 
 /// QUERY_CONSUMER_OFFSET (14).
 ///
@@ -95,7 +95,10 @@ pub(crate) fn update_consumer_offset(
     }
     group_state::history::note_commit(&broker.pops, &header, call.peer);
     match progress {
-        Some(progress) => group_state::reset::set(&broker.pops, &progress, header.topic, queue_id, offset),
+        Some(progress) => {
+            let queue = GroupQueue { group: header.consumer_group, topic: header.topic, queue_id };
+            group_state::reset::set(&broker.pops, queue, &progress, offset);
+        }
         None => {
             let position = QueueOffset::new(queue_id, offset);
             broker.core.offsets.commit(header.consumer_group, header.topic, position, broker.core.now_ms());

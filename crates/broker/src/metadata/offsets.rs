@@ -1,16 +1,19 @@
 //! The consumer offset of each group in each queue, persisted in `config/consumerOffset.json`.
 //! Java: `offset/ConsumerOffsetManager.java`.
 
+mod row;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use foldhash::quality::RandomState;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use raptormq_protocol::body::{ConsumerOffsetSerializeWrapper, DataVersion, SubscriptionGroupConfig};
 use raptormq_store::Queue;
 
+pub(crate) use self::row::Row;
 use super::history::{Histories, History, MoveKind};
 use super::topics::QUEUES_MAX;
 
@@ -78,6 +81,8 @@ pub(crate) struct Progress {
     /// stays in the table, even as 0: RocketMQ slaves and older RaptorMQ slaves never delete a row, and would keep an
     /// obsolete value.
     skipped: AtomicI64,
+    /// See [`Progress::closed_from`].
+    closed_from: AtomicI64,
     /// An administrator has set `consumed`. Commits are ignored until a pull has reported that to the group, or it
     /// pops.
     is_reset: AtomicBool,
@@ -122,6 +127,7 @@ impl Default for Progress {
             pulled: AtomicI64::new(UNKNOWN),
             pulled_before: AtomicI64::new(UNKNOWN),
             skipped: AtomicI64::new(UNKNOWN),
+            closed_from: AtomicI64::new(UNKNOWN),
             is_reset: AtomicBool::new(false),
             is_current: AtomicBool::new(false),
             lag_bytes: AtomicI64::new(0),
@@ -170,6 +176,16 @@ impl Progress {
     /// moves before it.
     pub(crate) fn skipped(&self) -> i64 {
         self.skipped.load(Ordering::Relaxed).max(0)
+    }
+
+    /// When the group's last pop cursor was evicted, no message from this offset on had an open pop. Not persisted.
+    pub(crate) fn closed_from(&self) -> Option<i64> {
+        known(self.closed_from.load(Ordering::Relaxed))
+    }
+
+    /// Sets [`Progress::closed_from`].
+    pub(crate) fn set_closed_from(&self, offset: Option<i64>) {
+        self.closed_from.store(offset.unwrap_or(UNKNOWN), Ordering::Relaxed);
     }
 
     /// Records a pop: the group is aware of any reset, and earlier pulls are no longer in flight. Returns whether
@@ -242,8 +258,13 @@ fn known(offset: i64) -> Option<i64> {
     (offset != UNKNOWN).then_some(offset)
 }
 
-/// A group's progress in one topic, by queue id.
-type QueueOffsets = RwLock<BTreeMap<i32, Arc<Progress>>>;
+/// A group and a queue that it reads.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct GroupQueue<'a> {
+    pub(crate) group: &'a str,
+    pub(crate) topic: &'a str,
+    pub(crate) queue_id: i32,
+}
 
 /// An offset in one queue of a topic.
 #[derive(Clone, Copy, Debug)]
@@ -261,7 +282,7 @@ impl QueueOffset {
 /// All consumer offsets.
 #[derive(Debug)]
 pub(crate) struct Offsets {
-    table: papaya::HashMap<OwnedKey, Arc<QueueOffsets>, RandomState>,
+    table: papaya::HashMap<OwnedKey, Arc<Row>, RandomState>,
     version: Mutex<DataVersion>,
     /// Commits since the start. As in RocketMQ, the version advances every `version_step` commits.
     commits: AtomicU64,
@@ -303,40 +324,47 @@ impl Offsets {
 
     /// The group's progress in the queue, if it has any.
     pub(crate) fn progress(&self, group: &str, topic: &str, queue_id: i32) -> Option<Arc<Progress>> {
-        self.table.pin().get(&Key { group, topic })?.read().get(&queue_id).cloned()
+        self.table.pin().get(&Key { group, topic })?.progress(queue_id)
+    }
+
+    /// Like [`Offsets::progress`], for a caller that only reads. It unpacks no queue, so the result may be a copy.
+    pub(crate) fn view(&self, group: &str, topic: &str, queue_id: i32) -> Option<Arc<Progress>> {
+        self.table.pin().get(&Key { group, topic })?.view(queue_id)
     }
 
     /// The group's progress in the queue, created if necessary. The caller has checked that the queue exists.
     pub(crate) fn progress_or_new(&self, group: &str, topic: &str, queue_id: i32) -> Arc<Progress> {
+        self.with_row(group, topic, |row| row.progress_or_new(queue_id))
+    }
+
+    /// The group's progress in the topic, created if necessary. The caller has checked that the topic exists.
+    pub(crate) fn row(&self, group: &str, topic: &str) -> Arc<Row> {
+        self.with_row(group, topic, Arc::clone)
+    }
+
+    #[inline]
+    fn with_row<T>(&self, group: &str, topic: &str, work: impl FnOnce(&Arc<Row>) -> T) -> T {
         let pin = self.table.pin();
-        let queues = match pin.get(&Key { group, topic }) {
-            Some(queues) => queues,
+        work(match pin.get(&Key { group, topic }) {
+            Some(row) => row,
             None => pin.get_or_insert_with(OwnedKey { group: group.into(), topic: topic.into() }, Arc::default),
-        };
-        if let Some(progress) = queues.read().get(&queue_id) {
-            return Arc::clone(progress);
-        }
-        Arc::clone(queues.write().entry(queue_id).or_default())
+        })
     }
 
     /// The first queue offset that the group has not consumed, if it has committed one.
     pub(crate) fn get(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
-        self.progress(group, topic, queue_id)?.consumed()
+        self.table.pin().get(&Key { group, topic })?.consumed(queue_id)
     }
 
-    /// Whether the group has an offset in any queue of the topic.
+    /// Whether the group has an offset in any queue of the topic. Tools can commit a negative offset, which means that
+    /// there is none.
     pub(crate) fn has_any(&self, group: &str, topic: &str) -> bool {
-        self.table.pin().get(&Key { group, topic }).is_some_and(|queues| queues.read().values().any(has_begun))
+        self.table.pin().get(&Key { group, topic }).is_some_and(|row| row.has_offset_from(0))
     }
 
     /// Atomically sets these offsets, by queue id, unless the group has any in the topic.
     pub(crate) fn begin_all(&self, group: &str, topic: &str, offsets: &[(i32, i64)]) {
-        let pin = self.table.pin();
-        let key = OwnedKey { group: group.into(), topic: topic.into() };
-        let mut queues = pin.get_or_insert_with(key, Arc::default).write();
-        if !queues.values().any(has_begun) {
-            offsets.iter().for_each(|(queue_id, offset)| self.set(queues.entry(*queue_id).or_default(), *offset));
-        }
+        self.row(group, topic).begin_all(offsets, |progress, offset| self.set(progress, offset));
     }
 
     /// Sets this offset unless the group has one in the queue, and returns the resulting offset.
@@ -400,12 +428,12 @@ impl Offsets {
     /// the messages beyond it are lost, and new ones will reuse their offsets. Returns whether any offset changed.
     pub(crate) fn clamp_to(&self, end_of: impl Fn(&str, i32) -> i64) -> bool {
         let mut is_cut = false;
-        self.for_each(|group, topic, queue_id, progress| {
+        self.update_all(|OwnedKey { group, topic }, queue_id, progress| {
             let end = end_of(topic, queue_id);
             if let Some(offset) = progress.consumed().filter(|offset| *offset > end) {
                 tracing::warn!(
-                    group,
-                    topic,
+                    group = &**group,
+                    topic = &**topic,
                     queue_id,
                     offset,
                     end,
@@ -421,20 +449,20 @@ impl Offsets {
     /// The topics in which the group has committed an offset.
     pub(crate) fn topics_of(&self, group: &str) -> BTreeSet<String> {
         let pin = self.table.pin();
-        let own = pin.iter().filter(|(key, queues)| *key.group == *group && has_consumed(queues));
+        let own = pin.iter().filter(|(key, row)| *key.group == *group && row.has_offset_from(i64::MIN));
         own.map(|(key, _)| key.topic.to_string()).collect()
     }
 
     /// The groups that have committed an offset in the topic.
     pub(crate) fn groups_of(&self, topic: &str) -> BTreeSet<String> {
         let pin = self.table.pin();
-        let own = pin.iter().filter(|(key, queues)| *key.topic == *topic && has_consumed(queues));
+        let own = pin.iter().filter(|(key, row)| *key.topic == *topic && row.has_offset_from(i64::MIN));
         own.map(|(key, _)| key.group.to_string()).collect()
     }
 
     /// The group's committed offsets in the topic, by queue id.
     pub(crate) fn consumed_of(&self, group: &str, topic: &str) -> BTreeMap<i32, i64> {
-        self.table.pin().get(&Key { group, topic }).map(|queues| consumed(queues)).unwrap_or_default()
+        self.table.pin().get(&Key { group, topic }).map(|row| row.collect(Progress::consumed)).unwrap_or_default()
     }
 
     /// Applies these rows. A row of offsets sorts before its row of skipped offsets.
@@ -444,7 +472,7 @@ impl Offsets {
             let Some((topic, group)) = skipped_key.or_else(|| split_key(&key)) else { continue };
             for (queue_id, offset) in queues.into_iter().filter(|(queue_id, _)| (0..QUEUES_MAX).contains(queue_id)) {
                 if skipped_key.is_none() {
-                    self.set(&self.progress_or_new(group, topic, queue_id), offset);
+                    self.with_row(group, topic, |row| row.update(queue_id, |progress| self.set(progress, offset)));
                 } else if let Some(progress) = self.progress(group, topic, queue_id) {
                     progress.skipped.fetch_max(0, Ordering::Relaxed);
                     self.skip_to(&progress, offset);
@@ -455,11 +483,11 @@ impl Offsets {
 
     /// Replaces all skipped offsets with those in another broker's complete table.
     pub(crate) fn replace_skipped(&self, offset_table: &BTreeMap<String, BTreeMap<i32, i64>>) {
-        for (key, queues) in &self.table.pin() {
+        for (key, row) in &self.table.pin() {
             let new = offset_table.get(&(key.joined() + SKIPPED_SUFFIX));
-            for (queue_id, progress) in queues.read().iter() {
-                self.skip_to(progress, new.and_then(|new| new.get(queue_id)).copied().unwrap_or(0));
-            }
+            row.update_all(|queue_id, progress| {
+                self.skip_to(progress, new.and_then(|new| new.get(&queue_id)).copied().unwrap_or(0));
+            });
         }
     }
 
@@ -473,14 +501,14 @@ impl Offsets {
 
     /// Replaces the table, by `topic@group` and queue id, and clears the state derived from local pulls.
     pub(crate) fn replace(&self, offset_table: BTreeMap<String, BTreeMap<i32, i64>>) {
-        for (key, queues) in &self.table.pin() {
+        for (key, row) in &self.table.pin() {
             let new = offset_table.get(&key.joined());
-            for (queue_id, progress) in queues.read().iter() {
-                self.set(progress, new.and_then(|new| new.get(queue_id)).copied().unwrap_or(UNKNOWN));
+            row.update_all(|queue_id, progress| {
+                self.set(progress, new.and_then(|new| new.get(&queue_id)).copied().unwrap_or(UNKNOWN));
                 progress.pulled.store(UNKNOWN, Ordering::Relaxed);
                 progress.pulled_before.store(UNKNOWN, Ordering::Relaxed);
                 progress.is_current.store(false, Ordering::Relaxed);
-            }
+            });
         }
         self.replace_skipped(&offset_table);
         self.apply_rows(offset_table);
@@ -489,21 +517,23 @@ impl Offsets {
     /// The queues with a pending reset, by `topic@group`.
     pub(crate) fn resets(&self) -> BTreeMap<String, BTreeSet<i32>> {
         let mut resets: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
-        for (key, queues) in &self.table.pin() {
-            for (queue_id, _) in queues.read().iter().filter(|(_, progress)| progress.is_reset()) {
-                resets.entry(key.joined()).or_default().insert(*queue_id);
-            }
+        for (key, row) in &self.table.pin() {
+            row.for_each(|queue_id, progress| {
+                if progress.is_reset() {
+                    resets.entry(key.joined()).or_default().insert(queue_id);
+                }
+            });
         }
         resets
     }
 
     /// Replaces the [`resets`](Offsets::resets) with those of another broker.
     pub(crate) fn replace_resets(&self, resets: &BTreeMap<String, BTreeSet<i32>>) {
-        for (key, queues) in &self.table.pin() {
+        for (key, row) in &self.table.pin() {
             let reset = resets.get(&key.joined());
-            for (queue_id, progress) in queues.read().iter() {
-                progress.is_reset.store(reset.is_some_and(|reset| reset.contains(queue_id)), Ordering::Release);
-            }
+            row.update_all(|queue_id, progress| {
+                progress.is_reset.store(reset.is_some_and(|reset| reset.contains(&queue_id)), Ordering::Release);
+            });
         }
     }
 
@@ -540,26 +570,42 @@ impl Offsets {
         count
     }
 
-    /// Calls `each` with the group, topic, queue id and progress of every entry.
+    /// Calls `each` with the group, topic, queue id and [view](Offsets::view) of every entry. It must not use this
+    /// table.
     pub(crate) fn for_each(&self, mut each: impl FnMut(&str, &str, i32, &Progress)) {
-        for (key, queues) in &self.table.pin() {
-            queues.read().iter().for_each(|(queue_id, progress)| each(&key.group, &key.topic, *queue_id, progress));
+        for (key, row) in &self.table.pin() {
+            row.for_each(|queue_id, progress| each(&key.group, &key.topic, queue_id, progress));
         }
     }
 
-    /// Calls `each` with group, topic and the progress by queue id. No lock is held meanwhile.
+    /// Calls `each` with group, topic and the [views](Offsets::view) by queue id. No lock is held meanwhile.
     pub(crate) fn for_each_topic(&self, mut each: impl FnMut(&str, &str, &BTreeMap<i32, Arc<Progress>>)) {
-        for (key, queues) in &self.table.pin() {
-            let queues = queues.read().clone();
-            each(&key.group, &key.topic, &queues);
+        for (key, row) in &self.table.pin() {
+            each(&key.group, &key.topic, &row.views());
         }
     }
 
-    /// Calls `each` with queue id and progress of a group in a topic.
-    pub(crate) fn for_each_of(&self, group: &str, topic: &str, mut each: impl FnMut(i32, &Progress)) {
-        if let Some(queues) = self.table.pin().get(&Key { group, topic }) {
-            queues.read().iter().for_each(|(queue_id, progress)| each(*queue_id, progress));
+    /// Like [`Offsets::for_each`], for a group in a topic.
+    pub(crate) fn for_each_of(&self, group: &str, topic: &str, each: impl FnMut(i32, &Progress)) {
+        if let Some(row) = self.table.pin().get(&Key { group, topic }) {
+            row.for_each(each);
         }
+    }
+
+    fn update_all(&self, mut change: impl FnMut(&OwnedKey, i32, &Progress)) {
+        for (key, row) in &self.table.pin() {
+            row.update_all(|queue_id, progress| change(key, queue_id, progress));
+        }
+    }
+
+    /// Packs the entries that are not in use; see [`row`].
+    pub(crate) fn pack(&self) {
+        self.table.pin().values().for_each(|row| row.pack());
+    }
+
+    /// Forgets what earlier pops have recorded here, because another broker may have served pops since.
+    pub(crate) fn forget_pops(&self) {
+        self.table.pin().values().for_each(|row| row.forget_pops());
     }
 
     /// Records that a group has received messages from a queue.
@@ -590,9 +636,8 @@ impl Offsets {
     /// Removes the group's offset in one queue.
     pub(crate) fn remove_queue(&self, group: &str, topic: &str, queue_id: i32) {
         let (pin, key) = (self.table.pin(), Key { group, topic });
-        let Some(queues) = pin.get(&key) else { return };
-        queues.write().remove(&queue_id);
-        if queues.read().is_empty() {
+        let Some(row) = pin.get(&key) else { return };
+        if row.remove(queue_id) {
             pin.remove(&key);
         }
         self.dirty.store(true, Ordering::Release);
@@ -614,40 +659,19 @@ impl Offsets {
     pub(crate) fn snapshot(&self) -> ConsumerOffsetSerializeWrapper {
         let data_version = Some(*self.version.lock());
         let mut offset_table = BTreeMap::new();
-        for (key, queues) in &self.table.pin() {
-            let skipped = skipped(queues);
+        for (key, row) in &self.table.pin() {
+            let skipped =
+                row.collect(|progress| progress.consumed().and(known(progress.skipped.load(Ordering::Relaxed))));
             if !skipped.is_empty() {
                 offset_table.insert(key.joined() + SKIPPED_SUFFIX, skipped);
             }
-            let queues = consumed(queues);
+            let queues = row.collect(Progress::consumed);
             if !queues.is_empty() {
                 offset_table.insert(key.joined(), queues);
             }
         }
         ConsumerOffsetSerializeWrapper { data_version, offset_table }
     }
-}
-
-fn consumed(queues: &QueueOffsets) -> BTreeMap<i32, i64> {
-    let queues = queues.read();
-    queues.iter().filter_map(|(queue_id, progress)| Some((*queue_id, progress.consumed()?))).collect()
-}
-
-fn skipped(queues: &QueueOffsets) -> BTreeMap<i32, i64> {
-    let queues = queues.read();
-    let begun = queues.iter().filter(|(_, progress)| progress.consumed().is_some());
-    begun
-        .filter_map(|(queue_id, progress)| Some((*queue_id, known(progress.skipped.load(Ordering::Relaxed))?)))
-        .collect()
-}
-
-/// Whether the group has an offset in the queue. Tools can commit a negative offset, which means that there is none.
-fn has_begun(progress: &Arc<Progress>) -> bool {
-    progress.consumed() >= Some(0)
-}
-
-fn has_consumed(queues: &QueueOffsets) -> bool {
-    queues.read().values().any(|progress| progress.consumed().is_some())
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 //! from memory is popped again.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -15,11 +14,14 @@ use super::order::OrderInfo;
 use super::pull_retries::Search;
 use super::record::{PopId, Receipt, Record};
 use super::written_checkpoints::WrittenCheckpoints;
-use crate::metadata::offsets::{Offsets, Progress};
+use crate::metadata::offsets::{GroupQueue, Offsets, Progress};
 
 /// Maximum number of offsets that are acknowledged with one receipt. A pop has 32, but a batch may also name those
 /// between them.
 pub(super) const ACKS_MAX: usize = 1024;
+
+/// How long a cursor is kept for an ordered pop whose messages are all acknowledged. Dropping it rewrites a file.
+const ENDED_ORDER_KEEP_MS: i64 = 60_000;
 
 /// Counts checkpoints and acks in memory: each holds a clone.
 #[derive(Clone, Default)]
@@ -49,8 +51,6 @@ pub(super) struct Cursor {
     pub(super) topic: Arc<str>,
     pub(super) queue_id: i32,
     pub(super) progress: Arc<Progress>,
-    /// The hash of the filter of the last pop that began with this queue. At first it is no possible hash.
-    pub(super) filter_hash: AtomicI64,
     state: Mutex<State>,
     active: Active,
 }
@@ -128,17 +128,31 @@ pub(super) struct Settled {
 }
 
 impl Cursor {
-    pub(super) fn new(group: &str, topic: &str, queue_id: i32, progress: Arc<Progress>, active: Active) -> Cursor {
-        let filter_hash = AtomicI64::new(i64::MIN);
-        Cursor {
-            group: group.into(),
-            topic: topic.into(),
-            queue_id,
-            progress,
-            filter_hash,
-            state: Mutex::default(),
-            active,
-        }
+    /// `since_ms` is the time since which this broker has served all pops.
+    pub(super) fn new(queue: GroupQueue<'_>, progress: Arc<Progress>, active: Active, since_ms: i64) -> Cursor {
+        let GroupQueue { group, topic, queue_id } = queue;
+        let written = WrittenCheckpoints::new(progress.closed_from().map(|offset| (since_ms, offset)));
+        let state = Mutex::new(State { written, ..State::default() });
+        Cursor { group: group.into(), topic: topic.into(), queue_id, progress, state, active }
+    }
+
+    /// Prepares to drop the cursor, and returns whether it had a FIFO entry. Returns `None` if it knows something that
+    /// its [`Progress`] cannot record.
+    pub(super) fn evict(&mut self, now_ms: i64) -> Option<bool> {
+        let state = self.state.get_mut();
+        let has_ended = |info: &OrderInfo| {
+            info.open(state.next.unwrap_or(0)).next().is_none()
+                && now_ms.saturating_sub(info.pop_time_ms) >= ENDED_ORDER_KEEP_MS
+        };
+        let is_idle = !state.has_work()
+            && state.in_flight == 0
+            && state.next >= state.rewound_from
+            && state.search.is_none()
+            && state.order.as_ref().is_none_or(has_ended);
+        is_idle.then(|| {
+            self.progress.set_closed_from(state.written.complete_from());
+            state.order.is_some()
+        })
     }
 
     /// Runs `work` on the locked state, after adopting any offset that a pulling consumer or a tool has stored.
@@ -356,8 +370,7 @@ impl State {
             .max_by_key(|unacked| unacked.pop_time_ms)
         {
             Some(unacked) => Popped::Unacked(unacked),
-            None if self.written.is_complete_for(offset) => Popped::Closed,
-            None => Popped::Unknown,
+            None => Popped::without_open_pop(offset, self.written.complete_from()),
         }
     }
 

@@ -15,16 +15,16 @@ use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
 use raptormq_store::{Filter, GetLimits, GetResult, GetStatus, Queue, QueueType};
 
-use super::cursor::State;
+use super::cursor::{Cursor, State};
 use super::record::{ORDER_QUEUE_ID, Receipt};
-use super::request::{Pop, Selector, Source};
+use super::request::{Pop, Selector};
 use super::{Pops, retry};
 use crate::base::failure::Failure;
 use crate::consume::filter::TagFilter;
 use crate::consume::pop_polling::Kind;
 use crate::consume::start_offsets;
 use crate::core::quorum::{self, Scope};
-use crate::metadata::offsets::ReadActivity;
+use crate::metadata::offsets::{GroupQueue, Progress, ReadActivity, Row};
 use crate::metadata::persister::Table;
 use crate::stats::Counters;
 
@@ -54,6 +54,12 @@ pub(crate) struct Batch {
     pub(crate) counts: BTreeMap<i64, i32>,
     /// The records; those that follow each other in the log are one slice.
     pub(crate) slices: Vec<Bytes>,
+}
+
+/// A queue and the group's cursor in it.
+struct Source<'a> {
+    queue: &'a Arc<Queue>,
+    cursor: Arc<Cursor>,
 }
 
 struct Pass<'a> {
@@ -116,8 +122,8 @@ impl<'a> Pass<'a> {
         }
         let (parts, is_by_priority) = self.pop.allowed.reading_order(number, &pops.core.settings().broker);
         let mut failed = None;
-        for source in parts.into_iter().flatten() {
-            match self.visit(source) {
+        for queue in parts.into_iter().flatten() {
+            match self.visit(queue) {
                 // Switch to the disk path at once, or an uncached queue would starve while other queues have messages
                 // in memory.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock && self.popped.batches.is_empty() => {
@@ -137,13 +143,21 @@ impl<'a> Pass<'a> {
         Ok(Some(self.popped))
     }
 
-    fn visit(&mut self, source: &Source) -> io::Result<()> {
-        let (queue, is_pop) = (&source.queue, self.pop.request.kind == Kind::Pop);
+    fn visit(&mut self, queue: &Arc<Queue>) -> io::Result<()> {
+        let (Pop { request, allowed, .. }, is_pop) = (self.pop, self.pop.request.kind == Kind::Pop);
         let end = self.pops.core.store.visible_end(queue)?;
         self.popped.is_held_back |= end < queue.max_offset();
+        let (group, topic, queue_id) = (&*request.target.group, &*queue.topic, queue.queue_id);
+        let of_retries = (topic != request.target.topic).then(|| self.pops.core.offsets.row(group, topic));
+        let offsets = of_retries.as_ref().unwrap_or(&allowed.offsets);
+        if self.rests_at(offsets, queue, end) {
+            return Ok(());
+        }
+        let cursor = self.pops.cursor_of(GroupQueue { group, topic, queue_id }, &offsets.progress_or_new(queue_id));
+        let source = &Source { queue, cursor };
         if is_pop {
             if source.cursor.progress.note_popped() {
-                self.note_first_pop(source);
+                self.note_first_pop(queue, source.cursor.with(|state| state.next));
             }
             if self.pops.is_acting() && self.repeat(source)? {
                 return Ok(());
@@ -183,6 +197,18 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
+    /// Whether the group has no cursor in the queue and is at its `end`, so that the pass needs no cursor either.
+    fn rests_at(&self, offsets: &Row, queue: &Queue, end: i64) -> bool {
+        let Some(packed) = offsets.packed(queue.queue_id).filter(|packed| packed.consumed == end) else { return false };
+        if !packed.is_popped
+            && self.pop.request.kind == Kind::Pop
+            && offsets.update(queue.queue_id, Progress::note_popped)
+        {
+            self.note_first_pop(queue, Some(end));
+        }
+        true
+    }
+
     /// Whether a notification's tag filter matches none of these messages. A long backlog is assumed to have a match.
     #[cold]
     fn is_filtered_out(&self, queue: &Arc<Queue>, backlog: Range<i64>) -> io::Result<bool> {
@@ -198,14 +224,13 @@ impl<'a> Pass<'a> {
 
     /// Records in the group's history how and from where it reads the queue.
     #[cold]
-    fn note_first_pop(&self, Source { cursor, .. }: &Source) {
-        let (core, is_order) = (&*self.pops.core, self.pop.request.is_order);
-        let (next, now_ms) = (cursor.with(|state| state.next), core.now_ms());
-        core.offsets.histories.change(&cursor.group, &cursor.topic, |history| {
-            history.note_pop(is_order);
+    fn note_first_pop(&self, queue: &Queue, next: Option<i64>) {
+        let (core, request) = (&*self.pops.core, &self.pop.request);
+        core.offsets.histories.change(&request.target.group, &queue.topic, |history| {
+            history.note_pop(request.is_order);
             if let Some(next) = next {
-                history.observe(cursor.queue_id, next);
-                history.note_read_from(cursor.queue_id, next, now_ms);
+                history.observe(queue.queue_id, next);
+                history.note_read_from(queue.queue_id, next, core.now_ms());
             }
         });
     }
@@ -213,7 +238,7 @@ impl<'a> Pass<'a> {
     /// At an [acting](super::acting_master) master: redelivers messages whose invisible time has expired from their own
     /// queue. Returns whether there were any; a response has only one batch for each queue.
     #[cold]
-    fn repeat(&mut self, source: &Source) -> io::Result<bool> {
+    fn repeat(&mut self, source: &Source<'_>) -> io::Result<bool> {
         let Some((old, offsets)) = source.cursor.with(|state| state.first_due()) else { return Ok(false) };
         let left_ms = old.due_ms().saturating_sub(self.popped.receipt.pop_time_ms);
         let Some(&from) =
@@ -225,8 +250,8 @@ impl<'a> Pass<'a> {
         // Only consecutive offsets: the messages in the gaps are acknowledged.
         let count = offsets.iter().zip(from..).take_while(|(offset, next)| *offset == next).count();
         let result =
-            self.read(&source.queue, from, GetLimits { count: count.min(self.remaining.count), ..self.remaining })?;
-        let batch = Batch::new(&source.queue, from, &result);
+            self.read(source.queue, from, GetLimits { count: count.min(self.remaining.count), ..self.remaining })?;
+        let batch = Batch::new(source.queue, from, &result);
         let (buffer, new) = (&self.pops.buffer, Receipt { start_offset: from, ..self.popped.receipt });
         let is_taken = source.cursor.with(|state| {
             if !state.holds(old, from) {
@@ -276,7 +301,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Sets the group's first offset.
-    fn begin(&self, Source { queue, cursor }: &Source) -> io::Result<()> {
+    fn begin(&self, Source { queue, cursor }: &Source<'_>) -> io::Result<()> {
         let pops = self.pops;
         let offset = start_offsets::begin(&pops.consumers, &cursor.group, queue, self.pop.request.from_start)?;
         // The cursor is no longer in the table if the offsets were deleted meanwhile.
@@ -332,7 +357,7 @@ impl<'a> Pass<'a> {
         true
     }
 
-    fn add(&mut self, Source { queue, cursor }: &Source, mut batch: Batch, result: &GetResult) {
+    fn add(&mut self, Source { queue, cursor }: &Source<'_>, mut batch: Batch, result: &GetResult) {
         let (pops, request) = (self.pops, &self.pop.request);
         self.remaining.count = self.remaining.count.saturating_sub(result.count);
         self.remaining.bytes = self.remaining.bytes.saturating_sub(result.bytes);
@@ -340,7 +365,7 @@ impl<'a> Pass<'a> {
         Counters::add(&pops.stats.counters.messages_out, result.count as u64);
         if cursor.progress.note_read(result.count, result.bytes, Duration::ZERO) {
             let (group, progress) = (self.pop.allowed.group.clone(), cursor.progress.clone());
-            pops.core.offsets.record_activity(ReadActivity { group, queue: queue.clone(), progress });
+            pops.core.offsets.record_activity(ReadActivity { group, queue: Arc::clone(queue), progress });
         }
         let (config, origin) = (&pops.core.settings().broker, request.target.topic.as_str());
         if request.kind == Kind::Pop && queue.topic != origin && !config.pop_response_return_actual_retry_topic {

@@ -12,7 +12,7 @@ use raptormq_protocol::hash::java_hash;
 use raptormq_store::{Boundary, Queue};
 
 use super::record::{ACK_TAGS, CHECKPOINT_TAG, PopId, Record};
-use super::{Pops, address_of, revive};
+use super::{Pops, revive};
 use crate::core::Core;
 use crate::metadata::names::TIMER_TOPIC;
 use crate::metadata::offsets::Progress;
@@ -48,22 +48,31 @@ pub(crate) enum Popped {
     Unknown,
 }
 
+impl Popped {
+    /// The state of a message that has no open pop in memory, which is complete from the offset `complete_from` on.
+    pub(super) fn without_open_pop(offset: i64, complete_from: Option<i64>) -> Popped {
+        if complete_from.is_some_and(|from| offset >= from) { Popped::Closed } else { Popped::Unknown }
+    }
+}
+
 impl Pops {
     /// Looks for the open pop of a message.
     pub(crate) fn popped(&self, progress: &Progress, offset: i64) -> Popped {
         // While the worker rests, a message that it has revived is in its retry topic.
         let worker = self.worker.lock();
-        let cursors = self.cursors.pin();
-        match cursors.get(&address_of(progress)).map(|cursor| cursor.with(|state| state.popped(offset))) {
-            Some(Popped::Closed) if worker.is_failing => Popped::Unknown,
-            popped => popped.unwrap_or(Popped::Unknown),
+        let popped = match self.cursors.get(progress) {
+            Some(cursor) => cursor.with(|state| state.popped(offset)),
+            None => Popped::without_open_pop(offset, progress.closed_from()),
+        };
+        match popped {
+            Popped::Closed if worker.is_failing => Popped::Unknown,
+            popped => popped,
         }
     }
 
-    /// Whether the group's last read of the queue was an ordered pop.
+    /// Whether the group's last read of the queue was an ordered pop that is open or recent.
     pub(crate) fn is_ordered(&self, progress: &Progress) -> bool {
-        let cursors = self.cursors.pin();
-        cursors.get(&address_of(progress)).is_some_and(|cursor| cursor.with(|state| state.order.is_some()))
+        self.cursors.get(progress).is_some_and(|cursor| cursor.with(|state| state.order.is_some()))
     }
 }
 
@@ -148,7 +157,7 @@ impl PopLog {
         let own = self.checkpoints.iter().filter(|(key, _)| is_own(key));
         let (key @ (id, offset), unacked) = own.max_by_key(|(_, unacked)| unacked.pop_time_ms)?;
         let progress = pops.core.offsets.progress(group, message.topic, message.queue_id);
-        let cursor = progress.and_then(|progress| pops.cursors.pin().get(&address_of(&progress)).cloned());
+        let cursor = progress.and_then(|progress| pops.cursors.get(&progress));
         let is_buffered = cursor.is_some_and(|cursor| cursor.with(|state| state.has_buffered_ack(id, *offset)));
         (!is_buffered && !self.acks.contains(key)).then_some(*unacked)
     }

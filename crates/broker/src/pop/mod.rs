@@ -5,7 +5,7 @@
 //! writes it and its later acks to the log, as timer messages in RocketMQ's format ([`record`]). When they are due they
 //! are matched in the revive topic, and [`revive`] stores the unacknowledged messages in the group's [`retry`] topic.
 //! Ordered pops ([`order`]) block their queue instead. An [`acting_master`] serves pops from memory alone.
-//! [`inspect`] tells whether a message is acknowledged.
+//! [`inspect`] tells whether a message is acknowledged. Only queues in use have a cursor ([`cursors`]).
 //!
 //! Layer: above `consume` and `deferred`. Its state is [`Pops`]. Requests are decoded in `handlers::pop` and
 //! `handlers::ack`.
@@ -13,6 +13,7 @@
 pub(crate) mod ack;
 pub(crate) mod acting_master;
 mod cursor;
+mod cursors;
 pub(crate) mod fetch;
 pub(crate) mod inspect;
 pub(crate) mod order;
@@ -28,13 +29,13 @@ pub(crate) mod worker;
 mod written_checkpoints;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 
-use foldhash::quality::RandomState;
 use parking_lot::Mutex;
 use raptormq_protocol::code::ResponseCode;
 
 use self::cursor::{Active, Buffer, Cursor};
+use self::cursors::Cursors;
 use self::order::OrderTable;
 use self::pull_retries::Poppers;
 use self::withdrawal::Withdrawals;
@@ -43,7 +44,7 @@ use crate::base::failure::{self, Failure};
 use crate::consume::Consumers;
 use crate::core::Core;
 use crate::deferred::Deferred;
-use crate::metadata::offsets::{Offsets, Progress};
+use crate::metadata::offsets::{GroupQueue, Offsets, Progress};
 use crate::stats::Stats;
 
 /// The master's state for the groups that pop.
@@ -56,9 +57,9 @@ pub(crate) struct Pops {
     /// Held while an operator skips a message, so that a repeated request stores no second dead letter. It is taken
     /// before any other lock.
     pub(crate) skipping: Mutex<()>,
-    /// Keyed by the memory address of the [`Progress`] that each cursor keeps alive, so there is at most one cursor per
-    /// consumer offset.
-    cursors: papaya::HashMap<usize, Arc<Cursor>, RandomState>,
+    cursors: Cursors,
+    /// Since when this broker has served all pops.
+    since_ms: AtomicI64,
     active: Active,
     poppers: Poppers,
     buffer: Buffer,
@@ -91,10 +92,11 @@ impl Pops {
             core: Arc::clone(&deferred.core),
             stats: Arc::clone(&deferred.stats),
             consumers: Arc::clone(&deferred.consumers),
+            since_ms: AtomicI64::new(deferred.core.now_ms()),
             deferred,
             withdrawals: Withdrawals::default(),
             skipping: Mutex::default(),
-            cursors: papaya::HashMap::default(),
+            cursors: Cursors::default(),
             active: Active::default(),
             poppers: Poppers::default(),
             buffer: Buffer::default(),
@@ -132,36 +134,59 @@ impl Pops {
     fn set_acting(&self, is_acting: bool) {
         self.is_acting.store(is_acting, Ordering::Release);
         if !is_acting {
+            self.forget_evicted();
             self.forget(|_| true);
         }
         self.consumers.pop_polls.wake_all();
     }
 
     fn cursor(&self, offsets: &Offsets, group: &str, topic: &str, queue_id: i32) -> Arc<Cursor> {
-        let progress = offsets.progress_or_new(group, topic, queue_id);
-        let address = address_of(&progress);
-        let new = || Arc::new(Cursor::new(group, topic, queue_id, progress, self.active.clone()));
-        Arc::clone(self.cursors.pin().get_or_insert_with(address, new))
+        self.cursor_of(GroupQueue { group, topic, queue_id }, &offsets.progress_or_new(group, topic, queue_id))
+    }
+
+    /// The cursor for the group's shared progress in the queue, created if necessary.
+    fn cursor_of(&self, queue: GroupQueue<'_>, progress: &Arc<Progress>) -> Arc<Cursor> {
+        let new = || Cursor::new(queue, progress.clone(), self.active.clone(), self.since_ms.load(Ordering::Relaxed));
+        self.cursors.get_or_insert(progress, new)
+    }
+
+    /// Drops the cursors that are not in use, and packs their offsets.
+    fn evict(&self) {
+        let now_ms = self.core.now_ms();
+        self.cursors.evict(|cursor| {
+            let had_order = cursor.evict(now_ms);
+            if had_order == Some(true) {
+                self.order_changed();
+            }
+            had_order.is_some()
+        });
+        self.core.offsets.pack();
+    }
+
+    /// Forgets what evicted cursors have left in the offset table.
+    fn forget_evicted(&self) {
+        self.since_ms.store(self.core.now_ms(), Ordering::Relaxed);
+        self.core.offsets.forget_pops();
     }
 
     /// A group's offset as reported to clients and tools. For a group that pops it is the next offset to pop, which is
     /// ahead of the stored one while checkpoints are only in memory.
     pub(crate) fn offset(&self, progress: &Progress) -> Option<i64> {
-        match self.cursors.pin().get(&address_of(progress)) {
+        match self.cursors.get(progress) {
             Some(cursor) => cursor.with(|state| state.next),
             None => progress.consumed(),
         }
     }
 
-    /// The group's pop position; `None` if the group does not pop from that queue.
+    /// The group's pop position; `None` if the stored offset says everything.
     pub(crate) fn position(&self, progress: &Progress) -> Option<PopPosition> {
-        let cursors = self.cursors.pin();
-        Some(cursors.get(&address_of(progress))?.with(|state| state.position(progress.skipped())))
+        Some(self.cursors.get(progress)?.with(|state| state.position(progress.skipped())))
     }
 
     /// Messages that were popped and not acknowledged or revived; `None` if the group does not pop from that queue.
     pub(crate) fn in_flight(&self, progress: &Progress) -> Option<usize> {
-        Some(self.cursors.pin().get(&address_of(progress))?.with(|state| state.in_flight))
+        let of_cursor = self.cursors.get(progress).map(|cursor| cursor.with(|state| state.in_flight));
+        of_cursor.or(progress.is_popped().then_some(0))
     }
 
     /// Checkpoints and acks in memory.
@@ -171,19 +196,17 @@ impl Pops {
 
     /// Queues in which a group has popped beyond its stored offset.
     pub(crate) fn unstored_offset_count(&self) -> usize {
-        self.cursors
-            .pin()
-            .values()
-            .filter(|cursor| cursor.with(|state| state.next) > cursor.progress.consumed())
-            .count()
+        self.cursors.all().filter(|cursor| cursor.with(|state| state.next) > cursor.progress.consumed()).count()
     }
 
     /// Stores the offset at which the group continues. Does nothing and returns `false` if it does not pop from that
     /// queue.
-    pub(crate) fn reset(&self, offsets: &Offsets, progress: &Progress, offset: i64, now_ms: i64) -> bool {
-        let cursors = self.cursors.pin();
-        let Some(cursor) = cursors.get(&address_of(progress)) else { return false };
-        if cursor.reset(offsets, offset, now_ms) {
+    pub(crate) fn reset(&self, queue: GroupQueue<'_>, progress: &Arc<Progress>, offset: i64) -> bool {
+        // Only a cursor remembers a rewind.
+        let cursor =
+            if progress.is_popped() { Some(self.cursor_of(queue, progress)) } else { self.cursors.get(progress) };
+        let Some(cursor) = cursor else { return false };
+        if cursor.reset(&self.core.offsets, offset, self.core.now_ms()) {
             self.order_changed();
         }
         true
@@ -191,10 +214,13 @@ impl Pops {
 
     /// Whether these new offsets undo a rewind: the group has not caught up since, and moves no farther than it was.
     pub(crate) fn undoes_rewind(&self, offsets: impl Iterator<Item = (Arc<Progress>, i64)>) -> bool {
-        let (cursors, mut is_rewound) = (self.cursors.pin(), false);
+        let mut is_rewound = false;
         for (progress, offset) in offsets {
-            let Some(cursor) = cursors.get(&address_of(&progress)) else { continue };
-            let (next, before) = cursor.with(|state| (state.next, state.rewound_from));
+            let (next, before) = match self.cursors.get(&progress) {
+                Some(cursor) => cursor.with(|state| (state.next, state.rewound_from)),
+                None if progress.is_popped() => (progress.consumed(), None),
+                None => continue,
+            };
             if Some(offset) > next.max(before) {
                 return false;
             }
@@ -206,16 +232,15 @@ impl Pops {
     /// Forgets the pops of topics and groups whose offsets were deleted.
     pub(crate) fn forget_deleted(&self, offsets: &Offsets) {
         self.forget(|cursor| {
-            let current = offsets.progress(&cursor.group, &cursor.topic, cursor.queue_id);
+            let current = offsets.view(&cursor.group, &cursor.topic, cursor.queue_id);
             !current.is_some_and(|current| Arc::ptr_eq(&current, &cursor.progress))
         });
     }
 
     fn forget(&self, chosen: impl Fn(&Cursor) -> bool) {
-        let cursors = self.cursors.pin();
-        for (address, cursor) in cursors.iter().filter(|(_, cursor)| chosen(cursor)) {
-            cursors.remove(address);
-            // The map drops the cursor later, but retiring it releases its buffer capacity now.
+        for cursor in self.cursors.all().filter(|cursor| chosen(cursor)) {
+            self.cursors.remove(&cursor);
+            // A request may keep the cursor alive, but retiring it releases its buffer capacity now.
             if cursor.retire() {
                 self.order_changed();
             }
@@ -233,7 +258,7 @@ impl Pops {
 
     pub(crate) fn order_table(&self) -> OrderTable {
         let mut all = OrderTable::default();
-        for cursor in self.cursors.pin().values() {
+        for cursor in self.cursors.all() {
             if let Some(info) = cursor.with(|state| state.order.clone()) {
                 let key = format!("{}@{}", cursor.topic, cursor.group);
                 all.table.entry(key).or_default().insert(cursor.queue_id, info);
@@ -243,17 +268,17 @@ impl Pops {
     }
 }
 
-fn address_of(progress: &Progress) -> usize {
-    std::ptr::from_ref(progress).addr()
-}
-
 /// Called after a role change. Earlier pops only count as far as the log, the stored offsets and the FIFO table record
 /// them.
 pub(crate) fn role_changed(pops: &Pops) {
     let core = &*pops.core;
-    *pops.worker.lock() = Worker::default();
+    // Under the worker's lock, so that no cursor of the last term is evicted meanwhile.
+    let mut worker = pops.worker.lock();
+    *worker = Worker::default();
     pops.is_acting.store(false, Ordering::Release);
+    pops.forget_evicted();
     pops.replace_order(&core.offsets, pops.order_table());
+    drop(worker);
     revive::clamp_offsets(&core.settings().broker, &core.store, &core.offsets, core.now_ms());
     core.persister.rules_changed();
     pops.consumers.pop_polls.wake_all();

@@ -54,7 +54,7 @@ impl<'a> Poll<'a> {
     pub(crate) fn watch(&self, pop: &mut Pop) -> Result<(), Failure> {
         pop.renew(self.pops)?;
         let allowed = &pop.allowed;
-        let queues = allowed.queues.iter().chain(&allowed.retries).map(|one| one.queue.clone());
+        let queues = allowed.queues.iter().chain(&allowed.retries).cloned();
         self.pops.consumers.pop_polls.watch(&self.target, allowed.rules, queues);
         Ok(())
     }

@@ -4,28 +4,30 @@
 //! the share of passes that the group's `priority.factor` leaves to the ordinary order, so that no level starves.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 
 use raptormq_config::BrokerConfig;
 use raptormq_protocol::attributes;
+use raptormq_store::Queue;
 
-use super::request::{Allowed, Source};
+use super::request::Allowed;
 
 impl Allowed {
     /// Sorts the queues of a priority topic.
     #[cold]
     pub(super) fn prioritize(&mut self, config: &BrokerConfig) {
         self.priority_percent = attributes::priority_factor(&self.group);
-        for sources in [&mut self.queues, &mut self.retries] {
+        for queues in [&mut self.queues, &mut self.retries] {
             match config.priority_order_asc {
-                true => sources.sort_by_key(|source| Reverse(source.queue.queue_id)),
-                false => sources.sort_by_key(|source| source.queue.queue_id),
+                true => queues.sort_by_key(|queue| Reverse(queue.queue_id)),
+                false => queues.sort_by_key(|queue| queue.queue_id),
             }
         }
     }
 
     /// The queues for the broker's pass with this number, and whether they are in the order of priority.
     #[inline]
-    pub(super) fn reading_order(&self, number: u32, config: &BrokerConfig) -> ([&[Source]; 4], bool) {
+    pub(super) fn reading_order(&self, number: u32, config: &BrokerConfig) -> ([&[Arc<Queue>]; 4], bool) {
         // Scatter the numbers, or groups that pop alternately would each always start at the same queues.
         let scattered = number.wrapping_mul(0x9E37_79B9) >> 8;
         let (retry_draw, priority_draw) = (scattered % 100, (number.wrapping_mul(0x6A09_E667) >> 8) % 100);
@@ -44,7 +46,7 @@ impl Allowed {
     }
 }
 
-fn rotated(sources: &[Source], start: usize) -> [&[Source]; 2] {
-    let (before, from) = sources.split_at(start.checked_rem(sources.len()).unwrap_or(0));
+fn rotated(queues: &[Arc<Queue>], start: usize) -> [&[Arc<Queue>]; 2] {
+    let (before, from) = queues.split_at(start.checked_rem(queues.len()).unwrap_or(0));
     [from, before]
 }

@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use raptormq_protocol::attributes;
 use raptormq_protocol::body::{PERM_READ, SubscriptionGroupConfig};
@@ -12,7 +11,6 @@ use raptormq_protocol::hash::java_hash;
 use raptormq_protocol::heartbeat::{EXPRESSION_SQL92, EXPRESSION_TAG};
 use raptormq_store::Queue;
 
-use super::cursor::Cursor;
 use super::record::MESSAGES_MAX;
 use super::{Pops, retry};
 use crate::base::failure::Failure;
@@ -20,6 +18,7 @@ use crate::consume::filter::TagFilter;
 use crate::consume::filter::sql::Expression;
 use crate::consume::pop_polling::{Kind, Target};
 use crate::metadata::names::{GROUP_TOPIC_BYTES_MAX, RETRY_PREFIX};
+use crate::metadata::offsets::Row;
 use crate::metadata::retry_topics;
 use crate::metadata::topics::Topic;
 
@@ -55,17 +54,13 @@ pub(super) struct Allowed {
     /// The [`Persister::rules`](crate::metadata::persister::Persister::rules) under which it was validated.
     pub(super) rules: u64,
     pub(super) group: Arc<SubscriptionGroupConfig>,
+    /// The group's offsets in the requested topic.
+    pub(super) offsets: Arc<Row>,
     /// In a priority topic, `queues` and `retries` begin with the highest priority.
-    pub(super) queues: Vec<Source>,
-    pub(super) retries: Vec<Source>,
+    pub(super) queues: Vec<Arc<Queue>>,
+    pub(super) retries: Vec<Arc<Queue>>,
     /// The percentage of passes that read the queues in that order.
     pub(super) priority_percent: u32,
-}
-
-/// A queue and the group's cursor in it.
-pub(super) struct Source {
-    pub(super) queue: Arc<Queue>,
-    pub(super) cursor: Arc<Cursor>,
 }
 
 impl Pop {
@@ -82,17 +77,19 @@ impl Pop {
         Ok(Pop { request, selector: selector.ok_or_else(rejected)?, allowed })
     }
 
-    /// Whether the previous pop of these queues had another filter or order, or there was none.
+    /// Whether the group's previous pop of the topic had another filter or order, or there was none.
     pub(crate) fn is_unlike_last(&self, expression: &str) -> bool {
         let hash = i64::from(java_hash(expression)) << 1 | i64::from(self.request.is_order);
-        let Some(Source { cursor, .. }) = self.allowed.queues.first() else { return false };
-        cursor.filter_hash.load(Ordering::Relaxed) != hash && cursor.filter_hash.swap(hash, Ordering::Relaxed) != hash
+        self.allowed.offsets.note_pop(hash)
     }
 
     /// Revalidates a suspended request if topics, groups or settings have changed.
     pub(super) fn renew(&mut self, pops: &Pops) -> Result<(), Failure> {
         if self.allowed.rules != pops.core.persister.rules() {
             self.allowed = allow(pops, &self.request)?;
+        } else {
+            // The offsets may have been deleted.
+            self.allowed.offsets = pops.core.offsets.row(&self.request.target.group, &self.request.target.topic);
         }
         Ok(())
     }
@@ -132,15 +129,12 @@ fn allow(pops: &Pops, request: &Request) -> Result<Allowed, Failure> {
         return Err(Failure::forbidden(format!("the consumer group[{group_name}] is forbidden for topic[{name}]")));
     }
     check_lengths(request)?;
-    let source = |queue: Arc<Queue>| {
-        let cursor = pops.cursor(&core.offsets, group_name, &queue.topic, queue.queue_id);
-        Source { queue, cursor }
-    };
-    let queues = queue_ids.filter_map(|id| topic.queue(&core.store, id).cloned()).map(source).collect();
+    let mut queues = Vec::with_capacity(queue_ids.len());
+    queues.extend(queue_ids.filter_map(|id| topic.queue(&core.store, id).cloned()));
     // Ordered pops store no retries, but a dead letter that is resent to their group arrives as one.
     let retries = retry::queues(pops, group_name, name);
-    let retries = retries.into_iter().map(source).collect();
-    let mut allowed = Allowed { rules, group, queues, retries, priority_percent: 0 };
+    let offsets = core.offsets.row(group_name, name);
+    let mut allowed = Allowed { rules, group, offsets, queues, retries, priority_percent: 0 };
     if attributes::is_priority_topic(&topic.config) && !request.is_order {
         allowed.prioritize(&core.settings().broker);
     }

@@ -1,5 +1,5 @@
 //! The master's background work for pops. Every `reviveInterval` it writes checkpoints and acks, revives, and stores
-//! offsets.
+//! offsets. Less often it evicts the cursors that are not in use.
 //!
 //! An offset is stored only when the checkpoints and retries of the messages before it are on disk. So after a crash,
 //! each message before a group's offset is acknowledged, or in the retry topic, or in a checkpoint that the revive
@@ -29,6 +29,8 @@ const APPEND_COUNT_MAX: usize = 512;
 /// Maximum number of rounds whose offsets wait for the disk. Beyond that, checkpoints stay in memory, up to
 /// `popCkMaxBufferSize`.
 const COMMITS_MAX: usize = 1024;
+/// The interval between evictions of idle cursors.
+const EVICTION_INTERVAL_MS: u64 = 10_000;
 
 #[derive(Default)]
 pub(super) struct Worker {
@@ -50,6 +52,8 @@ pub(super) struct Worker {
     rules: u64,
     /// How many records of the [`start_log`] there were in the last round.
     start_count: i64,
+    /// When idle cursors were last evicted.
+    evicted_ms: i64,
     pub(super) is_failing: bool,
 }
 
@@ -83,6 +87,10 @@ pub(crate) fn step(pops: &Pops) -> i64 {
         worker.report(core, revived);
     }
     worker.commit(core, safe_end(core));
+    if core.now_ms().abs_diff(worker.evicted_ms) >= EVICTION_INTERVAL_MS {
+        worker.evicted_ms = core.now_ms();
+        pops.evict();
+    }
     let rules = core.persister.rules();
     if std::mem::replace(&mut worker.rules, rules) != rules {
         pops.consumers.pop_polls.wake_all();

@@ -2,7 +2,7 @@
 //! receipt, so that it opens no new checkpoint when its invisible time is changed.
 //!
 //! This only prevents duplicates and serves queries. It is not persisted, and has no information on pops before this
-//! cursor's first or beyond its limit.
+//! term's first or beyond its limit.
 
 use std::collections::BTreeMap;
 
@@ -32,6 +32,11 @@ struct Open {
 }
 
 impl WrittenCheckpoints {
+    /// Continues after an evicted cursor, whose pops since that time have ended from that offset on.
+    pub(super) fn new(known_from: Option<(i64, i64)>) -> WrittenCheckpoints {
+        WrittenCheckpoints { known_from, ..WrittenCheckpoints::default() }
+    }
+
     pub(super) fn note_pop(&mut self, receipt: Receipt) {
         self.known_from.get_or_insert((receipt.pop_time_ms, receipt.start_offset));
     }
@@ -74,9 +79,10 @@ impl WrittenCheckpoints {
         self.open.values().filter(move |open| open.offsets.contains(&offset)).map(|open| open.pop)
     }
 
-    /// Whether every open checkpoint of a message is known to be in memory.
-    pub(super) fn is_complete_for(&self, offset: i64) -> bool {
-        self.known_from.is_some_and(|(_, first)| offset >= first) && Some(offset) > self.forgotten_max
+    /// The offset from which every open checkpoint is known to be in memory.
+    pub(super) fn complete_from(&self) -> Option<i64> {
+        let (_, first) = self.known_from?;
+        Some(self.forgotten_max.map_or(first, |forgotten| first.max(forgotten.saturating_add(1))))
     }
 
     pub(super) fn expire(&mut self, now_ms: i64) {

@@ -2,6 +2,7 @@
 
 mod crashes;
 mod group_state;
+mod idle;
 mod lag;
 mod life;
 mod priority;
