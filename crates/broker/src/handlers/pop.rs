@@ -1,7 +1,6 @@
 //! Pops (200050), peeks (200052), notifications (200054), and the number of waiting pops (200055).
 
-use std::fmt::Write;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{
@@ -32,7 +31,7 @@ const LATE_MS_MAX: i64 = 500;
 /// A long poll is completed this long before its deadline. Java: `PopRequest`.
 const EARLY_MS: i64 = 50;
 /// How often a long poll checks whether its connection has closed.
-const CLOSED_INTERVAL: Duration = Duration::from_secs(2);
+const CLOSED_INTERVAL_MS: u128 = 2000;
 
 /// POP_MESSAGE (200050).
 pub(crate) fn pop(
@@ -228,9 +227,12 @@ async fn from_disk(broker: &Broker, pop: Pop, responder: Responder) -> Option<(P
     waiting.await.ok()
 }
 
+/// Completes soon after the connection has closed. All long polls check at the same times, so that they wake their
+/// thread once.
 pub(super) async fn closed(connection: &Connection) {
     while !connection.is_closed() {
-        tokio::time::sleep(CLOSED_INTERVAL).await;
+        let since_check_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() % CLOSED_INTERVAL_MS;
+        tokio::time::sleep(Duration::from_millis((CLOSED_INTERVAL_MS - since_check_ms) as u64)).await;
     }
 }
 
@@ -277,11 +279,15 @@ impl PopResponse<'_> {
 
 /// Formats `retry queueId number,number` for each batch, separated by `;`.
 fn entries(batches: &[Batch], numbers: fn(&Batch) -> &[i64]) -> String {
+    fn push(text: &mut String, number: impl itoa::Integer, separator: char) {
+        text.push_str(itoa::Buffer::new().format(number));
+        text.push(separator);
+    }
     let mut text = String::new();
-    // Writing to a `String` cannot fail.
     for batch in batches {
-        let _ = write!(text, "{} {} ", retry_topics::kind_of(&batch.queue.topic), batch.queue.queue_id);
-        let _ = numbers(batch).iter().try_for_each(|number| write!(text, "{number},"));
+        push(&mut text, retry_topics::kind_of(&batch.queue.topic), ' ');
+        push(&mut text, batch.queue.queue_id, ' ');
+        numbers(batch).iter().for_each(|number| push(&mut text, *number, ','));
         text.pop();
         text.push(';');
     }
