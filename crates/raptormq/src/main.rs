@@ -5,6 +5,7 @@
 //! tools are in [`tool`], and [`argv`] parses options as RocketMQ does.
 #![forbid(unsafe_code)]
 
+mod allocator;
 mod argv;
 mod logging;
 mod machine;
@@ -18,9 +19,6 @@ use std::process::ExitCode;
 
 use argv::Invocation;
 use raptormq_protocol::release;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A command of the binary.
 struct Command {

@@ -4,7 +4,7 @@
 use sd_notify::NotifyState;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::readiness;
+use crate::{allocator, readiness};
 
 /// Catches shutdown signals from the moment it is created, so that a signal cannot kill the process midway through
 /// startup.
@@ -78,6 +78,7 @@ impl Stop {
                 tokio::select! {
                     name = signals.next() => name,
                     never = socket.serve(state) => match never {},
+                    never = allocator::purge_regularly() => match never {},
                 }
             })
         });
