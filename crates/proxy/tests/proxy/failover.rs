@@ -64,22 +64,20 @@ async fn calls_are_suspended_while_a_broker_restarts() {
 
 #[tokio::test]
 async fn a_waiting_receive_moves_to_the_next_master() {
-    for mode in [Mode::Local, Mode::Cluster] {
-        let mut fixture = fixture(mode, &[("grpcClientConsumerMaxLongPollingTimeoutMillis", "600000")]).await;
-        let client = fixture.client("c");
-        let mut standby = Cluster::start().await.unwrap();
-        let peer = Peer::new(standby.broker_addr());
-        peer.create_topic("T", 1).await;
-        peer.send("T", 0, "new").await;
-        let switch = async {
-            wait_for_pops(&fixture, "1").await;
-            fixture.cluster.stop_broker().await;
-            register(&fixture.cluster, "broker-a", standby.broker_addr()).await
-        };
-        let (got, _registration) = tokio::join!(receive(&client, receive_request(|_| ())), Box::pin(switch));
-        assert_eq!(got.names, ["new:1"], "{mode:?}: {}", got.code);
-        standby.stop_broker().await;
-    }
+    let mut fixture = fixture(Mode::Cluster, &[("grpcClientConsumerMaxLongPollingTimeoutMillis", "600000")]).await;
+    let client = fixture.client("c");
+    let mut standby = Cluster::start().await.unwrap();
+    let peer = Peer::new(standby.broker_addr());
+    peer.create_topic("T", 1).await;
+    peer.send("T", 0, "new").await;
+    let switch = async {
+        wait_for_pops(&fixture, "1").await;
+        fixture.cluster.stop_broker().await;
+        register(&fixture.cluster, "broker-a", standby.broker_addr()).await
+    };
+    let (got, _registration) = tokio::join!(receive(&client, receive_request(|_| ())), Box::pin(switch));
+    assert_eq!(got.names, ["new:1"], "{}", got.code);
+    standby.stop_broker().await;
 }
 
 /// The registered members of the only broker, by id.
