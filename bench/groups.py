@@ -23,9 +23,9 @@ def wait_until(what: str, condition: Callable[[], object]) -> None:
     until(what, condition, TIMEOUT_S, POLL_INTERVAL_S)
 
 
-def call(port: int, code: int, body: bytes = b"") -> tuple[dict[str, Any], bytes]:
+def call(port: int, code: int, body: bytes = b"", **fields: str) -> tuple[dict[str, Any], bytes]:
     with socket.create_connection(("127.0.0.1", port), TIMEOUT_S) as stream:
-        stream.sendall(frame(code, 1, {}, body))
+        stream.sendall(frame(code, 1, fields, body))
         header, body = read_answer(stream)
     return header, body
 
@@ -83,8 +83,8 @@ class Group:
 
 
 class DLedgerGroup(Group):
-    def __init__(self, bench: Bench) -> None:
-        super().__init__(bench, "DLedger", 3)
+    def __init__(self, bench: Bench, name: str = "DLedger") -> None:
+        super().__init__(bench, name, 3)
         peers = ";".join(f"n{number}-127.0.0.1:{port + 1}" for number, port in enumerate(self.brokers))
         keys = f"enableDLegerCommitLog=true\ndLegerGroup=g\ndLegerPeers={peers}\nforwardSendsOnStopMillis=300\n"
         for number, port in enumerate(self.brokers):

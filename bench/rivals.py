@@ -7,11 +7,13 @@ import socket
 import struct
 import subprocess
 from pathlib import Path
+from typing import Any
 
 from common import ROOT, TOOLS, Bench, Server, fetch_jars, run
 
 TOPIC = "LoadTest"
 NATS = "github.com/nats-io/nats-server/v2@v2.14.0"
+KAFKA_CLUSTER_ID = "raptormq-bench-clusteQ"
 
 
 def fetch_nats() -> str:
@@ -26,14 +28,24 @@ def start_nats(bench: Bench) -> Server:
     port = bench.port("nats")
     command = [fetch_nats(), "--addr", "127.0.0.1", "--port", str(port), "--jetstream", "--store_dir", f"{bench.work}/nats"]
     server: Server = bench.serve("nats", port, command, protocol="nats").wait()
-    config = json.dumps({"name": TOPIC, "subjects": [f"{TOPIC}.*"], "storage": "file"})
-    with socket.create_connection(("127.0.0.1", port), 60) as stream, stream.makefile() as lines:
-        print("NATS", json.loads(next(lines).removeprefix("INFO"))["version"], flush=True)
-        stream.sendall(b"CONNECT {}\r\nSUB made 1\r\n")
-        stream.sendall(f"PUB $JS.API.STREAM.CREATE.{TOPIC} made {len(config)}\r\n{config}\r\n".encode())
-        if error := next(json.loads(line) for line in lines if line.startswith("{")).get("error"):
-            raise SystemExit(f"cannot create the NATS stream: {error}")
+    print(run(fetch_nats(), "--version", stdout=subprocess.PIPE, text=True).stdout, end="", flush=True)
+    config = {"name": TOPIC, "subjects": [f"{TOPIC}.*"], "storage": "file"}
+    if error := nats_request(port, f"$JS.API.STREAM.CREATE.{TOPIC}", config).get("error"):
+        raise SystemExit(f"cannot create the NATS stream: {error}")
     return server
+
+
+def nats_request(port: int, subject: str, body: object = None, timeout_s: float = 60) -> dict[str, Any]:
+    """Calls the JetStream API."""
+    payload = json.dumps(body) if body else ""
+    with socket.create_connection(("127.0.0.1", port), timeout_s) as stream, stream.makefile() as lines:
+        stream.sendall(f"CONNECT {{}}\r\nSUB response 1\r\nPUB {subject} response {len(payload)}\r\n{payload}\r\n".encode())
+        return dict(next(json.loads(line) for line in lines if line.startswith("{")))
+
+
+def kafka_java() -> list[str]:
+    """The command that runs a class of Kafka."""
+    return ["java", "-cp", fetch_jars("kafka-lib", f"{ROOT}/bench/kafka.pom.xml") + "/*"]
 
 
 def start_kafka(bench: Bench) -> Server:
@@ -45,8 +57,8 @@ def start_kafka(bench: Bench) -> Server:
         # It is paused while the others are measured.
         "broker.session.timeout.ms=3600000\n"
     )
-    java = ["java", "-cp", fetch_jars("kafka-lib", f"{ROOT}/bench/kafka.pom.xml") + "/*"]
-    run(*java, "kafka.tools.StorageTool", "format", "-t", "raptormq-bench-clusteQ", "-c", conf, stdout=subprocess.DEVNULL)
+    java = kafka_java()
+    run(*java, "kafka.tools.StorageTool", "format", "-t", KAFKA_CLUSTER_ID, "-c", conf, stdout=subprocess.DEVNULL)
     command = [*java, "-Xms4g", "-Xmx4g", "-XX:+UseG1GC", "kafka.Kafka", conf]
     server: Server = bench.serve("kafka", port, command, protocol="kafka").wait(300)
     # Requesting a topic's metadata creates it.

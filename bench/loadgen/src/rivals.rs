@@ -50,16 +50,17 @@ impl Workload for NatsLoad {
     }
 }
 
-/// Produces to the partitions of a Kafka topic, with `acks=1`.
+/// Produces to the partitions of a Kafka topic. One broker must lead all of them.
 pub struct KafkaLoad {
     target: Target,
+    acks: i16,
     batch: Vec<u8>,
     sent: u32,
 }
 
 impl KafkaLoad {
-    pub fn new(target: Target, conn: usize, size: usize) -> Self {
-        KafkaLoad { target, batch: record_batch(&message::filler(size)), sent: conn as u32 }
+    pub fn new(target: Target, conn: usize, size: usize, acks: i16) -> Self {
+        KafkaLoad { target, acks, batch: record_batch(&message::filler(size)), sent: conn as u32 }
     }
 }
 
@@ -69,8 +70,8 @@ impl Workload for KafkaLoad {
         let parts: [&[u8]; 12] = [
             &[0, 0, 0, 7], // Produce, version 7
             &opaque.to_be_bytes(),
-            &[0, 0, 0xFF, 0xFF],       // an empty client id, no transaction
-            &1_i16.to_be_bytes(),      // acks
+            &[0, 0, 0xFF, 0xFF], // an empty client id, no transaction
+            &self.acks.to_be_bytes(),
             &30_000_i32.to_be_bytes(), // timeout
             &1_i32.to_be_bytes(),      // topics
             &(self.target.topic.len() as i16).to_be_bytes(),
