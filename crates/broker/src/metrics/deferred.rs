@@ -6,7 +6,7 @@ use raptormq_metrics::{Metric, Snapshot};
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
 
-use super::age_ms;
+use super::store_times::age_ms;
 use crate::broker::Broker;
 use crate::metadata::names;
 use crate::pop::revive;
@@ -37,7 +37,7 @@ pub(super) fn timer(broker: &Broker, out: &mut Snapshot) {
     out.add(DEQUEUE_AGE, &STORAGE, late_ms.max(0) as f64);
     let queue = broker.core.store.queue(names::TIMER_TOPIC, 0);
     if let Some(age_ms) =
-        queue.map_or(Some(0), |queue| age_ms(broker, &queue, queue.max_offset() - statistics.behind_count))
+        queue.map_or(Some(0), |queue| age_ms(&broker.core, &queue, queue.max_offset() - statistics.behind_count))
     {
         out.add(ENQUEUE_AGE, &STORAGE, age_ms as f64);
     }
@@ -97,7 +97,7 @@ pub(super) fn pops(broker: &Broker, out: &mut Snapshot) {
             .map_or(0, |last| last.saturating_add(1));
         let labels = [("queue_id", &*queue.queue_id.to_string())];
         out.add(REVIVE_LAG, &labels, (queue.max_offset() - next.max(queue.min_offset())).max(0) as f64);
-        if let Some(age_ms) = age_ms(broker, &queue, next) {
+        if let Some(age_ms) = age_ms(&broker.core, &queue, next) {
             out.add(REVIVE_AGE, &labels, age_ms as f64);
         }
     }

@@ -6,7 +6,8 @@ use raptormq_metrics::{Metric, Snapshot};
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::SubscriptionGroupConfig;
 
-use super::{age_ms, retry_labels};
+use super::retry_labels;
+use super::store_times::StoreTimes;
 use crate::broker::Broker;
 use crate::deferred::transaction;
 use crate::group_state;
@@ -37,8 +38,8 @@ pub(super) struct Lag {
     pub(super) ages_ms: Option<[i64; 2]>,
 }
 
-pub(super) fn collect(broker: &Broker, out: &mut Snapshot) {
-    for_each(broker, |group, topic, lag| {
+pub(super) fn collect(broker: &Broker, times: &mut StoreTimes, out: &mut Snapshot) {
+    for_each(broker, times, |group, topic, lag| {
         let origin = retry_topics::origin(topic, group);
         if origin.starts_with(names::RETRY_PREFIX) {
             return;
@@ -76,8 +77,9 @@ fn collect_lite(broker: &Broker, out: &mut Snapshot) {
 }
 
 /// Calls `each` with group, topic and lag wherever a group has pulled, popped or committed.
-pub(super) fn for_each(broker: &Broker, mut each: impl FnMut(&str, &str, &Lag)) {
+pub(super) fn for_each(broker: &Broker, times: &mut StoreTimes, mut each: impl FnMut(&str, &str, &Lag)) {
     let deadline = Instant::now() + READ_TIME_MAX;
+    times.begin_scrape(&broker.core);
     broker.core.offsets.for_each_topic(|group, topic, _| {
         let Some(known) = broker.core.topics.get(topic).filter(|_| is_consumed(broker, group, topic)) else { return };
         let mut lag = Lag { ages_ms: Some([0; 2]), ..Lag::default() };
@@ -87,7 +89,7 @@ pub(super) fn for_each(broker: &Broker, mut each: impl FnMut(&str, &str, &Lag)) 
             for queue in group_state::lag::of_topic(&broker.pops, group, &known) {
                 // A missing series is better than one that is too low.
                 let Ok(queue) = queue else { return };
-                lag.add(broker, &queue, deadline);
+                lag.add(broker, times, &queue, deadline);
             }
         }
         each(group, topic, &lag);
@@ -112,16 +114,15 @@ impl Lag {
         self.in_flight + self.ready
     }
 
-    fn add(&mut self, broker: &Broker, lag: &QueueLag, deadline: Instant) {
+    fn add(&mut self, broker: &Broker, times: &mut StoreTimes, lag: &QueueLag, deadline: Instant) {
         let Some(queue) = &lag.queue else { return };
         *self.offset_sum.get_or_insert(0) += lag.offset.min(lag.end);
         self.in_flight += lag.in_flight();
         self.ready += lag.ready();
         if lag.messages() > 0 {
             self.ages_ms = self.ages_ms.filter(|_| Instant::now() < deadline).and_then(|[lag_ms, ready_ms]| {
-                let oldest_ms = age_ms(broker, queue, lag.oldest)?;
-                let next_ms =
-                    if lag.delivered == lag.oldest { oldest_ms } else { age_ms(broker, queue, lag.delivered)? };
+                let oldest_ms = times.age_ms(&broker.core, queue, lag.oldest)?;
+                let next_ms = times.age_ms(&broker.core, queue, lag.delivered)?;
                 Some([lag_ms.max(oldest_ms), ready_ms.max(next_ms)])
             });
         }

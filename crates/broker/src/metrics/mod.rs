@@ -14,6 +14,7 @@ mod legacy;
 pub(crate) mod runtime;
 mod server;
 pub(crate) mod status;
+mod store_times;
 mod traffic;
 pub(crate) mod watchdog;
 
@@ -26,8 +27,8 @@ use parking_lot::Mutex;
 use raptormq_config::{BrokerConfig, BrokerSettings};
 use raptormq_metrics::{Exporter, Health, Node, Options, Snapshot, Source, StartError, Status};
 use raptormq_remoting::ServerProbe;
-use raptormq_store::Queue;
 
+use self::store_times::StoreTimes;
 use self::watchdog::Watchdog;
 use crate::broker::Broker;
 use crate::core::Core;
@@ -43,6 +44,7 @@ pub(crate) struct Monitor {
     watchdog: Mutex<Option<Watchdog>>,
     is_stopping: AtomicBool,
     survey: legacy::Survey,
+    store_times: Mutex<StoreTimes>,
 }
 
 /// Starts the exporter. A failure only logs a warning, because messages matter more than metrics.
@@ -63,6 +65,7 @@ pub(crate) fn start(settings: &BrokerSettings) -> (Exporter, Arc<Monitor>) {
         watchdog: Mutex::default(),
         is_stopping: AtomicBool::new(false),
         survey: legacy::Survey::default(),
+        store_times: Mutex::default(),
     });
     exporter.add(monitor.clone());
     (exporter, monitor)
@@ -134,16 +137,18 @@ impl Source for Monitor {
             (config.enable_request_metrics, traffic::outgoing),
             (config.enable_request_metrics, traffic::failures),
             (config.enable_connection_metrics, clients::connections),
-            (config.enable_lag_and_dlq_metrics && is_master, lag::collect),
         ];
         parts.into_iter().filter(|(is_wanted, _)| *is_wanted).for_each(|(_, collect)| collect(&broker, out));
+        if config.enable_lag_and_dlq_metrics && is_master {
+            lag::collect(&broker, &mut self.store_times.lock(), out);
+        }
         broker.stats.events.collect(out);
     }
 
     fn collect_legacy(&self, out: &mut Snapshot) {
         // rocketmq-exporter queries only masters.
         if let Some(broker) = self.broker().filter(|broker| !broker.core.is_slave()) {
-            legacy::collect(&broker, &self.survey, out);
+            legacy::collect(&broker, &self.survey, &mut self.store_times.lock(), out);
         }
     }
 
@@ -171,15 +176,4 @@ impl Source for Monitor {
 fn retry_labels<'a>(core: &Core, group: &'a str, topic: &'a str, is_retry: bool) -> [(&'static str, &'a str); 4] {
     let [group, topic, is_system] = group_labels(core, group, topic);
     [group, topic, is_system, ("is_retry", flag(is_retry))]
-}
-
-/// The age of the message at `offset`, or of the first message if that one is deleted; 0 at the end of the queue.
-/// Returns `None` if it cannot be read.
-fn age_ms(broker: &Broker, queue: &Arc<Queue>, offset: i64) -> Option<i64> {
-    let offset = offset.max(queue.min_offset());
-    if offset >= queue.max_offset() {
-        return Some(0);
-    }
-    let stored_ms = broker.core.store.timestamp_at(queue, offset).ok().filter(|stored_ms| *stored_ms >= 0)?;
-    Some(broker.core.now_ms().saturating_sub(stored_ms).max(0))
 }

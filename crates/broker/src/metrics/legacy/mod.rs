@@ -6,6 +6,7 @@ use raptormq_metrics::{Metric, Snapshot};
 use raptormq_protocol::body::BrokerStatsItem;
 
 pub(super) use self::consumers::Survey;
+use super::store_times::StoreTimes;
 use super::{lag, runtime};
 use crate::broker::Broker;
 use crate::consume::clients::Member;
@@ -65,13 +66,13 @@ const RUNTIME: &[(&str, &[&str])] = runtime! {
         "pmdt_10stomore";
 };
 
-pub(super) fn collect(broker: &Broker, survey: &Survey, out: &mut Snapshot) {
+pub(super) fn collect(broker: &Broker, survey: &Survey, times: &mut StoreTimes, out: &mut Snapshot) {
     let config = &broker.core.settings().broker;
     let node = [("cluster", config.broker_cluster_name.as_str()), ("broker", config.broker_name.as_str())];
     let mut page = Page { broker, node, out };
     page.whole_broker();
     page.topics();
-    page.groups();
+    page.groups(times);
     page.clients();
     page.runtime();
     survey.collect(&mut page);
@@ -127,9 +128,9 @@ impl Page<'_> {
         }
     }
 
-    fn groups(&mut self) {
+    fn groups(&mut self, times: &mut StoreTimes) {
         let Page { broker, node: [cluster, name], .. } = *self;
-        lag::for_each(broker, |group, topic, lag| {
+        lag::for_each(broker, times, |group, topic, lag| {
             let (labels, key) = ([cluster, name, ("topic", topic), ("group", group)], format!("{topic}@{group}"));
             self.add("rocketmq_consumer_tps", &labels, self.last_minute("GROUP_GET_NUMS", &key).tps);
             self.add("rocketmq_consumer_message_size", &labels, self.last_minute("GROUP_GET_SIZE", &key).tps);
