@@ -259,18 +259,14 @@ async fn the_broker_is_registered_with_every_name_server_and_leaves_them() {
     let registered = RegisterBrokerBody::decode(&body, Version::CURRENT).unwrap().topic_config_serialize_wrapper;
     assert!(registered.topic_config_table.contains_key("TBW102"));
 
-    // A new topic is registered at once with a new version: first incrementally, if the name server has the last
-    // version, then in full.
+    // A new topic is registered at once, alone and with a new version, if the name server has the last version.
     rig.peer().send("T", "x").await;
     assert_eq!(next().await.0, RequestCode::QUERY_DATA_VERSION);
-    for count in [1, registered.topic_config_table.len() + 1] {
-        let (code, _, body) = next().await;
-        assert_eq!(code, RequestCode::REGISTER_BROKER);
-        let again = RegisterBrokerBody::decode(&body, Version::CURRENT).unwrap().topic_config_serialize_wrapper;
-        assert!(again.topic_config_table.contains_key("T"));
-        assert_eq!(again.topic_config_table.len(), count);
-        assert!(again.data_version.counter > registered.data_version.counter);
-    }
+    let (code, _, body) = next().await;
+    assert_eq!(code, RequestCode::REGISTER_BROKER);
+    let again = RegisterBrokerBody::decode(&body, Version::CURRENT).unwrap().topic_config_serialize_wrapper;
+    assert_eq!(Vec::from_iter(again.topic_config_table.keys()), ["T"]);
+    assert!(again.data_version.counter > registered.data_version.counter);
 
     tokio::time::timeout(LONG, rig.stop()).await.unwrap();
     assert_eq!(next().await.0, RequestCode::UNREGISTER_BROKER);

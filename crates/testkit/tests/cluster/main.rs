@@ -11,6 +11,7 @@ mod crowd;
 mod examples;
 mod failover;
 mod health;
+mod large_tables;
 mod limits;
 mod members;
 mod message_state;
