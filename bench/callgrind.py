@@ -16,16 +16,17 @@ Profile = dict[str, float]
 
 class Peer(Protocol):
     def connect(self) -> None:
-        """Returns when the server has set up a new connection."""
+        """Makes a new connection, for which the server calls the trigger before this returns."""
 
 
 class Callgrind:
-    """In a server under `command`, a thread that sets up a connection dumps and resets its own counts, or all counts."""
+    """Under `command`, a thread that calls `trigger` in the C library dumps and resets its own counts, or all counts."""
 
-    def __init__(self, bench: Bench, name: str, counts_all_threads: bool = False) -> None:
+    def __init__(self, bench: Bench, name: str, counts_all_threads: bool = False, trigger: str = "setsockopt") -> None:
+        self.trigger = trigger
         self.dumps = Path(bench.work, f"{name}-counts")
         self.dumps.mkdir()
-        self.command = ["valgrind", "--tool=callgrind", "--vgdb=no", "--dump-before=setsockopt", "--compress-strings=no"]
+        self.command = ["valgrind", "--tool=callgrind", "--vgdb=no", f"--dump-before={trigger}", "--compress-strings=no"]
         self.command += [f"--separate-threads={'no' if counts_all_threads else 'yes'}", f"--callgrind-out-file={self.dumps}/out"]
 
     def take(self) -> Counter[str]:
@@ -50,7 +51,7 @@ class Callgrind:
         messages = load()
         peer.connect()
         if not (counts := self.take()):
-            raise SystemExit("callgrind wrote no counts; it needs a binary that calls setsockopt of the C library")
+            raise SystemExit(f"callgrind wrote no counts; it needs a binary that calls {self.trigger} of the C library")
         return {function: count / messages for function, count in counts.items()}
 
     def profile(self, peer: Peer, load: Callable[[], int], prepare: Callable[[], None] = lambda: None) -> Profile:

@@ -127,15 +127,18 @@ class Connection:
             call.unreleased_bytes = 0
 
 
+@dataclass
 class Marker:
-    """Delimits the samples of a server under callgrind. Its connections stay open, because closing them would be counted."""
+    """Delimits the samples of a server under callgrind."""
 
-    def __init__(self, port: int) -> None:
-        self.port = port
-        self.connections: list[Connection] = []
+    port: int
 
     def connect(self) -> None:
-        self.connections.append(Connection(self.port))
+        """Opens a connection, and waits until the server has closed it again."""
+        connection = Connection(self.port)
+        with connection.socket, connection.input:
+            connection.socket.shutdown(socket.SHUT_WR)
+            connection.input.read()
 
 
 def split(data: bytes) -> list[bytes]:
