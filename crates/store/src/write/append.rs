@@ -77,22 +77,16 @@ fn reject(staging: &mut Staging) {
     staging.puts.iter_mut().for_each(|put| put.placed.status = PutStatus::ServiceNotAvailable);
 }
 
-/// What a turn has added to the queues and the index.
-struct Dispatched {
-    bytes: u64,
-    count: u64,
-    /// Whether a queue or the index has enough unwritten data to be written now.
-    overdue: bool,
-}
-
 impl Shared {
     fn append(&self, staging: &mut Staging) {
         let now_ms = self.clock.now_ms();
         let mut dispatch = self.log.append(staging, now_ms, || self.dispatch.lock());
-        let Dispatched { bytes, count, overdue } = self.dispatch(&mut dispatch, staging);
+        let overdue = self.dispatch(&mut dispatch, staging);
         drop(dispatch);
-        self.appended_bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.appended_count.fetch_add(count, Ordering::Relaxed);
+        let (bytes, count) =
+            staging.appended().fold((0, 0), |(bytes, count), put| (bytes + put.bytes.len(), count + put.records.len()));
+        self.appended_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.appended_count.fetch_add(count as u64, Ordering::Relaxed);
         self.dispatched.advance(staging.log_end());
         // Only the wake-up is deferred: `appended` itself advanced under the log's lock, after the write and before any
         // queue entry. Each append wakes for its own advance, so no waiter depends on a later one.
@@ -105,26 +99,18 @@ impl Shared {
         }
     }
 
-    /// Adds the appended records to the queues and the index. Not inlined, so that a profile shows what runs under the
-    /// dispatch lock; `bench/serial` relies on that.
+    /// Adds the appended records to the queues and the index. Returns whether either has enough unwritten data to be
+    /// written now. Not inlined, so that `bench/serial` can count what runs under the dispatch lock.
     #[inline(never)]
-    fn dispatch(&self, dispatch: &mut Dispatch, staging: &Staging) -> Dispatched {
+    fn dispatch(&self, dispatch: &mut Dispatch, staging: &Staging) -> bool {
+        let Some(last) = staging.appended().next_back() else { return false };
+        // A put has at least one record.
+        dispatch.last_record = staging.records[last.records.end - 1].log_offset;
+        dispatch.store_timestamp_ms = last.placed.store_timestamp_ms;
         let mut overdue = false;
-        let mut bytes = 0;
-        let mut count = 0;
-        let appended = || staging.puts.iter().filter(|put| put.placed.status == PutStatus::PutOk);
-        for put in appended() {
-            let records = &staging.records[put.records.clone()];
-            let store_timestamp_ms = put.placed.store_timestamp_ms;
-            dispatch.store_timestamp_ms = store_timestamp_ms;
-            dispatch.last_record = records.last().map_or(dispatch.last_record, |record| record.log_offset);
-            bytes += put.bytes.len() as u64;
-            count += records.len() as u64;
-            dispatch.note_put(&put.queue, records.len(), put.bytes.len());
-            overdue |= self.push_entries(put, staging);
-            if records.iter().any(|record| record.is_queued) {
-                dispatch.note_dirty(&put.queue, store_timestamp_ms, put.placed.log_offset);
-            }
+        for put in staging.appended() {
+            dispatch.note_put(&put.queue, put.records.len(), put.bytes.len());
+            overdue |= self.push_entries(dispatch, put, staging);
             if staging.has_offset_property {
                 overdue |= self.push_lmq_entries(dispatch, put, staging);
             }
@@ -132,15 +118,14 @@ impl Shared {
         let mut index = (!staging.keys.is_empty()).then(|| self.index.writer());
         if let Some(index) = &mut index {
             index.fetch(&staging.keys);
-            for put in appended() {
+            for put in staging.appended() {
                 for record in &staging.records[put.records.clone()] {
                     let keys = &staging.keys[record.keys.clone()];
                     index.put(keys, record.log_offset, put.placed.store_timestamp_ms);
                 }
             }
         }
-        overdue |= index.is_some_and(|index| index.is_overdue());
-        Dispatched { bytes, count, overdue }
+        overdue | index.is_some_and(|index| index.is_overdue())
     }
 
     /// Writes some flushed entries of the queues that have many unwritten ones, and likewise for the index. After an
@@ -177,7 +162,7 @@ impl Shared {
     }
 
     /// Adds a queue entry for each queued record. Returns whether the queue should be written now.
-    fn push_entries(&self, put: &StagedPut, staging: &Staging) -> bool {
+    fn push_entries(&self, dispatch: &mut Dispatch, put: &StagedPut, staging: &Staging) -> bool {
         let mut overdue = false;
         let queue = &put.queue;
         let bit_maps = self.bit_maps_of(queue);
@@ -198,6 +183,7 @@ impl Shared {
             }
             let (queue_offset, count) = (record.queue_offset, record.count);
             overdue |= queue.push(&NewEntry { entry, queue_offset, count, store_timestamp_ms, bit_map: &bit_map });
+            dispatch.note_dirty(queue, store_timestamp_ms, put.placed.log_offset);
         }
         overdue
     }

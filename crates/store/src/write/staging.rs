@@ -323,8 +323,12 @@ impl Staging {
 
     /// The log offset after the last successful put; 0 if there was none.
     pub fn log_end(&self) -> i64 {
-        let placed = self.puts.iter().rev().find(|put| put.placed.status == PutStatus::PutOk);
-        placed.map_or(0, |put| put.placed.log_end)
+        self.appended().next_back().map_or(0, |put| put.placed.log_end)
+    }
+
+    /// The successful puts, in log order.
+    pub(super) fn appended(&self) -> impl DoubleEndedIterator<Item = &StagedPut> {
+        self.puts.iter().filter(|put| put.placed.status == PutStatus::PutOk)
     }
 
     /// The queue of each staged put, including LMQs. A queue may appear several times.
@@ -356,7 +360,7 @@ impl Staging {
         let add = |queue: &Queue| {
             queue.puts.latency_ms.fetch_add(took_ms, Ordering::Relaxed);
         };
-        for put in self.puts.iter().filter(|put| put.placed.status == PutStatus::PutOk) {
+        for put in self.appended() {
             for record in self.records[put.records.clone()].iter().filter(|record| record.is_queued) {
                 add(&put.queue);
                 if let Some(offset_property) = &record.offset_property {
@@ -368,7 +372,7 @@ impl Staging {
 
     /// The appended messages in log order. They are readable now, or under SYNC_FLUSH once they are flushed.
     pub fn arrivals(&self) -> impl Iterator<Item = Arrival<'_>> {
-        self.puts.iter().filter(|put| put.placed.status == PutStatus::PutOk).flat_map(move |put| {
+        self.appended().flat_map(move |put| {
             let queued = self.records[put.records.clone()].iter().filter(|record| record.is_queued);
             queued.flat_map(move |record| {
                 let lmqs = record.offset_property.iter().flat_map(|offset_property| offset_property.places());
