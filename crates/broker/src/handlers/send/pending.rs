@@ -76,7 +76,8 @@ impl PendingSends {
 
     /// First polled after the turn is finished, so it sees all pending sends of that turn.
     async fn respond(self, broker: Arc<Broker>) {
-        let mut sends = self.0.take();
+        // The next turn usually has about as many, and growing the list would copy them several times.
+        let mut sends = self.0.replace_with(|sends| Vec::with_capacity(sends.len()));
         sends.sort_unstable_by_key(|pending_send| pending_send.log_end);
         let deadlines = Deadlines::of(&broker.core);
         for pending_send in sends {
