@@ -54,9 +54,11 @@ class Callgrind:
             raise SystemExit(f"callgrind wrote no counts; it needs a binary that calls {self.trigger} of the C library")
         return {function: count / messages for function, count in counts.items()}
 
-    def profile(self, peer: Peer, load: Callable[[], int], prepare: Callable[[], None] = lambda: None) -> Profile:
+    def profile(
+        self, peer: Peer, load: Callable[[], int], prepare: Callable[[], None] = lambda: None, sample_count: int = SAMPLES
+    ) -> Profile:
         samples = []
-        for _ in range(SAMPLES):
+        for _ in range(sample_count):
             prepare()
             samples.append(self.sample(peer, load))
         return min(samples, key=lambda sample: sum(sample.values()))

@@ -1,7 +1,7 @@
 """The load of bench/proxy in lockstep: a proxy finds one call of each of 32 clients waiting at once.
 
-The calls have the metadata and the fields of the official Go client. The field numbers are those of
-crates/grpc/proto/messaging.proto.
+With official metadata, the calls have the metadata and the fields of the official Go client. Minimal metadata is four constant
+fields, with one deadline for a receive and its acks. The field numbers are those of crates/grpc/proto/messaging.proto.
 """
 
 import io
@@ -9,6 +9,7 @@ import itertools
 import random
 import time
 import uuid
+from functools import partial
 from typing import Self
 
 from common import Server
@@ -17,10 +18,13 @@ from hpack import read_varint, varint
 from lockstep import BATCH, BODY, stopped
 
 CLIENTS = 32
+METADATA = ["minimal", "official"]
 SERVICE = "/apache.rocketmq.v2.MessagingService/"
 OK, PRODUCER, SIMPLE_CONSUMER = 20000, 1, 3
 # Longer than the official client's 3 s, which a busy machine exceeds under callgrind.
 TIMEOUT_US = 60_000_000
+# The most that has passed of that timeout when a call is written: of its own, and of that of the receive before an ack.
+OWN_DELAY_US, SHARED_DELAY_US = 100, 200_000
 # The date is simulated, so that it changes equally often on every machine. It changes less often for a real client.
 CALLS_PER_SECOND = 32
 START_S = 1_800_000_000
@@ -68,8 +72,9 @@ def require(condition: bool, problem: str) -> None:
 class Client:
     """A connection with its telemetry stream."""
 
-    def __init__(self, port: int, settings: bytes, heartbeat: bytes) -> None:
-        self.id = f"bench@4711@{next(numbers)}@hq3kx7m2a9"
+    def __init__(self, port: int, is_official: bool, settings: bytes, heartbeat: bytes) -> None:
+        self.is_official = is_official
+        self.id = f"bench@4711@{next(numbers)}" + ("@hq3kx7m2a9" if is_official else "")
         self.call_count = 0
         self.connection = Connection(port)
         telemetry = self.connection.start(SERVICE + "Telemetry", self.metadata(), encode({2: settings}), ends=False)
@@ -80,17 +85,22 @@ class Client:
         Decoded(self.connection.responses(call)[0]).successful()
 
     def start(self, method: str, request: bytes) -> Call:
-        timeout = ("grpc-timeout", f"{TIMEOUT_US - randomness.randint(1, 100)}u")
+        delay_us = SHARED_DELAY_US if method == "AckMessage" and not self.is_official else OWN_DELAY_US
+        timeout = ("grpc-timeout", f"{TIMEOUT_US - randomness.randint(1, delay_us)}u")
         return self.connection.start(SERVICE + method, [timeout, *self.metadata()], request)
 
     def metadata(self) -> list[tuple[str, str]]:
+        client_id, version = ("x-mq-client-id", self.id), ("x-mq-client-version", "5.1.4")
+        language, protocol = ("x-mq-language", "GO"), ("x-mq-protocol", "v2")
+        if not self.is_official:
+            return [client_id, language, protocol, version]
         self.call_count += 1
         return [
-            ("x-mq-language", "GO"),
-            ("x-mq-protocol", "v2"),
+            language,
+            protocol,
             ("x-mq-request-id", str(uuid.UUID(int=randomness.getrandbits(128), version=4))),
-            ("x-mq-client-version", "5.1.4"),
-            ("x-mq-client-id", self.id),
+            version,
+            client_id,
             ("x-mq-namespace", ""),
             ("x-mq-date-time", time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(START_S + self.call_count // CALLS_PER_SECOND))),
         ]
@@ -99,18 +109,19 @@ class Client:
 class GrpcClients:
     """Producers and simple consumers of one topic. Each load returns the number of its messages."""
 
-    def __init__(self, proxy: Server, topic: str) -> None:
-        self.proxy = proxy
-        self.topic, self.group = encode({2: topic.encode()}), encode({2: f"readers-{topic}".encode()})
+    def __init__(self, proxy: Server, topic: str, metadata: str, sent: set[bytes]) -> None:
+        """`sent` collects the ids of the topic's messages."""
+        self.proxy, self.is_official, self.sent = proxy, metadata == "official", sent
+        self.received: set[bytes] = set()
+        self.topic, self.group = encode({2: topic.encode()}), encode({2: f"readers-{metadata}".encode()})
         self.filter = encode({1: 1, 2: b"*"})
-        # The ids of the messages that were sent and not yet received.
-        self.backlog: set[bytes] = set()
+        connect = partial(Client, proxy.port, self.is_official)
         timeout = encode({1: 3})
         settings = encode({1: PRODUCER, 4: timeout, 5: encode({1: self.topic})})
-        self.producers = [Client(proxy.port, settings, encode({2: PRODUCER})) for _ in range(CLIENTS)]
+        self.producers = [connect(settings, encode({2: PRODUCER})) for _ in range(CLIENTS)]
         subscription = encode({1: self.group, 2: encode({1: self.topic, 2: self.filter})})
         settings = encode({1: SIMPLE_CONSUMER, 4: timeout, 6: subscription})
-        self.consumers = [Client(proxy.port, settings, encode({1: self.group, 2: SIMPLE_CONSUMER})) for _ in range(CLIENTS)]
+        self.consumers = [connect(settings, encode({1: self.group, 2: SIMPLE_CONSUMER})) for _ in range(CLIENTS)]
 
     def round(self, method: str, requests: dict[Client, bytes]) -> list[list[Decoded]]:
         calls = [(client.connection, client.start(method, request)) for client, request in requests.items()]
@@ -126,7 +137,7 @@ class GrpcClients:
             results = self.round("SendMessage", {client: self.send_request(id) for client, id in ids.items()})
             for id, (response,) in zip(ids.values(), results, strict=True):
                 require(response.successful().message(2).successful().texts.get(2) == id, "a send returned another message id")
-            self.backlog.update(ids.values())
+            self.sent.update(ids.values())
         return BATCH * CLIENTS
 
     def send_request(self, id: bytes) -> bytes:
@@ -146,9 +157,12 @@ class GrpcClients:
         return sum(map(len, batches.values()))
 
     def receive_request(self) -> bytes:
+        fields: dict[int, int | bytes] = {1: self.group, 2: b"", 3: self.filter, 4: BATCH, 5: encode({1: 600})}
+        if not self.is_official:
+            return encode(fields | {2: encode({1: self.topic, 4: encode({1: b"broker-a"})}), 7: encode({1: 5})})
         endpoints = encode({1: 1, 2: encode({1: b"127.0.0.1", 2: self.proxy.port})})
         queue = encode({1: self.topic, 2: 1, 3: 4, 4: encode({1: b"broker-a", 3: endpoints}), 5: b"\x01"})
-        return encode({1: self.group, 2: queue, 3: self.filter, 4: BATCH, 5: encode({1: 600})})
+        return encode(fields | {2: queue})
 
     def receipts(self, responses: list[Decoded]) -> list[bytes]:
         """Verifies the messages of one receive, and returns the entries that acknowledge them."""
@@ -157,8 +171,9 @@ class GrpcClients:
         receipts = []
         for message in (response.message(2) for response in responses if 2 in response.texts):
             properties = message.message(3).texts
-            require(properties[3] in self.backlog, "a message was not sent, or was received twice")
+            require(properties[3] in self.sent, "a received message was never sent")
+            require(properties[3] not in self.received, "a message was received twice")
             require(message.texts.get(4) == BODY, "a body has changed")
-            self.backlog.remove(properties[3])
+            self.received.add(properties[3])
             receipts.append(encode({1: properties[3], 2: properties[12]}))
         return receipts

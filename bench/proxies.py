@@ -2,7 +2,7 @@
 
 import json
 import subprocess
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from common import FILE_BYTES, ROOT, Bench, Server, build_loadgen, fetch_jars, run
@@ -15,7 +15,7 @@ START_TIMEOUT_S = 300
 class Deployment:
     """A name server, and the addresses of one broker and its proxy. In cluster mode, the broker is the proxy's helper."""
 
-    def __init__(self, bench: Bench, topics: Iterable[str]) -> None:
+    def __init__(self, bench: Bench, topics: Iterable[str], proxy_settings: Mapping[str, int] | None = None) -> None:
         self.bench, self.topics = bench, topics
         self.broker_port, self.grpc_port = bench.port("broker-a"), bench.port("grpc")
         self.namesrv_port = self.broker_port - 1000
@@ -24,7 +24,7 @@ class Deployment:
         conf, self.proxy_conf = Path(bench.work, "namesrv.conf"), Path(bench.work, "proxy.json")
         conf.write_text(f"listenPort={self.namesrv_port}\n")
         bench.name_server("namesrv", self.namesrv_port, [BINARY, "namesrv", "-c", conf])
-        settings = {"grpcServerPort": self.grpc_port, "remotingListenPort": self.grpc_port + 1}
+        settings = {"grpcServerPort": self.grpc_port, "remotingListenPort": self.grpc_port + 1, **(proxy_settings or {})}
         self.proxy_conf.write_text(json.dumps({"rocketMQClusterName": "DefaultCluster", **settings}))
 
     def ours(self, mode: str, settings: str = "", profiler: Sequence[str] = ()) -> Server:

@@ -1,5 +1,6 @@
 // The load of bench/proxy: gRPC clients, each with a connection and a telemetry stream of its own.
 // It is built in the module of interop/clients/go-grpc, for the stubs of the official client, and sends that client's metadata.
+// With METADATA=minimal it sends only four constant fields, and the acks share the deadline of their receive.
 //
 // Usage: proxy-load PORT TOPIC send|receive CLIENTS SECONDS MESSAGES
 //
@@ -36,6 +37,8 @@ var (
 	group = &v2.Resource{Name: "readers-" + os.Args[2]}
 	all   = &v2.FilterExpression{Type: v2.FilterType_TAG, Expression: "*"}
 	body  = make([]byte, 1024)
+
+	isMinimal = os.Getenv("METADATA") == "minimal"
 )
 
 type client struct {
@@ -61,7 +64,10 @@ func ok(answer interface{ GetStatus() *v2.Status }, err error) {
 func connect(number int, consumes bool) client {
 	connection := must(grpc.NewClient("passthrough:///127.0.0.1:"+os.Args[1], grpc.WithNoProxy(),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithReadBufferSize(4096), grpc.WithSharedWriteBuffer(true)))
-	id := fmt.Sprintf("bench@%d@%d@%s", os.Getpid(), number, strconv.FormatInt(time.Now().UnixMicro(), 36))
+	id := fmt.Sprintf("bench@%d@%d", os.Getpid(), number)
+	if !isMinimal {
+		id += "@" + strconv.FormatInt(time.Now().UnixMicro(), 36)
+	}
 	c := client{v2.NewMessagingServiceClient(connection), id, v2.ClientType_PRODUCER}
 	settings := &v2.Settings{ClientType: &c.kind, RequestTimeout: durationpb.New(3 * time.Second),
 		PubSub: &v2.Settings_Publishing{Publishing: &v2.Publishing{Topics: []*v2.Resource{topic}}}}
@@ -79,6 +85,10 @@ func connect(number int, consumes bool) client {
 
 // sign adds the metadata of one call.
 func (c client) sign(ctx context.Context) context.Context {
+	if isMinimal {
+		return metadata.AppendToOutgoingContext(ctx, "x-mq-client-id", c.id, "x-mq-language", "GO", "x-mq-protocol", "v2",
+			"x-mq-client-version", "5.1.4")
+	}
 	return metadata.AppendToOutgoingContext(ctx, "x-mq-language", "GO", "x-mq-protocol", "v2", "x-mq-request-id", uuid.NewString(),
 		"x-mq-client-version", "5.1.4", "x-mq-client-id", c.id, "x-mq-namespace", "", "x-mq-date-time", time.Now().Format("20060102T150405Z"))
 }
@@ -118,7 +128,7 @@ func (c client) receive() (count int) {
 		InvisibleDuration: durationpb.New(10 * time.Minute), LongPollingTimeout: durationpb.New(5 * time.Second)}))
 	for part, err := stream.Recv(); err != io.EOF; part, err = stream.Recv() {
 		if properties := must(part, err).GetMessage().GetSystemProperties(); properties != nil {
-			c.ack(properties)
+			c.ack(ctx, properties)
 			count++
 		} else if status := part.GetStatus(); status.GetCode() > v2.Code_OK && status.GetCode() != v2.Code_MESSAGE_NOT_FOUND {
 			log.Print(status)
@@ -127,9 +137,12 @@ func (c client) receive() (count int) {
 	return count
 }
 
-func (c client) ack(properties *v2.SystemProperties) {
-	ctx, cancel := c.call()
-	defer cancel()
+func (c client) ack(ctx context.Context, properties *v2.SystemProperties) {
+	if !isMinimal {
+		own, cancel := c.call()
+		defer cancel()
+		ctx = own
+	}
 	entry := &v2.AckMessageEntry{MessageId: properties.GetMessageId(), ReceiptHandle: properties.GetReceiptHandle()}
 	ok(c.AckMessage(ctx, &v2.AckMessageRequest{Group: group, Topic: topic, Entries: []*v2.AckMessageEntry{entry}}))
 }
