@@ -26,6 +26,8 @@ pub mod lite;
 mod marks;
 pub mod message;
 pub mod names;
+#[doc(hidden)]
+pub mod receipt;
 pub mod release;
 pub mod route;
 pub mod send_back;

@@ -80,7 +80,16 @@ pub const LEGAL_PATTERN: &str = "^[%|a-zA-Z0-9_-]+$";
 /// Whether the name consists only of characters that topics and groups may have.
 #[inline]
 pub fn has_legal_characters(name: &str) -> bool {
-    name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'%' | b'|' | b'_' | b'-'))
+    // A table, because the proxy checks the names in every call.
+    static IS_LEGAL: [bool; 256] = {
+        let (mut table, mut byte) = ([false; 256], 0u8);
+        while byte.is_ascii() {
+            table[byte as usize] = byte.is_ascii_alphanumeric() || matches!(byte, b'%' | b'|' | b'_' | b'-');
+            byte += 1;
+        }
+        table
+    };
+    name.bytes().all(|byte| IS_LEGAL[usize::from(byte)])
 }
 
 /// The length limit that applies to this topic.

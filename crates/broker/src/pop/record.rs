@@ -3,6 +3,7 @@
 
 use raptormq_protocol::json;
 use raptormq_protocol::message::properties::{self, name};
+use raptormq_protocol::receipt::HandleFields;
 use raptormq_store::timer::REFERENCE_PROPERTY;
 use raptormq_store::{PutError, Queue, Slot, Staging};
 use serde::{Deserialize, Serialize};
@@ -37,16 +38,15 @@ pub(crate) struct Receipt {
 impl Receipt {
     /// Parses a receipt handle; also returns the name of its broker.
     pub(crate) fn parse(handle: &str) -> Option<(Receipt, &str)> {
-        // A character array pattern scans character by character, which is cheaper than a `char` pattern's search for
-        // fields this short.
-        let mut fields = handle.split([' ']);
+        let mut fields = HandleFields(handle);
         let receipt = Receipt {
-            start_offset: fields.next()?.parse().ok()?,
-            pop_time_ms: fields.next()?.parse().ok()?,
-            invisible_ms: fields.next()?.parse().ok()?,
-            revive_queue_id: fields.next()?.parse().ok()?,
+            start_offset: fields.number()?,
+            pop_time_ms: fields.number()?,
+            invisible_ms: fields.number()?,
+            revive_queue_id: fields.number()?,
         };
-        Some((receipt, fields.nth(1)?))
+        let (_retry, broker_name) = (fields.word()?, fields.word()?);
+        Some((receipt, broker_name))
     }
 
     /// The receipt handle of one of the messages.

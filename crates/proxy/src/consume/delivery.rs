@@ -10,12 +10,12 @@ use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
 
 use super::lease::Lease;
-use super::receipt::{Location, Receipt};
+use super::receipt::{HandleWriter, Location, Receipt};
 use super::renewal;
-use crate::Proxy;
 use crate::context::now_ms;
 use crate::message::{Converter, Digest, LANES};
 use crate::status::RpcError;
+use crate::{Proxy, message};
 
 /// About how much larger an encoded message is than its record, at most.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
@@ -26,11 +26,29 @@ const OTHER_PARTS_BYTES: usize = 128;
 pub(super) struct Popped {
     pub(super) location: Location,
     pub(super) receipt: Receipt,
-    /// Already validated as a record.
-    pub(super) record: Bytes,
-    pub(super) is_plain: bool,
+    pub(super) record: SharedRecord,
     /// 1 for the first delivery.
     pub(super) attempt: i32,
+}
+
+/// A parsed record that keeps its part of the pop response alive.
+pub(super) struct SharedRecord {
+    /// Without topic, body and properties.
+    head: RecordView<'static>,
+    body: Bytes,
+    properties: Bytes,
+}
+
+impl SharedRecord {
+    /// `record` borrows from `frame`.
+    #[inline]
+    pub(super) fn new(record: &RecordView<'_>, frame: &Bytes) -> SharedRecord {
+        SharedRecord {
+            head: RecordView { topic: "", body: &[], properties_bytes: &[], ..*record },
+            body: frame.slice_ref(record.body),
+            properties: frame.slice_ref(record.properties_bytes),
+        }
+    }
 }
 
 impl Popped {
@@ -39,10 +57,15 @@ impl Popped {
         Lease::new(client_id.clone(), message_id, self.location.clone(), self.receipt)
     }
 
+    /// The record under the topic that the client asked for, even if it is stored in a retry topic.
     #[inline]
     fn view(&self) -> RecordView<'_> {
-        RecordView::parse_after(&self.record, &self.location.source.topic)
-            .expect("the record was validated when it was popped")
+        let SharedRecord { head, body, properties } = &self.record;
+        RecordView { topic: &self.location.source.topic, body, properties_bytes: properties, ..*head }
+    }
+
+    fn is_plain(&self) -> bool {
+        message::is_plain(&self.record.head)
     }
 }
 
@@ -61,6 +84,7 @@ struct Parts {
     /// The status at first, and then the part that was taken last.
     current: pb::ReceiveMessageResponse,
     converter: Converter,
+    handles: HandleWriter,
     /// The digests of the group of messages that the current one is in.
     digests: [Option<Digest>; LANES],
 }
@@ -69,6 +93,7 @@ impl Delivery {
     pub(super) fn new(proxy: Arc<Proxy>, client_id: Arc<str>, status: pb::Status, messages: Vec<Popped>) -> Delivery {
         Delivery(Box::new(Parts {
             converter: Converter::new(&proxy.config),
+            handles: HandleWriter::default(),
             proxy,
             client_id,
             messages,
@@ -86,13 +111,13 @@ impl Delivery {
 
     /// An estimate of the size of all encoded parts, unless a body [is compressed](Delivery::is_compressed).
     pub(crate) fn size_hint_bytes(&self) -> usize {
-        let sizes = self.0.messages.iter().map(|popped| popped.record.len() + MESSAGE_OVERHEAD_BYTES);
+        let sizes = self.0.messages.iter().map(|popped| popped.record.head.size + MESSAGE_OVERHEAD_BYTES);
         OTHER_PARTS_BYTES + sizes.sum::<usize>()
     }
 
     /// Whether [`Delivery::next_part`] will decompress a body.
     pub(crate) fn is_compressed(&self) -> bool {
-        self.0.messages.iter().any(|popped| !popped.is_plain)
+        self.0.messages.iter().any(|popped| !popped.is_plain())
     }
 
     /// Builds the next part in place of the previous one. Bodies are decompressed and digested here, so call it only
@@ -132,15 +157,14 @@ impl Parts {
             self.digests = leading_digests(&self.messages[index..]);
         }
         let Some(Content::Message(message)) = &mut self.current.content else { unreachable!("set at the first index") };
-        let popped @ Popped { location, receipt, record, attempt, .. } = &self.messages[index];
-        let view = RecordView { topic: &location.source.topic, ..popped.view() };
-        self.converter.overwrite(message, &view, record, self.digests[index % LANES]);
+        let popped @ Popped { location, receipt, record, attempt } = &self.messages[index];
+        self.converter.overwrite(message, &popped.view(), &record.body, self.digests[index % LANES]);
         if location.retry != 0 {
             // Set by the broker. Elsewhere the name is free for users.
             message.user_properties.remove(name::ORIGIN_GROUP);
         }
         let system = message.system_properties.get_or_insert_with(Default::default);
-        location.overwrite_handle(*receipt, system.receipt_handle.get_or_insert_default());
+        self.handles.overwrite(system.receipt_handle.get_or_insert_default(), location, *receipt);
         system.delivery_attempt = Some(*attempt);
         if let Some(name) = &location.lite_topic {
             (system.lite_topic, system.queue_offset) = (Some(name.to_string()), Some(location.queue_offset));
@@ -151,7 +175,7 @@ impl Parts {
 /// The digests of the plain bodies among the first messages. A single body is quicker to digest by itself.
 fn leading_digests(messages: &[Popped]) -> [Option<Digest>; LANES] {
     let bodies: [_; LANES] =
-        array::from_fn(|lane| messages.get(lane).filter(|popped| popped.is_plain).map(|popped| popped.view().body));
+        array::from_fn(|lane| messages.get(lane).filter(|popped| popped.is_plain()).map(|popped| &*popped.record.body));
     if bodies.iter().flatten().count() < 2 {
         return [None; LANES];
     }

@@ -17,14 +17,14 @@ use raptormq_remoting::{Request, Response};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
-use super::delivery::{Delivery, Popped};
+use super::delivery::{Delivery, Popped, SharedRecord};
 use super::lease::Lease;
 use super::lite::{self, LiteConsumer};
 use super::receipt::{Location, Receipt, Source};
 use super::{BATCH_MAX, Connection, arrival};
+use crate::Proxy;
 use crate::brokers::{BrokerError, Route, TIMEOUT, is_master_failure, success, with_poll_time};
 use crate::status::RpcError;
-use crate::{Proxy, message};
 
 /// How long a pop waits after a notification. This prevents a busy loop when a broker reports messages but returns
 /// none.
@@ -201,8 +201,7 @@ impl Pop {
             let popped = Popped {
                 location: Location { source, retry, lite_topic, queue_id, queue_offset, log_offset },
                 receipt: Receipt { start_offset, pop_time_ms, invisible_ms, revive_queue_id: revive_qid },
-                record: body.slice_ref(&rest[..view.size]),
-                is_plain: message::is_plain(&view),
+                record: SharedRecord::new(&view, &body),
                 attempt: retries.saturating_add(1),
             };
             rest = &rest[view.size..];

@@ -9,14 +9,13 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use raptormq_protocol::lite;
 use raptormq_protocol::names::RETRY_PREFIX;
+use raptormq_protocol::receipt::HandleFields;
 
 use crate::context::now_ms;
 
 /// The size limit of a handle, which consists of eight numbers, a broker name and perhaps a lite topic.
 const HANDLE_BYTES_MAX: usize = 1024 + lite::NAME_BYTES_MAX;
 const USUAL_HANDLE_BYTES: usize = 96;
-/// The digits of the largest offset. No number of that length overflows a `u64`.
-const DIGITS_MAX: usize = 19;
 
 /// The group, topic and broker of a pop.
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -51,7 +50,7 @@ pub(super) struct Receipt {
 
 /// Parses a handle that was sent with this group and topic.
 pub(super) fn parse(handle: &str, group: &str, topic: &str) -> Option<(Location, Receipt)> {
-    let mut fields = (handle.len() <= HANDLE_BYTES_MAX).then_some(Fields(handle))?;
+    let mut fields = (handle.len() <= HANDLE_BYTES_MAX).then_some(HandleFields(handle))?;
     let receipt = Receipt {
         start_offset: fields.number()?,
         pop_time_ms: fields.number()?,
@@ -77,71 +76,44 @@ pub(super) fn parse(handle: &str, group: &str, topic: &str) -> Option<(Location,
     Some((location, receipt))
 }
 
-/// The unread fields of a handle. Every ack has one, and splitting it before parsing the numbers takes twice as long.
-struct Fields<'a>(&'a str);
-
-impl<'a> Fields<'a> {
-    /// A field that is not the last.
-    fn word(&mut self) -> Option<&'a str> {
-        let (word, rest) = self.0.split_at(self.0.bytes().position(|byte| byte == b' ')?);
-        self.0 = &rest[1..];
-        Some(word)
-    }
-
-    #[inline]
-    fn number<T: TryFrom<i64>>(&mut self) -> Option<T> {
-        let (sign, text) = self.0.strip_prefix('-').map_or((1, self.0), |digits| (-1, digits));
-        let (mut value, mut count) = (0_u64, 0);
-        for digit in text.bytes().map(|byte| byte.wrapping_sub(b'0')).take_while(|digit| *digit < 10) {
-            (value, count) = (value.wrapping_mul(10).wrapping_add(digit.into()), count + 1);
-        }
-        self.0 = if count == text.len() { "" } else { text[count..].strip_prefix(' ')? };
-        let value = i64::try_from(value).ok().filter(|_| (1..=DIGITS_MAX).contains(&count))?;
-        T::try_from(sign * value).ok()
-    }
-}
-
 impl Location {
     /// The handle for a client.
     pub(super) fn handle(&self, receipt: Receipt) -> String {
-        let mut handle = String::new();
-        self.overwrite_handle(receipt, &mut handle);
+        let mut handle = self.extra_info(receipt);
+        self.push_lite_topic(&mut handle);
         handle
-    }
-
-    /// Like [`Location::handle`], but reuses a buffer.
-    pub(super) fn overwrite_handle(&self, receipt: Receipt, handle: &mut String) {
-        handle.clear();
-        self.push_fields(receipt, handle);
-        if let Some(name) = &self.lite_topic {
-            handle.extend([" $", name]);
-        }
     }
 
     /// The handle for a broker.
     pub(super) fn extra_info(&self, receipt: Receipt) -> String {
         let mut text = String::new();
-        self.push_fields(receipt, &mut text);
+        self.push_queue(receipt, &mut text);
+        self.push_offsets(&mut text);
         text
     }
 
-    fn push_fields(&self, receipt: Receipt, text: &mut String) {
-        fn push(text: &mut String, number: impl itoa::Integer) {
-            text.push_str(itoa::Buffer::new().format(number));
-            text.push(' ');
-        }
+    /// The fields that the messages of a pop from one queue share.
+    fn push_queue(&self, receipt: Receipt, text: &mut String) {
         text.reserve(USUAL_HANDLE_BYTES);
-        push(text, receipt.start_offset);
-        push(text, receipt.pop_time_ms);
-        push(text, receipt.invisible_ms);
-        push(text, receipt.revive_queue_id);
-        push(text, self.retry);
+        push_field(text, receipt.start_offset);
+        push_field(text, receipt.pop_time_ms);
+        push_field(text, receipt.invisible_ms);
+        push_field(text, receipt.revive_queue_id);
+        push_field(text, self.retry);
         text.push_str(&self.source.broker);
         text.push(' ');
-        push(text, self.queue_id);
-        push(text, self.queue_offset);
-        push(text, self.log_offset);
-        text.pop();
+        push_field(text, self.queue_id);
+    }
+
+    fn push_offsets(&self, text: &mut String) {
+        push_field(text, self.queue_offset);
+        text.push_str(itoa::Buffer::new().format(self.log_offset));
+    }
+
+    fn push_lite_topic(&self, text: &mut String) {
+        if let Some(name) = &self.lite_topic {
+            text.extend([" $", name]);
+        }
     }
 
     /// The topic that the message is stored in.
@@ -151,6 +123,35 @@ impl Location {
             return topic.into();
         }
         [RETRY_PREFIX, group, if self.retry == 1 { "_" } else { "+" }, topic].concat().into()
+    }
+}
+
+fn push_field(text: &mut String, number: impl itoa::Integer) {
+    text.push_str(itoa::Buffer::new().format(number));
+    text.push(' ');
+}
+
+/// Writes the handles of one pop into one buffer, formatting the fields of each queue once.
+#[derive(Default)]
+pub(super) struct HandleWriter {
+    /// The receipt, retry version and queue id of the previous handle.
+    queue: Option<(Receipt, u8, i32)>,
+    /// The length of the fields that they determine.
+    queue_bytes: usize,
+}
+
+impl HandleWriter {
+    /// Like [`Location::handle`]. `handle` must be as the previous call left it.
+    pub(super) fn overwrite(&mut self, handle: &mut String, location: &Location, receipt: Receipt) {
+        let queue = Some((receipt, location.retry, location.queue_id));
+        if self.queue != queue {
+            handle.clear();
+            location.push_queue(receipt, handle);
+            *self = HandleWriter { queue, queue_bytes: handle.len() };
+        }
+        handle.truncate(self.queue_bytes);
+        location.push_offsets(handle);
+        location.push_lite_topic(handle);
     }
 }
 
@@ -188,11 +189,18 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_read_as_by_the_standard_library() {
-        let large = ["9223372036854775807", "9223372036854775808", "18446744073709551617", "-9223372036854775807"];
-        for text in ["", "-", "--1", "0", "-1", "007", "1x", "1é", "é", "4294967296"].into_iter().chain(large) {
-            assert_eq!(Fields(text).number::<i64>(), text.parse().ok(), "{text}");
-            assert_eq!(Fields(&format!("{text} 5")).number::<i32>(), text.parse().ok(), "{text}");
+    fn a_writer_keeps_only_the_fields_that_are_the_same() {
+        let (mut writer, mut text) = (HandleWriter::default(), String::new());
+        for handle in [
+            "1 2 3 4 0 b 5 66 777",
+            "1 2 3 4 0 b 5 6 7 $a",
+            "1 2 3 4 0 b 55 6 7",
+            "1 2 3 4 1 b 55 6 7",
+            "9 2 3 4 1 b 55 6 7",
+        ] {
+            let (location, receipt) = parse(handle, "g", "T").unwrap();
+            writer.overwrite(&mut text, &location, receipt);
+            assert_eq!(text, handle);
         }
     }
 
