@@ -82,8 +82,10 @@ impl Metadata {
             field.get_or_insert(value);
         }
         let client = clients.get([id, language, version].map(|value| value.map_or(&[][..], HeaderValue::as_bytes)));
-        let deadline = text(time_left).and_then(timeout).and_then(|timeout| Instant::now().checked_add(timeout));
-        (Metadata { client, deadline, authorization: authorization.cloned(), date_time: date_time.cloned() }, encoding)
+        let deadline = time_left.and_then(|value| Instant::now().checked_add(timeout(value.as_bytes())?));
+        // The date matters only as the text that was signed.
+        let date_time = authorization.and(date_time).cloned();
+        (Metadata { client, deadline, authorization: authorization.cloned(), date_time }, encoding)
     }
 }
 
@@ -167,18 +169,21 @@ fn claimed_user(authorization: &str) -> Option<&str> {
 }
 
 /// Parses `grpc-timeout`: a number followed by a letter for the unit.
-fn timeout(text: &str) -> Option<Duration> {
-    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let unit = match unit {
-        "H" => Duration::from_hours(1),
-        "M" => Duration::from_mins(1),
-        "S" => Duration::from_secs(1),
-        "m" => Duration::from_millis(1),
-        "u" => Duration::from_micros(1),
-        "n" => Duration::from_nanos(1),
-        _ => return None,
-    };
-    unit.checked_mul(number.parse().ok()?)
+fn timeout(text: &[u8]) -> Option<Duration> {
+    // The protocol allows eight digits. Ten cannot overflow.
+    let (unit, digits) = text.split_last().filter(|(_, digits)| (1..=10).contains(&digits.len()))?;
+    let number = digits
+        .iter()
+        .try_fold(0, |number, digit| digit.is_ascii_digit().then(|| number * 10 + u64::from(digit - b'0')))?;
+    match unit {
+        b'H' => Some(Duration::from_hours(number)),
+        b'M' => Some(Duration::from_mins(number)),
+        b'S' => Some(Duration::from_secs(number)),
+        b'm' => Some(Duration::from_millis(number)),
+        b'u' => Some(Duration::from_micros(number)),
+        b'n' => Some(Duration::from_nanos(number)),
+        _ => None,
+    }
 }
 
 /// Converts a client's release to a remoting version, if there is one for it.
@@ -195,8 +200,11 @@ mod tests {
 
     #[test]
     fn a_malformed_timeout_is_ignored() {
-        assert_eq!(timeout("2999871u"), Some(Duration::from_micros(2_999_871)));
-        assert_eq!(timeout("99999999H"), Some(Duration::from_hours(99_999_999)));
-        assert_eq!(["", "S", "3", "-3S", "3é", "99999999999999999999S"].map(timeout), [None; 6]);
+        assert_eq!(timeout(b"2999871u"), Some(Duration::from_micros(2_999_871)));
+        assert_eq!(timeout(b"99999999H"), Some(Duration::from_hours(99_999_999)));
+        assert_eq!(
+            ["", "S", "3", "-3S", "3é", "99999999999999999999S"].map(|text| timeout(text.as_bytes())),
+            [None; 6]
+        );
     }
 }

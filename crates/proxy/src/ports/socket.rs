@@ -11,6 +11,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Output is written without waiting for a flush when it reaches this size.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
+/// Output that exceeds this size gets its full capacity at once, so that it is not copied again as it grows.
+const OUTPUT_SMALL_BYTES: usize = 4 << 10;
 /// Enough for the trailers that follow a response.
 const OUTPUT_SPARE_BYTES: usize = 128;
 /// The quotas of one round. Input is more expensive, because it may consist of tiny frames.
@@ -101,7 +103,9 @@ impl AsyncWrite for SharedSocket<'_> {
         }
         let count = bytes.len().min(OUTPUT_BYTES_MAX - socket.output.len());
         if socket.output.capacity() - socket.output.len() < count {
-            socket.output.reserve(count + OUTPUT_SPARE_BYTES);
+            let needed = socket.output.len() + count + OUTPUT_SPARE_BYTES;
+            let capacity = if needed > OUTPUT_SMALL_BYTES { OUTPUT_BYTES_MAX } else { needed };
+            socket.output.reserve(capacity - socket.output.len());
         }
         socket.output.extend_from_slice(&bytes[..count]);
         socket.round.written_bytes += count;
