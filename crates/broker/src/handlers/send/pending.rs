@@ -112,11 +112,14 @@ impl PendingSend {
     /// Waits until the newly created topic is persisted and registered, then responds as usual.
     pub(super) fn respond_after_topic(self, broker: &Arc<Broker>) {
         let broker = Arc::clone(broker);
+        // Both begin now, so that topics created later are not waited for.
+        let (persisted, registered) =
+            (broker.core.persister.persisted(Table::Topics), broker.cluster.registrar.topics_registered());
         spawn_local(async move {
-            if let Ok(Err(reason)) = broker.core.persister.persisted(Table::Topics).await {
+            if let Ok(Err(reason)) = persisted.await {
                 return self.responder.respond(ResponseCode::SYSTEM_ERROR, Some(&reason));
             }
-            broker.cluster.registrar.topics_registered().await;
+            registered.await;
             self.respond(&broker, &Deadlines::of(&broker.core)).await;
         });
     }

@@ -24,6 +24,8 @@ use crate::metadata::change_feed::{Revision, Tracked};
 const SMALL_FILE_BYTES: u64 = 256 << 10;
 /// A log has the size of its JSON file, but at least this. A full log causes a rewrite.
 const LOG_BYTES_MIN: u64 = 4 << 20;
+/// A log's blocks are written in steps of this size, so that most syncs allocate none and skip the file system's journal.
+const ALLOCATION_BYTES: u64 = 256 << 10;
 /// A rewrite is delayed by this multiple of the time that the last one took, within the two bounds.
 const DELAY_FACTOR: u32 = 10;
 const DELAY_MIN: Duration = Duration::from_secs(1);
@@ -167,6 +169,9 @@ impl ChangeLog {
         let end = open.end + frames.len() as u64;
         if end > open.file.len() {
             return Ok(false);
+        }
+        if end > open.end.next_multiple_of(ALLOCATION_BYTES) {
+            frames.resize((end.next_multiple_of(ALLOCATION_BYTES).min(open.file.len()) - open.end) as usize, 0);
         }
         open.file.write_at(open.end, &frames)?;
         open.file.sync()?;
