@@ -14,7 +14,6 @@ use raptormq_protocol::header::Header;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::message::FIELD_BYTES;
 use crate::{CallError, Connection, Request, Response};
 
 /// The arguments of [`Client::try_begin`](crate::Client::try_begin).
@@ -22,20 +21,13 @@ use crate::{CallError, Connection, Request, Response};
 pub struct Outgoing<'a> {
     /// The request, which the caller keeps in order to repeat it.
     pub request: &'a Request,
-    /// A key and a value to send in addition to its fields. The key must need no escaping in JSON.
-    pub field: Option<(&'static str, &'a str)>,
+    /// A field that names the server. It is added unless the request has it already, or the call is direct. The key
+    /// must need no escaping in JSON.
+    pub receiver: Option<(&'static str, &'a str)>,
     /// When the call began.
     pub began: Instant,
     /// How long after that the response may arrive.
     pub timeout: Duration,
-}
-
-impl Outgoing<'_> {
-    /// See [`Request::size_hint`].
-    #[inline]
-    pub(crate) fn size_hint(&self) -> usize {
-        self.request.size_hint() + self.field.map_or(0, |(key, value)| key.len() + value.len() + FIELD_BYTES)
-    }
 }
 
 /// A call whose request has been sent.

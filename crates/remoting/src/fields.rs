@@ -9,20 +9,20 @@ use raptormq_protocol::header::{FieldSink, FieldValue};
 pub struct OwnedFields {
     text: String,
     entries: Vec<Entry>,
-    /// The total length of the keys that are not in `text`.
-    known_bytes: usize,
+    /// The total length of the keys and values that are not in `text`.
+    static_bytes: usize,
 }
 
 #[derive(Clone, Copy)]
 struct Entry {
-    key: Key,
-    value: Span,
+    key: Text,
+    value: Text,
 }
 
 #[derive(Clone, Copy)]
-enum Key {
-    /// A key that the protocol defines, which is not copied.
-    Known(&'static str),
+enum Text {
+    /// A key that the protocol defines, a digit or a truth value. These are not copied.
+    Static(&'static str),
     Copied(Span),
 }
 
@@ -37,8 +37,8 @@ impl OwnedFields {
     /// The value of `key`. If the key is repeated, the last value wins.
     pub fn get(&self, key: &str) -> Option<&str> {
         let has_key = |entry: &&Entry| match entry.key {
-            Key::Known(known) => known == key,
-            Key::Copied(span) => span.len() == key.len() && self.text(span) == key,
+            Text::Copied(span) if span.len() != key.len() => false,
+            text => self.text(text) == key,
         };
         self.entries.iter().rfind(has_key).map(|entry| self.text(entry.value))
     }
@@ -46,28 +46,28 @@ impl OwnedFields {
     /// Keys and values in insertion order.
     #[inline]
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&str, &str)> + ExactSizeIterator {
-        self.entries.iter().map(|entry| match entry.key {
-            Key::Known(key) => (key, self.text(entry.value)),
-            Key::Copied(key) => (self.text(key), self.text(entry.value)),
-        })
+        self.entries.iter().map(
+            #[inline(always)]
+            |entry| (self.text(entry.key), self.text(entry.value)),
+        )
     }
 
     /// The total length of the keys and values, or a few bytes more for each field of a response.
     #[inline]
     pub fn text_bytes(&self) -> usize {
-        self.text.len() + self.known_bytes
+        self.text.len() + self.static_bytes
     }
 
     /// Preallocates for this many fields and bytes of text, to avoid reallocating while fields are added.
     #[inline]
     pub(crate) fn with_capacity(fields: usize, bytes: usize) -> OwnedFields {
-        OwnedFields { text: String::with_capacity(bytes), entries: Vec::with_capacity(fields), known_bytes: 0 }
+        OwnedFields { text: String::with_capacity(bytes), entries: Vec::with_capacity(fields), static_bytes: 0 }
     }
 
     /// Copies the field block of a binary header as a whole. Returns `None` unless it consists of complete fields that
     /// are shorter than 128 bytes, whose lengths are therefore valid text too.
     pub(crate) fn of_short_binary(block: &[u8]) -> Option<OwnedFields> {
-        /// More than a send's or a pop's response has.
+        /// As many as a pop's response has, and one more.
         const FIELDS: usize = 8;
         if block.is_empty() {
             return Some(OwnedFields::default());
@@ -76,11 +76,11 @@ impl OwnedFields {
         let (mut entries, mut rest) = (Vec::with_capacity(FIELDS), block);
         let ending_at = |rest: &[u8], length: u8| {
             let end = (block.len() - rest.len()) as u32;
-            Span { start: end - u32::from(length), end }
+            Text::Copied(Span { start: end - u32::from(length), end })
         };
         while let [0, key_length @ ..0x80, after @ ..] = rest {
             rest = after.get(usize::from(*key_length)..)?;
-            let key = Key::Copied(ending_at(rest, *key_length));
+            let key = ending_at(rest, *key_length);
             let [0, 0, 0, value_length @ ..0x80, after @ ..] = rest else { return None };
             rest = after.get(usize::from(*value_length)..)?;
             // The binary form treats an empty value as missing.
@@ -88,7 +88,7 @@ impl OwnedFields {
                 entries.push(Entry { key, value: ending_at(rest, *value_length) });
             }
         }
-        rest.is_empty().then(|| OwnedFields { text: text.to_owned(), entries, known_bytes: 0 })
+        rest.is_empty().then(|| OwnedFields { text: text.to_owned(), entries, static_bytes: 0 })
     }
 
     /// Adds all fields to `sink`.
@@ -96,32 +96,45 @@ impl OwnedFields {
         for entry in &self.entries {
             let value = FieldValue::Text(self.text(entry.value));
             match entry.key {
-                Key::Known(key) => sink.known_field(key, value),
-                Key::Copied(key) => sink.field(self.text(key), value),
+                Text::Static(key) => sink.known_field(key, value),
+                key => sink.field(self.text(key), value),
             }
         }
     }
 
-    #[inline]
-    fn text(&self, span: Span) -> &str {
-        &self.text[span.start as usize..span.end as usize]
+    #[inline(always)]
+    fn text(&self, text: Text) -> &str {
+        match text {
+            Text::Static(text) => text,
+            Text::Copied(span) => &self.text[span.start as usize..span.end as usize],
+        }
     }
 
     #[inline(always)]
-    fn append(&mut self, value: FieldValue<'_>) -> Span {
-        let start = self.text.len() as u32;
+    fn store(&mut self, value: FieldValue<'_>) -> Text {
+        const DIGITS: [&str; 10] = ["0", "1", "2", "3", "4", "5", "6", "7", "8", "9"];
         match value {
-            FieldValue::Text(text) => self.text.push_str(text),
-            FieldValue::Integer(digit @ 0..10) => self.text.push(char::from(b'0' + digit as u8)),
-            FieldValue::Integer(number) => self.append_integer(number),
-            FieldValue::Boolean(true) => self.text.push_str("true"),
-            FieldValue::Boolean(false) => self.text.push_str("false"),
+            FieldValue::Text(text) => Text::Copied(self.append(text)),
+            FieldValue::Integer(digit @ 0..10) => self.refer_to(DIGITS[digit as usize]),
+            FieldValue::Integer(number) => Text::Copied(self.append_integer(number)),
+            FieldValue::Boolean(truth) => self.refer_to(if truth { "true" } else { "false" }),
         }
+    }
+
+    #[inline(always)]
+    fn refer_to(&mut self, text: &'static str) -> Text {
+        self.static_bytes += text.len();
+        Text::Static(text)
+    }
+
+    fn append(&mut self, text: &str) -> Span {
+        let start = self.text.len() as u32;
+        self.text.push_str(text);
         Span { start, end: self.text.len() as u32 }
     }
 
-    fn append_integer(&mut self, number: i64) {
-        self.text.push_str(itoa::Buffer::new().format(number));
+    fn append_integer(&mut self, number: i64) -> Span {
+        self.append(itoa::Buffer::new().format(number))
     }
 }
 
@@ -133,15 +146,14 @@ impl Span {
 
 impl FieldSink for OwnedFields {
     fn field(&mut self, key: &str, value: FieldValue<'_>) {
-        let entry = Entry { key: Key::Copied(self.append(FieldValue::Text(key))), value: self.append(value) };
+        let entry = Entry { key: Text::Copied(self.append(key)), value: self.store(value) };
         self.entries.push(entry);
     }
 
-    #[inline]
+    #[inline(always)]
     fn known_field(&mut self, key: &'static str, value: FieldValue<'_>) {
-        let entry = Entry { key: Key::Known(key), value: self.append(value) };
+        let entry = Entry { key: self.refer_to(key), value: self.store(value) };
         self.entries.push(entry);
-        self.known_bytes += key.len();
     }
 }
 

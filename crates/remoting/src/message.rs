@@ -23,7 +23,7 @@ impl From<&Command<'_>> for Exchange {
     }
 }
 
-/// A key and a value that are sent in addition to a request's own fields.
+/// A key and a value that are written in addition to a request's own fields.
 pub(crate) type ExtraField<'a> = Option<(&'static str, &'a str)>;
 
 /// A request to send.
@@ -74,6 +74,11 @@ impl Request {
         self
     }
 
+    /// Like [`Request::size_hint`], with one more field.
+    pub(crate) fn size_hint_with(&self, field: ExtraField<'_>) -> usize {
+        self.size_hint() + field.map_or(0, |(key, value)| key.len() + value.len() + FIELD_BYTES)
+    }
+
     /// Upper bound of the request's size on the wire, not counting escapes.
     #[inline]
     pub(crate) fn size_hint(&self) -> usize {
@@ -100,6 +105,7 @@ pub struct Response {
 
 impl Response {
     /// Creates a response without remark, fields or body.
+    #[inline]
     pub fn new(code: ResponseCode) -> Response {
         let Head { language, version, .. } = Head::default();
         Response { code, remark: None, language, version, fields: OwnedFields::default(), body: Bytes::new() }
@@ -172,9 +178,16 @@ impl Response {
         }
     }
 
-    /// Takes the response out of an output that has binary headers and no other command.
+    /// A response with the fields of `header`.
     #[inline]
-    pub(crate) fn take_from(output: &mut Output) -> Option<Response> {
+    pub(crate) fn of_header<'f>(code: ResponseCode, remark: Option<&str>, header: &impl Header<'f>) -> Response {
+        let mut fields = OwnedFields::with_capacity(HEADER_FIELDS, HEADER_BYTES);
+        header.encode(&mut fields);
+        Response { remark: remark.map(str::to_owned), fields, ..Response::new(code) }
+    }
+
+    /// Takes the response out of an output that has binary headers and no other command.
+    pub(crate) fn decode_from(output: &mut Output) -> Option<Response> {
         let bytes = &output.buffer()[..];
         let [_, _, _, _, _, high, middle, low] = *bytes.first_chunk::<PREFIX_BYTES>()?;
         let end = PREFIX_BYTES + u32::from_be_bytes([0, high, middle, low]) as usize;
@@ -271,7 +284,7 @@ const SEALED: &str = "!Sealed";
 /// Upper bound of a command's size without its fields and body.
 const HEAD_BYTES: usize = 160;
 /// Upper bound of a field's size without its key and value.
-pub(crate) const FIELD_BYTES: usize = 8;
+const FIELD_BYTES: usize = 8;
 
 /// Initial field capacity, which is enough for most headers.
 const HEADER_FIELDS: usize = 16;
@@ -299,15 +312,15 @@ mod tests {
     #[test]
     fn a_response_is_taken_from_an_output_as_it_was_written() {
         for (length, body_bytes) in
-            [0, 1, 127, 128, 256, 0xC280].into_iter().zip([0, 1, 2048, 2049].into_iter().cycle())
+            [0, 1, 127, 128, 256, 0xC280].into_iter().zip([0, 1, 2048, 2049, 600].into_iter().cycle())
         {
-            let (text, mut output) = ("v".repeat(length), Output::new(Serialization::Rocketmq));
+            let (text, mut output) = ("v".repeat(length), Output::for_direct_calls());
             let written = Response::new(ResponseCode(17)).remark("why").field("é", "ü").body(vec![7; body_bytes]);
             output.respond_with(Exchange { opaque: -1, oneway: false }, &written.clone().field("key", &text));
             let expected = if length == 0 { written } else { written.field("key", &text) };
-            let taken = Response::take_from(&mut output).expect("a response");
+            let taken = output.take_response().expect("a response");
             assert_eq!(format!("{taken:?}"), format!("{expected:?}"));
-            assert!(Response::take_from(&mut output).is_none());
+            assert!(output.take_response().is_none());
         }
     }
 

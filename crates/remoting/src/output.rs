@@ -7,6 +7,7 @@ use bytes::Bytes;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::{CommandWriter, Head};
 use raptormq_protocol::frame::Serialization;
+use raptormq_protocol::header::Header;
 use smallvec::SmallVec;
 
 use crate::message;
@@ -32,12 +33,25 @@ pub struct Output {
     /// Unsent bytes in `slices`.
     slice_bytes: usize,
     serialization: Serialization,
+    /// Only for direct calls: the response, if it was passed as values.
+    direct: Option<Box<Option<Response>>>,
 }
 
 impl Output {
     /// Creates an output that writes headers with this serialization.
     pub fn new(serialization: Serialization) -> Output {
         Output { serialization, ..Output::default() }
+    }
+
+    /// Creates an output that receives the responses to direct calls, one at a time.
+    pub(crate) fn for_direct_calls() -> Output {
+        Output { direct: Some(Box::default()), ..Output::new(Serialization::Rocketmq) }
+    }
+
+    /// Whether the response goes to a [direct call](crate::Client::try_begin).
+    #[inline]
+    pub fn is_direct(&self) -> bool {
+        self.direct.is_some()
     }
 
     /// The serialization of outgoing headers. Java's server also responds in its own serialization, not the request's.
@@ -96,6 +110,21 @@ impl Output {
         }
     }
 
+    /// Responds with fields but no body, unless the request is one-way. A direct call gets them without encoding.
+    pub fn respond_with_header<'f>(
+        &mut self,
+        to: impl Into<Exchange>,
+        code: ResponseCode,
+        remark: Option<&str>,
+        header: &impl Header<'f>,
+    ) {
+        if let Some(response) = &mut self.direct {
+            **response = Some(Response::of_header(code, remark, header));
+        } else if let Some(writer) = self.write_response(to, code, remark) {
+            writer.header(header).finish(&[]);
+        }
+    }
+
     /// Responds with `response`, unless the request is one-way.
     pub fn respond_with(&mut self, to: impl Into<Exchange>, response: &Response) {
         let Exchange { opaque, oneway } = to.into();
@@ -142,8 +171,23 @@ impl Output {
         std::mem::take(&mut self.buffer)
     }
 
+    /// Takes the response to a direct call, if there is one.
+    #[inline(always)]
+    pub(crate) fn take_response(&mut self) -> Option<Response> {
+        if self.buffer.is_empty() { self.direct.as_mut()?.take() } else { Response::decode_from(self) }
+    }
+
+    /// Discards what a service that panicked has left of its response to a direct call.
+    #[inline]
+    pub(crate) fn discard_response(&mut self) {
+        self.reset();
+        if let Some(response) = &mut self.direct {
+            **response = None;
+        }
+    }
+
     /// Empties the output, and returns what followed the first `start` bytes of its buffer. Nothing must have been sent.
-    /// A single attached slice is not copied.
+    /// Neither a single attached slice nor a well-filled buffer is copied.
     #[inline]
     pub(crate) fn take_after(&mut self, start: usize) -> Bytes {
         if self.len() == start {
@@ -155,8 +199,13 @@ impl Output {
 
     fn take_parts_after(&mut self, mut start: usize) -> Bytes {
         let length = self.len() - start;
-        let bytes = self.slices.pop_front_if(|(_, slice)| slice.len() == length).map(|(_, slice)| slice);
-        let bytes = bytes.unwrap_or_else(|| {
+        let capacity = self.buffer.capacity();
+        let bytes = if let Some((_, slice)) = self.slices.pop_front_if(|(_, slice)| slice.len() == length) {
+            slice
+        } else if self.slices.is_empty() && length > COPIED_BYTES_MAX.max(capacity / 4) {
+            let filled = std::mem::replace(&mut self.buffer, Vec::with_capacity(capacity.min(TRIM_BYTES)));
+            Bytes::from(filled).slice(start..)
+        } else {
             let mut joined = Vec::with_capacity(length);
             for (at, slice) in &self.slices {
                 joined.extend_from_slice(&self.buffer[start..*at]);
@@ -165,7 +214,7 @@ impl Output {
             }
             joined.extend_from_slice(&self.buffer[start..]);
             joined.into()
-        });
+        };
         self.reset();
         self.trim();
         bytes
@@ -254,9 +303,8 @@ impl Output {
         }
     }
 
-    /// Discards the contents.
     #[inline]
-    pub(crate) fn reset(&mut self) {
+    fn reset(&mut self) {
         self.buffer.clear();
         self.sent = 0;
         self.slice_bytes = 0;
@@ -271,6 +319,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
+    use raptormq_protocol::header::GetMaxOffsetRequestHeader;
 
     proptest! {
         #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
@@ -330,6 +379,26 @@ mod tests {
         second.attach(vec![2; COPIED_BYTES_MAX + 1].into());
         first.append(&mut second);
         assert_eq!((first.len(), second.len()), (COPIED_BYTES_MAX + 2, 0));
+    }
+
+    #[test]
+    fn a_direct_call_gets_the_fields_that_a_socket_gets() {
+        let header = GetMaxOffsetRequestHeader { topic: "T", queue_id: 12, committed: false };
+        let [encoded, direct] = [Output::new(Serialization::Rocketmq), Output::for_direct_calls()].map(|mut out| {
+            out.respond_with_header(Exchange { opaque: -1, oneway: false }, ResponseCode(10), Some("late"), &header);
+            (out.is_empty(), format!("{:?}", out.take_response().expect("a response")))
+        });
+        assert_eq!((encoded.0, direct.0), (false, true));
+        assert_eq!(encoded.1, direct.1);
+    }
+
+    #[test]
+    fn a_well_filled_buffer_is_handed_over() {
+        let mut out = Output::default();
+        out.buffer().extend_from_slice(&[1; 2 * COPIED_BYTES_MAX]);
+        let expected = out.buffer()[3..].as_ptr_range();
+        assert_eq!(out.take_after(3).as_ptr_range(), expected);
+        assert!(out.is_empty());
     }
 
     #[test]

@@ -13,7 +13,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{Begun, CallError, NoResponse, Outgoing, Request, Response};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{BrokerError, Brokers, TIMEOUT, addressed, broker_field, check_header};
+use super::{BROKER_FIELD, BrokerError, Brokers, TIMEOUT, addressed, check_header};
 
 /// The maximum number of suspended calls. Further calls fail immediately.
 pub(super) const SUSPENDED_CALLS_MAX: usize = 65_536;
@@ -137,8 +137,8 @@ impl Brokers {
     fn try_begin(&self, address: &str, call: &MasterCall<'_>) -> Option<Begun> {
         let MasterCall { broker, request, began, timeout } = *call;
         check_header(request).ok()?;
-        let (field, timeout) = (broker_field(request, broker), self.extended_timeout(timeout));
-        self.client(address).try_begin(address, &Outgoing { request, field, began, timeout })
+        let (receiver, timeout) = (Some((BROKER_FIELD, broker)), self.extended_timeout(timeout));
+        self.client(address).try_begin(address, &Outgoing { request, receiver, began, timeout })
     }
 
     /// Continues a call that could not begin at once, or whose `first` attempt has failed. Boxed, so that the future of

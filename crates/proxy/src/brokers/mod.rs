@@ -238,14 +238,6 @@ fn check_header(request: &Request) -> Result<(), BrokerError> {
     if bytes > FIELD_BYTES_MAX { Err(BrokerError::HeaderTooLong(bytes)) } else { Ok(()) }
 }
 
-/// The field that names the broker, unless the request already has it.
-fn broker_field<'b>(request: &Request, broker: &'b str) -> Option<(&'static str, &'b str)> {
-    request.fields.get(BROKER_FIELD).is_none().then_some((BROKER_FIELD, broker))
-}
-
 fn addressed(request: Request, broker: &str) -> Request {
-    match broker_field(&request, broker) {
-        Some((key, value)) => request.field(key, value),
-        None => request,
-    }
+    if request.fields.get(BROKER_FIELD).is_some() { request } else { request.field(BROKER_FIELD, broker) }
 }

@@ -9,12 +9,11 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::MutexGuard;
-use raptormq_protocol::frame::Serialization;
 use tokio::time::Instant;
 
 use super::{Connection, Outbox, Peer};
+use crate::Output;
 use crate::calls::{NoResponse, Recipient, ResponseSender, Timing, Waiter};
-use crate::{Output, Response};
 
 /// How long a deferred response that finds no call is kept. Either the thread that made the call is about to register
 /// it, or the call has ended.
@@ -99,7 +98,7 @@ impl Connection {
     /// Passes the deferred response in [`Outbox::direct_output`] from the server's end to the client's.
     #[inline(never)]
     pub(super) fn respond_directly(&self, mut outbox: MutexGuard<'_, Outbox>, opaque: i32) {
-        let response = outbox.direct_output.as_deref_mut().and_then(Response::take_from);
+        let response = outbox.direct_output.as_deref_mut().and_then(Output::take_response);
         drop(outbox);
         let (Some(response), Some(client)) = (response, self.other_end()) else { return };
         let mut outbox = client.peer.outbox.lock();
@@ -142,8 +141,8 @@ impl Outbox {
     /// An empty output for the deferred response to a direct call.
     #[inline(never)]
     pub(super) fn direct_output(&mut self) -> &mut Output {
-        let output = self.direct_output.get_or_insert_with(|| Box::new(Output::new(Serialization::Rocketmq)));
-        output.reset();
+        let output = self.direct_output.get_or_insert_with(|| Box::new(Output::for_direct_calls()));
+        output.discard_response();
         output
     }
 }

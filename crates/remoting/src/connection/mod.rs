@@ -288,8 +288,10 @@ impl Connection {
 
     /// Like [`Connection::begin`], but does not overtake calls that are waiting for capacity.
     pub(crate) fn try_begin(&self, call: &Outgoing<'_>) -> Option<ResponseFuture> {
-        let outbox = self.admit(call.size_hint(), true).ok().filter(|_| self.peer.waiting.is_empty())?;
-        Some(self.put_call(outbox, call.request, call.field, Timing::new(call.began, call.timeout)))
+        let field = call.receiver.filter(|(key, _)| call.request.fields.get(key).is_none());
+        let outbox =
+            self.admit(call.request.size_hint_with(field), true).ok().filter(|_| self.peer.waiting.is_empty())?;
+        Some(self.put_call(outbox, call.request, field, Timing::new(call.began, call.timeout)))
     }
 
     /// Sends a request whose response goes to a callback. A rejected request is returned with the error.

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_protocol::command::{Command, Version};
-use raptormq_protocol::frame::Serialization;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -19,7 +18,7 @@ use tokio::time::Instant;
 use super::thread::{Phase, Thread};
 use super::{Common, InProcess, Outcome, Service};
 use crate::calls::{Begun, Outgoing, ResponseFuture, ResponseSender, Timing};
-use crate::{Connection, Output, Response};
+use crate::{Connection, Output};
 
 thread_local! {
     /// Set while this thread is a server's I/O thread.
@@ -122,10 +121,10 @@ impl Ends {
 
 impl<S: Service> Callee for Thread<S> {
     fn call(&self, ends: &Rc<Ends>, call: &Outgoing<'_>) -> Option<Begun> {
-        let (Outgoing { request, field, began, timeout }, options) = (*call, &self.common.options);
+        let (Outgoing { request, began, timeout, .. }, options) = (*call, &self.common.options);
         let mut output = self.direct.output.try_borrow_mut().ok()?;
         let mut pending = self.direct.pending.try_borrow_mut().ok()?;
-        let bytes = call.size_hint();
+        let bytes = request.size_hint();
         let has_capacity = pending.len() < options.turn_frames_max
             && bytes <= options.frame_bytes_max
             && ends.client.has_capacity_for(bytes);
@@ -139,19 +138,14 @@ impl<S: Service> Callee for Thread<S> {
         for (key, value) in request.fields.iter() {
             command.fields.push(key, value).ok()?;
         }
-        if let Some((key, value)) = field {
-            command.fields.push(key, value).ok()?;
-        }
         ends.client.record_direct_call();
         ends.server.record_direct_call();
-        output.reset();
+        output.discard_response();
         let outcome = {
             let _runtime = self.direct.runtime.enter();
             self.service.handle(&ends.server, &command, &mut output)
         };
-        if !output.is_empty()
-            && let Some(response) = Response::take_from(&mut output)
-        {
+        if let Some(response) = output.take_response() {
             return Some(Begun::Ready(response));
         }
         let (sender, receiver) = oneshot::channel();
@@ -170,7 +164,7 @@ impl<S: Service> Callee for Thread<S> {
 
 impl<T> DirectCalls<T> {
     pub(super) fn new() -> DirectCalls<T> {
-        let output = RefCell::new(Output::new(Serialization::Rocketmq));
+        let output = RefCell::new(Output::for_direct_calls());
         DirectCalls { runtime: Handle::current(), output, pending: RefCell::default() }
     }
 
@@ -189,11 +183,11 @@ impl<T> DirectCalls<T> {
     #[inline(never)]
     pub(super) fn finish_turn(&self, service: &impl Service<Ticket = T>) {
         let (mut output, mut pending) = (self.output.borrow_mut(), self.pending.borrow_mut());
+        output.discard_response();
         let finish_all = || {
             for PendingResponse { ticket, ends, opaque, began, timeout, sender } in pending.drain(..) {
-                output.reset();
                 service.finish(&ends.server, ticket, &mut output);
-                match Response::take_from(&mut output) {
+                match output.take_response() {
                     // The caller may have stopped waiting.
                     Some(response) => drop(sender.send(Ok(response))),
                     None => ends.client.await_deferred(opaque, Timing::new(began, timeout), sender),

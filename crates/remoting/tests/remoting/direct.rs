@@ -42,7 +42,7 @@ async fn on_io_thread<T: Send + 'static>(
 }
 
 fn begin(client: &Client, request: &Request, timeout: Duration) -> Option<Begun> {
-    client.try_begin(ADDRESS, &Outgoing { request, field: None, began: Instant::now(), timeout })
+    client.try_begin(ADDRESS, &Outgoing { request, receiver: None, began: Instant::now(), timeout })
 }
 
 fn waiting(client: &Client, code: i32, timeout: Duration) -> ResponseFuture {
@@ -82,10 +82,9 @@ async fn a_direct_call_is_handled_at_once_on_the_clients_connection_from_any_io_
     let client = connected(&server, ClientOptions::default()).await;
     // The connection is on one thread, so the task runs on the other.
     let (echo, big, early, task) = on_io_thread(&server, &client, |client| {
-        let big =
-            Outgoing { request: &request(BIG), field: Some(("bytes", "5000")), began: Instant::now(), timeout: LONG };
+        let big = request(BIG).field("bytes", "5000");
         let echo = ready(begin(client, &request(NOW).body("ping"), LONG));
-        (echo, ready(client.try_begin(ADDRESS, &big)), waiting(client, EARLY, LONG), waiting(client, TASK, LONG))
+        (echo, ready(begin(client, &big, LONG)), waiting(client, EARLY, LONG), waiting(client, TASK, LONG))
     })
     .await;
     assert_eq!((&echo.body[..], big.body.len()), (&b"ping"[..], 5000));
@@ -95,6 +94,17 @@ async fn a_direct_call_is_handled_at_once_on_the_clients_connection_from_any_io_
     // On any other thread, the same call uses the pipe.
     assert!(waiting(&client, NOW, LONG).await.unwrap().is_success());
     server.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_request_that_is_written_names_its_receiver_once() {
+    let (server, _) = server(|_| {});
+    let client = connected(&server, ClientOptions::default()).await;
+    for (request, bytes) in [(&request(BIG), 7), (&request(BIG).field("bytes", "3"), 3)] {
+        let call = Outgoing { request, receiver: Some(("bytes", "7")), began: Instant::now(), timeout: LONG };
+        let Some(Begun::Waiting(response)) = client.try_begin(ADDRESS, &call) else { panic!("it must be written") };
+        assert_eq!(response.await.unwrap().body.len(), bytes);
+    }
 }
 
 #[tokio::test]

@@ -147,7 +147,10 @@ pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: AppendedSend
         batch_uniq_id: staged_response.is_inner_batch.then_some(key),
         ..SendMessageResponseHeader::default()
     };
-    if let Some(writer) = out.write_response(staged_response.to, code, replicas::remark(code)) {
+    if out.is_direct() {
+        // The shared fields are for tracing by remoting clients.
+        out.respond_with_header(staged_response.to, code, replicas::remark(code), &header);
+    } else if let Some(writer) = out.write_response(staged_response.to, code, replicas::remark(code)) {
         write_sent(core, writer, &header);
     }
 }
