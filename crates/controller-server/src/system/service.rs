@@ -80,6 +80,7 @@ impl Loaded {
         }
     }
 
+    #[expect(clippy::result_large_err, reason = "the error is the response, which the caller writes at once")]
     fn accept(self: &Arc<Self>, peer: &Connection, command: &Command<'_>) -> Result<(), Response> {
         let code = RequestCode(command.code);
         self.check_credentials(peer, command)?;
@@ -128,6 +129,7 @@ impl Loaded {
         })
     }
 
+    #[expect(clippy::result_large_err, reason = "the error is the response, which the caller writes at once")]
     fn check_credentials(&self, peer: &Connection, command: &Command<'_>) -> Result<(), Response> {
         let code = RequestCode(command.code);
         let is_open = self.writers.is_empty() || !node::is_write(code);
