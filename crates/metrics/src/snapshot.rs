@@ -35,7 +35,8 @@ pub(crate) struct Family {
     buckets: Vec<u64>,
     /// The start time of each series that appeared or was reset after the first export. Empty until it is set.
     start_ns: Vec<Option<u64>>,
-    /// The series, by the hash of its set.
+    /// The series after the sorted start of `sets`, by the hash of their set. Sources mostly add all metrics of a new
+    /// set together, which leaves this empty.
     index: HashTable<u32>,
 }
 
@@ -145,15 +146,19 @@ impl Family {
     }
 
     fn find(&self, set: SetId) -> Option<usize> {
-        self.index.find(hash(set), |series| self.sets[*series as usize] == set).map(|series| *series as usize)
+        let sorted = &self.sets[..self.sets.len() - self.index.len()];
+        let found = if sorted.last() < Some(&set) { None } else { sorted.binary_search(&set).ok() };
+        found.or_else(|| Some(*self.index.find(hash(set), |series| self.sets[*series as usize] == set)? as usize))
     }
 
     fn push(&mut self, set: SetId) -> usize {
         let series = self.sets.len();
+        if !self.index.is_empty() || self.sets.last() > Some(&set) {
+            self.index.insert_unique(hash(set), series as u32, |series| hash(self.sets[*series as usize]));
+        }
         self.sets.push(set);
         self.numbers.push(0.0);
         self.buckets.resize(self.bucket_range(series).end, 0);
-        self.index.insert_unique(hash(set), series as u32, |series| hash(self.sets[*series as usize]));
         series
     }
 
@@ -200,6 +205,17 @@ mod tests {
         let mut now = snapshot([7.0, 2.0, 7.0]);
         now.subtract(&snapshot([4.0; 3]));
         assert_eq!(Vec::from_iter(now.families().iter().map(|family| family.numbers[0])), [3.0, 2.0, 7.0]);
+    }
+
+    #[test]
+    fn a_series_is_found_whichever_metric_had_its_labels_first() {
+        let mut snapshot = Snapshot::new(BTreeMap::new(), 10);
+        for (name, values) in [("a", "01234"), ("b", "1304213042")] {
+            for value in values.chars() {
+                snapshot.add(Metric::gauge(name, ""), &[("n", &value.to_string())], 1.0);
+            }
+        }
+        assert_eq!(snapshot.families()[1].numbers, [2.0; 5]);
     }
 
     #[test]
