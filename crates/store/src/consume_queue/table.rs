@@ -253,7 +253,8 @@ impl QueueTable {
     fn all_of(&self, wants: impl Fn(&Topic) -> bool) -> Vec<Arc<Queue>> {
         let topics = self.topics.pin();
         let mut topics: Vec<&Arc<Topic>> = topics.values().filter(|topic| wants(topic)).collect();
-        topics.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+        // The copied names are adjacent in memory, unlike the topics.
+        topics.sort_by_cached_key(|topic| topic.name.clone());
         topics.iter().flat_map(|topic| topic.queues.read().all()).collect()
     }
 
