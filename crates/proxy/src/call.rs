@@ -52,7 +52,7 @@ pub(crate) struct Metadata {
 
 /// What a client says about itself. It repeats this in every call.
 struct Client {
-    /// The id, language and version as they were sent. Copied, because a header value keeps its read buffer alive.
+    /// The id, language and version as they were sent.
     headers: [Box<[u8]>; 3],
     id: Arc<str>,
     language: Language,
@@ -127,7 +127,7 @@ impl Call {
                 proxy.access.log_rejection(from, authorization.and_then(claimed_user), name, rejection)
             })?
             .in_call(from, name);
-        // A stream or a long poll must not keep their buffer alive.
+        // A stream or a long poll would keep them for as long as it is open.
         (metadata.authorization, metadata.date_time) = (None, None);
 
         let Client { ref id, language, version, .. } = *metadata.client;

@@ -33,8 +33,9 @@ const LINGER: Duration = Duration::from_secs(2);
 /// The flow-control window for requests, per call and per connection.
 const WINDOW_BYTES: u32 = 1 << 20;
 const HEADER_LIST_BYTES_MAX: u32 = 16 << 10;
-/// How many open connections have an HPACK table. It saves a quarter of the work of a call, but its entries keep old
-/// buffers alive, which takes an idle client from 30 to 45 KiB. `h2` cannot resize it after the handshake.
+/// How many open connections have an HPACK table. It saves a quarter of the work of a call, but its pseudo-headers
+/// keep old buffers alive, which takes an idle client from 30 KiB to 45, or to 75 if it has sent large messages without
+/// Huffman-coded headers. `h2` cannot resize the table after the handshake.
 pub(super) const HEADER_TABLES_MAX: usize = 256;
 /// HTTP/2's default size.
 const HEADER_TABLE_BYTES: u32 = 4096;
