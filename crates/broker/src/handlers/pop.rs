@@ -31,7 +31,11 @@ const LATE_MS_MAX: i64 = 500;
 /// A long poll is completed this long before its deadline. Java: `PopRequest`.
 const EARLY_MS: i64 = 50;
 /// How often a long poll checks whether its connection has closed.
-const CLOSED_INTERVAL_MS: u128 = 2000;
+const CLOSED_INTERVAL: Duration = Duration::from_secs(2);
+/// Long polls end on a grid, so that the polls of idle groups share their wake-ups and writes. The grid's step, and so
+/// the time by which a poll ends early, is at most this long and at most this fraction of the poll's time.
+const GRID_MS_MAX: u64 = 256;
+const GRID_DIVISOR: u64 = 50;
 
 /// POP_MESSAGE (200050).
 pub(crate) fn pop(
@@ -129,7 +133,19 @@ pub(super) fn require_timely(core: &Core, left_ms: i64) -> Result<(), Failure> {
 
 /// How long a request may wait; `None` if it must be answered at once.
 pub(super) fn poll_timeout(left_ms: i64) -> Option<Duration> {
-    (left_ms > EARLY_MS).then(|| Duration::from_millis((left_ms - EARLY_MS).unsigned_abs()))
+    let timeout_ms = (left_ms > EARLY_MS).then(|| (left_ms - EARLY_MS).unsigned_abs())?;
+    Some(end_on_grid(UNIX_EPOCH.elapsed().unwrap_or_default(), timeout_ms))
+}
+
+/// Shortens a timeout that begins `now`, so that it ends on the grid.
+fn end_on_grid(now: Duration, timeout_ms: u64) -> Duration {
+    let step = Duration::from_millis(1 << (timeout_ms / GRID_DIVISOR).clamp(1, GRID_MS_MAX).ilog2());
+    let timeout = Duration::from_millis(timeout_ms);
+    timeout.saturating_sub(remainder(now + timeout, step))
+}
+
+fn remainder(time: Duration, step: Duration) -> Duration {
+    Duration::from_nanos((time.as_nanos() % step.as_nanos()) as u64)
 }
 
 fn run(broker: &Broker, call: &mut Call<'_, '_>, pop: Pop, left_ms: i64) -> Result<Reply, Failure> {
@@ -231,8 +247,8 @@ async fn from_disk(broker: &Broker, pop: Pop, responder: Responder) -> Option<(P
 /// thread once.
 pub(super) async fn closed(connection: &Connection) {
     while !connection.is_closed() {
-        let since_check_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() % CLOSED_INTERVAL_MS;
-        tokio::time::sleep(Duration::from_millis((CLOSED_INTERVAL_MS - since_check_ms) as u64)).await;
+        let since_check = remainder(UNIX_EPOCH.elapsed().unwrap_or_default(), CLOSED_INTERVAL);
+        tokio::time::sleep(CLOSED_INTERVAL - since_check).await;
     }
 }
 
@@ -305,4 +321,20 @@ fn order_counts(batches: &[Batch]) -> String {
         entries.push(format!("{kind} {queue_id} {}", least.unwrap_or(0)));
     }
     entries.join(";")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn polls_that_begin_at_different_times_end_together_and_never_late() {
+        let ms = Duration::from_millis;
+        for (now_ms, timeout_ms, end_ms) in
+            [(0, 15_000, 14_848), (100, 15_000, 14_848), (104, 15_000, 15_104), (3, 1000, 992), (3, 20, 23)]
+        {
+            assert_eq!(ms(now_ms) + end_on_grid(ms(now_ms), timeout_ms), ms(end_ms));
+        }
+        assert!(end_on_grid(ms(1 << 41), i64::MAX as u64) > ms(1 << 62));
+    }
 }
