@@ -40,8 +40,8 @@ struct Key<'a> {
 /// An owned key of the table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct OwnedKey {
-    group: Box<str>,
-    topic: Box<str>,
+    group: Arc<str>,
+    topic: Arc<str>,
 }
 
 impl OwnedKey {
@@ -340,6 +340,14 @@ impl Offsets {
     /// The group's progress in the topic, created if necessary. The caller has checked that the topic exists.
     pub(crate) fn row(&self, group: &str, topic: &str) -> Arc<Row> {
         self.with_row(group, topic, Arc::clone)
+    }
+
+    /// The group's and the topic's name, shared with the table if it has them.
+    pub(crate) fn names(&self, group: &str, topic: &str) -> (Arc<str>, Arc<str>) {
+        match self.table.pin().get_key_value(&Key { group, topic }) {
+            Some((key, _)) => (key.group.clone(), key.topic.clone()),
+            None => (group.into(), topic.into()),
+        }
     }
 
     #[inline]

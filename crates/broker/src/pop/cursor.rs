@@ -4,16 +4,17 @@
 //! from memory is popped again.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use super::PopPosition;
 use super::inspect::{Popped, Unacked};
 use super::order::OrderInfo;
 use super::pull_retries::Search;
 use super::record::{PopId, Receipt, Record};
 use super::written_checkpoints::WrittenCheckpoints;
+use super::{PopPosition, Pops};
 use crate::metadata::offsets::{GroupQueue, Offsets, Progress};
 
 /// Maximum number of offsets that are acknowledged with one receipt. A pop has 32, but a batch may also name those
@@ -128,12 +129,12 @@ pub(super) struct Settled {
 }
 
 impl Cursor {
-    /// `since_ms` is the time since which this broker has served all pops.
-    pub(super) fn new(queue: GroupQueue<'_>, progress: Arc<Progress>, active: Active, since_ms: i64) -> Cursor {
-        let GroupQueue { group, topic, queue_id } = queue;
+    pub(super) fn new(pops: &Pops, queue: GroupQueue<'_>, progress: Arc<Progress>) -> Cursor {
+        let (group, topic) = pops.core.offsets.names(queue.group, queue.topic);
+        let since_ms = pops.since_ms.load(Ordering::Relaxed);
         let written = WrittenCheckpoints::new(progress.closed_from().map(|offset| (since_ms, offset)));
         let state = Mutex::new(State { written, ..State::default() });
-        Cursor { group: group.into(), topic: topic.into(), queue_id, progress, state, active }
+        Cursor { group, topic, queue_id: queue.queue_id, progress, state, active: pops.active.clone() }
     }
 
     /// Prepares to drop the cursor, and returns whether it had a FIFO entry. Returns `None` if it knows something that

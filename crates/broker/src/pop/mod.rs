@@ -146,8 +146,7 @@ impl Pops {
 
     /// The cursor for the group's shared progress in the queue, created if necessary.
     fn cursor_of(&self, queue: GroupQueue<'_>, progress: &Arc<Progress>) -> Arc<Cursor> {
-        let new = || Cursor::new(queue, progress.clone(), self.active.clone(), self.since_ms.load(Ordering::Relaxed));
-        self.cursors.get_or_insert(progress, new)
+        self.cursors.get_or_insert(progress, || Cursor::new(self, queue, progress.clone()))
     }
 
     /// Drops the cursors that are not in use, and packs their offsets.

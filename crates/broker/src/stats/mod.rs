@@ -101,11 +101,7 @@ impl Stats {
         }
         let pin = self.event_counts.pin();
         for key in [(event, Arc::default(), Arc::default()), (event, topic.clone(), group.clone())] {
-            if let Some(counter) = pin.get(&key) {
-                counter.fetch_add(count, Ordering::Relaxed);
-            } else if pin.len() < EVENTS_MAX {
-                // Copies of the names, because the caller's lie among short-lived allocations and would pin their pages.
-                let key = (event, Arc::from(&*key.1), Arc::from(&*key.2));
+            if pin.len() < EVENTS_MAX || pin.contains_key(&key) {
                 pin.get_or_insert_with(key, AtomicU64::default).fetch_add(count, Ordering::Relaxed);
             }
         }
