@@ -3,13 +3,14 @@
 use std::io::{self, Write};
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use hyper::body::{Frame, SizeHint};
 use parking_lot::Mutex;
+use tokio::task::{JoinHandle, yield_now};
 use tokio::time::Instant;
 
 use crate::page::Page;
@@ -26,6 +27,8 @@ const LARGE_PAGES_MAX: usize = 4;
 pub(crate) struct Body {
     first: Option<Bytes>,
     rest: Option<Arc<Rest>>,
+    /// Ends once the runtime has served other connections. Hyper would write the whole page to a fast reader at once.
+    pause: Option<JoinHandle<()>>,
 }
 
 /// The unsent part of a large page; `None` once a newer page has displaced it.
@@ -33,7 +36,7 @@ type Rest = Mutex<Option<Encoder>>;
 
 impl From<Bytes> for Body {
     fn from(bytes: Bytes) -> Body {
-        Body { first: Some(bytes), rest: None }
+        Body { first: Some(bytes), rest: None, pause: None }
     }
 }
 
@@ -41,8 +44,14 @@ impl hyper::body::Body for Body {
     type Data = Bytes;
     type Error = io::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        Poll::Ready(self.next_piece().transpose().map(|piece| piece.map(Frame::data)))
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        if let Some(pause) = &mut self.pause {
+            ready!(Pin::new(pause).poll(context))?;
+        }
+        let piece = self.next_piece();
+        // A task of its own stays pending however often hyper polls this body in one turn.
+        self.pause = self.rest.is_some().then(|| tokio::spawn(yield_now()));
+        Poll::Ready(piece.transpose().map(|piece| piece.map(Frame::data)))
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -88,7 +97,7 @@ impl LargePages {
         }
         let rest = Arc::new(Mutex::new(Some(encoder)));
         *pages = active.iter().chain([&rest]).map(Arc::downgrade).collect();
-        Ok(Body { first: Some(first), rest: Some(rest) })
+        Ok(Body { first: Some(first), rest: Some(rest), pause: None })
     }
 }
 
@@ -105,8 +114,32 @@ impl Encoder {
         self.page.write(&mut text, bytes);
         let Some(gzip) = &mut self.gzip else { return Ok(text.into()) };
         gzip.write_all(&text)?;
-        // Without a flush a piece could be empty, and hyper would ask for the next without yielding.
-        if self.page.is_finished() { gzip.try_finish() } else { gzip.flush() }?;
+        if self.page.is_finished() {
+            gzip.try_finish()?;
+        }
         Ok(std::mem::take(gzip.get_mut()).into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::task::Waker;
+
+    use hyper::body::Body as _;
+
+    use super::*;
+    use crate::{Metric, Snapshot};
+
+    #[tokio::test]
+    async fn a_large_page_lets_other_tasks_run_after_each_piece() {
+        let mut snapshot = Snapshot::new([("padding".into(), "x".repeat(LARGE_PAGE_BYTES))].into(), 10);
+        ["a", "b", "c"].into_iter().for_each(|name| snapshot.add(Metric::gauge(name, ""), &[], 1.0));
+        let mut body = LargePages::default().body_of(Page::new(snapshot, None, &[]), false).unwrap();
+        for is_last in [false, false, true] {
+            poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await.unwrap().unwrap();
+            let polls = [(); 2].map(|()| Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop())));
+            assert_eq!(polls.map(|poll| poll.is_ready()), [is_last; 2]);
+        }
     }
 }
