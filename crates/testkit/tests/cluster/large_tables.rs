@@ -1,6 +1,7 @@
 //! Tables of topics and groups that are too large to send for each change, or in one frame.
 
 use std::collections::BTreeSet;
+use std::sync::{Mutex, mpsc};
 
 use raptormq_protocol::body::{DataVersion, RegisterBrokerBody, TopicConfig, TopicConfigSerializeWrapper};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
@@ -23,6 +24,8 @@ struct Routes {
     sizes: Vec<usize>,
     /// It loses everything at the next registration, which the broker then repeats on a new connection.
     restarts: bool,
+    /// It responds to the next registration only once this channel is closed.
+    gate: Option<Mutex<mpsc::Receiver<()>>>,
 }
 
 /// A name server of 4.9, which ignores the topics of a version that it has.
@@ -32,6 +35,7 @@ impl Service for VersionedNameServer {
     type Ticket = ();
 
     fn handle(&self, _: &Connection, request: &Command<'_>, out: &mut Output) -> Outcome<()> {
+        let mut gate = None;
         self.0.send_modify(|routes| {
             let mut response = Response::new(ResponseCode::SUCCESS);
             if request.code == RequestCode::QUERY_DATA_VERSION.0 {
@@ -42,6 +46,7 @@ impl Service for VersionedNameServer {
             } else if request.code == RequestCode::REGISTER_BROKER.0 {
                 let body = RegisterBrokerBody::decode(request.body, request.version).unwrap();
                 let table = body.topic_config_serialize_wrapper;
+                gate = routes.gate.take();
                 routes.sizes.push(table.topic_config_table.len());
                 if routes.version.replace(table.data_version) != Some(table.data_version) {
                     routes.topics.extend(table.topic_config_table.into_keys());
@@ -49,6 +54,9 @@ impl Service for VersionedNameServer {
             }
             out.respond_with(request, &response);
         });
+        if let Some(gate) = gate {
+            gate.into_inner().unwrap().recv().unwrap_err();
+        }
         Outcome::Done
     }
 
@@ -59,13 +67,17 @@ impl Service for VersionedNameServer {
     fn closed(&self, _: &Connection) {}
 }
 
-#[tokio::test]
-async fn a_name_server_gets_only_new_topics_unless_it_may_lack_others() {
-    let routes = watch::Sender::new(Routes::default());
+fn start_name_server(routes: &watch::Sender<Routes>) -> Server {
     let listen = Listen { address: "127.0.0.1:0".parse().unwrap(), key: "listenPort" };
     let options = ServerOptions { listen: vec![listen], io_threads: 1, ..ServerOptions::default() };
     let shared = routes.clone();
-    let names = Server::start(options, move |_| VersionedNameServer(shared.clone())).unwrap();
+    Server::start(options, move |_| VersionedNameServer(shared.clone())).unwrap()
+}
+
+#[tokio::test]
+async fn a_name_server_gets_only_new_topics_unless_it_may_lack_others() {
+    let routes = watch::Sender::new(Routes::default());
+    let names = start_name_server(&routes);
     let builder = Cluster::builder().set("namesrvAddr", &names.local_addrs()[0].to_string());
     let cluster = builder.set(LONG_PERIOD.0, LONG_PERIOD.1).start().await.unwrap();
     let broker = Peer::new(cluster.broker_addr());
@@ -84,6 +96,29 @@ async fn a_name_server_gets_only_new_topics_unless_it_may_lack_others() {
         until("it has all topics again", async || has("C") && has("A")).await;
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_later_part_omits_a_topic_that_was_deleted_meanwhile() {
+    let routes = watch::Sender::new(Routes::default());
+    let names = start_name_server(&routes);
+    let builder = Cluster::builder().set("namesrvAddr", &names.local_addrs()[0].to_string());
+    let builder = builder.set("enableSplitRegistration", "true").set("splitRegistrationSize", "2");
+    let cluster = builder.start().await.unwrap();
+    let broker = Peer::new(cluster.broker_addr());
+    let has = |topic: &str| routes.borrow().topics.contains(topic);
+    broker.create_topic("zLast", 1).await;
+    until("it has the topic", async || has("zLast")).await;
+
+    let (closer, gate) = mpsc::channel();
+    routes.send_replace(Routes { gate: Some(Mutex::new(gate)), ..Routes::default() });
+    broker.create_topic("A", 1).await;
+    until("the first part has arrived", async || routes.borrow().gate.is_none()).await;
+    broker.ok(Request::new(RequestCode::DELETE_TOPIC_IN_BROKER).field("topic", "zLast")).await;
+    drop(closer);
+    broker.create_topic("B", 1).await;
+    until("all parts have arrived", async || has("B")).await;
+    assert!(!has("zLast"));
 }
 
 #[tokio::test]

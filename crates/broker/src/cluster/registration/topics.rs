@@ -151,8 +151,11 @@ impl Registered {
         version: DataVersion,
         is_changed: bool,
     ) -> Result<Option<Connection>, NotRegistered> {
-        let size = part_size(&server.cluster.core);
-        let (count, mut topics, first) = (topics.len().div_ceil(size).max(1), topics.into_iter(), server.connection());
+        let core = &*server.cluster.core;
+        let size = part_size(core);
+        let (count, first) = (topics.len().div_ceil(size).max(1), server.connection());
+        // The parts can take seconds, and must not restore the route of a topic that is deleted meanwhile.
+        let mut topics = topics.into_iter().filter(|(name, _)| core.topics.get(name).is_some());
         self.is_in_doubt = true;
         for left in (0..count).rev() {
             // Each part of changed topics gets a version of its own, and the last part gets the table's.
