@@ -77,9 +77,9 @@ pub(super) enum Stream {
 pub struct InProcess(pub(super) Distributor);
 
 impl InProcess {
-    /// Runs the future that `start` returns on the I/O thread that has the fewest connections, but never on the spare
-    /// thread. It counts as a connection of that thread until it ends, and is dropped when the server stops. Returns
-    /// `false` if the server has already stopped.
+    /// Runs the future that `start` returns on the I/O thread that would get a new connection. It counts as a
+    /// connection of that thread until it ends, and is dropped when the server stops. Returns `false` if the server has
+    /// already stopped.
     ///
     /// The future can make [direct calls](crate::Client::try_begin). It must not block.
     pub fn spawn<F, T>(&self, start: F) -> bool
@@ -87,7 +87,7 @@ impl InProcess {
         F: FnOnce() -> T + Send + 'static,
         T: Future<Output = ()> + 'static,
     {
-        let Some(thread) = least_busy(self.0.threads.iter().filter(|thread| !thread.is_spare)) else { return false };
+        let Some(thread) = self.0.least_busy() else { return false };
         let load = Load::add_to(thread);
         let spawn = move || {
             tokio::task::spawn_local(async move {
@@ -194,17 +194,17 @@ impl Distributor {
 
     /// Assigns a connection to a thread. Returns `false` if that thread has stopped.
     fn assign(&self, stream: Stream, endpoints: Endpoints) -> bool {
-        let Some(thread) = least_busy(self.threads.iter()) else { return false };
+        let Some(thread) = self.least_busy() else { return false };
         let slot = ConnectionSlot::take(&self.common, thread);
         // The control channel is bounded by connections_max.
         thread.control.send(Control::Serve(Assignment { stream, endpoints, slot })).is_ok()
     }
-}
 
-/// Prefers a thread that is not stalled, then one that is not the spare thread, then the one with the least load.
-fn least_busy<'t>(threads: impl Iterator<Item = &'t ThreadHandle>) -> Option<&'t ThreadHandle> {
-    let now = Instant::now();
-    threads.min_by_key(|thread| {
-        (thread.blocked_since.is_stalled(now), thread.is_spare, thread.load.load(Ordering::Relaxed))
-    })
+    /// Prefers a thread that is not stalled, then one that is not the spare thread, then the one with the least load.
+    fn least_busy(&self) -> Option<&ThreadHandle> {
+        let now = Instant::now();
+        self.threads.iter().min_by_key(|thread| {
+            (thread.blocked_since.is_stalled(now), thread.is_spare, thread.load.load(Ordering::Relaxed))
+        })
+    }
 }

@@ -13,6 +13,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::server::empty_request;
 use crate::support::*;
 
 const ADDRESS: &str = "local";
@@ -74,6 +75,21 @@ async fn tasks_are_spread_over_all_threads_but_the_spare_and_end_with_the_server
     server.shutdown().await;
     assert_eq!(names.recv().await, None);
     assert!(!door.spawn(async || ()));
+}
+
+#[tokio::test]
+async fn the_spare_thread_runs_new_tasks_and_their_calls_while_all_others_are_blocked() {
+    let (server, seen) = server(|options| options.has_spare_thread = true);
+    let client = connected(&server, ClientOptions::default()).await;
+    let mut blocked = Raw::served(&server).await;
+    blocked.send(&empty_request(BLOCK, 1)).await;
+    seen.gate.wait();
+    tokio::time::sleep(STALL).await;
+    let call = async { on_io_thread(&server, &client, |client| waiting(client, TURN, LONG)).await.await };
+    let response = tokio::time::timeout(LONG, call).await;
+    seen.gate.open();
+    assert!(response.unwrap().is_ok_and(|response| response.is_success()));
+    server.shutdown().await;
 }
 
 #[tokio::test]

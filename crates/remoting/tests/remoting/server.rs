@@ -11,10 +11,7 @@ use tokio::io::AsyncWriteExt;
 
 use crate::support::*;
 
-/// Long enough for a blocked thread to count as stalled.
-const STALL: Duration = Duration::from_millis(60);
-
-fn empty_request(code: i32, opaque: i32) -> Vec<u8> {
+pub(crate) fn empty_request(code: i32, opaque: i32) -> Vec<u8> {
     request(Head::request(code, opaque), b"")
 }
 

@@ -20,6 +20,8 @@ use tokio::net::TcpStream;
 
 /// A timeout that only a failing test reaches.
 pub const LONG: Duration = Duration::from_secs(60);
+/// Long enough for a blocked thread to count as stalled.
+pub const STALL: Duration = Duration::from_millis(60);
 
 /// Waits until a condition holds.
 pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
