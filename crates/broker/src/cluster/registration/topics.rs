@@ -62,8 +62,9 @@ impl Registered {
         if revision == old {
             return Ok(self.connection.as_ref().is_some_and(|connection| !connection.is_closed()));
         }
-        // Only a whole table makes a name server with `deleteTopicWithBrokerRegistration` delete topics.
-        if !removed.is_empty() && !TopicTable::was_split(server.cluster) {
+        // A name server with `deleteTopicWithBrokerRegistration` keeps exactly the topics of the last request. So the
+        // whole table follows a deletion, and any change while that is cheap.
+        if core.topics.len() <= part_size(core) || !removed.is_empty() && !TopicTable::was_split(server.cluster) {
             return Ok(false);
         }
         self.send_changes(server, old, changed.topic_config_table, revision).await
