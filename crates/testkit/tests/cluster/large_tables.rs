@@ -79,7 +79,7 @@ async fn a_name_server_gets_only_new_topics_unless_it_may_lack_others() {
     let routes = watch::Sender::new(Routes::default());
     let names = start_name_server(&routes);
     let builder = Cluster::builder().set("namesrvAddr", &names.local_addrs()[0].to_string());
-    let cluster = builder.set(LONG_PERIOD.0, LONG_PERIOD.1).start().await.unwrap();
+    let cluster = builder.set(LONG_PERIOD.0, LONG_PERIOD.1).set("splitRegistrationSize", "2").start().await.unwrap();
     let broker = Peer::new(cluster.broker_addr());
     let has = |topic: &str| routes.borrow().topics.contains(topic);
     before_the_period(async {
