@@ -246,7 +246,9 @@ async fn the_broker_is_registered_with_every_name_server_and_leaves_them() {
     // A name server that accepts connections and never responds must not delay the other.
     let dead = TcpListener::bind("127.0.0.1:0").unwrap();
     let addresses = format!("{};{}", dead.local_addr().unwrap(), name_server.local_addrs()[0]);
-    let mut rig = Rig::with(|settings| settings.broker.namesrv_addr = addresses);
+    // A table that is not larger than a part would be registered whole after each change.
+    let mut rig =
+        Rig::with(|settings| (settings.broker.namesrv_addr, settings.broker.split_registration_size) = (addresses, 2));
 
     let mut next = async || tokio::time::timeout(LONG, received.recv()).await.unwrap().unwrap();
     let (code, fields, body) = next().await;

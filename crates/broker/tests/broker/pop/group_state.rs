@@ -281,7 +281,8 @@ async fn a_changed_invisible_time_does_not_bring_an_acknowledged_message_back() 
         for got in &got {
             popper.change(got, 0).await;
         }
-        assert_eq!(names(&popper.after(0).await), "3");
+        // Past the first checkpoints: one that is almost due could block the marker in its revive queue.
+        assert_eq!(names(&popper.after(INVISIBLE_MS).await), "3");
     }
 }
 
