@@ -137,6 +137,7 @@ impl Schedule {
             workload.draw_priority_and_lite(random);
         }
         workload.spread_over(&topology);
+        topology.has_large_tables = topology.shapes.iter().any(|shape| !shape.elects()) && random.one_in(2);
         Schedule { topology, workload, steps }
     }
 }
@@ -170,6 +171,9 @@ mod tests {
         ]);
         for (broker, shape) in topology.shapes.iter().enumerate() {
             features.insert(format!("{shape:?} with {}", topology.flush.name()));
+            if topology.has_large_tables && !shape.elects() {
+                features.insert(format!("{shape:?} with large tables"));
+            }
             features.insert(format!("{shape:?} with access control {}", topology.has_access_control));
             if *shape != Shape::Single {
                 features.insert(format!("{shape:?} with shared secret {}", topology.has_shared_secret));

@@ -253,8 +253,12 @@ impl Stage {
     fn set_up(&self, broker: usize) -> Vec<Request> {
         let workload = &self.load.workload;
         let topics = (0..workload.topics.len()).filter(|topic| broker < workload.topics[*topic].broker_count);
-        let mut requests =
-            vec![witness::create_topic(witness::TOPIC, 1), create_group(witness::GROUP, false, 16, &json!({}))];
+        let mut requests = Vec::new();
+        if self.topology.has_large_tables && !self.topology.shapes[broker].elects() {
+            requests.extend(create_unused_topics_and_groups());
+        }
+        requests.push(witness::create_topic(witness::TOPIC, 1));
+        requests.push(create_group(witness::GROUP, false, 16, &json!({})));
         requests.extend(topics.map(|topic| self.topic_request(topic)));
         requests.extend((0..workload.consumers.len()).map(|group| self.group_request(group)));
         if self.topology.has_access_control {
@@ -442,6 +446,17 @@ impl Stage {
         known.extend(numbers);
         Ok(())
     }
+}
+
+/// Enough of each that its table has a change log, and that topics are registered incrementally.
+fn create_unused_topics_and_groups() -> [Request; 2] {
+    let configs = |key: &str| Vec::from_iter((0..1500).map(|number| json!({ key: format!("unused{number}") })));
+    let (topics, groups) =
+        (json!({ "topicConfigList": configs("topicName") }), json!({ "groupConfigList": configs("groupName") }));
+    [
+        Request::new(RequestCode::UPDATE_AND_CREATE_TOPIC_LIST).body(topics.to_string()),
+        Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST).body(groups.to_string()),
+    ]
 }
 
 fn create_group(name: &str, is_ordered: bool, retries_max: i32, attributes: &serde_json::Value) -> Request {

@@ -70,6 +70,9 @@ pub(super) struct Topology {
     pub(super) is_migrated: bool,
     /// The slave of a pair serves consumers as a read-only master while its master is down.
     pub(super) has_acting_master: bool,
+    /// Brokers without elections have so many topics and groups that their changes go to change logs. With elections,
+    /// a snapshot of those tables would not fit into a log file of [`LOG_FILE_BYTES`].
+    pub(super) has_large_tables: bool,
     /// `haTlsMode` of the first, second and third broker of each name; a fourth has the first's. `None` leaves the key out.
     pub(super) tls_modes: Option<[&'static str; 3]>,
     /// Set if a shape is [`Shape::Controlled`].
@@ -103,6 +106,7 @@ impl Topology {
             has_old_queues: random.one_in(2),
             is_migrated: false,
             has_acting_master: false,
+            has_large_tables: false,
             tls_modes: None,
         }
     }
@@ -199,7 +203,8 @@ impl fmt::Display for Topology {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}, {}", self.shapes, self.flush.name())?;
         let access_control = self.has_access_control.then_some("access control");
-        access_control.into_iter().chain(self.variations()).try_for_each(|key| write!(f, ", {key}"))?;
+        let features = access_control.into_iter().chain(self.has_large_tables.then_some("large tables"));
+        features.chain(self.variations()).try_for_each(|key| write!(f, ", {key}"))?;
         self.tls_modes.map_or(Ok(()), |modes| write!(f, ", haTlsMode={}", modes.join("/")))?;
         self.control.map_or(Ok(()), |control| write!(f, "\ntopology: {control:?}"))
     }
