@@ -1,8 +1,9 @@
 //! Tables of topics and groups that are too large to send for each change, or in one frame.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, mpsc};
+use std::sync::mpsc;
 
+use parking_lot::Mutex;
 use raptormq_protocol::body::{DataVersion, RegisterBrokerBody, TopicConfig, TopicConfigSerializeWrapper};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
@@ -55,7 +56,7 @@ impl Service for VersionedNameServer {
             out.respond_with(request, &response);
         });
         if let Some(gate) = gate {
-            gate.into_inner().unwrap().recv().unwrap_err();
+            gate.into_inner().recv().unwrap_err();
         }
         Outcome::Done
     }
