@@ -246,9 +246,7 @@ async fn the_broker_is_registered_with_every_name_server_and_leaves_them() {
     // A name server that accepts connections and never responds must not delay the other.
     let dead = TcpListener::bind("127.0.0.1:0").unwrap();
     let addresses = format!("{};{}", dead.local_addr().unwrap(), name_server.local_addrs()[0]);
-    // A table that is not larger than a part would be registered whole after each change.
-    let mut rig =
-        Rig::with(|settings| (settings.broker.namesrv_addr, settings.broker.split_registration_size) = (addresses, 2));
+    let mut rig = Rig::with(|settings| settings.broker.namesrv_addr = addresses);
 
     let mut next = async || tokio::time::timeout(LONG, received.recv()).await.unwrap().unwrap();
     let (code, fields, body) = next().await;
@@ -269,6 +267,11 @@ async fn the_broker_is_registered_with_every_name_server_and_leaves_them() {
     let again = RegisterBrokerBody::decode(&body, Version::CURRENT).unwrap().topic_config_serialize_wrapper;
     assert_eq!(Vec::from_iter(again.topic_config_table.keys()), ["T"]);
     assert!(again.data_version.counter > registered.data_version.counter);
+    // A small table follows whole.
+    let (code, _, body) = next().await;
+    assert_eq!(code, RequestCode::REGISTER_BROKER);
+    let whole = RegisterBrokerBody::decode(&body, Version::CURRENT).unwrap().topic_config_serialize_wrapper;
+    assert!(["T", "TBW102"].iter().all(|topic| whole.topic_config_table.contains_key(*topic)));
 
     tokio::time::timeout(LONG, rig.stop()).await.unwrap();
     assert_eq!(next().await.0, RequestCode::UNREGISTER_BROKER);
