@@ -18,6 +18,7 @@
 //! [`Clock`].
 
 mod aliases;
+mod archive;
 pub mod clock;
 mod commit_log;
 mod consume_queue;
@@ -34,6 +35,7 @@ pub mod timer;
 mod watermark;
 mod write;
 
+pub use archive::{Archive, ArchivedRecords, Wait};
 pub use clock::{Clock, SystemClock};
 pub use commit_log::ReadError;
 pub use consume_queue::entry::{BATCH_ENTRY_BYTES, BatchQueueEntry, ENTRY_BYTES, QueueEntry};

@@ -1,1 +1,24 @@
-//! Tiered storage.
+//! Tiered storage: uploads a broker's messages to an object store, and reads them back once they have left its disk.
+//! This crate is an internal part of the RaptorMQ server and is not meant for applications.
+//!
+//! Each module uses only those above it:
+//!
+//! * [`bucket`] talks to the object store.
+//! * [`segment`] is the format of the objects: a range of the commit log, sorted by queue.
+//! * [`catalog`] lists the segments. It is a log of changes in the bucket, and appending to it fences other writers.
+//! * `read` finds and caches messages for the store.
+//! * `write` uploads new segments, and reclaims the space of expired messages.
+//! * `service` runs all that for a broker, as its master or as a slave: see [`Tier`].
+//! * [`offline`] checks a bucket, restores a store from it, and imports RocketMQ's tiered files.
+
+pub mod bucket;
+pub mod catalog;
+mod error;
+pub mod offline;
+mod read;
+pub mod segment;
+mod service;
+mod write;
+
+pub use error::{Error, ErrorKind, Result};
+pub use service::{Host, Status, Tier, TierOptions};

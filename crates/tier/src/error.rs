@@ -1,0 +1,49 @@
+//! The error of every operation. Its text is ready for an operator, and never contains credentials.
+
+use std::io;
+
+/// The result of an operation.
+pub type Result<T> = std::result::Result<T, Error>;
+
+/// Why an operation failed.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct Error {
+    /// What the caller can do about it.
+    pub kind: ErrorKind,
+    message: String,
+}
+
+/// The class of an [`Error`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum ErrorKind {
+    /// The object does not exist.
+    NotFound,
+    /// A conditional write found an object.
+    AlreadyExists,
+    /// A timeout, a connection error or a server error. A write may have taken effect.
+    Unavailable,
+    /// The URL, the bucket, the credentials or the permissions are wrong.
+    Misconfigured,
+    /// The prefix belongs to another broker, or holds a different log.
+    Foreign,
+    /// Another master has taken over the catalog.
+    Fenced,
+    /// An object has a wrong checksum, an invalid structure or an unknown format version.
+    Corrupt,
+    /// The local disk failed.
+    Local,
+}
+
+impl Error {
+    /// An error with a complete message.
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Error {
+        Error { kind, message: message.into() }
+    }
+}
+
+impl From<Error> for io::Error {
+    fn from(error: Error) -> io::Error {
+        io::Error::other(error)
+    }
+}

@@ -1,0 +1,1 @@
+//! Finds and caches archived messages for the store.

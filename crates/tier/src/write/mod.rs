@@ -1,0 +1,1 @@
+//! The work of a master: uploading segments, and reclaiming space.
