@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use raptormq_config::{
     AuthConfig, BrokerConfig, ClientNetConfig, ControllerConfig, Environment, Family, Key, NamesrvConfig, ProxyConfig,
-    ServerConfig, StoreConfig, SystemConfig, TlsConfig,
+    ServerConfig, StoreConfig, SystemConfig, TierConfig, TlsConfig,
 };
 
 /// A generated page.
@@ -212,6 +212,7 @@ fn key_page(introduction: &str, include: fn(&Key) -> bool) -> String {
         section("Server: listening and connections", &ServerConfig::new(&environment), include),
         section("Client: connections to other servers", &ClientNetConfig::new(&environment), include),
         section("Store", &StoreConfig::new(&environment), include),
+        section("Tiered storage", &TierConfig::new(&environment), include),
         section("Broker: in the file or as -Dkey=value", &SystemConfig::new(&environment), include),
         section("Name server", &NamesrvConfig::new(&environment), include),
         section("Controller", &ControllerConfig::new(&environment), include),
@@ -288,7 +289,8 @@ mod tests {
     fn keys_that_nothing_reads_are_marked_as_without_effect() {
         let mut text = String::new();
         sources(&crate::root().join("crates"), &mut text);
-        let families: [fn(&str) -> Vec<&'static str>; 8] = [
+        let families: [fn(&str) -> Vec<&'static str>; 9] = [
+            unread::<TierConfig>,
             unread::<SystemConfig>,
             unread::<BrokerConfig>,
             unread::<StoreConfig>,

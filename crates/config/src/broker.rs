@@ -34,8 +34,9 @@ config! {
         pub broker_topic_enable: bool = "brokerTopicEnable" => true, dynamic;
         /// Create a consumer group automatically when an unknown group consumes.
         pub auto_create_subscription_group: bool = "autoCreateSubscriptionGroup" => true, important, dynamic;
-        /// Java plug-in classes that wrap the store.
-        pub message_store_plug_in: String = "messageStorePlugIn" => "", no_effect;
+        /// `org.apache.rocketmq.tieredstore.TieredMessageStore` turns on tiered storage in tieredStoreFilePath. Other
+        /// classes are ignored.
+        pub message_store_plug_in: String = "messageStorePlugIn" => "";
         /// Topic that clients send message traces to.
         pub msg_trace_topic_name: String = "msgTraceTopicName" => "RMQ_SYS_TRACE_TOPIC", important, dynamic;
         /// Create the trace topic on this broker.

@@ -6,7 +6,7 @@
 //!
 //! A process loads its file into [`BrokerSettings`], [`NamesrvSettings`] or [`ProxySettings`]. Each family of keys has
 //! one module: [`BrokerConfig`], [`StoreConfig`], [`NamesrvConfig`], [`ServerConfig`], [`ClientNetConfig`],
-//! [`TlsConfig`] and [`AuthConfig`]. [`Properties`] reads and edits `java.util.Properties` files. [`text`] decodes
+//! [`TierConfig`], [`TlsConfig`] and [`AuthConfig`]. [`Properties`] reads and edits `java.util.Properties` files. [`text`] decodes
 //! hand-edited files, and [`mod@file`] rewrites them.
 #![forbid(unsafe_code)]
 
@@ -33,6 +33,7 @@ mod settings;
 mod store;
 mod system;
 pub mod text;
+mod tier;
 mod tls;
 mod value;
 
@@ -53,6 +54,7 @@ pub use settings::LoadWarnings as Remarks;
 pub use settings::{BrokerSettings, ControllerSettings, LoadWarnings, NamesrvSettings};
 pub use store::{BrokerRole, FlushDiskType, StoreConfig};
 pub use system::{SerializeType, SystemConfig};
+pub use tier::{TierConfig, TieredStorageLevel};
 pub use tls::{TlsClientAuth, TlsConfig, TlsMode};
 pub use value::Value;
 

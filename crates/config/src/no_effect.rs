@@ -5,7 +5,10 @@ use crate::Key;
 
 /// Each key, with what RaptorMQ does instead.
 const NOTES: &[(&str, &str)] = &[
-    ("messageStorePlugIn", "no plug-in is loaded, so tiered storage is neither written nor read"),
+    ("tieredStoreDeleteFileEnable", "messages leave the bucket after reserve.time or tieredStoreFileReservedTime"),
+    ("objectStoreBucket", "the bucket is named in tieredStoreUrl"),
+    ("objectStoreEndpoint", "the server is named in tieredStoreEndpoint"),
+    ("objectStoreAccessKey", "credentials come from the AWS environment variables"),
     ("rocksdbCQDoubleWriteEnable", "the RocksDB consume queues are not updated and become stale"),
     ("configManagerVersion", "topics, groups and offsets are stored in JSON files"),
     ("timerRocksDBEnable", "timers are stored in the timer wheel's files"),
@@ -44,7 +47,7 @@ pub(crate) fn describe(key: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{AuthConfig, BrokerConfig, ClientNetConfig, Family as _, NamesrvConfig, StoreConfig};
+    use crate::{AuthConfig, BrokerConfig, ClientNetConfig, Family as _, NamesrvConfig, StoreConfig, TierConfig};
 
     #[test]
     fn a_key_exposes_its_note() {
@@ -55,9 +58,15 @@ mod tests {
 
     #[test]
     fn every_note_belongs_to_a_key_without_effect() {
-        let keys =
-            [BrokerConfig::KEYS, StoreConfig::KEYS, ClientNetConfig::KEYS, AuthConfig::KEYS, NamesrvConfig::KEYS]
-                .concat();
+        let keys = [
+            BrokerConfig::KEYS,
+            StoreConfig::KEYS,
+            ClientNetConfig::KEYS,
+            AuthConfig::KEYS,
+            NamesrvConfig::KEYS,
+            TierConfig::KEYS,
+        ]
+        .concat();
         for (name, _) in NOTES {
             assert!(keys.iter().any(|key| key.name == *name && key.flags.is_no_effect), "{name}");
         }

@@ -90,7 +90,8 @@ impl Properties {
         warnings: &mut Vec<String>,
     ) -> Result<Option<Entry>, ConfigError> {
         let written = entry.value.trim_matches(is_blank);
-        let line = format!("{}: {}={written}", self.origin(entry), entry.key);
+        let shown = if crate::reveals_secret(key.name, written) { "******" } else { written };
+        let line = format!("{}: {}={shown}", self.origin(entry), entry.key);
         let normalized = value(key, written, environment);
         if key.is_path() && normalized.as_deref() != Ok(written) && Path::new(written).exists() {
             warnings.push(format!("{line} is read literally, because a file or directory with that name exists"));

@@ -1,8 +1,9 @@
 //! Looks up whether a key was declared, and whether with the type `Secret`.
 
+use crate::tier::has_credentials;
 use crate::{
     AuthConfig, BrokerConfig, ClientNetConfig, ControllerConfig, Family as _, Key, NamesrvConfig, ProxyConfig,
-    ServerConfig, StoreConfig, SystemConfig, TlsConfig,
+    ServerConfig, StoreConfig, SystemConfig, TierConfig, TlsConfig,
 };
 
 /// The [`Key::kind`] of a secret.
@@ -11,7 +12,7 @@ pub(crate) const KIND: &str = "secret";
 /// Words that suggest that an undeclared key holds a secret.
 const SUSPICIOUS_WORDS: [&str; 5] = ["password", "secret", "credential", "token", "signature"];
 
-const FAMILIES: [&[Key]; 10] = [
+const FAMILIES: [&[Key]; 11] = [
     AuthConfig::KEYS,
     BrokerConfig::KEYS,
     ClientNetConfig::KEYS,
@@ -21,6 +22,7 @@ const FAMILIES: [&[Key]; 10] = [
     ServerConfig::KEYS,
     StoreConfig::KEYS,
     SystemConfig::KEYS,
+    TierConfig::KEYS,
     TlsConfig::KEYS,
 ];
 
@@ -49,12 +51,12 @@ pub fn may_be_secret(name: &str) -> bool {
 
 /// Whether showing this setting would reveal a secret. An empty value or an empty JSON object reveals nothing.
 pub fn reveals_secret(key: &str, value: &str) -> bool {
-    is_set(value) && is_secret(key)
+    is_set(value) && is_secret(key) || has_credentials(key, value)
 }
 
 /// Like [`reveals_secret`], for any name that [`may_be_secret`].
 pub fn may_reveal_secret(name: &str, value: &str) -> bool {
-    is_set(value) && may_be_secret(name)
+    is_set(value) && may_be_secret(name) || has_credentials(name, value)
 }
 
 fn is_set(value: &str) -> bool {

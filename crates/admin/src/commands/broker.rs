@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raptormq_client::Admin;
-use raptormq_config::{BrokerConfig, ClientNetConfig, Family as _, ServerConfig, StoreConfig};
+use raptormq_config::{BrokerConfig, ClientNetConfig, Family as _, ServerConfig, StoreConfig, TierConfig};
 
 use crate::cluster::targets::{self, MASTER_ID};
 use crate::cluster::{lag, settings};
@@ -198,7 +198,8 @@ async fn change(session: &Session<'_>, address: &str, settings: &BTreeMap<String
 }
 
 fn has_no_effect(name: &str) -> bool {
-    let keys = [BrokerConfig::key, StoreConfig::key, ServerConfig::key, ClientNetConfig::key].map(|find| find(name));
+    let keys = [BrokerConfig::key, StoreConfig::key, ServerConfig::key, ClientNetConfig::key, TierConfig::key]
+        .map(|find| find(name));
     keys.into_iter().flatten().any(|key| key.flags.is_no_effect)
 }
 

@@ -23,7 +23,8 @@ const LAYOUT: [&str; 10] = [
 
 /// Keys for which a lower value deletes messages sooner, with their defaults. RocketMQ used the default, so a reading
 /// below it would delete what RocketMQ has kept.
-const RETENTION: [(&str, i64); 4] = [
+const RETENTION: [(&str, i64); 5] = [
+    ("tieredStoreFileReservedTime", 72),
     ("fileReservedTime", 72),
     ("diskMaxUsedSpaceRatio", 75),
     ("diskSpaceCleanForciblyRatio", 85),
@@ -51,14 +52,16 @@ const PROTECTIONS: [&str; 6] = [
 ];
 
 /// Switches that only `true` turns on, as in RocketMQ, because they risk data or can prevent the service.
-const HAZARDS: [&str; 7] = [
+const HAZARDS: [&str; 9] = [
     "cleanFileForciblyEnable",
     "enableControllerInNamesrv",
     "enableControllerMode",
     "enableElectUncleanMaster",
+    "enableTopicReserveTime",
     "ignoreUnsupportedStoreData",
     "readUnCommitted",
     "skipPreOnline",
+    "tieredStoreDeleteUnuploaded",
 ];
 
 const YES: [&str; 9] = ["true", "ture", "t", "yes", "y", "on", "1", "enable", "enabled"];
@@ -110,14 +113,14 @@ impl Invalid<'_> {
     fn number(&self) -> Option<i64> {
         let name = self.key.name;
         let number = match name {
-            "fileReservedTime" => hours(self.text)?,
+            "fileReservedTime" | "tieredStoreFileReservedTime" => hours(self.text)?,
             // Every value above the default leaves less room for messages.
             "replicasPerDiskPartition" => return None,
             _ if name.ends_with("Ratio") => percent(self.text)?,
             _ => whole(self.text)?,
         };
         let number = match name {
-            "fileReservedTime" if !(0..=UNLIMITED).contains(&number) => UNLIMITED,
+            "fileReservedTime" | "tieredStoreFileReservedTime" if !(0..=UNLIMITED).contains(&number) => UNLIMITED,
             // Netty turns an idle timeout of 0 off.
             _ if name.ends_with("MaxIdleTimeSeconds") && number <= 0 => UNLIMITED,
             // RocketMQ tests single bits.
@@ -141,6 +144,7 @@ impl Invalid<'_> {
             // As a master, it would take the place of the real one.
             "brokerRole" if !has(&["master", "async"]) && has_slave_id() => "SLAVE",
             _ if word.is_empty() => return None,
+            "tieredStorageLevel" if NO.contains(&&*word) => "DISABLE",
             "flushDiskType" if word.starts_with('a') => "ASYNC_FLUSH",
             "flushDiskType" => "SYNC_FLUSH",
             "tls.server.mode" | "haTlsMode" if NO.contains(&&*word) => "disabled",

@@ -11,7 +11,7 @@ use super::warnings::{LoadWarnings, collect_warnings};
 use crate::key::{AnyFamily, Family, Flags, Key};
 use crate::{
     AuthConfig, BrokerConfig, BrokerRole, ClientNetConfig, ConfigError, Entry, Environment, Properties, ServerConfig,
-    StoreConfig, SystemConfig, TlsConfig, file_sizes,
+    StoreConfig, SystemConfig, TierConfig, TlsConfig, file_sizes,
 };
 
 /// The source label of system properties.
@@ -28,6 +28,8 @@ pub struct BrokerSettings {
     pub client: ClientNetConfig,
     /// Message storage.
     pub store: StoreConfig,
+    /// Tiered storage and retention per topic.
+    pub tier: TierConfig,
     /// TLS for incoming and outgoing connections.
     pub tls: TlsConfig,
     /// Authentication and authorization.
@@ -51,6 +53,7 @@ impl BrokerSettings {
             server: ServerConfig::new(environment),
             client: ClientNetConfig::new(environment),
             store: StoreConfig::new(environment),
+            tier: TierConfig::new(environment),
             tls: TlsConfig::new(environment),
             auth: AuthConfig::new(environment),
             system: SystemConfig::new(environment),
@@ -72,8 +75,11 @@ impl BrokerSettings {
         // System properties are loaded before the file, when the store's location is not known yet.
         let is_file = properties.source.as_os_str() != SYSTEM_PROPERTIES;
         let taken = if is_file { loaded.adopt_file_sizes(properties) } else { String::new() };
-        let warnings =
+        let mut warnings =
             LoadWarnings { taken, ..collect_warnings(&loaded.families_mut(), properties, &unknown, &environment) };
+        for (key, note) in loaded.tier.ignored_keys(&loaded.broker).filter(|(key, _)| properties.get(key).is_some()) {
+            warnings.add_no_effect(properties, &format!("{key} ({note})"));
+        }
         derive_use_tls(&loaded.tls, &mut loaded.client, properties);
         loaded.is_in_sync_replicas_set |= properties.get("inSyncReplicas").is_some();
         loaded.origins.extend(properties.entries.iter().map(|entry| (entry.key.clone(), properties.origin(entry))));
@@ -84,6 +90,11 @@ impl BrokerSettings {
     /// Whether the broker's role comes from elections, in DLedger or controller mode, rather than from `brokerRole`.
     pub fn elects_master(&self) -> bool {
         self.store.enable_dleger_commit_log || self.broker.enable_controller_mode
+    }
+
+    /// The URL of the bucket, from `tieredStoreUrl` or from RocketMQ's keys. `None` if tiered storage is off.
+    pub fn tier_url(&self) -> Option<String> {
+        self.tier.effective_url(&self.broker)
     }
 
     /// File and line that a key was loaded from, or the source of its last change.
@@ -143,6 +154,7 @@ impl BrokerSettings {
         }
         self.reject_unsupported()?;
         self.auth.check()?;
+        self.tier.check()?;
         if self.ignored_acl_warning().is_some() {
             self.broker.acl_enable = false;
         }
@@ -239,7 +251,7 @@ impl BrokerSettings {
 
     /// The lines of `-p`, or those of `-m` when only important keys are wanted.
     pub fn printed(&self, only_important: bool) -> Vec<(&'static str, String)> {
-        print(&[&self.broker, &self.server, &self.client, &self.store], only_important)
+        print(&[&self.broker, &self.server, &self.client, &self.store, &self.tier], only_important)
     }
 
     /// The keys and values for a GET_BROKER_CONFIG response. Hidden keys are included. Keys that are null in Java
@@ -253,8 +265,10 @@ impl BrokerSettings {
         pairs.extend(self.server.pairs(|_| true));
         pairs.extend(self.client.pairs(|_| true));
         pairs.extend(store);
+        pairs.extend(self.tier.pairs(|flags| flags.is_own).into_iter().filter(|(_, value)| !value.is_empty()));
         pairs.extend(self.changed_pairs(&self.broker, |flags| flags.is_later));
         pairs.extend(self.changed_pairs(&self.store, |flags| flags.is_later));
+        pairs.extend(self.changed_pairs(&self.tier, |flags| flags.is_later && !flags.is_hidden));
         pairs.extend(self.changed_pairs(&self.auth, |_| true));
         pairs
     }
@@ -288,12 +302,13 @@ impl BrokerSettings {
         Ok(changed)
     }
 
-    pub(crate) fn families_mut(&mut self) -> [&mut dyn AnyFamily; 7] {
+    pub(crate) fn families_mut(&mut self) -> [&mut dyn AnyFamily; 8] {
         [
             &mut self.broker,
             &mut self.server,
             &mut self.client,
             &mut self.store,
+            &mut self.tier,
             &mut self.tls,
             &mut self.auth,
             &mut self.system,

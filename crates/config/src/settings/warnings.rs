@@ -43,6 +43,14 @@ impl LoadWarnings {
         let lines = [&self.unknown, &self.no_effect, &self.taken, &self.foreign_paths];
         lines.into_iter().map(String::as_str).filter(|line| !line.is_empty())
     }
+
+    /// Adds a key to the list of those without effect.
+    pub(super) fn add_no_effect(&mut self, properties: &Properties, key: &str) {
+        let _ = match self.no_effect.is_empty() {
+            true => write!(self.no_effect, "{}: accepted, has no effect here: {key}", properties.source.display()),
+            false => write!(self.no_effect, ", {key}"),
+        }; // writing to a String cannot fail
+    }
 }
 
 /// Collects the warnings about a loaded file.
@@ -53,11 +61,11 @@ pub(crate) fn collect_warnings(
     environment: &Environment,
 ) -> LoadWarnings {
     let source = properties.source.display();
-    let mut no_effect: Vec<String> = Vec::new();
+    let mut warnings = LoadWarnings::default();
     let mut foreign: Vec<&str> = Vec::new();
     for key in properties.entries.iter().map(|entry| entry.key.as_str()) {
         if is_without_effect(families, key, environment) {
-            no_effect.push(crate::no_effect::describe(key));
+            warnings.add_no_effect(properties, &crate::no_effect::describe(key));
         }
         let value = families.iter().find_map(|family| family.text_of(key));
         if cfg!(not(windows)) && key.contains("Path") && value.is_some_and(|path| is_windows_path(&path)) {
@@ -68,11 +76,6 @@ pub(crate) fn collect_warnings(
     let unknown: Vec<&Entry> = unknown.iter().copied().filter(|entry| !comment.contains(&entry.line)).collect();
     LoadWarnings {
         unknown: describe_unknown(&unknown, families, properties),
-        no_effect: match no_effect.as_slice() {
-            [] => String::new(),
-            keys => format!("{source}: accepted, has no effect here: {}", keys.join(", ")),
-        },
-        taken: String::new(),
         foreign_paths: match foreign.as_slice() {
             [] => String::new(),
             keys => format!(
@@ -80,6 +83,7 @@ pub(crate) fn collect_warnings(
                 keys.join(", ")
             ),
         },
+        ..warnings
     }
 }
 

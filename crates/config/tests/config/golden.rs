@@ -3,7 +3,7 @@
 
 use raptormq_config::{
     AuthConfig, BrokerConfig, BrokerSettings, ClientNetConfig, Environment, Family, NamesrvConfig, NamesrvSettings,
-    Properties, ServerConfig, StoreConfig,
+    Properties, ServerConfig, StoreConfig, TierConfig,
 };
 
 const BROKER: &str = include_str!("golden/broker.properties");
@@ -25,8 +25,14 @@ fn lines(pairs: Vec<(&'static str, String)>, own: &[&str]) -> Vec<String> {
 
 /// Keys that only RaptorMQ has.
 fn own_keys() -> Vec<&'static str> {
-    let families =
-        [BrokerConfig::KEYS, ServerConfig::KEYS, ClientNetConfig::KEYS, StoreConfig::KEYS, NamesrvConfig::KEYS];
+    let families = [
+        BrokerConfig::KEYS,
+        ServerConfig::KEYS,
+        ClientNetConfig::KEYS,
+        StoreConfig::KEYS,
+        TierConfig::KEYS,
+        NamesrvConfig::KEYS,
+    ];
     families.into_iter().flatten().filter(|key| key.flags.is_own).map(|key| key.name).collect()
 }
 

@@ -6,3 +6,4 @@ mod edited_files;
 mod golden;
 mod odd_values;
 mod properties;
+mod tier;
