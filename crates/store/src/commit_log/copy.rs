@@ -34,6 +34,11 @@ impl CommitLog {
         Ok(true)
     }
 
+    /// Creates the file of an empty log, so that its start survives a restart.
+    pub(crate) fn add_first_file(&self) -> io::Result<()> {
+        self.roll(&mut self.tail.lock()).map_err(|status| io::Error::other(status.name()))
+    }
+
     /// Writes a run of records at the end of the log. As in [`append`](CommitLog::append), `hand_over` is called just
     /// before the lock is released. After an error the log is unchanged.
     pub(crate) fn append_copy<G>(&self, run: &CopiedRun<'_>, hand_over: impl FnOnce() -> G) -> io::Result<G> {

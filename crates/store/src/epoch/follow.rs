@@ -135,7 +135,7 @@ impl Store {
         let mut empty = Vec::new();
         for queue in self.shared.queues.of_type(QueueType::Simple) {
             let next_offset = self.visible_end(&queue)?;
-            let is_empty = next_offset <= queue.min_offset()
+            let is_empty = next_offset <= queue.local_min_offset()
                 || queue
                     .entry(files, next_offset - 1)?
                     .is_some_and(|last| !last.is_blank() && last.log_offset < log_min);

@@ -87,6 +87,9 @@ impl Shared {
     ///
     /// The log is deleted first, as if its files had expired. A crash leaves a valid log or an empty one, and an empty
     /// one is refilled again.
+    ///
+    /// This does not wait for tiered storage. The master either sends the confirmed records again or has deleted them
+    /// under its own limit, and only a master uploads, so waiting would just keep this member out of its group.
     pub(super) fn start_again_at(
         &self,
         epochs: &Epochs,

@@ -475,6 +475,11 @@ impl Shared {
                 Ok((Step::Next, false))
             }
             Replayed::Gap if mode.may_start_earlier => Ok((Step::Stop, false)),
+            Replayed::Gap if queue.is_continued() => {
+                queue.restart_with(&self.files, new)?;
+                self.dispatch.lock().note_dirty(queue, new.store_timestamp_ms, log_offset);
+                Ok((Step::Next, true))
+            }
             Replayed::Gap => {
                 tracing::error!(?queue, queue_offset, "messages of a queue are missing from the commit log");
                 queue.replay_after_gap(&self.files, new, i64::MAX).map(|()| (Step::Next, true))

@@ -1,8 +1,8 @@
 //! Retention: deleting expired files, and detecting a full disk.
 //!
 //! [`Shared::clean_step`] checks the time and the disk usage, and deletes at most one log file, the oldest. The queues
-//! and the index are then trimmed to the new start of the log. [`policy`] decides what may be deleted. Locks that
-//! appends need are held only to update a number or a list.
+//! and the index are then trimmed to the new start of the log. [`policy`] decides what may be deleted, within the limit
+//! that the [`archive`] sets. Locks that appends need are held only to update a number or a list.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,9 +18,11 @@ use crate::epoch::Epochs;
 use crate::read::statistics::emptiest;
 use crate::store::{Shared, Store};
 
+mod archive;
 mod policy;
 mod queues;
 
+use archive::DeletionLimit;
 pub use policy::{CleanOptions, Hours, HoursError};
 use policy::{Full, Need, Used};
 pub use queues::DoomedQueues;
@@ -44,6 +46,7 @@ pub(crate) struct Clean {
     is_full: AtomicBool,
     /// Pending timer messages need the log from this offset on.
     retained_from: AtomicI64,
+    pub(crate) limit: DeletionLimit,
     state: Mutex<State>,
 }
 
@@ -85,6 +88,13 @@ struct Round {
     is_scheduled: bool,
 }
 
+/// What a round did with the oldest log file.
+enum Outcome {
+    Deleted,
+    NotDue,
+    AwaitsUpload,
+}
+
 impl Clean {
     /// The first round is due one interval after the store was opened.
     pub(crate) fn new(options: CleanOptions, now_ms: i64) -> Clean {
@@ -106,6 +116,7 @@ impl Clean {
             is_urgent: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             retained_from: AtomicI64::new(i64::MAX),
+            limit: DeletionLimit::default(),
             state: Mutex::new(state),
         }
     }
@@ -252,6 +263,8 @@ impl Shared {
         let is_scheduled = requested > 0 || options.hours.contain(now_ms, TimeZone::system());
         if is_scheduled || need.reclaim {
             state.round = Some(Round { left: options.segments_max.max(1), is_scheduled });
+        } else {
+            self.clean.limit.stop_waiting();
         }
     }
 
@@ -267,29 +280,49 @@ impl Shared {
         };
         let may_hand_over =
             state.grace.is_some_and(|grace| !grace.is_over(now_ms)) && self.epochs.get().is_some_and(Epochs::is_master);
-        let deleted = self.disk.modified_ms(&path).and_then(|modified_ms| {
+        let outcome = self.disk.modified_ms(&path).and_then(|modified_ms| {
             let is_old = options.is_old(modified_ms, now_ms);
             let next_start = self.log.next_segment_start(self.log.min_offset());
             let is_kept = self.clean.is_kept(next_start);
-            let may_go = is_old && !is_kept || options.is_forcible && need.is_scarce && !may_hand_over;
-            if may_go {
-                // The queue offsets must be durable before the messages from which they could be rebuilt are deleted.
-                self.settle_queues()?;
-                self.settle_lite_topics(next_start)?;
-                self.log.delete_oldest(&path)?;
-                self.log_earliest_time();
-                tracing::info!(path = %path.display(), is_old, log_min = self.log.min_offset(), "deleted a commit log file");
+            let is_due = is_old && !is_kept || options.is_forcible && need.is_scarce && !may_hand_over;
+            if !is_due {
+                self.clean.limit.stop_waiting();
+                return Ok(Outcome::NotDue);
             }
-            Ok(may_go)
+            if !self.clean.limit.admit(next_start, need) {
+                return Ok(Outcome::AwaitsUpload);
+            }
+            // The queue offsets must be durable before the messages from which they could be rebuilt are deleted.
+            self.settle_queues()?;
+            self.settle_lite_topics(next_start)?;
+            self.log.delete_oldest(&path)?;
+            self.log_earliest_time();
+            tracing::info!(path = %path.display(), is_old, log_min = self.log.min_offset(), "deleted a commit log file");
+            if !self.clean.limit.covers(next_start) {
+                tracing::warn!(
+                    path = %path.display(),
+                    "deleted a commit log file before its upload, because disk space is low and \
+                     tieredStoreDeleteUnuploaded=true"
+                );
+            }
+            Ok(Outcome::Deleted)
         });
-        match deleted {
-            Ok(true) => {
+        match outcome {
+            Ok(Outcome::Deleted) => {
                 state.last_warning = None;
                 state.segments = Pause::new(now_ms, options.segment_interval_ms);
                 Some(Round { left: round.left - 1, ..round })
             }
-            Ok(false) => {
+            Ok(Outcome::NotDue) => {
                 state.warn_of_low_space(need);
+                None
+            }
+            Ok(Outcome::AwaitsUpload) => {
+                state.warn_once(format!(
+                    "{} is not deleted until it is uploaded to tiered storage; if the disk fills up first, messages are \
+                     rejected, unless tieredStoreDeleteUnuploaded=true",
+                    path.display()
+                ));
                 None
             }
             Err(error) => {

@@ -20,9 +20,10 @@ impl Store {
         DoomedQueues { shared: self.shared.clone(), queues }
     }
 
-    /// Removes a topic's queues, their files and its lite topics. The messages stay in the log until it expires. A
-    /// recreated topic starts at offset 0.
+    /// Removes a topic's queues, their files and its lite topics, and hides its archived messages. The others stay in the
+    /// log until it expires. A recreated topic starts at offset 0.
     pub fn delete_topic(&self, topic: &str) -> io::Result<()> {
+        self.shared.forget_archived(topic, None, &self.queues_of(topic))?;
         let queues = self.shared.queues.remove(topic);
         self.shared.tails.forget()?;
         for queue in queues {
@@ -42,6 +43,10 @@ impl DoomedQueues {
         for of_topic in self.queues.chunk_by(|one, other| one.topic == other.topic) {
             for queue in of_topic {
                 // Skip a queue that was replaced: its topic may have been recreated meanwhile.
+                if queue.is_deleted() {
+                    continue;
+                }
+                self.shared.forget_archived(&queue.topic, Some(queue.queue_id), std::slice::from_ref(queue))?;
                 if queues.remove_queue(queue) {
                     tracing::info!(?queue, "deleted a queue");
                     tails.forget()?;
@@ -56,5 +61,18 @@ impl DoomedQueues {
             }
         }
         Ok(count)
+    }
+}
+
+impl Shared {
+    /// Tells the archive that `queues`, which are one or all of a topic's, are about to be deleted.
+    fn forget_archived(&self, topic: &str, queue_id: Option<i32>, queues: &[Arc<Queue>]) -> io::Result<()> {
+        let Some(archive) = self.queues.policy.archive_of(topic) else { return Ok(()) };
+        // As low as possible: unconfirmed records may be replaced by those of a recreated topic.
+        let mut log_end = self.epochs.get().map_or(&self.log.appended, |epochs| &epochs.confirmed).value();
+        for queue in queues {
+            log_end = log_end.max(queue.last_entry(&self.files)?.map_or(0, |last| last.log_end()));
+        }
+        archive.forget(topic, queue_id, log_end.max(self.log.min_offset()))
     }
 }

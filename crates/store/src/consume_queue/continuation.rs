@@ -1,0 +1,66 @@
+//! Queues that continue after messages which this store never had.
+//!
+//! Such a queue ends with a placeholder, which looks like the entry of an expired message. A blank entry would not do:
+//! batch queues have none, and RocketMQ would take its size for the position of the queue in the log.
+
+use std::io;
+use std::sync::atomic::Ordering;
+
+use super::entry::{BatchQueueEntry, QueueEntry};
+use super::files::QueueFiles;
+use super::{NewEntry, Queue, QueueType};
+
+/// Before the start of any log that has lost a file.
+const PLACEHOLDER: QueueEntry = QueueEntry { log_offset: 0, size: 1, tags_code: 0 };
+
+impl Queue {
+    /// Whether the queue has no local message, and ends before an offset.
+    pub(crate) fn can_continue_at(&self, end: i64) -> bool {
+        self.first() == self.end() && self.next_offset.load(Ordering::Acquire) < end && !self.is_lmq
+    }
+
+    /// Replaces the files by one that ends at an offset. The caller excludes appends and retention.
+    pub(crate) fn continue_at(&self, files: &QueueFiles, end: i64) -> io::Result<()> {
+        files.remove(self)?;
+        let position = match self.queue_type {
+            QueueType::Simple => files.write(self, end - 1, &PLACEHOLDER.encode()).map(|()| end)?,
+            QueueType::Batch => {
+                let entry =
+                    BatchQueueEntry { unit: PLACEHOLDER, store_timestamp_ms: 0, base_offset: end - 1, count: 1 };
+                files.write(self, 0, &entry.encode()).map(|()| 1)?
+            }
+        };
+        self.set_empty(position, end, Some(PLACEHOLDER));
+        Ok(())
+    }
+
+    /// Whether the queue has had no message since it was continued.
+    pub(crate) fn is_continued(&self) -> bool {
+        self.cached_last_entry() == Some(PLACEHOLDER)
+    }
+
+    /// Adds the first entry of a continued queue at another offset than its end. A slave's copy of the log may begin
+    /// after further messages, or before some that are archived.
+    #[cold]
+    pub(crate) fn restart_with(&self, files: &QueueFiles, new: &NewEntry<'_>) -> io::Result<()> {
+        files.remove(self)?;
+        if new.queue_offset == 0 {
+            self.forget_archived();
+        }
+        self.set_empty(if self.batch.is_some() { 0 } else { new.queue_offset }, new.queue_offset, None);
+        self.replay(files, new, false).map(drop)
+    }
+
+    /// Declares that the queue begins and ends at this entry position and queue offset.
+    fn set_empty(&self, position: i64, offset: i64, last: Option<QueueEntry>) {
+        // The start moves first, so that no reader finds entries between the old and the new end.
+        self.set_local_min_offset(offset);
+        self.set_written(position, last);
+        if let Some(positions) = &self.batch {
+            positions.first.store(position, Ordering::Release);
+            positions.end.store(position, Ordering::Release);
+        }
+        self.max_offset.store(offset, Ordering::Release);
+        self.next_offset.store(offset, Ordering::Release);
+    }
+}
