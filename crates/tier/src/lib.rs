@@ -6,6 +6,8 @@
 //! * [`bucket`] talks to the object store.
 //! * [`segment`] is the format of the objects: a range of the commit log, sorted by queue.
 //! * [`catalog`] lists the segments. It is a log of changes in the bucket, and appending to it fences other writers.
+//! * [`metadata`] is the format of the object with topics, groups and offsets.
+//! * [`state`] is the local file that ties a store to a catalog.
 //! * `read` finds and caches messages for the store.
 //! * `write` uploads new segments, and reclaims the space of expired messages.
 //! * `service` runs all that for a broker, as its master or as a slave: see [`Tier`].
@@ -14,11 +16,14 @@
 pub mod bucket;
 pub mod catalog;
 mod error;
+pub mod metadata;
 pub mod offline;
 mod read;
 pub mod segment;
 mod service;
+pub mod state;
 mod write;
 
 pub use error::{Error, ErrorKind, Result};
-pub use service::{Host, Status, Tier, TierOptions};
+pub use read::ReadCounters;
+pub use service::{Election, Host, Location, ReserveTime, Status, Tier, TierOptions};

@@ -1,10 +1,230 @@
 //! Runs tiered storage for one broker.
+//!
+//! In every role, the thread `broker-tier` ([`worker`]) follows the catalog, compares it with the local log
+//! ([`agreement`]), and tells the store what it may read and delete ([`follower`]). A master also takes the catalog over
+//! ([`takeover`]) and writes to it ([`master`]). The store's calls arrive in [`archive`].
+
+mod agreement;
+mod archive;
+mod follower;
+mod local;
+mod master;
+mod shared;
+mod status;
+mod takeover;
+mod worker;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raptormq_store::Store;
+use raptormq_store::disk::Disk;
+use smol_str::SmolStr;
+use tokio::sync::watch;
+
+use self::archive::VerifiedArchive;
+use self::local::Local;
+use self::shared::{Shared, Stop};
+pub use self::status::Status;
+use self::worker::Worker;
+use crate::bucket::Bucket;
+use crate::catalog::{Deletion, Log, Owner};
+use crate::metadata::Metadata;
+use crate::read::Reader;
+use crate::{Result, state};
+
+/// How long a promotion waits for the catalog, if the local copy may lack queues.
+const PROMOTION_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long a clean stop waits for the last upload.
+const LAST_UPLOAD_MAX: Duration = Duration::from_secs(2);
 
 /// The settings.
-pub struct TierOptions {}
-/// What the tier needs to know of its broker.
-pub trait Host: Send + Sync {}
-/// The state, for metrics and health checks.
-pub struct Status {}
-/// The tiered storage of one broker.
-pub struct Tier {}
+#[derive(Clone, Debug)]
+pub struct TierOptions {
+    /// After this time, messages are uploaded although they do not fill a segment.
+    pub upload_interval: Duration,
+    /// Half is the read cache, and half is for building a segment. The cache keeps its first size.
+    pub memory_bytes: usize,
+    /// Dead bytes leave the bucket within about this time.
+    pub reclaim_delay_ms: i64,
+    /// How long the bucket keeps the messages of a topic without its own reserve time.
+    pub default_reserved_ms: i64,
+    /// Whether a full disk deletes messages that are not uploaded.
+    pub deletes_unuploaded: bool,
+}
+
+/// How long a topic's messages are kept, according to the broker's table of topics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReserveTime {
+    /// The table lacks the topic, so the catalog's last value applies.
+    Unknown,
+    /// The topic has no reserve time.
+    Default,
+    /// For this many milliseconds.
+    Limited(i64),
+}
+
+/// What the tier needs to know of its broker. Only [`Host::metadata`] may block.
+pub trait Host: Send + Sync {
+    /// The store.
+    fn store(&self) -> &Store;
+    /// The time by the store's clock.
+    fn now_ms(&self) -> i64;
+    /// The address that clients use.
+    fn address(&self) -> String;
+    /// The log offset that all in-sync slaves have; `None` without any, and if the store has a confirm offset.
+    fn replicated_to(&self) -> Option<i64>;
+    /// A number that changes when a topic does.
+    fn topics_version(&self) -> u64;
+    /// The reserve time of a topic.
+    fn reserve_time(&self, topic: &str) -> ReserveTime;
+    /// The current topics, groups, offsets and request modes.
+    fn metadata(&self) -> Result<Metadata>;
+}
+
+/// What a new master knows from its election.
+#[derive(Clone, Debug)]
+pub struct Election {
+    /// Its epoch.
+    pub epoch: i64,
+    /// The deletions of earlier masters. The catalog may lack some of them.
+    pub deletions: Vec<Deletion>,
+}
+
+/// Where a tier keeps its data.
+pub struct Location<'a> {
+    /// The bucket. The tier closes it when it stops.
+    pub bucket: Bucket,
+    /// The broker's names.
+    pub owner: Owner,
+    /// The store's disk.
+    pub disk: Arc<dyn Disk>,
+    /// The store's root directory.
+    pub root: &'a Path,
+}
+
+/// The tiered storage of one broker. Dropping it stops it.
+pub struct Tier {
+    host: Arc<dyn Host>,
+    shared: Arc<Shared>,
+    reader: Arc<Reader>,
+    /// Taken by [`Tier::start`].
+    worker: Mutex<Option<Worker>>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+    /// Closed when the worker is dropped.
+    running: watch::Receiver<()>,
+}
+
+impl Tier {
+    /// Loads the local state, and attaches the archive to the host's store. Sends no request.
+    pub fn open(location: Location<'_>, options: TierOptions, host: Arc<dyn Host>, is_master: bool) -> Result<Tier> {
+        let Location { bucket, owner, disk, root } = location;
+        let (store, directory) = (host.store(), root.join(state::DIRECTORY));
+        let local = Local::load(Arc::clone(&disk), &directory, store, is_master)?;
+        let log = Log::open(bucket.clone(), Some(owner), Some((disk, &directory)))?;
+        let cache_bytes = options.memory_bytes / 2;
+        store.set_deletes_unarchived(options.deletes_unuploaded);
+        let shared = Arc::new(Shared::new(&host, bucket.clone(), Arc::clone(log.catalog()), local, options));
+        let reader = Reader::new(bucket, Arc::clone(log.catalog()), Arc::clone(&shared) as _, cache_bytes);
+        store.set_archive(Arc::new(VerifiedArchive { reader: Arc::clone(&reader), shared: Arc::clone(&shared) }));
+        store.set_archived_to(0);
+        shared.follower.lock().durable_version = log.catalog().read().version();
+        follower::update_or_warn(&shared, &*host);
+        let (alive, running) = watch::channel(());
+        let worker = Mutex::new(Some(Worker::new(Arc::clone(&host), Arc::clone(&shared), log, alive)));
+        Ok(Tier { host, shared, reader, worker, thread: Mutex::default(), running })
+    }
+
+    /// Whether a topic's messages are uploaded. Those of the broker's own topics are not.
+    pub fn uploads(topic: &str) -> bool {
+        crate::write::is_uploaded(topic)
+    }
+
+    /// Starts the thread.
+    pub fn start(&self) -> std::io::Result<()> {
+        if let Some(worker) = self.worker.lock().take() {
+            *self.thread.lock() = Some(std::thread::Builder::new().name("broker-tier".into()).spawn(|| worker.run())?);
+        }
+        Ok(())
+    }
+
+    /// Begins a term as master. Call it before the broker accepts messages: it continues the queues that exist only in
+    /// the catalog. May wait for the disk, and for a second for the bucket.
+    pub fn promote(&self, election: Option<Election>) {
+        let (shared, store) = (&*self.shared, self.host.store());
+        follower::update_or_warn(shared, &*self.host);
+        if !shared.is_complete() && store.log_min_offset() > 0 {
+            shared.wait_for_refresh(PROMOTION_WAIT_MAX);
+        }
+        let known_generation = shared.catalog.read().generation();
+        shared.local.promote(store.log_max_offset(), known_generation, election);
+        follower::update_or_warn(shared, &*self.host);
+        shared.wake();
+    }
+
+    /// Ends the term, if there is one.
+    pub fn demote(&self) {
+        self.shared.local.demote();
+        self.shared.wake();
+    }
+
+    /// Applies changed settings.
+    pub fn set_options(&self, options: TierOptions) {
+        self.host.store().set_deletes_unarchived(options.deletes_unuploaded);
+        self.shared.options.store(Arc::new(options));
+        self.shared.wake();
+    }
+
+    /// The state, for metrics and health checks. Never waits for I/O.
+    pub fn status(&self) -> Status {
+        Status::collect(&self.shared, &*self.host, self.reader.counters())
+    }
+
+    /// The bytes of each topic in the bucket, including those that are not reclaimed yet.
+    pub fn topic_bytes(&self) -> Vec<(SmolStr, u64)> {
+        self.shared.catalog.read().topic_bytes().map(|(topic, bytes)| (topic.clone(), bytes)).collect()
+    }
+
+    /// The bucket.
+    pub fn bucket(&self) -> &Bucket {
+        &self.shared.bucket
+    }
+
+    /// Stops after a master has uploaded its metadata and its flushed log, but not beyond `log_end`. Gives up after two
+    /// seconds, and at once during an outage.
+    pub async fn shutdown(&self, log_end: i64) {
+        let has_work = {
+            let report = self.shared.report.lock();
+            report.is_uploader && report.error.is_none()
+        };
+        if has_work {
+            self.shared.stop(Stop::AfterUpload(log_end));
+            let bucket = self.bucket().clone();
+            self.bucket().spawn(async move {
+                tokio::time::sleep(LAST_UPLOAD_MAX).await;
+                bucket.close();
+            });
+            // No value is ever sent.
+            let _ = self.running.clone().changed().await;
+        }
+        self.stop();
+    }
+
+    /// Fails all requests, and waits for the thread to end.
+    pub fn stop(&self) {
+        self.shared.stop(Stop::Now);
+        self.bucket().close();
+        if self.thread.lock().take().is_some_and(|thread| thread.join().is_err()) {
+            tracing::error!("the thread broker-tier panicked");
+        }
+    }
+}
+
+impl Drop for Tier {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}

@@ -1,0 +1,112 @@
+//! Compares the catalog with the local log. A slave copies only a log that continues its own, so two logs that have
+//! the same record at one offset are equal up to there.
+
+use parking_lot::RwLock;
+use raptormq_store::Store;
+
+use crate::Result;
+use crate::catalog::Catalog;
+use crate::state::{Checkpoint, State, set_aside_names};
+use crate::write::fingerprint;
+
+/// What the local log has at a checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Local {
+    /// The record is before its start, or was imported.
+    Gone,
+    Same,
+    Different,
+    /// It ends before the checkpoint.
+    NotYet,
+}
+
+/// The result of a comparison.
+#[derive(Clone, Debug)]
+pub(super) struct Agreement {
+    /// The last point up to which the catalog has the local log.
+    pub(super) verified: Checkpoint,
+    /// The new value of [`State::set_aside`].
+    pub(super) set_aside: Vec<String>,
+    /// Whether the catalog has a record that differs from a confirmed local one.
+    pub(super) has_diverged: bool,
+}
+
+/// Finds how far the catalog has the local log. Unless `is_current`, the catalog may be an outdated copy.
+pub(super) fn compare(store: &Store, catalog: &RwLock<Catalog>, state: &State, is_current: bool) -> Result<Agreement> {
+    let (checkpoints, set_aside, rewound_to) = {
+        let catalog = catalog.read();
+        let ends = catalog.segments().iter().map(|segment| Checkpoint::new(segment.log.end, segment.last_record));
+        let new = catalog.set_aside().iter().filter(|segment| !state.set_aside.contains(&segment.name()));
+        let rewound_to = new.map(|segment| segment.log.start).min().unwrap_or(i64::MAX);
+        (Vec::from_iter(ends.chain([catalog.progress().into()])), set_aside_names(&catalog), rewound_to)
+    };
+    let progress = checkpoints[checkpoints.len() - 1];
+    if progress.log_offset < state.verified.log_offset && !is_current {
+        return Ok(Agreement { verified: state.verified, set_aside: state.set_aside.clone(), has_diverged: false });
+    }
+    let (last_shared, first_other) = search(store, &checkpoints)?;
+    let different_at = first_other.filter(|(_, local)| *local == Local::Different).map(|(at, _)| at.log_offset);
+
+    // What was verified earlier still counts, unless the catalog or the log has changed since.
+    let mut verified = state.verified;
+    let limit = rewound_to.min(progress.log_offset).min(different_at.map_or(i64::MAX, |at| at - 1));
+    if verified.log_offset > limit || matches!(look_up(store, verified)?, Local::Different | Local::NotYet) {
+        verified = Checkpoint::new(verified.log_offset.min(limit).min(store.log_min_offset()), None);
+    }
+    let continues = || continues_after_gap(store, &catalog.read(), state);
+    match last_shared {
+        Some((checkpoint, Local::Same)) if checkpoint.log_offset >= verified.log_offset => verified = checkpoint,
+        Some((checkpoint, Local::Gone)) if checkpoint == progress && verified != progress && continues() => {
+            verified = progress;
+        }
+        _ => {}
+    }
+    let confirmed = store.confirmed().map_or(i64::MAX, |confirmed| confirmed.value());
+    Ok(Agreement { verified, set_aside, has_diverged: different_at.is_some_and(|at| at <= confirmed) })
+}
+
+type Probe = Option<(Checkpoint, Local)>;
+
+/// The last checkpoint that is gone or the same, and the one after it. Usually the last of all is, so it comes first.
+fn search(store: &Store, checkpoints: &[Checkpoint]) -> Result<(Probe, Probe)> {
+    let (mut low, mut high) = (0, checkpoints.len());
+    let (mut last_shared, mut first_other) = (None, None);
+    while low < high {
+        let index = if high == checkpoints.len() { high - 1 } else { low + (high - low) / 2 };
+        let probe = (checkpoints[index], look_up(store, checkpoints[index])?);
+        match probe.1 {
+            Local::Gone | Local::Same => (low, last_shared) = (index + 1, Some(probe)),
+            Local::Different | Local::NotYet => (high, first_other) = (index, Some(probe)),
+        }
+    }
+    Ok((last_shared, first_other))
+}
+
+fn look_up(store: &Store, checkpoint: Checkpoint) -> Result<Local> {
+    if checkpoint.log_offset > store.log_max_offset() {
+        return Ok(Local::NotYet);
+    }
+    let Some(expected) = checkpoint.last_record() else { return Ok(Local::Gone) };
+    Ok(match fingerprint(store, expected.log_offset)? {
+        Some(found) if found == expected => Local::Same,
+        // Checked afterwards, because the file may be deleted at any time.
+        None if expected.log_offset < store.log_min_offset() => Local::Gone,
+        _ => Local::Different,
+    })
+}
+
+/// Whether a log that has no record in common with the catalog continues it. That holds for the catalog's last writer,
+/// which has deleted files that it could not upload, and is assumed of a slave that began after the catalog's end.
+fn continues_after_gap(store: &Store, catalog: &Catalog, state: &State) -> bool {
+    if state.generation > 0 && state.generation == catalog.generation() && state.verified.log_offset > 0 {
+        return true;
+    }
+    let progress = catalog.progress().log_offset;
+    let has_restarted = |topic: &str, queue_id, end| {
+        store.queue(topic, queue_id).is_some_and(|queue| (1..end).contains(&queue.max_offset()))
+    };
+    state.was_slave
+        && state.master_from.is_none_or(|log_offset| progress <= log_offset)
+        && catalog.segments().first().is_none_or(|first| first.log.start < store.log_min_offset())
+        && !catalog.queues().any(|(topic, queue_id, queue)| has_restarted(topic, queue_id, queue.offsets.end))
+}

@@ -1,0 +1,111 @@
+//! Connects the store to the reader, so that it gets only records that are known to be from its own log.
+
+use std::io;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raptormq_protocol::message::record::RecordView;
+use raptormq_store::{Archive, ArchivedRecords, Wait};
+
+use super::shared::Shared;
+use crate::catalog::Deletion;
+use crate::read::{Context, Reader};
+use crate::write::is_uploaded;
+use crate::{Error, ErrorKind};
+
+/// The reader, limited to the verified part of the catalog.
+pub(super) struct VerifiedArchive {
+    pub(super) reader: Arc<Reader>,
+    pub(super) shared: Arc<Shared>,
+}
+
+impl VerifiedArchive {
+    fn unverified(&self, log_offset: i64) -> io::Error {
+        let url = self.shared.bucket.url();
+        let message = format!("{url} is not known to have this broker's record at log offset {log_offset}");
+        Error::new(ErrorKind::Foreign, message).into()
+    }
+}
+
+impl Archive for VerifiedArchive {
+    fn keeps(&self, topic: &str) -> bool {
+        self.reader.keeps(topic)
+    }
+
+    fn read(
+        &self,
+        topic: &str,
+        queue_id: i32,
+        offset: i64,
+        not_before_ms: i64,
+        wait: Wait,
+    ) -> io::Result<Option<ArchivedRecords>> {
+        let Some(records) = self.reader.read(topic, queue_id, offset, not_before_ms, wait)? else { return Ok(None) };
+        // The first record decides, because the store takes nothing from the archive that its log has.
+        let log_offset = RecordView::parse(&records.bytes).map_err(io::Error::other)?.log_offset;
+        if log_offset < self.shared.verified_to() { Ok(Some(records)) } else { Err(self.unverified(log_offset)) }
+    }
+
+    fn offset_by_time(&self, topic: &str, queue_id: i32, timestamp_ms: i64) -> io::Result<Option<i64>> {
+        self.reader.offset_by_time(topic, queue_id, timestamp_ms)
+    }
+
+    fn approximate_time(&self, topic: &str, queue_id: i32, offset: i64) -> Option<i64> {
+        self.reader.approximate_time(topic, queue_id, offset)
+    }
+
+    fn record(&self, log_offset: i64, wait: Wait) -> io::Result<Option<Bytes>> {
+        match log_offset < self.shared.verified_to() {
+            true => self.reader.record(log_offset, wait),
+            false if self.shared.is_complete() => Ok(None),
+            false => Err(self.unverified(log_offset)),
+        }
+    }
+
+    fn query(
+        &self,
+        topic: &str,
+        key: &str,
+        count_max: usize,
+        stored_ms: RangeInclusive<i64>,
+        log_end: i64,
+    ) -> io::Result<Vec<Bytes>> {
+        let verified_to = self.shared.verified_to();
+        if verified_to < log_end && !self.shared.is_complete() {
+            return Err(self.unverified(verified_to));
+        }
+        self.reader.query(topic, key, count_max, stored_ms, log_end.min(verified_to))
+    }
+
+    fn forget(&self, topic: &str, queue_id: Option<i32>, log_end: i64) -> io::Result<()> {
+        self.reader.forget(topic, queue_id, log_end)
+    }
+}
+
+impl Context for Shared {
+    fn not_before_ms(&self, topic: &str) -> i64 {
+        let recorded = || self.catalog.read().reserved_ms(topic);
+        self.host.upgrade().map_or(i64::MIN, |host| self.expiry_ms(&*host, topic, recorded))
+    }
+
+    fn deleted_before(&self, topic: &str, queue_id: i32) -> i64 {
+        self.local.deleted_before(topic, queue_id)
+    }
+
+    fn is_complete(&self) -> bool {
+        Shared::is_complete(self)
+    }
+
+    fn refresh(&self) {
+        self.request_refresh();
+    }
+
+    fn forget(&self, deletion: Deletion) -> io::Result<()> {
+        if is_uploaded(&deletion.topic) {
+            self.local.forget(deletion)?;
+            self.wake();
+        }
+        Ok(())
+    }
+}

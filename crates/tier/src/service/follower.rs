@@ -1,0 +1,194 @@
+//! Tells the store what the catalog has of its log: where queues start and continue, and which files may be deleted.
+//! This uses only the local disk.
+
+use raptormq_store::{QueueType, Store};
+use smol_str::SmolStr;
+
+use super::shared::Shared;
+use super::{Host, agreement};
+use crate::catalog::{Catalog, QueueState};
+use crate::state::State;
+use crate::{Error, ErrorKind, Result};
+
+/// How often the starts of the queues follow expiry.
+const EXPIRY_INTERVAL_MS: i64 = 60_000;
+
+/// What was last compared and published.
+#[derive(Default)]
+pub(super) struct Follower {
+    /// Whether the catalog has been read from the bucket since the start.
+    pub(super) is_current: bool,
+    /// The catalog's version when the local copy was last known to have all of it.
+    pub(super) durable_version: u64,
+    /// Queues that may have left the catalog.
+    pub(super) changed: Vec<(SmolStr, i32)>,
+    /// See [`agreement::Agreement::has_diverged`].
+    pub(super) has_diverged: bool,
+    /// The catalog's version and `is_current` at the last comparison, if that verified all of it.
+    verified: Option<(u64, bool)>,
+    published: Option<Inputs>,
+}
+
+/// Everything that the starts and ends of the queues depend on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Inputs {
+    catalog_version: u64,
+    verified_to: i64,
+    log_start: i64,
+    is_master: bool,
+    deletions_version: u64,
+    topics_version: u64,
+    default_reserved_ms: i64,
+    expiry_period: i64,
+}
+
+/// What the store is told about one queue.
+struct Publication {
+    topic: SmolStr,
+    queue_id: i32,
+    start: Option<i64>,
+    /// Where it continues if it has no local messages.
+    end: Option<(QueueType, i64)>,
+}
+
+/// Like [`update`], where an error must not stop the caller. The tier's thread repeats the attempt.
+pub(super) fn update_or_warn(shared: &Shared, host: &dyn Host) {
+    if let Err(error) = update(shared, host) {
+        tracing::warn!(%error, "cannot apply the catalog of tiered storage to the store; retrying");
+    }
+}
+
+/// Brings the store up to date with the catalog in memory. This is cheap if nothing has changed.
+pub(super) fn update(shared: &Shared, host: &dyn Host) -> Result<()> {
+    let (mut follower, store) = (shared.follower.lock(), host.store());
+    let (catalog_version, progress) = {
+        let catalog = shared.catalog.read();
+        (catalog.version(), catalog.progress().log_offset)
+    };
+    // An empty catalog proves nothing against what was verified: the URL may be wrong.
+    let is_current = follower.is_current && catalog_version > 0;
+    if follower.verified != Some((catalog_version, is_current)) {
+        let found = agreement::compare(store, &shared.catalog, &shared.local.state(), is_current)?;
+        follower.has_diverged = found.has_diverged;
+        follower.verified = (found.verified.log_offset == progress).then_some((catalog_version, is_current));
+        // The next statement reports the error.
+        let _ = shared.local.update(|state| (state.verified, state.set_aside) = (found.verified, found.set_aside));
+    }
+    let is_saved = shared.local.update(|_| {}).inspect_err(|error| shared.report.lock().note_unsaved(error)).is_ok();
+    let state = shared.local.state();
+    let verified_to = state.verified.log_offset.min(progress);
+    shared.set_verified_to(verified_to);
+    shared.local.followed_to(verified_to);
+
+    let inputs = Inputs {
+        catalog_version,
+        verified_to,
+        log_start: store.log_min_offset(),
+        is_master: state.master_from.is_some(),
+        deletions_version: shared.local.deletions_version(),
+        topics_version: host.topics_version(),
+        default_reserved_ms: shared.options.load().default_reserved_ms,
+        expiry_period: host.now_ms() / EXPIRY_INTERVAL_MS,
+    };
+    let mut continued = Ok(());
+    if follower.published != Some(inputs) {
+        continued = publish(shared, host, inputs, std::mem::take(&mut follower.changed));
+        follower.published = continued.is_ok().then_some(inputs);
+    }
+    let is_complete = is_complete(&follower, store, &state, &shared.catalog.read());
+    shared.set_complete(is_complete);
+    store.set_archive_known(is_complete);
+
+    // If a full disk rejects the state file, the record that was compared must stay, so that a restart finds it again.
+    let compared_at = || state.verified.last_record().map_or(0, |record| record.log_offset).max(store.archived_to());
+    let deletable_to = match (follower.durable_version == catalog_version, is_saved) {
+        (true, true) => verified_to,
+        (true, false) => compared_at(),
+        (false, _) => store.archived_to(),
+    };
+    store.set_archived_to(deletable_to.min(verified_to));
+    continued
+}
+
+/// Whether nothing before the start of the log can exist besides what is verified.
+fn is_complete(follower: &Follower, store: &Store, state: &State, catalog: &Catalog) -> bool {
+    let (verified_to, is_master) = (state.verified.log_offset, state.master_from.is_some());
+    // The local copy was lost, or an empty slave is about to begin in the middle of the log.
+    if catalog.progress().log_offset < verified_to || !is_master && store.log_max_offset() == 0 {
+        return false;
+    }
+    let is_only_writer = is_master && !state.was_slave;
+    let is_unrelated = catalog.version() == 0 || verified_to == 0 && follower.has_diverged;
+    store.log_min_offset() <= verified_to.max(state.first_log_start)
+        || is_only_writer
+        || follower.is_current && is_unrelated
+}
+
+fn publish(shared: &Shared, host: &dyn Host, inputs: Inputs, mut gone: Vec<(SmolStr, i32)>) -> Result<()> {
+    let store = host.store();
+    let publications = {
+        let catalog = shared.catalog.read();
+        gone.retain(|(topic, queue_id)| catalog.queue(topic, *queue_id).is_none());
+        publications(shared, host, &catalog, inputs)
+    };
+    gone.iter().for_each(|(topic, queue_id)| store.set_archived_from(topic, *queue_id, None));
+    let (mut result, mut has_continued) = (Ok(()), false);
+    for Publication { topic, queue_id, start, end } in publications {
+        let local_end = || store.queue(&topic, queue_id).map_or(0, |queue| queue.max_offset());
+        if let Some((queue_type, end)) = end
+            && local_end() < end
+        {
+            result = result.and(store.continue_queue_at(&topic, queue_id, queue_type, end));
+            has_continued |= local_end() == end;
+        }
+        store.set_archived_from(&topic, queue_id, start);
+    }
+    if has_continued {
+        result = result.and(store.sync_queues());
+    }
+    result.map_err(|error| Error::new(ErrorKind::Local, format!("cannot continue an archived queue: {error}")))
+}
+
+fn publications(shared: &Shared, host: &dyn Host, catalog: &Catalog, inputs: Inputs) -> Vec<Publication> {
+    // For each segment, the latest store time up to its end, and that end.
+    let latest = catalog.segments().iter().scan(i64::MIN, |latest_ms, segment| {
+        *latest_ms = segment.last_ms.max(*latest_ms);
+        Some((*latest_ms, segment.log.end))
+    });
+    let latest = Vec::from_iter(latest);
+    let publication = |(topic, queue_id, queue): (&SmolStr, i32, &QueueState)| {
+        let expiry_ms = shared.expiry_ms(host, topic, || catalog.reserved_ms(topic));
+        let expired = &latest[..latest.partition_point(|(latest_ms, _)| *latest_ms < expiry_ms)];
+        let expired_to = expired.last().map_or(0, |(_, log_end)| *log_end);
+        let is_live = shared.local.deleted_before(topic, queue_id) <= queue.last_log_offset;
+        let is_served = is_live && queue.live_from.max(0) < inputs.verified_to;
+        Publication {
+            topic: topic.clone(),
+            queue_id,
+            start: is_served.then(|| start_after(queue, expired_to)),
+            end: end_before_log(queue, inputs).filter(|_| is_live).map(|end| (queue.queue_type, end)),
+        }
+    };
+    catalog.queues().map(publication).collect()
+}
+
+/// An offset of the queue before which every record is before `log_offset`.
+fn start_after(queue: &QueueState, log_offset: i64) -> i64 {
+    if queue.last_log_offset < log_offset {
+        return queue.offsets.end;
+    }
+    let before = &queue.marks[..queue.marks.partition_point(|mark| mark.log_offset <= log_offset)];
+    before.last().map_or(0, |mark| mark.offset).max(queue.offsets.start)
+}
+
+/// The queue's end, if the local log will not supply it.
+fn end_before_log(queue: &QueueState, inputs: Inputs) -> Option<i64> {
+    let known_to = if inputs.is_master { inputs.verified_to } else { inputs.verified_to.min(inputs.log_start) };
+    if queue.last_log_offset < known_to {
+        return Some(queue.offsets.end);
+    }
+    // A lagging slave that was promoted continues where the records that it will set aside begin.
+    let first_unknown = queue.marks.iter().find(|mark| mark.log_offset >= known_to);
+    (inputs.is_master && queue.live_from.max(0) < known_to)
+        .then(|| first_unknown.map_or(queue.offsets.end, |mark| mark.offset))
+}

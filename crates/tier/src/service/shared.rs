@@ -1,0 +1,154 @@
+//! The state that the tier's thread shares with the broker's threads.
+
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use parking_lot::{Condvar, Mutex, RwLock};
+
+use super::follower::Follower;
+use super::local::Local;
+use super::status::Report;
+use super::{Host, ReserveTime, TierOptions};
+use crate::bucket::Bucket;
+use crate::catalog::Catalog;
+
+/// Lock order: `follower`, then any one of the others.
+pub(super) struct Shared {
+    /// Weak, because the host owns the store, which owns the archive.
+    pub(super) host: Weak<dyn Host>,
+    pub(super) bucket: Bucket,
+    pub(super) catalog: Arc<RwLock<Catalog>>,
+    pub(super) options: ArcSwap<TierOptions>,
+    pub(super) local: Local,
+    pub(super) follower: Mutex<Follower>,
+    pub(super) report: Mutex<Report>,
+    verified_to: AtomicI64,
+    is_complete: AtomicBool,
+    signals: Mutex<Signals>,
+    signaled: Condvar,
+}
+
+/// How the thread is to end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stop {
+    /// After an upload that goes no further than this log offset.
+    AfterUpload(i64),
+    Now,
+}
+
+#[derive(Default)]
+struct Signals {
+    stop: Option<Stop>,
+    is_woken: bool,
+    wants_refresh: bool,
+    /// Counts the attempts to refresh the catalog.
+    refresh_count: u64,
+}
+
+impl Shared {
+    pub(super) fn new(
+        host: &Arc<dyn Host>,
+        bucket: Bucket,
+        catalog: Arc<RwLock<Catalog>>,
+        local: Local,
+        options: TierOptions,
+    ) -> Shared {
+        Shared {
+            host: Arc::downgrade(host),
+            bucket,
+            catalog,
+            options: ArcSwap::from_pointee(options),
+            local,
+            follower: Mutex::default(),
+            report: Mutex::default(),
+            verified_to: AtomicI64::new(0),
+            is_complete: AtomicBool::new(false),
+            signals: Mutex::default(),
+            signaled: Condvar::new(),
+        }
+    }
+
+    /// Before this log offset, the catalog is known to have this store's records.
+    pub(super) fn verified_to(&self) -> i64 {
+        self.verified_to.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_verified_to(&self, log_offset: i64) {
+        self.verified_to.store(log_offset, Ordering::Release);
+    }
+
+    /// Whether nothing before the start of the local log can exist besides what the catalog has.
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_complete.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_complete(&self, is_complete: bool) {
+        self.is_complete.store(is_complete, Ordering::Release);
+    }
+
+    /// The topic's archived messages that were stored before the result have expired. `recorded` is the catalog's
+    /// reserve time.
+    pub(super) fn expiry_ms(&self, host: &dyn Host, topic: &str, recorded: impl FnOnce() -> Option<i64>) -> i64 {
+        let reserved_ms = host.reserve_time(topic).or_recorded(recorded);
+        host.now_ms().saturating_sub(reserved_ms.unwrap_or_else(|| self.options.load().default_reserved_ms))
+    }
+
+    pub(super) fn wake(&self) {
+        self.signal(|signals| signals.is_woken = true);
+    }
+
+    pub(super) fn stop(&self, stop: Stop) {
+        self.signal(|signals| signals.stop = Some(stop));
+    }
+
+    pub(super) fn stopping(&self) -> Option<Stop> {
+        self.signals.lock().stop
+    }
+
+    /// Waits for a signal, or at most for `timeout`.
+    pub(super) fn sleep(&self, timeout: Duration) {
+        let mut signals = self.signals.lock();
+        self.signaled.wait_while_for(&mut signals, |signals| !signals.is_woken && signals.stop.is_none(), timeout);
+        signals.is_woken = false;
+    }
+
+    /// Makes the thread's next step read the catalog. It is not woken, so failing reads cause few requests.
+    pub(super) fn request_refresh(&self) {
+        self.signals.lock().wants_refresh = true;
+    }
+
+    pub(super) fn take_refresh_request(&self) -> bool {
+        std::mem::take(&mut self.signals.lock().wants_refresh)
+    }
+
+    /// Waits until the thread has attempted to read the catalog.
+    pub(super) fn wait_for_refresh(&self, timeout: Duration) {
+        let mut signals = self.signals.lock();
+        let count = signals.refresh_count;
+        (signals.wants_refresh, signals.is_woken) = (true, true);
+        self.signaled.notify_all();
+        self.signaled.wait_while_for(&mut signals, |signals| signals.refresh_count == count, timeout);
+    }
+
+    pub(super) fn refresh_ended(&self) {
+        self.signal(|signals| signals.refresh_count += 1);
+    }
+
+    fn signal(&self, change: impl FnOnce(&mut Signals)) {
+        change(&mut self.signals.lock());
+        self.signaled.notify_all();
+    }
+}
+
+impl ReserveTime {
+    /// The topic's own reserve time in milliseconds, if it has one. `recorded` is the catalog's.
+    pub(super) fn or_recorded(self, recorded: impl FnOnce() -> Option<i64>) -> Option<i64> {
+        match self {
+            ReserveTime::Unknown => recorded(),
+            ReserveTime::Default => None,
+            ReserveTime::Limited(reserved_ms) => Some(reserved_ms),
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! The state of a tier as operators see it: in metrics, health checks and the log.
+
+use raptormq_config::TERMINAL;
+use raptormq_protocol::message::record::RecordView;
+use raptormq_store::Store;
+
+use super::Host;
+use super::shared::Shared;
+use crate::read::ReadCounters;
+use crate::{Error, ErrorKind};
+
+/// The state, for metrics and health checks.
+#[derive(Clone, Debug)]
+pub struct Status {
+    /// The URL of the bucket.
+    pub url: String,
+    /// Whether this broker is the master that holds the catalog.
+    pub is_uploader: bool,
+    /// The current problem; `None` after a step that succeeded.
+    pub error: Option<Error>,
+    /// The steps that have failed since the start.
+    pub error_count: u64,
+    /// The log offset up to which the bucket is known to have this store's log.
+    pub uploaded_to: i64,
+    /// The confirmed bytes of the log after it.
+    pub lag_bytes: u64,
+    /// The age of the first record after it; 0 if there is none.
+    pub lag_ms: i64,
+    /// Every message that was confirmed before this time is uploaded.
+    pub complete_ms: i64,
+    /// The number of segments in the bucket.
+    pub segment_count: usize,
+    /// Their bytes.
+    pub bytes: u64,
+    /// The bytes of the new segments that this broker has uploaded since its start.
+    pub uploaded_bytes: u64,
+    /// The statistics of reads.
+    pub reads: ReadCounters,
+}
+
+/// The part of the status that the tier's thread maintains.
+#[derive(Default)]
+pub(super) struct Report {
+    pub(super) is_uploader: bool,
+    pub(super) error: Option<Error>,
+    pub(super) error_count: u64,
+    pub(super) uploaded_bytes: u64,
+    /// The log offset and store time of the first record that is not uploaded.
+    oldest: Option<(i64, i64)>,
+    has_reported_unsaved: bool,
+}
+
+impl Status {
+    /// False if an operator must act. An outage of the bucket ends by itself, and does not count.
+    pub fn is_healthy(&self) -> bool {
+        self.error.as_ref().is_none_or(|error| !needs_operator(error))
+    }
+
+    pub(super) fn collect(shared: &Shared, host: &dyn Host, reads: ReadCounters) -> Status {
+        let (complete_ms, segment_count, bytes) = {
+            let catalog = shared.catalog.read();
+            let segments = catalog.segments();
+            (catalog.progress().complete_ms, segments.len(), segments.iter().map(|segment| segment.bytes).sum())
+        };
+        let (store, uploaded_to) = (host.store(), shared.verified_to());
+        let lag_bytes = (confirmed_end(store) - uploaded_to.max(store.log_min_offset())).max(0) as u64;
+        let report = shared.report.lock();
+        let oldest = report.oldest.filter(|_| lag_bytes > 0);
+        Status {
+            url: shared.bucket.url().to_owned(),
+            is_uploader: report.is_uploader,
+            error: report.error.clone(),
+            error_count: report.error_count,
+            uploaded_to,
+            lag_bytes,
+            lag_ms: oldest.map_or(0, |(_, stored_ms)| host.now_ms().saturating_sub(stored_ms).max(0)),
+            complete_ms,
+            segment_count,
+            bytes,
+            uploaded_bytes: report.uploaded_bytes,
+            reads,
+        }
+    }
+}
+
+impl Report {
+    /// Records the outcome of a step, and logs it if the kind of problem has changed.
+    pub(super) fn note(&mut self, error: Option<Error>) {
+        self.error_count += u64::from(error.is_some());
+        match (&error, &self.error) {
+            (Some(new), Some(old)) if new.kind == old.kind => {}
+            (Some(new), _) if needs_operator(new) => {
+                tracing::warn!(target: TERMINAL, "tiered storage has stopped: {new}")
+            }
+            (Some(new), _) => tracing::warn!(error = %new, "tiered storage is interrupted; retrying"),
+            (None, Some(_)) => tracing::info!("tiered storage has resumed"),
+            (None, None) => {}
+        }
+        self.error = error;
+    }
+
+    /// Logs the first failure to write the state file.
+    pub(super) fn note_unsaved(&mut self, error: &Error) {
+        if !std::mem::replace(&mut self.has_reported_unsaved, true) {
+            tracing::warn!(%error, "cannot persist the state of tiered storage; retrying");
+        }
+    }
+}
+
+/// Looks up the time of the first record that is not uploaded. May read from the disk.
+pub(super) fn measure_lag(shared: &Shared, host: &dyn Host) {
+    let store = host.store();
+    let first = shared.verified_to().max(store.log_min_offset());
+    if shared.report.lock().oldest.is_some_and(|(log_offset, _)| log_offset == first) {
+        return;
+    }
+    let oldest =
+        (first < confirmed_end(store)).then(|| (first, stored_ms(store, first).unwrap_or_else(|| host.now_ms())));
+    shared.report.lock().oldest = oldest;
+}
+
+/// The store time of the local record at a log offset, if one starts there.
+pub(super) fn stored_ms(store: &Store, log_offset: i64) -> Option<i64> {
+    Some(RecordView::parse(&store.local_record(log_offset).ok()?).ok()?.store_timestamp_ms)
+}
+
+/// The end of the part of the log that is never truncated.
+pub(super) fn confirmed_end(store: &Store) -> i64 {
+    store.confirmed().map_or(i64::MAX, |confirmed| confirmed.value()).min(store.log_max_offset())
+}
+
+fn needs_operator(error: &Error) -> bool {
+    matches!(error.kind, ErrorKind::Misconfigured | ErrorKind::Foreign | ErrorKind::Fenced | ErrorKind::Corrupt)
+}

@@ -1,0 +1,197 @@
+//! The thread `broker-tier`. It alone reads and writes the catalog in the bucket.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::watch;
+
+use super::local::Term;
+use super::master::Master;
+use super::shared::{Shared, Stop};
+use super::{Host, follower, status, takeover};
+use crate::catalog::{Change, Log};
+use crate::{Error, ErrorKind, Result};
+
+/// The bounds of the pause between two steps, which is a quarter of the upload interval. An idle step sends nothing.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The longest pause after an error.
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// How often a slave reads the catalog while its log has records that the catalog lacks.
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(15);
+/// The bounds of the time between two reads of the catalog otherwise, which is the upload interval.
+const IDLE_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const IDLE_INTERVAL_MAX: Duration = Duration::from_secs(300);
+
+/// The thread's state.
+pub(super) struct Worker {
+    session: Session,
+    /// `None` at a slave.
+    term: Option<Term>,
+    stage: Stage,
+    /// `None` if the catalog must be read before anything else.
+    refreshed_at: Option<Instant>,
+    _alive: watch::Sender<()>,
+}
+
+/// What each part of a step works with.
+pub(super) struct Session {
+    pub(super) host: Arc<dyn Host>,
+    pub(super) shared: Arc<Shared>,
+    pub(super) log: Log,
+}
+
+/// How far a master has come in its term. It never returns to an earlier stage, so two masters cannot alternate.
+enum Stage {
+    Claiming,
+    Aligning,
+    Uploading(Box<Master>),
+    Fenced(Error),
+}
+
+impl Worker {
+    pub(super) fn new(host: Arc<dyn Host>, shared: Arc<Shared>, log: Log, alive: watch::Sender<()>) -> Worker {
+        let session = Session { host, shared, log };
+        Worker { session, term: None, stage: Stage::Claiming, refreshed_at: None, _alive: alive }
+    }
+
+    pub(super) fn run(mut self) {
+        let shared = Arc::clone(&self.session.shared);
+        let mut backoff = Duration::ZERO;
+        while shared.stopping().is_none() {
+            let result = self.step();
+            if shared.stopping().is_some() && result.is_err() {
+                return;
+            }
+            let interval = shared.options.load().upload_interval;
+            let pause = (interval / 4).clamp(PAUSE_MIN, PAUSE_MAX);
+            let mut report = shared.report.lock();
+            report.is_uploader = matches!(self.stage, Stage::Uploading(_));
+            report.note(result.clone().err());
+            drop(report);
+            match result {
+                Ok(has_more) => {
+                    backoff = Duration::ZERO;
+                    shared.sleep(if has_more { Duration::ZERO } else { pause });
+                }
+                Err(_) => {
+                    // This also settles whether a failed commit took effect.
+                    self.refreshed_at = None;
+                    backoff = (backoff * 2).clamp(pause, interval.clamp(PAUSE_MAX, BACKOFF_MAX));
+                    shared.sleep(backoff);
+                }
+            }
+        }
+        if let (Some(Stop::AfterUpload(log_end)), Stage::Uploading(master)) = (shared.stopping(), &mut self.stage)
+            && self.refreshed_at.is_some()
+            && self.term == shared.local.term()
+            && let Err(error) = master.finish(&mut self.session, log_end)
+        {
+            tracing::warn!(%error, "the last upload did not finish; it continues after the next start");
+        }
+    }
+
+    /// Returns whether there is more to do at once.
+    fn step(&mut self) -> Result<bool> {
+        let term = self.session.shared.local.term();
+        if self.term != term {
+            (self.term, self.stage, self.refreshed_at) = (term, Stage::Claiming, None);
+        }
+        status::measure_lag(&self.session.shared, &*self.session.host);
+        let refreshed = self.refresh_if_due();
+        // The log changes during an outage too.
+        let published = self.session.publish();
+        if !matches!(refreshed, Ok(false)) {
+            self.session.shared.refresh_ended();
+        }
+        refreshed?;
+        // A queue that cannot be continued must not stop the uploads that free the disk.
+        let has_more = match term {
+            Some(term) => self.lead(term)?,
+            None => self.check_slave().map(|()| false)?,
+        };
+        published.map(|()| has_more)
+    }
+
+    /// Returns whether it was due.
+    fn refresh_if_due(&mut self) -> Result<bool> {
+        let (shared, store) = (&*self.session.shared, self.session.host.store());
+        let upload_interval = shared.options.load().upload_interval;
+        let is_behind = !matches!(self.stage, Stage::Uploading(_)) && shared.verified_to() < store.log_max_offset();
+        let interval = match is_behind {
+            true if store.awaited_upload().is_some() => (upload_interval / 2).min(IDLE_INTERVAL_MIN),
+            true => (upload_interval / 2).min(FOLLOW_INTERVAL),
+            false => upload_interval.clamp(IDLE_INTERVAL_MIN, IDLE_INTERVAL_MAX),
+        };
+        if !shared.take_refresh_request() && self.refreshed_at.is_some_and(|at| at.elapsed() < interval) {
+            return Ok(false);
+        }
+        self.session.log.refresh()?;
+        shared.follower.lock().is_current = true;
+        self.refreshed_at = Some(Instant::now());
+        Ok(true)
+    }
+
+    fn lead(&mut self, term: Term) -> Result<bool> {
+        let session = &mut self.session;
+        let result = match &mut self.stage {
+            Stage::Fenced(error) => return Err(error.clone()),
+            Stage::Claiming => {
+                takeover::claim(session, term)?;
+                self.stage = Stage::Aligning;
+                return Ok(true);
+            }
+            _ if !session.log.is_writer() => Err(fenced(&session.shared)),
+            Stage::Aligning => takeover::align(session, term).map(|()| {
+                tracing::info!(url = session.shared.bucket.url(), "this broker uploads to tiered storage");
+                self.stage = Stage::Uploading(Box::default());
+                true
+            }),
+            Stage::Uploading(master) => master.step(session),
+        };
+        result.inspect_err(|error| {
+            if error.kind == ErrorKind::Fenced {
+                self.stage = Stage::Fenced(error.clone());
+            }
+        })
+    }
+
+    /// Rejects a catalog with another log. One that only ends differently is about to be rewound, or else replication
+    /// reports the divergence.
+    fn check_slave(&self) -> Result<()> {
+        let shared = &*self.session.shared;
+        match shared.follower.lock().has_diverged && shared.verified_to() == 0 {
+            true => Err(takeover::foreign(shared, "it has another commit log", "At the master, rebuild")),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Session {
+    /// Commits the changes, and passes them on to the store.
+    pub(super) fn commit(&mut self, changes: Vec<Change>) -> Result<()> {
+        self.log.commit(changes)?;
+        // The next step reports the error.
+        let _ = self.publish();
+        Ok(())
+    }
+
+    /// Passes the changes of the catalog on to the store.
+    pub(super) fn publish(&mut self) -> Result<()> {
+        let mut follower = self.shared.follower.lock();
+        follower.changed.extend(self.log.take_changed());
+        follower.durable_version = if self.log.is_durable() { self.shared.catalog.read().version() } else { 0 };
+        drop(follower);
+        follower::update(&self.shared, &*self.host)
+    }
+}
+
+fn fenced(shared: &Shared) -> Error {
+    let catalog = shared.catalog.read();
+    let (url, (_, writer)) = (shared.bucket.url(), catalog.writer().unwrap_or_default());
+    let message = format!(
+        "the master {writer} has taken over {url}, so this broker uploads nothing; make one of the two a slave, or give \
+         each broker name its own tieredStoreUrl"
+    );
+    Error::new(ErrorKind::Fenced, message)
+}
