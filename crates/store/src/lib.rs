@@ -35,6 +35,7 @@ pub mod timer;
 mod watermark;
 mod write;
 
+pub use archive::error::is_archive_error;
 pub use archive::{Archive, ArchivedRecords, Wait};
 pub use clock::{Clock, SystemClock};
 pub use commit_log::ReadError;

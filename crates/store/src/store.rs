@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use crate::archive::expiry::Expiry;
 use crate::clock::Clock;
 use crate::commit_log::CommitLog;
 use crate::consume_queue::files::QueueFiles;
@@ -71,6 +72,9 @@ pub(crate) struct Shared {
     /// See [`Store::is_timer_outdated`].
     pub(crate) is_timer_outdated: AtomicBool,
     pub(crate) clean: Clean,
+    pub(crate) expiry: Mutex<Expiry>,
+    /// See [`Store::set_hides_deleted`].
+    pub(crate) hides_deleted: AtomicBool,
     pub(crate) appended_count: AtomicU64,
     pub(crate) appended_bytes: AtomicU64,
     pub(crate) opened_at_ms: i64,

@@ -87,7 +87,7 @@ async fn has_same_record<H: ControlledHost>(
     sendable_from: i64,
 ) -> Result<bool, Disconnect> {
     let store = session.mode.host.store();
-    let own = store.record(log_offset).map_err(io::Error::other)?;
+    let own = store.local_record(log_offset).map_err(io::Error::other)?;
     // With `inSyncReplicas` the master counts any report, so this one should not claim records that may differ.
     let confirmed = store.confirmed().map_or(0, |confirmed| confirmed.value());
     let mut next = confirmed.max(sendable_from).max(log_offset - SKIPPED_BYTES_MAX).min(log_offset);

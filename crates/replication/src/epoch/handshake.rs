@@ -68,7 +68,7 @@ impl Request {
             && last_record >= store.log_min_offset()
         {
             request.last_record = last_record;
-            request.digest = digest(&store.record(last_record).map_err(io::Error::other)?);
+            request.digest = digest(&store.local_record(last_record).map_err(io::Error::other)?);
         }
         Ok(request)
     }
@@ -88,7 +88,7 @@ impl Request {
 impl Response {
     /// The response of a master that has sent `log`.
     pub(crate) fn new(store: &Store, log: &MasterLog, request: &Request) -> io::Result<Response> {
-        let is_same_record = match store.record(request.last_record) {
+        let is_same_record = match store.local_record(request.last_record) {
             Ok(record) => digest(&record) == request.digest,
             Err(ReadError::Io(error)) => return Err(error),
             Err(_) => request.last_record < store.log_min_offset(),

@@ -1,12 +1,20 @@
 //! Messages that have left the local disk. The store reads them through an [`Archive`], so that callers see one queue.
+//!
+//! [`queue`] reads a queue's archived records. A topic's reserve time limits both them and the local ones: see
+//! [`expiry`].
 
 use std::io;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::store::Store;
+use crate::store::{Shared, Store};
+
+pub(crate) mod error;
+pub(crate) mod expiry;
+pub(crate) mod queue;
 
 /// Whether a call may wait for the archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +36,11 @@ pub struct ArchivedRecords {
 
 /// Keeps messages after their log files are deleted. `None` always means that there is no such message. If that is not
 /// known, the result is an error.
+#[allow(clippy::too_many_arguments, reason = "a queue or a key is named by two of them")]
 pub trait Archive: Send + Sync {
+    /// Whether a topic's messages are archived. Depends only on the name, and takes no lock.
+    fn keeps(&self, topic: &str) -> bool;
+
     /// The records around `offset`, or the first ones after it. Records stored before `not_before_ms` may be left out.
     fn read(
         &self,
@@ -42,10 +54,15 @@ pub trait Archive: Send + Sync {
     /// The offset of the queue's first message that was stored at or after a time.
     fn offset_by_time(&self, topic: &str, queue_id: i32, timestamp_ms: i64) -> io::Result<Option<i64>>;
 
+    /// Roughly when the message at an offset was stored, as far as that is known without a request.
+    fn approximate_time(&self, _topic: &str, _queue_id: i32, _offset: i64) -> Option<i64> {
+        None
+    }
+
     /// The record at a log offset, unless it has expired or its topic was deleted.
     fn record(&self, log_offset: i64, wait: Wait) -> io::Result<Option<Bytes>>;
 
-    /// Up to `count_max` records before `log_end` that may have this topic and index key, in the order of the log.
+    /// The last `count_max` records before `log_end` that may have this topic and index key, in the order of the log.
     fn query(
         &self,
         topic: &str,
@@ -61,29 +78,53 @@ pub trait Archive: Send + Sync {
 }
 
 impl Store {
-    /// Reads old messages through `archive` from now on.
-    pub fn set_archive(&self, _archive: Arc<dyn Archive>) {
-        todo!()
+    /// Reads old messages through `archive` from now on. Only the first call has an effect.
+    pub fn set_archive(&self, archive: Arc<dyn Archive>) {
+        self.shared.queues.set_archive(archive);
     }
 
-    /// Allows retention to delete the log before this offset.
-    pub fn set_archived_to(&self, _log_offset: i64) {
-        todo!()
+    /// Whether reads may have to wait for an archive.
+    pub fn has_archive(&self) -> bool {
+        self.shared.archive().is_some()
     }
 
-    /// Sets the first offset that the archive has of a queue; `None` if it has nothing. Does not wait for the disk.
-    pub fn set_archived_from(&self, _topic: &str, _queue_id: i32, _offset: Option<i64>) {
-        todo!()
+    /// Sets whether the archive knows all of its messages up to the start of the local log, which is the default. While
+    /// it does not, its queues begin at offset 0, and a read that would pass over a missing message fails instead.
+    pub fn set_archive_known(&self, is_known: bool) {
+        self.shared.queues.set_uncertain(!is_known);
     }
 
-    /// Makes a queue without local messages continue at `end`, where its archived messages end. Creates the queue if
-    /// necessary, and survives a restart. Does nothing to a queue that has local messages or has reached `end`.
-    pub fn continue_queue_at(&self, _topic: &str, _queue_id: i32, _queue_type: crate::QueueType, _end: i64) -> io::Result<()> {
-        todo!()
+    /// Sets the first offset that the archive has of a queue, which need not exist yet; `None` if it has nothing. A
+    /// queue that is deleted, or restarts because its topic was recreated, loses it.
+    ///
+    /// Call this before [`Store::set_archived_to`] allows the messages to be deleted locally. An offset that is too low
+    /// is harmless.
+    pub fn set_archived_from(&self, topic: &str, queue_id: i32, offset: Option<i64>) {
+        self.shared.queues.set_archived_from(topic, queue_id, offset);
     }
 
-    /// Makes a topic's messages unreadable once they are this old; `None` removes the limit. Needs no archive.
-    pub fn set_reserve_time(&self, _topic: &str, _reserved_ms: Option<i64>) {
-        todo!()
+    /// Makes a topic's messages unreadable once they are older than this; `None` removes the limit. Needs no archive,
+    /// and deletes nothing. Has no effect on LMQs and on the topics that hold the broker's own state.
+    pub fn set_reserve_time(&self, topic: &str, reserved_ms: Option<i64>) {
+        if self.shared.queues.set_reserve_time(topic, reserved_ms.map(|reserved_ms| reserved_ms.max(0))) {
+            self.shared.signals.maintainer.wake();
+        }
+    }
+
+    /// A topic's reserve time in milliseconds.
+    pub fn reserve_time(&self, topic: &str) -> Option<i64> {
+        self.shared.queues.policy.reserved_ms(topic)
+    }
+
+    /// Sets whether queries by log offset and by key omit the records of deleted topics, which RocketMQ returns as long
+    /// as they are in the log. With an archive or a reserve time, they always do.
+    pub fn set_hides_deleted(&self, hides_deleted: bool) {
+        self.shared.hides_deleted.store(hides_deleted, Ordering::Relaxed);
+    }
+}
+
+impl Shared {
+    pub(crate) fn archive(&self) -> Option<&dyn Archive> {
+        self.queues.policy.archive()
     }
 }

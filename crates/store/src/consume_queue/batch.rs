@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use super::entry::{BATCH_ENTRY_BYTES, BatchQueueEntry};
 use super::files::QueueFiles;
-use super::{NewEntry, Queue, QueueType};
+use super::{NewEntry, Queue, QueueType, Tail};
 use crate::read::pull::ReadMode;
 
 /// Where a batch queue begins and ends.
@@ -74,6 +74,14 @@ impl Queue {
         }
     }
 
+    /// Offset after the last message of the entry at a position.
+    pub(crate) fn offset_after(&self, files: &QueueFiles, position: i64) -> io::Result<i64> {
+        match self.queue_type {
+            QueueType::Simple => Ok(position + 1),
+            QueueType::Batch => Ok(self.batch_entry(files, position)?.map_or(0, |entry| entry.end_offset())),
+        }
+    }
+
     /// The first position whose entry satisfies the monotonic predicate `is_right`, or the end if none does.
     pub(crate) fn batch_partition_point(
         &self,
@@ -93,9 +101,9 @@ impl Queue {
     }
 
     /// Extends the queue by one entry. Called by [`Queue::push`] under the tail's lock.
-    pub(super) fn note_batch_pushed(&self, positions: &Positions, new: &NewEntry<'_>, end: i64) {
-        if self.first() + 1 == end {
-            self.min_offset.store(new.queue_offset, Ordering::Release);
+    pub(super) fn note_batch_pushed(&self, tail: &mut Tail, positions: &Positions, new: &NewEntry<'_>, end: i64) {
+        if positions.first.load(Ordering::Acquire) + 1 == end {
+            self.set_local_min_offset_in(tail, new.queue_offset);
         }
         positions.end.store(end, Ordering::Release);
         self.max_offset.store(BatchQueueEntry::from(new).end_offset(), Ordering::Release);
@@ -104,8 +112,9 @@ impl Queue {
     /// Sets the first position and updates the minimum offset.
     pub(super) fn set_batch_first(&self, positions: &Positions, files: &QueueFiles, first: i64) -> io::Result<()> {
         let min = self.batch_entry(files, first)?.map_or_else(|| self.max_offset(), |entry| entry.base_offset);
+        // In this order, so that a reader whose search began at the new position sees that its offset is gone.
+        self.set_local_min_offset(min);
         positions.first.store(first, Ordering::Release);
-        self.min_offset.store(min, Ordering::Release);
         Ok(())
     }
 

@@ -39,7 +39,7 @@ impl Queue {
         count.max(0) as u64 * files.file_bytes(self.queue_type) as u64
     }
 
-    /// Moves the minimum offset to the first entry at or after `log_min`.
+    /// Moves the local minimum offset to the first entry at or after `log_min`.
     pub(crate) fn correct_min_offset(&self, files: &QueueFiles, log_min: i64) -> io::Result<()> {
         if self.first_log_offset.load(Ordering::Acquire) >= log_min {
             return Ok(());
@@ -61,7 +61,7 @@ impl Queue {
             })?;
         }
         match &self.batch {
-            None => self.min_offset.store(first, Ordering::Release),
+            None => self.set_local_min_offset(first),
             Some(positions) => self.set_batch_first(positions, files, first)?,
         }
         self.first_log_offset.store(first_log_offset, Ordering::Release);

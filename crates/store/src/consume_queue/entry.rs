@@ -28,11 +28,13 @@ impl QueueEntry {
     pub const BLANK: QueueEntry = QueueEntry { log_offset: 0, size: i32::MAX, tags_code: 0 };
 
     /// The bytes of an entry.
-    pub fn encode(&self) -> [u8; ENTRY_BYTES] {
+    pub const fn encode(&self) -> [u8; ENTRY_BYTES] {
         let mut bytes = [0; ENTRY_BYTES];
-        bytes[..8].copy_from_slice(&self.log_offset.to_be_bytes());
-        bytes[8..12].copy_from_slice(&self.size.to_be_bytes());
-        bytes[12..].copy_from_slice(&self.tags_code.to_be_bytes());
+        let (log_offset, rest) = bytes.split_at_mut(8);
+        let (size, tags_code) = rest.split_at_mut(4);
+        log_offset.copy_from_slice(&self.log_offset.to_be_bytes());
+        size.copy_from_slice(&self.size.to_be_bytes());
+        tags_code.copy_from_slice(&self.tags_code.to_be_bytes());
         bytes
     }
 

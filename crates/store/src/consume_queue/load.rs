@@ -245,7 +245,7 @@ impl Queue {
     /// Declares that the files hold everything from `min` to `end`.
     pub(super) fn set_tail(&self, min: i64, end: i64, last: Option<QueueEntry>) {
         self.set_end(end, last);
-        self.min_offset.store(min, Ordering::Release);
+        self.set_local_min_offset(min);
     }
 
     /// Declares that the files of a simple queue hold everything up to `end`.
@@ -259,7 +259,7 @@ impl Queue {
     pub(super) fn set_written(&self, end: i64, last: Option<QueueEntry>) {
         let mut tail = self.tail.lock();
         tail.written = end;
-        tail.last = last.unwrap_or(QueueEntry::BLANK);
+        tail.last = last.unwrap_or(QueueEntry::BLANK).encode();
         tail.entries.clear();
         tail.done = 0;
         self.origin.fetch_min(end, Ordering::AcqRel);
@@ -322,19 +322,20 @@ impl Queue {
                 ext.write_behind(self, files)?;
             }
             let mut tail = self.tail.lock();
-            let kept = tail.done + (from - written) as usize * self.queue_type.entry_bytes();
+            let kept = tail.done as usize + (from - written) as usize * self.queue_type.entry_bytes();
             tail.entries.truncate(kept);
         }
         match &self.batch {
             None => {
                 self.max_offset.store(from, Ordering::Release);
                 self.next_offset.store(from, Ordering::Release);
-                self.min_offset.fetch_min(from, Ordering::AcqRel);
+                self.set_local_min_offset(self.local_min_offset().min(from));
             }
             Some(positions) => self.set_batch_range(positions, files, self.first().min(from), from)?,
         }
         self.settle_ext(files, from)?;
         // Another message may take that position.
+        self.reset_expired();
         self.first_log_offset.store(-1, Ordering::Release);
         Ok(())
     }
@@ -349,13 +350,14 @@ impl Queue {
             return self.replay_batch(files, new, has_earlier);
         }
         let end = self.max_offset();
-        if new.queue_offset < self.min_offset() {
+        if new.queue_offset < self.local_min_offset() {
             return Ok(Replayed::Gap);
         } else if new.queue_offset < end {
             match self.entry(files, new.queue_offset)? {
                 // The topic was recreated, and the queue's entry belongs to the old topic.
                 Some(known) if known.log_offset < new.entry.log_offset => {
                     self.cut(files, new.queue_offset)?;
+                    self.forget_archived();
                 }
                 _ => return Ok(Replayed::Known),
             }
@@ -370,7 +372,7 @@ impl Queue {
                 // The first message the queue has; those before it were deleted with their log files.
                 None => {
                     self.set_end(new.queue_offset, None);
-                    self.min_offset.store(new.queue_offset, Ordering::Release);
+                    self.set_local_min_offset(new.queue_offset);
                 }
             }
         }
@@ -391,12 +393,15 @@ impl Queue {
             self.add_replayed(new);
             return Ok(Replayed::Added);
         };
-        if new.queue_offset < self.min_offset() {
+        if new.queue_offset < self.local_min_offset() {
             return Ok(Replayed::Gap);
         } else if new.queue_offset < self.max_offset() {
             let position = self.position_of(files, new.queue_offset)?;
             match self.entry(files, position)? {
-                Some(known) if known.log_offset < new.entry.log_offset => self.cut(files, position)?,
+                Some(known) if known.log_offset < new.entry.log_offset => {
+                    self.cut(files, position)?;
+                    self.forget_archived();
+                }
                 _ => return Ok(Replayed::Known),
             }
         } else if last.log_offset >= new.entry.log_offset {
@@ -435,11 +440,14 @@ impl Queue {
     /// Adds an entry after a gap that the log cannot fill. Blank entries pad the gap, except in batch queues. If the
     /// gap is before the queue's first entry, the queue restarts at the new entry and the rest is rebuilt from the log.
     pub(crate) fn replay_after_gap(&self, files: &QueueFiles, new: &NewEntry<'_>, flushed: i64) -> io::Result<()> {
-        if new.queue_offset < self.min_offset() {
+        if new.queue_offset < self.local_min_offset() {
             self.cut(files, self.first())?;
+            if new.queue_offset == 0 {
+                self.forget_archived();
+            }
             if self.queue_type == QueueType::Simple {
                 self.set_end(new.queue_offset, None);
-                self.min_offset.store(new.queue_offset, Ordering::Release);
+                self.set_local_min_offset(new.queue_offset);
             }
         }
         while self.queue_type == QueueType::Simple && self.max_offset() < new.queue_offset {

@@ -2,7 +2,8 @@
 //!
 //! A queue consists of [`files`] and an in-memory tail that is written in runs ([`Queue::write_behind`]). Unwritten
 //! entries are rebuilt from the log after a crash. [`table`] finds a queue by topic and id; [`entry`] defines the
-//! format. [`lite`] topics share their files.
+//! format. [`lite`] topics share their files. An archive or a reserve time ([`policy`]) gives a queue other [`bounds`]
+//! than those of its files.
 //!
 //! An entry is addressed by its *position*, the number of entries before it. In a simple queue that is its message's
 //! queue offset. In a batch queue an entry describes a record of one or more messages, and [`batch`] finds it by any of
@@ -15,18 +16,22 @@ use parking_lot::Mutex;
 use smol_str::SmolStr;
 
 mod batch;
+pub(crate) mod bounds;
 mod changes;
 mod clean;
+mod continuation;
 pub(crate) mod entry;
 pub(crate) mod ext;
 pub(crate) mod files;
 pub(crate) mod lite;
 pub(crate) mod lmq;
 pub(crate) mod load;
+pub(crate) mod policy;
 pub(crate) mod table;
 pub(crate) mod tails;
 mod truncate;
 
+use bounds::Bounds;
 use entry::{BATCH_ENTRY_BYTES, BatchQueueEntry, ENTRY_BYTES, QueueEntry};
 use files::QueueFiles;
 use lite::links::Chain;
@@ -108,8 +113,11 @@ pub struct Queue {
     /// topic, whether it was listed as newly created.
     pub(crate) is_filled: AtomicBool,
     is_deleted: AtomicBool,
+    /// Whether the tail has [`Bounds`]. Never cleared.
+    has_bounds: AtomicBool,
     /// Messages up to here are in the queue.
     max_offset: AtomicI64,
+    /// Changes only under the tail's lock.
     min_offset: AtomicI64,
     /// The entry positions of a batch queue's first and end offsets. In a simple queue, positions equal offsets.
     batch: Option<Box<batch::Positions>>,
@@ -152,15 +160,16 @@ impl Puts {
 struct Tail {
     /// Position of the first entry that is not in the files.
     written: i64,
-    /// The entry before that; blank when it is not known without reading it.
-    last: QueueEntry,
+    /// The entry before that; blank when it is not known without reading it. Encoded, to save the padding.
+    last: [u8; ENTRY_BYTES],
     /// Encoded entries, bounded by what is appended between two log flushes. From [`UNFLUSHED_MAX`] on, flushes are
     /// requested early.
     entries: Vec<u8>,
     /// How many bytes of `entries` are already written to the files.
-    done: usize,
+    done: u32,
     /// Where a lite topic's entries are. They all count as written.
     chain: Chain,
+    bounds: Option<Box<Bounds>>,
 }
 
 /// The part of a queue that is in its files.
@@ -176,11 +185,22 @@ pub(crate) struct WrittenTail {
 
 impl Tail {
     /// A queue without entries.
-    const EMPTY: Tail = Tail { written: 0, last: QueueEntry::BLANK, entries: Vec::new(), done: 0, chain: Chain::EMPTY };
+    const EMPTY: Tail = Tail {
+        written: 0,
+        last: QueueEntry::BLANK.encode(),
+        entries: Vec::new(),
+        done: 0,
+        chain: Chain::EMPTY,
+        bounds: None,
+    };
+
+    fn last(&self) -> QueueEntry {
+        QueueEntry::decode(&self.last)
+    }
 
     /// The last entry that is in the files, if it is known without reading it.
     fn last_written(&self) -> Option<QueueEntry> {
-        Some(self.last).filter(|last| !last.is_blank())
+        Some(self.last()).filter(|last| !last.is_blank())
     }
 
     /// The last entry, if it is known without reading it.
@@ -192,30 +212,33 @@ impl Tail {
 
     /// The entries that are not in the files.
     fn unwritten(&self) -> &[u8] {
-        &self.entries[self.done..]
+        &self.entries[self.done as usize..]
     }
 
     /// Records that `bytes` more have been written to the files.
     fn note_written(&mut self, bytes: usize, queue_type: QueueType) {
         let entry_bytes = queue_type.entry_bytes();
         self.written += (bytes / entry_bytes) as i64;
-        self.done += bytes;
-        let last =
-            self.entries[..self.done].len().checked_sub(entry_bytes).and_then(|at| self.entries[at..].first_chunk());
-        self.last = last.map_or(self.last, QueueEntry::decode);
-        if self.done == self.entries.len() {
+        let done = self.done as usize + bytes;
+        let last = done.checked_sub(entry_bytes).and_then(|at| self.entries[at..].first_chunk());
+        self.last = last.copied().unwrap_or(self.last);
+        self.done = 0;
+        if done == self.entries.len() {
             self.entries.clear();
             self.entries.shrink_to(RETAINED_ENTRIES * entry_bytes);
-            self.done = 0;
-        } else if self.done > self.entries.len() / 2 {
-            self.entries.drain(..self.done);
-            self.done = 0;
+        } else if let Ok(done) = u32::try_from(done)
+            && done as usize <= self.entries.len() / 2
+        {
+            self.done = done;
+        } else {
+            self.entries.drain(..done);
         }
     }
 }
 
 impl Queue {
-    /// Offset of the first message that can still be read.
+    /// Offset of the first message that can still be read, locally or from the archive. Messages after it may have
+    /// expired a moment ago, or be missing from the archive.
     pub fn min_offset(&self) -> i64 {
         self.min_offset.load(Ordering::Acquire)
     }
@@ -241,9 +264,9 @@ impl Queue {
         self.is_deleted.store(true, Ordering::Release);
     }
 
-    /// Position of the first entry that can still be read.
+    /// Position of the first entry in the local files.
     pub(crate) fn first(&self) -> i64 {
-        self.batch.as_ref().map_or_else(|| self.min_offset(), |batch| batch.first.load(Ordering::Acquire))
+        self.batch.as_ref().map_or_else(|| self.local_min_offset(), |batch| batch.first.load(Ordering::Acquire))
     }
 
     /// Position after the last entry that can be read.
@@ -272,7 +295,7 @@ impl Queue {
         let end = tail.written + unwritten as i64;
         match &self.batch {
             None => self.max_offset.store(end, Ordering::Release),
-            Some(positions) => self.note_batch_pushed(positions, new, end),
+            Some(positions) => self.note_batch_pushed(&mut tail, positions, new, end),
         }
         unwritten >= UNWRITTEN_MAX
     }
@@ -317,7 +340,10 @@ impl Queue {
         if let Some(ext) = &self.ext {
             ext.write_behind(self, files)?;
         }
-        if tail.last.is_blank() && tail.written == self.min_offset() && self.queue_type == QueueType::Simple {
+        if tail.last().is_blank()
+            && tail.written == self.bounds_in(&tail).local_from
+            && self.queue_type == QueueType::Simple
+        {
             files.restore_blanks(self, tail.written)?;
         }
         let some = tail.unwritten().chunks_exact(entry_bytes).take(ENTRIES_PER_WRITE);
@@ -330,7 +356,11 @@ impl Queue {
     /// The part of the queue that is in its files.
     pub(crate) fn written_tail(&self) -> WrittenTail {
         let tail = self.tail.lock();
-        WrittenTail { min: self.min_offset().min(tail.written), max: tail.written, last: tail.last_written() }
+        WrittenTail {
+            min: self.bounds_in(&tail).local_from.min(tail.written),
+            max: tail.written,
+            last: tail.last_written(),
+        }
     }
 
     /// The last entry, if it is known without reading it.

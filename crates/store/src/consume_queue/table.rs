@@ -13,6 +13,7 @@ use super::entry::QueueEntry;
 use super::ext::QueueExt;
 use super::lite::names::is_lite;
 use super::lite::{self, table::LiteTable};
+use super::policy::Policy;
 use super::{Puts, Queue, QueueType, Tail, WrittenTail};
 use crate::options::limits::Limits;
 
@@ -46,8 +47,9 @@ pub(crate) struct QueueTable {
     ext_file_bytes: i64,
     /// Topics that use batch queues. Consulted when a topic gets its first queue.
     batch_topics: Mutex<BTreeSet<String>>,
-    /// Held while a topic is added or removed.
-    changing: Mutex<()>,
+    pub(crate) policy: Policy,
+    /// Held while a queue is added or removed, or the policy changes.
+    pub(super) changing: Mutex<()>,
 }
 
 struct Topic {
@@ -120,7 +122,9 @@ impl QueueTable {
         }
         let ext_file_bytes = if is_extended { self.ext_file_bytes } else { 0 };
         let ext = (ext_file_bytes > 0).then(|| QueueExt::new(ext_file_bytes).into());
-        Queue { ext, ..new_queue(topic, queue_type, queue_id, serial) }
+        let queue = Queue { ext, ..new_queue(topic, queue_type, queue_id, serial) };
+        self.policy.apply(&queue);
+        queue
     }
 
     /// Sets the queue type of a topic that has no queues yet.
@@ -284,6 +288,7 @@ pub(super) fn new_queue(topic: &SmolStr, queue_type: QueueType, queue_id: i32, s
         is_dirty: AtomicBool::new(false),
         is_filled: AtomicBool::new(false),
         is_deleted: AtomicBool::new(false),
+        has_bounds: AtomicBool::new(false),
         max_offset: AtomicI64::new(0),
         min_offset: AtomicI64::new(0),
         batch: (queue_type == QueueType::Batch).then(Box::default),

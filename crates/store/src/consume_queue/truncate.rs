@@ -23,22 +23,23 @@ impl Queue {
 
     /// Drops the entries from a log offset on; returns how many there were.
     pub(crate) fn truncate(&self, files: &QueueFiles, log_offset: i64) -> io::Result<i64> {
-        let min = self.min_offset();
+        let min = self.local_min_offset();
         let dropped = match self.cut_at_log(files, log_offset) {
             Err(_) if self.is_deleted() => 0,
             dropped => dropped?,
         };
         if dropped > 0 && self.first() == self.end() {
             // An empty batch queue has no entry from which to derive its offsets.
-            for offset in [&self.max_offset, &self.next_offset, &self.min_offset] {
-                offset.store(min, Ordering::Release);
-            }
+            self.max_offset.store(min, Ordering::Release);
+            self.next_offset.store(min, Ordering::Release);
+            self.set_local_min_offset(min);
         }
         Ok(dropped)
     }
 
     /// Resets the queue to empty and removes its files. Existing references remain usable.
     pub(crate) fn clear(&self, files: &QueueFiles) -> io::Result<()> {
+        self.reset_expired();
         self.set_tail(0, 0, None);
         if let Some(positions) = &self.batch {
             self.set_batch_range(positions, files, 0, 0)?;

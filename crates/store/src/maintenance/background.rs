@@ -234,7 +234,7 @@ impl Shared {
         }
         let clean_ms = self.clean_step(now_ms);
         let trim_ms = self.trim_lite_topics().then_some(0);
-        fill_ms.into_iter().chain(clean_ms).chain(trim_ms).min()
+        fill_ms.into_iter().chain(clean_ms).chain(trim_ms).chain(self.expiry_step(now_ms)).min()
     }
 
     /// Nothing is flushed, dispatched or confirmed that was not appended. The caller holds `maintenance`, so no

@@ -5,11 +5,14 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use raptormq_protocol::hash;
+use raptormq_protocol::message::record::RecordView;
 
+use super::pull::ReadMode;
+use crate::archive::error::{archive_error, uncertain};
 use crate::commit_log::ReadError;
 use crate::index::KeyQuery;
 use crate::store::Store;
-use crate::write::properties::TAG_KEY_PREFIX;
+use crate::write::properties::{DispatchProperties, TAG_KEY_PREFIX};
 
 /// The result of a query by key.
 #[derive(Clone, Debug, Default)]
@@ -24,7 +27,7 @@ pub struct QueryResult {
 
 impl Store {
     /// The log offsets of the newest records that may have this topic and key, newest first. Unlike [`Store::query`],
-    /// this reads no record, ignores `maxMsgsNumBatch`, and includes records that are not confirmed yet.
+    /// this reads neither records nor the archive, ignores `maxMsgsNumBatch`, and includes records that are not confirmed yet.
     pub fn indexed_offsets(
         &self,
         topic: &str,
@@ -49,6 +52,8 @@ impl Store {
 
     /// Finds a topic's messages by key or unique key. Returns the newest ones within `stored_ms`, up to `count_max` and
     /// `maxMsgsNumBatch`.
+    ///
+    /// If the archive is needed and fails, so does the query, unless the key is the unique key of a local message.
     pub fn query(
         &self,
         topic: &str,
@@ -58,17 +63,29 @@ impl Store {
     ) -> io::Result<QueryResult> {
         let shared = &*self.shared;
         let count_max = count_max.min(shared.limits.query_count_max.get());
-        let mut found = shared.index.query(&key_query(topic, key, count_max, stored_ms))?;
+        let mut found = shared.index.query(&key_query(topic, key, count_max, stored_ms.clone()))?;
         // A key that a message has twice is in the index twice.
         found.log_offsets.sort_unstable();
         found.log_offsets.dedup();
         found.log_offsets.retain(|at| self.confirmed().is_none_or(|confirmed| *at < confirmed.value()));
         let mut records = Vec::with_capacity(found.log_offsets.len());
         for log_offset in found.log_offsets {
-            match self.record(log_offset) {
+            let record = self.local_record(log_offset).and_then(|record| match shared.hides_records() {
+                true => self.unless_hidden(log_offset, record, ReadMode::Disk),
+                false => Ok(record),
+            });
+            match record {
                 Ok(record) => records.push(record),
                 Err(ReadError::Io(error)) => return Err(error),
                 Err(ReadError::NotThere(_) | ReadError::Damaged { .. }) => {}
+            }
+        }
+        // The archive comes second, so that it covers a log file that was deleted meanwhile.
+        if records.len() < count_max {
+            match self.query_archive(topic, key, count_max, stored_ms) {
+                Ok(archived) => merge(&mut records, archived, count_max),
+                Err(_) if records.iter().any(|record| has_unique_key(record, topic, key)) => {}
+                Err(error) => return Err(self.with_remedy(error)),
             }
         }
         Ok(QueryResult {
@@ -77,6 +94,51 @@ impl Store {
             index_last_update_log_offset: found.last_log_offset,
         })
     }
+
+    /// Like [`Store::query`], for the archived messages before the start of the log, and without a limit of its own.
+    pub fn query_archive(
+        &self,
+        topic: &str,
+        key: &str,
+        count_max: usize,
+        stored_ms: RangeInclusive<i64>,
+    ) -> io::Result<Vec<Bytes>> {
+        let shared = &*self.shared;
+        let Some(archive) = shared.queues.policy.archive_of(topic) else { return Ok(Vec::new()) };
+        let stored_ms = shared.not_before_ms(topic).unwrap_or(i64::MIN).max(*stored_ms.start())..=*stored_ms.end();
+        if stored_ms.is_empty() || !shared.may_precede_log(*stored_ms.start()) {
+            return Ok(Vec::new());
+        } else if shared.queues.policy.is_uncertain() {
+            return Err(uncertain());
+        }
+        let records =
+            archive.query(topic, key, count_max, stored_ms, shared.log.min_offset()).map_err(archive_error)?;
+        Ok(records.into_iter().filter_map(|record| self.unless_expired(record)).collect())
+    }
+
+    /// Adds to a failure of the archive which queries do not need it.
+    fn with_remedy(&self, error: io::Error) -> io::Error {
+        let earliest_ms @ 0.. = self.log_earliest_time() else { return error };
+        let text = format!("{error}; to search only the local disk, begin the time range after {earliest_ms}");
+        archive_error(io::Error::new(error.kind(), text))
+    }
+}
+
+/// Adds archived records to local ones, in the order of the log, and keeps the newest.
+fn merge(records: &mut Vec<Bytes>, archived: Vec<Bytes>, count_max: usize) {
+    if archived.is_empty() {
+        return;
+    }
+    let log_offset = |record: &Bytes| RecordView::parse(record).map_or(-1, |view| view.log_offset);
+    records.extend(archived);
+    records.sort_by_cached_key(log_offset);
+    records.dedup_by_key(|record| log_offset(record));
+    records.drain(..records.len().saturating_sub(count_max));
+}
+
+fn has_unique_key(record: &[u8], topic: &str, key: &str) -> bool {
+    let Ok(view) = RecordView::parse(record) else { return false };
+    view.topic == topic && DispatchProperties::read(&[&view.properties()]).unique_key == Some(key)
 }
 
 fn key_query(topic: &str, key: &str, count_max: usize, stored_ms: RangeInclusive<i64>) -> KeyQuery {

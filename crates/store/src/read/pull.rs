@@ -2,14 +2,11 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::scan::Read;
-use crate::commit_log::ReadError;
-use crate::consume_queue::entry::{ENTRY_BYTES, QueueEntry};
 use crate::consume_queue::ext::Extension;
 use crate::consume_queue::{Queue, QueueType};
 use crate::store::Store;
@@ -17,9 +14,6 @@ use crate::write::staging::Arrival;
 
 /// Entries that are copied out of a queue at once.
 pub(super) const CHUNK_ENTRIES: usize = 64;
-
-/// This many bytes at the end of the log are assumed to be in memory, if this process wrote them.
-const FRESH_BYTES: u64 = 16 << 20;
 
 /// Whether a read may block on the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -144,7 +138,7 @@ impl Store {
     ///
     /// A message that was deleted or does not match its queue entry is skipped. A device error ends the read with the
     /// messages found so far, or with [`GetStatus::OffsetFoundNull`] if there are none. The next offset never skips a
-    /// message that could not be read.
+    /// message that could not be read. The same holds if the archive fails, which the read may wait for.
     pub fn get(
         &self,
         queue: &Arc<Queue>,
@@ -157,13 +151,16 @@ impl Store {
 
     /// Like [`Store::get`], with a filter that can inspect the messages.
     pub fn get_filtered(&self, queue: &Arc<Queue>, from: i64, limits: &GetLimits, mut filter: Filter<'_>) -> GetResult {
+        if self.is_bounded(queue) {
+            return self.get_bounded(queue, from, limits, filter);
+        }
         let mut read = self.begin(queue, from, limits, ReadMode::Disk);
         read.run(&mut filter);
         read.finish()
     }
 
-    /// Like [`Store::get`], but never blocks on the disk. Returns `None` if the first matching message or its queue
-    /// entry is not in memory. Otherwise the read ends before the first such message.
+    /// Like [`Store::get`], but never blocks on the disk or the archive. Returns `None` if the first matching message
+    /// or its queue entry is not in memory. Otherwise the read ends before the first such message.
     pub fn get_cached(
         &self,
         queue: &Arc<Queue>,
@@ -182,6 +179,9 @@ impl Store {
         limits: &GetLimits,
         filter: Filter<'_>,
     ) -> Option<GetResult> {
+        if self.is_bounded(queue) {
+            return self.begin_bounded(queue, from, limits, ReadMode::Memory).run_bounded_cached(from, filter, false);
+        }
         self.begin(queue, from, limits, ReadMode::Memory).run_cached(filter)
     }
 
@@ -193,18 +193,22 @@ impl Store {
         limits: &GetLimits,
         filter: Filter<'_>,
     ) -> Option<GetResult> {
+        if self.is_bounded(queue) {
+            return self.begin_bounded(queue, from, limits, ReadMode::Memory).run_bounded_cached(from, filter, true);
+        }
         let mut read = self.begin(queue, from, limits, ReadMode::Memory);
         read.joins = true;
         read.run_cached(filter)
     }
 
     /// The result of a read that starts at a newly appended message, built without a lookup. `None` if the queue may
-    /// have further messages.
+    /// have further messages, or the message has expired, as it may have at a slave that is catching up.
     pub fn get_arrived(&self, arrival: &Arrival<'_>) -> Option<GetResult> {
         let Arrival { queue, queue_offset, log_offset, record, .. } = *arrival;
         let (min, max) = (queue.min_offset(), self.visible_end_with(queue, ReadMode::Memory).ok()?);
         let is_last = queue.queue_type == QueueType::Simple && queue_offset + 1 == max;
-        is_last.then(|| GetResult {
+        let is_expired = || self.shared.queues.policy.has_reserve_times() && self.unless_expired(record).is_none();
+        (is_last && !is_expired()).then(|| GetResult {
             slices: SmallVec::from_iter([Bytes::copy_from_slice(record)]),
             count: 1,
             bytes: record.len(),
@@ -214,7 +218,7 @@ impl Store {
     }
 
     /// Starts a read at an offset. If there is nothing to read, its result is already final.
-    fn begin<'a>(&'a self, queue: &'a Queue, from: i64, limits: &'a GetLimits, mode: ReadMode) -> Read<'a> {
+    pub(super) fn begin<'a>(&'a self, queue: &'a Queue, from: i64, limits: &'a GetLimits, mode: ReadMode) -> Read<'a> {
         let min = queue.min_offset();
         let begun = |result, end, needs_disk| Read { end, mode, needs_disk, ..Read::new(self, queue, limits, result) };
         let max = match self.visible_end_with(queue, mode) {
@@ -242,62 +246,5 @@ impl Store {
             (GetStatus::NoMatchedMessage, from, max)
         };
         begun(GetResult::empty(status, next, min, max), end, false)
-    }
-
-    /// Up to `count` entries of a queue, from an offset on.
-    pub fn entries(&self, queue: &Arc<Queue>, from: i64, count: usize) -> io::Result<Vec<QueueEntry>> {
-        let mut entries = Vec::new();
-        if queue.queue_type == QueueType::Batch {
-            let mut position = queue.position_of(&self.shared.files, from)?;
-            while from >= queue.min_offset() && position < queue.end() && entries.len() < count {
-                entries.extend(queue.entry(&self.shared.files, position)?);
-                position += 1;
-            }
-            return Ok(entries);
-        }
-        let mut buffer = [0; CHUNK_ENTRIES * ENTRY_BYTES];
-        let mut next = from;
-        while from >= queue.min_offset() && next < queue.max_offset() && entries.len() < count {
-            let wanted = (count - entries.len()).min(CHUNK_ENTRIES);
-            let found = queue.read(&self.shared.files, next, &mut buffer[..wanted * ENTRY_BYTES], ReadMode::Disk)?;
-            if found == 0 {
-                break;
-            }
-            entries.extend(QueueEntry::decode_all(&buffer[..found * ENTRY_BYTES]));
-            next += found as i64;
-        }
-        Ok(entries)
-    }
-
-    /// The extension of a queue entry; `None` if it has none. May block on the disk.
-    pub fn extension(&self, queue: &Arc<Queue>, entry: &QueueEntry) -> io::Result<Option<Extension>> {
-        queue.extension(&self.shared.files, entry.tags_code, ReadMode::Disk)
-    }
-
-    /// The record at a log offset, if there is one. May block on the disk.
-    pub fn record_at(&self, log_offset: i64) -> Option<Bytes> {
-        self.record(log_offset).ok()
-    }
-
-    /// The record at a log offset; `None` if it is not in memory.
-    pub fn record_cached(&self, log_offset: i64) -> Result<Option<Bytes>, ReadError> {
-        let log = &self.shared.log;
-        self.lasting_record(log_offset, || log.record_cached(log_offset, self.fresh_from(log.appended.value())))
-    }
-
-    /// Log offset from which on everything was written recently.
-    pub(crate) fn fresh_from(&self, log_end: i64) -> i64 {
-        log_end - self.shared.appended_bytes.load(Ordering::Relaxed).min(FRESH_BYTES) as i64
-    }
-
-    /// The record at a log offset. May block on the disk.
-    pub fn record(&self, log_offset: i64) -> Result<Bytes, ReadError> {
-        let record = self.lasting_record(log_offset, || self.shared.log.record(log_offset).map(Some))?;
-        record.ok_or(ReadError::NotThere(log_offset))
-    }
-
-    /// Raw bytes of the log, for copying elsewhere. They must be before `appended` and in one file.
-    pub fn log_slice(&self, log_offset: i64, len: usize) -> Result<Bytes, ReadError> {
-        self.shared.log.slice(log_offset, len)
     }
 }

@@ -1,6 +1,7 @@
 //! The scan of one pull: it filters queue entries and collects the matching records from the log.
 
 use super::pull::{CHUNK_ENTRIES, Filter, GetLimits, GetResult, GetStatus, ReadMode};
+use crate::archive::error::is_archive_error;
 use crate::commit_log::{ReadError, check_record, is_record_of};
 use crate::consume_queue::entry::{BATCH_ENTRY_BYTES, ENTRY_BYTES, QueueEntry};
 use crate::consume_queue::ext::address_of;
@@ -49,6 +50,8 @@ pub(super) struct Read<'a> {
     pub(super) fresh_from: i64,
     /// Whether the read stopped at data that is not in memory.
     pub(super) needs_disk: bool,
+    /// Whether it stopped at a message that only the archive can have.
+    pub(super) is_gone: bool,
 }
 
 /// A range of the log within one file.
@@ -94,6 +97,7 @@ impl<'a> Read<'a> {
             loaded: 0..0,
             fresh_from: store.fresh_from(log_end),
             needs_disk: false,
+            is_gone: false,
         }
     }
 
@@ -130,6 +134,7 @@ impl<'a> Read<'a> {
             let count = match self.queue.read(&shared.files, self.result.next_offset, into, self.mode) {
                 Ok(count) if count > 0 => count,
                 Ok(_) => return,
+                Err(_) if self.has_left_files() => return,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return self.skip_file(),
                 Err(error) => return self.stop_at(&error),
             };
@@ -237,6 +242,7 @@ impl<'a> Read<'a> {
             return;
         }
         let mut position = match self.queue.position_of_with(&shared.files, from, self.mode) {
+            _ if self.has_left_files() => return,
             Ok(position) => position,
             Err(error) => return self.stop_at(&error),
         };
@@ -244,6 +250,7 @@ impl<'a> Read<'a> {
             let entry = match self.queue.batch_entry_with(&shared.files, position, self.mode) {
                 Ok(Some(entry)) if entry.base_offset < scan_end => entry,
                 Ok(_) => return,
+                Err(_) if self.has_left_files() => return,
                 Err(error) => return self.stop_at(&error),
             };
             if !self.take(&entry.unit, entry.base_offset, usize::from(entry.count.unsigned_abs()), filter) {
@@ -254,14 +261,30 @@ impl<'a> Read<'a> {
         }
     }
 
+    /// Whether the queue's files no longer have the next offset, which the archive may have.
+    #[inline(never)]
+    pub(super) fn has_left_files(&mut self) -> bool {
+        self.is_gone = self.queue.has_bounds() && self.result.next_offset < self.queue.local_min_offset();
+        self.is_gone
+    }
+
+    /// Whether the log file of an entry was deleted, and the archive may have its record.
+    #[cold]
+    fn has_left_log(&mut self, entry: &QueueEntry) -> bool {
+        self.is_gone = self.queue.is_archived() && entry.log_offset < self.store.log_min_offset();
+        self.is_gone
+    }
+
     /// Ends the read before a message that cannot be read now, so that the consumer requests it again.
-    fn stop_at(&mut self, error: &io::Error) {
+    pub(super) fn stop_at(&mut self, error: &io::Error) {
         if error.kind() == io::ErrorKind::WouldBlock {
             self.needs_disk = true;
             return;
         }
         let offset = self.result.next_offset;
-        tracing::error!(queue = ?self.queue, offset, %error, "cannot read a message; its consumer will retry at this offset");
+        if !is_archive_error(error) {
+            tracing::error!(queue = ?self.queue, offset, %error, "cannot read a message; its consumer will retry at this offset");
+        }
         if self.result.count == 0 {
             self.result.status = GetStatus::OffsetFoundNull;
         }
@@ -284,24 +307,15 @@ impl<'a> Read<'a> {
                 self.needs_disk = true;
                 return false;
             }
+            Err(_) if self.has_left_files() => return false,
             // Leave the decision to the record filter and the client.
             Err(error) => {
                 tracing::error!(queue = ?self.queue, %error, "cannot read a consume queue extension")
             }
         }
         match self.find(entry, queue_offset) {
-            Ok(position) => {
-                let is_wanted = match &mut filter.by_record {
-                    Some(wants) => wants(&self.window.bytes[position.clone()]),
-                    None => true,
-                };
-                if is_wanted {
-                    self.result.count += messages;
-                    self.result.bytes += position.len();
-                    self.result.status = GetStatus::Found;
-                    self.add(position);
-                }
-            }
+            Ok(position) => self.add_if_wanted(position, messages, filter),
+            Err(ReadError::NotThere(_)) if self.has_left_log(entry) => return false,
             Err(ReadError::NotThere(_)) => {
                 if self.result.count == 0 {
                     self.result.status = GetStatus::MessageWasRemoving;
@@ -315,6 +329,23 @@ impl<'a> Read<'a> {
             Err(error @ ReadError::Damaged { .. }) => self.skip_corrupt(&error),
         }
         true
+    }
+
+    /// Adds a record of the window to the result if it passes the record filter.
+    #[inline(always)]
+    pub(super) fn add_if_wanted(&mut self, position: Range<usize>, messages: usize, filter: &mut Filter<'_>) {
+        if filter.by_record.as_mut().is_none_or(|wants| wants(&self.window.bytes[position.clone()])) {
+            self.result.count += messages;
+            self.result.bytes += position.len();
+            self.result.status = GetStatus::Found;
+            self.add(position);
+        }
+    }
+
+    /// Replaces the window by records from the archive.
+    pub(super) fn set_window(&mut self, bytes: Bytes) {
+        self.close_run();
+        self.window.bytes = bytes;
     }
 
     #[cold]
@@ -334,7 +365,8 @@ impl<'a> Read<'a> {
     }
 
     /// Whether the record would exceed the limits. The first record never does.
-    fn is_full(&self, entry: &QueueEntry, messages: usize) -> bool {
+    #[inline]
+    pub(super) fn is_full(&self, entry: &QueueEntry, messages: usize) -> bool {
         if self.result.count == 0 {
             return false;
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use raptormq_protocol::message::record::RecordView;
 
+use crate::archive::Wait;
 use crate::commit_log::ReadError;
 use crate::consume_queue::entry::QueueEntry;
 use crate::consume_queue::{Queue, QueueType};
@@ -23,7 +24,8 @@ pub enum Boundary {
 }
 
 impl Store {
-    /// The offset of the message stored at a time. For an empty queue, returns its end.
+    /// The offset of the message stored at a time. For an empty queue, returns its end. May block on the disk or the
+    /// archive.
     pub fn offset_by_time(&self, queue: &Arc<Queue>, timestamp_ms: i64, boundary: Boundary) -> io::Result<i64> {
         if queue.queue_type == QueueType::Batch {
             let found = self.batch_offset_by_time(queue, timestamp_ms, boundary)?;
@@ -33,14 +35,13 @@ impl Store {
         if min >= max {
             return Ok(max);
         }
-        let first_at_or_after = |timestamp_ms: i64| {
-            queue.partition_point(&self.shared.files, min..max, |entry| Ok(self.stored_at(entry)? >= timestamp_ms))
-        };
+        let first_at_or_after = |timestamp_ms: i64| self.first_stored_from(queue, timestamp_ms, max);
         match boundary {
             Boundary::Lower => first_at_or_after(timestamp_ms),
             Boundary::Upper => {
                 let behind = first_at_or_after(timestamp_ms.saturating_add(1))?;
-                Ok(if behind == min { 0 } else { behind - 1 })
+                let is_gone = behind == min || self.is_bounded(queue) && self.timestamp_at(queue, behind - 1)? < 0;
+                Ok(if is_gone { 0 } else { behind - 1 })
             }
             Boundary::Nearest => {
                 let after = first_at_or_after(timestamp_ms)?;
@@ -58,29 +59,70 @@ impl Store {
     /// RocketMQ, it never returns the queue's end, and returns -1 for an empty queue. Java:
     /// `store/queue/BatchConsumeQueue.java`, `getOffsetInQueueByTime`.
     fn batch_offset_by_time(&self, queue: &Queue, timestamp_ms: i64, boundary: Boundary) -> io::Result<i64> {
-        let files = &self.shared.files;
-        let (first, end) = (queue.first(), queue.end());
-        if first >= end {
+        let end = queue.max_offset();
+        if queue.min_offset() >= end {
             return Ok(-1);
         }
-        let at_or_after =
-            queue.batch_partition_point(files, ReadMode::Disk, |entry| entry.store_timestamp_ms >= timestamp_ms)?;
-        let position = match boundary {
+        let at_or_after = self.first_stored_from(queue, timestamp_ms, end)?;
+        let after = match boundary {
             Boundary::Lower | Boundary::Nearest => at_or_after,
-            // If several entries have that time, choose the last.
-            Boundary::Upper => {
-                let after = queue
-                    .batch_partition_point(files, ReadMode::Disk, |entry| entry.store_timestamp_ms > timestamp_ms)?;
-                if after > at_or_after { after - 1 } else { after }
+            // If several records have that time, choose the last.
+            Boundary::Upper => self.first_stored_from(queue, timestamp_ms.saturating_add(1), end)?,
+        };
+        if after > at_or_after || after == end { self.batch_before(queue, after) } else { Ok(after) }
+    }
+
+    /// The first offset of the record that precedes the one at an offset of a batch queue; -1 if there is none.
+    fn batch_before(&self, queue: &Queue, offset: i64) -> io::Result<i64> {
+        let position = queue.position_of(&self.shared.files, offset)?;
+        if position > queue.first() {
+            return queue.offset_at(&self.shared.files, position - 1);
+        }
+        let Some(archived) = self.shared.archived(queue) else { return Ok(-1) };
+        Ok(archived.record(offset - 1, i64::MIN, Wait::Yes)?.map_or(-1, |(first, _)| first))
+    }
+
+    /// The offset of the first unexpired message before `end` that was stored at or after a time, or else `end`.
+    fn first_stored_from(&self, queue: &Queue, timestamp_ms: i64, end: i64) -> io::Result<i64> {
+        let timestamp_ms = timestamp_ms.max(self.not_before_ms(queue).unwrap_or(i64::MIN));
+        let mut found = loop {
+            let local_min = queue.local_min_offset();
+            let found = self.first_local_from(queue, timestamp_ms, end);
+            // A search is repeated only if the queue was trimmed under it, once for each deleted log file at most.
+            if queue.local_min_offset() == local_min {
+                break found?;
             }
         };
-        queue.offset_at(files, position.min(end - 1))
+        // Tested after the search, which passes over the messages of a log file that is deleted meanwhile.
+        if let Some(archived) = self.shared.archived(queue)
+            && found > queue.min_offset()
+            && self.shared.may_precede_log(timestamp_ms)
+        {
+            found = found.min(archived.offset_by_time(timestamp_ms)?.unwrap_or(found));
+        }
+        Ok(found.max(queue.min_offset()).min(end))
+    }
+
+    /// Like `first_stored_from`, among the local messages.
+    fn first_local_from(&self, queue: &Queue, timestamp_ms: i64, end: i64) -> io::Result<i64> {
+        let files = &self.shared.files;
+        if queue.queue_type == QueueType::Simple {
+            return queue.partition_point(
+                files,
+                queue.first()..end,
+                |entry| Ok(self.stored_at(entry)? >= timestamp_ms),
+            );
+        }
+        let position =
+            queue.batch_partition_point(files, ReadMode::Disk, |entry| entry.store_timestamp_ms >= timestamp_ms)?;
+        Ok(queue.batch_entry(files, position)?.map_or(end, |entry| entry.base_offset))
     }
 
     /// When the first message of a queue was stored, in milliseconds; -1 when there is none.
     pub fn earliest_time(&self, queue: &Arc<Queue>) -> io::Result<i64> {
-        let min = queue.min_offset();
-        if min >= queue.max_offset() { Ok(-1) } else { self.timestamp_at(queue, min) }
+        let end = queue.max_offset();
+        let first = if self.is_bounded(queue) { self.first_stored_from(queue, 0, end)? } else { queue.min_offset() };
+        if first >= end { Ok(-1) } else { self.timestamp_at(queue, first) }
     }
 
     /// When the first message of the log was stored, in milliseconds; -1 when there is none.
@@ -89,8 +131,14 @@ impl Store {
     }
 
     /// The store timestamp of the message at an offset, in milliseconds; -1 if there is none (for example for request
-    /// code 33).
+    /// code 33). May block on the disk or the archive.
     pub fn timestamp_at(&self, queue: &Arc<Queue>, offset: i64) -> io::Result<i64> {
+        if self.is_bounded(queue) {
+            let record = self.record_of(queue, offset, Wait::Yes)?;
+            return Ok(record
+                .and_then(|record| Some(RecordView::parse(&record).ok()?.store_timestamp_ms))
+                .unwrap_or(-1));
+        }
         let position = queue.position_of(&self.shared.files, offset)?;
         match queue.entry(&self.shared.files, position)? {
             Some(entry) => self.stored_at(&entry),
@@ -98,20 +146,16 @@ impl Store {
         }
     }
 
-    /// Log offset of the message at an offset of a queue, if there is one.
-    pub fn log_offset_of(&self, queue: &Arc<Queue>, offset: i64) -> io::Result<Option<i64>> {
-        if offset < queue.min_offset() {
-            return Ok(None);
+    /// Like [`Store::timestamp_at`], for statistics: it estimates the time of an archived message instead of reading
+    /// it, and returns that of a message that has expired a moment ago.
+    pub fn approximate_timestamp_at(&self, queue: &Arc<Queue>, offset: i64) -> io::Result<i64> {
+        if !(queue.min_offset()..queue.max_offset()).contains(&offset) {
+            return Ok(-1);
         }
-        let position = queue.position_of(&self.shared.files, offset)?;
-        Ok(queue.entry(&self.shared.files, position)?.filter(|entry| !entry.is_blank()).map(|entry| entry.log_offset))
-    }
-
-    /// Whether the message at an offset is close enough to the end of the log to be assumed in memory.
-    pub fn is_in_memory(&self, queue: &Arc<Queue>, offset: i64) -> io::Result<bool> {
-        let distance = |log_offset| self.shared.log.appended.value() - log_offset;
-        let log_offset = self.log_offset_of(queue, offset)?;
-        Ok(log_offset.is_some_and(|log_offset| distance(log_offset) <= self.shared.limits.in_memory_bytes.get() as i64))
+        match self.local_entry(queue, offset, ReadMode::Disk)?.map_or(Ok(-1), |entry| self.stored_at(&entry))? {
+            -1 => Ok(self.shared.archived(queue).and_then(|archived| archived.approximate_time(offset)).unwrap_or(-1)),
+            stored_ms => Ok(stored_ms),
+        }
     }
 
     /// Blank entries, and messages whose part of the log was deleted, count as stored before all others.
@@ -129,6 +173,12 @@ impl Store {
 }
 
 impl Shared {
+    /// Whether a message of this time may be in a log file that was deleted.
+    pub(super) fn may_precede_log(&self, timestamp_ms: i64) -> bool {
+        let earliest_ms = self.log_earliest_time();
+        self.log.min_offset() > 0 && (earliest_ms < 0 || timestamp_ms <= earliest_ms)
+    }
+
     /// See [`Store::log_earliest_time`]. The thread that changes the first log file reads and caches the value, so that
     /// callers do not block on the disk.
     pub(crate) fn log_earliest_time(&self) -> i64 {

@@ -69,10 +69,10 @@ impl Store {
         let position = end_of_run(first, queue.end(), is_within)?;
         match queue.queue_type {
             QueueType::Simple => Ok(position),
-            QueueType::Batch if position <= first => Ok(queue.min_offset()),
+            QueueType::Batch if position <= first => Ok(queue.local_min_offset()),
             QueueType::Batch => {
                 let last = queue.batch_entry_with(&self.shared.files, position - 1, mode)?;
-                Ok(last.map_or_else(|| queue.min_offset(), |entry| entry.end_offset()))
+                Ok(last.map_or_else(|| queue.local_min_offset(), |entry| entry.end_offset()))
             }
         }
     }

@@ -195,6 +195,8 @@ impl Shared {
             damaged_until: AtomicI64::new(0),
             is_timer_outdated: AtomicBool::new(root.iter().any(|entry| entry.name == OUTDATED_FILE)),
             clean,
+            expiry: Mutex::default(),
+            hides_deleted: AtomicBool::new(false),
             appended_count: AtomicU64::new(0),
             appended_bytes: AtomicU64::new(0),
             opened_at_ms,

@@ -107,7 +107,7 @@ impl Queue {
             generation: self.lite_generation(),
             first_log_offset: self.first_log_offset.load(Ordering::Acquire),
             last_stored_ms: self.lite_last_stored_ms(),
-            last: tail.last,
+            last: tail.last(),
             chain: tail.chain.clone(),
         }
     }
@@ -115,7 +115,7 @@ impl Queue {
     /// Replaces the head. No append may be in flight.
     pub(crate) fn set_head(&self, head: Head) {
         let mut tail = self.tail.lock();
-        *tail = Tail { written: head.max_offset, last: head.last, chain: head.chain, ..Tail::EMPTY };
+        *tail = Tail { written: head.max_offset, last: head.last.encode(), chain: head.chain, ..Tail::EMPTY };
         self.origin.store(head.generation, Ordering::Release);
         self.first_log_offset.store(head.first_log_offset, Ordering::Release);
         self.last_stored_ms.store(head.last_stored_ms, Ordering::Release);
@@ -139,7 +139,7 @@ impl Queue {
             tail.chain.forget_anchors();
         }
         let is_overdue = tail.chain.push(links, offset, entry);
-        (tail.written, tail.last) = (offset + 1, entry);
+        (tail.written, tail.last) = (offset + 1, entry.encode());
         self.last_stored_ms.store(stored_ms, Ordering::Release);
         self.max_offset.store(offset + 1, Ordering::Release);
         is_overdue
@@ -162,7 +162,7 @@ impl Queue {
             return Ok(0);
         }
         if from == end - 1 {
-            slots[0] = last.encode();
+            slots[0] = last;
             return Ok(1);
         }
         // Links are read backwards, and one at a multiple of the span takes the fewest steps to reach.

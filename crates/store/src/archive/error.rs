@@ -1,0 +1,23 @@
+//! Telling the archive's errors from those of the local disk.
+
+use std::io;
+
+/// A failed read from the archive. The archive logs its failures, so readers do not.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct ArchiveError(String);
+
+/// Whether a read failed in the archive, so that it should be retried later and need not be logged.
+pub fn is_archive_error(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<ArchiveError>())
+}
+
+/// Marks an error as the archive's, and keeps its kind.
+pub(crate) fn archive_error(error: io::Error) -> io::Error {
+    io::Error::new(error.kind(), ArchiveError(error.to_string()))
+}
+
+/// The error for messages that the archive does not know of, but may have.
+pub(crate) fn uncertain() -> io::Error {
+    archive_error(io::Error::other("the catalog of tiered storage is not complete yet; retry later"))
+}

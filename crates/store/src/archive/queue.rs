@@ -1,0 +1,144 @@
+//! Reading one queue from the archive.
+
+use std::io;
+use std::ops::Range;
+
+use bytes::Bytes;
+use raptormq_protocol::message::record::{RecordHead, RecordView};
+
+use super::error::{archive_error, uncertain};
+use super::{Archive, Wait};
+use crate::consume_queue::Queue;
+use crate::consume_queue::entry::QueueEntry;
+use crate::store::Shared;
+use crate::write::dispatch::place;
+use crate::write::properties::DispatchProperties;
+
+/// Where a record's header has its queue offset.
+const QUEUE_OFFSET_AT: usize = 20;
+
+/// The archived part of a queue.
+pub(crate) struct ArchivedQueue<'a> {
+    archive: &'a dyn Archive,
+    queue: &'a Queue,
+    /// Whether a message that the archive lacks may still turn up.
+    is_uncertain: bool,
+}
+
+/// The records of one response of the archive, from the requested offset on.
+pub(crate) struct Block<'a> {
+    queue: &'a Queue,
+    pub(crate) bytes: Bytes,
+    /// Where the next record begins.
+    at: usize,
+}
+
+/// A record of a [`Block`].
+pub(crate) struct ArchivedRecord {
+    /// The queue offsets of its messages.
+    pub(crate) offsets: Range<i64>,
+    /// The entry that it had in its queue.
+    pub(crate) entry: QueueEntry,
+    /// Where it is in the block.
+    pub(crate) position: Range<usize>,
+}
+
+impl Shared {
+    /// The archived part of a queue, if it may have one. A recreated topic's messages are not the deleted queue's.
+    pub(crate) fn archived<'a>(&'a self, queue: &'a Queue) -> Option<ArchivedQueue<'a>> {
+        let bounds = queue.has_bounds().then(|| queue.bounds()).filter(|bounds| bounds.is_archived())?;
+        let archive = self.archive().filter(|_| !queue.is_deleted())?;
+        Some(ArchivedQueue { archive, queue, is_uncertain: bounds.is_uncertain })
+    }
+}
+
+impl<'a> ArchivedQueue<'a> {
+    /// A block that begins with the message at an offset. If that is certainly gone, it begins with the next one.
+    pub(crate) fn read(&self, offset: i64, not_before_ms: i64, wait: Wait) -> io::Result<Option<Block<'a>>> {
+        let queue = self.queue;
+        let found = self.archive.read(&queue.topic, queue.queue_id, offset, not_before_ms, wait);
+        let found = found.map_err(archive_error)?.filter(|_| !queue.is_deleted());
+        if self.is_uncertain && found.as_ref().is_none_or(|found| found.offsets.start > offset) {
+            return Err(uncertain());
+        }
+        let Some(found) = found else { return Ok(None) };
+        let mut block = Block { queue, bytes: found.bytes, at: 0 };
+        block.seek(offset)?;
+        Ok(Some(block))
+    }
+
+    /// The record that holds the message at an offset, and the offset of its first message.
+    pub(crate) fn record(&self, offset: i64, not_before_ms: i64, wait: Wait) -> io::Result<Option<(i64, Bytes)>> {
+        let Some(mut block) = self.read(offset, not_before_ms, wait)? else { return Ok(None) };
+        let record = block.next_record()?.filter(|record| record.offsets.start <= offset);
+        // A copy, so that it does not keep the block in memory.
+        Ok(record.map(|record| (record.offsets.start, Bytes::copy_from_slice(&block.bytes[record.position]))))
+    }
+
+    /// The offset of the first message that was stored at or after a time.
+    pub(crate) fn offset_by_time(&self, timestamp_ms: i64) -> io::Result<Option<i64>> {
+        if self.is_uncertain {
+            return Err(uncertain());
+        }
+        self.archive.offset_by_time(&self.queue.topic, self.queue.queue_id, timestamp_ms).map_err(archive_error)
+    }
+
+    pub(crate) fn approximate_time(&self, offset: i64) -> Option<i64> {
+        self.archive.approximate_time(&self.queue.topic, self.queue.queue_id, offset)
+    }
+}
+
+impl Block<'_> {
+    pub(crate) fn next_record(&mut self) -> io::Result<Option<ArchivedRecord>> {
+        let (queue, rest) = (self.queue, self.bytes.get(self.at..).unwrap_or_default());
+        if rest.is_empty() {
+            return Ok(None);
+        }
+        let view = RecordView::parse_after(rest, &queue.topic).map_err(|error| self.invalid(error))?;
+        let properties = view.properties();
+        let facts = DispatchProperties::read(&[&properties]);
+        let is_own = view.queue_id == queue.queue_id && view.topic == queue.topic;
+        let Some((offset, count)) = place(queue, &view, &facts).filter(|_| is_own) else {
+            return Err(self.invalid(format!("the record at log offset {} is not part of it", view.log_offset)));
+        };
+        let tags_code = facts.tags(false, &[]).code(view.store_timestamp_ms);
+        let record = ArchivedRecord {
+            offsets: offset..offset.saturating_add(count.into()),
+            entry: QueueEntry { log_offset: view.log_offset, size: view.size as i32, tags_code },
+            position: self.at..self.at + view.size,
+        };
+        self.at = record.position.end;
+        Ok(Some(record))
+    }
+
+    /// Moves to the first record that ends after an offset.
+    fn seek(&mut self, offset: i64) -> io::Result<()> {
+        // The headers suffice to find the last record that begins at or before it.
+        let mut next = 0;
+        while let Some((size, queue_offset)) = self.head_at(next)
+            && queue_offset <= offset
+        {
+            (self.at, next) = (next, next + size);
+        }
+        while let Some(record) = self.next_record()? {
+            if record.offsets.end > offset {
+                self.at = record.position.start;
+                return Ok(());
+            }
+        }
+        Err(self.invalid(format!("they end before offset {offset}")))
+    }
+
+    /// The size and the queue offset of a record.
+    fn head_at(&self, at: usize) -> Option<(usize, i64)> {
+        let rest = self.bytes.get(at..)?;
+        let RecordHead::Record(size) = RecordHead::read(rest) else { return None };
+        Some((size, i64::from_be_bytes(*rest.get(QUEUE_OFFSET_AT..)?.first_chunk()?)))
+    }
+
+    #[cold]
+    fn invalid(&self, reason: impl std::fmt::Display) -> io::Error {
+        let Queue { topic, queue_id, .. } = self.queue;
+        io::Error::new(io::ErrorKind::InvalidData, format!("invalid archived records of {topic}-{queue_id}: {reason}"))
+    }
+}

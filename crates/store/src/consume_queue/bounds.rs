@@ -1,0 +1,129 @@
+//! Where a queue begins for its readers, if an archive extends it or a reserve time shortens it.
+//!
+//! [`Queue::min_offset`] is a lower bound. Reads pass over what turns out to be missing or expired, so a value that is
+//! too low costs a little time, while one that is too high makes consumers skip messages.
+
+use std::sync::atomic::Ordering;
+
+use super::{Queue, Tail};
+
+/// The inputs of a queue's minimum offset. Other queues, and all LMQs, do without: they begin where their files do.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bounds {
+    /// The first offset in the local files.
+    pub(crate) local_from: i64,
+    /// The first offset in the archive.
+    pub(crate) archived_from: Option<i64>,
+    /// Whether the archive may have messages that it does not know of yet.
+    pub(crate) is_uncertain: bool,
+    pub(crate) reserved_ms: Option<i64>,
+    pub(crate) expired: Expired,
+}
+
+/// The messages that are known to have expired.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Expired {
+    /// The offset after them.
+    pub(crate) until: i64,
+    /// A lower bound of the next local message's store timestamp.
+    pub(crate) next_stored_ms: i64,
+    /// Counts the resets, so that a search that overlaps one is discarded.
+    pub(crate) generation: u32,
+}
+
+impl Bounds {
+    fn local(local_from: i64) -> Bounds {
+        let expired = Expired { until: 0, next_stored_ms: i64::MIN, generation: 0 };
+        Bounds { local_from, archived_from: None, is_uncertain: false, reserved_ms: None, expired }
+    }
+
+    /// Whether the archive may have messages of the queue.
+    pub(crate) fn is_archived(&self) -> bool {
+        self.archived_from.is_some() || self.is_uncertain
+    }
+
+    pub(crate) fn set_reserved_ms(&mut self, reserved_ms: Option<i64>) {
+        if reserved_ms.unwrap_or(i64::MAX) > self.reserved_ms.unwrap_or(i64::MAX) {
+            self.reset_expired();
+        }
+        self.reserved_ms = reserved_ms;
+    }
+
+    fn reset_expired(&mut self) {
+        let generation = self.expired.generation.wrapping_add(1);
+        self.expired = Expired { until: 0, next_stored_ms: i64::MIN, generation };
+    }
+
+    fn min_offset(&self) -> i64 {
+        let archived_from = if self.is_uncertain { 0 } else { self.archived_from.unwrap_or(i64::MAX) };
+        self.local_from.min(archived_from).max(self.expired.until)
+    }
+}
+
+impl Queue {
+    /// Offset of the first message in the local files, even if it is older than its topic's reserve time.
+    #[inline]
+    pub fn local_min_offset(&self) -> i64 {
+        // In this order, because the flag is set before the minimum offset first differs.
+        let min = self.min_offset();
+        if self.has_bounds() { self.bounds().local_from } else { min }
+    }
+
+    #[inline]
+    pub(crate) fn has_bounds(&self) -> bool {
+        self.has_bounds.load(Ordering::Acquire)
+    }
+
+    #[inline(never)]
+    pub(crate) fn bounds(&self) -> Bounds {
+        self.bounds_in(&self.tail.lock())
+    }
+
+    pub(super) fn bounds_in(&self, tail: &Tail) -> Bounds {
+        tail.bounds.as_deref().copied().unwrap_or_else(|| Bounds::local(self.min_offset()))
+    }
+
+    /// Whether the archive may have messages of the queue.
+    pub(crate) fn is_archived(&self) -> bool {
+        self.has_bounds() && self.bounds().is_archived()
+    }
+
+    /// Changes the bounds, which the queue has from now on, and with them the minimum offset.
+    pub(crate) fn change_bounds(&self, change: impl FnOnce(&mut Bounds)) {
+        debug_assert!(!self.is_lmq, "an LMQ begins where its entries do");
+        let mut tail = self.tail.lock();
+        let bounds = tail.bounds.get_or_insert_with(|| Box::new(Bounds::local(self.min_offset())));
+        self.has_bounds.store(true, Ordering::Release);
+        change(bounds);
+        self.min_offset.store(bounds.min_offset(), Ordering::Release);
+    }
+
+    pub(super) fn set_local_min_offset(&self, offset: i64) {
+        self.set_local_min_offset_in(&mut self.tail.lock(), offset);
+    }
+
+    pub(super) fn set_local_min_offset_in(&self, tail: &mut Tail, offset: i64) {
+        let min = tail.bounds.as_deref_mut().map_or(offset, |bounds| {
+            if offset < bounds.local_from {
+                bounds.reset_expired();
+            }
+            bounds.local_from = offset;
+            bounds.min_offset()
+        });
+        self.min_offset.store(min, Ordering::Release);
+    }
+
+    /// Called when entries are dropped, because other messages may take their offsets.
+    pub(super) fn reset_expired(&self) {
+        if self.has_bounds() {
+            self.change_bounds(Bounds::reset_expired);
+        }
+    }
+
+    /// Called when the log shows that the topic was recreated.
+    pub(super) fn forget_archived(&self) {
+        if self.has_bounds() {
+            self.change_bounds(|bounds| bounds.archived_from = None);
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Looking up the entries and records at given offsets of a queue.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raptormq_protocol::message::record::RecordView;
+
+use super::pull::{CHUNK_ENTRIES, ReadMode};
+use crate::archive::Wait;
+use crate::commit_log::ReadError;
+use crate::consume_queue::entry::{BATCH_ENTRY_BYTES, ENTRY_BYTES, QueueEntry};
+use crate::consume_queue::ext::Extension;
+use crate::consume_queue::{Queue, QueueType};
+use crate::store::Store;
+
+impl Store {
+    /// Up to `count` consecutive entries of a queue, from an offset on; none if that message is gone. May block on the
+    /// disk or the archive.
+    pub fn entries(&self, queue: &Arc<Queue>, from: i64, count: usize) -> io::Result<Vec<QueueEntry>> {
+        if !self.is_bounded(queue) {
+            return self.local_entries(queue, from, count);
+        }
+        let (mut entries, mut next) = (Vec::new(), from);
+        if from < queue.min_offset()
+            || self.not_before_ms(queue).is_some() && self.log_offset_of(queue, from)?.is_none()
+        {
+            return Ok(entries);
+        }
+        while entries.len() < count {
+            let local = self.local_entries(queue, next, count - entries.len());
+            if next >= queue.local_min_offset() {
+                entries.extend(local?);
+                break;
+            }
+            let Some(archived) = self.shared.archived(queue) else { break };
+            let Some(mut block) = archived.read(next, i64::MIN, Wait::Yes)? else { break };
+            while let Some(record) = block.next_record()? {
+                if record.offsets.start > next || next >= queue.max_offset() || entries.len() == count {
+                    return Ok(entries);
+                }
+                entries.push(record.entry);
+                next = record.offsets.end;
+            }
+        }
+        Ok(entries)
+    }
+
+    /// Like [`Store::entries`], from the local files only and regardless of the topic's reserve time.
+    pub fn local_entries(&self, queue: &Arc<Queue>, from: i64, count: usize) -> io::Result<Vec<QueueEntry>> {
+        let mut entries = Vec::new();
+        if queue.queue_type == QueueType::Batch {
+            let mut position = queue.position_of(&self.shared.files, from)?;
+            while from >= queue.local_min_offset() && position < queue.end() && entries.len() < count {
+                entries.extend(queue.entry(&self.shared.files, position)?);
+                position += 1;
+            }
+            return Ok(entries);
+        }
+        let mut buffer = [0; CHUNK_ENTRIES * ENTRY_BYTES];
+        let mut next = from;
+        while from >= queue.local_min_offset() && next < queue.max_offset() && entries.len() < count {
+            let wanted = (count - entries.len()).min(CHUNK_ENTRIES);
+            let found = queue.read(&self.shared.files, next, &mut buffer[..wanted * ENTRY_BYTES], ReadMode::Disk)?;
+            if found == 0 {
+                break;
+            }
+            entries.extend(QueueEntry::decode_all(&buffer[..found * ENTRY_BYTES]));
+            next += found as i64;
+        }
+        Ok(entries)
+    }
+
+    /// The extension of a queue entry; `None` if it has none. May block on the disk.
+    pub fn extension(&self, queue: &Arc<Queue>, entry: &QueueEntry) -> io::Result<Option<Extension>> {
+        queue.extension(&self.shared.files, entry.tags_code, ReadMode::Disk)
+    }
+
+    /// The record that holds the message at an offset; `None` if that is gone, damaged or past the end. May block on
+    /// the disk, and on the archive if `wait` allows it.
+    pub fn record_of(&self, queue: &Arc<Queue>, offset: i64, wait: Wait) -> io::Result<Option<Bytes>> {
+        if offset < queue.min_offset() || offset >= queue.max_offset() {
+            return Ok(None);
+        }
+        let local = self.local_entry(queue, offset, ReadMode::Disk)?.map(|entry| self.local_record(entry.log_offset));
+        let is_gone = match local {
+            Some(Ok(record)) => return Ok(self.unless_expired(record)),
+            Some(Err(ReadError::Io(error))) => return Err(error),
+            Some(Err(ReadError::NotThere(log_offset))) => log_offset < self.log_min_offset(),
+            Some(Err(ReadError::Damaged { .. })) => false,
+            None => offset < queue.local_min_offset(),
+        };
+        let Some(archived) = self.shared.archived(queue).filter(|_| is_gone) else { return Ok(None) };
+        let found = archived.record(offset, self.not_before_ms(queue).unwrap_or(i64::MIN), wait)?;
+        Ok(found.and_then(|(_, record)| self.unless_expired(record)))
+    }
+
+    /// Log offset of the message at an offset of a queue, if there is one. May block on the disk or the archive.
+    pub fn log_offset_of(&self, queue: &Arc<Queue>, offset: i64) -> io::Result<Option<i64>> {
+        let local = self.local_log_offset_of(queue, offset)?;
+        if !self.is_bounded(queue) || local.is_some() && self.not_before_ms(queue).is_none() {
+            return Ok(local);
+        }
+        let record = self.record_of(queue, offset, Wait::Yes)?;
+        Ok(record.and_then(|record| Some(RecordView::parse(&record).ok()?.log_offset)))
+    }
+
+    /// Like [`Store::log_offset_of`], from the local files only and regardless of the topic's reserve time.
+    pub fn local_log_offset_of(&self, queue: &Arc<Queue>, offset: i64) -> io::Result<Option<i64>> {
+        Ok(self.local_entry(queue, offset, ReadMode::Disk)?.map(|entry| entry.log_offset))
+    }
+
+    /// Whether the message at an offset is close enough to the end of the log to be assumed in memory.
+    pub fn is_in_memory(&self, queue: &Arc<Queue>, offset: i64) -> io::Result<bool> {
+        let distance = |log_offset| self.shared.log.appended.value() - log_offset;
+        let log_offset = self.local_log_offset_of(queue, offset)?.filter(|_| offset >= queue.min_offset());
+        Ok(log_offset.is_some_and(|log_offset| distance(log_offset) <= self.shared.limits.in_memory_bytes.get() as i64))
+    }
+
+    /// The entry of the message at an offset, if the local files have one.
+    pub(super) fn local_entry(&self, queue: &Queue, offset: i64, mode: ReadMode) -> io::Result<Option<QueueEntry>> {
+        if offset < queue.local_min_offset().max(0) {
+            return Ok(None);
+        }
+        let (files, mut bytes) = (&self.shared.files, [0; BATCH_ENTRY_BYTES]);
+        let into = &mut bytes[..queue.queue_type.entry_bytes()];
+        let count = queue.position_of_with(files, offset, mode).and_then(|at| queue.read(files, at, into, mode));
+        // The queue may have been trimmed meanwhile.
+        if offset < queue.local_min_offset() || count? == 0 {
+            return Ok(None);
+        }
+        // Both entry formats start with the same fields.
+        Ok(bytes.first_chunk().map(QueueEntry::decode).filter(|entry| !entry.is_blank()))
+    }
+
+    #[inline(never)]
+    pub(super) fn unless_expired<R: AsRef<[u8]>>(&self, record: R) -> Option<R> {
+        RecordView::parse(record.as_ref()).is_ok_and(|view| !self.shared.is_expired(&view)).then_some(record)
+    }
+}
