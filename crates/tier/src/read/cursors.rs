@@ -27,7 +27,7 @@ pub(super) struct Cursors {
     generations: [BTreeMap<(u64, i64), Cursor>; 2],
     generation_len_max: usize,
     hasher: foldhash::fast::RandomState,
-    budget_bytes: f64,
+    cache_bytes: usize,
     /// The sum of the weights of all cursors.
     weight: Decaying,
 }
@@ -78,7 +78,7 @@ impl Cursors {
             generations: Default::default(),
             generation_len_max: (cache_bytes / CACHE_BYTES_PER_CURSOR).max(CURSORS_MIN),
             hasher: Default::default(),
-            budget_bytes: fetch::read_ahead_budget(cache_bytes) as f64,
+            cache_bytes,
             weight: Decaying { value: 0.0, at: Instant::now() },
         }
     }
@@ -111,9 +111,10 @@ impl Cursors {
         let weight = (before + position.bytes as f64).min(REQUEST_BYTES_MAX as f64 / GROWTH);
         self.weight = Decaying { value: (self.weight.at(now) + weight - before).max(weight), at: now };
 
-        // The reader's share also has to hold the block that it is reading, and the one before.
-        let share = (self.budget_bytes * weight / self.weight.value) as u64;
-        let share = share.saturating_sub(2 * position.bytes);
+        // The block that is being read, and the one before, belong in the part of the cache outside the budget.
+        let portion = |bytes: usize| (bytes as f64 * weight / self.weight.value) as u64;
+        let share = portion(fetch::read_ahead_budget(self.cache_bytes));
+        let share = share.min(portion(self.cache_bytes).saturating_sub(2 * position.bytes));
         let request_bytes = ((weight * GROWTH) as u64).min(share / 4 * 3);
         // Parallel requests would be small ones while the window is still growing.
         let parallel_count = if request_bytes == REQUEST_BYTES_MAX { 2 } else { 1 };

@@ -80,16 +80,16 @@ impl Source {
         let mut segments = self.candidates(&query);
         if segments.len() > NEARBY_SEGMENTS {
             // The search of all segments meets any error again.
-            let _ = self.search(&query, dated_segments(&query.key, &segments), Query::has_unique_key).await;
+            let _ = self
+                .search(&query, dated_segments(&query.key, &segments), |query, _| query.unique_log_offset().is_some())
+                .await;
             if let Some(log_offset) = query.unique_log_offset() {
                 let found_at = segments.partition_point(|segment| segment.log.end <= log_offset);
                 segments.drain(..found_at.saturating_sub(NEARBY_SEGMENTS / 2));
                 segments.truncate(NEARBY_SEGMENTS);
             }
-            // Matches in old segments must not end the search of newer ones.
-            query.found.lock().retain(|_, found| found.has_unique_key);
         }
-        self.search(&query, segments, Query::is_full).await?;
+        self.search(&query, segments, Query::has_enough_from).await?;
         if is_complete { Ok(()) } else { Err(not_current()) }
     }
 
@@ -108,8 +108,9 @@ impl Source {
             .collect()
     }
 
-    /// Searches segments from the last to the first. A damaged one is an error only after the others were searched.
-    async fn search(&self, query: &Query, segments: Vec<Segment>, is_done: fn(&Query) -> bool) -> Result<()> {
+    /// Searches segments from the last to the first, until `is_done` with the log offset that was reached. A damaged
+    /// segment is an error only after the others were searched.
+    async fn search(&self, query: &Query, segments: Vec<Segment>, is_done: fn(&Query, i64) -> bool) -> Result<()> {
         query.remaining_count.store(segments.len(), Relaxed);
         let look_up = |segment: Segment| async move {
             let numbers = self.fetcher.find(&segment, Key::Index { topic: &query.topic, key: &query.key }).await?;
@@ -118,6 +119,7 @@ impl Source {
         let mut pages = stream::iter(segments.into_iter().rev()).map(look_up).buffered(PAGES_IN_FLIGHT);
         let mut outcome = Ok(());
         while let Some(page) = pages.next().await {
+            let log_start = page.as_ref().ok().map(|(segment, _): &(Segment, _)| segment.log.start);
             let result = match page {
                 Ok((segment, numbers)) => self.search_blocks(query, segment, numbers).await,
                 Err(error) => Err(error),
@@ -128,7 +130,7 @@ impl Source {
                 return result;
             }
             outcome = outcome.and(result);
-            if is_done(query) || query.is_abandoned.load(Relaxed) {
+            if log_start.is_some_and(|log_start| is_done(query, log_start)) || query.is_abandoned.load(Relaxed) {
                 break;
             }
         }
@@ -229,16 +231,13 @@ impl Query {
         }
     }
 
-    fn is_full(&self) -> bool {
-        self.found.lock().len() >= self.count_max
+    /// Matches before `log_offset` do not count: an earlier attempt may have found them without all the newer ones.
+    fn has_enough_from(&self, log_offset: i64) -> bool {
+        self.found.lock().range(log_offset..).count() >= self.count_max
     }
 
     fn has_enough_after(&self, time_ms: i64) -> bool {
-        self.is_full() && self.found.lock().values().all(|found| found.stored_ms > time_ms)
-    }
-
-    fn has_unique_key(&self) -> bool {
-        self.unique_log_offset().is_some()
+        self.found.lock().values().filter(|found| found.stored_ms > time_ms).count() >= self.count_max
     }
 
     fn unique_log_offset(&self) -> Option<i64> {
