@@ -110,6 +110,11 @@ class Cluster:
     def stop(self, name: str) -> None:
         self._started[name][0].stop()
 
+    def kill(self, name: str) -> None:
+        server = self._started[name][0]
+        server.kill()
+        self._ours.remove(server)
+
     def restart(self, name: str) -> None:
         self.stop(name)
         self._boot(name, self._started[name][1])

@@ -5,6 +5,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from s3 import MINIO_PACKAGE
+
 from runner import CACHE, INTEROP, Word
 
 JAVA_CLIENTS = ["5.3.3", "4.9.8", "5.5.0"]
@@ -15,6 +17,7 @@ LOADGEN = CACHE / "tools/loadgen"
 PYTHON = CACHE / "python/bin/python"
 GO = CACHE / "go"
 KUBERNETES = CACHE / "kubernetes"
+MINIO = CACHE / "minio/minio"
 OPENED = ["java.nio", "sun.nio.ch", "java.lang", "java.util", "jdk.internal.ref"]
 
 Recipes = dict[str, tuple[list[str], str]]
@@ -140,6 +143,15 @@ KUBERNETES_RECIPES: Recipes = {
         """thrice micromamba create -q -y --no-deps -r "$1/mamba" -p "$1/mamba/env" --override-channels -c conda-forge \\
           kubernetes-helm=4.2.0 kubernetes-server=1.34.3 etcd=3.4.16
         mv "$1"/mamba/env/bin/{helm,kube-apiserver,kube-controller-manager,etcd} "$1"; rm -r "$1/mamba" """,
+    ),
+}
+# The same holds for the jobs of tiered storage.
+S3_RECIPES: Recipes = {
+    "minio": (
+        [],
+        f"""thrice micromamba create -q -y --no-deps -r "$1/mamba" -p "$1/mamba/env" --override-channels -c conda-forge \\
+          {MINIO_PACKAGE}
+        mv "$1/mamba/env/bin/minio" "$1"; rm -r "$1/mamba" """,
     ),
 }
 
