@@ -5,6 +5,7 @@
 
 use raptormq_auth::Principal;
 use raptormq_protocol::message::record::RecordView;
+use raptormq_store::{Wait, is_archive_error};
 
 use super::Incoming;
 use crate::base::failure::Failure;
@@ -23,15 +24,21 @@ pub(crate) fn check_topic(topic: &str) -> Result<(), Failure> {
 /// forged to look like a record of any topic, with length fields that extend into the following records.
 ///
 /// An administrator may still read a message whose queue was deleted, unless this log contains passwords.
-pub(crate) fn check(core: &Core, who: &Principal, record: &RecordView<'_>) -> Result<(), Failure> {
+/// An I/O thread must not `wait` for the archive.
+pub(crate) fn check(core: &Core, who: &Principal, record: &RecordView<'_>, wait: Wait) -> Result<(), Failure> {
     check_topic(record.topic)?;
     if who.is_admin() && !(core.settings().auth.keeps_users() && has_journal(core)) {
         return Ok(());
     }
     // This reads one entry, which is in memory when the record is recent.
     let queue = core.store.queue(record.topic, record.queue_id);
-    match queue.and_then(|queue| core.store.entries(&queue, record.queue_offset, 1).ok()?.pop()) {
-        Some(entry) if entry.log_offset == record.log_offset => Ok(()),
+    let queued = queue.map(|queue| match wait {
+        Wait::No => core.store.local_log_offset_of(&queue, record.queue_offset),
+        Wait::Yes => core.store.log_offset_of(&queue, record.queue_offset),
+    });
+    match queued {
+        Some(Ok(Some(log_offset))) if log_offset == record.log_offset => Ok(()),
+        Some(Err(error)) if is_archive_error(&error) => Err(Failure::archive(error)),
         _ => Err(Failure::system(format!("no queue has a message at the offset {}", record.log_offset))),
     }
 }

@@ -4,6 +4,7 @@ use raptormq_auth::{Authority, Principal, Want};
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::state::WAITING_TOPICS;
+use raptormq_store::Wait;
 
 use super::record_access::{self, SlaveComparison};
 use super::rejection::Attempt;
@@ -38,9 +39,9 @@ impl Sender {
         SlaveComparison::of(core, call, &self.0)
     }
 
-    /// Checks that the sender may read this record.
+    /// Checks that the sender may read this record. May wait for the disk or the archive.
     pub(crate) fn may_read(&self, core: &Core, record: &[u8]) -> Result<(), Failure> {
-        self.logged(core, self.check_record(core, record, |topic| self.may(core, Want::read(topic))))
+        self.logged(core, self.check_record(core, record, Wait::Yes, |topic| self.may(core, Want::read(topic))))
     }
 
     /// Whether the sender may see the messages of a topic. For filtering a response, so nothing is logged.
@@ -58,10 +59,10 @@ impl Sender {
     }
 
     /// Checks that the sender may have consumed this record in the group.
-    pub(crate) fn may_send_back(&self, core: &Core, record: &[u8], group: &str) -> Result<(), Failure> {
+    pub(crate) fn may_send_back(&self, core: &Core, record: &[u8], group: &str, wait: Wait) -> Result<(), Failure> {
         let may = |topic: &str| self.may(core, Want::subscribe(topic));
         let may_either = |topic: &str| may(topic).or_else(|_| may(retry_topics::origin(topic, group)));
-        self.logged(core, self.check_record(core, record, may_either))
+        self.logged(core, self.check_record(core, record, wait, may_either))
     }
 
     /// Checks that `may` accepts the message's topic or one of its LMQs.
@@ -69,10 +70,11 @@ impl Sender {
         &self,
         core: &Core,
         record: &[u8],
+        wait: Wait,
         may: impl Fn(&str) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let view = RecordView::parse(record).map_err(Failure::encoding)?;
-        record_access::check(core, &self.0, &view)?;
+        record_access::check(core, &self.0, &view, wait)?;
         if self.reads_everything(core) {
             return Ok(());
         }
@@ -96,7 +98,7 @@ impl Sender {
 
     /// Checks that the sender may send to the destination topic of a half message.
     pub(crate) fn may_end_transaction(&self, core: &Core, half: &RecordView<'_>) -> Result<(), Failure> {
-        self.logged(core, record_access::check(core, &self.0, half))?;
+        self.logged(core, record_access::check(core, &self.0, half, Wait::No))?;
         if !self.0.is_restricted() {
             return Ok(());
         }

@@ -51,6 +51,11 @@ impl Failure {
         Failure::new(ResponseCode::SYSTEM_ERROR, remark)
     }
 
+    /// SYSTEM_BUSY (2) for a failed read of the archive. Clients would take SYSTEM_ERROR for a missing message.
+    pub(crate) fn archive(error: impl Display) -> Failure {
+        Failure::new(ResponseCode::SYSTEM_BUSY, format!("cannot read from tiered storage, retry later: {error}"))
+    }
+
     /// INVALID_PARAMETER (29).
     pub(crate) fn invalid(remark: impl Into<Cow<'static, str>>) -> Failure {
         Failure::new(ResponseCode::INVALID_PARAMETER, remark)

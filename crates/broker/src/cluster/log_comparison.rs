@@ -26,7 +26,7 @@ pub(super) async fn compare_logs(cluster: &Cluster, client: &Client) -> Result<b
     let Some(log_offset) = store.last_record_offset() else { return Ok(false) };
     let Some(master) = cluster.registrar.log_master_addr() else { return Ok(false) };
     let own = loop {
-        match store.record(log_offset) {
+        match store.local_record(log_offset) {
             Ok(own) => break own,
             Err(ReadError::Io(error)) => {
                 tracing::warn!(log_offset, %error, "cannot read the last message to compare it with the master's; retrying");

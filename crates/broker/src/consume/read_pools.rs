@@ -4,7 +4,7 @@
 //! passes the pull to [`ReadPools::pulls`]. The same goes for old messages that are sent back for retry, and old half
 //! messages whose transaction ends. Queries and admin requests about queues always go to a pool. Each class of request
 //! has its own pool, with limits on threads, queue length and queueing time. A request that has waited too long is
-//! rejected without any effect.
+//! rejected without any effect. Reads of archived messages have a pool too, so that a slow bucket leaves the others free.
 //! Java: the executors in `broker/BrokerController.java`, `broker/latency/BrokerFastFailure.java`.
 
 use std::collections::VecDeque;
@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use raptormq_config::BrokerConfig;
 use raptormq_remoting::Responder;
+use raptormq_store::Store;
 use tokio::sync::Notify;
 
 use super::Consumers;
@@ -34,7 +35,17 @@ type Work = Box<dyn FnOnce(Responder) + Send>;
 struct Job {
     since: Instant,
     responder: Responder,
+    /// A rejection is not sent, because the client would take it for success.
+    ignores_errors: bool,
     work: Work,
+}
+
+impl Job {
+    fn reject(self, failure: &Failure) {
+        if !self.ignores_errors {
+            reject_pending(self.responder, failure);
+        }
+    }
 }
 
 /// For how many milliseconds a request may wait for a thread.
@@ -58,6 +69,8 @@ pub(crate) struct ReadPools {
     /// For admin requests (`adminBrokerThreadPoolNums`, `adminBrokerThreadPoolQueueCapacity`,
     /// `waitTimeMillsInAdminBrokerQueue`).
     pub(crate) admin: ReadPool,
+    /// For pulls, send-backs and lookups of messages that have left the local disk. It has the limits of `pulls`.
+    pub(crate) archive: ReadPool,
     /// Notified when a request is queued because no thread of its pool is free.
     crowded: Arc<Notify>,
 }
@@ -108,12 +121,23 @@ impl ReadPools {
                 config.admin_broker_thread_pool_queue_capacity,
                 Some(|config| config.wait_time_mills_in_admin_broker_queue),
             ),
+            archive: pool(
+                "broker-cold",
+                config.pull_message_thread_pool_nums,
+                config.pull_thread_pool_queue_capacity,
+                Some(|config| config.wait_time_mills_in_pull_queue),
+            ),
             crowded,
         }
     }
 
-    fn all(&self) -> [&ReadPool; 6] {
-        [&self.pulls, &self.lite_pulls, &self.send_backs, &self.ends, &self.queries, &self.admin]
+    /// The pool for reading the record at a log offset: `local`, unless only the archive can have it.
+    pub(crate) fn for_record<'a>(&'a self, store: &Store, log_offset: i64, local: &'a ReadPool) -> &'a ReadPool {
+        if store.has_archive() && log_offset < store.log_min_offset() { &self.archive } else { local }
+    }
+
+    fn all(&self) -> [&ReadPool; 7] {
+        [&self.pulls, &self.lite_pulls, &self.send_backs, &self.ends, &self.queries, &self.admin, &self.archive]
     }
 
     /// Stops each thread after its current job. Queued jobs are dropped.
@@ -173,18 +197,27 @@ impl ReadPool {
         responder: Responder,
         work: impl FnOnce(&T, Responder) + Send + 'static,
     ) {
-        let owner = owner.clone();
-        self.submit(
-            responder,
-            Box::new(move |responder| {
-                if let Some(owner) = owner.upgrade() {
-                    work(&owner, responder);
-                }
-            }),
-        );
+        self.run_for(owner, responder, false, work);
     }
 
-    fn submit(&self, responder: Responder, work: Work) {
+    /// Like [`ReadPool::run`], but a client that `ignores_errors` gets no response if its request is rejected.
+    pub(crate) fn run_for<T: Send + Sync + 'static>(
+        &self,
+        owner: &Weak<T>,
+        responder: Responder,
+        ignores_errors: bool,
+        work: impl FnOnce(&T, Responder) + Send + 'static,
+    ) {
+        let owner = owner.clone();
+        let work = Box::new(move |responder| {
+            if let Some(owner) = owner.upgrade() {
+                work(&owner, responder);
+            }
+        });
+        self.submit(Job { since: Instant::now(), responder, ignores_errors, work });
+    }
+
+    fn submit(&self, job: Job) {
         let shared = &self.shared;
         let mut state = shared.state.lock();
         let has_capacity = state.waiting.len() < shared.waiting_max.max(1) && !state.is_stopped;
@@ -194,9 +227,9 @@ impl ReadPool {
         }
         if !has_capacity || state.threads == 0 {
             drop(state);
-            return reject_pending(responder, &Failure::overload());
+            return job.reject(&Failure::overload());
         }
-        state.waiting.push_back(Job { since: Instant::now(), responder, work });
+        state.waiting.push_back(job);
         let is_crowded = state.waiting.len() > state.idle;
         drop(state);
         if is_crowded {
@@ -239,7 +272,8 @@ fn start(shared: &Arc<Shared>) -> bool {
 
 /// Rejects an overdue request, which has had no effect. `left` requests are still queued.
 fn reject(job: Job, left: usize) {
-    reject_pending(job.responder, &Failure::waited_too_long(job.since.elapsed(), left));
+    let failure = Failure::waited_too_long(job.since.elapsed(), left);
+    job.reject(&failure);
 }
 
 impl Shared {

@@ -185,7 +185,7 @@ fn restore_from(core: &Core, queue: &Arc<Queue>) -> io::Result<()> {
 }
 
 fn restore_one(core: &Core, entry: &QueueEntry) -> io::Result<()> {
-    let record = match core.store.record(entry.log_offset) {
+    let record = match core.store.local_record(entry.log_offset) {
         Err(ReadError::Io(error)) => return Err(error),
         found => found.unwrap_or_default(),
     };
@@ -193,11 +193,15 @@ fn restore_one(core: &Core, entry: &QueueEntry) -> io::Result<()> {
     let Some(Start { group, topic, offsets }) = start else { return Ok(()) };
     for (queue_id, offset) in offsets.into_iter().filter(|(id, _)| core.offsets.get(group, topic, *id).is_none()) {
         // The message before the offset is older than the record, unless the topic was deleted and created again.
-        let before = match core.store.queue(topic, queue_id) {
-            Some(queue) if offset > 0 => core.store.log_offset_of(&queue, offset - 1)?,
-            _ => None,
+        let is_older = match core.store.queue(topic, queue_id) {
+            Some(queue) if offset > queue.local_min_offset() => {
+                core.store.local_log_offset_of(&queue, offset - 1)?.is_some_and(|before| before < entry.log_offset)
+            }
+            // That message has left the local log, which still has the record.
+            Some(_) => true,
+            None => false,
         };
-        let offset = if before.is_some_and(|log_offset| log_offset < entry.log_offset) { offset } else { 0 };
+        let offset = if is_older { offset.max(0) } else { 0 };
         core.offsets.commit(group, topic, QueueOffset::new(queue_id, offset), core.now_ms());
     }
     Ok(())

@@ -306,7 +306,7 @@ impl Schedule {
                 if level.waits_until(store, offset, &entry, now_ms).is_some() {
                     break;
                 }
-                let record = match store.record(entry.log_offset) {
+                let record = match store.local_record(entry.log_offset) {
                     _ if entry.is_blank() => None,
                     Ok(record) => Some(record),
                     Err(ReadError::Io(_)) => break,
@@ -429,7 +429,7 @@ impl Deliverer {
             return Step::Skipped;
         }
         let log_offset = entry.log_offset;
-        let record = match core.store.record(log_offset) {
+        let record = match core.store.local_record(log_offset) {
             Ok(record) => record,
             Err(error @ ReadError::Io(_)) => {
                 tracing::error!(log_offset, %error, "cannot read a delayed message; will retry");

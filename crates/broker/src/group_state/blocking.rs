@@ -7,6 +7,7 @@ use bytes::Bytes;
 use raptormq_protocol::message::properties::Properties;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::state::{ConsumeMode, GroupState, QueueState};
+use raptormq_store::Wait;
 
 use super::subscription::{self, Match};
 use super::{history, lag, reset};
@@ -57,7 +58,8 @@ pub(crate) fn of_queue(pops: &Pops, group: &str, topic: &str, queue_id: i32) -> 
             && subscription::matches(&filters, Properties(&view.properties())) == Match::None
     };
     let from = lag.oldest.max(queue.min_offset());
-    state.oldest = reset::scan(&pops.core, queue, from, EXCLUDED_COUNT_MAX, is_excluded)?.min(lag.end);
+    let offsets = from..from.saturating_add(EXCLUDED_COUNT_MAX);
+    state.oldest = reset::scan(&pops.core, queue, offsets, Wait::No, is_excluded)?.min(lag.end);
     let progress = pops.core.offsets.progress(group, topic, queue_id);
     if let Some(Popped::Unacked(unacked)) = progress.map(|progress| pops.popped(&progress, state.oldest)) {
         state.delivered_ms = Some(unacked.pop_time_ms);
@@ -68,13 +70,12 @@ pub(crate) fn of_queue(pops: &Pops, group: &str, topic: &str, queue_id: i32) -> 
     Ok(state)
 }
 
-/// The record of the oldest message of this queue. May wait for the disk.
+/// The record of the oldest message of this queue. May wait for the disk or the archive.
 pub(crate) fn record(core: &Core, queue: &QueueState) -> io::Result<Bytes> {
     let QueueState { ref topic, queue_id, oldest, .. } = *queue;
-    let log_offset =
-        core.store.queue(topic, queue_id).and_then(|queue| core.store.log_offset_of(&queue, oldest).ok()?);
     let unreadable = || io::Error::other(format!("cannot read offset {oldest} of {topic} queue {queue_id}"));
-    log_offset.and_then(|log_offset| core.store.record_at(log_offset)).ok_or_else(unreadable)
+    let queue = core.store.queue(topic, queue_id).ok_or_else(unreadable)?;
+    core.store.record_of(&queue, oldest, Wait::Yes)?.ok_or_else(unreadable)
 }
 
 /// Moves the group past the oldest message of this queue. Returns whether its consumers learn of that at once: one

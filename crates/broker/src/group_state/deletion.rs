@@ -98,7 +98,7 @@ impl QueueEnds {
     /// Resets all groups to the start of the queues that were recreated since the capture. Reads from the disk.
     pub(crate) fn rewind_recreated(&self, core: &Core) {
         for (queue, end) in &self.ends {
-            let is_replaced = || match core.store.log_offset_of(queue, end - 1) {
+            let is_replaced = || match core.store.local_log_offset_of(queue, end - 1) {
                 Ok(last) => last.is_some_and(|log_offset| log_offset >= self.log_end),
                 Err(error) => {
                     tracing::warn!(?queue, %error, "cannot check whether the queue was recreated; keeping its offsets");

@@ -37,6 +37,13 @@ impl Deletions {
         self.0.lock().iter().filter(|(_, deletion)| deletion.is_pending).map(|(topic, _)| topic.clone()).collect()
     }
 
+    /// The topics that a master has deleted, each with the end of the log at that moment.
+    pub(crate) fn completed(&self) -> Vec<(String, i64)> {
+        let all = self.0.lock();
+        let done = all.iter().filter(|(_, deletion)| deletion.log_offset > 0);
+        done.map(|(topic, deletion)| (topic.clone(), deletion.log_offset)).collect()
+    }
+
     /// Deletes a topic at the master.
     pub(crate) fn carry_out(&self, pops: &Pops, topic: &str) -> io::Result<()> {
         let log_offset = deletion::delete_topic(pops, topic)?;
@@ -82,5 +89,5 @@ impl Deletions {
 
 fn ends_before(store: &Store, queue: &Arc<Queue>, log_offset: i64) -> io::Result<bool> {
     let end = queue.max_offset();
-    Ok(end > 0 && store.log_offset_of(queue, end - 1)?.is_none_or(|last| last < log_offset))
+    Ok(end > 0 && store.local_log_offset_of(queue, end - 1)?.is_none_or(|last| last < log_offset))
 }

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
-use raptormq_store::{Boundary, Queue, ReadError};
+use raptormq_store::{Boundary, Queue, Wait, is_archive_error};
 
 use super::{history, pop_retry_topics};
 use crate::consume::{long_polling, recreated_topics};
@@ -70,10 +71,10 @@ impl Reset<'_> {
         let names = pop_retry_topics(self.group, self.topic);
         for queue in names.iter().flat_map(|name| pops.core.store.queues_of(name)) {
             let stored_later = pops.core.store.offset_by_time(&queue, time_ms, Boundary::Lower)?;
-            let scanned = scan(&pops.core, &queue, stored_later, SCAN_COUNT_MAX, is_old)?;
+            let scanned = scan(&pops.core, &queue, stored_later..stored_later + SCAN_COUNT_MAX, Wait::Yes, is_old)?;
             // Pause the worker, or a message could be revived after the scan and before its checkpoint is skipped.
             worker::while_paused(pops, || {
-                let offset = scan(&pops.core, &queue, scanned, PAUSED_SCAN_COUNT_MAX, is_old)?;
+                let offset = scan(&pops.core, &queue, scanned..scanned + PAUSED_SCAN_COUNT_MAX, Wait::No, is_old)?;
                 let progress = pops.core.offsets.progress_or_new(self.group, &queue.topic, queue.queue_id);
                 let next = pops.offset(&progress).unwrap_or(0);
                 history::note_reset(pops, self.group, &queue.topic, queue.queue_id, offset.max(next));
@@ -94,7 +95,7 @@ impl Reset<'_> {
         for queue in pops.core.store.queues_of(&names::retry_topic(self.group)) {
             let next =
                 pops.core.offsets.get(self.group, &queue.topic, queue.queue_id).unwrap_or(0).max(queue.min_offset());
-            let offset = scan(&pops.core, &queue, next, SCAN_COUNT_MAX, is_old)?;
+            let offset = scan(&pops.core, &queue, next..next.saturating_add(SCAN_COUNT_MAX), Wait::Yes, is_old)?;
             if offset > next {
                 history::note_reset(pops, self.group, &queue.topic, queue.queue_id, offset);
                 move_consumers(pops, self.group, &queue.topic, queue.queue_id, offset);
@@ -167,20 +168,21 @@ fn is_sent_before(view: &RecordView<'_>, time_ms: i64) -> bool {
     first_pop_ms.unwrap_or(i64::MAX).min(view.born_timestamp_ms).min(view.store_timestamp_ms) < time_ms
 }
 
-/// The first offset from `from` on whose message is not `is_skipped`, reading at most `count` messages.
+/// The first of these offsets whose message is not `is_skipped`, or else their end. Unless it may `wait`, the scan also
+/// ends at an archived message that is not in memory.
 pub(super) fn scan(
     core: &Core,
     queue: &Arc<Queue>,
-    from: i64,
-    count: i64,
+    offsets: Range<i64>,
+    wait: Wait,
     is_skipped: impl Fn(&RecordView<'_>) -> bool,
 ) -> io::Result<i64> {
-    let end = queue.max_offset().min(from.saturating_add(count));
+    let (from, end) = (offsets.start, offsets.end.min(queue.max_offset()));
     for offset in from..end {
-        let Some(log_offset) = core.store.log_offset_of(queue, offset)? else { continue };
-        match core.store.record(log_offset) {
-            Ok(record) if RecordView::parse(&record).is_ok_and(|view| is_skipped(&view)) => {}
-            Err(ReadError::Io(error)) => return Err(error),
+        match core.store.record_of(queue, offset, wait) {
+            Ok(None) => {}
+            Ok(Some(record)) if RecordView::parse(&record).is_ok_and(|view| is_skipped(&view)) => {}
+            Err(error) if wait == Wait::Yes || !is_archive_error(&error) => return Err(error),
             _ => return Ok(offset),
         }
     }

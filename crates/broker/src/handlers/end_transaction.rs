@@ -57,7 +57,7 @@ pub(crate) fn end_transaction(
         is_commit,
     };
     let cached = match broker.deferred.transactions.is_known() {
-        true => broker.core.store.record_cached(request.log_offset),
+        true => broker.core.store.local_record_cached(request.log_offset),
         false => Ok(None),
     };
     let record = match cached {
@@ -91,7 +91,7 @@ pub(crate) fn end_transaction(
 fn read_and_end(broker: &Broker, request: &EndRequest<'_>, responder: Responder) {
     broker.deferred.transactions.wait_until_recovered();
     let mut staging = broker.core.store.staging();
-    let record = broker.core.store.record_at(request.log_offset).ok_or_else(missing);
+    let record = broker.core.store.local_record(request.log_offset).map_err(|_| missing());
     let ending =
         record.and_then(|record| request.carry_out(broker, &record, |queue, message| staging.put(queue, message)));
     let slot = match ending {
@@ -277,7 +277,7 @@ pub(crate) fn resume(
 /// Appends a discarded half message to the half queue again. Unlike RocketMQ, this accepts no other message: a half
 /// message that is still open would be delivered twice.
 fn restore_half_message(broker: &Broker, sender: &Sender, log_offset: i64) -> Result<(), Failure> {
-    let record = broker.core.store.record_at(log_offset).ok_or_else(not_resumed)?;
+    let record = broker.core.store.local_record(log_offset).map_err(|_| not_resumed())?;
     let view = RecordView::parse(&record).map_err(|_| not_resumed())?;
     if view.topic != names::TRANS_CHECK_MAX_TIME_TOPIC {
         return Err(not_resumed());

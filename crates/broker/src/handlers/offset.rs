@@ -4,6 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{
     GetEarliestMsgStoretimeRequestHeader, GetEarliestMsgStoretimeResponseHeader, GetMaxOffsetRequestHeader,
@@ -12,7 +13,7 @@ use raptormq_protocol::header::{
 };
 use raptormq_protocol::lite;
 use raptormq_remoting::Output;
-use raptormq_store::{Boundary, Queue};
+use raptormq_store::{Boundary, Queue, ReadError, is_archive_error};
 
 use super::call::{Call, Reply};
 use crate::base::failure::Failure;
@@ -197,8 +198,19 @@ pub(crate) fn end_of(core: &Core, queue: &Queue) -> Result<i64, Failure> {
     core.store.visible_end(queue).map_err(disk_failure)
 }
 
-/// Logs a read error and converts it into a response.
+/// The record at a log offset, if there is one. May wait for the disk or the archive.
+pub(crate) fn record_at(core: &Core, log_offset: i64) -> Result<Option<Bytes>, Failure> {
+    match core.store.record(log_offset) {
+        Err(ReadError::Io(error)) if is_archive_error(&error) => Err(Failure::archive(error)),
+        found => Ok(found.ok()),
+    }
+}
+
+/// Converts a read error into a response, and logs it unless it is the archive's, which reports its own state.
 pub(crate) fn disk_failure(error: io::Error) -> Failure {
+    if is_archive_error(&error) {
+        return Failure::archive(error);
+    }
     tracing::error!(%error, "cannot read the store");
     Failure::system(format!("cannot read the store: {error}"))
 }

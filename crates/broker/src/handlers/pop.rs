@@ -9,6 +9,7 @@ use raptormq_protocol::header::{
 };
 use raptormq_remoting::{Connection, Exchange, Output, Responder};
 use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
 
 use super::call::{Call, Reply};
 use crate::access::sender::Sender;
@@ -36,6 +37,10 @@ const CLOSED_INTERVAL: Duration = Duration::from_secs(2);
 /// the time by which a poll ends early, is at most this long and at most this fraction of the poll's time.
 const GRID_MS_MAX: u64 = 256;
 const GRID_DIVISOR: u64 = 50;
+/// A pop waits at least this long for archived messages, even without a poll time. Clients allow 3 s beyond that time.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often it then checks whether they have arrived.
+const ARCHIVE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// POP_MESSAGE (200050).
 pub(crate) fn pop(
@@ -151,7 +156,7 @@ fn remainder(time: Duration, step: Duration) -> Duration {
 fn run(broker: &Broker, call: &mut Call<'_, '_>, pop: Pop, left_ms: i64) -> Result<Reply, Failure> {
     let timeout = poll_timeout(left_ms);
     match pop.take_cached(&broker.pops)? {
-        Some(popped) if timeout.is_none() || pop.is_served_by(&popped) => {
+        Some(popped) if pop.is_served_by(&popped) || (timeout.is_none() && !popped.awaits_archive()) => {
             match start_log::pending(&broker.consumers, &pop.request.target.group, &pop.request.target.topic) {
                 None => PopResponse { request: &pop.request, popped, is_full: false }.write(call.exchange(), call.out),
                 Some(safe) => {
@@ -187,7 +192,7 @@ struct SuspendedPop {
     sender: Option<Sender>,
 }
 
-/// Serves a request that has to wait for the disk or for messages. Pops nothing once the client has disconnected.
+/// Serves a request that has to wait for the disk, the archive or messages. Pops nothing once the client has disconnected.
 async fn respond_later(
     broker: &Broker,
     SuspendedPop { mut pop, sender }: SuspendedPop,
@@ -197,6 +202,7 @@ async fn respond_later(
 ) {
     let mut poll = timeout.and_then(|timeout| Poll::new(&broker.pops, &pop, timeout));
     let is_full = timeout.is_some() && poll.is_none();
+    let mut archive_deadline = None;
     while !responder.connection().is_closed() {
         let watched = poll.as_ref().map_or(Ok(()), |poll| poll.watch(&mut pop));
         let popped;
@@ -208,7 +214,13 @@ async fn respond_later(
             },
             Err(failure) => return reject_pending(responder, &failure),
         }
-        let Some(waiting) = poll.as_mut().filter(|poll| !poll.is_over() && !pop.is_served_by(&popped)) else {
+        let waiting = poll.as_mut().filter(|poll| !poll.is_over() && !pop.is_served_by(&popped));
+        if popped.awaits_archive() {
+            let deadline = *archive_deadline.get_or_insert_with(|| Instant::now() + ARCHIVE_TIMEOUT);
+            if waiting.is_none() && Instant::now() >= deadline {
+                return reject_pending(responder, &Failure::system("cannot read from tiered storage, retry later"));
+            }
+        } else if waiting.is_none() {
             if let Some(safe) =
                 start_log::pending(&broker.consumers, &pop.request.target.group, &pop.request.target.topic)
             {
@@ -216,11 +228,17 @@ async fn respond_later(
             }
             return responder
                 .write_response(|to, out| PopResponse { request: &pop.request, popped, is_full }.write(to, out));
+        }
+        let next_pass = async {
+            match waiting {
+                Some(waiting) => waiting.wait(&pop, &popped).await,
+                None => tokio::time::sleep(ARCHIVE_POLL_INTERVAL).await,
+            }
         };
         tokio::select! {
             biased;
             () = withdrawn.notified() => return responder.respond(ResponseCode::POLLING_TIMEOUT, Some("withdrawn")),
-            () = waiting.wait(&pop, &popped) => {}
+            () = next_pass => {}
             () = closed(responder.connection()) => {}
         }
         let Target { topic, group, .. } = &pop.request.target;

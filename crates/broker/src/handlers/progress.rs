@@ -147,7 +147,11 @@ fn add_progress(
         let mut wrapper =
             OffsetWrapper { broker_offset: lag.end, consumer_offset, pull_offset: lag.delivered, last_timestamp: 0 };
         if let Some(queue) = lag.queue.filter(|_| consumer_offset > 0) {
-            let last = broker.core.store.timestamp_at(&queue, consumer_offset - 1).map_err(offset::disk_failure)?;
+            let last = broker
+                .core
+                .store
+                .approximate_timestamp_at(&queue, consumer_offset - 1)
+                .map_err(offset::disk_failure)?;
             wrapper.last_timestamp = last.max(0);
         }
         stats.offset_table.insert(names::message_queue(name, broker_name, lag.queue_id), wrapper);
@@ -276,17 +280,21 @@ fn time_spans(broker: &Broker, group: &str, topic: &Topic) -> Result<QueryConsum
         };
         if let Some(queue) = lag.queue {
             let stored_at = |offset: i64| match offset {
-                0.. => core.store.timestamp_at(&queue, offset).map_err(offset::disk_failure),
+                0.. => core.store.approximate_timestamp_at(&queue, offset).map_err(offset::disk_failure),
                 _ => Ok(-1),
             };
             let (max, consumed) = (lag.end, lag.offset);
-            span.min_time_stamp = core.store.earliest_time(&queue).map_err(offset::disk_failure)?;
+            if queue.min_offset() < queue.max_offset() {
+                span.min_time_stamp = stored_at(queue.min_offset())?;
+            }
             span.max_time_stamp = stored_at(max - 1)?;
             span.consume_time_stamp = if consumed > 0 { stored_at(consumed - 1)? } else { span.min_time_stamp };
             // If the group has not started consuming, the delay counts from the first message.
             let next = lag.oldest.max(queue.min_offset());
-            if next < max {
-                span.delay_time = (core.now_ms() - stored_at(next)?).max(0);
+            if next < max
+                && let stored_ms @ 0.. = stored_at(next)?
+            {
+                span.delay_time = (core.now_ms() - stored_ms).max(0);
             }
         }
         body.consume_time_span_set.push(span);

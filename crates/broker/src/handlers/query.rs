@@ -45,8 +45,11 @@ pub(crate) fn view_message(
 ) -> Result<Reply, Failure> {
     let (log_offset, sender) = (header.offset, Sender::of(&broker.core, call.incoming())?);
     let comparison = sender.slave_comparison(&broker.core, call.incoming());
-    Ok(call.respond_later(broker, &broker.consumers.read_pools.queries, move |broker| {
-        match broker.core.store.record_at(log_offset) {
+    let pools = &broker.consumers.read_pools;
+    Ok(call.respond_later(broker, pools.for_record(&broker.core.store, log_offset, &pools.queries), move |broker| {
+        // A slave's last record may have expired, or belong to a deleted topic.
+        let compared = comparison.and_then(|_| broker.core.store.local_record(log_offset).ok());
+        match compared.map_or_else(|| offset::record_at(&broker.core, log_offset), |record| Ok(Some(record)))? {
             Some(record) => {
                 if !comparison.is_some_and(|comparison| comparison.is_exempt(&broker.core, &record)) {
                     sender.may_read(&broker.core, &record)?;

@@ -12,7 +12,7 @@ use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::record::RecordView;
 pub(crate) use raptormq_protocol::send_back::{ignores_errors, is_temporary};
 use raptormq_remoting::{Exchange, Responder};
-use raptormq_store::{NewMessage, PutError, PutStatus, Queue, Slot, Staging};
+use raptormq_store::{NewMessage, PutError, PutStatus, Queue, ReadError, Slot, Staging, Wait, is_archive_error};
 
 use super::call::{Call, Reply};
 use super::send::response;
@@ -64,17 +64,19 @@ pub(crate) fn send_back(
         group,
         retry_topic: topic_name,
     };
-    let record = match broker.core.store.record_cached(back.log_offset) {
-        Ok(Some(record)) => record,
-        Ok(None) => {
-            broker.consumers.read_pools.send_backs.run(&broker.this, call.responder(), move |broker, responder| {
-                read_and_store(broker, &back, responder);
+    let (store, pools) = (&broker.core.store, &broker.consumers.read_pools);
+    let record = match store.record_cached(back.log_offset) {
+        Ok(Some(record)) if back.log_offset >= store.log_min_offset() => record,
+        _ => {
+            let may_expire = header.origin_topic.is_some_and(|topic| store.reserve_time(topic).is_some());
+            let pool = pools.for_record(store, back.log_offset, &pools.send_backs);
+            pool.run_for(&broker.this, call.responder(), back.ignores_errors, move |broker, responder| {
+                read_and_store(broker, &back, may_expire, responder);
             });
             return Ok(Reply::Done);
         }
-        Err(_) => return Err(missing(back.log_offset)),
     };
-    let staged = back.stage(broker, &record, |queue, message| {
+    let staged = back.stage(broker, &record, Wait::No, |queue, message| {
         call.turn.stage("", |staging: &mut Staging| staging.put(queue, message)).map(|(slot, _)| slot)
     });
     let staged = staged?;
@@ -88,11 +90,22 @@ fn missing(log_offset: i64) -> Failure {
     Failure::system(format!("look message by offset failed, {log_offset}"))
 }
 
-/// The slow path, on a thread that may wait for the disk.
-fn read_and_store(broker: &Broker, back: &SendBack, responder: Responder) {
-    let mut staging = broker.core.store.staging();
-    let record = broker.core.store.record_at(back.log_offset).ok_or_else(|| missing(back.log_offset));
-    let staged = record.and_then(|record| back.stage(broker, &record, |queue, message| staging.put(queue, message)));
+/// The slow path, on a thread that may wait for the disk or the archive. `may_expire` says that the message's topic has
+/// a `reserve.time`.
+fn read_and_store(broker: &Broker, back: &SendBack, may_expire: bool, responder: Responder) {
+    let store = &broker.core.store;
+    let record = match store.record(back.log_offset) {
+        Ok(record) => Ok(record),
+        // An expired message is not retried. After an error, its consumer would send its own copy, or try for ever.
+        Err(ReadError::NotThere(_)) if may_expire && (0..store.log_max_offset()).contains(&back.log_offset) => {
+            return responder.write_response(responses::write_success);
+        }
+        Err(ReadError::Io(error)) if is_archive_error(&error) => Err(Failure::archive(error)),
+        Err(_) => Err(missing(back.log_offset)),
+    };
+    let mut staging = store.staging();
+    let staged =
+        record.and_then(|record| back.stage(broker, &record, Wait::Yes, |queue, message| staging.put(queue, message)));
     match staged {
         Ok(staged) => {
             redelivery::append(&broker.deferred, &mut staging);
@@ -101,6 +114,7 @@ fn read_and_store(broker: &Broker, back: &SendBack, responder: Responder) {
             }
             finish(broker, responder, staged, &staging);
         }
+        Err(failure) if back.ignores_errors && is_temporary(failure.code) => {}
         Err(failure) => responses::reject_pending(responder, &failure),
     }
 }
@@ -137,10 +151,11 @@ impl SendBack {
         &self,
         broker: &Broker,
         record: &[u8],
+        wait: Wait,
         put: impl FnOnce(&Arc<Queue>, &NewMessage<'_>) -> Result<Slot, PutError>,
     ) -> Result<Staged, Failure> {
         let view = RecordView::parse(record).map_err(|_| missing(self.log_offset))?;
-        self.sender.may_send_back(&broker.core, record, &self.group.group_name)?;
+        self.sender.may_send_back(&broker.core, record, &self.group.group_name, wait)?;
         let level = self.level(&view);
         // A broker that is being drained rejects a retry, which the consumer then sends to another broker. A dead
         // letter, or a retry from a consumer that mistakes the error for success, has no such fallback and is accepted.

@@ -250,7 +250,7 @@ fn topic_stats(broker: &Broker, topic: &Topic) -> Result<TopicStatsTable, Failur
             offsets.min_offset = queue.min_offset().max(0);
             offsets.max_offset = offset::end_of(&broker.core, &queue)?.max(0);
             if offsets.max_offset > 0 {
-                let last = broker.core.store.timestamp_at(&queue, offsets.max_offset - 1);
+                let last = broker.core.store.approximate_timestamp_at(&queue, offsets.max_offset - 1);
                 offsets.last_update_timestamp = last.map_err(offset::disk_failure)?;
             }
         }

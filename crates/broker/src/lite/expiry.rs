@@ -91,7 +91,7 @@ fn cutoffs(core: &Core, now_ms: i64, jumps: &ClockJumps) -> BTreeMap<String, i64
 
 /// The store time of the log's last record, if that is in memory.
 fn last_stored_ms(core: &Core) -> Option<i64> {
-    let record = core.store.record_cached(core.store.last_record_offset()?).ok()??;
+    let record = core.store.local_record_cached(core.store.last_record_offset()?).ok()??;
     Some(RecordView::parse(&record).ok()?.store_timestamp_ms)
 }
 

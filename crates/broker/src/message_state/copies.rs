@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::state::{CopyReport, StoredCopy};
-use raptormq_store::ReadError;
+use raptormq_store::{ReadError, is_archive_error};
 
 use crate::access::sender::Sender;
 use crate::metadata::names::{METADATA_TOPIC, SCHEDULE_TOPIC, TRANS_HALF_TOPIC};
@@ -49,8 +49,41 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Adds the copies with a key in these topics, the newest of each topic first.
+    /// Adds the copies with a key in these topics, the newest of each topic first. Archived ones come last, and the
+    /// report is marked as truncated if they cannot be read.
     pub(super) fn add(&mut self, topics: &[String], key: &str, stored_ms: RangeInclusive<i64>) -> io::Result<()> {
+        self.add_local(topics, key, &stored_ms)?;
+        match self.add_archived(topics, key, &stored_ms) {
+            Err(error) if is_archive_error(&error) => self.report.is_truncated = true,
+            added => added?,
+        }
+        Ok(())
+    }
+
+    fn add_archived(&mut self, topics: &[String], key: &str, stored_ms: &RangeInclusive<i64>) -> io::Result<()> {
+        let store = &self.pops.core.store;
+        let is_archived = |topic: &&String| {
+            let queues = store.queues_of(topic);
+            queues.iter().any(|queue| queue.min_offset() < queue.local_min_offset())
+        };
+        for topic in topics.iter().filter(is_archived) {
+            if self.is_exhausted() {
+                break;
+            }
+            let records = store.query_archive(topic, key, TOPIC_COPIES_MAX, stored_ms.clone())?;
+            let count = self.found.len();
+            for record in records.iter().rev() {
+                if self.is_exhausted() {
+                    break;
+                }
+                self.add_copy(record, |copy| copy.has_key(key) && stored_ms.contains(&copy.stored_ms))?;
+            }
+            self.report.is_truncated |= records.len() >= TOPIC_COPIES_MAX && self.found.len() > count;
+        }
+        Ok(())
+    }
+
+    fn add_local(&mut self, topics: &[String], key: &str, stored_ms: &RangeInclusive<i64>) -> io::Result<()> {
         let store = &self.pops.core.store;
         for topic in topics {
             if self.is_exhausted() {
@@ -58,7 +91,7 @@ impl<'a> Search<'a> {
             }
             let log_offsets = store.indexed_offsets(topic, key, TOPIC_COPIES_MAX, stored_ms.clone())?;
             let (is_cut, count) = (log_offsets.len() >= TOPIC_COPIES_MAX, self.found.len());
-            for log_offset in log_offsets {
+            for log_offset in log_offsets.into_iter().filter(|log_offset| *log_offset >= store.log_min_offset()) {
                 if self.is_exhausted() {
                     break;
                 }
@@ -79,14 +112,21 @@ impl<'a> Search<'a> {
 
     /// Adds the record at a log offset, if it is a wanted copy that `matches`.
     pub(super) fn add_record(&mut self, log_offset: i64, matches: impl Fn(&StoredCopy) -> bool) -> io::Result<()> {
+        if self.found.contains(&log_offset) {
+            return Ok(());
+        }
+        match self.pops.core.store.record(log_offset) {
+            Ok(record) => self.add_copy(&record, matches),
+            Err(ReadError::Io(error)) => Err(error),
+            Err(_) => Ok(()),
+        }
+    }
+
+    fn add_copy(&mut self, record: &[u8], matches: impl Fn(&StoredCopy) -> bool) -> io::Result<()> {
         let (core, deferred) = (&*self.pops.core, &*self.pops.deferred);
-        let record = match core.store.record(log_offset) {
-            _ if self.found.contains(&log_offset) => return Ok(()),
-            Err(ReadError::Io(error)) => return Err(error),
-            record => record.unwrap_or_default(),
-        };
-        let view = RecordView::parse(&record).ok().filter(|view| view.topic != METADATA_TOPIC);
-        let Some(view) = view else { return Ok(()) };
+        let view = RecordView::parse(record).ok().filter(|view| view.topic != METADATA_TOPIC);
+        let Some(view) = view.filter(|view| !self.found.contains(&view.log_offset)) else { return Ok(()) };
+        let log_offset = view.log_offset;
         let is_pair = |group: &str, topic: &str| core.groups.get(group).is_some() && core.topics.get(topic).is_some();
         let mut copy = StoredCopy::new(&MessageExt::bare(&view), is_pair);
         let is_visible = || {

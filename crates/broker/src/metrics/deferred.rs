@@ -74,7 +74,7 @@ pub(super) fn half_messages(broker: &Broker, out: &mut Snapshot) {
 
 fn topic_of_half(broker: &Broker, offset: i64) -> Option<String> {
     let log_offset = broker.core.store.log_offset_of(&broker.deferred.transactions.half, offset).ok()??;
-    let record = broker.core.store.record_at(log_offset)?;
+    let record = broker.core.store.local_record(log_offset).ok()?;
     Properties(&RecordView::parse(&record).ok()?.properties()).get(name::REAL_TOPIC).map(str::to_owned)
 }
 

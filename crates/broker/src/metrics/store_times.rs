@@ -66,5 +66,5 @@ fn age_by(core: &Core, queue: &Queue, offset: i64, stored_ms: impl FnOnce(i64) -
 }
 
 fn read(core: &Core, queue: &Arc<Queue>, offset: i64) -> Option<i64> {
-    core.store.timestamp_at(queue, offset).ok().filter(|stored_ms| *stored_ms >= 0)
+    core.store.approximate_timestamp_at(queue, offset).ok().filter(|stored_ms| *stored_ms >= 0)
 }

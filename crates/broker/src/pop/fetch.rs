@@ -2,6 +2,9 @@
 //!
 //! A queue is read without a lock, and the messages are claimed afterwards if the cursor has not moved. So no pop waits
 //! for another's disk read, and none skips a queue because another is reading it.
+//!
+//! A pass never waits for the archive, which would delay the messages of its other queues. It starts the download, and
+//! the request is polled again.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -43,6 +46,15 @@ pub(crate) struct Popped {
     pub(super) again_ms: Option<i64>,
     /// Messages are held back for a moment: they are not on disk or at the slaves yet, or too many are in flight.
     pub(super) is_held_back: bool,
+    /// The next messages of a queue are archived and not in memory yet.
+    has_archived: bool,
+}
+
+impl Popped {
+    /// Whether the pass has found nothing only because the archive has yet to deliver it.
+    pub(crate) fn awaits_archive(&self) -> bool {
+        self.has_archived && self.batches.is_empty()
+    }
 }
 
 /// The messages of one queue.
@@ -90,7 +102,7 @@ impl Pop {
     pub(crate) fn is_served_by(&self, popped: &Popped) -> bool {
         match self.request.kind {
             Kind::Pop => !popped.batches.is_empty(),
-            Kind::Peek => true,
+            Kind::Peek => !popped.awaits_archive(),
             Kind::Notification => popped.rest > 0,
         }
     }
@@ -133,7 +145,7 @@ impl<'a> Pass<'a> {
                 Ok(()) => {}
             }
             // Lower priorities must not overtake messages that were too large for this response, or not in memory.
-            if is_by_priority && self.popped.rest > 0 && !self.popped.batches.is_empty() {
+            if is_by_priority && self.popped.rest > 0 && (!self.popped.batches.is_empty() || self.popped.has_archived) {
                 self.remaining.count = 0;
             }
         }
@@ -182,6 +194,10 @@ impl<'a> Pass<'a> {
             }
             let result =
                 self.read(queue, from, self.remaining).inspect_err(|_| self.popped.rest += (end - from).max(0))?;
+            let Some(result) = result else {
+                self.await_archive();
+                break from;
+            };
             let mut batch = Batch::new(queue, from, &result);
             if is_pop && !source.cursor.with(|state| self.claim(state, &mut batch, result.next_offset)) {
                 continue;
@@ -219,7 +235,7 @@ impl<'a> Pass<'a> {
             return Ok(false);
         }
         let result = self.read(queue, backlog.start, GetLimits { count: 1, bytes: BYTES_MAX })?;
-        Ok(result.count == 0 && result.next_offset >= backlog.end)
+        Ok(result.is_some_and(|result| result.count == 0 && result.next_offset >= backlog.end))
     }
 
     /// Records in the group's history how and from where it reads the queue.
@@ -251,6 +267,10 @@ impl<'a> Pass<'a> {
         let count = offsets.iter().zip(from..).take_while(|(offset, next)| *offset == next).count();
         let result =
             self.read(source.queue, from, GetLimits { count: count.min(self.remaining.count), ..self.remaining })?;
+        let Some(result) = result else {
+            self.await_archive();
+            return Ok(false);
+        };
         let batch = Batch::new(source.queue, from, &result);
         let (buffer, new) = (&self.pops.buffer, Receipt { start_offset: from, ..self.popped.receipt });
         let is_taken = source.cursor.with(|state| {
@@ -296,6 +316,11 @@ impl<'a> Pass<'a> {
         false
     }
 
+    #[cold]
+    fn await_archive(&mut self) {
+        (self.popped.has_archived, self.popped.is_held_back) = (true, true);
+    }
+
     fn poll_again(&mut self, after_ms: i64) {
         self.popped.again_ms = Some(self.popped.again_ms.unwrap_or(i64::MAX).min(after_ms));
     }
@@ -312,8 +337,10 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    fn read(&self, queue: &Arc<Queue>, from: i64, remaining: GetLimits) -> io::Result<GetResult> {
-        let get = |filter: Filter<'_>| match self.may_wait {
+    /// Returns `None` if the messages are archived and not in memory yet.
+    fn read(&self, queue: &Arc<Queue>, from: i64, remaining: GetLimits) -> io::Result<Option<GetResult>> {
+        let is_local = || from.max(queue.min_offset()) >= queue.local_min_offset();
+        let get = |filter: Filter<'_>| match self.may_wait && is_local() {
             true => Some(self.pops.core.store.get_filtered(queue, from, &remaining, filter)),
             false => self.pops.core.store.get_cached_filtered(queue, from, &remaining, filter),
         };
@@ -328,11 +355,14 @@ impl<'a> Pass<'a> {
                 get(Filter { by_tags: &mut |_| true, by_extension: None, by_record: Some(&mut wants) })
             }
         };
-        let result = result.ok_or(io::ErrorKind::WouldBlock)?;
-        if result.status == GetStatus::OffsetFoundNull && result.next_offset == from {
-            return Err(io::Error::other(format!("offset {from} of queue {}; see the broker's log", queue.queue_id)));
+        match result {
+            Some(ref found) if found.status != GetStatus::OffsetFoundNull || found.next_offset != from => Ok(result),
+            _ if !is_local() => Ok(None),
+            Some(_) => {
+                Err(io::Error::other(format!("offset {from} of queue {}; see the broker's log", queue.queue_id)))
+            }
+            None => Err(io::ErrorKind::WouldBlock.into()),
         }
-        Ok(result)
     }
 
     /// Makes the messages invisible; `false` when another pop has taken them.

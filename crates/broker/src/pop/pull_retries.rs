@@ -16,7 +16,7 @@ use bytes::Bytes;
 use foldhash::quality::RandomState;
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::record::RecordView;
-use raptormq_store::{NewMessage, Queue, ReadError, Slot, Staging};
+use raptormq_store::{NewMessage, Queue, Slot, Staging, Wait, is_archive_error};
 
 use super::record::PopId;
 use super::{Pops, retry, worker};
@@ -177,21 +177,19 @@ impl Destination {
     }
 }
 
-/// The first records of the range, up to the limits of a round; `None` for a deleted record.
+/// The first records of the range, up to the limits of a round; `None` for a deleted record. They end before an
+/// archived one that is not in memory, which a later round reads.
 fn read(core: &Core, queue: &Arc<Queue>, range: Range<i64>) -> Result<Vec<Option<Bytes>>, String> {
-    let count = usize::try_from(range.end.saturating_sub(range.start)).unwrap_or(0).min(ROUND_COUNT_MAX);
-    let entries = core.store.entries(queue, range.start, count).map_err(|error| error.to_string())?;
     let (mut records, mut bytes) = (Vec::new(), 0);
-    for (entry, offset) in entries.iter().zip(range) {
-        let record = match core.store.record(entry.log_offset) {
-            _ if entry.is_blank() => None,
-            Ok(record) => Some(record),
-            Err(ReadError::Io(error)) => return Err(error.to_string()),
-            Err(error) => {
-                tracing::warn!(?queue, offset, %error, "skipping a retry that cannot be read");
-                None
-            }
+    for offset in (range.start..range.end.min(queue.max_offset())).take(ROUND_COUNT_MAX) {
+        let record = match core.store.record_of(queue, offset, Wait::No) {
+            Ok(record) => record,
+            Err(error) if is_archive_error(&error) => break,
+            Err(error) => return Err(error.to_string()),
         };
+        if record.is_none() && offset >= queue.min_offset() {
+            tracing::warn!(?queue, offset, "skipping a retry that cannot be read");
+        }
         bytes += record.as_ref().map_or(0, Bytes::len);
         records.push(record);
         if bytes >= ROUND_BYTES_MAX {

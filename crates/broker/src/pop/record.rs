@@ -17,6 +17,8 @@ use crate::metadata::retry_topics;
 pub(crate) const MESSAGES_MAX: usize = 32;
 /// The revive queue id that marks an ordered pop.
 pub(crate) const ORDER_QUEUE_ID: i32 = 999;
+/// Replaces the reference in a checkpoint whose first message is not in the local log: a log offset after that message.
+pub(super) const LOG_END_PROPERTY: &str = "LOG_END_OFFSET";
 /// A checkpoint reaches the revive topic this long before its acks.
 pub(super) const CHECKPOINT_LEAD_MS: i64 = 1000;
 pub(super) const CHECKPOINT_TAG: &str = "ck";
@@ -181,12 +183,12 @@ impl Record {
         Encoded { tags: CHECKPOINT_TAG, unique_key: key(so, "ck"), body, deliver_ms: self.due_ms - CHECKPOINT_LEAD_MS }
     }
 
-    /// The commit log offset of the message that is now at this record's first queue offset; `None` if there is none or
-    /// the queue cannot be read.
+    /// The commit log offset of the message that is now at this record's first queue offset; `None` if the local log
+    /// has none or the queue cannot be read.
     pub(super) fn first_log_offset(&self, core: &Core) -> Option<i64> {
         let queue = core.store.queue(&self.id.topic, self.id.queue_id)?;
         let offset = *self.offsets.first().filter(|offset| **offset < queue.max_offset())?;
-        core.store.log_offset_of(&queue, offset).ok()?
+        core.store.local_log_offset_of(&queue, offset).ok()?
     }
 
     /// Stages the record as a timer message for its revive queue. A checkpoint prevents the deletion of the commit log
@@ -195,10 +197,12 @@ impl Record {
         let config = &pops.core.settings().broker;
         let Encoded { tags, unique_key, body, deliver_ms } = self.encode(&config.broker_name);
         let mut text = properties::encode([(name::TAGS, tags), (name::UNIQ_KEY, unique_key.as_str())]);
-        if !self.is_ack
-            && let Some(log_offset) = self.first_log_offset(&pops.core)
-        {
-            properties::append(&mut text, REFERENCE_PROPERTY, &log_offset.to_string());
+        if !self.is_ack {
+            let (name, log_offset) = match self.first_log_offset(&pops.core) {
+                Some(log_offset) => (REFERENCE_PROPERTY, log_offset),
+                None => (LOG_END_PROPERTY, pops.core.store.log_max_offset()),
+            };
+            properties::append(&mut text, name, &log_offset.to_string());
         }
         let body = json::to_vec(&body).map_err(|_| PutError::MessageIllegal)?;
         let pieces = [text.as_str()];

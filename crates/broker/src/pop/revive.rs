@@ -5,6 +5,7 @@
 //! Java: `processor/PopReviveService.java`.
 
 mod acks;
+mod archived;
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,10 +18,11 @@ use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::names::REVIVE_TOPIC_PREFIX;
 use raptormq_store::timer::REFERENCE_PROPERTY;
-use raptormq_store::{Queue, QueueEntry, ReadError, Slot, Staging, Store};
+use raptormq_store::{Queue, QueueEntry, ReadError, Slot, Staging, Store, Wait, is_archive_error};
 
 use self::acks::Acked;
-use super::record::{CHECKPOINT_LEAD_MS, CHECKPOINT_TAG, PopId, Record};
+use self::archived::ArchiveWait;
+use super::record::{CHECKPOINT_LEAD_MS, CHECKPOINT_TAG, LOG_END_PROPERTY, PopId, Record};
 use super::{Pops, retry, worker};
 use crate::core::Core;
 use crate::metadata::names::METADATA_TOPIC;
@@ -37,6 +39,8 @@ const STEP_BYTES_MAX: usize = 256 << 10;
 const ACKED_MAX: usize = 100_000;
 /// The delay before retrying a message that cannot be read or stored.
 const POSTPONE_MS: i64 = 60_000;
+/// The pause between steps while a message is being downloaded from the archive.
+const ARCHIVE_POLL_MS: u64 = 20;
 
 pub(crate) fn topic(config: &BrokerConfig) -> String {
     format!("{REVIVE_TOPIC_PREFIX}{}", config.broker_cluster_name)
@@ -64,6 +68,7 @@ pub(super) struct Reviver {
     acked: Acked,
     /// After the clock was set back: an offset, and the time by which the records before it are due.
     due_limit: (i64, i64),
+    archive_wait: ArchiveWait,
 }
 
 /// A record of the revive queue.
@@ -71,15 +76,16 @@ struct Entry {
     offset: i64,
     /// `None` if it is neither a checkpoint nor an ack.
     record: Option<Record>,
-    /// The commit log offset of a checkpoint's first message, if the checkpoint records it.
-    first_log_offset: Option<i64>,
+    /// A commit log offset that a checkpoint's first message is not after, if the checkpoint records one.
+    log_offset_max: Option<i64>,
 }
 
 impl Reviver {
     pub(super) fn new(core: &Core, queue: Arc<Queue>) -> Reviver {
         let next = core.offsets.get(GROUP, &queue.topic, queue.queue_id).map_or(0, |last| last.saturating_add(1));
         let next = next.min(queue.max_offset());
-        Reviver { queue, next, loaded: VecDeque::new(), scanned: next, acked: Acked::default(), due_limit: (0, 0) }
+        let (loaded, acked, archive_wait) = Default::default();
+        Reviver { queue, next, loaded, scanned: next, acked, due_limit: (0, 0), archive_wait }
     }
 
     /// The offset up to which everything is settled.
@@ -87,16 +93,16 @@ impl Reviver {
         self.next - 1
     }
 
-    /// Settles a batch of the records that were due by `until_ms`, whose acks are all in the queue. Returns whether
-    /// there is more to do now.
-    pub(super) fn step(&mut self, pops: &Pops, until_ms: i64) -> Result<bool, String> {
+    /// Settles a batch of the records that were due by `until_ms`, whose acks are all in the queue. If there is more to
+    /// do, returns the pause before the next step in milliseconds.
+    pub(super) fn step(&mut self, pops: &Pops, until_ms: i64) -> Result<Option<u64>, String> {
         if self.acked.len() < ACKED_MAX && self.scan(&pops.core).map_err(|error| error.to_string())? == STEP_COUNT_MAX {
-            return Ok(true);
+            return Ok(Some(0));
         }
         if self.loaded.is_empty() {
             self.load(pops).map_err(|error| error.to_string())?;
         }
-        let Some(first_ms) = self.loaded.front().map(|entry| self.due_ms(entry)) else { return Ok(false) };
+        let Some(first_ms) = self.loaded.front().map(|entry| self.due_ms(entry)) else { return Ok(None) };
         // A record in this queue was due, though the clock may have been set back since. It must not block later
         // records.
         let latest_ms = pops.core.now_ms() + CHECKPOINT_LEAD_MS;
@@ -104,9 +110,10 @@ impl Reviver {
             self.due_limit = (self.scanned, latest_ms);
         }
         if first_ms > until_ms {
-            return Ok(false);
+            return Ok(None);
         }
-        self.settle(pops, until_ms).map(|()| true)
+        let count = self.settle(pops, until_ms)?;
+        Ok(Some(if count == 0 { ARCHIVE_POLL_MS } else { 0 }))
     }
 
     fn due_ms(&self, entry: &Entry) -> i64 {
@@ -141,7 +148,7 @@ impl Reviver {
         }
         let entries = pops.core.store.entries(&self.queue, from, STEP_COUNT_MAX.min((self.scanned - from) as usize))?;
         for (offset, entry) in (from..).zip(&entries) {
-            let (record, first_log_offset) = read(&pops.core, entry)?.unzip();
+            let (record, log_offset_max) = read(&pops.core, entry)?.unzip();
             match &record {
                 Some(Record { id, is_ack, .. }) => {
                     pops.stats.events.pop_record_read(&id.group, &id.topic, *is_ack, self.queue.queue_id);
@@ -150,26 +157,31 @@ impl Reviver {
                     tracing::warn!(queue = ?self.queue, offset, "skipping a revive record that is neither a checkpoint nor an ack")
                 }
             }
-            self.loaded.push_back(Entry { offset, record, first_log_offset: first_log_offset.flatten() });
+            self.loaded.push_back(Entry { offset, record, log_offset_max: log_offset_max.flatten() });
         }
         Ok(())
     }
 
-    fn settle(&mut self, pops: &Pops, until_ms: i64) -> Result<(), String> {
+    /// Returns the number of records settled.
+    fn settle(&mut self, pops: &Pops, until_ms: i64) -> Result<usize, String> {
         let (mut staging, mut slots, mut count) = (pops.core.store.staging().for_stored(), Vec::new(), 0);
         for entry in &self.loaded {
             if self.due_ms(entry) > until_ms || staging.bytes() >= STEP_BYTES_MAX {
                 break;
             }
-            count += 1;
-            let Some(checkpoint) = entry.record.as_ref().filter(|record| !record.is_ack) else { continue };
-            let acked = self.acked.match_checkpoint(&checkpoint.id);
-            let mut open = checkpoint.offsets.iter().filter(|offset| acked.binary_search(offset).is_err()).peekable();
-            if open.peek().is_some() && !is_of_deleted_topic(&pops.core, checkpoint, entry.first_log_offset) {
-                for offset in open {
-                    slots.extend(revive(pops, &mut staging, checkpoint, *offset)?);
+            if let Some(checkpoint) = entry.record.as_ref().filter(|record| !record.is_ack) {
+                let acked = self.acked.match_checkpoint(&checkpoint.id);
+                let open = || checkpoint.offsets.iter().copied().filter(|offset| acked.binary_search(offset).is_err());
+                if open().next().is_some() && !is_of_deleted_topic(&pops.core, checkpoint, entry.log_offset_max) {
+                    if self.archive_wait.waits_for(&pops.core.store, &checkpoint.id, open()) {
+                        break;
+                    }
+                    for offset in open() {
+                        slots.extend(revive(pops, &mut staging, checkpoint, offset)?);
+                    }
                 }
             }
+            count += 1;
         }
         worker::append(pops, &mut staging, &slots)?;
         let end = self.loaded.range(..count).next_back().map_or(self.next, |entry| entry.offset + 1);
@@ -182,14 +194,14 @@ impl Reviver {
         }
         self.next = end;
         self.acked.release(end);
-        Ok(())
+        Ok(count)
     }
 }
 
 /// Whether the checkpoint's topic was deleted and recreated, so that its first queue offset now holds a different
 /// message.
-fn is_of_deleted_topic(core: &Core, checkpoint: &Record, first_log_offset: Option<i64>) -> bool {
-    first_log_offset.is_some_and(|then| checkpoint.first_log_offset(core).is_some_and(|now| now != then))
+fn is_of_deleted_topic(core: &Core, checkpoint: &Record, log_offset_max: Option<i64>) -> bool {
+    log_offset_max.is_some_and(|max| checkpoint.first_log_offset(core).is_some_and(|now| now > max))
 }
 
 /// Stages a checkpoint's message for its retry topic. If that fails, stages a new checkpoint so that it is attempted
@@ -197,18 +209,21 @@ fn is_of_deleted_topic(core: &Core, checkpoint: &Record, first_log_offset: Optio
 fn revive(pops: &Pops, staging: &mut Staging, checkpoint: &Record, offset: i64) -> Result<Option<Slot>, String> {
     let id = &checkpoint.id;
     stage_retry(pops, staging, checkpoint, offset).or_else(|reason| {
-        tracing::error!(?id, offset, reason, "cannot revive an unacknowledged message; will retry in a minute");
+        // The archive reports its own failures.
+        if !is_archive_error(&reason) {
+            tracing::error!(?id, offset, %reason, "cannot revive an unacknowledged message; will retry in a minute");
+        }
         let id = PopId { start_offset: offset, ..id.clone() };
         let later = Record { id, offsets: vec![offset], due_ms: pops.core.now_ms() + POSTPONE_MS, ..*checkpoint };
         later.stage(pops, staging).map(Some).map_err(|error| error.to_string())
     })
 }
 
-/// Stages the message at `offset` for its retry topic. Returns `None` if the message or its group was deleted, or a
-/// reset has skipped it.
+/// Stages the message at `offset` for its retry topic. Returns `None` if the message has expired, it or its group was
+/// deleted, or a reset has skipped it.
 ///
 /// A group that was reset to before the message gets it twice: the reset may be undone before it pops that far.
-fn stage_retry(pops: &Pops, staging: &mut Staging, checkpoint: &Record, offset: i64) -> Result<Option<Slot>, String> {
+fn stage_retry(pops: &Pops, staging: &mut Staging, checkpoint: &Record, offset: i64) -> io::Result<Option<Slot>> {
     let (core, id) = (&*pops.core, &checkpoint.id);
     // A group that was deleted without its offsets continues after this message when it is recreated.
     let is_wanted =
@@ -224,28 +239,26 @@ fn stage_retry(pops: &Pops, staging: &mut Staging, checkpoint: &Record, offset: 
         return Ok(None);
     }
     cursor.with(|state| state.revive(id, offset));
-    let entries = core.store.entries(&queue, offset, 1);
-    let found = entries.and_then(|entries| entries.first().map_or(Ok(None), |entry| record_of(core, entry)));
-    let Some(bytes) = found.map_err(|error| error.to_string())? else {
-        tracing::warn!(?id, offset, "unacknowledged message is no longer in the commit log");
+    let Some(bytes) = core.store.record_of(&queue, offset, Wait::No)? else {
+        tracing::warn!(?id, offset, "an unacknowledged message has expired or was deleted");
         return Ok(None);
     };
-    let view = RecordView::parse(&bytes).map_err(|error| error.to_string())?;
-    let slot = retry::stage(pops, staging, id, &view, !checkpoint.is_suspended)?;
+    let view = RecordView::parse(&bytes).map_err(io::Error::other)?;
+    let slot = retry::stage(pops, staging, id, &view, !checkpoint.is_suspended).map_err(io::Error::other)?;
     pops.stats.events.revived(&id.group, &id.topic);
     Ok(Some(slot))
 }
 
 /// Reads an entry's record. Returns `None` if it was deleted, and an error if that cannot be determined.
 fn record_of(core: &Core, entry: &QueueEntry) -> io::Result<Option<Bytes>> {
-    match core.store.record(entry.log_offset) {
+    match core.store.local_record(entry.log_offset) {
         _ if entry.is_blank() => Ok(None),
         Err(ReadError::Io(error)) => Err(error),
         found => Ok(found.ok()),
     }
 }
 
-/// A checkpoint or an ack, and the commit log offset that it refers to.
+/// A checkpoint or an ack, and its [`Entry::log_offset_max`].
 pub(super) fn read(core: &Core, entry: &QueueEntry) -> io::Result<Option<(Record, Option<i64>)>> {
     Ok(record_of(core, entry)?.and_then(|bytes| decode(&bytes)))
 }
@@ -261,6 +274,6 @@ fn decode(bytes: &[u8]) -> Option<(Record, Option<i64>)> {
     let deliver_ms = number(name::TIMER_DELIVER_MS).unwrap_or(0);
     Some((
         Record::decode(message_properties.get(name::TAGS)?, view.body, deliver_ms, view.queue_id)?,
-        number(REFERENCE_PROPERTY),
+        number(REFERENCE_PROPERTY).or_else(|| number(LOG_END_PROPERTY)),
     ))
 }

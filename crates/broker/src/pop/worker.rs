@@ -81,8 +81,9 @@ pub(crate) fn step(pops: &Pops) -> i64 {
         worker.rested_since = Some(Instant::now());
         worker.report(core, begun);
     }
+    let mut pause_ms = u64::MAX;
     if let Some(until_ms) = worker.revives_until_ms.take() {
-        let revived = worker.revive(pops, until_ms);
+        let revived = worker.revive(pops, until_ms, &mut pause_ms);
         worker.is_failing &= revived.is_err();
         worker.report(core, revived);
     }
@@ -95,7 +96,7 @@ pub(crate) fn step(pops: &Pops) -> i64 {
     if std::mem::replace(&mut worker.rules, rules) != rules {
         pops.consumers.pop_polls.wake_all();
     }
-    let wait_ms = if worker.revives_until_ms.is_some() { 0 } else { rest(&worker).as_millis() + 1 };
+    let wait_ms = (rest(&worker).as_millis() + 1).min(pause_ms.into());
     core.now_ms().saturating_add(i64::try_from(wait_ms).unwrap_or(i64::MAX))
 }
 
@@ -203,14 +204,15 @@ impl Worker {
         Ok(())
     }
 
-    /// Runs one step for each revive queue. A queue that fails does not hold up the others.
-    fn revive(&mut self, pops: &Pops, until_ms: i64) -> Result<(), String> {
+    /// Runs one step for each revive queue, and lowers `pause_ms` if one has more to do. A queue that fails does not
+    /// hold up the others.
+    fn revive(&mut self, pops: &Pops, until_ms: i64, pause_ms: &mut u64) -> Result<(), String> {
         let (mut revived, mut outcome) = (Vec::new(), Ok(()));
         for (queue_id, reviver) in &mut self.revivers {
             let before = reviver.settled();
             match reviver.step(pops, until_ms) {
-                Ok(true) => self.revives_until_ms = Some(until_ms),
-                Ok(false) => {}
+                Ok(Some(after_ms)) => (self.revives_until_ms, *pause_ms) = (Some(until_ms), after_ms.min(*pause_ms)),
+                Ok(None) => {}
                 Err(reason) => outcome = Err(reason),
             }
             if reviver.settled() != before {

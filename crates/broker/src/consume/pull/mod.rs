@@ -49,15 +49,24 @@ impl Pull {
         self.queue.lite_topic().map_or(&self.queue.topic, |(parent, _)| parent)
     }
 
+    /// Whether only the archive can have its first message.
+    fn is_before_local_log(&self) -> bool {
+        self.queue_offset.max(self.queue.min_offset()) < self.queue.local_min_offset()
+    }
+
     /// Whether the message that woke the pull is the first one that it wants.
     fn begins_at(&self, arrival: &Arrival<'_>) -> bool {
         self.queue_offset == arrival.queue_offset && !self.filter.is_heavy() && !self.progress.is_reset()
     }
 }
 
-/// Runs a pull on a read pool, where it may wait for the disk.
+/// Runs a pull on a read pool, where it may wait for the disk or the archive.
 pub(crate) fn read_later(consumers: &Consumers, pull: Pull, responder: Responder, wait_ms: Option<i64>) {
-    let pool = if pull.is_lite { &consumers.read_pools.lite_pulls } else { &consumers.read_pools.pulls };
+    let pool = match pull.is_lite {
+        _ if pull.is_before_local_log() => &consumers.read_pools.archive,
+        true => &consumers.read_pools.lite_pulls,
+        false => &consumers.read_pools.pulls,
+    };
     pool.run(&consumers.this, responder, move |consumers, responder| {
         if responder.connection().is_closed() {
             return;

@@ -179,7 +179,7 @@ impl Checker {
             }
         };
         for (offset, entry) in (from..).zip(&entries) {
-            let offsets = match deferred.core.store.record(entry.log_offset) {
+            let offsets = match deferred.core.store.local_record(entry.log_offset) {
                 Ok(record) => RecordView::parse(&record).map(|view| parse_op_body(view.body)).unwrap_or_default(),
                 Err(ReadError::Io(error)) => {
                     tracing::error!(%error, "cannot read a transaction op message; will retry");
@@ -469,7 +469,7 @@ fn interval_ms(settings: &BrokerSettings) -> i64 {
 
 fn read(core: &Core, queue: &Arc<Queue>, offset: i64) -> Result<bytes::Bytes, ReadError> {
     match core.store.entries(queue, offset, 1)?.first() {
-        Some(entry) => core.store.record(entry.log_offset),
+        Some(entry) => core.store.local_record(entry.log_offset),
         None => Err(ReadError::NotThere(offset)),
     }
 }

@@ -100,7 +100,7 @@ pub(super) fn read(store: &Store, queue: &Arc<Queue>, last: LastRecord) -> io::R
         if log_offset < store.log_min_offset() {
             break;
         }
-        let record = store.record(log_offset).map_err(io::Error::other)?;
+        let record = store.local_record(log_offset).map_err(io::Error::other)?;
         let view = RecordView::parse(&record).map_err(io::Error::other)?;
         if !view.crc_matches() {
             return Err(io::Error::other(format!("the record at log offset {log_offset} is corrupt")));

@@ -75,7 +75,7 @@ fn merge(core: &Core, queue: &Arc<Queue>, end: i64) -> io::Result<()> {
             return Err(io::Error::other(format!("no consume queue entry at queue offset {next}")));
         }
         for entry in entries.iter().filter(|entry| entry.log_offset >= store.log_min_offset()) {
-            let record = store.record(entry.log_offset).map_err(io::Error::other)?;
+            let record = store.local_record(entry.log_offset).map_err(io::Error::other)?;
             let body = RecordView::parse(&record).ok().filter(RecordView::crc_matches).map(|view| view.body);
             // No snapshot will replace a damaged record, so it must not stop this member for good.
             if body.is_none_or(|body| lite_offsets.merge(store, body).is_err()) {
