@@ -7,8 +7,8 @@ use std::time::Duration;
 use raptormq_grpc::unstable::Code;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{
-    AckMessageRequestHeader, ChangeInvisibleTimeResponseHeader, ConsumerSendMsgBackRequestHeader, LiteTopicHeader,
-    SuspendHeader, ViewMessageRequestHeader,
+    AckMessageRequestHeader, ChangeInvisibleTimeResponseHeader, ConsumerSendMsgBackRequestHeader,
+    GetMinOffsetRequestHeader, LiteTopicHeader, OffsetResponseHeader, SuspendHeader, ViewMessageRequestHeader,
 };
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::state::RENEWAL_FIELD;
@@ -144,6 +144,19 @@ impl Lease {
             Ok(view) if view.topic == topic && is_at_position(&view) => Ok(()),
             _ => Err(invalid("the commit log offset in the receipt handle belongs to another message")),
         }
+    }
+
+    /// Ends the lease if the broker no longer has the message. Returns whether that is so.
+    pub(super) async fn end_if_expired(&self, proxy: &Proxy, timeout: Duration) -> bool {
+        let Location { queue_id, queue_offset, ref lite_topic, .. } = self.location;
+        let header = GetMinOffsetRequestHeader { topic: &self.location.stored_topic(), queue_id };
+        let response = self.call(proxy, timeout, Request::new(RequestCode::GET_MIN_OFFSET).header(&header)).await;
+        let min = response.ok().and_then(|response| response.header::<OffsetResponseHeader>().ok());
+        let has_expired = lite_topic.is_none() && min.is_some_and(|min| (0..min.offset).contains(&queue_offset));
+        if has_expired {
+            self.end(proxy, &mut *self.state.lock().await);
+        }
+        has_expired
     }
 
     /// The body of the response is the stored record.

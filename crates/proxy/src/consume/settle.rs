@@ -71,16 +71,22 @@ pub(crate) async fn forward_to_dead_letters(
     request: pb::ForwardMessageToDeadLetterQueueRequest,
 ) -> Result<pb::ForwardMessageToDeadLetterQueueResponse, RpcError> {
     let consumer = Consumer::new(proxy, call, &request.group, &request.topic)?;
-    let lease = match consumer.find(&request.message_id, &request.receipt_handle, request.lite_topic())? {
-        ResolvedLease::Renewed(lease) => lease,
-        claimed @ ResolvedLease::Claimed(_) => {
-            let lease = claimed.into_lease(call, request.message_id);
-            lease.check_log_offset(proxy, consumer.timeout).await?;
-            lease
+    let found = consumer.find(&request.message_id, &request.receipt_handle, request.lite_topic())?;
+    let is_claimed = matches!(found, ResolvedLease::Claimed(_));
+    let (lease, timeout) = (found.into_lease(call, request.message_id), consumer.timeout);
+    let forwarded = async {
+        if is_claimed {
+            lease.check_log_offset(proxy, timeout).await?;
         }
+        let (proxy, lease) = (proxy.clone(), lease.clone());
+        run_to_completion(async move { lease.dead_letter(&proxy, timeout).await }).await
     };
-    let (proxy, timeout) = (proxy.clone(), consumer.timeout);
-    run_to_completion(async move { lease.dead_letter(&proxy, timeout).await }).await?;
+    // A FIFO consumer repeats this call until it succeeds, and consumes nothing of the message group meanwhile.
+    if let Err(error) = forwarded.await
+        && !lease.end_if_expired(proxy, timeout).await
+    {
+        return Err(error);
+    }
     Ok(pb::ForwardMessageToDeadLetterQueueResponse { status: Some(pb::Status::ok()) })
 }
 
