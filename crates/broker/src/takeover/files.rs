@@ -4,15 +4,19 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+use raptormq_config::BrokerSettings;
 use raptormq_protocol::json;
+use raptormq_protocol::message::record::body_crc;
 use raptormq_store::disk::Disk;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::{Takeover, counted};
+use crate::base::import_command::import_command;
 
 /// Maximum number of topics listed in a message.
 const NAMED_MAX: usize = 5;
+const TIERED_FILE: &str = "tieredStoreMetadata.json";
 /// Maximum size of the tiered storage metadata that is read.
 const TIERED_BYTES_MAX: u64 = 1 << 30;
 
@@ -56,19 +60,41 @@ struct TieredMetadata {
     commit_log_file_segment_table: BTreeMap<String, BTreeMap<String, IgnoredAny>>,
 }
 
-/// Messages that were moved to tiered storage. Metadata in an unknown format is assumed to list some.
-pub(super) fn tiered_storage(takeover: &Takeover<'_>) -> io::Result<Option<String>> {
-    const NAME: &str = "tieredStoreMetadata.json";
-    let text = takeover.config_file(NAME, TIERED_BYTES_MAX)?;
-    if text.trim_ascii().is_empty() {
-        return Ok(None);
+/// Messages that RocketMQ has moved to its tiered storage, and that are not imported.
+pub(super) struct TieredStorage {
+    /// The content of the file that lists them.
+    pub(super) metadata: Vec<u8>,
+    /// The number of their files, in words.
+    files: String,
+}
+
+impl TieredStorage {
+    /// Metadata in an unknown format is assumed to list some messages.
+    pub(super) fn find(takeover: &Takeover<'_>) -> io::Result<Option<TieredStorage>> {
+        let metadata = takeover.config_file(TIERED_FILE, TIERED_BYTES_MAX)?;
+        if metadata.trim_ascii().is_empty() {
+            return Ok(None);
+        }
+        let count = |all: TieredMetadata| all.commit_log_file_segment_table.values().map(BTreeMap::len).sum::<usize>();
+        let files = match json::from_slice(&metadata).map(count) {
+            Ok(0) => return Ok(None),
+            Ok(count) => counted(count as u64, "file"),
+            Err(_) => "files".to_owned(),
+        };
+        let tier = TieredStorage { metadata, files };
+        Ok((takeover.ledger.imported_tier != Some(tier.fingerprint())).then_some(tier))
     }
-    let count =
-        |metadata: TieredMetadata| metadata.commit_log_file_segment_table.values().map(BTreeMap::len).sum::<usize>();
-    let files = match json::from_slice(&text).map(count) {
-        Ok(0) => return Ok(None),
-        Ok(count) => counted(count as u64, "file"),
-        Err(_) => "files".to_owned(),
-    };
-    Ok(Some(format!("{files} of messages in tiered storage (see config/{NAME}; consume them on RocketMQ)")))
+
+    /// Changes when RocketMQ uses its tier again.
+    pub(super) fn fingerprint(&self) -> String {
+        format!("{}:{:08x}", self.metadata.len(), body_crc(&self.metadata))
+    }
+
+    pub(super) fn describe(&self, settings: &BrokerSettings) -> String {
+        let (files, command) = (&self.files, import_command(settings));
+        let first = if settings.tier_url().is_some() { "" } else { "set tieredStoreUrl and " };
+        format!(
+            "{files} of messages in tiered storage (see config/{TIERED_FILE}; to import them, {first}run `{command}`)"
+        )
+    }
 }

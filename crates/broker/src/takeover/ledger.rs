@@ -19,6 +19,9 @@ pub(super) const FILE_BYTES_MAX: u64 = 1 << 30;
 pub(super) struct Ledger {
     /// The fingerprint that each part had when it was imported.
     pub(super) imported: BTreeMap<Part, String>,
+    /// The fingerprint that RocketMQ's tiered storage had when it was imported.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) imported_tier: Option<String>,
     /// Set while an import is incomplete.
     pub(super) unfinished: Option<Outset>,
 }

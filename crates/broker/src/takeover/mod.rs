@@ -3,10 +3,11 @@
 //! Before the store is modified, it is searched for data that this broker cannot serve: the [`files`] of compaction and
 //! tiered storage, and state in [`rocksdb`] that is still [`unimported`]. Such data prevents the start. It only causes a
 //! warning if RaptorMQ has run on the store since, or is configured to ignore it. [`import`] converts the RocksDB
-//! state, and records that in the [`ledger`].
+//! state and the tiered messages, and records that in the [`ledger`]. A lost store is restored from its [`bucket`].
 //!
 //! Layer: below `core`, because it runs before the store is open.
 
+pub(crate) mod bucket;
 mod files;
 pub(crate) mod import;
 mod ledger;
@@ -24,6 +25,7 @@ use raptormq_config::{BrokerSettings, TERMINAL};
 use raptormq_store::disk::Disk;
 use raptormq_store::{Clock, LayoutError, OpenError, Preflight, Store, StoreOptions};
 
+use self::files::TieredStorage;
 use self::ledger::Ledger;
 use self::rocksdb::Source;
 use self::rocksdb::database::Database;
@@ -50,6 +52,9 @@ pub(crate) fn open_store(
     let config = &settings.store;
     let store = Store::open_if(options, Arc::clone(&disk), clock, |store| {
         store.set_index_tags(config.index_tags_enable);
+        if settings.tier_url().is_some() {
+            store.keep_until_archived();
+        }
         check(settings, store, &disk, &root)
     })?;
     store.set_lite_quotas(config.lite_topics_max as usize, config.enable_lmq_quota);
@@ -63,6 +68,7 @@ pub(crate) fn check(
     disk: &Arc<dyn Disk>,
     root: &Path,
 ) -> Result<(), LayoutError> {
+    bucket::check_restored(&**disk, root)?;
     if settings.store.timer_stop_enqueue && settings.store.timer_rocksdb_enable {
         tracing::warn!(
             target: TERMINAL,
@@ -74,7 +80,7 @@ pub(crate) fn check(
     let has_run = store.served_until().is_some();
     let searched = Takeover::new(settings, store, disk, root).and_then(|takeover| {
         root::warn_of_unknown_entries(&takeover)?;
-        Ok((takeover.unsupported()?, unimported::search(&takeover)?))
+        Ok((takeover.unsupported(TieredStorage::find(&takeover)?)?, unimported::search(&takeover)?))
     });
     let (unsupported, unimported) = match searched {
         Ok(found) => found,
@@ -127,9 +133,9 @@ impl<'a> Takeover<'a> {
         })
     }
 
-    /// Describes the data that cannot be imported: its kind, its amount, and in parentheses how to save it.
-    fn unsupported(&self) -> io::Result<Vec<String>> {
-        Ok(files::compaction(self)?.into_iter().chain(files::tiered_storage(self)?).collect())
+    /// Describes compacted topics and `tier`: the kind of data, its amount, and in parentheses how to save it.
+    fn unsupported(&self, tier: Option<TieredStorage>) -> io::Result<Vec<String>> {
+        Ok(files::compaction(self)?.into_iter().chain(tier.map(|tier| tier.describe(self.settings))).collect())
     }
 
     /// Whether the last broker was stopped cleanly.

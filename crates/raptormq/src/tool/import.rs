@@ -1,4 +1,4 @@
-//! `raptormq store import`: converts the state that RocketMQ keeps in RocksDB.
+//! `raptormq store import`: converts the state that RocketMQ keeps in RocksDB, and its tiered messages.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -25,7 +25,7 @@ pub(super) struct Import {
     /// The broker's configuration file; needed if it has one
     #[arg(short = 'c', long = "configFile", value_name = "FILE")]
     config_file: Option<PathBuf>,
-    /// Verify the databases and print the summary, but change nothing
+    /// Verify the data and print the summary, but change nothing
     #[arg(long)]
     dry_run: bool,
     /// The broker's last role; needed in controller mode [default: from brokerRole]

@@ -29,6 +29,7 @@ mod lines;
 mod printer;
 pub(crate) mod quickstart;
 pub(crate) mod recv;
+mod restore;
 pub(crate) mod send;
 mod shell;
 mod signals;

@@ -58,8 +58,10 @@ enum Action {
     },
     /// Write lite topics and their offsets in RocketMQ's format, before going back to RocketMQ 5.5
     ExportLiteTopics(super::export_lite_topics::ExportLiteTopics),
-    /// Convert the state that RocketMQ keeps in RocksDB; the databases stay in place
+    /// Convert RocketMQ's state in RocksDB and its tiered messages; its files stay in place
     Import(super::import::Import),
+    /// Create a broker's store from its tiered storage; the bucket is only read
+    Restore(super::restore::Restore),
 }
 
 /// The location of the store.
@@ -92,6 +94,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         }
         Action::ExportLiteTopics(export) => export.run(&invocation),
         Action::Import(import) => import.run(&invocation),
+        Action::Restore(restore) => restore.run(&invocation),
     }
 }
 
@@ -224,6 +227,6 @@ fn line(entry: &QueueEntry, message: Option<&MessageExt>) -> String {
 }
 
 /// Formats a store timestamp in UTC.
-fn time(ms: i64) -> String {
+pub(super) fn time(ms: i64) -> String {
     Timestamp::from_millisecond(ms).map_or_else(|_| ms.to_string(), |time| time.to_string())
 }

@@ -1,1 +1,7 @@
 //! Tools that run without a broker.
+
+pub mod import;
+pub mod restore;
+mod target;
+
+pub use target::Target;

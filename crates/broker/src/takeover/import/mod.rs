@@ -1,6 +1,7 @@
-//! `raptormq store import`: converts the state that RocketMQ keeps in RocksDB. The databases are not changed.
+//! `raptormq store import`: converts the state that RocketMQ keeps in RocksDB, and the messages in its tiered storage.
+//! RocketMQ's files are not changed.
 //!
-//! 1. Everything that is needed is read and verified.
+//! 1. Everything that is needed is read and verified, and the messages of the [`tier`] are uploaded.
 //! 2. The ledger marks the import as unfinished, so that no broker starts, and the [`tables`] are merged into their
 //!    files.
 //! 3. The store is opened, which rebuilds the consume [`queues`] and the index.
@@ -14,6 +15,7 @@ mod checkpoints;
 mod merge;
 mod queues;
 pub(super) mod tables;
+mod tier;
 mod transactions;
 mod writer;
 
@@ -33,6 +35,7 @@ use self::queues::ServedQueues;
 use self::tables::Tables;
 use self::transactions::OpenTransactions;
 use self::writer::Writer;
+use super::files::TieredStorage;
 use super::ledger::{Ledger, Outset};
 use super::rocksdb::messages::{Messages, Uses};
 use super::rocksdb::pop::{self, Pops};
@@ -90,7 +93,7 @@ struct Scan<'a> {
     checkpoints: Checkpoints<'a>,
 }
 
-/// Converts the RocksDB state in the store of a stopped broker.
+/// Converts the RocksDB state and the tiered messages in the store of a stopped broker.
 pub fn import_store(
     settings: &BrokerSettings,
     import: ImportOptions,
@@ -107,8 +110,15 @@ pub fn import_store(
     // The store is locked and inspected, but not opened yet.
     let stopped = Store::open_manual_if(options.clone(), Arc::clone(&disk), Arc::clone(&clock), |store| {
         begun = Some(Takeover::new(settings, store, &disk, &root).map_err(|error| unchanged(&error)).and_then(
-            |takeover| {
-                match prepare(&takeover, settings, import, now_ms, &mut report).map_err(|error| unchanged(&error))? {
+            |mut takeover| {
+                let tier = find_tier(&takeover).map_err(|error| unchanged(&error))?;
+                if let Some(tier) = &tier {
+                    import_tier(&mut takeover, tier, import, now_ms, &mut report)
+                        .map_err(|error| ImportError(format!("{error}; no message was imported")))?;
+                }
+                let failed =
+                    |error| if tier.is_some() && !import.is_dry_run { unfinished(error) } else { unchanged(&error) };
+                match prepare(&takeover, settings, import, now_ms, &mut report).map_err(failed)? {
                     Some((plan, tables)) => {
                         begin(&takeover, plan, &tables, options, now_ms).map(Some).map_err(unfinished)
                     }
@@ -129,15 +139,11 @@ pub fn import_store(
     Ok(report)
 }
 
-/// Step 1. `None` if nothing is to be changed.
-fn prepare<'a>(
-    takeover: &Takeover<'_>,
-    settings: &'a BrokerSettings,
-    import: ImportOptions,
-    now_ms: i64,
-    report: &mut ImportReport,
-) -> io::Result<Option<(Plan<'a>, Tables)>> {
-    let unsupported = takeover.unsupported()?;
+/// The tiered messages to import, if there are any. Rejects data that cannot be imported.
+fn find_tier(takeover: &Takeover<'_>) -> io::Result<Option<TieredStorage>> {
+    let settings = takeover.settings;
+    let mut tier = TieredStorage::find(takeover)?;
+    let unsupported = takeover.unsupported(tier.take_if(|_| settings.tier_url().is_none()))?;
     // After the import, the broker would take this store for one that it has run on, and only warn.
     if !unsupported.is_empty()
         && !settings.system.ignore_unsupported_store_data
@@ -148,6 +154,30 @@ fn prepare<'a>(
             "cannot import {found}; set ignoreUnsupportedStoreData=true to discard that data"
         )));
     }
+    Ok(tier)
+}
+
+/// This comes first, because until the store has been opened, no broker starts without the tiered messages.
+fn import_tier(
+    takeover: &mut Takeover<'_>,
+    tier: &TieredStorage,
+    import: ImportOptions,
+    now_ms: i64,
+    report: &mut ImportReport,
+) -> io::Result<()> {
+    // The topics may be in RocksDB.
+    let tables = Tables::plan(takeover, &rocksdb::unimported(takeover)?, now_ms, &mut ImportReport::default())?;
+    tier::import(takeover, tier, &tables.files.topics.topic_config_table, import.is_dry_run, report)
+}
+
+/// Step 1. `None` if nothing is to be changed.
+fn prepare<'a>(
+    takeover: &Takeover<'_>,
+    settings: &'a BrokerSettings,
+    import: ImportOptions,
+    now_ms: i64,
+    report: &mut ImportReport,
+) -> io::Result<Option<(Plan<'a>, Tables)>> {
     let mut sources = rocksdb::unimported(takeover)?;
     let is_idle =
         matches!(&sources[..], [only] if only.part == Part::Messages) && Uses::read(takeover)? == Uses::default();
@@ -155,7 +185,12 @@ fn prepare<'a>(
         sources.clear();
     }
     if sources.is_empty() && takeover.ledger.unfinished.is_none() {
-        report.add("result", "nothing to import: the store has no RocksDB state, or it is imported".to_owned());
+        let result = match (report.lines.is_empty(), import.is_dry_run) {
+            (true, _) => "nothing to import: the store has no RocksDB state or tiered messages, or they are imported",
+            (false, true) => "dry run: nothing was changed",
+            (false, false) => "imported; RocketMQ's tiered files are unchanged, and no longer needed",
+        };
+        report.add("result", result.to_owned());
         return Ok(None);
     }
     let mut tables = Tables::plan(takeover, &sources, now_ms, report)?;

@@ -1,0 +1,46 @@
+//! The bucket of a stopped broker, and `raptormq store restore`.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use raptormq_config::BrokerSettings;
+use raptormq_store::LayoutError;
+use raptormq_store::disk::Disk;
+use raptormq_tier::bucket::{Bucket, BucketOptions};
+use raptormq_tier::catalog::Owner;
+use raptormq_tier::offline::Target;
+use raptormq_tier::offline::restore::{self, Restored, UNFINISHED_FILE};
+
+use crate::options;
+
+/// Creates a broker's store from its bucket. The store must be empty.
+pub fn restore_store(settings: &BrokerSettings, disk: Arc<dyn Disk>) -> io::Result<Restored> {
+    let options = options::store_options(&settings.store).map_err(io::Error::other)?;
+    Ok(restore::restore(&target(settings, &disk, &options.root)?, &options)?)
+}
+
+/// Rejects a store whose restore was interrupted.
+pub(super) fn check_restored(disk: &dyn Disk, root: &Path) -> Result<(), LayoutError> {
+    if disk.modified_ms(&root.join(UNFINISHED_FILE)).is_err() {
+        return Ok(());
+    }
+    Err(LayoutError::Wrong {
+        path: root.to_owned(),
+        expected: "a complete store".to_owned(),
+        found: "an unfinished restore".to_owned(),
+        advice: "run `raptormq store restore` again",
+    })
+}
+
+pub(super) fn target<'a>(settings: &BrokerSettings, disk: &Arc<dyn Disk>, root: &'a Path) -> io::Result<Target<'a>> {
+    let url = settings.tier_url().ok_or_else(|| io::Error::other("tiered storage is off; set tieredStoreUrl"))?;
+    let endpoint = Some(settings.tier.endpoint.clone()).filter(|endpoint| !endpoint.is_empty());
+    let broker = &settings.broker;
+    let owner = Owner { cluster: broker.broker_cluster_name.clone(), broker_name: broker.broker_name.clone() };
+    Ok(Target { bucket: Bucket::open(&BucketOptions { url, endpoint })?, owner, disk: Arc::clone(disk), root })
+}
+
+pub(super) fn segment_bytes(settings: &BrokerSettings) -> usize {
+    (settings.tier.memory_limit_bytes / 2).min(256 << 20) as usize
+}
