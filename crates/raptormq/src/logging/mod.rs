@@ -105,12 +105,14 @@ pub(crate) fn start(destination: &Destination, default_level: &str) -> anyhow::R
 pub(crate) fn filter(default_level: &str) -> anyhow::Result<EnvFilter> {
     let level = std::env::var("ROCKETMQ_LOG_LEVEL").or_else(|_| std::env::var("RUST_LOG"));
     let level = level.unwrap_or_else(|_| default_level.into());
-    let filter = EnvFilter::builder().parse(&level).map_err(|reason| {
+    let mut filter = EnvFilter::builder().parse(&level).map_err(|reason| {
         anyhow::anyhow!("ROCKETMQ_LOG_LEVEL={level}: {reason}; expected error, warn, info, debug, or CRATE=LEVEL,LEVEL")
     })?;
     // openraft logs an error for every call to a member that is down. DLedger groups and controllers already log what
-    // operators need.
-    let filter = if level.contains("openraft") { filter } else { filter.add_directive("openraft=off".parse()?) };
+    // operators need. So does tiered storage, whereas object_store logs each retry during an outage.
+    for library in ["openraft", "object_store"].into_iter().filter(|library| !level.contains(library)) {
+        filter = filter.add_directive(format!("{library}=off").parse()?);
+    }
     Ok(filter.add_directive(format!("{TERMINAL}=warn").parse()?))
 }
 

@@ -1,0 +1,147 @@
+//! Classifies failed requests, and words them for an operator.
+//!
+//! The errors of `object_store` are never displayed, because they can quote a response that has credentials.
+
+use std::error::Error as StdError;
+use std::io;
+use std::time::Duration;
+
+use object_store::client::HttpError;
+
+use super::Operation;
+use super::transport::Rejection;
+use crate::{Error, ErrorKind};
+
+/// Why a request failed.
+#[derive(Debug)]
+pub(super) enum Failure {
+    NotFound,
+    AlreadyExists,
+    TooLong {
+        bytes: u64,
+        bytes_max: u64,
+    },
+    TooShort,
+    InvalidName,
+    Rejected(Rejection),
+    /// A mistake of the operator, with its remedy.
+    Misconfigured(String),
+    /// An error of the network or the file system.
+    Io(String),
+    Timeout(Duration),
+    Closed,
+    Injected(ErrorKind),
+    Unexplained,
+}
+
+impl Failure {
+    pub(super) fn of_file(error: &io::Error) -> Failure {
+        use io::ErrorKind::{NotADirectory, PermissionDenied, ReadOnlyFilesystem, Unsupported};
+        match error.kind() {
+            PermissionDenied | ReadOnlyFilesystem | NotADirectory | Unsupported => Failure::Misconfigured(format!(
+                "{error}; the broker's user must be able to read, write and create hard links there"
+            )),
+            _ => Failure::Io(error.to_string()),
+        }
+    }
+
+    pub(super) fn into_error(self, operation: Operation, url: &str, name: &str) -> Error {
+        let (kind, reason) = match self {
+            Failure::NotFound => (ErrorKind::NotFound, "the object does not exist".into()),
+            Failure::AlreadyExists => (ErrorKind::AlreadyExists, "the object exists already".into()),
+            Failure::TooLong { bytes, bytes_max } => {
+                (ErrorKind::Corrupt, format!("the object has {bytes} bytes, but at most {bytes_max} are expected"))
+            }
+            Failure::TooShort => (ErrorKind::Corrupt, "the object is shorter than expected".into()),
+            Failure::InvalidName => (ErrorKind::Corrupt, "this is not a valid name".into()),
+            Failure::Rejected(rejection) => {
+                let (kind, remedy) = remedy(&rejection, operation);
+                (kind, format!("{rejection}; {remedy}"))
+            }
+            Failure::Misconfigured(reason) => (ErrorKind::Misconfigured, reason),
+            Failure::Io(reason) => (ErrorKind::Unavailable, reason),
+            Failure::Timeout(limit) => (ErrorKind::Unavailable, format!("timed out after {} s", limit.as_secs())),
+            Failure::Closed => (ErrorKind::Unavailable, "tiered storage is shutting down".into()),
+            Failure::Injected(kind) => (kind, "injected fault".into()),
+            Failure::Unexplained => (ErrorKind::Unavailable, "the response is invalid or incomplete".into()),
+        };
+        let verb = match operation {
+            Operation::Get | Operation::Head => "read",
+            Operation::Put | Operation::Create => "write",
+            Operation::Delete | Operation::List => operation.name(),
+        };
+        Error::new(kind, format!("cannot {verb} {}/{name}: {reason}", url.trim_end_matches('/')))
+    }
+}
+
+impl From<object_store::Error> for Failure {
+    fn from(error: object_store::Error) -> Failure {
+        match error {
+            object_store::Error::NotFound { .. } => return Failure::NotFound,
+            object_store::Error::AlreadyExists { .. } => return Failure::AlreadyExists,
+            _ => {}
+        }
+        if let Some(rejection) = cause::<Rejection>(&error) {
+            Failure::Rejected(rejection.clone())
+        } else if let Some(http) = cause::<HttpError>(&error) {
+            match root_cause(http) {
+                reason if reason.contains("certificate") => Failure::Misconfigured(format!(
+                    "{reason}; check tieredStoreEndpoint, or set AWS_CA_BUNDLE to the certificate of the server's authority"
+                )),
+                reason => Failure::Io(reason),
+            }
+        } else if root_cause(&error).ends_with("(code: AccessDenied)") {
+            // A deletion has status 200 and a result for each object, whose type is private.
+            Failure::Rejected(Rejection { status: 403, code: "AccessDenied".into(), region: None })
+        } else {
+            cause::<io::Error>(&error).map_or(Failure::Unexplained, Failure::of_file)
+        }
+    }
+}
+
+fn causes<'a>(error: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
+    std::iter::successors(Some(error), |error| (*error).source())
+}
+
+fn cause<E: StdError + 'static>(error: &object_store::Error) -> Option<&E> {
+    causes(error).find_map(|error| error.downcast_ref())
+}
+
+/// The text of the innermost cause, which names no URL.
+pub(super) fn root_cause(error: &(dyn StdError + 'static)) -> String {
+    causes(error).last().unwrap_or(error).to_string()
+}
+
+fn remedy(rejection: &Rejection, operation: Operation) -> (ErrorKind, String) {
+    let remedy = match (rejection.status, rejection.code.as_str()) {
+        _ if rejection.is_transient() => return (ErrorKind::Unavailable, "the server is overloaded or failing".into()),
+        (416, _) => return (ErrorKind::Corrupt, "the object is shorter than expected".into()),
+        (_, "NoSuchBucket" | "InvalidBucketName") => "create the bucket, or correct tieredStoreUrl",
+        (301 | 307, _)
+        | (_, "AuthorizationHeaderMalformed" | "InvalidRegion" | "IllegalLocationConstraintException") => {
+            match &rejection.region {
+                Some(region) => return (ErrorKind::Misconfigured, format!("set AWS_REGION={region}")),
+                None => "check AWS_REGION and tieredStoreEndpoint",
+            }
+        }
+        (_, "InvalidAccessKeyId") => "correct AWS_ACCESS_KEY_ID",
+        (_, "SignatureDoesNotMatch") => "correct AWS_SECRET_ACCESS_KEY",
+        (_, "ExpiredToken" | "InvalidToken" | "InvalidTokenId") => "renew AWS_SESSION_TOKEN and restart the broker",
+        (_, "RequestTimeTooSkewed") => "correct the clock of this machine or of the server",
+        (_, "InvalidObjectState") => "restore the object, and remove the lifecycle rule that archived it",
+        (401 | 403, _) => match operation {
+            Operation::Get | Operation::Head => {
+                "grant s3:GetObject, and s3:ListBucket, without which a missing object is reported as forbidden"
+            }
+            Operation::Put | Operation::Create => "grant s3:PutObject",
+            Operation::Delete => "grant s3:DeleteObject",
+            Operation::List => "grant s3:ListBucket",
+        },
+        (400 | 501, _) if matches!(operation, Operation::Put | Operation::Create) => {
+            "the server must support If-None-Match; if it lacks CRC-64 checksums, set \
+             AWS_REQUEST_CHECKSUM_CALCULATION=when_required"
+        }
+        _ => "check that tieredStoreEndpoint is the S3 port of the server, and check AWS_REGION",
+    };
+    (ErrorKind::Misconfigured, remedy.into())
+}

@@ -1,0 +1,38 @@
+//! Tests what the server does, by writing an object that has no other use.
+
+use bytes::Bytes;
+
+use super::Bucket;
+use crate::{Error, ErrorKind, Result};
+
+impl Bucket {
+    /// The name of the object that the probes write.
+    pub const PROBE: &str = "probe";
+
+    /// Proves that the server rejects the creation of an object that exists. One that ignores `If-None-Match` would let
+    /// two masters overwrite each other's catalog entries.
+    pub async fn check_conditional_writes(&self) -> Result<()> {
+        for _ in 0..2 {
+            match self.create(Bucket::PROBE, content()).await {
+                Err(error) if error.kind == ErrorKind::AlreadyExists => return Ok(()),
+                result => result?,
+            }
+        }
+        let message = format!(
+            "the server of {} ignores If-None-Match, so it cannot keep two masters apart; upgrade it, or set \
+             tieredStoreUrl to a bucket that supports conditional writes",
+            self.url()
+        );
+        Err(Error::new(ErrorKind::Misconfigured, message))
+    }
+
+    /// The time by the clock of [`Object::modified_ms`](super::Object::modified_ms). It may be a second behind.
+    pub async fn server_time_ms(&self) -> Result<i64> {
+        self.put(Bucket::PROBE, content()).await?;
+        Ok(self.head(Bucket::PROBE).await?.modified_ms)
+    }
+}
+
+fn content() -> Vec<Bytes> {
+    vec![Bytes::from_static(b"RaptorMQ writes this object to test the server.\n")]
+}
