@@ -11,7 +11,7 @@ use super::Takeover;
 const NAMED_MAX: usize = 20;
 
 /// Each also counts with a suffix after a dot, as in `abort.bak` and `timerwheel.52`.
-const KNOWN: [&str; 19] = [
+const KNOWN: [&str; 20] = [
     "abort",
     "batchconsumequeue",
     "brokerIdentity",
@@ -29,6 +29,7 @@ const KNOWN: [&str; 19] = [
     "lock",
     "raptormq",
     "rocksdbstore",
+    "tiered_index_file",
     "timerlog",
     "timerwheel",
 ];

@@ -42,7 +42,8 @@ impl Target<'_> {
     pub(super) fn trust(&self, log: &Log, log_start: i64) -> Result<()> {
         let (disk, directory) = (&*self.disk, self.root.join(state::DIRECTORY));
         state::trust(disk, &directory, &log.catalog().read())?;
-        State { first_log_start: log_start, ..State::load(disk, &directory)?.unwrap_or_default() }
-            .save(disk, &directory)
+        let mut state = State::load(disk, &directory)?.unwrap_or_default();
+        state.first_log_start = log_start;
+        state.save(disk, &directory)
     }
 }
