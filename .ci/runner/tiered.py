@@ -111,15 +111,13 @@ class Tiered:
         until_delivered(f"{topic} is read {step}", is_read)
         self.check(found == expected, f"{topic} has other messages than were sent, {step}")
 
-    def check_unreadable(self, topic: str, offset: int, words: str) -> None:
-        """Pulls fail until one does so with these words."""
+    def check_unreadable(self, topic: str, offset: int, step: str) -> None:
+        """Later pulls meet a remembered failure, which must be an error too."""
+        results = [self.pull(topic, offset) for _ in range(3)]
+        self.check(all(isinstance(result, str) for result in results), f"a pull of {topic} at {offset} did not fail, {step}")
 
-        def is_explained() -> bool:
-            result = self.pull(topic, offset)
-            assert isinstance(result, str), f"{topic} at {offset} gave {len(result)} messages instead of an error"
-            return bool(re.search(words, result))
-
-        self.eventually(f"a pull fails with `{words}`", is_explained)
+    def log(self) -> str:
+        return "".join(path.read_text() for path in self.home.rglob("*.log"))
 
     def eventually(self, what: str, condition: Callable[[], object]) -> None:
         until(what, condition, interval_s=0.05)

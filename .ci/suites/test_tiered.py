@@ -31,7 +31,7 @@ def test_tiered_kit(job):
 
 
 @pytest.mark.interop
-@pytest.mark.job(cores=0.6, minutes=0.7, needs=[*NEEDS, "kits"])
+@pytest.mark.job(cores=0.6, minutes=0.4, needs=[*NEEDS, "kits"])
 def test_tiered_clients(job):
     """Real clients find messages that are only in the bucket, at a broker that was restored from it."""
     state = job.directory / "exchange"
@@ -86,7 +86,7 @@ def mqadmin(*words):
     return [RAPTORMQ, "admin", *words, "-n", NAMESRV]
 
 
-@pytest.mark.job(cores=0.2, minutes=1, needs=NEEDS)
+@pytest.mark.job(cores=0.2, minutes=0.4, needs=NEEDS)
 def test_tiered_faults(job):
     with tiered(job) as broker:
         outages(broker)
@@ -110,12 +110,12 @@ def outages(broker):
         start = len(broker.sent["Orders"])
         broker.send("Orders")
         check_outage(broker, outage, start)
-        broker.check_unreadable("Orders", 0, "SlowDown")
+        broker.check_unreadable("Orders", 0, "while the server responds with 503")
     broker.evict()
     broker.check(proxy.count(LIST) == listings, "a start listed the bucket")
 
     with proxy.fault(Effect.HANG):
-        broker.check_unreadable("Orders", 0, "not responding")
+        broker.check_unreadable("Orders", 0, "while the server hangs")
     broker.check_readable("Orders", "after the outages")
 
 
@@ -147,10 +147,11 @@ def damage(broker):
     broker.evict()
     (path,) = broker.objects_with(text)
     intact = broker.s3.call("GET", path)
-    for body, words in [(intact.replace(text, text.upper()), "corrupt"), (None, "does not exist")]:
+    for body, words in [(intact.replace(text, text.upper()), "is corrupt"), (None, "does not exist")]:
         broker.s3.call("PUT", path, body=body) if body else broker.s3.call("DELETE", path)
         broker.cluster.restart("a")
-        broker.check_unreadable("Orders", 0, words)
+        broker.check_unreadable("Orders", 0, "with a damaged object")
+        broker.eventually(f"the log says `{words}`", lambda words=words: words in broker.log())
         broker.check_readable("Orders", "next to a damaged object", offset)
         check = broker.tool("check")
         broker.check(check.status == 1 and path.rpartition("/")[2] in check.output, check.ending())
@@ -172,7 +173,7 @@ def wrong_settings(broker):
         ("create the bucket", {"tieredStoreUrl": f"s3://missing/{PREFIX}"}, {}),
         ("correct AWS_SECRET_ACCESS_KEY", unused, {"AWS_SECRET_ACCESS_KEY": "mistyped-secret-key"}),
         ("grant s3:PutObject", unused, read_only),
-        ("broker-a", {"brokerName": "broker-b"}, {}),
+        ("belongs to broker broker-a", {"brokerName": "broker-b"}, {}),
     ]:
         shutil.rmtree(broker.home / "store")
         broker.sent.clear()
@@ -185,14 +186,14 @@ def wrong_settings(broker):
         )
         count = len(broker.proxy.requests)
         until("the broker has retried", lambda count=count: len(broker.proxy.requests) > count + 3)
-        messages = [line for line in (broker.home / "stderr").read_text()[logged:].splitlines() if "tiered" in line]
+        messages = [line for line in (broker.home / "stderr").read_text()[logged:].splitlines() if "tiered storage" in line]
         broker.check(len(messages) == 1 and words in messages[0], f"expected one message with `{words}`: {messages}")
         broker.check(broker.log_start() == 0, f"{words}: a log file was deleted")
         broker.cluster.stop("a")
         broker.check(broker.s3.paths(BUCKET) == objects, f"{words}: the bucket has changed")
 
 
-@pytest.mark.job(cores=0.3, minutes=1, needs=NEEDS)
+@pytest.mark.job(cores=0.3, minutes=0.4, needs=NEEDS)
 def test_tiered_kills(job):
     """The broker is killed before and after each request of an upload and of a deletion."""
     with tiered(job) as broker:
