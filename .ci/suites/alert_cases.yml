@@ -98,3 +98,27 @@ tests:
       - expr: count by (broker_set) (ALERTS{alertname="RaptorMQUncleanElection", alertstate="firing"})
         eval_time: 20m
         exp_samples: [{labels: '{broker_set="first"}', value: 1}, {labels: '{broker_set="again"}', value: 1}]
+
+  - name: a lasting outage of the bucket and lasting read errors fire, short ones do not
+    interval: 1m
+    input_series:
+      - {series: 'raptormq_tiered_store_up{node_id="lasting"}', values: 1 0x9}
+      - {series: 'raptormq_tiered_store_up{node_id="short"}', values: 1 0 0 1x7}
+      - {series: 'raptormq_tiered_store_read_errors_total{node_id="lasting"}', values: 0+5x10}
+      - {series: 'raptormq_tiered_store_read_errors_total{node_id="short"}', values: 0 0 1x8}
+    promql_expr_test:
+      - expr: count by (node_id) (count_over_time(ALERTS{alertname=~"RaptorMQTiered.*", alertstate="firing"}[10m]))
+        eval_time: 10m
+        exp_samples: [{labels: '{node_id="lasting"}', value: 2}]
+
+  - name: an overdue upload fires, one that waits for a long interval does not
+    interval: 1m
+    input_series:
+      - {series: 'raptormq_tiered_store_lag_age_seconds{node_id="overdue"}', values: 0+60x25}
+      - {series: 'raptormq_tiered_store_upload_interval_seconds{node_id="overdue"}', values: 300x25}
+      - {series: 'raptormq_tiered_store_lag_age_seconds{node_id="waiting"}', values: 0+60x25}
+      - {series: 'raptormq_tiered_store_upload_interval_seconds{node_id="waiting"}', values: 3600x25}
+    promql_expr_test:
+      - expr: count by (node_id) (ALERTS{alertname="RaptorMQUploadBehind", alertstate="firing"})
+        eval_time: 25m
+        exp_samples: [{labels: '{node_id="overdue"}', value: 1}]

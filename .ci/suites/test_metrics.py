@@ -12,6 +12,7 @@ import pytest
 from launcher import TIMEOUT_S
 from runner import CACHE, INTEROP, RAPTORMQ, ROOT
 from runner.cluster import BROKER_A, NAMESRV, PORT_B, PORT_SLAVE, Cluster
+from runner.job import Job
 from runner.machine import until
 from runner.result import Failure
 
@@ -129,10 +130,23 @@ def check_pages(job):
     served = re.compile(r"^rocketmq_\w+", re.MULTILINE)
     eventually(job, "old names are missing", lambda: wanted - set(served.findall(get(job, f"{MASTER}/metrics/legacy"))))
     for path in ["metrics", "metrics/legacy"]:
-        (job.directory / "page").write_text(get(job, f"{MASTER}/{path}"))
-        lint = job.start("promtool", PROMTOOL, "check", "metrics", stdin=job.directory / "page").wait()
-        remarks = [line for line in lint.output.splitlines() if not re.search(INHERITED, line)]
-        job.check(lint.status in (0, 3) and not remarks, Failure(f"promtool on /{path}: {remarks}"))
+        lint_page(job, f"{MASTER}/{path}")
+
+
+def lint_page(job: Job, url: str) -> None:
+    (job.directory / "page").write_text(get(job, url))
+    lint = job.start("promtool", PROMTOOL, "check", "metrics", stdin=job.directory / "page").wait()
+    remarks = [line for line in lint.output.splitlines() if not re.search(INHERITED, line)]
+    job.check(lint.status in (0, 3) and not remarks, Failure(f"promtool on {url}: {remarks}"))
+
+
+def check_tiered_storage(job: Job, cluster: Cluster) -> None:
+    cluster.mqadmin("updateTopic", "-b", f"127.0.0.1:{PORT_B}", "-t", "Cold")
+    until("a message is sent", lambda: "SEND_OK" in cluster.mqadmin("sendMessage", "-t", "Cold", "-p", "body"))
+    size = r'rocketmq_storage_size_bytes\{.*storage_type="tiered".*topic="Cold".*\} [1-9]'
+    until("the topic has bytes in the bucket", lambda: re.search(size, get(job, f"{MEMBER}/metrics")) is not None)
+    wait_for_readyz(job, MEMBER, r"\[ok\] tier: \d+ bytes are not uploaded")
+    lint_page(job, f"{MEMBER}/metrics")
 
 
 def check_queries(job):
@@ -178,7 +192,8 @@ def test_metrics(job):
         slave = {"listenPort": PORT_SLAVE, "brokerId": 1, "brokerRole": "SLAVE", "haMaxGapNotInSync": 1000}
         cluster.broker("slave", **PROM, **slave, metricsPromExporterPort=5558, metricsLabel=r'odd:a"}\n\\b')
         group = {"enableDLegerCommitLog": "true", "dLegerGroup": "b", "dLegerPeers": "n0-127.0.0.1:20011", "dLegerSelfId": "n0"}
-        cluster.broker("b", **PROM, **group, brokerName="broker-b", listenPort=PORT_B, metricsPromExporterPort=5559)
+        tiered = {"tieredStoreUrl": f"file://{job.directory}//bucket", "tieredStoreUploadInterval": 1000}
+        cluster.broker("b", **PROM, **group, **tiered, brokerName="broker-b", listenPort=PORT_B, metricsPromExporterPort=5559)
         cluster.proxy("proxy", **PROXY_PROM)
         peers = {"controllerDLegerGroup": "controllers", "controllerDLegerPeers": "n0-127.0.0.1:9878"}
         cluster.controller("n0", **peers, metricsExporterType="PROM", metricsPromExporterPort=5561)
@@ -187,6 +202,7 @@ def test_metrics(job):
         start_prometheus(job, MASTER, SLAVE, MEMBER, PROXY, CONTROLLER)
         play(job)
         check_pages(job)
+        check_tiered_storage(job, cluster)
         check_queries(job)
         check_slave_lag(job, cluster)
 

@@ -10,7 +10,7 @@ groups:
           summary: "{{ $labels.instance }} does not respond to scrapes"
 
       - alert: RaptorMQBrokerNotReady
-        expr: raptormq_health_check{node_type="broker", check!~"io|tables"} == 0
+        expr: raptormq_health_check{node_type="broker", check!~"io|tables|tier"} == 0
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -117,7 +117,31 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node_id }} at {{ $labels.instance }} is low on disk space; above 85 % usage it deletes messages of any age"
+          summary: "{{ $labels.node_id }} at {{ $labels.instance }} is low on disk space; above 85 % usage it deletes messages of any age, unless they still have to be uploaded"
+
+      # An outage of the bucket fails no health check. Local files pile up until it ends.
+      - alert: RaptorMQTieredStoreDown
+        expr: raptormq_tiered_store_up == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node_id }} at {{ $labels.instance }} cannot use its bucket, and will reject sends once its disk is full; see /readyz for the reason"
+
+      # Messages wait for tieredStoreUploadInterval unless they fill a segment.
+      - alert: RaptorMQUploadBehind
+        expr: raptormq_tiered_store_lag_age_seconds - raptormq_tiered_store_upload_interval_seconds > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The upload of {{ $labels.node_id }} at {{ $labels.instance }} is {{ $value | humanizeDuration }} overdue"
+
+      # A single failed read does not fire it.
+      - alert: RaptorMQTieredReadsFailing
+        expr: increase(raptormq_tiered_store_read_errors_total[2m]) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node_id }} at {{ $labels.instance }} keeps failing to read messages from its bucket; see its log"
 
       - alert: RaptorMQSendsFailing
         expr: increase(raptormq_put_failures_total[5m]) > 0

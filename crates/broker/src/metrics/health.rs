@@ -28,6 +28,7 @@ pub(super) fn check(broker: &Broker, health: &mut Health) {
     ] {
         health.note(name, status, detail);
     }
+    super::tier::check(broker, health);
 }
 
 fn store(broker: &Broker) -> Finding {

@@ -15,6 +15,7 @@ pub(crate) mod runtime;
 mod server;
 pub(crate) mod status;
 mod store_times;
+pub(crate) mod tier;
 mod traffic;
 pub(crate) mod watchdog;
 
@@ -130,6 +131,7 @@ impl Source for Monitor {
             (true, server::connections),
             (config.enable_stats_metrics, server::tables_and_requests),
             (config.enable_message_store_metrics, server::store),
+            (true, tier::collect),
             (config.enable_message_store_metrics && is_master, deferred::timer),
             (config.enable_transaction_metrics && is_master, deferred::half_messages),
             (config.enable_pop_metrics && is_master, deferred::pops),

@@ -61,7 +61,7 @@ pub(crate) fn runtime_table(broker: &Broker) -> BTreeMap<String, String> {
     put("dispatchMaxBuffer", "0".to_owned());
     // Without a transient store pool, RocketMQ reports the maximum value.
     put("remainTransientStoreBufferNumbs", i32::MAX.to_string());
-    for (key, value) in broker.deferred.timer.status(now_ms) {
+    for (key, value) in broker.deferred.timer.status(now_ms).into_iter().chain(super::tier::runtime_entries(broker)) {
         put(key, value);
     }
     // RocketMQ reports -1 until the first message is stored.

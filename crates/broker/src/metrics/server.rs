@@ -40,7 +40,9 @@ pub(super) fn connections(broker: &Broker, out: &mut Snapshot) {
     broker.watchdog_sample.load().connections.iter().for_each(|connections| connections.collect(out));
 }
 
-const USED: Metric = Metric::gauge("rocketmq_storage_size", "Used space of the store's file system.").unit("bytes");
+pub(super) const USED: Metric =
+    Metric::gauge("rocketmq_storage_size", "Used space of the store's file system, or of a topic in tiered storage.")
+        .unit("bytes");
 const UNFLUSHED: Metric =
     Metric::gauge("rocketmq_storage_flush_behind_bytes", "Bytes written but not yet flushed.").unit("bytes");
 const UNDISPATCHED: Metric =
