@@ -117,7 +117,7 @@ pub use self::admin::IndexType;
 pub use self::admin::state;
 pub use self::admin::{
     AclConfig, AclInfo, Admin, HealthCheck, KeyQuery, KeyQueryResult, PolicyEntryInfo, PolicyInfo, PullFrom,
-    PullResult, PullStatus, QueueRange, QueueReset, TraceKind, TraceRecord, Track, TrackType, UserInfo,
+    PullResult, PullStatus, QueueRange, QueueReset, TopicStorage, TraceKind, TraceRecord, Track, TrackType, UserInfo,
 };
 pub use self::admin::{
     ClientRole, ControllerAdmin, ControllerMetadata, ElectedMaster, RoleChange, RolePlan, UserError,

@@ -25,6 +25,16 @@ pub struct HealthCheck {
     pub detail: String,
 }
 
+/// How a broker keeps the messages of one topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TopicStorage {
+    /// The topic's bytes in tiered storage; `None` if the broker has none.
+    pub tiered_bytes: Option<u64>,
+    /// The topic's attribute `reserve.time`, if it is in effect and limits retention.
+    pub reserve_time_ms: Option<u64>,
+}
+
 impl Admin {
     /// A broker's runtime statistics, by name.
     #[doc(alias = "fetchBrokerRuntimeStats")]
@@ -43,6 +53,14 @@ impl Admin {
             Some(HealthCheck { name: name.to_owned(), is_ok: status == "OK", detail: detail.to_owned() })
         };
         Ok(status.table.iter().filter_map(check).collect())
+    }
+
+    /// How a broker keeps a topic. RocketMQ and earlier versions of RaptorMQ report nothing.
+    pub async fn topic_storage(&self, address: &str, topic: &str) -> Result<TopicStorage> {
+        let request = Request::new(RequestCode::GET_BROKER_RUNTIME_INFO).field("storageOfTopic", topic);
+        let status: KVTable = self.fetch(address, request, "a status table").await?;
+        let number = |key| status.table.get(key)?.parse().ok();
+        Ok(TopicStorage { tiered_bytes: number("tieredStoreTopicBytes"), reserve_time_ms: number("reserveTimeMillis") })
     }
 
     /// The proxies that are connected to a broker, and the clients behind them.

@@ -37,7 +37,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::name_server::read_body;
 
 pub use self::acl::{AclConfig, AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
-pub use self::broker::HealthCheck;
+pub use self::broker::{HealthCheck, TopicStorage};
 pub use self::controller::{ControllerAdmin, ControllerMetadata, ElectedMaster};
 pub use self::find::{KeyQuery, KeyQueryResult};
 pub use self::message::{IndexType, PullFrom, PullResult, PullStatus, QueueRange};

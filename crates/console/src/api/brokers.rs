@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Rows;
 use crate::cluster::node::{Broker, Node};
+use crate::cluster::tier::TieredStorage;
 use crate::cluster::{Cluster, Server};
 use crate::failure::{Code, Errors, Result};
 use crate::http::call::Call;
@@ -64,6 +65,9 @@ pub(super) struct BrokerDetail {
     /// Null if the broker does not report its replication state, as RocketMQ 4.x does not.
     ha: Option<Replication>,
     disk: DiskUsage,
+    /// Present if the broker has tiered storage.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tier: Option<TieredStorage>,
     pools: Vec<ThreadPool>,
     errors: Errors,
 }
@@ -136,6 +140,7 @@ pub(super) async fn show(call: &Call, request: BrokerRequest) -> Result<Json<Bro
             consume_queue_bytes: entry_bytes,
             index_bytes: entry_bytes,
         },
+        tier: TieredStorage::of(node),
         pools: pools(node),
         errors,
     }))

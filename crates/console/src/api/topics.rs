@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use raptormq_client::TopicStorage;
 use raptormq_protocol::attributes::{self, LITE_EXPIRATION, LITE_EXPIRATION_MINUTES_MAX};
 use raptormq_protocol::body::TopicConfig;
+use raptormq_protocol::release;
 use raptormq_protocol::route::TopicRouteData;
 use serde::{Deserialize, Serialize};
 
@@ -57,6 +59,12 @@ struct TopicBroker {
     /// Present if the topic's lite topics expire.
     #[serde(skip_serializing_if = "Option::is_none")]
     lite_expiration_minutes: Option<i64>,
+    /// The topic's size in tiered storage. Present if the broker has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tiered_bytes: Option<u64>,
+    /// The attribute `reserve.time`. Present if it is in effect and limits retention.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reserve_time_ms: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -138,12 +146,27 @@ pub(super) async fn show(call: &Call, request: TopicRequest) -> Result<Json<Topi
         max_offset: offset.max_offset,
         last_produced: offset.last_update_timestamp.max(0),
     });
-    let brokers = servers.iter().filter_map(|server| on_broker(&route, &configs, server)).collect();
+    // Other brokers would compute their runtime statistics in vain.
+    let is_raptormq =
+        |server: &Server| snapshot.node(&server.address).is_ok_and(|node| node.text(release::VERSION_KEY).is_some());
+    let reporting: Vec<_> = responding.into_iter().filter(is_raptormq).collect();
+    let storages =
+        cluster.query_each(&reporting, &mut errors, |address| cluster.admin.topic_storage(address, name)).await;
+    let storage = |server| storages.iter().find(|(queried, _)| *queried == server).map(|(_, storage)| *storage);
+    let brokers = servers
+        .iter()
+        .filter_map(|server| on_broker(&route, &configs, server, storage(server).unwrap_or_default()))
+        .collect();
     Ok(Json(TopicDetail { topic, brokers, queues: queues.collect(), groups, errors }))
 }
 
 /// Prefers the broker's configuration to the route, which reflects a change slightly later.
-fn on_broker(route: &TopicRouteData, configs: &[(&Server, TopicConfig)], server: &Server) -> Option<TopicBroker> {
+fn on_broker(
+    route: &TopicRouteData,
+    configs: &[(&Server, TopicConfig)],
+    server: &Server,
+    storage: TopicStorage,
+) -> Option<TopicBroker> {
     let broker = route.broker_datas.iter().find(|broker| broker.broker_name == server.name)?;
     let routed = route.queue_datas.iter().find(|queues| queues.broker_name == server.name)?;
     let config = configs.iter().find(|(queried, _)| *queried == server).map(|(_, config)| config);
@@ -157,6 +180,8 @@ fn on_broker(route: &TopicRouteData, configs: &[(&Server, TopicConfig)], server:
         order: config.map(|config| config.order),
         message_type: config.map(|config| MessageType(topics::message_type(config))),
         lite_expiration_minutes: config.and_then(attributes::lite_expiration_minutes),
+        tiered_bytes: storage.tiered_bytes,
+        reserve_time_ms: storage.reserve_time_ms,
     })
 }
 

@@ -9,6 +9,7 @@ use super::controllers::{self, ControlledGroup, ControllerGroup};
 use super::node::Node;
 use super::replicas::{AckSettings, ReplicaGroup, State};
 use super::snapshot::{Group, Snapshot, Topic};
+use super::tier::TieredStorage;
 use crate::failure::{Reason, ServerError};
 use crate::files::settings::Monitor;
 
@@ -63,6 +64,9 @@ enum Kind {
     TooFewInSync,
     SingleCopy,
     UnsafeAcks,
+    TierFailure,
+    TierOutage,
+    TierLag,
 }
 
 #[derive(Serialize)]
@@ -180,7 +184,19 @@ fn of_broker(members: &[Node], all: &mut Vec<Finding>) {
         all.extend(
             node.text("storeFailure").map(|failure| Level::Critical.with_detail(Kind::StoreFailure, name, failure)),
         );
+        all.extend(of_tier(node));
     }
+}
+
+fn of_tier(node: &Node) -> Option<Finding> {
+    let (tier, name) = (TieredStorage::of(node)?, &node.server.name);
+    let finding = match (&tier.failure, &tier.outage) {
+        (Some(failure), _) => Level::Critical.with_detail(Kind::TierFailure, name, failure),
+        (_, Some(outage)) => Level::Warning.with_detail(Kind::TierOutage, name, outage),
+        _ if tier.late => Level::Warning.with_value(Kind::TierLag, name, tier.lag_bytes),
+        _ => return None,
+    };
+    Some(Finding { address: Some(node.server.address.clone()), ..finding })
 }
 
 fn of_replicas(group: &ReplicaGroup, all: &mut Vec<Finding>) {
@@ -335,6 +351,22 @@ mod tests {
             found,
             ["noMaster b null", "flushLag a 1610612736", "disk a 0.8", "slaveLag a 900000000", "versionSkew  null"]
         );
+    }
+
+    #[test]
+    fn tiered_storage_has_one_finding_and_a_lag_within_its_interval_has_none() {
+        let kind = |entry| {
+            let usual = [
+                ("tieredStoreUrl", "s3://b"),
+                ("tieredStoreLagMillis", "3000000"),
+                ("tieredStoreUploadIntervalMillis", "3600000"),
+            ];
+            to_json(&of_tier(&node("a", 0, &[&usual[..], &[entry]].concat())))["kind"].clone()
+        };
+        assert!(kind(("tieredStoreErrors", "3")).is_null());
+        assert_eq!(kind(("tieredStoreLagMillis", "4300000")), "tierLag");
+        assert_eq!(kind(("tieredStoreOutage", "timed out")), "tierOutage");
+        assert_eq!(kind(("tieredStoreFailure", "404 NoSuchBucket")), "tierFailure");
     }
 
     #[test]

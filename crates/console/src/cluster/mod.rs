@@ -19,6 +19,7 @@ pub(crate) mod sampler;
 pub(crate) mod snapshot;
 mod survey;
 mod tables;
+pub(crate) mod tier;
 pub(crate) mod topics;
 
 use std::collections::HashMap;

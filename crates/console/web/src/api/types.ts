@@ -68,7 +68,10 @@ export type FindingKind =
   | "noCandidate"
   | "tooFewInSync"
   | "singleCopy"
-  | "unsafeAcks";
+  | "unsafeAcks"
+  | "tierFailure"
+  | "tierOutage"
+  | "tierLag";
 export type FindingLevel = "critical" | "warning" | "info";
 export type ResendRoute = "retry" | "topic" | "direct";
 export type DeadLetterState = "open" | "resent" | "dismissed";
@@ -338,6 +341,7 @@ export interface Schemas {
   Subscribers: Subscribers;
   Subscription: Subscription;
   ThreadPool: ThreadPool;
+  TieredStorage: TieredStorage;
   Topic: Topic;
   TopicBroker: TopicBroker;
   TopicDetail: TopicDetail;
@@ -550,6 +554,10 @@ export interface BrokerDetail {
   runtime: {
     [k: string]: string;
   } | null;
+  /**
+   * Present if the broker has tiered storage.
+   */
+  tier?: TieredStorage | null;
 }
 export interface DiskUsage {
   commitLogBytes: number | null;
@@ -583,6 +591,45 @@ export interface ThreadPool {
   name: string;
   size: number;
   waitMs: number | null;
+}
+/**
+ * A broker's tiered storage.
+ */
+export interface TieredStorage {
+  /**
+   * The size of all segments.
+   */
+  bytes: number;
+  /**
+   * The number of errors since the broker started.
+   */
+  errors: number;
+  /**
+   * The current error, if it needs an operator.
+   */
+  failure: string | null;
+  /**
+   * The part of the commit log that is not uploaded.
+   */
+  lagBytes: number;
+  /**
+   * The age of the oldest record that is not uploaded.
+   */
+  lagMs: number;
+  /**
+   * Whether the upload is more than ten minutes overdue.
+   */
+  late: boolean;
+  /**
+   * The current error, if it may pass by itself.
+   */
+  outage: string | null;
+  segments: number;
+  /**
+   * Whether this broker uploads. Its slaves only read.
+   */
+  uploader: boolean;
+  url: string;
 }
 export interface BrokerGroupConfig {
   broker: string;
@@ -2253,6 +2300,14 @@ export interface TopicBroker {
   order: boolean | null;
   perm: number;
   readQueues: number;
+  /**
+   * The attribute `reserve.time`. Present if it is in effect and limits retention.
+   */
+  reserveTimeMs?: number | null;
+  /**
+   * The topic's size in tiered storage. Present if the broker has it.
+   */
+  tieredBytes?: number | null;
   writeQueues: number;
 }
 export interface TopicDetail {

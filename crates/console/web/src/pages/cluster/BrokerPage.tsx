@@ -1,13 +1,13 @@
 import { useLive } from "../../api/load";
-import type { BrokerDetail } from "../../api/types";
-import { bytes, duration, release, time } from "../../lib/format";
+import type { BrokerDetail, TieredStorage } from "../../api/types";
+import { bytes, count, duration, release, time, yesNo } from "../../lib/format";
 import { go, href } from "../../lib/router";
 import { t } from "../../lib/texts";
 import { Bars } from "../../ui/Bars";
 import { Chart, RangePicker, useSeries } from "../../ui/Chart";
 import { badge, numeric, text } from "../../ui/columns";
 import { Card, Facts, Page, Tabs } from "../../ui/layout";
-import { NumberValue, Loaded, UnknownValue } from "../../ui/status";
+import { NumberValue, Loaded, Notice, UnknownValue } from "../../ui/status";
 import { PairTable, Table } from "../../ui/Table";
 import { BrokerConfig } from "./BrokerConfig";
 import { brokerKey, brokerRole } from "./Brokers";
@@ -35,7 +35,7 @@ export function BrokerPage({ name: address }: { name: string }) {
   );
 }
 
-function Summary({ of: { broker, ha, disk, pools } }: { of: BrokerDetail }) {
+function Summary({ of: { broker, ha, disk, tier, pools } }: { of: BrokerDetail }) {
   const series = useSeries("broker", brokerKey(broker));
   const groups = useLive("replicas").data?.rows.filter((group) => group.name === broker.name) ?? [];
   const parts = ["totalBytes", "freeBytes", "commitLogBytes", "consumeQueueBytes", "indexBytes"] as const;
@@ -68,6 +68,7 @@ function Summary({ of: { broker, ha, disk, pools } }: { of: BrokerDetail }) {
           <Bars format={bytes} of={parts.map((part) => ({ name: t(`disk.${part}`), value: disk[part] }))} />
         </Card>
       </div>
+      {tier && <Tier of={tier} />}
       <ReplicaTable groups={groups} />
       <RangePicker />
       <div class="columns">
@@ -108,6 +109,27 @@ function Summary({ of: { broker, ha, disk, pools } }: { of: BrokerDetail }) {
           />
         )}
       </div>
+    </>
+  );
+}
+
+function Tier({ of: tier }: { of: TieredStorage }) {
+  const error = tier.failure ?? tier.outage;
+  return (
+    <>
+      {error && <Notice tone={tier.failure ? "bad" : "warn"}>{error}</Notice>}
+      <Card title="tier">
+        <Facts
+          of={{
+            "tier.url": tier.url,
+            "tier.uploader": yesNo(tier.uploader),
+            "tier.bytes": bytes(tier.bytes),
+            "tier.segments": count(tier.segments),
+            "tier.lag": `${bytes(tier.lagBytes)} (${duration(tier.lagMs)})`,
+            "tier.errors": count(tier.errors),
+          }}
+        />
+      </Card>
     </>
   );
 }

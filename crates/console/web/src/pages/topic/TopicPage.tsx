@@ -1,7 +1,7 @@
 import { Pencil, Trash2 } from "lucide";
 import { useLive } from "../../api/load";
 import type { TopicDetail } from "../../api/types";
-import { bytes, compact } from "../../lib/format";
+import { bytes, compact, duration } from "../../lib/format";
 import { t } from "../../lib/texts";
 import { Button } from "../../ui/Button";
 import { Chart, RangePicker, useSeries } from "../../ui/Chart";
@@ -26,6 +26,13 @@ const QUEUES: Column<TopicDetail["queues"][number]>[] = [
   numeric("maxOffset", (row) => row.maxOffset, 120),
   numeric("messages", (row) => row.maxOffset - row.minOffset, 120),
   moment("lastProduced", (row) => row.lastProduced),
+];
+const STORAGE: Column<TopicDetail["brokers"][number]>[] = [
+  text("broker", (row) => row.broker),
+  text("retention.time", (row) =>
+    typeof row.reserveTimeMs === "number" ? duration(row.reserveTimeMs) : t("retention.unlimited"),
+  ),
+  numeric("tier.bytes", (row) => row.tieredBytes ?? 0, 160, bytes),
 ];
 const ROUTES: Column<TopicDetail["brokers"][number]>[] = [
   text("broker", (row) => row.broker, 120),
@@ -96,8 +103,9 @@ function Actions({ of: { topic, brokers, groups } }: { of: TopicDetail }) {
   );
 }
 
-function Summary({ of: { topic, queues } }: { of: TopicDetail }) {
+function Summary({ of: { topic, brokers, queues } }: { of: TopicDetail }) {
   const series = useSeries("topic", topic.name);
+  const hasStorage = brokers.some((row) => (row.tieredBytes ?? row.reserveTimeMs) !== undefined);
   return (
     <>
       {topic.unread && (
@@ -134,6 +142,7 @@ function Summary({ of: { topic, queues } }: { of: TopicDetail }) {
         </Card>
       </div>
       {topic.type === "PRIORITY" && <Notice tone="info">{t("topic.priorities")}</Notice>}
+      {hasStorage && <Table titled name="retention" rows={brokers} columns={STORAGE} />}
       <Table titled name="queues" rows={queues} columns={QUEUES} />
     </>
   );
