@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 
 mod append_and_get;
+mod archive;
 mod batch_queue;
 mod check;
 mod clock_back;
