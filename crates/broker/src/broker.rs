@@ -14,10 +14,12 @@ use crate::lite::Lite;
 use crate::pop::Pops;
 use crate::stats::Stats;
 use crate::stats::stalls::StallSample;
+use crate::tiering::Tiering;
 
 /// One broker: the state of all its layers.
 pub struct Broker {
     pub(crate) core: Arc<Core>,
+    pub(crate) tiering: Arc<Tiering>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) consumers: Arc<Consumers>,
     pub(crate) deferred: Arc<Deferred>,

@@ -64,7 +64,9 @@ fn store_advice(error: &OpenError) -> String {
     match error {
         OpenError::Locked { .. } => format!("{error}; stop the broker that uses it, or set another storePathRootDir"),
         OpenError::Io { error, .. }
-            if error.get_ref().is_some_and(|inner| inner.is::<raptormq_controller::Error>()) =>
+            if error.get_ref().is_some_and(|inner| {
+                inner.is::<raptormq_controller::Error>() || inner.is::<raptormq_tier::Error>()
+            }) =>
         {
             error.to_string()
         }

@@ -29,6 +29,7 @@
 //! | `consume` | clients, filters, locks, pulls, long polling |
 //! | `stats` | counters and their samples |
 //! | `access` | permission checks |
+//! | `tiering` | tiered storage, retention per topic |
 //! | `core` | settings, clock, store, metadata, role |
 //! | `takeover` | checks and imports a RocketMQ 5 store |
 //! | `options` | converts settings into the options of other crates |
@@ -59,6 +60,7 @@ mod request;
 mod startup;
 mod stats;
 mod takeover;
+mod tiering;
 
 pub use broker::Broker;
 pub use consume::filter::sql;
@@ -68,4 +70,5 @@ pub use metadata::persister::KeptError;
 pub use preflight::dry_run::{DryRun, PortCheck, dry_run};
 pub use raptormq_metrics::Health;
 pub use startup::{RunningBroker, check, start, start_with};
+pub use takeover::bucket::restore_store;
 pub use takeover::import::{ImportError, ImportOptions, ImportReport, import_store};

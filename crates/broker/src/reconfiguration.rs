@@ -91,6 +91,7 @@ fn apply(broker: &Broker, new: BrokerSettings, store: StoreOptions) {
     broker.core.store.set_clean_options(store.clean);
     broker.core.slaves.set_options(ha::options(&new));
     broker.core.store.set_reads_ahead(new.store.data_read_ahead_enable);
+    broker.tiering.apply_settings(&new);
     broker.cluster.registrar.apply_settings(&new);
     if let Some(controlled) = broker.cluster.controlled() {
         controlled.apply_settings(&new);

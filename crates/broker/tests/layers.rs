@@ -12,6 +12,7 @@ const LAYERS: &[&str] = &[
     "options",
     "takeover",
     "core",
+    "tiering",
     "access",
     "stats",
     "consume",

@@ -50,7 +50,7 @@ pub(crate) struct State {
     /// Where the log ended when the store last became a master; `None` at a slave.
     pub(crate) master_from: Option<i64>,
     /// The deletions that the catalog does not have yet: topic, queue id and log end.
-    deletions: Vec<(String, Option<i32>, i64)>,
+    pub(crate) deletions: Vec<(String, Option<i32>, i64)>,
 }
 
 /// A place in the log, identified by the record before it.

@@ -44,10 +44,12 @@ use crate::group_state::queue_deletions::Deletions;
 use crate::lite::Lite;
 use crate::pop::Pops;
 use crate::stats::Stats;
+use crate::tiering::Tiering;
 
 /// The broker's relations with name servers and other brokers.
 pub(crate) struct Cluster {
     pub(crate) core: Arc<Core>,
+    pub(crate) tiering: Arc<Tiering>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) consumers: Arc<Consumers>,
     pub(crate) deferred: Arc<Deferred>,
@@ -67,6 +69,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub(crate) fn new(
         lite: Arc<Lite>,
+        tiering: Arc<Tiering>,
         registrar: Registrar,
         elected: Option<Arc<Elected>>,
         ha_tls: Option<Arc<HaTls>>,
@@ -80,6 +83,7 @@ impl Cluster {
             following: ha::following(&pops.core.settings()),
             pops,
             lite,
+            tiering,
             registrar,
             routes: Routes::default(),
             elected,

@@ -3,11 +3,14 @@
 use super::Cluster;
 use crate::consume::start_log;
 use crate::core::members::MASTER_ID;
+use crate::group_state::queue_deletions::Deletions;
 
 /// Begins a term. Nothing is copied from a master any more.
 pub(super) fn promote(cluster: &Cluster) {
     let core = &*cluster.core;
     cluster.stats.events.promoted(core);
+    // First, because it continues the queues that exist only in the bucket.
+    cluster.tiering.promote(|| cluster.deletions().map(Deletions::completed));
     // New messages will reuse the offsets after the ends of the queues.
     core.offsets.clamp_to(|topic, id| core.store.queue(topic, id).map_or(0, |queue| queue.max_offset()));
     start_log::restore(core);
@@ -41,6 +44,9 @@ pub(super) fn resume(cluster: &Cluster) {
 pub(super) fn demote(cluster: &Cluster, broker_id: i64) {
     assert_ne!(broker_id, MASTER_ID, "a slave cannot have the master's id");
     change(cluster, broker_id);
+    if let Some(tier) = cluster.tiering.tier() {
+        tier.demote();
+    }
 }
 
 fn change(cluster: &Cluster, broker_id: i64) {

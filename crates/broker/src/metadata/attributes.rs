@@ -9,6 +9,9 @@ use raptormq_protocol::attributes::{self as name, LITE, PRIORITY};
 
 use crate::base::failure::Failure;
 
+/// The topic attribute with the hours for which messages are kept.
+pub(crate) const RESERVE_TIME: &str = "reserve.time";
+
 /// The definition of an attribute.
 pub(crate) struct Attribute {
     pub(crate) name: &'static str,
@@ -41,7 +44,7 @@ pub(crate) const OF_TOPICS: &[Attribute] = &[
         MESSAGE_TYPE,
         Values::OneOf(&["UNSPECIFIED", "MIXED", "TRANSACTION", PRIORITY, "FIFO", "DELAY", LITE, "NORMAL"]),
     ),
-    Attribute::changeable("reserve.time", Values::Range(-1, i64::MAX)),
+    Attribute::changeable(RESERVE_TIME, Values::Range(-1, i64::MAX)),
     Attribute::changeable(name::LITE_EXPIRATION, Values::Range(-1, name::LITE_EXPIRATION_MINUTES_MAX)),
 ];
 

@@ -21,6 +21,7 @@ use raptormq_protocol::body::{
 use raptormq_remoting::{Acceptor, Client, ServerOptions};
 use raptormq_store::disk::Disk;
 use raptormq_store::{OpenError, QueueNameError, StoreOptions};
+use raptormq_tier::bucket::Bucket;
 
 use crate::cluster::elected::{controlled, dledger};
 use crate::cluster::ha_tls::HaTls;
@@ -34,6 +35,7 @@ use crate::metadata::persister::{KeptError, Persister, Table};
 use crate::metadata::topics::is_batch;
 use crate::options;
 use crate::pop::order::OrderTable;
+use crate::tiering;
 
 /// The result of all checks that need no lock and no port.
 pub(crate) struct Preflight {
@@ -61,6 +63,8 @@ pub(crate) struct LoadedState {
     pub(crate) access: Access,
     pub(crate) persister: Persister<SettingsChange>,
     pub(crate) store_options: StoreOptions,
+    /// `None` without tiered storage.
+    pub(crate) bucket: Option<Bucket>,
     pub(crate) topics: TopicConfigSerializeWrapper,
     pub(crate) filters: ConsumerFilterTable,
     pub(crate) groups: SubscriptionGroupWrapper,
@@ -126,6 +130,7 @@ impl LoadedState {
             access,
             persister,
             store_options,
+            bucket: tiering::options::bucket(settings, &**disk)?,
             topics,
             filters,
             groups,

@@ -39,6 +39,7 @@ use crate::metadata::topics::Topics;
 use crate::pop::{Pops, revive};
 use crate::preflight::{self, LaunchError, LoadedState};
 use crate::stats::Stats;
+use crate::tiering::Tiering;
 
 impl Broker {
     /// Opens the store and loads the persisted metadata. No port is open yet, and only the store's own threads run.
@@ -66,6 +67,7 @@ impl Broker {
             access,
             persister,
             store_options,
+            bucket,
             topics,
             filters,
             groups,
@@ -102,7 +104,12 @@ impl Broker {
         let transactions = Transactions::new(&store, &consumer_offsets)?;
         let topic_changes = watch::Sender::new(0);
         let registrar = Registrar::new(&settings, topic_changes.clone());
-        let opening = Opening { settings: &settings, store: &store, disk, broker_address: registrar.broker_addr() };
+        let opening = Opening {
+            settings: &settings,
+            store: &store,
+            disk: Arc::clone(&disk),
+            broker_address: registrar.broker_addr(),
+        };
         let member = match group {
             Some(group) => Some(dledger::open(opening, group, early_port)),
             None => settings.broker.enable_controller_mode.then(|| controlled::open(opening)),
@@ -132,6 +139,8 @@ impl Broker {
             quorum: ArcSwapOption::empty(),
             settings: SharedSettings::new(settings),
         });
+        let tiering = Tiering::open(&core, bucket, disk, registrar.broker_addr()).map_err(LaunchError::already_checked);
+        let tiering = Arc::new(tiering.inspect_err(|_| drop(core.store.close()))?);
         let consumers = Consumers::new(Arc::clone(&core), Arc::clone(&stats), filters, budget);
         let deferred = Arc::new(Deferred {
             core: Arc::clone(&core),
@@ -144,12 +153,13 @@ impl Broker {
         });
         let pops = Arc::new(Pops::new(Arc::clone(&deferred), order));
         let lite = Arc::new(Lite::new(Arc::clone(&pops)));
-        let cluster = Arc::new(Cluster::new(Arc::clone(&lite), registrar, elected, ha_tls));
+        let cluster = Arc::new(Cluster::new(Arc::clone(&lite), Arc::clone(&tiering), registrar, elected, ha_tls));
         if !core.is_slave() {
             start_log::restore(&core);
         }
         let broker = Arc::new_cyclic(|this| Broker {
             core,
+            tiering,
             stats,
             consumers,
             deferred,

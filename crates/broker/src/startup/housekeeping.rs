@@ -59,6 +59,7 @@ pub(super) fn run_housekeeping(broker: Arc<Broker>, client: Client, stop: onesho
                 access_control::reload_accounts(&broker.core)
             }));
         }
+        tokio::spawn(Arc::clone(&broker.tiering).follow_topics());
         tokio::spawn(address_server::run(Arc::clone(&broker.cluster)));
         let registering = tokio::spawn(registration::run(Arc::clone(&broker.cluster), client.clone()));
         tokio::spawn(membership::run(Arc::clone(&broker.cluster), client.clone()));

@@ -118,6 +118,9 @@ fn launch(
         let broker = Arc::clone(&broker);
         Thread::spawn("broker-housekeeping", move |stop| run_housekeeping(broker, client, stop))?
     };
+    if let Some(tier) = broker.tiering.tier() {
+        tier.start().map_err(|source| LaunchError::thread("broker-tier", source))?;
+    }
     monitor.serving(&broker, server.probe());
     Ok(RunningBroker {
         broker_addr: broker.cluster.registrar.broker_addr(),
@@ -215,12 +218,16 @@ impl RunningBroker {
         // Let the slaves receive all acknowledged messages, unless they are far behind.
         let caught_up = self.broker.core.slaves.caught_up(self.broker.core.store.log_max_offset());
         let _ = tokio::time::timeout(CATCH_UP_MAX, caught_up).await;
+        let last_upload_end = self.broker.tiering.last_upload_end();
         self.replication.end().await;
         // Close the store first, so that every delivery that the delay offsets cover is on disk.
         close_store(&self.broker);
         pop::worker::commit(&self.broker.pops, pop::worker::safe_end(&self.broker.core));
         self.broker.core.persister.stop();
         self.persister.end().await;
+        if let Some(tier) = self.broker.tiering.tier() {
+            tier.shutdown(last_upload_end).await;
+        }
     }
 }
 
@@ -249,6 +256,9 @@ impl Drop for RunningBroker {
         self.broker.deferred.alarm.stop();
         self.broker.core.persister.stop();
         self.broker.deferred.timer.alarm.stop();
+        if let Some(tier) = self.broker.tiering.tier() {
+            tier.stop();
+        }
         // Wait for their last writes, so that no file reappears after the caller removes the store directory.
         for thread in [&self.persister, &self.timer] {
             if thread.handle.lock().take().is_some_and(|handle| handle.join().is_err()) {

@@ -87,7 +87,7 @@ impl Master {
             UploadOptions { log_end, complete_ms, memory_bytes, skips_damage: options.deletes_unuploaded };
         let uploaded = upload(store, &mut session.log, &session.shared.bucket, &upload_options)?;
         session.shared.report.lock().uploaded_bytes += uploaded.bytes;
-        if let Some(gap) = uploaded.gap.filter(|gap| gap.start > 0) {
+        if let Some(gap) = uploaded.gap.filter(|gap| gap.end > session.shared.local.state().first_log_start) {
             tracing::warn!(
                 ?gap,
                 "this range of the commit log was deleted before it was uploaded; its messages are lost"
@@ -198,7 +198,8 @@ fn commit_deletions(session: &mut Session) -> Result<()> {
     Ok(())
 }
 
-fn segment_bytes(memory_bytes: usize) -> usize {
+/// The share of the memory limit for building a segment.
+pub(crate) fn segment_bytes(memory_bytes: usize) -> usize {
     (memory_bytes / 2).min(SEGMENT_BYTES_MAX)
 }
 

@@ -62,7 +62,7 @@ impl Table {
     const PERIODIC: [Table; 5] =
         [Table::DeletedTopics, Table::Offsets, Table::DelayOffsets, Table::Filters, Table::OrderInfo];
 
-    fn file_name(self) -> &'static str {
+    pub(crate) fn file_name(self) -> &'static str {
         match self {
             Table::DeletedTopics => "deletedTopics.json",
             Table::Topics => "topics.json",

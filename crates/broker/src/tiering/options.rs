@@ -1,0 +1,51 @@
+//! Converts the settings of tiered storage, and checks them against the store.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use raptormq_config::{BrokerSettings, TierConfig};
+use raptormq_store::disk::Disk;
+use raptormq_store::{LayoutError, OpenError};
+use raptormq_tier::bucket::{Bucket, BucketOptions};
+use raptormq_tier::{Error, TierOptions, state};
+
+use crate::error::StartError;
+
+pub(super) const HOUR_MS: i64 = 3_600_000;
+
+/// The bucket, if tiered storage is on. Sends no request, and changes no file.
+pub(crate) fn bucket(settings: &BrokerSettings, disk: &dyn Disk) -> Result<Option<Bucket>, StartError> {
+    let path = Path::new(&settings.store.store_path_root_dir).join(state::DIRECTORY);
+    let Some(url) = settings.tier_url() else {
+        // If the directory cannot be listed, opening the store gives the better error.
+        if disk.list(&path).unwrap_or_default().is_empty() {
+            return Ok(None);
+        }
+        let error = LayoutError::Wrong {
+            path,
+            expected: "tiered storage to be on, because this store has used it".to_owned(),
+            found: "it off, so consumers would skip the messages that exist only in the bucket".to_owned(),
+            advice: "set tieredStoreUrl again, or remove this directory to give up those messages",
+        };
+        return Err(OpenError::from(error).into());
+    };
+    let endpoint = Some(settings.tier.endpoint.clone()).filter(|endpoint| !endpoint.is_empty());
+    let opened = state::check(disk, &path).and_then(|()| Bucket::open(&BucketOptions { url, endpoint }));
+    opened.map(Some).map_err(|error| start_error(settings, error))
+}
+
+pub(super) fn tier_options(config: &TierConfig) -> TierOptions {
+    let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+    TierOptions {
+        upload_interval: Duration::from_millis(config.upload_interval_ms),
+        memory_bytes: usize::try_from(config.memory_limit_bytes).unwrap_or(usize::MAX),
+        reclaim_delay_ms: signed(config.reclaim_delay_ms),
+        default_reserved_ms: signed(config.file_reserved_time).saturating_mul(HOUR_MS),
+        deletes_unuploaded: config.delete_unuploaded,
+    }
+}
+
+pub(super) fn start_error(settings: &BrokerSettings, error: Error) -> StartError {
+    OpenError::Io { root: settings.store.store_path_root_dir.as_str().into(), error: io::Error::from(error) }.into()
+}
