@@ -121,7 +121,7 @@ impl LocalCopy {
         let capacity = (2 * len + ENTRY_BYTES_MIN + GROWTH_BYTES).next_power_of_two();
         let grown = self.grow_spare(capacity);
         let Some(spare) = self.spare.as_ref().filter(|spare| spare.content.len() >= len) else { return grown };
-        // In this order, a file that has a snapshot also has a durable name.
+        // The previous process may have been killed just after it had created the file.
         self.disk.sync_folder(&self.directory)?;
         spare.content.write_at(0, snapshot)?;
         spare.content.sync()?;
@@ -145,7 +145,13 @@ impl LocalCopy {
         let path = self.directory.join(format!("{NAME_PREFIX}{}", self.next_number));
         self.next_number = self.next_number.wrapping_add(1);
         self.disk.create_folder(&self.directory)?;
-        self.spare = Some(File { content: self.disk.create(&path, capacity, Space::Reserved)?, path });
+        let content = self.disk.create(&path, capacity, Space::Reserved)?;
+        if let Err(error) = content.sync().and_then(|()| self.disk.sync_folder(&self.directory)) {
+            // Its name or length may never become durable. If this fails too, the next attempt removes it.
+            let _ = self.disk.remove(&path);
+            return Err(error);
+        }
+        self.spare = Some(File { content, path });
         let is_used = |path: &Path| self.active.iter().chain(&self.spare).any(|file| file.path == path);
         let mut unused = list(&*self.disk, &self.directory)?.into_iter().filter(|(_, path)| !is_used(path));
         unused.try_for_each(|(_, path)| self.disk.remove(&path))

@@ -18,6 +18,8 @@ mod queues;
 mod segments;
 mod snapshot;
 mod state;
+#[cfg(test)]
+mod tests;
 
 pub use change::{Change, Deletion, Progress};
 pub use frame::Owner;

@@ -32,6 +32,12 @@ pub struct Catalog {
 }
 
 impl Catalog {
+    /// An empty catalog with a smaller budget for marks.
+    #[cfg(test)]
+    pub(crate) fn with_marks_max(marks_max: usize) -> Catalog {
+        Catalog { queues: Queues { marks_max, ..Queues::default() }, ..Catalog::default() }
+    }
+
     /// The number of entries applied.
     pub fn version(&self) -> u64 {
         self.version

@@ -22,7 +22,7 @@ use super::history::{History, encode_entry};
 use super::local::LocalCopy;
 use super::{Catalog, Change, Owner};
 use crate::bucket::Bucket;
-use crate::segment::ObjectId;
+use crate::segment::{self, ObjectId};
 use crate::{Error, ErrorKind, Result};
 
 /// How often a takeover tries the next number, if the previous master keeps taking it.
@@ -139,6 +139,9 @@ impl Log {
     /// Tries the next number, and returns whether the entry got it.
     fn append(&mut self, changes: &[Change]) -> Result<bool> {
         self.expect_empty()?;
+        if self.version() == 0 {
+            self.expect_no_segments()?;
+        }
         let frame = self.next_entry(changes)?;
         let number = frame.position.version + 1;
         self.pending = Some(frame.clone());
@@ -150,6 +153,18 @@ impl Log {
             self.settle()?;
         }
         Ok(self.own_version == number)
+    }
+
+    /// A new catalog would overwrite the segments of one that was lost, or delete them as orphans.
+    fn expect_no_segments(&self) -> Result<()> {
+        let mut count = 0_u64;
+        self.bucket.block_on(self.bucket.list(segment::DIRECTORY, &mut |_| count += 1))?;
+        if count == 0 {
+            return Ok(());
+        }
+        let url = self.bucket.url();
+        let remedy = "restore its directory catalog, or set tieredStoreUrl to an empty prefix";
+        Err(Error::new(ErrorKind::Foreign, format!("{url} has {count} segments but no catalog; {remedy}")))
     }
 
     fn next_entry(&self, changes: &[Change]) -> Result<Frame> {
