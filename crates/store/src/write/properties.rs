@@ -98,6 +98,18 @@ impl<'a> DispatchProperties<'a> {
         Tags::Hash(self.tags.map_or(0, hash::java_hash))
     }
 
+    /// The number of messages in a record of a batch queue; `None` if the record is not a batch.
+    #[inline(always)]
+    pub fn batch_count(&self) -> Option<i16> {
+        self.inner_count?.parse().ok().filter(|count| *count > 0)
+    }
+
+    /// The hashes under which the index has a record if tags are indexed; `topic_hash` is that of `topic#`.
+    pub fn index_hashes(&self, topic_hash: i32, mut each: impl FnMut(i32)) {
+        self.key_hashes(topic_hash, &mut each);
+        self.tag_hash(topic_hash).into_iter().for_each(each);
+    }
+
     /// The hashes of `topic#unique key` and of `topic#key` for each key; `topic_hash` is that of `topic#`.
     #[inline(always)]
     pub(crate) fn key_hashes(&self, topic_hash: i32, mut each: impl FnMut(i32)) {

@@ -1,15 +1,32 @@
 //! A segment is an immutable object with the records of one range of the commit log, sorted by topic, queue and offset.
 //!
 //! It has three parts: blocks of records, a lookup table from keys and log offsets to blocks, and a directory of the
-//! blocks. Each block, each page of the table and the directory has its own checksum.
+//! blocks. Each block, each page of the table and the directory has its own checksum. The directory ends with a footer
+//! that repeats the catalog's entry, so that an object can be read without the catalog.
 
+mod builder;
+mod directory;
+mod footer;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
 use std::ops::Range;
 
-use bytes::Bytes;
+use raptormq_protocol::message::record::RecordHead;
 use raptormq_store::QueueType;
 use smol_str::SmolStr;
 
-use crate::Result;
+pub use builder::{Builder, Built};
+pub use directory::Directory;
+pub use footer::FOOTER_BYTES;
+pub use table::Key;
+
+use crate::{Error, ErrorKind, Result};
+
+/// The directory of the segments in the bucket.
+pub const DIRECTORY: &str = "segments";
 
 /// Identifies an object. Only the writer of a generation creates objects with it, so ids are never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -84,68 +101,61 @@ pub struct Block {
     pub crc: u32,
 }
 
-/// The blocks of a segment, by queue.
-#[derive(Debug)]
-pub struct Directory {}
+impl ObjectId {
+    /// The id in the name of an object, whatever its directory and extension.
+    pub fn in_name(name: &str) -> Option<ObjectId> {
+        let (generation, number) = name.rsplit('/').next()?.split('.').next()?.split_once('-')?;
+        Some(ObjectId { generation: generation.parse().ok()?, number: number.parse().ok()? })
+    }
 
-/// What the lookup table can find.
-#[derive(Clone, Copy, Debug)]
-pub enum Key<'a> {
-    /// The record at this log offset.
-    LogOffset(i64),
-    /// The records with a key, a unique key or an indexed tag, as the store's index has them.
-    Index {
-        /// The topic.
-        topic: &'a str,
-        /// The key.
-        key: &'a str,
-    },
+    /// The name of the segment with this id.
+    pub fn segment_name(self) -> String {
+        format!("{DIRECTORY}/{self}")
+    }
 }
 
-/// Builds a segment in memory.
-pub struct Builder {}
+impl fmt::Display for ObjectId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:010}-{:010}", self.generation, self.number)
+    }
+}
 
-/// A segment that is ready for upload.
-pub struct Built {
-    /// Its entry for the catalog.
-    pub segment: Segment,
-    /// Its runs, by topic and queue.
-    pub runs: Vec<Run>,
-    /// The bytes of the object.
-    pub parts: Vec<Bytes>,
+impl Fingerprint {
+    /// The fingerprint of the record at a log offset.
+    pub fn of(log_offset: i64, record: &[u8]) -> Fingerprint {
+        Fingerprint { log_offset, crc: crc32fast::hash(record) }
+    }
 }
 
 impl Segment {
-    /// The name of the object, in the directory `segments`.
-    pub fn name(&self) -> String { todo!() }
-    /// The range of the object with the page of the lookup table for a key.
-    pub fn page_of(&self, _key: Key<'_>) -> Range<u64> { todo!() }
-    /// Verifies that page, and returns the numbers of the blocks that may have the key.
-    pub fn find_in_page(&self, _page: &[u8], _key: Key<'_>) -> Result<Vec<usize>> { todo!() }
+    /// The name of the object.
+    pub fn name(&self) -> String {
+        self.id.segment_name()
+    }
+
     /// Verifies the checksum of a block.
-    pub fn verify_block(&self, _block: &Block, _bytes: &[u8]) -> Result<()> { todo!() }
+    pub fn verify_block(&self, block: &Block, bytes: &[u8]) -> Result<()> {
+        if bytes.len() as u64 == block.range.end - block.range.start && crc32fast::hash(bytes) == block.crc {
+            return Ok(());
+        }
+        Err(self.corrupt(format_args!("wrong checksum of the block at byte {}", block.range.start)))
+    }
+
+    fn corrupt(&self, reason: impl fmt::Display) -> Error {
+        Error::new(ErrorKind::Corrupt, format!("the object {} is corrupt: {reason}", self.name()))
+    }
 }
 
-impl Directory {
-    /// Verifies and decodes the bytes from `segment.directory_at` on.
-    pub fn decode(_segment: &Segment, _bytes: &[u8]) -> Result<Directory> { todo!() }
-    /// All blocks, by number.
-    pub fn blocks(&self) -> &[Block] { todo!() }
-    /// Each run with the numbers of its blocks, by topic and queue.
-    pub fn runs(&self) -> &[(Run, Range<usize>)] { todo!() }
-    /// The run of a queue, with the numbers of its blocks.
-    pub fn run(&self, _topic: &str, _queue_id: i32) -> Option<&(Run, Range<usize>)> { todo!() }
-    /// The memory that it uses.
-    pub fn memory_bytes(&self) -> usize { todo!() }
-}
-
-impl Builder {
-    /// Starts a segment that will have about this many bytes.
-    pub fn new(_capacity: usize) -> Builder { todo!() }
-    /// Starts the next queue. Queues must be added by topic and id.
-    pub fn begin_queue(&mut self, _topic: &str, _queue_id: i32, _queue_type: QueueType) { todo!() }
-    /// Adds the queue's next record.
-    pub fn push(&mut self, _record: &[u8]) -> Result<()> { todo!() }
-    /// Completes the segment; `None` if it has no record.
-    pub fn finish(self, _id: ObjectId, _log: Range<i64>, _last_record: Option<Fingerprint>) -> Option<Built> { todo!() }
+/// Splits a block into its records. The iterator ends after an error.
+pub fn records(mut block: &[u8]) -> impl Iterator<Item = Result<&[u8]>> {
+    std::iter::from_fn(move || {
+        let rest = Some(std::mem::take(&mut block)).filter(|rest| !rest.is_empty())?;
+        Some(match RecordHead::read(rest) {
+            RecordHead::Record(size) if size <= rest.len() => {
+                block = &rest[size..];
+                Ok(&rest[..size])
+            }
+            _ => Err(Error::new(ErrorKind::Corrupt, "a block of a segment has an invalid record header")),
+        })
+    })
 }

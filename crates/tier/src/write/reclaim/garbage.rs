@@ -1,0 +1,110 @@
+//! Deletes objects: those that the catalog has dropped, and orphans, which a failure left before they were committed.
+
+use foldhash::HashSet;
+
+use super::ReclaimOptions;
+use super::expiry::{Retention, ServerClock};
+use crate::Result;
+use crate::bucket::{Bucket, Object};
+use crate::catalog::{Catalog, Change, Log, metadata_name};
+use crate::segment::{self, ObjectId};
+
+/// How long garbage remains for slaves and reads that still use it, unless the reclaim delay is shorter.
+const GRACE_MS: i64 = 60_000;
+/// The time from a takeover to the first listing, unless the reclaim delay is shorter.
+const FIRST_SWEEP_MS: i64 = 600_000;
+/// The shortest time before any listing.
+const SWEEP_INTERVAL_MS_MIN: i64 = 60_000;
+/// Objects that one step deletes.
+const STEP_COUNT: usize = 256;
+/// Orphans that one listing collects.
+const ORPHAN_COUNT_MAX: usize = 10_000;
+
+/// The objects that are waiting for deletion.
+#[derive(Default)]
+pub(super) struct Collector {
+    /// The catalog's garbage at `garbage_ms`.
+    garbage: Vec<String>,
+    garbage_ms: i64,
+    orphans: Vec<String>,
+    /// When to list the bucket next.
+    sweep_ms: Option<i64>,
+    clock: ServerClock,
+}
+
+impl Collector {
+    /// Returns whether there was any work. What fails is postponed, so that it does not block other work.
+    pub(super) fn step(&mut self, log: &mut Log, bucket: &Bucket, options: &ReclaimOptions) -> Result<bool> {
+        let ReclaimOptions { now_ms, delay_ms, .. } = *options;
+        if self.garbage.is_empty() {
+            (self.garbage, self.garbage_ms) = (log.catalog().read().garbage().to_vec(), now_ms);
+        } else if now_ms.saturating_sub(self.garbage_ms) >= GRACE_MS.min(delay_ms) {
+            let names = delete_some(bucket, &mut self.garbage)?;
+            log.commit(vec![Change::Purge(names)])?;
+            return Ok(true);
+        }
+        if !self.orphans.is_empty() {
+            return delete_some(bucket, &mut self.orphans).map(|_| true);
+        }
+
+        let soon_ms = now_ms.saturating_add(delay_ms.clamp(SWEEP_INTERVAL_MS_MIN, FIRST_SWEEP_MS));
+        if now_ms < *self.sweep_ms.get_or_insert(soon_ms) {
+            return Ok(false);
+        }
+        self.sweep_ms = Some(soon_ms);
+        log.refresh()?;
+        self.release_set_aside(log, bucket, options)?;
+        self.orphans = find_orphans(log, bucket)?;
+        if self.orphans.len() < ORPHAN_COUNT_MAX {
+            self.sweep_ms = Some(soon_ms.max(now_ms.saturating_add(delay_ms)));
+        }
+        Ok(true)
+    }
+
+    /// Turns the set-aside segments that have expired into orphans.
+    fn release_set_aside(&mut self, log: &mut Log, bucket: &Bucket, options: &ReclaimOptions) -> Result<()> {
+        let ends: Vec<(String, i64)> = {
+            let catalog = log.catalog().read();
+            let retention = Retention::new(&catalog, options);
+            catalog.set_aside().iter().map(|segment| (segment.name(), retention.end_of_any(segment))).collect()
+        };
+        let now_ms = self.clock.now_ms(bucket, options.now_ms, ends.iter().map(|(_, end_ms)| *end_ms))?;
+        let names: Vec<_> = ends.into_iter().filter(|(_, end_ms)| *end_ms <= now_ms).map(|(name, _)| name).collect();
+        if names.is_empty() { Ok(()) } else { log.commit(vec![Change::Purge(names)]) }
+    }
+}
+
+/// Deletes the last few objects of a list, and returns their names. An error clears the list.
+fn delete_some(bucket: &Bucket, names: &mut Vec<String>) -> Result<Vec<String>> {
+    let some = names.split_off(names.len().saturating_sub(STEP_COUNT));
+    bucket.block_on(bucket.delete_all(some.clone())).inspect_err(|_| names.clear())?;
+    Ok(some)
+}
+
+/// Lists the objects that no entry of the catalog names, or ever will. No commit's outcome may be unknown.
+fn find_orphans(log: &mut Log, bucket: &Bucket) -> Result<Vec<String>> {
+    let (next_id, used) = (log.next_id(), used_ids(&log.catalog().read()));
+    let mut orphans = Vec::new();
+    let mut visit = |Object { name, .. }| {
+        let is_orphan = ObjectId::in_name(&name).is_some_and(|id| {
+            id < next_id && !used.contains(&id) && (name == id.segment_name() || name == metadata_name(id))
+        });
+        if is_orphan && orphans.len() < ORPHAN_COUNT_MAX {
+            orphans.push(name);
+        }
+    };
+    for directory in [segment::DIRECTORY, "metadata"] {
+        bucket.block_on(bucket.list(directory, &mut visit))?;
+    }
+    if !orphans.is_empty() {
+        // Only a successful commit proves that the catalog is current.
+        log.commit(vec![Change::Purge(Vec::new())])?;
+    }
+    Ok(orphans)
+}
+
+fn used_ids(catalog: &Catalog) -> HashSet<ObjectId> {
+    let segments = catalog.segments().iter().chain(catalog.set_aside()).map(|segment| segment.id);
+    let garbage = catalog.garbage().iter().filter_map(|name| ObjectId::in_name(name));
+    segments.chain(garbage).chain(catalog.metadata().map(|(id, _)| id)).collect()
+}

@@ -1,0 +1,185 @@
+//! Reclaims the space of expired and deleted messages, in steps that are short enough to run between uploads.
+//!
+//! Half of the reclaim delay is for dead runs to wait, so that one rewrite removes many. The other half limits the time
+//! that a merged segment spans, since a run expires only with its last message.
+
+mod expiry;
+mod garbage;
+mod merge;
+mod rewrite;
+
+use foldhash::{HashMap, HashSet};
+
+use self::expiry::{Retention, ServerClock};
+use self::garbage::Collector;
+use self::rewrite::Input;
+use crate::bucket::Bucket;
+use crate::catalog::{Catalog, Change, Log};
+use crate::segment::{ObjectId, Segment};
+use crate::{Error, ErrorKind, Result};
+
+/// Deletions and failures make a segment's directory be read at most this often in one reclaim delay.
+const READS_PER_DELAY: i64 = 8;
+/// The shortest wait after a failure, and for a server's clock, which may count whole seconds.
+const RETRY_MS: i64 = 1000;
+/// If the clock goes back by more than this, the schedule is discarded.
+const CLOCK_STEP_MS_MAX: i64 = 60_000;
+
+/// The time and the settings for one step.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReclaimOptions {
+    /// The broker's time.
+    pub(crate) now_ms: i64,
+    /// The retention of topics without `reserve.time`.
+    pub(crate) default_reserved_ms: i64,
+    /// Dead bytes leave the bucket within about this time.
+    pub(crate) delay_ms: i64,
+    /// The memory for a segment.
+    pub(crate) memory_bytes: usize,
+}
+
+/// Remembers when each segment needs attention. It starts by reading each directory once.
+#[derive(Default)]
+pub(crate) struct Reclaimer {
+    schedules: HashMap<ObjectId, Schedule>,
+    /// What the schedules were made for; `None` before the first step.
+    basis: Option<Basis>,
+    /// While the basis is unchanged, no segment needs attention before this time.
+    idle_until_ms: i64,
+    last_step_ms: i64,
+    clock: ServerClock,
+    collector: Collector,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Basis {
+    version: u64,
+    /// Changes whenever messages may die earlier than was scheduled.
+    rules: (u64, i64, i64),
+}
+
+#[derive(Clone, Copy)]
+struct Schedule {
+    /// When to read the directory next.
+    due_ms: i64,
+    /// When it was last read.
+    read_ms: i64,
+    /// The last time at which the segment is known to have had no deleted run.
+    intact_ms: i64,
+    is_mergeable: bool,
+}
+
+impl Reclaimer {
+    /// Does the most urgent piece of work, and returns whether there was any. After an error of the kinds `Corrupt` and
+    /// `NotFound`, the next steps go on with other segments.
+    pub(crate) fn step(&mut self, log: &mut Log, bucket: &Bucket, options: &ReclaimOptions) -> Result<bool> {
+        if options.now_ms < self.last_step_ms.saturating_sub(CLOCK_STEP_MS_MAX) {
+            *self = Reclaimer::default();
+        }
+        self.update_schedules(&log.catalog().read(), options);
+        self.last_step_ms = options.now_ms;
+        Ok(self.collector.step(log, bucket, options)?
+            || (options.now_ms >= self.idle_until_ms && self.step_segments(log, bucket, options)?))
+    }
+
+    fn update_schedules(&mut self, catalog: &Catalog, options: &ReclaimOptions) {
+        let rules = (catalog.shortenings(), options.default_reserved_ms, options.delay_ms);
+        let basis = Basis { version: catalog.version(), rules };
+        let previous = self.basis.replace(basis);
+        if previous == Some(basis) {
+            return;
+        }
+        self.idle_until_ms = i64::MIN;
+        let shortest_ms = Retention::new(catalog, options).shortest_ms();
+        for segment in catalog.segments() {
+            let schedule = self.schedules.entry(segment.id).or_insert_with(|| {
+                // Only the segment's own time survives a restart. One that this master wrote need not be read back.
+                let (due_ms, intact_ms) = match previous {
+                    None => (i64::MIN, segment.last_ms.min(options.now_ms)),
+                    Some(_) => (segment.first_ms.saturating_add(shortest_ms), self.last_step_ms),
+                };
+                Schedule { due_ms, read_ms: intact_ms, intact_ms, is_mergeable: true }
+            });
+            if previous.is_some_and(|previous| previous.rules != rules) {
+                let soon_ms = schedule.read_ms.saturating_add(options.delay_ms / READS_PER_DELAY);
+                schedule.due_ms = schedule.due_ms.min(soon_ms);
+            }
+        }
+        if self.schedules.len() > catalog.segments().len() {
+            let ids: HashSet<ObjectId> = catalog.segments().iter().map(|segment| segment.id).collect();
+            self.schedules.retain(|id, _| ids.contains(id));
+        }
+    }
+
+    fn step_segments(&mut self, log: &mut Log, bucket: &Bucket, options: &ReclaimOptions) -> Result<bool> {
+        let catalog = log.catalog().read();
+        let due_ms = |segment: &Segment| self.schedules[&segment.id].due_ms;
+        if let Some(segment) = catalog.segments().iter().find(|segment| due_ms(segment) <= options.now_ms).cloned() {
+            drop(catalog);
+            let result = self.reclaim(log, bucket, &segment, options);
+            if result.as_ref().is_err_and(is_damage) {
+                let schedule = self.schedule(&segment);
+                schedule.due_ms = options.now_ms.saturating_add(RETRY_MS.max(options.delay_ms / READS_PER_DELAY));
+                (schedule.read_ms, schedule.is_mergeable) = (options.now_ms, false);
+            }
+            return result.map(|()| true);
+        }
+
+        let segments = merge::select(catalog.segments(), options, |id| self.schedules[&id].is_mergeable).to_vec();
+        if segments.is_empty() {
+            self.idle_until_ms = catalog.segments().iter().map(due_ms).min().unwrap_or(i64::MAX);
+            return Ok(false);
+        }
+        drop(catalog);
+        let result = merge::merge(log, bucket, &segments, options.memory_bytes);
+        if result.as_ref().is_err_and(is_damage) {
+            segments.iter().for_each(|segment| self.schedule(segment).is_mergeable = false);
+        }
+        result.map(|()| true)
+    }
+
+    /// Reads a segment's directory, and then removes it, rewrites it, or schedules it again.
+    fn reclaim(&mut self, log: &mut Log, bucket: &Bucket, segment: &Segment, options: &ReclaimOptions) -> Result<()> {
+        let mut input = match Input::open(bucket, segment) {
+            Err(error) if is_damage(&error) => {
+                let end_ms = Retention::new(&log.catalog().read(), options).end_of_any(segment);
+                if end_ms > self.clock.now_ms(bucket, options.now_ms, [end_ms])? {
+                    return Err(error);
+                }
+                return log.commit(vec![Change::Replace { old: vec![segment.id], new: None, dropped: Vec::new() }]);
+            }
+            opened => opened?,
+        };
+        let intact_ms = self.schedule(segment).intact_ms;
+        let deaths = Retention::new(&log.catalog().read(), options).deaths(segment, input.runs(), intact_ms);
+        let now_ms = self.clock.now_ms(bucket, options.now_ms, deaths.expiries())?;
+        let due_ms = deaths.due_ms(options.delay_ms / 2);
+        if due_ms <= now_ms || deaths.is_all_deleted() {
+            input.retain(|index, _| !deaths.is_dead(index, now_ms));
+            return rewrite::replace(log, bucket, vec![input], options.memory_bytes);
+        }
+
+        let mut wait_ms = due_ms.saturating_sub(now_ms);
+        if now_ms < options.now_ms {
+            wait_ms = wait_ms.max(RETRY_MS);
+        }
+        if deaths.depends_on_earlier_segments {
+            wait_ms = wait_ms.min(options.delay_ms.max(RETRY_MS));
+        }
+        let schedule = self.schedule(segment);
+        (schedule.due_ms, schedule.read_ms) = (options.now_ms.saturating_add(wait_ms), options.now_ms);
+        if !deaths.has_deleted() {
+            schedule.intact_ms = options.now_ms;
+        }
+        Ok(())
+    }
+
+    fn schedule(&mut self, segment: &Segment) -> &mut Schedule {
+        self.schedules.get_mut(&segment.id).expect("each step first schedules every segment")
+    }
+}
+
+/// Whether an error concerns one object, so that a retry would fail again.
+fn is_damage(error: &Error) -> bool {
+    matches!(error.kind, ErrorKind::Corrupt | ErrorKind::NotFound)
+}

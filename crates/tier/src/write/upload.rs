@@ -1,0 +1,147 @@
+//! Uploads the next range of the commit log.
+
+use std::io;
+use std::ops::Range;
+
+use raptormq_store::{ReadError, Store};
+
+use super::scan::{Position, QueueRecords, Scan, damaged_message};
+use super::{put_segment, unreadable_log};
+use crate::bucket::Bucket;
+use crate::catalog::{Change, Deletion, Log, Progress};
+use crate::segment::{Builder, Built};
+use crate::{Error, ErrorKind, Result};
+
+/// Queue entries that are read at once.
+const ENTRY_COUNT: usize = 4096;
+
+/// What to upload.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct UploadOptions {
+    /// The log is confirmed and flushed up to here.
+    pub(crate) log_end: i64,
+    /// When `log_end` was read.
+    pub(crate) complete_ms: i64,
+    /// The memory for the segment. Only a segment of one record may need more.
+    pub(crate) memory_bytes: usize,
+    /// Whether to skip a message whose record is damaged, instead of stopping before it.
+    pub(crate) skips_damage: bool,
+}
+
+/// The result of an upload.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Uploaded {
+    /// The progress before and after it. If the range is empty, nothing was committed.
+    pub(crate) log: Range<i64>,
+    /// The length of the object; 0 if the range had nothing to upload.
+    pub(crate) bytes: u64,
+    /// The part of the range that was not in the local log.
+    pub(crate) gap: Option<Range<i64>>,
+    /// Bytes of the range that were skipped as damaged.
+    pub(crate) damaged_bytes: u64,
+    /// Whether it reached [`UploadOptions::log_end`], which it cannot if that is within a record.
+    pub(crate) is_complete: bool,
+}
+
+/// Uploads at most one segment, and commits it with the new progress.
+pub(crate) fn upload(store: &Store, log: &mut Log, bucket: &Bucket, options: &UploadOptions) -> Result<Uploaded> {
+    let previous = log.catalog().read().progress();
+    let start = previous.log_offset.max(store.log_min_offset());
+    // Records are compared with their queues.
+    let end = options.log_end.min(store.watermarks().dispatched.value());
+    let scan = Scan::read(store, start..end, options)?;
+    let mut uploaded = Uploaded {
+        log: previous.log_offset..scan.end,
+        bytes: 0,
+        gap: Some(previous.log_offset..start).filter(|gap| !gap.is_empty()),
+        damaged_bytes: scan.damaged_bytes,
+        is_complete: scan.end >= options.log_end,
+    };
+    if uploaded.log.is_empty() {
+        return Ok(uploaded);
+    }
+
+    let mut builder = Builder::new(scan.record_bytes);
+    let mut queues = Vec::new();
+    for records in scan.queues() {
+        uploaded.damaged_bytes += add_queue(store, &scan, records, &mut builder, options.skips_damage)?;
+        queues.push(records.queue.clone());
+    }
+    // Otherwise records would have been taken for those of deleted queues.
+    if store.log_min_offset() > start {
+        return Err(unreadable_log(start, ReadError::NotThere(start)));
+    }
+    let last_ms = scan.last.map_or(i64::MIN, |(_, stored_ms)| stored_ms);
+    let complete_ms = if uploaded.is_complete { options.complete_ms } else { last_ms.min(options.complete_ms) };
+    let progress = Progress {
+        log_offset: scan.end,
+        last_record: scan.last.map(|(fingerprint, _)| fingerprint).or(previous.last_record),
+        complete_ms: complete_ms.max(previous.complete_ms),
+    };
+    drop(scan);
+
+    let mut changes = Vec::new();
+    let built = builder.finish(log.next_id(), start..progress.log_offset, progress.last_record);
+    if let Some(Built { segment, runs, parts }) = built {
+        put_segment(bucket, &segment, parts)?;
+        uploaded.bytes = segment.bytes;
+        changes.push(Change::Add(segment, runs));
+        // A queue that replaces one of these has no record in this range.
+        let log_end = progress.log_offset;
+        changes.extend(queues.iter().filter(|queue| queue.is_deleted()).map(|queue| {
+            Change::Delete(Deletion { topic: queue.topic.clone(), queue_id: Some(queue.queue_id), log_end })
+        }));
+    }
+    changes.push(Change::Advance(progress));
+    log.commit(changes)?;
+    Ok(uploaded)
+}
+
+/// Adds the records to which the queue refers; the others belong to a deleted queue or to a transaction that was not
+/// committed. Returns the bytes that were skipped as damaged.
+fn add_queue(
+    store: &Store,
+    scan: &Scan,
+    records: &QueueRecords,
+    builder: &mut Builder,
+    skips_damage: bool,
+) -> Result<u64> {
+    let queue = &records.queue;
+    builder.begin_queue(&queue.topic, queue.queue_id, queue.queue_type);
+    let (mut rest, mut count, mut damaged_bytes) = (&records.positions[..], ENTRY_COUNT, 0);
+    while let Some(first) = rest.first() {
+        let entries = store.local_entries(queue, offsets_of(scan, *first).0, count.min(rest.len()));
+        // Its files may be gone, or be those of its successor.
+        if queue.is_deleted() {
+            break;
+        }
+        let entries = entries.map_err(|error| unreadable_queue(records, &error))?;
+        let mut matched = 0;
+        for (entry, position) in entries.iter().zip(rest) {
+            if entry.is_blank() || entry.log_offset != offsets_of(scan, *position).1 {
+                break;
+            }
+            match builder.push(scan.record(*position)) {
+                Ok(()) => {}
+                Err(_) if skips_damage => damaged_bytes += u64::from(entry.size.unsigned_abs()),
+                Err(error) => return Err(damaged_message(entry.log_offset, error)),
+            }
+            matched += 1;
+        }
+        // A record of a deleted queue is usually followed by more.
+        count = if matched == 0 { 1 } else { ENTRY_COUNT };
+        rest = &rest[matched.max(1)..];
+    }
+    Ok(damaged_bytes)
+}
+
+/// The queue offset and the log offset in a record's header.
+#[inline]
+fn offsets_of(scan: &Scan, position: Position) -> (i64, i64) {
+    let field = |at: usize| scan.record(position).get(at..)?.first_chunk().copied().map(i64::from_be_bytes);
+    field(20).zip(field(28)).unwrap_or((-1, -1))
+}
+
+fn unreadable_queue(records: &QueueRecords, error: &io::Error) -> Error {
+    Error::new(ErrorKind::Local, format!("cannot read the consume queue {:?}: {error}", records.queue))
+}
