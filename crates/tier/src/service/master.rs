@@ -199,7 +199,7 @@ fn commit_deletions(session: &mut Session) -> Result<()> {
 }
 
 /// The share of the memory limit for building a segment.
-pub(crate) fn segment_bytes(memory_bytes: usize) -> usize {
+pub fn segment_bytes(memory_bytes: usize) -> usize {
     (memory_bytes / 2).min(SEGMENT_BYTES_MAX)
 }
 

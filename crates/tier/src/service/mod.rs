@@ -27,6 +27,7 @@ use tokio::sync::watch;
 
 use self::archive::VerifiedArchive;
 use self::local::Local;
+pub use self::master::segment_bytes;
 use self::shared::{Shared, Stop};
 pub use self::status::Status;
 use self::worker::Worker;
