@@ -14,6 +14,7 @@ macro_rules! say {
 mod account;
 pub(crate) mod admin;
 pub(crate) mod bench;
+mod check_bucket;
 pub(crate) mod classes;
 mod cluster;
 pub(crate) mod controllers;

@@ -14,9 +14,9 @@ use raptormq_store::{Finding, LayoutError, Offline, OpenError, QueueEntry, Store
 use crate::argv::Invocation;
 
 /// Exit status when the directory cannot be read.
-const EXIT_UNREADABLE: u8 = 2;
+pub(super) const EXIT_UNREADABLE: u8 = 2;
 /// Maximum number of findings to print.
-const FINDINGS_MAX: u64 = 1_000;
+pub(super) const FINDINGS_MAX: u64 = 1_000;
 
 /// Inspects or converts the store directory of a stopped broker.
 #[derive(clap::Parser)]
@@ -27,10 +27,13 @@ struct Options {
 
 #[derive(clap::Subcommand)]
 enum Action {
-    /// Check every record, queue entry and index entry; exit with 1 if there are violations
+    /// Check every record, queue entry and index entry, or a bucket; exit with 1 if there are violations
+    #[command(mut_arg("path", |path| path.required(false).required_unless_present("source")))]
     Check {
         #[command(flatten)]
-        store: StoreLocation,
+        store: Option<StoreLocation>,
+        #[command(flatten)]
+        bucket: super::check_bucket::CheckBucket,
     },
     /// Convert a RocketMQ DLedger store into a new, regular store
     Convert {
@@ -84,7 +87,11 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         Err(status) => return status,
     };
     match &options.action {
-        Action::Check { store } => read(&invocation, store, check),
+        Action::Check { store, bucket } => {
+            let local = store.as_ref().map_or(ExitCode::SUCCESS, |store| read(&invocation, store, check));
+            let remote = bucket.run(&invocation, store.is_some());
+            if local == ExitCode::SUCCESS { remote } else { local }
+        }
         Action::Convert { store, convert } => {
             read(&invocation, store, |opened, out| convert.run(opened, &store.path, out).map(|()| ExitCode::SUCCESS))
         }
@@ -180,7 +187,11 @@ fn print_summary(summary: &Summary, out: &mut impl Write) -> std::io::Result<()>
     let stop =
         if summary.was_clean { "in order" } else { "not in order, or a broker is running: the abort file exists" };
     writeln!(out, "stopped   {stop}")?;
-    match summary.violation_count {
+    print_result(summary.violation_count, out)
+}
+
+pub(super) fn print_result(violation_count: u64, out: &mut impl Write) -> std::io::Result<()> {
+    match violation_count {
         0 => writeln!(out, "result    nothing wrong"),
         1 => writeln!(out, "result    1 violation"),
         count => writeln!(out, "result    {count} violations"),

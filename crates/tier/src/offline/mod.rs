@@ -1,5 +1,6 @@
 //! Tools that run without a broker.
 
+pub mod check;
 pub mod import;
 pub mod restore;
 mod target;
