@@ -99,6 +99,22 @@ fn the_doctor_reports_problems_of_the_configuration_and_the_machine() {
 }
 
 #[test]
+fn the_doctor_examines_the_bucket_of_a_stopped_and_of_a_running_broker() {
+    let home = tempfile::tempdir().unwrap();
+    let (home, bucket) = (home.path(), home.path().join("bucket"));
+    configure(home, &format!("brokerIP1=127.0.0.1\ntieredStoreUrl=file://{}", bucket.display()));
+    finding(home, "FAIL  tiered storage", "mount its file system");
+    fs::create_dir(&bucket).unwrap();
+    finding(home, "ok    tiered storage", "has 0 segments");
+    fs::remove_dir(&bucket).expect("the doctor writes nothing");
+
+    let _server = broker(home);
+    finding(home, "FAIL  health: tier", "mount its file system");
+    fs::create_dir(&bucket).unwrap();
+    finding(home, "ok    health: tier", "are not uploaded to file://");
+}
+
+#[test]
 fn a_bundle_has_no_secret_and_is_written_although_a_broker_is_silent() {
     let (home, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (home, (_cluster, namesrv)) = (home.path(), standalone(elsewhere.path()));

@@ -2,8 +2,8 @@
 //! to fix each.
 //!
 //! It loads the settings and runs the [`preflight`] checks as `mqbroker` does, inspects the [`host`], and queries the
-//! [`running`] broker and the [`network`]. [`controllers`] has the checks of controller mode, and examines a
-//! controller's file. Nothing is changed.
+//! [`running`] broker, the [`network`] and the bucket of the [`tier`]. [`controllers`] has the checks of controller mode,
+//! and examines a controller's file. Nothing is changed.
 
 mod controllers;
 mod host;
@@ -11,6 +11,7 @@ mod network;
 mod preflight;
 mod report;
 mod running;
+mod tier;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -93,6 +94,11 @@ async fn examine(report: &mut Report, options: &Options, invocation: &Invocation
     let running = Running::find(settings, invocation).await;
     preflight::examine(report, &target, running.as_ref().map(|running| &running.settings));
     running.iter().for_each(|running| running.report(report, &target));
+    if running.is_none()
+        && let Some(finding) = tier::examine(&target).await
+    {
+        report.add("tiered storage", finding);
+    }
     host::limits(report, settings);
     report.add("clock", host::clock(settings));
     network::examine(report, &target, invocation, running.is_some()).await;

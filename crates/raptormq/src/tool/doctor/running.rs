@@ -7,9 +7,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use raptormq_client::{Admin, HealthCheck};
 use raptormq_config::{BrokerSettings, Properties};
 
-use super::Target;
 use super::network::{self, bound_ip};
 use super::report::{Finding, Report};
+use super::{Target, tier};
 use crate::argv::Invocation;
 use crate::tool::shell::quoted;
 
@@ -30,6 +30,8 @@ pub(super) struct Running {
     /// The examined settings, with the [`RESOURCE_KEYS`] that the broker reports.
     pub(super) settings: BrokerSettings,
     health: raptormq_client::Result<Vec<HealthCheck>>,
+    /// Why the bucket is unreachable. This fails no health check.
+    tier_outage: Option<String>,
 }
 
 impl Running {
@@ -66,7 +68,8 @@ impl Running {
             Err(error) if error.code().is_some() => settings.clone(),
             _ => return None,
         };
-        Some(Running { settings, health: admin.health_checks(address).await })
+        let tier_outage = admin.runtime_info(address).await.ok().and_then(|mut all| all.remove("tieredStoreOutage"));
+        Some(Running { settings, health: admin.health_checks(address).await, tier_outage })
     }
 
     pub(super) fn report(&self, report: &mut Report, target: &Target) {
@@ -94,15 +97,17 @@ impl Running {
 
     fn finding(&self, check: &HealthCheck) -> Finding {
         let text = format!("{}: {}", check.name, check.detail);
-        if check.is_ok {
-            return Finding::Ok(text);
-        }
         let log = quoted(format!("{}/logs/rocketmqlogs/broker.log", self.settings.environment().home));
         let hint = match check.name.as_str() {
             "replication" => "  # master and slave need the same haSharedSecret and haTlsMode",
             _ => "",
         };
-        Finding::Failure(text, format!("grep -E ' (WARN|ERROR) ' {log} | tail{hint}"))
+        let command = format!("grep -E ' (WARN|ERROR) ' {log} | tail{hint}");
+        match &self.tier_outage {
+            _ if !check.is_ok => Finding::Failure(text, command),
+            Some(_) if check.name == "tier" => tier::outage(&text, command),
+            _ => Finding::Ok(text),
+        }
     }
 }
 
