@@ -93,7 +93,8 @@ struct Scan<'a> {
     checkpoints: Checkpoints<'a>,
 }
 
-/// Converts the RocksDB state and the tiered messages in the store of a stopped broker.
+/// Converts the RocksDB state and the tiered messages in the store of a stopped broker. If it has such messages,
+/// this must not be called on a runtime's thread.
 pub fn import_store(
     settings: &BrokerSettings,
     import: ImportOptions,

@@ -8,7 +8,7 @@ use raptormq_store::disk::{Entry, LogFile, Space, Usage};
 use super::*;
 
 /// The real disk, until it has created, replaced or removed a number of files. Then the process is as good as dead.
-struct DyingDisk(AtomicI64);
+pub(super) struct DyingDisk(pub(super) AtomicI64);
 
 impl DyingDisk {
     fn change(&self) -> io::Result<RealDisk> {

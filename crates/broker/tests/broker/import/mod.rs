@@ -5,6 +5,7 @@
 
 mod faults;
 mod history;
+mod tier;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -69,7 +70,8 @@ impl JavaStore {
     fn try_import(&self, disk: Arc<dyn Disk>, change: impl FnOnce(&mut ImportOptions)) -> Result<String, String> {
         let mut options = ImportOptions::default();
         change(&mut options);
-        let imported = import_store(&self.settings, options, disk, self.clock.clone());
+        let import = || import_store(&self.settings, options, disk, self.clock.clone());
+        let imported = std::thread::scope(|scope| scope.spawn(import).join()).unwrap();
         imported.map(|report| report.to_string()).map_err(|error| error.to_string())
     }
 
