@@ -40,6 +40,7 @@ mod settings;
 mod support;
 mod sync_flush;
 mod takeover;
+mod tiered;
 mod timer;
 mod transactions;
 mod users;

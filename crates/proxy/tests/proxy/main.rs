@@ -19,5 +19,6 @@ mod sessions;
 mod signatures;
 mod stopping;
 mod support;
+mod tiered;
 mod transactions;
 mod transport;

@@ -21,13 +21,13 @@ use raptormq_store::clock::ManualClock;
 
 use crate::support::*;
 
-const INVISIBLE_MS: i64 = 10_000;
+pub(crate) const INVISIBLE_MS: i64 = 10_000;
 const DAY_MS: i64 = 86_400_000;
-const RETRY: &str = "%RETRY%g_T";
+pub(crate) const RETRY: &str = "%RETRY%g_T";
 const TIMER: &str = "rmq_sys_wheel_timer";
 
 /// Shortens the revive and flush intervals, so that a checkpoint is written to the log as soon as the clock advances.
-fn quick(settings: &mut BrokerSettings) {
+pub(crate) fn quick(settings: &mut BrokerSettings) {
     settings.broker.revive_interval = 10;
     settings.broker.flush_consumer_offset_interval = 10;
     settings.store.flush_interval_commit_log = 50;
@@ -42,7 +42,7 @@ struct Popper {
 
 /// A message that was popped.
 #[derive(Clone, Debug)]
-struct PoppedMessage {
+pub(crate) struct PoppedMessage {
     body: String,
     topic: &'static str,
     queue_id: i32,
@@ -50,7 +50,7 @@ struct PoppedMessage {
     handle: String,
 }
 
-fn wanted(count: i32) -> PopMessageRequestHeader<'static> {
+pub(crate) fn wanted(count: i32) -> PopMessageRequestHeader<'static> {
     let usual = PopMessageRequestHeader::default();
     PopMessageRequestHeader {
         consumer_group: "g",
@@ -63,7 +63,7 @@ fn wanted(count: i32) -> PopMessageRequestHeader<'static> {
 }
 
 /// Pops, and makes receipt handles as clients do.
-async fn pop(peer: &Peer, header: PopMessageRequestHeader<'_>) -> Vec<PoppedMessage> {
+pub(crate) async fn pop(peer: &Peer, header: PopMessageRequestHeader<'_>) -> Vec<PoppedMessage> {
     let response = peer.get(RequestCode::POP_MESSAGE, &header).await;
     assert!([ResponseCode::SUCCESS, ResponseCode::POLLING_TIMEOUT].contains(&response.code), "{response:?}");
     let said: PopMessageResponseHeader<'_> = response.header().unwrap();
@@ -88,14 +88,14 @@ async fn pop(peer: &Peer, header: PopMessageRequestHeader<'_>) -> Vec<PoppedMess
 }
 
 /// The bodies, sorted and separated by spaces.
-fn names(all: &[PoppedMessage]) -> String {
+pub(crate) fn names(all: &[PoppedMessage]) -> String {
     let mut bodies: Vec<&str> = all.iter().map(|got| &*got.body).collect();
     bodies.sort_unstable();
     bodies.join(" ")
 }
 
 impl PoppedMessage {
-    fn header(&self, invisible_time: Option<i64>) -> AckMessageRequestHeader<'_> {
+    pub(crate) fn header(&self, invisible_time: Option<i64>) -> AckMessageRequestHeader<'_> {
         let PoppedMessage { topic, queue_id, offset, .. } = *self;
         AckMessageRequestHeader {
             consumer_group: "g",

@@ -1,0 +1,114 @@
+//! Expired and deleted messages are unreadable at once, wherever they are.
+
+use super::*;
+
+fn reserve(hours: i64) -> Request {
+    create("T").field("attributes", &format!("+reserve.time={hours}"))
+}
+
+/// Two messages expire while a group holds them. The third is younger.
+async fn expire(tiered: &Tiered, is_archived: bool) {
+    let peer = &tiered.peer;
+    ok(peer, reserve(1)).await;
+    let sent = tiered.send(0..2).await;
+    if is_archived {
+        tiered.evict().await;
+    }
+    tiered.clock.advance(HOUR_MS / 2);
+    tiered.send(2..3).await;
+    let mut held = Vec::new();
+    while held.len() < 3 {
+        held.extend(pop(peer, PopMessageRequestHeader { invisible_time: HOUR_MS * 2 / 3, ..long_pop(1) }).await);
+    }
+    tiered.clock.advance(HOUR_MS * 2 / 3);
+
+    // The store learns of an attribute a moment after the topic has it.
+    until("the reserve time applies", async || peer.call(view(&sent[1])).await.code == ResponseCode::SYSTEM_ERROR)
+        .await;
+    assert_eq!(read_all(peer).await, ["2"]);
+    assert_eq!(peer.call(query("k0")).await.code, ResponseCode::QUERY_NOT_FOUND);
+    let dead_letter = ConsumerSendMsgBackRequestHeader {
+        offset: log_offset(&sent[0]),
+        group: "g",
+        delay_level: -1,
+        origin_topic: Some("T"),
+        ..Default::default()
+    };
+    ok(peer, Request::new(RequestCode::CONSUMER_SEND_MSG_BACK).header(&dead_letter)).await;
+    assert_eq!(offset(&peer.call(about(RequestCode::GET_MAX_OFFSET, "%DLQ%g")).await), 0);
+    assert_eq!(names(&tiered.revived(1).await), "2");
+    assert_eq!(names(&pop(peer, PopMessageRequestHeader { consumer_group: "new", ..long_pop(32) }).await), "2");
+    until("the minimum offset follows", async || {
+        tiered.clock.advance(100);
+        min_offset(peer).await == 2
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn archived_messages_expire_and_are_not_retried() {
+    expire(&Tiered::new(|_| ()), true).await;
+}
+
+#[tokio::test]
+async fn local_messages_expire_without_a_bucket_if_that_is_enabled() {
+    let mut tiered = Tiered::new(|settings| {
+        (settings.tier.url, settings.tier.enable_topic_reserve_time) = (String::new(), true);
+    });
+    expire(&tiered, false).await;
+    tiered.rig.settings.tier.enable_topic_reserve_time = false;
+    tiered.restart().await;
+    tiered.clock.advance(2 * HOUR_MS);
+    assert_eq!(read_all(&tiered.peer).await.last().unwrap(), "2");
+}
+
+#[tokio::test]
+async fn a_topic_outlives_the_default_retention_and_space_returns_after_it() {
+    // Space is reclaimed only when the messages have expired by the bucket's clock too.
+    let clock = Arc::new(ManualClock::new(still_clock().now_ms() - 73 * HOUR_MS));
+    let tiered = Tiered::with_clock(clock, |settings| settings.tier.reclaim_delay_ms = 0);
+    let peer = &tiered.peer;
+    ok(peer, reserve(24 * 365)).await;
+    tiered.send(0..2).await;
+    ok(peer, Message::new("Short").request("short-lived")).await;
+    until("the message is uploaded", async || {
+        tiered.clock.advance(2);
+        tiered.bucket.contains("short-lived")
+    })
+    .await;
+    tiered.clock.advance(74 * HOUR_MS);
+    tiered.evict().await;
+    assert_eq!(bodies(&peer.pull(Pull::new("Short", 0)).await), [""; 0]);
+    assert_eq!(read_all(peer).await, numbers(0..2));
+    until("the object is rewritten", async || {
+        tiered.clock.advance(10_000);
+        !tiered.bucket.contains("short-lived")
+    })
+    .await;
+    assert_eq!(read_all(peer).await, numbers(0..2));
+}
+
+#[tokio::test]
+async fn a_recreated_topic_has_neither_the_messages_nor_the_retries_of_the_old_one() {
+    let (mut tiered, sent) = Tiered::with_archived(3).await;
+    assert_eq!(names(&pop_all(&tiered.peer, 3).await), "0 1 2");
+    tiered.restart().await;
+    tiered.bucket.disconnect();
+    ok(&tiered.peer, about(RequestCode::DELETE_TOPIC_IN_BROKER, "T")).await;
+    tiered.send(7..9).await;
+    tiered.restart().await;
+    tiered.bucket.connect();
+    let got = pop(&tiered.peer, long_pop(32)).await;
+    assert_eq!(names(&got), "7 8");
+    assert!(tiered.peer.get(RequestCode::ACK_MESSAGE, &got[0].header(None)).await.is_success());
+    assert_eq!(names(&tiered.revived(1).await), "8");
+    for is_archived in [false, true] {
+        if is_archived {
+            tiered.clock.advance(HOUR_MS);
+            tiered.evict().await;
+        }
+        assert_eq!(read_all(&tiered.peer).await, ["7", "8"]);
+        assert_eq!(tiered.peer.call(view(&sent[2])).await.code, ResponseCode::SYSTEM_ERROR);
+        assert_eq!(tiered.peer.call(query("k2")).await.code, ResponseCode::QUERY_NOT_FOUND);
+    }
+}

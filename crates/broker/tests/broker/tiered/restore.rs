@@ -1,0 +1,73 @@
+//! A broker whose store was restored from the bucket: alone, with a slave, and as the first member of a group.
+
+use raptormq_broker::{Broker, restore_store};
+use raptormq_config::BrokerRole;
+use raptormq_store::disk::real::RealDisk;
+
+use super::*;
+use crate::group::{Group, Mode};
+
+/// A bucket with three messages of T, whose broker is gone.
+async fn abandoned() -> (Bucket, Arc<ManualClock>) {
+    let (mut tiered, _) = Tiered::with_archived(3).await;
+    tiered.rig.kill();
+    (tiered.bucket, tiered.clock)
+}
+
+fn restore(settings: &BrokerSettings) {
+    let restored = std::thread::scope(|scope| scope.spawn(|| restore_store(settings, Arc::new(RealDisk))).join());
+    assert!(restored.unwrap().unwrap().message_count >= 3);
+}
+
+#[tokio::test]
+async fn a_restored_master_continues_the_bucket_and_takes_a_new_slave() {
+    let (bucket, clock) = abandoned().await;
+    let mut master = Rig::with_clock(clock.clone(), |settings| {
+        bucket.configure(settings);
+        restore(settings);
+    });
+    assert_eq!(read_all(&master.peer()).await, numbers(0..3));
+    let slave = Rig::with_clock(clock.clone(), |settings| {
+        bucket.configure(settings);
+        (settings.store.broker_role, settings.broker.broker_id) = (BrokerRole::Slave, 1);
+        settings.store.ha_master_address = format!("127.0.0.1:{}", master.settings.store.ha_listen_port);
+        settings.broker.slave_read_enable = true;
+    });
+    ok(&slave.peer(), create("T")).await;
+    assert_eq!(ok(&master.peer(), numbered(3)).await.fields.get("queueOffset"), Some("3"));
+    let end = roll(&master.peer()).await;
+    for peer in [master.peer(), slave.peer()] {
+        delete_to(&peer, &clock, end).await;
+        assert_eq!(read_all(&peer).await, numbers(0..4));
+    }
+
+    master.stop().await;
+    std::fs::write(master.directory.path().join("store/raptormq.restoring"), "").unwrap();
+    let error = Broker::new(master.settings.clone(), Arc::new(RealDisk), clock).err().unwrap().to_string();
+    assert!(error.contains("run `raptormq store restore` again"), "{error}");
+}
+
+#[tokio::test]
+async fn a_restored_store_seeds_a_group() {
+    for mode in [Mode::Dledger, Mode::Controller] {
+        let (bucket, clock) = abandoned().await;
+        let is_first = std::cell::Cell::new(true);
+        let mut group = Group::in_mode(mode, 3, |settings| {
+            bucket.configure(settings);
+            // The controller elects the first broker that registers, so there each member is restored.
+            if is_first.replace(false) || mode == Mode::Controller {
+                restore(settings);
+            }
+        });
+        group.clock.advance(clock.now_ms() - group.clock.now_ms());
+        assert_eq!(group.ok(numbered(3)).await.fields.get("queueOffset"), Some("3"));
+        until("the new message is uploaded", async || {
+            group.clock.advance(2);
+            bucket.contains("ID3")
+        })
+        .await;
+        let master = group.settled().await;
+        group.rigs[master].kill();
+        assert_eq!(read_all(&group.master().await).await, numbers(0..4));
+    }
+}
