@@ -105,7 +105,7 @@ const COMMANDS: &[Command] = &[
     Command {
         name: "store",
         script: "",
-        about: "check, dump, convert or import a store directory offline",
+        about: "check, dump, convert, import or restore a store directory offline",
         run: tool::store::run,
     },
     Command {
