@@ -6,18 +6,23 @@ use super::*;
 use crate::group::Group;
 
 /// A slave that copies the log and nothing else: there is no name server.
-async fn slave_of(master: &Tiered) -> Rig {
-    let mut slave = Rig::with_clock(master.clock.clone(), |settings| {
+pub(super) async fn new_slave(master: &Rig, bucket: &Bucket, clock: &Arc<ManualClock>) -> Rig {
+    let mut slave = Rig::with_clock(clock.clone(), |settings| {
         settings.store.mapped_file_size_commit_log = FILE_BYTES as u64;
         settings.store.max_message_size = 1024;
     });
     ok(&slave.peer(), create("T")).await;
     let settings = &mut slave.settings;
-    master.bucket.configure(settings);
+    bucket.configure(settings);
     (settings.store.broker_role, settings.broker.broker_id) = (BrokerRole::Slave, 1);
-    settings.store.ha_master_address = format!("127.0.0.1:{}", master.rig.settings.store.ha_listen_port);
+    settings.store.ha_master_address = format!("127.0.0.1:{}", master.settings.store.ha_listen_port);
     (settings.broker.slave_read_enable, settings.store.offset_check_in_slave) = (true, true);
     slave.restart().await;
+    slave
+}
+
+async fn slave_of(master: &Tiered) -> Rig {
+    let slave = new_slave(&master.rig, &master.bucket, &master.clock).await;
     catch_up(&slave, master).await;
     slave
 }

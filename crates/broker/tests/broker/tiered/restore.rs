@@ -1,9 +1,9 @@
 //! A broker whose store was restored from the bucket: alone, with a slave, and as the first member of a group.
 
 use raptormq_broker::{Broker, restore_store};
-use raptormq_config::BrokerRole;
 use raptormq_store::disk::real::RealDisk;
 
+use super::replicas::new_slave;
 use super::*;
 use crate::group::{Group, Mode};
 
@@ -27,13 +27,7 @@ async fn a_restored_master_continues_the_bucket_and_takes_a_new_slave() {
         restore(settings);
     });
     assert_eq!(read_all(&master.peer()).await, numbers(0..3));
-    let slave = Rig::with_clock(clock.clone(), |settings| {
-        bucket.configure(settings);
-        (settings.store.broker_role, settings.broker.broker_id) = (BrokerRole::Slave, 1);
-        settings.store.ha_master_address = format!("127.0.0.1:{}", master.settings.store.ha_listen_port);
-        settings.broker.slave_read_enable = true;
-    });
-    ok(&slave.peer(), create("T")).await;
+    let slave = new_slave(&master, &bucket, &clock).await;
     assert_eq!(ok(&master.peer(), numbered(3)).await.fields.get("queueOffset"), Some("3"));
     let end = roll(&master.peer()).await;
     for peer in [master.peer(), slave.peer()] {

@@ -91,10 +91,13 @@ fn a_clock_that_jumps_deletes_nothing() {
     master.reclaim_after(1000 * HOUR_MS).unwrap();
     assert_eq!(master.offsets("T"), Some(0..1));
 
-    // This message looks expired at once, but dropping it would drop the first one.
+    // Timestamps can go back in a log that RocketMQ wrote; a new store has the same effect. This message looks expired
+    // at once, but dropping it would drop the first one.
     master.clock.advance(-2000 * HOUR_MS);
-    master.store.close().unwrap();
-    master.store = open_store(&master.disk.after_kill(), &master.clock);
+    let log_end = master.store.log_max_offset();
+    master.store = open_store(&MemoryDisk::default(), &master.clock);
+    master.store.begin_log_after(log_end).unwrap();
+    master.store.continue_queue_at("T", 0, raptormq_store::QueueType::Simple, 1).unwrap();
     upload_one(&mut master, &[("T", 10)]);
     assert!(master.segments()[1].last_ms < master.segments()[0].last_ms);
     master.reclaim_after(1000 * HOUR_MS).unwrap();
