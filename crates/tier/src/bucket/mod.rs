@@ -254,7 +254,10 @@ impl Bucket {
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
         let mode = if operation == Operation::Create { PutMode::Create } else { PutMode::Overwrite };
         self.request(operation, name, |store, path| async move {
-            within(bytes, store.put_opts(&path, parts.into_iter().collect(), mode.into())).await?;
+            match &self.backend.directory {
+                Some(directory) => directory.write(self.backend.runtime.handle(), operation, name, parts).await?,
+                None => drop(within(bytes, store.put_opts(&path, parts.into_iter().collect(), mode.into())).await?),
+            }
             self.counters.add_bytes(operation, bytes);
             Ok(())
         })

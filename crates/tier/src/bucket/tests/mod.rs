@@ -47,8 +47,8 @@ async fn check_contract(bucket: &Bucket) {
     bucket.check_conditional_writes().await.unwrap();
     assert!(bucket.server_time_ms().await.unwrap() >= bucket.head("a/1").await.unwrap().modified_ms);
     bucket.delete("a/1").await.unwrap();
-    bucket.delete_all(["a/1", "ab/2", Bucket::PROBE].map(Into::into).into()).await.unwrap();
-    bucket.list("", &mut |object| panic!("{object:?}")).await.unwrap();
+    bucket.delete_all(["a/1", "ab/2"].map(Into::into).into()).await.unwrap();
+    bucket.list("", &mut |object| assert_eq!(object.name, Bucket::PROBE)).await.unwrap();
 }
 
 #[test]
@@ -72,6 +72,37 @@ fn a_missing_directory_is_neither_empty_nor_created() {
         assert!(error.contains("mount does not exist; mount its file system") && !root.exists(), "{error}");
         std::fs::create_dir(&root).unwrap();
         bucket.put("a", parts("a")).await.unwrap();
+    });
+}
+
+#[test]
+fn a_write_in_flight_does_not_recreate_the_root() {
+    let parent = tempfile::tempdir().unwrap();
+    let root = parent.path().join("mount");
+    let Ok(Location::Directory { root: directory, .. }) = Location::parse(&format!("file://{}//a", root.display()))
+    else {
+        panic!("the URL is valid");
+    };
+    assert!(directory.write_file(&root.join("a/b/1"), &parts("a"), false).is_err() && !root.exists());
+}
+
+#[test]
+fn an_empty_mount_point_is_not_taken_for_the_bucket() {
+    let parent = tempfile::tempdir().unwrap();
+    let [root, away] = ["mount", "away"].map(|name| parent.path().join(name));
+    std::fs::create_dir(&root).unwrap();
+    let bucket = open(format!("file://{}//raptormq/a", root.display())).unwrap();
+    bucket.block_on(async {
+        bucket.check_conditional_writes().await.unwrap();
+        std::fs::rename(&root, &away).unwrap();
+        std::fs::create_dir(&root).unwrap();
+        assert_eq!(kind(bucket.create("a", parts("a")).await), Some(ErrorKind::Misconfigured));
+        assert_eq!(kind(bucket.get("a", 1).await), Some(ErrorKind::Misconfigured));
+        assert_eq!(kind(bucket.list("", &mut drop).await), Some(ErrorKind::Misconfigured));
+        assert_eq!(kind(bucket.delete("a").await), Some(ErrorKind::Misconfigured));
+        // This replaces only an empty directory.
+        std::fs::rename(&away, &root).unwrap();
+        bucket.create("a", parts("a")).await.unwrap();
     });
 }
 
