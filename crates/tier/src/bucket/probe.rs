@@ -10,11 +10,11 @@ impl Bucket {
     pub const PROBE: &str = "probe";
 
     /// Proves that the server rejects the creation of an object that exists. One that ignores `If-None-Match` would let
-    /// two masters overwrite each other's catalog entries.
+    /// two masters overwrite each other's catalog entries. Also proves the permission to delete, with an unused name.
     pub async fn check_conditional_writes(&self) -> Result<()> {
         for _ in 0..2 {
             match self.create(Bucket::PROBE, content()).await {
-                Err(error) if error.kind == ErrorKind::AlreadyExists => return Ok(()),
+                Err(error) if error.kind == ErrorKind::AlreadyExists => return self.delete("probe-deletion").await,
                 result => result?,
             }
         }

@@ -90,6 +90,26 @@ fn a_server_that_ignores_the_condition_fails_the_probe() {
 }
 
 #[test]
+fn a_missing_permission_to_delete_fails_the_probe() {
+    let (bucket, _) = scripted(vec![error(412, "PreconditionFailed"), error(403, "AccessDenied")]);
+    let error = bucket.block_on(bucket.check_conditional_writes()).unwrap_err();
+    assert!(error.kind == ErrorKind::Misconfigured && error.to_string().contains("s3:DeleteObject"), "{error}");
+}
+
+#[test]
+fn a_deletion_is_split_at_the_limit_and_fails_if_one_object_is_left() {
+    let result = |content: &str| (200, format!("<DeleteResult>{content}</DeleteResult>"));
+    let first = result("<Deleted><Key>p/0</Key></Deleted>");
+    let second = result(
+        "<Deleted><Key>p/1000</Key></Deleted><Error><Key>p/1001</Key><Code>Busy</Code><Message>ECHO</Message></Error>",
+    );
+    let (bucket, requests) = scripted(vec![first, second]);
+    let error = bucket.block_on(bucket.delete_all((0..1002).map(|number| number.to_string()).collect())).unwrap_err();
+    assert!(error.kind == ErrorKind::Unavailable && !error.to_string().contains("hush"), "{error}");
+    assert_eq!(requests.try_iter().count(), 2);
+}
+
+#[test]
 fn a_listing_continues_with_the_next_page_after_an_error() {
     let page = |name: &str, next: &str| {
         let time = "<LastModified>2026-01-01T00:00:00Z</LastModified>";

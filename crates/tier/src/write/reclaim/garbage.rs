@@ -4,10 +4,10 @@ use foldhash::HashSet;
 
 use super::ReclaimOptions;
 use super::expiry::{Retention, ServerClock};
-use crate::Result;
 use crate::bucket::{Bucket, Object};
 use crate::catalog::{Catalog, Change, Log, metadata_name};
 use crate::segment::{self, ObjectId};
+use crate::{ErrorKind, Result};
 
 /// How long garbage remains for slaves and reads that still use it, unless the reclaim delay is shorter.
 const GRACE_MS: i64 = 60_000;
@@ -74,11 +74,15 @@ impl Collector {
     }
 }
 
-/// Deletes the last few objects of a list, and returns their names. An error clears the list.
+/// Deletes the last few objects of a list, and returns their names. An error clears the list, unless an operator must
+/// act: then each step repeats it, so that the health check keeps failing.
 fn delete_some(bucket: &Bucket, names: &mut Vec<String>) -> Result<Vec<String>> {
-    let some = names.split_off(names.len().saturating_sub(STEP_COUNT));
-    bucket.block_on(bucket.delete_all(some.clone())).inspect_err(|_| names.clear())?;
-    Ok(some)
+    let start = names.len().saturating_sub(STEP_COUNT);
+    let deleted = bucket.block_on(bucket.delete_all(names[start..].to_vec()));
+    if deleted.as_ref().is_err_and(|error| error.kind != ErrorKind::Misconfigured) {
+        names.clear();
+    }
+    deleted.map(|()| names.split_off(start))
 }
 
 /// Lists the objects that no entry of the catalog names, or ever will. No commit's outcome may be unknown.
