@@ -10,7 +10,7 @@ use raptormq_tier::bucket::{Bucket, BucketOptions};
 use raptormq_tier::catalog::Owner;
 use raptormq_tier::offline::check::{self, Depth, Finding, Summary};
 
-use super::store::{EXIT_UNREADABLE, FINDINGS_MAX, print_result, time};
+use super::store::{FINDINGS_MAX, print_result, time};
 use crate::argv::Invocation;
 use crate::machine;
 use crate::role::broker;
@@ -32,16 +32,18 @@ pub(super) struct CheckBucket {
 }
 
 impl CheckBucket {
-    /// Checks the bucket, if there is one. If the store was checked too, a configuration need not have a bucket.
-    pub(super) fn run(&self, invocation: &Invocation, has_store: bool) -> ExitCode {
-        self.check(invocation, has_store).unwrap_or_else(|error| {
-            eprintln!("{}: {error:#}", invocation.program);
-            ExitCode::from(EXIT_UNREADABLE)
-        })
+    /// Loads the configuration file, if one is named.
+    pub(super) fn settings(&self, invocation: &Invocation) -> anyhow::Result<Option<BrokerSettings>> {
+        let Some(config_file) = &self.config_file else { return Ok(None) };
+        let mut settings = BrokerSettings::new(&machine::environment(&invocation.system_properties));
+        // The warnings are about running a broker, which prints them.
+        broker::load(&mut settings, invocation.system_properties.clone(), Some(config_file), None)?;
+        Ok(Some(settings))
     }
 
-    fn check(&self, invocation: &Invocation, has_store: bool) -> anyhow::Result<ExitCode> {
-        let Some((options, owner)) = self.location(invocation)? else {
+    /// Checks the bucket, if there is one. If the store was checked too, a configuration need not have a bucket.
+    pub(super) fn run(&self, settings: Option<&BrokerSettings>, has_store: bool) -> anyhow::Result<ExitCode> {
+        let Some((options, owner)) = self.location(settings) else {
             ensure!(has_store, "the configuration has no tiered storage; to check the store, specify its directory");
             return Ok(ExitCode::SUCCESS);
         };
@@ -66,17 +68,14 @@ impl CheckBucket {
         Ok(if summary.violation_count == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    fn location(&self, invocation: &Invocation) -> anyhow::Result<Option<(BucketOptions, Option<Owner>)>> {
-        let Some(config_file) = &self.config_file else {
-            return Ok(self.bucket.clone().map(|url| (BucketOptions { url, endpoint: self.endpoint.clone() }, None)));
+    fn location(&self, settings: Option<&BrokerSettings>) -> Option<(BucketOptions, Option<Owner>)> {
+        let Some(settings) = settings else {
+            return self.bucket.clone().map(|url| (BucketOptions { url, endpoint: self.endpoint.clone() }, None));
         };
-        let mut settings = BrokerSettings::new(&machine::environment(&invocation.system_properties));
-        // The warnings are about running a broker, which prints them.
-        broker::load(&mut settings, invocation.system_properties.clone(), Some(config_file), None)?;
         let endpoint = Some(settings.tier.endpoint.clone()).filter(|endpoint| !endpoint.is_empty());
         let broker = &settings.broker;
         let owner = Owner { cluster: broker.broker_cluster_name.clone(), broker_name: broker.broker_name.clone() };
-        Ok(settings.tier_url().map(|url| (BucketOptions { url, endpoint }, Some(owner))))
+        settings.tier_url().map(|url| (BucketOptions { url, endpoint }, Some(owner)))
     }
 }
 

@@ -46,7 +46,7 @@ impl Restore {
     }
 }
 
-fn summary(restored: &Restored, root: &str) -> [(&'static str, String); 6] {
+fn summary(restored: &Restored, root: &str) -> [(&'static str, String); 7] {
     let Restored { message_count, queue_count, topic_count, group_count, offset_count, clamped_count, .. } = restored;
     let complete = match restored.complete_ms {
         ..=0 => "it is unknown up to which time they are complete".to_owned(),
@@ -65,6 +65,7 @@ fn summary(restored: &Restored, root: &str) -> [(&'static str, String); 6] {
         ("groups", format!("{group_count}, {age}")),
         ("offsets", format!("{offset_count}, {age}; {clamped_count} moved back to the end of their queue")),
         ("not restored", missing.to_owned()),
+        ("not verified", "the messages in the bucket; `raptormq store check -c FILE` reads them".to_owned()),
         (
             "result",
             format!("{root} is restored; make sure that the old master is stopped, and start this broker first"),

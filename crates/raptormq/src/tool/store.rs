@@ -6,15 +6,17 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use raptormq_config::StoreConfig;
 use raptormq_protocol::message::MessageExt;
 use raptormq_store::disk::read_only::ReadOnlyDisk;
 use raptormq_store::disk::real::RealDisk;
 use raptormq_store::{Finding, LayoutError, Offline, OpenError, QueueEntry, StoreOptions, Summary};
 
+use super::check_bucket::CheckBucket;
 use crate::argv::Invocation;
 
 /// Exit status when the directory cannot be read.
-pub(super) const EXIT_UNREADABLE: u8 = 2;
+const EXIT_UNREADABLE: u8 = 2;
 /// Maximum number of findings to print.
 pub(super) const FINDINGS_MAX: u64 = 1_000;
 
@@ -33,7 +35,7 @@ enum Action {
         #[command(flatten)]
         store: Option<StoreLocation>,
         #[command(flatten)]
-        bucket: super::check_bucket::CheckBucket,
+        bucket: CheckBucket,
     },
     /// Convert a RocketMQ DLedger store into a new, regular store
     Convert {
@@ -68,7 +70,7 @@ enum Action {
 }
 
 /// The location of the store.
-#[derive(clap::Args)]
+#[derive(Clone, clap::Args)]
 struct StoreLocation {
     /// Store directory (storePathRootDir)
     path: PathBuf,
@@ -87,11 +89,10 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         Err(status) => return status,
     };
     match &options.action {
-        Action::Check { store, bucket } => {
-            let local = store.as_ref().map_or(ExitCode::SUCCESS, |store| read(&invocation, store, check));
-            let remote = bucket.run(&invocation, store.is_some());
-            if local == ExitCode::SUCCESS { remote } else { local }
-        }
+        Action::Check { store, bucket } => check_all(&invocation, store.clone(), bucket).unwrap_or_else(|error| {
+            eprintln!("{}: {error:#}", invocation.program);
+            ExitCode::from(EXIT_UNREADABLE)
+        }),
         Action::Convert { store, convert } => {
             read(&invocation, store, |opened, out| convert.run(opened, &store.path, out).map(|()| ExitCode::SUCCESS))
         }
@@ -103,6 +104,21 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         Action::Import(import) => import.run(&invocation),
         Action::Restore(restore) => restore.run(&invocation),
     }
+}
+
+/// Checks the store, then the bucket.
+fn check_all(
+    invocation: &Invocation,
+    mut store: Option<StoreLocation>,
+    bucket: &CheckBucket,
+) -> anyhow::Result<ExitCode> {
+    let settings = bucket.settings(invocation)?;
+    if let (Some(store), Some(settings)) = (&mut store, &settings) {
+        store.complete(&settings.store);
+    }
+    let local = store.as_ref().map_or(ExitCode::SUCCESS, |store| read(invocation, store, check));
+    let remote = bucket.run(settings.as_ref(), store.is_some())?;
+    Ok(if local == ExitCode::SUCCESS { remote } else { local })
 }
 
 /// Runs a subcommand that does not modify the store.
@@ -135,6 +151,15 @@ fn read(
 }
 
 impl StoreLocation {
+    /// Takes what the command line leaves out from the broker's configuration.
+    fn complete(&mut self, config: &StoreConfig) {
+        if self.commitlog.is_empty() {
+            let directories = config.store_path_commit_log.split(',').map(str::trim);
+            self.commitlog = directories.filter(|path| !path.is_empty()).map(PathBuf::from).collect();
+        }
+        self.index_slots.get_or_insert(config.max_hash_slot_num);
+    }
+
     fn open(&self) -> Result<Offline, OpenError> {
         let mut options = StoreOptions::new(&self.path);
         if !self.commitlog.is_empty() {

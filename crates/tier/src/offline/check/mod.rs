@@ -188,7 +188,7 @@ impl Check<'_> {
             self.report.violation(format!(
                 "{problem}. It has log offsets {start} to {end}. Restore it from a backup or an earlier version of the \
                  bucket; otherwise, consumers that reach it retry until it expires, or until you move them past it with \
-                 mqadmin resetOffsetByTime -b BROKER -q QUEUE -o OFFSET"
+                 mqadmin resetOffsetByTime -g GROUP -t TOPIC -s now -b HOST:PORT -q QUEUE -o OFFSET"
             ));
         }
         Ok(is_lost)
@@ -234,8 +234,8 @@ impl Check<'_> {
         self.report.violation(match self.current(|catalog| catalog.is_live(run)) {
             true => format!(
                 "{error}. It has {messages}. Restore the object, or move consumers past it with mqadmin \
-                 resetOffsetByTime -b BROKER -q {} -o {}",
-                run.queue_id, offsets.end
+                 resetOffsetByTime -g GROUP -t {} -s now -b HOST:PORT -q {} -o {}",
+                run.topic, run.queue_id, offsets.end
             ),
             false => format!("{error}. It has {messages}, which are deleted"),
         });
