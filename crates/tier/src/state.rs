@@ -33,6 +33,24 @@ pub fn check(disk: &dyn Disk, directory: &Path) -> Result<()> {
     State::load(disk, directory).map(drop)
 }
 
+/// Whether the bucket may have messages that the store lacks. Not so if no catalog was ever read, as with a wrong URL.
+pub fn has_used_bucket(disk: &dyn Disk, directory: &Path) -> bool {
+    // If the directory cannot be listed, opening the store gives the better error.
+    let entries = disk.list(directory).unwrap_or_default();
+    let is_blank = |state: Option<State>| state.is_none_or(|state| state.verified.log_offset == 0);
+    entries.iter().any(|entry| !entry.name.starts_with(FILE))
+        || !entries.is_empty() && !State::load(disk, directory).is_ok_and(is_blank)
+}
+
+/// Removes the state of a store that never used its bucket. It would be outdated when tiered storage is turned on again.
+pub fn remove_unused(disk: &dyn Disk, directory: &Path) -> Result<()> {
+    if disk.modified_ms(&directory.join(FILE)).is_err() || has_used_bucket(disk, directory) {
+        return Ok(());
+    }
+    let failed = |error| Error::new(ErrorKind::Local, format!("cannot remove {}: {error}", directory.display()));
+    disk.remove_folder(directory).map_err(failed)
+}
+
 /// The file's content.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

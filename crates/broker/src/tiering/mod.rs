@@ -7,6 +7,7 @@ mod host;
 pub(crate) mod options;
 mod reserve_times;
 
+use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -14,7 +15,7 @@ use raptormq_config::BrokerSettings;
 use raptormq_store::disk::Disk;
 use raptormq_tier::bucket::Bucket;
 use raptormq_tier::catalog::{Deletion, Owner};
-use raptormq_tier::{Election, Host, Location, Tier};
+use raptormq_tier::{Election, Host, Location, Tier, state};
 
 use self::host::BrokerHost;
 use self::reserve_times::ReserveTimes;
@@ -38,13 +39,18 @@ impl Tiering {
         address: String,
     ) -> Result<Tiering, StartError> {
         let (settings, host) = (core.settings(), Arc::new(BrokerHost { core: Arc::clone(core), address }));
+        let root = Path::new(&settings.store.store_path_root_dir);
+        let failed = |error| options::start_error(&settings, error);
+        if bucket.is_none() {
+            state::remove_unused(&*disk, &root.join(state::DIRECTORY)).map_err(failed)?;
+        }
         let open = |bucket| {
             let broker = &settings.broker;
             let owner = Owner { cluster: broker.broker_cluster_name.clone(), broker_name: broker.broker_name.clone() };
-            let location = Location { bucket, owner, disk, root: settings.store.store_path_root_dir.as_ref() };
+            let location = Location { bucket, owner, disk, root };
             Tier::open(location, options::tier_options(&settings.tier), Arc::clone(&host) as _, !core.is_slave())
         };
-        let tier = bucket.map(open).transpose().map_err(|error| options::start_error(&settings, error))?;
+        let tier = bucket.map(open).transpose().map_err(failed)?;
         let tiering = Tiering { host, tier, reserve_times: Mutex::default() };
         tiering.apply_settings(&settings);
         Ok(tiering)

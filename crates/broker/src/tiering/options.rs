@@ -18,15 +18,14 @@ pub(super) const HOUR_MS: i64 = 3_600_000;
 pub(crate) fn bucket(settings: &BrokerSettings, disk: &dyn Disk) -> Result<Option<Bucket>, StartError> {
     let path = Path::new(&settings.store.store_path_root_dir).join(state::DIRECTORY);
     let Some(url) = settings.tier_url() else {
-        // If the directory cannot be listed, opening the store gives the better error.
-        if disk.list(&path).unwrap_or_default().is_empty() {
+        if !state::has_used_bucket(disk, &path) {
             return Ok(None);
         }
         let error = LayoutError::Wrong {
             path,
             expected: "tiered storage to be on, because this store has used it".to_owned(),
             found: "it off, so consumers would skip the messages that exist only in the bucket".to_owned(),
-            advice: "set tieredStoreUrl again, or remove this directory to give up those messages",
+            advice: "turn it on again (see tieredStoreUrl and tieredStorageLevel), or remove this directory to give up those messages",
         };
         return Err(OpenError::from(error).into());
     };

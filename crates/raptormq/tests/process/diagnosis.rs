@@ -115,6 +115,34 @@ fn the_doctor_examines_the_bucket_of_a_stopped_and_of_a_running_broker() {
 }
 
 #[test]
+fn tiered_storage_is_simply_turned_off_only_if_its_bucket_was_never_used() {
+    let home = tempfile::tempdir().unwrap();
+    let (home, bucket) = (home.path(), home.path().join("bucket"));
+    let off = "brokerIP1=127.0.0.1\nmaxHashSlotNum=100\nmaxIndexNum=400\nstorePathCommitLog=log";
+    let on = format!("{off}\ntieredStoreUrl=file://{}", bucket.display());
+    for (lines, has_state) in [(&*on, true), (off, false)] {
+        configure(home, lines);
+        broker(home).stop("TERM");
+        assert_eq!(home.join("store/raptormq.tier").exists(), has_state);
+    }
+
+    fs::create_dir(&bucket).unwrap();
+    configure(home, &on);
+    let server = broker(home);
+    let check = |words: &[&str]| run(home, &[&["store", "check", "-c", CONF], words].concat());
+    until_blocking("the bucket has a catalog", || Some(check(&[])).filter(|ended| ended.status == Some(0)).ok_or(""));
+    server.stop("TERM");
+    // The store's layout comes from the file too.
+    fs::create_dir_all(home.join("store/index")).unwrap();
+    fs::write(home.join("store/index/20260101000000000"), [0; 40 + 100 * 4 + 400 * 20]).unwrap();
+    let checked = check(&["store"]);
+    assert_eq!(checked.status, Some(0), "{checked:?}");
+
+    configure(home, off);
+    assert!(run(home, &["broker", "-c", CONF]).stderr.contains("this store has used it"));
+}
+
+#[test]
 fn a_bundle_has_no_secret_and_is_written_although_a_broker_is_silent() {
     let (home, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (home, (_cluster, namesrv)) = (home.path(), standalone(elsewhere.path()));
