@@ -34,15 +34,20 @@ impl Queue {
         Ok(())
     }
 
-    /// Whether the queue has had no message since it was continued.
-    pub(crate) fn is_continued(&self) -> bool {
-        self.cached_last_entry() == Some(PLACEHOLDER)
+    /// Whether an entry that does not follow the last one begins the queue again, so that no message is missing.
+    ///
+    /// That holds for the first entry of a continued queue, because a slave's copy of the log may begin after further
+    /// messages, or before some that are archived. It also holds for the first entry of a recreated topic.
+    pub(crate) fn restarts_with(&self, new: &NewEntry<'_>) -> bool {
+        let last = self.cached_last_entry();
+        last == Some(PLACEHOLDER)
+            || new.queue_offset == 0 && last.is_none_or(|last| last.log_offset < new.entry.log_offset)
     }
 
-    /// Adds the first entry of a continued queue at another offset than its end. A slave's copy of the log may begin
-    /// after further messages, or before some that are archived.
+    /// Replaces all entries by this one. The expired ones go too, or recovery would find them after the new ones.
     #[cold]
     pub(crate) fn restart_with(&self, files: &QueueFiles, new: &NewEntry<'_>) -> io::Result<()> {
+        self.cut(files, self.first())?;
         files.remove(self)?;
         if new.queue_offset == 0 {
             self.forget_archived();

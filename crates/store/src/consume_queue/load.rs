@@ -311,7 +311,7 @@ impl Queue {
     }
 
     /// Drops the entries from position `from` on.
-    fn cut(&self, files: &QueueFiles, from: i64) -> io::Result<()> {
+    pub(super) fn cut(&self, files: &QueueFiles, from: i64) -> io::Result<()> {
         let written = self.tail.lock().written;
         if from < written {
             files.cut(self, from, written)?;

@@ -475,7 +475,7 @@ impl Shared {
                 Ok((Step::Next, false))
             }
             Replayed::Gap if mode.may_start_earlier => Ok((Step::Stop, false)),
-            Replayed::Gap if queue.is_continued() => {
+            Replayed::Gap if queue.restarts_with(new) => {
                 queue.restart_with(&self.files, new)?;
                 self.dispatch.lock().note_dirty(queue, new.store_timestamp_ms, log_offset);
                 Ok((Step::Next, true))

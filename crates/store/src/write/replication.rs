@@ -394,7 +394,7 @@ impl Shared {
                 );
                 Ok(())
             }
-            Ok(Replayed::Gap) if queue.is_continued() => queue.restart_with(&self.files, new),
+            Ok(Replayed::Gap) if queue.restarts_with(new) => queue.restart_with(&self.files, new),
             Ok(Replayed::Gap) => {
                 tracing::warn!(
                     ?queue,

@@ -1,5 +1,6 @@
 //! Queues that continue after archived messages: across restarts, at a slave, and after a truncation.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use raptormq_store::disk::memory::{Fate, MemoryDisk};
@@ -101,6 +102,37 @@ fn the_first_copied_record_decides_where_a_slaves_queue_starts() {
         let bytes = master.log_part(LOG_START, 4096).unwrap().unwrap();
         slave.append_copy(&mut slave.log_copy(), LOG_START, &bytes, &mut |_| ()).unwrap();
         assert_durable(slave, &disk, first, first + 2);
+    }
+}
+
+#[test]
+fn a_recreated_topic_replaces_the_expired_entries_at_a_slave() {
+    for old_count in [5, 45] {
+        let (master, disk) = (open(&MemoryDisk::default()), MemoryDisk::default());
+        let slave = open(&disk);
+        let copy = || {
+            let mut copy = slave.log_copy();
+            while let Some(bytes) = master.log_part(copy.next(), 4096).unwrap() {
+                let next = copy.next();
+                slave.append_copy(&mut copy, next, &bytes, &mut |_| ()).unwrap();
+            }
+        };
+        (0..old_count).for_each(|_| send(&master));
+        (0..5).for_each(|_| _ = put(&master, "Other", 0, &message(&[0; 2000], &[])));
+        copy();
+        for start in (0..slave.log_max_offset()).step_by(4096) {
+            disk.set_modified(Path::new(&format!("/store/commitlog/{start:020}")), 0);
+        }
+        slave.delete_expired_files();
+        (1..9).for_each(|step| _ = slave.step(START_MS + step * 11_000));
+        assert_offsets(&slave, old_count, old_count);
+
+        QUEUES.iter().for_each(|(topic, _)| master.delete_topic(topic).unwrap());
+        send(&master);
+        send(&master);
+        copy();
+        assert_eq!(open(&disk.after_kill()).recovered().lost_count, 0);
+        assert_durable(slave, &disk, 0, 2);
     }
 }
 
