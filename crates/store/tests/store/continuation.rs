@@ -124,7 +124,7 @@ fn a_recreated_topic_replaces_the_expired_entries_at_a_slave() {
             disk.set_modified(Path::new(&format!("/store/commitlog/{start:020}")), 0);
         }
         slave.delete_expired_files();
-        (1..9).for_each(|step| _ = slave.step(START_MS + step * 11_000));
+        (1..9).for_each(|step| slave.step(START_MS + step * 11_000));
         assert_offsets(&slave, old_count, old_count);
 
         QUEUES.iter().for_each(|(topic, _)| master.delete_topic(topic).unwrap());
