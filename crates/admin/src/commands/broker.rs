@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raptormq_client::Admin;
-use raptormq_config::{BrokerConfig, ClientNetConfig, Family as _, ServerConfig, StoreConfig, TierConfig};
+use raptormq_config::{BrokerConfig, ClientNetConfig, Environment, Family as _, ServerConfig, StoreConfig, TierConfig};
 
 use crate::cluster::targets::{self, MASTER_ID};
 use crate::cluster::{lag, settings};
@@ -176,7 +176,7 @@ async fn update_config(session: &Session<'_>, arguments: &Arguments) -> Result<(
 /// Changes a broker setting. An unknown key or a value that was not applied is an error, even though a RocketMQ broker
 /// reports success.
 async fn change(session: &Session<'_>, address: &str, settings: &BTreeMap<String, String>) -> Result<()> {
-    settings::check_keys(address, &session.admin.broker_config(address).await?, settings)?;
+    settings::check_keys(address, &current(session, address, settings).await?, settings)?;
     let wanted: Vec<_> =
         settings.iter().map(|(key, value)| format!("{key}={}", settings::masked(key, value))).collect();
     let update = session.admin.configure_broker(address, settings);
@@ -194,7 +194,29 @@ async fn change(session: &Session<'_>, address: &str, settings: &BTreeMap<String
     if session.is_dry_run() {
         return Ok(());
     }
-    settings::check_values(address, &session.admin.broker_config(address).await?, settings)
+    settings::check_values(address, &current(session, address, settings).await?, settings)
+}
+
+/// A broker's settings. RaptorMQ lists RocketMQ's later keys only if they differ from their defaults, so the
+/// defaults of the wanted ones are added.
+async fn current(
+    session: &Session<'_>,
+    address: &str,
+    wanted: &BTreeMap<String, String>,
+) -> Result<BTreeMap<String, String>> {
+    let mut known = session.admin.broker_config(address).await?;
+    let environment = Environment::default();
+    let defaults = [
+        BrokerConfig::new(&environment).pairs(|flags| flags.is_later),
+        StoreConfig::new(&environment).pairs(|flags| flags.is_later),
+        TierConfig::new(&environment).pairs(|flags| flags.is_later),
+    ];
+    for (key, value) in defaults.into_iter().flatten() {
+        if wanted.contains_key(key) && !known.contains_key(key) && is_raptormq(session, address).await {
+            known.insert(key.to_owned(), value);
+        }
+    }
+    Ok(known)
 }
 
 fn has_no_effect(name: &str) -> bool {

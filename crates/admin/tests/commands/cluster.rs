@@ -158,6 +158,10 @@ async fn groups_brokers_and_name_servers_are_administrated() {
         let output = rejected(&cluster, &line).await;
         assert!(output.contains(hint), "{line}: {output}");
     }
+    // The broker does not list this key while it has its default.
+    for hours in [100, 72] {
+        ok(&cluster, &format!("updateBrokerConfig -b {address} -k tieredStoreFileReservedTime -v {hours}")).await;
+    }
     ok(&cluster, &format!("updateBrokerConfig -b {address} -k waitTimeMillsInSendQueue -v 321")).await;
     let settings = ok(&cluster, &format!("getBrokerConfig -b {address}")).await;
     assert!(settings.contains(&format!("{:<50}=  321\n", "waitTimeMillsInSendQueue")), "{settings}");
