@@ -4,8 +4,10 @@
 //! servers and runs the events. Clients record what they see in the [`ledger`], events record what they allow, and the
 //! [`oracle`] compares the two, and [`states`] compares the ledger with what the brokers say about messages. Beside the
 //! workload, a [`witness`] stays connected to each replica, and the epochs of [`elections`] and [`controllers`] are
-//! watched. The [`runner`] runs schedules in parallel, each in its own namespaces.
+//! watched, and a [`bucket`] may fail at any time. The [`runner`] runs schedules in parallel, each in its own
+//! namespaces.
 
+mod bucket;
 mod controllers;
 mod elections;
 mod event;

@@ -15,6 +15,10 @@ use super::{TIMEOUT, timeout, until};
 use crate::power::FileSystem;
 use crate::process::{signal, tool};
 
+/// Disk usage in percent: above `diskSpaceCleanForciblyRatio`, and above `diskSpaceWarningLevelRatio`.
+pub(super) const DELETING: u64 = 87;
+pub(super) const REJECTING: u64 = 93;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Program {
     NameServer,

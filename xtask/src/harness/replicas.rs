@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 
 use super::controllers::{Controllers, Epochs, epochs_of};
 use super::elections::Elections;
-use super::node::Node;
+use super::node::{DELETING, Node};
 use super::oracle::{Kind, Violation};
 use super::topology::{LOG_FILE_BYTES, Shape, broker_name};
 use super::until;
@@ -346,6 +346,27 @@ impl Replicas {
             let have_shown = !slaves_serve_reads || (0..self.members.len()).all(has_shown);
             Ok((have_shown && self.stored_offset() == offset).then_some(()))
         })
+    }
+
+    /// Fills the disks until the witnesses' first messages have left them, and reads their queue again. Expiry would not
+    /// do, because it spares the files that recent pop checkpoints refer to.
+    pub(super) fn check_bucket(&mut self, slaves_serve_reads: bool) -> Result<()> {
+        let Some(newest) = self.witness.record.lock().log_offset_max else { return Ok(()) };
+        // Deletion ends as soon as the disk has some space again.
+        let goal = (newest as u64 / LOG_FILE_BYTES).min(8) * LOG_FILE_BYTES;
+        self.witness.record.lock().has_gaps = true;
+        let request = Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("cleanFileForciblyEnable=true");
+        for (number, member) in self.members.iter().enumerate() {
+            until("a broker deletes forcibly", || Ok(self.call(number, request.clone()).filter(Response::is_success)))?;
+            member.fill_disk(DELETING)?;
+        }
+        let has_deleted = |member| self.statistic(member, "commitLogMinOffset") >= Some(goal);
+        until("all members delete what is uploaded", || Ok((0..self.members.len()).all(has_deleted).then_some(())))?;
+        self.members.iter().try_for_each(Node::free_disk)?;
+        self.witness.record.lock().is_stopped = false;
+        self.settle()?;
+        let mut readers = (0..self.members.len()).filter(|member| slaves_serve_reads || *member == self.master);
+        readers.try_for_each(|member| self.check_queue(member))
     }
 
     /// All members that have a log file have the same bytes in it, up to `end`.

@@ -138,6 +138,7 @@ impl Schedule {
         }
         workload.spread_over(&topology);
         topology.has_large_tables = topology.shapes.iter().any(|shape| !shape.elects()) && random.one_in(2);
+        topology.is_tiered = preset != Preset::Upgrade && random.one_in(2);
         Schedule { topology, workload, steps }
     }
 }
@@ -174,6 +175,7 @@ mod tests {
             if topology.has_large_tables && !shape.elects() {
                 features.insert(format!("{shape:?} with large tables"));
             }
+            features.insert(format!("{shape:?} with tiered storage {}", topology.is_tiered));
             features.insert(format!("{shape:?} with access control {}", topology.has_access_control));
             if *shape != Shape::Single {
                 features.insert(format!("{shape:?} with shared secret {}", topology.has_shared_secret));

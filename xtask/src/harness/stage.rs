@@ -14,6 +14,7 @@ use raptormq_testkit::Random;
 use serde_json::json;
 use tokio::runtime::Handle;
 
+use super::bucket::{self, Outages};
 use super::controllers::Controllers;
 use super::elections::Elections;
 use super::event::Scene;
@@ -127,6 +128,10 @@ impl Stage {
                     host = hosts[number],
                 );
                 member.keys.extend(workload.lite_parent().map(|_| LITE_KEYS));
+                if topology.is_tiered {
+                    let keys = bucket::attach(&directory.join(format!("{name}-bucket")), member)?;
+                    member.keys += &keys;
+                }
                 member.role_keys = match shape {
                     Shape::Single | Shape::Controlled => String::new(),
                     Shape::Pair => pair_keys(number, 0).to_owned(),
@@ -216,7 +221,11 @@ impl Stage {
     pub(super) fn run(&mut self, steps: &[Step], seed: u64) -> Result<()> {
         self.start_servers()?;
         self.start_clients(seed);
-        steps.iter().try_for_each(|step| self.run_step(step))?;
+        let brokers = self.brokers.iter().flat_map(|replicas| &replicas.members);
+        let outages = self.topology.is_tiered.then(|| Outages::start(brokers, self.load.clone(), Random::new(seed)));
+        let played = steps.iter().try_for_each(|step| self.run_step(step));
+        outages.into_iter().try_for_each(Outages::end)?;
+        played?;
         self.finish()
     }
 
@@ -365,6 +374,9 @@ impl Stage {
         self.drain()?;
         (0..workload.consumers.len()).try_for_each(|group| self.read_dead_letters(group))?;
         states::check(self);
+        if self.topology.is_tiered {
+            self.brokers.iter_mut().try_for_each(|replicas| replicas.check_bucket(slaves_serve_reads))?;
+        }
         self.calm = Some(resumed);
         self.nodes().try_for_each(Node::check_alive)
     }

@@ -73,6 +73,8 @@ pub(super) struct Topology {
     /// Brokers without elections have so many topics and groups that their changes go to change logs. With elections,
     /// a snapshot of those tables would not fit into a log file of [`LOG_FILE_BYTES`].
     pub(super) has_large_tables: bool,
+    /// Tiered storage, with outages of the bucket.
+    pub(super) is_tiered: bool,
     /// `haTlsMode` of the first, second and third broker of each name; a fourth has the first's. `None` leaves the key out.
     pub(super) tls_modes: Option<[&'static str; 3]>,
     /// Set if a shape is [`Shape::Controlled`].
@@ -107,6 +109,7 @@ impl Topology {
             is_migrated: false,
             has_acting_master: false,
             has_large_tables: false,
+            is_tiered: false,
             tls_modes: None,
         }
     }
@@ -204,6 +207,7 @@ impl fmt::Display for Topology {
         write!(f, "{:?}, {}", self.shapes, self.flush.name())?;
         let access_control = self.has_access_control.then_some("access control");
         let features = access_control.into_iter().chain(self.has_large_tables.then_some("large tables"));
+        let features = features.chain(self.is_tiered.then_some("tiered storage"));
         features.chain(self.variations()).try_for_each(|key| write!(f, ", {key}"))?;
         self.tls_modes.map_or(Ok(()), |modes| write!(f, ", haTlsMode={}", modes.join("/")))?;
         self.control.map_or(Ok(()), |control| write!(f, "\ntopology: {control:?}"))

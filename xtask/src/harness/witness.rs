@@ -55,7 +55,7 @@ pub(super) struct Record {
     pub(super) has_gaps: bool,
     next_number: u64,
     /// The highest log offset of an acknowledged send.
-    log_offset_max: Option<i64>,
+    pub(super) log_offset_max: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug)]

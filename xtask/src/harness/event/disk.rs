@@ -10,15 +10,16 @@ use raptormq_remoting::{Request, Response};
 use super::Scene;
 use super::process::{restart, stop_together};
 use crate::harness::ledger::{Allowance, Loses, Repeats};
-use crate::harness::node::Node;
+use crate::harness::node::{DELETING, Node, REJECTING};
 use crate::harness::oracle::{Kind, Violation};
 use crate::harness::topology::{LOG_FILE_BYTES, Shape};
 use crate::harness::{Draw as _, until, within};
 use crate::process::Flush;
 
-/// Above `diskSpaceCleanForciblyRatio`, and above `diskSpaceWarningLevelRatio`.
-const DELETING: u64 = 87;
-const REJECTING: u64 = 93;
+/// Allows the loss of what is only in the log files.
+fn allow_deletion(scene: &Scene<'_>, loses: Loses) {
+    scene.allow(Allowance { spares_uploaded: scene.stage.topology.is_tiered, ..Allowance::loss(scene.broker, loses) });
+}
 
 /// Fills the disks of some members. Above 85 % they delete their log files, consumed or not. That loses nothing only
 /// in a DLedger group in which another member has space.
@@ -30,7 +31,7 @@ fn fill(scene: &mut Scene<'_>, victims: &[usize], percent: u64) -> Result<()> {
     if scene.stage.topology.deletes_forcibly {
         scene.replicas().witness.record.lock().has_gaps = true;
         if scene.shape() != Shape::Group || victims.len() > 1 {
-            scene.allow(Allowance::loss(scene.broker, Loses::Everything));
+            allow_deletion(scene, Loses::Everything);
         }
     }
     victims.iter().try_for_each(|victim| scene.member(*victim).fill_disk(percent))
@@ -97,7 +98,7 @@ pub(super) fn fill_all(scene: &mut Scene<'_>) -> Result<()> {
 
 /// All complete log files become older than `fileReservedTime`. Those with waiting timer messages must stay.
 pub(super) fn expire_files(scene: &mut Scene<'_>) -> Result<()> {
-    scene.allow(Allowance::loss(scene.broker, Loses::Due));
+    allow_deletion(scene, Loses::Due);
     let replicas = scene.replicas();
     replicas.witness.record.lock().has_gaps = true;
     let (end, long_ago) = (replicas.settle()?, SystemTime::now() - Duration::from_secs(100 * 3600));
