@@ -146,21 +146,26 @@ impl Reader {
         if wait == Wait::No && self.source.catalog.is_locked_exclusive() {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        let cached = lookup(self.source.clone()).now_or_never();
-        if cached.is_some() { &self.hit_count } else { &self.miss_count }.fetch_add(1, Relaxed);
-        self.counted(match (cached, wait) {
-            (Some(result), _) => result,
-            (None, Wait::No) => {
-                self.waiting.continue_alone(lookup(self.source.clone()));
-                return Err(io::ErrorKind::WouldBlock.into());
+        let catalog_version = || self.source.catalog.read().version();
+        loop {
+            let version = catalog_version();
+            let cached = lookup(self.source.clone()).now_or_never();
+            if cached.is_some() { &self.hit_count } else { &self.miss_count }.fetch_add(1, Relaxed);
+            let result = match (cached, wait) {
+                (Some(result), _) => result,
+                (None, Wait::No) => {
+                    self.waiting.continue_alone(lookup(self.source.clone()));
+                    return Err(io::ErrorKind::WouldBlock.into());
+                }
+                (None, Wait::Yes) => self.waiting.wait_for(lookup(self.source.clone())),
+            };
+            // The segment may have been rewritten. If it is really missing, the cache says so to the next attempt.
+            if result.as_ref().is_err_and(|error| error.kind == ErrorKind::NotFound) && catalog_version() != version {
+                continue;
             }
-            (None, Wait::Yes) => self.waiting.wait_for(lookup(self.source.clone())),
-        })
-    }
-
-    fn counted<T>(&self, result: Result<T>) -> io::Result<T> {
-        self.error_count.fetch_add(result.is_err().into(), Relaxed);
-        Ok(result?)
+            self.error_count.fetch_add(result.is_err().into(), Relaxed);
+            return Ok(result?);
+        }
     }
 }
 

@@ -194,13 +194,14 @@ impl Query {
         self.found.lock().values().map(|found| found.record.clone()).collect()
     }
 
-    /// Ends a query that failed or timed out. Some matches are more useful than an error, but none prove nothing.
+    /// Ends a query that failed or timed out. Its matches so far would pass for all of them, which is harmless only if
+    /// the key is the id of a message.
     pub(super) fn after_error(&self, error: io::Error) -> io::Result<Vec<Bytes>> {
         self.is_abandoned.store(true, Relaxed);
-        match (self.records(), self.remaining_count.load(Relaxed)) {
-            (records, _) if !records.is_empty() => Ok(records),
-            (_, 0 | 1) => Err(error),
-            (_, count) => {
+        match self.remaining_count.load(Relaxed) {
+            _ if self.unique_log_offset().is_some() => Ok(self.records()),
+            0 | 1 => Err(error),
+            count => {
                 Err(io::Error::other(format!("{error}, or narrow the time range: {count} segments were not searched")))
             }
         }

@@ -4,7 +4,7 @@ use raptormq_store::disk::memory::MemoryDisk;
 use raptormq_tier::catalog::Deletion;
 use raptormq_tier::{Election, ErrorKind};
 
-use crate::node::{Group, Node, Role};
+use crate::node::{Group, HOUR_MS, Node, Role};
 
 /// A master and a slave that have nine messages of `T`, all uploaded.
 fn pair(group: &Group) -> (Node, Node) {
@@ -66,6 +66,25 @@ fn a_slave_that_begins_in_the_middle_serves_and_continues_older_queues() {
     slave.send("Old", "w");
     slave.await_upload();
     assert_eq!(group.catalog().queue("Old", 0).unwrap().offsets, 0..4);
+}
+
+#[test]
+fn a_read_passes_over_expired_messages_while_the_catalog_is_ahead_of_the_log() {
+    let group = Group::new();
+    let [master, slave] = [Role::Master, Role::Slave].map(|role| group.open(MemoryDisk::default(), role));
+    master.send("T", "abcdefgh");
+    group.clock.advance(71 * HOUR_MS);
+    master.send("Other", "x");
+    slave.copy(&master);
+    let master = master.started();
+    master.await_upload();
+    master.send("T", "i");
+    master.await_upload();
+    master.kill();
+    group.clock.advance(2 * HOUR_MS);
+    let slave = slave.started();
+    slave.await_upload();
+    assert_eq!((slave.expire_files(), slave.read("T")), (2, Some(String::new())));
 }
 
 #[test]

@@ -25,7 +25,7 @@ async fn expire(tiered: &Tiered, is_archived: bool) {
     // The store learns of an attribute a moment after the topic has it.
     until("the reserve time applies", async || peer.call(view(&sent[1])).await.code == ResponseCode::SYSTEM_ERROR)
         .await;
-    assert_eq!(read_all(peer).await, ["2"]);
+    assert_eq!(pull_all(peer, Pull::new("T", 0).header()).await, ["2"]);
     assert_eq!(peer.call(query("k0")).await.code, ResponseCode::QUERY_NOT_FOUND);
     let dead_letter = ConsumerSendMsgBackRequestHeader {
         offset: log_offset(&sent[0]),
@@ -59,7 +59,7 @@ async fn local_messages_expire_without_a_bucket_if_that_is_enabled() {
     tiered.rig.settings.tier.enable_topic_reserve_time = false;
     tiered.restart().await;
     tiered.clock.advance(2 * HOUR_MS);
-    assert_eq!(read_all(&tiered.peer).await.last().unwrap(), "2");
+    assert_eq!(pull_all(&tiered.peer, Pull::new("T", 0).header()).await.last().unwrap(), "2");
 }
 
 #[tokio::test]
@@ -79,13 +79,13 @@ async fn a_topic_outlives_the_default_retention_and_space_returns_after_it() {
     tiered.clock.advance(74 * HOUR_MS);
     tiered.evict().await;
     assert_eq!(bodies(&peer.pull(Pull::new("Short", 0)).await), [""; 0]);
-    assert_eq!(read_all(peer).await, numbers(0..2));
+    assert_eq!(pull_all(peer, Pull::new("T", 0).header()).await, numbers(0..2));
     until("the object is rewritten", async || {
         tiered.clock.advance(10_000);
         !tiered.bucket.contains("short-lived")
     })
     .await;
-    assert_eq!(read_all(peer).await, numbers(0..2));
+    assert_eq!(pull_all(peer, Pull::new("T", 0).header()).await, numbers(0..2));
 }
 
 #[tokio::test]

@@ -189,25 +189,34 @@ async fn delete_to(peer: &Peer, clock: &ManualClock, end: i64) {
     .await;
 }
 
-/// The bodies from the pull's offset to the end of the queue. It retries after errors, and fails if its offset is moved.
-async fn pull_all(peer: &Peer, mut header: PullMessageRequestHeader<'_>) -> Vec<String> {
-    let mut all = Vec::new();
+/// The bodies from the pull's offset to the end of the queue. No pull may fail.
+async fn pull_all(peer: &Peer, header: PullMessageRequestHeader<'_>) -> Vec<String> {
+    let (all, error_count) = pull_with_retries(peer, header).await;
+    assert_eq!(error_count, 0, "pulls failed although the bucket is healthy");
+    all
+}
+
+/// The bodies from the pull's offset to the end of the queue, and the number of errors. The offset must not be moved.
+async fn pull_with_retries(peer: &Peer, mut header: PullMessageRequestHeader<'_>) -> (Vec<String>, usize) {
+    let (mut all, mut error_count) = (Vec::new(), 0);
     until("the end of the queue", async || {
         let response = peer.get(RequestCode::PULL_MESSAGE, &header).await;
         assert_ne!(response.code, ResponseCode::PULL_OFFSET_MOVED, "{response:?}");
-        if response.code != ResponseCode::SYSTEM_ERROR {
+        if response.code == ResponseCode::SYSTEM_ERROR {
+            error_count += 1;
+        } else {
             header.queue_offset = response.header::<PullMessageResponseHeader>().unwrap().next_begin_offset;
             all.extend(bodies(&response));
         }
         response.code == ResponseCode::PULL_NOT_FOUND
     })
     .await;
-    all
+    (all, error_count)
 }
 
-/// All bodies of the first queue of T.
+/// All bodies of the first queue of T, at a broker that may be recovering from an outage or a role change.
 async fn read_all(peer: &Peer) -> Vec<String> {
-    pull_all(peer, Pull::new("T", 0).header()).await
+    pull_with_retries(peer, Pull::new("T", 0).header()).await.0
 }
 
 fn long_pop(count: i32) -> PopMessageRequestHeader<'static> {

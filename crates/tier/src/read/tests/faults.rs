@@ -75,7 +75,10 @@ fn a_corrupt_part_affects_nothing_else() {
     }
     assert!(fixture.read(("orders", 1), 0, Wait::Yes).unwrap().is_some());
     assert!(fixture.read(QUEUE, 2, Wait::Yes).unwrap().is_some());
-    assert_eq!(query("key").unwrap(), [fixture.messages[1].record.clone()]);
+    // Some matches of a key would pass for all of them, but one match of a message id is enough.
+    assert!(query("key").unwrap_err().to_string().contains("is corrupt"));
+    let id = id_at(fixture.messages[1].stored_ms);
+    assert_eq!(query(&id).unwrap(), [fixture.messages[1].record.clone()]);
 }
 
 #[test]
@@ -88,6 +91,18 @@ fn a_missing_object_requests_a_refresh_which_finds_its_replacement() {
     assert_eq!(fixture.context.refresh_count.load(Relaxed), 1);
     *fixture.catalog.write() = current;
     assert_eq!(fixture.read(QUEUE, 0, Wait::Yes).unwrap().unwrap().offsets, 0..2);
+}
+
+#[test]
+fn a_read_follows_a_segment_that_is_rewritten_under_it() {
+    let mut fixture = fixture();
+    fixture.faults.fail_at(0, Fault::Hang);
+    let reader = fixture.reader.clone();
+    let read = std::thread::spawn(move || reader.read(QUEUE.0, QUEUE.1, 0, 0, Wait::Yes));
+    until(|| (!fixture.faults.is_pending()).then_some(()));
+    fixture.rewrite(0..2);
+    fixture.faults.clear();
+    assert_eq!(read.join().unwrap().unwrap().unwrap().offsets, 0..2);
 }
 
 #[test]

@@ -69,6 +69,17 @@ fn small_queues_share_requests_if_many_are_read() {
 }
 
 #[test]
+fn polling_advances_through_more_directories_than_the_cache_holds() {
+    let (mut fixture, queues) = (Fixture::new(2 << 20), queues(5000));
+    fill(&mut fixture, &queues, 6, 1, 10);
+    for (offset, queue) in [0, 5, 1, 4, 2, 3, 0].into_iter().zip(queues.into_iter().step_by(700)) {
+        assert_eq!(until(|| fixture.read(queue, offset, Wait::No).ok()).unwrap().offsets, offset..offset + 1);
+        assert!(fixture.reader.counters().cache_bytes <= 2 * MIB);
+    }
+    assert!(fixture.faults.request_count() > 2 * 6, "no directory was evicted");
+}
+
+#[test]
 fn marks_spare_the_search_of_directories() {
     for (catalog, requests_max) in [(Catalog::default(), 2), (Catalog::with_marks_max(4), 12)] {
         let mut fixture = Fixture::with_catalog(16 << 20, catalog);
