@@ -44,7 +44,7 @@ pub struct Built {
 
 impl Builder {
     /// The memory for each queue besides its topic: its run and first block, in the builder, in the encoded directory
-    /// and on their way to the catalog.
+    /// and in the catalog entry.
     pub const QUEUE_COST: usize = 512;
 
     /// Starts a segment whose records will have about this many bytes.
