@@ -39,8 +39,10 @@ fn an_outage_stops_deletion_and_a_start_during_it_knows_the_archive() {
     master.send("T", "jklmnopq");
     master.await_error(ErrorKind::Unavailable);
     assert_eq!((master.expire_files(), master.read("T")), (2, None));
+    // The error may be from a step that began before the send.
+    master.until("the lag is measured", || master.tier.status().lag_ms > 0);
     let status = master.tier.status();
-    assert!(status.is_healthy() && status.lag_bytes > 7000 && status.lag_ms > 0, "{status:?}");
+    assert!(status.is_healthy() && status.lag_bytes > 7000, "{status:?}");
 
     master.faults.clear();
     master.await_upload();
