@@ -1,9 +1,11 @@
+import java.util.function.Consumer;
 import org.apache.rocketmq.client.ClientConfig;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
 import org.apache.rocketmq.client.consumer.listener.ConsumeOrderlyStatus;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerOrderly;
+import org.apache.rocketmq.client.exception.MQClientException;
 import org.apache.rocketmq.client.producer.LocalTransactionState;
 import org.apache.rocketmq.client.producer.SendResult;
 import org.apache.rocketmq.client.producer.SendStatus;
@@ -52,29 +54,39 @@ public class Switches implements TransactionListener {
     }
 
     private static void consume(String namesrv, String topic, String orderedTopic) throws Exception {
-        DefaultMQPushConsumer concurrent = consumer(namesrv, topic);
-        concurrent.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
+        MessageListenerConcurrently concurrent = (messages, context) -> {
             MessageExt message = messages.get(0);
             if (body(message).startsWith("retried") && message.getReconsumeTimes() == 0) {
                 return ConsumeConcurrentlyStatus.RECONSUME_LATER;
             }
             System.out.println("got " + body(message));
             return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
-        });
-        concurrent.start();
-        DefaultMQPushConsumer ordered = consumer(namesrv, orderedTopic);
-        ordered.registerMessageListener((MessageListenerOrderly) (messages, context) -> {
+        };
+        start(namesrv, topic, consumer -> consumer.registerMessageListener(concurrent));
+        MessageListenerOrderly ordered = (messages, context) -> {
             System.out.println("got " + body(messages.get(0)));
             return ConsumeOrderlyStatus.SUCCESS;
-        });
-        ordered.start();
+        };
+        start(namesrv, orderedTopic, consumer -> consumer.registerMessageListener(ordered));
     }
 
-    private static DefaultMQPushConsumer consumer(String namesrv, String topic) throws Exception {
-        DefaultMQPushConsumer consumer = at(namesrv, new DefaultMQPushConsumer("g_" + topic));
-        consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
-        consumer.subscribe(topic, "*");
-        return consumer;
+    /** On a busy machine, a new JVM may spend the whole timeout of its first request on loading classes. */
+    private static void start(String namesrv, String topic, Consumer<DefaultMQPushConsumer> listen) throws Exception {
+        for (int attempt = 1; ; attempt++) {
+            DefaultMQPushConsumer consumer = at(namesrv, new DefaultMQPushConsumer("g_" + topic));
+            consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
+            consumer.subscribe(topic, "*");
+            listen.accept(consumer);
+            try {
+                consumer.start();
+                return;
+            } catch (IllegalStateException | MQClientException failure) {
+                consumer.shutdown();
+                if (attempt == 3) {
+                    throw failure;
+                }
+            }
+        }
     }
 
     /** With the interval that docs/operating/failover.md recommends; the other clients have their 30 s. */
