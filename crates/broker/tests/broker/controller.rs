@@ -8,6 +8,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::*;
 use raptormq_protocol::json;
 use raptormq_remoting::Request;
+use raptormq_store::Clock as _;
 use raptormq_testkit::Controllers;
 
 use crate::group::{Group, Mode, about, commit, create};
@@ -178,4 +179,35 @@ async fn a_slave_that_replaces_rocketmqs_gets_the_tables_of_an_idle_master() {
     until("the slave has the topic", async || has_topic(&group.rigs[slave]).await).await;
     restart_after_rocketmq(&mut group.rigs[slave]).await;
     until("the slave has the topic again", async || has_topic(&group.rigs[slave]).await).await;
+}
+
+/// A replica that has just started with an empty store knows only the last progress in the journal.
+#[tokio::test]
+async fn a_hand_over_does_not_take_back_the_timer_progress() {
+    // With these sizes, no entry of the journal is split into several records.
+    let group = pair(|settings| {
+        (settings.store.max_message_size, settings.store.mapped_file_size_commit_log) = (128 << 10, 1 << 20);
+    });
+    // Just before the end of a slot, the timer thread runs often enough to notice the pause of a hand-over.
+    group.clock.advance(1997 - group.clock.now_ms() % 1000);
+    let stores = [0, 1].map(|member| Path::new(&group.rigs[member].settings.store.store_path_root_dir));
+    for round in 1..=6 {
+        group.ok(Message::new("T").property("TIMER_DELAY_SEC", "1").request("timed")).await;
+        group.clock.advance(2_000);
+        let master = group.settled().await;
+        let is_journaled = async || journaled_timer_offsets(stores[master]).last() >= Some(&round);
+        until("the progress is in the log", is_journaled).await;
+        elect(&group, 1 - master).await;
+    }
+    let offsets = journaled_timer_offsets(stores[0]);
+    assert!(offsets.is_sorted(), "{offsets:?}");
+}
+
+/// The offsets of the timer topic that the journal's entries report as progress, in the order of the log.
+fn journaled_timer_offsets(store: &Path) -> Vec<i64> {
+    let mut files = Vec::from_iter(std::fs::read_dir(store.join("commitlog")).unwrap().map(|it| it.unwrap().path()));
+    files.sort();
+    let log: Vec<u8> = files.iter().flat_map(|path| std::fs::read(path).unwrap_or_default()).collect();
+    let text = String::from_utf8_lossy(&log);
+    text.split(r#""timer":{"progress":["#).skip(1).filter_map(|rest| rest.split_once(',')?.0.parse().ok()).collect()
 }

@@ -30,6 +30,9 @@ pub(crate) struct Timer {
     term: AtomicU64,
     /// The progress that a master last reported.
     of_master: Mutex<Progress>,
+    /// A term as master, and the furthest progress of its withdrawn wheels. A pause withdraws the wheel, and a hand-over
+    /// reports the progress during that pause.
+    of_withdrawn: Mutex<(u64, Progress)>,
     delivered_until_ms: AtomicI64,
     /// Messages per second into and out of the wheel.
     rates: Mutex<[f32; 2]>,
@@ -44,6 +47,7 @@ impl Timer {
             wheel: ArcSwapOption::empty(),
             term: AtomicU64::new(0),
             of_master: Mutex::default(),
+            of_withdrawn: Mutex::default(),
             delivered_until_ms: AtomicI64::new(i64::MIN),
             rates: Mutex::default(),
         }
@@ -52,6 +56,16 @@ impl Timer {
     /// Every message that was due up to this time is in its real queue; `i64::MIN` at a slave and until that is known.
     pub(crate) fn delivered_until_ms(&self) -> i64 {
         self.delivered_until_ms.load(Ordering::Acquire)
+    }
+
+    /// Withdraws the wheel, which was the master's in `term`, if any.
+    fn withdraw(&self, wheel: &Wheel, term: Option<u64>) {
+        if let Some(term) = term.filter(|_| !wheel.is_stale()) {
+            let mut withdrawn = self.of_withdrawn.lock();
+            *withdrawn = (*withdrawn).max((term, wheel.checkpoint().progress));
+        }
+        self.wheel.store(None);
+        self.delivered_until_ms.store(i64::MIN, Ordering::Release);
     }
 
     /// The lines of `mqadmin brokerStatus`.
@@ -118,10 +132,12 @@ pub(crate) fn stage(
 /// A master's progress for its slaves: an offset of the timer topic and the read time. Every delivery that it covers is
 /// already in the commit log.
 pub(crate) fn progress(deferred: &Deferred) -> (i64, i64) {
-    let is_of_term = deferred.core.role.term() == Some(deferred.timer.term.load(Ordering::Acquire));
-    let wheel = deferred.timer.wheel.load_full().filter(|_| is_of_term);
-    let own = wheel.map(|wheel| wheel.checkpoint().progress).unwrap_or_default();
-    let Progress { queue_offset, read_ms } = own.max(*deferred.timer.of_master.lock());
+    let (timer, term) = (&deferred.timer, deferred.core.role.term());
+    let is_of_term = term == Some(timer.term.load(Ordering::Acquire));
+    let own = timer.wheel.load_full().filter(|_| is_of_term).map(|wheel| wheel.checkpoint().progress);
+    let (withdrawn_term, withdrawn) = *timer.of_withdrawn.lock();
+    let own = own.max((term == Some(withdrawn_term)).then_some(withdrawn)).unwrap_or_default();
+    let Progress { queue_offset, read_ms } = own.max(*timer.of_master.lock());
     (queue_offset, read_ms)
 }
 

@@ -77,8 +77,7 @@ struct StopGuard<'a>(&'a Shared<'a>);
 
 impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
-        self.0.deferred.timer.wheel.store(None);
-        self.0.deferred.timer.delivered_until_ms.store(i64::MIN, Ordering::Release);
+        self.0.deferred.timer.withdraw(self.0.wheel, self.0.term.get().map(|(term, _)| *term));
         self.0.flusher.stop();
     }
 }
