@@ -131,7 +131,6 @@ fn a_key_of_all_records_does_not_displace_the_others() {
         builder.push(&record(("T", id), 0, id.into(), 0, &format!("KEYS=shared own{id};"))).unwrap();
     }
     let (segment, object) = finish(builder);
-    std::fs::write("/tmp/segment/pages", part(&object, segment.table_at..segment.directory_at)).unwrap();
     assert!(find(&segment, &object, Key::Index { topic: "T", key: "shared" }).into_iter().eq(0..2000));
     for id in 0..2000 {
         assert_eq!(find(&segment, &object, Key::Index { topic: "T", key: &format!("own{id}") }), [id]);
