@@ -16,6 +16,10 @@ pub const LITE: &str = "LITE";
 pub const LITE_EXPIRATION: &str = "lite.topic.expiration";
 /// The largest value of [`LITE_EXPIRATION`]: 30 days.
 pub const LITE_EXPIRATION_MINUTES_MAX: i64 = 43_200;
+/// Topic attribute: seconds for which a repeated send of a message is stored only once.
+pub const DEDUP_WINDOW: &str = "dedup.window.seconds";
+/// The largest value of [`DEDUP_WINDOW`]: one day.
+pub const DEDUP_WINDOW_SECONDS_MAX: i64 = 86_400;
 
 /// Group attribute: the percentage of pops that read by priority.
 pub const PRIORITY_FACTOR: &str = "priority.factor";
@@ -49,6 +53,11 @@ pub fn is_lite_parent(topic: &TopicConfig) -> bool {
 /// The minutes after which the lite topics of this parent expire; `None` if they never do.
 pub fn lite_expiration_minutes(topic: &TopicConfig) -> Option<i64> {
     number(&topic.attributes, LITE_EXPIRATION).filter(|minutes| *minutes > 0)
+}
+
+/// The topic's deduplication window in seconds; `None` if its sends are not deduplicated.
+pub fn dedup_window_seconds(topic: &TopicConfig) -> Option<i64> {
+    number(&topic.attributes, DEDUP_WINDOW).filter(|seconds| (1..=DEDUP_WINDOW_SECONDS_MAX).contains(seconds))
 }
 
 /// The percentage of the group's pops that read a priority topic by priority.
