@@ -94,6 +94,7 @@ fn needs(code: Code) -> &'static [Need] {
         // The broker omits the topics and groups that the sender may not read.
         Code::FIND_MESSAGES => &[],
         Code::QUERY_MESSAGE_STATE => &[Field(Topic, TOPIC, &[Sub, Get]), FieldIfGiven(Group, GROUP, &[Sub, Get])],
+        Code::GET_COMPACTED_RECORDS => &[Field(Topic, TOPIC, &[Sub, Get]), Cluster(&[Get])],
         Code::QUERY_GROUP_STATE => &[Field(Group, GROUP, &[Get])],
         Code::SKIP_MESSAGE => &[Field(Group, GROUP, &[Update]), Field(Topic, TOPIC, &[Update])],
 

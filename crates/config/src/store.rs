@@ -45,18 +45,25 @@ config! {
         pub read_only_commit_log_store_paths: String = "readOnlyCommitLogStorePaths" => "", fixed;
         /// Size of a commit log file in bytes.
         pub mapped_file_size_commit_log: u64 = "mappedFileSizeCommitLog" [4096..=2147483647] => 1_073_741_824;
-        /// Size in bytes of a file of a compacted topic.
-        pub compaction_mapped_file_size: u64 = "compactionMappedFileSize" => 104_857_600, no_effect;
-        /// Size in bytes of a consume queue file of a compacted topic.
-        pub compaction_cq_mapped_file_size: u64 = "compactionCqMappedFileSize" => 10_485_760, no_effect;
-        /// Milliseconds between compactions.
-        pub compaction_schedule_internal: u64 = "compactionScheduleInternal" => 900_000, no_effect;
-        /// Bytes of memory for one compaction.
-        pub max_offset_map_size: u64 = "maxOffsetMapSize" => 104_857_600, no_effect;
+        /// Size in bytes of RocketMQ's files of a compacted topic, for `raptormq store export-compacted-topics`.
+        pub compaction_mapped_file_size: u64 = "compactionMappedFileSize" => 104_857_600;
+        /// Size in bytes of RocketMQ's queue files of a compacted topic, for `raptormq store export-compacted-topics`.
+        pub compaction_cq_mapped_file_size: u64 = "compactionCqMappedFileSize" => 10_485_760;
+        /// Milliseconds between compactions of the compacted topics; at least 100 are used.
+        pub compaction_schedule_internal: u64 = "compactionScheduleInternal" => 900_000, dynamic;
+        /// Bytes of memory for the keys of a compaction; at least 1 MiB is used. More keys take several passes.
+        pub max_offset_map_size: u64 = "maxOffsetMapSize" => 104_857_600, dynamic;
         /// Threads for compactions.
         pub compaction_thread_num: u32 = "compactionThreadNum" => 6, no_effect;
-        /// Compact topics whose cleanup policy is compaction.
-        pub enable_compaction: bool = "enableCompaction" => true, no_effect;
+        /// Compact topics with `cleanup.policy=COMPACTION` periodically. If false, they are compacted only when their
+        /// commit log files expire.
+        pub enable_compaction: bool = "enableCompaction" => true, dynamic;
+        /// Milliseconds for which a compacted topic retains a tombstone, so that consumers see the deletion.
+        pub compaction_delete_retention_ms: i64 = "compactionDeleteRetentionMs" [0..=315360000000] => 86_400_000, dynamic, hidden, own;
+        /// Messages younger than this many milliseconds are not compacted, unless their commit log file expires.
+        pub compaction_min_lag_ms: i64 = "compactionMinLagMs" [0..=315360000000] => 0, dynamic, hidden, own;
+        /// A compacted queue is rewritten once this percentage of its bytes is new, or after a day.
+        pub compaction_min_dirty_percent: u32 = "compactionMinDirtyPercent" [0..=100] => 50, dynamic, hidden, own;
         /// Size of a timer log file in bytes.
         pub mapped_file_size_timer_log: u64 = "mappedFileSizeTimerLog" => 104_857_600;
         /// Width of a timer wheel slot in milliseconds: 100, 200, 500 or 1000.

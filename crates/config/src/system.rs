@@ -23,9 +23,8 @@ config! {
         pub zone: String = "rocketmq.zone" => "", fixed, hidden;
         /// JSON or ROCKETMQ: the header format of the broker's own requests; also ROCKETMQ_SERIALIZE_TYPE.
         pub serialize_type: SerializeType = "rocketmq.serialize.type" => SerializeType::Json, fixed, hidden;
-        /// Start on a store of RocketMQ 5 although its compaction logs, RocksDB databases or tiered storage are not
-        /// served.
-        /// Their files are kept.
+        /// Start on a store of RocketMQ 5 although its RocksDB databases or tiered storage are not served, or its
+        /// compaction logs are damaged. Their files are kept.
         pub ignore_unsupported_store_data: bool = "ignoreUnsupportedStoreData" => false, fixed, hidden, own;
     }
 }
