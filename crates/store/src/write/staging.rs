@@ -147,7 +147,7 @@ pub struct PutResult {
 }
 
 /// Identifies a message or batch in its [`Staging`], until that is cleared.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Slot(usize);
 
 /// The messages of a turn. One per I/O thread, reused from turn to turn.
@@ -319,6 +319,26 @@ impl Staging {
     /// Log offsets of the message, or of each message of the batch.
     pub fn log_offsets(&self, slot: Slot) -> impl ExactSizeIterator<Item = i64> + '_ {
         self.records[self.puts[slot.0].records.clone()].iter().map(|record| record.log_offset)
+    }
+
+    /// The encoded record of the message, or of message `index` of the batch.
+    #[inline]
+    pub fn record(&self, slot: Slot, index: usize) -> &[u8] {
+        &self.buffer[self.records[self.puts[slot.0].records.start + index].bytes.clone()]
+    }
+
+    /// Excludes a put from the append, after which its status is not [`PutStatus::PutOk`].
+    #[cold]
+    pub fn withdraw(&mut self, slot: Slot) {
+        // An append skips the puts of deleted queues anyway, so it needs no further test.
+        let nowhere = self.queues.detached("");
+        nowhere.mark_deleted();
+        self.puts[slot.0].queue = Arc::new(nowhere);
+    }
+
+    /// Whether a put was [withdrawn](Staging::withdraw).
+    pub fn is_withdrawn(&self, slot: Slot) -> bool {
+        self.puts[slot.0].queue.topic.is_empty()
     }
 
     /// The log offset after the last successful put; 0 if there was none.
