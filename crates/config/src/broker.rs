@@ -299,8 +299,8 @@ config! {
         pub auto_delete_unused_stats: bool = "autoDeleteUnusedStats" => true, dynamic, no_effect;
         /// Write each broker's logs to a separate directory.
         pub isolate_log_enable: bool = "isolateLogEnable" => false, no_effect;
-        /// Timeout in milliseconds for forwarded requests.
-        pub forward_timeout: u64 = "forwardTimeout" => 3000, dynamic, no_effect;
+        /// Timeout in milliseconds for a request about a static topic that is forwarded to another broker.
+        pub forward_timeout: u64 = "forwardTimeout" => 3000, dynamic;
         /// Let a slave act as master while the group has no master.
         pub enable_slave_acting_master: bool = "enableSlaveActingMaster" => false;
         /// Let an acting master forward delayed messages that are due to other broker groups.

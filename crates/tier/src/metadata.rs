@@ -21,8 +21,13 @@ pub struct Metadata {
 
 impl Metadata {
     /// The files that an object may have. None of them has credentials.
-    pub const FILES: [&str; 4] =
-        ["topics.json", "subscriptionGroup.json", "consumerOffset.json", "messageRequestMode.json"];
+    pub const FILES: [&str; 5] = [
+        "topics.json",
+        "subscriptionGroup.json",
+        "consumerOffset.json",
+        "messageRequestMode.json",
+        "topicQueueMapping.json",
+    ];
     /// The limit for the length of an object.
     pub const BYTES_MAX: u64 = 1 << 30;
 

@@ -1,7 +1,7 @@
 //! Communication with other servers: name servers ([`registration`], [`routes`], [`address_server`], [`dns`]), its
 //! master or its slaves ([`role_change`], [`ha`], [`ha_tls`], [`slave`], [`offset_sync`], [`slave_lag`],
 //! [`copy_status`], [`membership`]), a group that elects its master ([`elected`]), and brokers with other names
-//! ([`escape`]).
+//! ([`escape`], [`static_topics`]).
 //!
 //! Layer: above `pop` and `group_state`, because it replicates the state of all lower layers and resets it when the
 //! role changes. Its state is [`Cluster`].
@@ -22,6 +22,7 @@ pub(crate) mod role_change;
 pub(crate) mod routes;
 pub(crate) mod slave;
 pub(crate) mod slave_lag;
+pub(crate) mod static_topics;
 pub(crate) mod timer_sync;
 mod user_sync;
 
@@ -37,9 +38,11 @@ use self::ha_tls::HaTls;
 use self::registration::Registrar;
 use self::routes::Routes;
 use self::slave_lag::SlaveLag;
+use self::static_topics::Peers;
 use crate::consume::Consumers;
 use crate::core::Core;
 use crate::deferred::Deferred;
+use crate::error::StartError;
 use crate::group_state::queue_deletions::Deletions;
 use crate::lite::Lite;
 use crate::pop::Pops;
@@ -57,6 +60,7 @@ pub(crate) struct Cluster {
     pub(crate) lite: Arc<Lite>,
     pub(crate) registrar: Registrar,
     pub(crate) routes: Routes,
+    pub(crate) static_peers: Peers,
     /// `None` without elections.
     pub(crate) elected: Option<Arc<Elected>>,
     /// `None` with `haTlsMode=disabled`.
@@ -73,9 +77,10 @@ impl Cluster {
         registrar: Registrar,
         elected: Option<Arc<Elected>>,
         ha_tls: Option<Arc<HaTls>>,
-    ) -> Cluster {
+    ) -> Result<Cluster, StartError> {
         let pops = Arc::clone(&lite.pops);
-        Cluster {
+        let static_peers = Peers::new(registration::client(&pops.core.settings())?);
+        Ok(Cluster {
             core: Arc::clone(&pops.core),
             stats: Arc::clone(&pops.stats),
             consumers: Arc::clone(&pops.consumers),
@@ -86,11 +91,12 @@ impl Cluster {
             tiering,
             registrar,
             routes: Routes::default(),
+            static_peers,
             elected,
             ha_tls,
             slave_lag: Mutex::default(),
             table_copies: TableCopies::default(),
-        }
+        })
     }
 
     /// The broker's link to its controllers; `None` outside controller mode.

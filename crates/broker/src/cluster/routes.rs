@@ -1,7 +1,7 @@
 //! A cache of topic routes from the name servers, for broker-side queue assignment. A route is fetched on first use and
 //! then refreshed periodically. Java: `topic/TopicRouteInfoManager.java`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -20,6 +20,7 @@ use crate::base::failure::Failure;
 use crate::base::responses::reject_pending;
 use crate::consume::assignment::assigned;
 use crate::metadata::names;
+use crate::metadata::queue_mappings::logical_broker_name;
 use crate::metadata::topics::QUEUES_MAX;
 
 /// The timeout for a name server's response. Java: `TopicRouteInfoManager.GET_TOPIC_ROUTE_TIMEOUT`.
@@ -184,15 +185,22 @@ pub(crate) async fn route_of(cluster: &Cluster, client: &Client, topic: &str) ->
     None
 }
 
-/// The queues that may be read. Java: `MQClientInstance.topicRouteData2TopicSubscribeInfo`.
+/// The queues that may be read, and the logical queues of a static topic. Java: `MQClientInstance.topicRouteData2TopicSubscribeInfo`.
 fn readable(topic: &str, route: &TopicRouteData) -> Arc<[MessageQueue]> {
     let brokers = route.queue_datas.iter().filter(|data| data.perm & PERM_READ != 0);
     let queues = brokers.flat_map(|data| {
         let ids = 0..data.read_queue_nums.clamp(0, QUEUES_MAX);
         ids.map(|queue_id| names::message_queue(topic, &data.broker_name, queue_id))
     });
+    let mut logical_counts = BTreeMap::new();
+    for info in route.topic_queue_mapping_by_broker.iter().flat_map(BTreeMap::values) {
+        let count = logical_counts.entry(logical_broker_name(&info.scope)).or_insert(0);
+        *count = info.total_queues.clamp(*count, QUEUES_MAX);
+    }
+    let logical =
+        logical_counts.iter().flat_map(|(name, count)| (0..*count).map(|id| names::message_queue(topic, name, id)));
     // Sort and remove duplicates.
-    queues.take(QUEUES_OF_TOPIC_MAX).collect::<BTreeSet<_>>().into_iter().collect()
+    queues.chain(logical).take(QUEUES_OF_TOPIC_MAX).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Responds to a query once its route lookup has finished.

@@ -172,7 +172,10 @@ async fn copy_topics(core: &Core, client: &Client, master: &str) -> Result<(), S
         };
         let request = Request::new(RequestCode::GET_ALL_TOPIC_CONFIG).header(&header);
         let (page, response): (TopicConfigAndMappingSerializeWrapper, _) = call(client, master, request).await?;
-        if version.is_none() && page.data_version == known {
+        // The first page has all mappings. RocketMQ also changes them without changing the version of the topics.
+        if version.is_none() && core.topics.replace_mappings(page.topic_queue_mapping_detail_map, core.now_ms()) {
+            core.topics_changed();
+        } else if version.is_none() && page.data_version == known {
             return Ok(());
         }
         if version.is_some_and(|version| version != page.data_version) {

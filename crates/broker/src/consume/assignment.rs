@@ -1,6 +1,7 @@
 //! Server-side rebalancing: assigns a topic's queues to the members of a consumer group.
 //! Java: `processor/QueryAssignmentProcessor.java`.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use raptormq_protocol::allocate::Strategy;
@@ -12,6 +13,7 @@ use raptormq_protocol::heartbeat::MessageModel;
 use super::Consumers;
 use crate::core::Core;
 use crate::metadata::names;
+use crate::metadata::queue_mappings::LOGICAL_BROKER_PREFIX;
 
 /// The queue id for all of a topic's queues at a broker.
 const ALL_QUEUES: i32 = -1;
@@ -24,7 +26,8 @@ pub(crate) fn assigned(
 ) -> QueryAssignmentResponseBody {
     let pop_share = pop_share(&consumers.core, request);
     let mode = if pop_share.is_some() { MessageRequestMode::Pop } else { MessageRequestMode::Pull };
-    let share = queues.and_then(|queues| match request.message_model {
+    let queues = queues.map(|queues| queues_for(mode, queues));
+    let share = queues.as_deref().and_then(|queues| match request.message_model {
         MessageModel::Broadcasting => Some(queues.to_vec()),
         MessageModel::Clustering if !consumers.core.settings().broker.server_load_balancer_enable => {
             Some(queues.to_vec())
@@ -36,6 +39,15 @@ pub(crate) fn assigned(
     QueryAssignmentResponseBody {
         message_queue_assignments: share.map(|queues| queues.into_iter().map(assignment).collect()),
     }
+}
+
+/// A static topic is pulled from its logical queues, and popped from its physical ones.
+fn queues_for(mode: MessageRequestMode, queues: &[MessageQueue]) -> Cow<'_, [MessageQueue]> {
+    let is_logical = |queue: &MessageQueue| queue.broker_name.starts_with(LOGICAL_BROKER_PREFIX);
+    if !queues.iter().any(is_logical) {
+        return Cow::Borrowed(queues);
+    }
+    queues.iter().filter(|queue| is_logical(queue) == (mode == MessageRequestMode::Pull)).cloned().collect()
 }
 
 /// If the group pops the topic: the number of other members whose queues each member also pops; 0 for all.

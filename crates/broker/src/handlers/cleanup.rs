@@ -7,6 +7,7 @@ use raptormq_store::{DoomedQueues, Queue};
 use super::call::{Call, Reply};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
+use crate::cluster::static_topics::cleanup::drop_expired_items;
 use crate::core::Core;
 
 /// CLEAN_EXPIRED_CONSUMEQUEUE (306): deletes queues whose messages have all expired and that are no longer part of
@@ -14,7 +15,16 @@ use crate::core::Core;
 ///
 /// RocketMQ also deletes expired queues that are still in use. Such a queue restarts at offset 0, below its consumers'
 /// offsets, and they miss messages.
+///
+/// It also starts the cleanup of the static topics' mappings.
 pub(crate) fn expired_queues(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+    if let Ok(permit) = broker.cluster.static_peers.admit() {
+        let cluster = broker.cluster.clone();
+        tokio::task::spawn_local(async move {
+            drop_expired_items(&cluster).await;
+            drop(permit);
+        });
+    }
     let is_expired = |queue: &Queue| queue.max_offset() > 0 && queue.min_offset() == queue.max_offset();
     Ok(delete(
         broker,

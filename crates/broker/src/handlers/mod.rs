@@ -30,6 +30,7 @@ pub(crate) mod reset;
 pub(crate) mod send;
 pub(crate) mod send_back;
 pub(crate) mod state;
+pub(crate) mod static_topic;
 pub(crate) mod timer;
 pub(crate) mod topic;
 pub(crate) mod turn;

@@ -16,6 +16,7 @@ use raptormq_remoting::Output;
 use raptormq_store::{Boundary, Queue, ReadError, is_archive_error};
 
 use super::call::{Call, Reply};
+use super::static_topic::{self, consumer_offsets, queue_offsets};
 use crate::base::failure::Failure;
 use crate::base::responses;
 use crate::broker::Broker;
@@ -25,14 +26,22 @@ use crate::group_state;
 use crate::metadata::offsets::{GroupQueue, QueueOffset};
 
 /// QUERY_CONSUMER_OFFSET (14).
-///
-/// A group without an offset starts at 0 if nothing has been deleted from the queue and its first message is in memory.
-/// The same holds for an empty queue, so that a message that arrives before the client's next request is not skipped.
 pub(crate) fn query_consumer_offset(
     broker: &Broker,
     call: &mut Call<'_, '_>,
     header: QueryConsumerOffsetRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
+    match static_topic::queue_of(broker, call, header.topic, header.queue_id)? {
+        Some(queue) => consumer_offsets::query(broker, call, &header, queue),
+        None => Ok(call.success_with(&OffsetResponseHeader { offset: consumer_offset(broker, &header)? })),
+    }
+}
+
+/// The group's offset in a physical queue.
+///
+/// A group without an offset starts at 0 if nothing has been deleted from the queue and its first message is in memory.
+/// The same holds for an empty queue, so that a message that arrives before the client's next request is not skipped.
+pub(super) fn consumer_offset(broker: &Broker, header: &QueryConsumerOffsetRequestHeader<'_>) -> Result<i64, Failure> {
     let core = &*broker.core;
     let known = core.offsets.progress(header.consumer_group, header.topic, header.queue_id);
     group_state::history::note_query(
@@ -49,7 +58,7 @@ pub(crate) fn query_consumer_offset(
         core.lite_offsets.get(&core.store, header.consumer_group, &queue)
     };
     if let Some(offset) = committed.or_else(in_lite_topic) {
-        return Ok(call.success_with(&OffsetResponseHeader { offset }));
+        return Ok(offset);
     }
     let not_found = |remark| Err(Failure::new(ResponseCode::QUERY_NOT_FOUND, remark));
     if header.set_zero_if_not_found == Some(false) {
@@ -64,7 +73,7 @@ pub(crate) fn query_consumer_offset(
         None => core.topics.get(header.topic).is_some_and(|topic| topic.has_queue(header.queue_id)),
     };
     if begins_at_0 {
-        return Ok(call.success_with(&OffsetResponseHeader { offset: 0 }));
+        return Ok(0);
     }
     not_found("Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first")
 }
@@ -85,14 +94,27 @@ pub(crate) fn update_consumer_offset(
     let missing = |what: &str| Failure::invalid(format!("{what} is null, topic is {}", header.topic));
     let queue_id = header.queue_id.ok_or_else(|| missing("QueueId"))?;
     let offset = header.commit_offset.ok_or_else(|| missing("Offset"))?;
+    match static_topic::queue_of(broker, call, header.topic, queue_id)? {
+        Some(queue) => consumer_offsets::update(broker, call, &header, queue, offset),
+        None => commit(broker, call, &header, queue_id, offset),
+    }
+}
+
+/// Stores the group's offset in a physical queue.
+pub(super) fn commit(
+    broker: &Broker,
+    call: &mut Call<'_, '_>,
+    header: &UpdateConsumerOffsetRequestHeader<'_>,
+    queue_id: i32,
+    offset: i64,
+) -> Result<Reply, Failure> {
+    let header = UpdateConsumerOffsetRequestHeader { queue_id: Some(queue_id), commit_offset: Some(offset), ..*header };
     let progress = broker.core.offsets.progress(header.consumer_group, header.topic, queue_id);
     let is_first = progress.as_ref().is_none_or(|progress| progress.consumed().is_none());
-    // The offset was reset and the client does not know yet; its next pull will tell it.
     if progress.as_ref().is_some_and(|progress| progress.is_reset())
         && broker.core.settings().broker.use_server_side_reset_offset
     {
-        call.out.respond(call.request, ResponseCode::SUCCESS, Some("Offset has been previously reset"));
-        return Ok(Reply::Done);
+        return Ok(ignore_after_reset(call));
     }
     group_state::history::note_commit(&broker.pops, &header, call.peer);
     match progress {
@@ -120,6 +142,12 @@ pub(crate) fn update_consumer_offset(
     Ok(Reply::Done)
 }
 
+/// Responds to a commit of a client that does not know of a reset yet; its next pull will tell it.
+pub(super) fn ignore_after_reset(call: &mut Call<'_, '_>) -> Reply {
+    call.out.respond(call.request, ResponseCode::SUCCESS, Some("Offset has been previously reset"));
+    Reply::Done
+}
+
 /// SEARCH_OFFSET_BY_TIMESTAMP (29).
 pub(crate) fn search_offset(
     broker: &Broker,
@@ -130,6 +158,9 @@ pub(crate) fn search_offset(
         Some(upper) if upper.eq_ignore_ascii_case("UPPER") => Boundary::Upper,
         _ => Boundary::Lower,
     };
+    if let Some(queue) = static_topic::queue_of(broker, call, header.topic, header.queue_id)? {
+        return queue_offsets::search(broker, call, queue, header.timestamp, boundary);
+    }
     let queue = match super::lite::named_in(call) {
         Some(name) => {
             crate::lite::validation::check_name(name)?;
@@ -152,6 +183,9 @@ pub(crate) fn max_offset(
     call: &mut Call<'_, '_>,
     header: GetMaxOffsetRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
+    if let Some(queue) = static_topic::queue_of(broker, call, header.topic, header.queue_id)? {
+        return queue_offsets::max(broker, call, queue);
+    }
     let offset =
         find_queue(&broker.core, header.topic, header.queue_id).map_or(Ok(0), |queue| end_of(&broker.core, &queue))?;
     Ok(call.success_with(&OffsetResponseHeader { offset }))
@@ -163,6 +197,9 @@ pub(crate) fn min_offset(
     call: &mut Call<'_, '_>,
     header: GetMinOffsetRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
+    if let Some(queue) = static_topic::queue_of(broker, call, header.topic, header.queue_id)? {
+        return queue_offsets::min(broker, call, queue);
+    }
     let offset = find_queue(&broker.core, header.topic, header.queue_id).map_or(0, |queue| queue.min_offset());
     Ok(call.success_with(&OffsetResponseHeader { offset }))
 }
@@ -173,6 +210,9 @@ pub(crate) fn earliest_time(
     call: &mut Call<'_, '_>,
     header: GetEarliestMsgStoretimeRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
+    if let Some(queue) = static_topic::queue_of(broker, call, header.topic, header.queue_id)? {
+        return queue_offsets::earliest_time(broker, call, queue);
+    }
     let Some(queue) = find_queue(&broker.core, header.topic, header.queue_id) else {
         return Ok(call.success_with(&GetEarliestMsgStoretimeResponseHeader { timestamp: -1 }));
     };

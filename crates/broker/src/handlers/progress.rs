@@ -21,6 +21,7 @@ use super::offset;
 use crate::base::failure::Failure;
 use crate::base::responses;
 use crate::broker::Broker;
+use crate::cluster::static_topics::NO_OFFSET;
 use crate::core::{Core, quorum};
 use crate::group_state::lag::{self, QueueLag};
 use crate::group_state::{self, is_consumed};
@@ -140,7 +141,10 @@ fn add_progress(
     let broker_name = &broker.core.settings().broker.broker_name;
     let name = &topic.config.topic_name;
     for lag in listed_queues(broker, group, topic, listed_count)? {
+        // Tools take a static topic's offset from the newest item that has one.
+        let has_none = topic.mapping.is_some() && broker.core.offsets.get(group, name, lag.queue_id) < Some(0);
         let consumer_offset = match pop_offset {
+            PopOffset::Next if has_none => NO_OFFSET,
             PopOffset::Next => lag.offset,
             PopOffset::Consumed => lag.consumed,
         };

@@ -8,6 +8,7 @@ use super::call::{Call, Reply};
 use crate::access::sender::Sender;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
+use crate::consume::pull::logical::Position;
 use crate::consume::pull::response::{read_cached, to_start};
 use crate::consume::pull::validation::{pull_flag, validate};
 use crate::consume::pull::{Pull, read_later, suspend};
@@ -20,7 +21,7 @@ pub(crate) fn pull(
     call: &mut Call<'_, '_>,
     header: PullMessageRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
-    run(broker, call, &header, false)
+    accept(broker, call, &header, false)
 }
 
 /// LITE_PULL_MESSAGE (361).
@@ -29,19 +30,35 @@ pub(crate) fn lite_pull(
     call: &mut Call<'_, '_>,
     header: PullMessageRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
-    run(broker, call, &header, true)
+    accept(broker, call, &header, true)
 }
 
-fn run(
+#[inline(always)]
+fn accept(
     broker: &Broker,
     call: &mut Call<'_, '_>,
     header: &PullMessageRequestHeader<'_>,
     is_lite: bool,
 ) -> Result<Reply, Failure> {
-    let pull = match validate(&broker.consumers, call.peer.peer_addr(), header, is_lite, &call.turn.last_topic) {
+    match broker.core.topics.mappings.has_any() {
+        true => super::static_topic::pull(broker, call, header, is_lite),
+        false => run(broker, call, header, is_lite, None),
+    }
+}
+
+/// Executes a pull from a physical queue. `logical` is its position if it is part of a static topic's queue.
+pub(super) fn run(
+    broker: &Broker,
+    call: &mut Call<'_, '_>,
+    header: &PullMessageRequestHeader<'_>,
+    is_lite: bool,
+    logical: Option<Box<Position>>,
+) -> Result<Reply, Failure> {
+    let mut pull = match validate(&broker.consumers, call.peer.peer_addr(), header, is_lite, &call.turn.last_topic) {
         Ok(pull) => pull,
         Err(failure) => return super::lite::pull_by_queue_name(broker, call, header, is_lite).unwrap_or(Err(failure)),
     };
+    pull.logical = logical;
     if let Some(name) = super::lite::named_in(call) {
         return super::lite::pull(broker, call, header, pull, name);
     }

@@ -81,6 +81,7 @@ pub(crate) fn recall(
         to: call.exchange(),
         slot,
         queue_id: 0,
+        offset_delta: 0,
         kind: SendKind::Recall,
         is_inner_batch: false,
         key,

@@ -58,6 +58,9 @@ fn accept(broker: &Broker, call: &mut Call<'_, '_>, send: Send<'_>) -> Result<Re
     let core = &*broker.core;
     validation::time(core)?;
     let target = validation::target(broker, call, &send)?;
+    if target.topic.mapping.is_some() {
+        return Err(Failure::invalid(format!("a reply cannot be sent to the static topic {}", send.topic)));
+    }
     let client_id = Properties(send.properties).get(name::REPLY_TO_CLIENT);
     let push = match client_id {
         None => Err(format!("reply message properties[{}] is null", name::REPLY_TO_CLIENT)),

@@ -1,7 +1,7 @@
 //! Offset resets, on the broker or through the group's clients (222), and queries of the clients' offsets (223). Java:
 //! `processor/AdminBrokerProcessor.java`, `client/net/Broker2Client.java`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +20,8 @@ use raptormq_store::Boundary;
 use super::call::{Call, Reply};
 use super::offset;
 use super::progress::ALL_LITE_TOPICS;
+use super::static_topic::queue_offsets::rewinds;
+use super::static_topic::{self, Task};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::consume::clients::Member;
@@ -45,6 +47,18 @@ pub(crate) fn reset(
     let (topic, group) = (topic.to_owned(), group.to_owned());
     let rest = ResetOffsetRequestHeader { topic: "", group: "", queue_id, offset, timestamp, is_force };
     let language = call.request.language;
+    if let Some(mapping) = static_topic::mapping_of(broker, call, &topic) {
+        return Task::spawn(broker, call, async move |task| {
+            task.broker.core.require_master("reset offset")?;
+            let is_by_time = queue_id < 0 && timestamp >= 0;
+            let rewinds = if is_by_time { rewinds(task, &mapping, timestamp).await? } else { BTreeMap::new() };
+            let reset = move |broker: &Broker| {
+                on_broker(broker, &ResetOffsetRequestHeader { topic: &topic, group: &group, ..rest }, rewinds)
+            };
+            let body = json::to_vec(&ResetOffsetBody { offset_table: task.read(reset).await? });
+            Ok(Response::new(ResponseCode::SUCCESS).body(body.map_err(Failure::encoding)?))
+        });
+    }
     // Searching by time may read old files, so run on a read pool.
     Ok(call.json_later(broker, &broker.consumers.read_pools.admin, move |broker| {
         let header = ResetOffsetRequestHeader { topic: &topic, group: &group, ..rest };
@@ -54,7 +68,7 @@ pub(crate) fn reset(
             return Ok(ResetOffsetBody { offset_table: in_lite_topics(broker, &header, &settings)? });
         }
         let offset_table = match broker.core.settings().broker.use_server_side_reset_offset {
-            true => on_broker(broker, &header)?,
+            true => on_broker(broker, &header, BTreeMap::new())?,
             false => through_clients(broker, language, &header)?,
         };
         Ok(ResetOffsetBody { offset_table })
@@ -95,8 +109,12 @@ fn in_lite_topics(
     Ok([(names::message_queue(name, &core.settings().broker.broker_name, queue_id), offset)].into())
 }
 
-/// Resets the offsets on the broker. Clients learn of it with their next pull.
-fn on_broker(broker: &Broker, header: &ResetOffsetRequestHeader<'_>) -> Result<BTreeMap<MessageQueue, i64>, Failure> {
+/// Resets the offsets on the broker. Clients learn of it with their next pull. `rewinds` are those of a static topic.
+fn on_broker(
+    broker: &Broker,
+    header: &ResetOffsetRequestHeader<'_>,
+    rewinds: BTreeMap<i32, i64>,
+) -> Result<BTreeMap<MessageQueue, i64>, Failure> {
     let core = &*broker.core;
     core.require_master("reset offset")?;
     let (name, group) = (header.topic, header.group);
@@ -118,14 +136,25 @@ fn on_broker(broker: &Broker, header: &ResetOffsetRequestHeader<'_>) -> Result<B
             }
         }
     }
-    if offsets.is_empty() {
+    offsets.extend(rewinds);
+    // A broker can have a static topic without any of its queues.
+    if offsets.is_empty() && topic.mapping.is_none() {
         return Err(Failure::system("No queues to reset."));
     }
     let time_ms = requested.is_none().then_some(if header.timestamp < 0 { i64::MAX } else { header.timestamp });
     Reset { group, topic: name, offsets: &offsets, time_ms }.apply(&broker.pops).map_err(offset::disk_failure)?;
+    if let Some(mapping) = &topic.mapping {
+        // Only the leader of a logical queue redirects its consumers.
+        let led_ids: BTreeSet<i32> = mapping.led_queues().map(|queue| queue.leader().queue_id).collect();
+        for progress in
+            offsets.keys().filter(|id| !led_ids.contains(id)).map(|id| core.offsets.progress(group, name, *id))
+        {
+            progress.and_then(|progress| progress.take_reset());
+        }
+    }
     quorum::wait_until_replicated(core)?;
     let broker_name = &core.settings().broker.broker_name;
-    Ok(offsets.into_iter().map(|(id, offset)| (names::message_queue(name, broker_name, id), offset)).collect())
+    Ok(offsets.into_iter().map(|(id, offset)| (names::message_queue(name, broker_name, id), offset.max(0))).collect())
 }
 
 /// The topic, if both it and the group exist.

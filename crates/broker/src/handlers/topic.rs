@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use raptormq_protocol::attributes::{is_lite_parent, is_priority_topic};
 use raptormq_protocol::body::{
     CreateTopicListRequestBody, DataVersion, TopicConfig, TopicConfigAndMappingSerializeWrapper,
     TopicConfigAndQueueMapping, TopicFilterType, TopicList, TopicOffset, TopicStatsTable,
@@ -20,6 +21,7 @@ use super::offset;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::cluster::elected::forwarding;
+use crate::cluster::static_topics::LOGICAL_FIELD;
 use crate::core::Core;
 use crate::group_state::{deletion, queue_count};
 use crate::metadata::attributes::{self, Changes, MESSAGE_TYPE};
@@ -70,14 +72,34 @@ pub(crate) fn create_list(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Re
 }
 
 /// Validates `config` and merges `changes` with the existing topic's attributes.
-fn validated(core: &Core, mut config: TopicConfig, changes: &Changes) -> Result<TopicConfig, Failure> {
+fn validated(core: &Core, config: TopicConfig, changes: &Changes) -> Result<TopicConfig, Failure> {
     core.require_master("create or update a topic")?;
     check_own(core, &config.topic_name)?;
+    if let Some(known) = core.topics.get(&config.topic_name).filter(|known| known.mapping.is_some()) {
+        let TopicConfig { topic_name, read_queue_nums: read, write_queue_nums: write, .. } = &known.config;
+        if (config.read_queue_nums, config.write_queue_nums) != (*read, *write) {
+            return Err(Failure::invalid(format!(
+                "{topic_name} is a static topic with {read} read and {write} write queues on this broker; keep these \
+                 numbers, or change them with updateStaticTopic or remappingStaticTopic"
+            )));
+        }
+        return with_attributes(core, config, changes, true);
+    }
     for (number, what) in [(config.read_queue_nums, "readQueueNums"), (config.write_queue_nums, "writeQueueNums")] {
         if !(1..=QUEUES_MAX).contains(&number) {
             return Err(Failure::invalid(format!("{what} is {number}; expected 1 to {QUEUES_MAX}")));
         }
     }
+    with_attributes(core, config, changes, false)
+}
+
+/// Gives `config` the existing topic's attributes with `changes`, and validates them.
+pub(super) fn with_attributes(
+    core: &Core,
+    mut config: TopicConfig,
+    changes: &Changes,
+    is_static: bool,
+) -> Result<TopicConfig, Failure> {
     let is_mixed = changes.iter().any(|(key, value)| key.strip_prefix('+') == Some(MESSAGE_TYPE) && value == "MIXED");
     if is_mixed && !core.settings().broker.enable_mixed_message_type {
         return Err(Failure::invalid("MIXED message type is not supported."));
@@ -85,6 +107,9 @@ fn validated(core: &Core, mut config: TopicConfig, changes: &Changes) -> Result<
     let known = core.topics.get(&config.topic_name);
     let current = known.as_ref().map(|topic| &topic.config.attributes);
     config.attributes = attributes::alter(attributes::OF_TOPICS, current, changes)?;
+    if is_static && (is_lite_parent(&config) || is_priority_topic(&config)) {
+        return Err(Failure::invalid(format!("a static topic cannot have the {MESSAGE_TYPE} LITE or PRIORITY")));
+    }
     // A compacted topic that an earlier version or RocketMQ created can still be updated.
     if known.is_none() && is_compacted(&config) {
         return Err(Failure::system(
@@ -174,7 +199,10 @@ pub(crate) fn all(
     let core = &*broker.core;
     let page = Page::new(core, header.topic_seq, header.max_topic_num, header.data_version);
     let listing = core.topics.list_for_paging(page.continued, core.now_ms());
+    let mappings = core.topics.mappings.snapshot();
     let wrapper = TopicConfigAndMappingSerializeWrapper {
+        mapping_data_version: mappings.data_version,
+        topic_queue_mapping_detail_map: mappings.topic_queue_mapping_info_map,
         data_version: listing.revision.version,
         topic_config_table: topics::configs(page.of(&listing)),
         ..Default::default()
@@ -223,7 +251,9 @@ pub(crate) fn get(
         let remark = format!("No topic in this broker. topic: {}", header.topic);
         Failure::new(ResponseCode::TOPIC_NOT_EXIST, remark)
     })?;
-    call.success_json(&TopicConfigAndQueueMapping { mapping_detail: None, topic: topic.config.clone() })
+    let is_logical = call.request.fields.get(LOGICAL_FIELD).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let mapping_detail = topic.mapping.as_ref().filter(|_| is_logical).map(|mapping| mapping.detail.clone());
+    call.success_json(&TopicConfigAndQueueMapping { mapping_detail, topic: topic.config.clone() })
 }
 
 /// GET_TOPIC_STATS_INFO (202).

@@ -15,6 +15,7 @@ use super::send_back::StagedSendBack;
 use crate::core::Core;
 use crate::core::identity::Precomputed;
 use crate::deferred::transaction::End;
+use crate::metadata::queue_mappings::WriteGuard;
 use crate::metadata::topics::LastTopic;
 
 /// The state that an I/O thread accumulates during one turn.
@@ -37,6 +38,8 @@ pub(crate) struct Turn {
     pub(crate) staged: Cell<usize>,
     /// The turn's sends whose responses must wait.
     pub(crate) pending_sends: PendingSends,
+    /// One for each staged send to a static topic, until it is appended.
+    pub(crate) write_guards: RefCell<Vec<WriteGuard>>,
     /// Transactions that the turn ends.
     pub(crate) ends: RefCell<Vec<End>>,
     /// Staging for the op messages of those transactions.
@@ -75,6 +78,7 @@ impl Turn {
             is_flushed_late: Cell::new(false),
             staged: Cell::new(0),
             pending_sends: PendingSends::default(),
+            write_guards: RefCell::default(),
             ends: RefCell::default(),
             ops: RefCell::new(core.store.staging()),
             random: RefCell::new(fastrand::Rng::with_seed(seed as u64)),

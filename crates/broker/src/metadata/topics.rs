@@ -17,6 +17,7 @@ use raptormq_protocol::body::{
     DataVersion, PERM_INHERIT, PERM_READ, PERM_WRITE, TopicConfig, TopicConfigSerializeWrapper,
 };
 use raptormq_protocol::change_log::Delta;
+use raptormq_protocol::route::TopicQueueMappingDetail;
 use raptormq_store::{Queue, QueueType, Store};
 use smallvec::SmallVec;
 use smol_str::SmolStr;
@@ -24,6 +25,7 @@ use smol_str::SmolStr;
 use super::change_feed::{ChangeFeed, Revision, Tracked};
 use super::listings::{Listing, Listings};
 use super::names::{self, SystemTopics};
+use super::queue_mappings::{Details, Mapping, MappingFile, Mappings};
 
 /// The topic attribute with the consume queue type.
 const QUEUE_TYPE: &str = "queue.type";
@@ -61,6 +63,8 @@ pub(crate) struct Topic {
     pub(crate) accepts_sends: bool,
     pub(crate) kind: TopicKind,
     pub(crate) requires_keys: bool,
+    /// `None` unless the topic is static.
+    pub(crate) mapping: Option<Arc<Mapping>>,
     has_batch_queues: bool,
     /// Whether this is still the table's entry for the name.
     is_current: AtomicBool,
@@ -85,7 +89,7 @@ impl Topic {
         };
         let (requires_keys, has_batch_queues) = (is_compacted(&config), is_batch(&config));
         let is_current = AtomicBool::new(false);
-        Topic { config, accepts_sends, kind, requires_keys, has_batch_queues, is_current, queues }
+        Topic { config, accepts_sends, kind, requires_keys, mapping: None, has_batch_queues, is_current, queues }
     }
 
     /// The number of queues that exist for reading or writing.
@@ -174,6 +178,8 @@ pub(crate) struct Topics {
     listings: Listings<Topic>,
     /// See [`Topics::exclusively`]. Locked before `feed`.
     requested_change: Mutex<()>,
+    /// Changed while `feed` is locked.
+    pub(crate) mappings: Mappings,
     /// The names of the system topics.
     pub(crate) system: SystemTopics,
     auto_create: AtomicBool,
@@ -193,6 +199,7 @@ impl Topics {
             feed: Mutex::new(ChangeFeed::new(persisted.data_version, now_ms)),
             listings: Listings::new(),
             requested_change: Mutex::default(),
+            mappings: Mappings::default(),
             system: SystemTopics::default(),
             auto_create: AtomicBool::new(settings.broker.auto_create_topic_enable),
             is_lmq_enabled: settings.store.enable_lmq && settings.store.enable_multi_dispatch,
@@ -210,6 +217,17 @@ impl Topics {
             topics.insert_entry(config);
         }
         topics
+    }
+
+    /// Restores the persisted mappings of the static topics.
+    pub(crate) fn with_mappings(self, persisted: MappingFile) -> Topics {
+        for (name, detail) in persisted.topic_queue_mapping_info_map {
+            self.mappings.set(&name, Some(TopicQueueMappingDetail { topic: Some(name.clone()), ..detail }), 0);
+            let config = self.table.pin().get(name.as_str()).map(|topic| topic.config.clone());
+            config.map(|config| self.insert_entry(config));
+        }
+        self.mappings.mark_loaded(persisted.data_version);
+        self
     }
 
     /// Creates or updates the built-in topics that the changed settings affect. Returns whether the name servers need a
@@ -257,7 +275,8 @@ impl Topics {
 
     fn insert_entry(&self, config: TopicConfig) -> Arc<Topic> {
         self.invalidate(&config.topic_name);
-        let topic = Arc::new(Topic { is_current: AtomicBool::new(true), ..Topic::new(config) });
+        let mapping = self.mappings.get(&config.topic_name);
+        let topic = Arc::new(Topic { mapping, is_current: AtomicBool::new(true), ..Topic::new(config) });
         self.table.pin().insert(topic.config.topic_name.as_str().into(), Arc::clone(&topic));
         topic
     }
@@ -391,6 +410,34 @@ impl Topics {
         feed.version.next(now_ms);
     }
 
+    /// Creates or replaces a static topic.
+    pub(crate) fn put_static(&self, config: TopicConfig, detail: TopicQueueMappingDetail, now_ms: i64) {
+        let mut feed = self.feed.lock();
+        self.mappings.set(&config.topic_name, Some(detail), now_ms);
+        self.insert(&mut feed, config);
+        feed.version.next(now_ms);
+    }
+
+    /// Replaces all mappings with the master's. Returns whether any has changed.
+    pub(crate) fn replace_mappings(&self, details: Details, now_ms: i64) -> bool {
+        let mut feed = self.feed.lock();
+        let removed = self.mappings.all().into_keys().filter(|name| !details.contains_key(name));
+        let mut changes: Vec<_> = removed.map(|name| (name, None)).collect();
+        changes.extend(details.into_iter().map(|(name, detail)| (name, Some(detail))));
+        let mut is_changed = false;
+        for (name, detail) in changes {
+            if self.mappings.set(&name, detail, now_ms) {
+                is_changed = true;
+                let config = self.table.pin().get(name.as_str()).map(|topic| topic.config.clone());
+                config.map(|config| self.insert(&mut feed, config));
+            }
+        }
+        if is_changed {
+            feed.version.next(now_ms);
+        }
+        is_changed
+    }
+
     /// Replaces the table and its version with the master's. Unchanged topics keep their entries. Returns whether the
     /// version changed.
     pub(crate) fn copy_from_master(&self, table: BTreeMap<String, TopicConfig>, data_version: DataVersion) -> bool {
@@ -452,6 +499,7 @@ impl Topics {
         if self.remove_entry(&mut feed, name) {
             feed.version.next(now_ms);
         }
+        self.mappings.set(name, None, now_ms);
         delete()
     }
 }

@@ -114,6 +114,12 @@ fn allow(pops: &Pops, request: &Request) -> Result<Allowed, Failure> {
     if !topic.is_readable() {
         return Err(Failure::forbidden(format!("the topic[{name}] peeking message is forbidden")));
     }
+    if request.is_order && topic.mapping.is_some() {
+        return Err(Failure::invalid(format!(
+            "the static topic {name} cannot be popped in order, because a pop reads the physical queues of one broker; \
+             use an orderly consumer that pulls"
+        )));
+    }
     let queue_ids = match *queue_id {
         Some(id) if id >= topic.config.read_queue_nums => {
             return Err(Failure::invalid(no_queue(&topic, id, request.peer)));

@@ -32,6 +32,7 @@ use crate::core::settings_change::SettingsChange;
 use crate::error::StartError;
 use crate::metadata::deleted_topics::DeletedTopics;
 use crate::metadata::persister::{KeptError, Persister, Table};
+use crate::metadata::queue_mappings::MappingFile;
 use crate::metadata::topics::is_batch;
 use crate::options;
 use crate::pop::order::OrderTable;
@@ -68,6 +69,7 @@ pub(crate) struct LoadedState {
     pub(crate) topics: TopicConfigSerializeWrapper,
     pub(crate) filters: ConsumerFilterTable,
     pub(crate) groups: SubscriptionGroupWrapper,
+    pub(crate) queue_mappings: MappingFile,
     pub(crate) request_modes: MessageRequestModeSerializeWrapper,
     pub(crate) deleted_topics: DeletedTopics,
 }
@@ -117,6 +119,7 @@ impl LoadedState {
         store_options.batch_topics = batch_topics.map(|(name, _)| name.clone()).collect();
         let filters = persister.load(Table::Filters)?;
         let groups = persister.load_logged(Table::Groups)?;
+        let queue_mappings = persister.load(Table::QueueMappings)?;
         let request_modes = persister.load(Table::RequestModes)?;
         let deleted_topics = DeletedTopics::new(persister.load(Table::DeletedTopics)?);
         // These three are read again once the store is locked.
@@ -134,6 +137,7 @@ impl LoadedState {
             topics,
             filters,
             groups,
+            queue_mappings,
             request_modes,
             deleted_topics,
         })

@@ -135,6 +135,7 @@ requests! {
     LOCK_BATCH_MQ => lock::lock, Client, Locks;
     UNLOCK_BATCH_MQ => lock::unlock, Client, Locks;
     UPDATE_AND_CREATE_TOPIC(CreateTopicRequestHeader) => topic::create, Admin, Admin;
+    UPDATE_AND_CREATE_STATIC_TOPIC(CreateTopicRequestHeader) => static_topic::update, Admin, Admin;
     UPDATE_AND_CREATE_TOPIC_LIST => topic::create_list, Admin, Admin;
     DELETE_TOPIC_IN_BROKER(DeleteTopicRequestHeader) => topic::delete, Admin, Admin;
     DELETE_TOPIC_IN_BROKER_LIST => batch_deletion::topics, Admin, Admin;
@@ -241,8 +242,5 @@ mod tests {
     fn unsupported_requests_are_rejected_with_a_reason() {
         assert_eq!(unsupported_failure(RequestCode(7777)).remark, " request type 7777 not supported");
         assert_eq!(unsupported_failure(RequestCode::PUT_KV_CONFIG).remark, " request type 100 not supported");
-        let later = unsupported_failure(RequestCode::UPDATE_AND_CREATE_STATIC_TOPIC);
-        assert_eq!(later.code, ResponseCode::REQUEST_CODE_NOT_SUPPORTED);
-        assert_eq!(later.remark, " request type 513 not supported: this version of RaptorMQ has no static topics");
     }
 }

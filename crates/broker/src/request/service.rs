@@ -99,6 +99,7 @@ impl Service for BrokerService {
             true => store.append_unflushed(&mut staging),
             false => store.append(&mut staging),
         }
+        self.turn.write_guards.borrow_mut().clear();
         let appended_at = Instant::now();
         self.note_append(&staging, appended_at - begin);
         self.turn.is_over.set(true);

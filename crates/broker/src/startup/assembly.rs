@@ -71,6 +71,7 @@ impl Broker {
             topics,
             filters,
             groups,
+            queue_mappings,
             request_modes,
             deleted_topics,
         } = state;
@@ -125,7 +126,7 @@ impl Broker {
             access,
             limits: RequestLimits::new(&settings.broker),
             store,
-            topics: Topics::new(&settings, topics, now_ms),
+            topics: Topics::new(&settings, topics, now_ms).with_mappings(queue_mappings),
             deleted_topics,
             groups: Groups::new(&settings, groups, now_ms),
             offsets: consumer_offsets,
@@ -153,7 +154,9 @@ impl Broker {
         });
         let pops = Arc::new(Pops::new(Arc::clone(&deferred), order));
         let lite = Arc::new(Lite::new(Arc::clone(&pops)));
-        let cluster = Arc::new(Cluster::new(Arc::clone(&lite), Arc::clone(&tiering), registrar, elected, ha_tls));
+        let cluster = Cluster::new(Arc::clone(&lite), Arc::clone(&tiering), registrar, elected, ha_tls);
+        let cluster =
+            Arc::new(cluster.map_err(LaunchError::already_checked).inspect_err(|_| drop(core.store.close()))?);
         if !core.is_slave() {
             start_log::restore(&core);
         }

@@ -7,7 +7,7 @@ use raptormq_remoting::Client;
 use tokio::sync::oneshot;
 
 use crate::broker::Broker;
-use crate::cluster::{address_server, membership, registration, routes, slave_lag};
+use crate::cluster::{address_server, membership, registration, routes, slave_lag, static_topics};
 use crate::consume::{long_polling, read_pools, rebalance, slow_groups};
 use crate::core::access_control;
 use crate::stats::SAMPLE_INTERVAL;
@@ -64,6 +64,7 @@ pub(super) fn run_housekeeping(broker: Arc<Broker>, client: Client, stop: onesho
         let registering = tokio::spawn(registration::run(Arc::clone(&broker.cluster), client.clone()));
         tokio::spawn(membership::run(Arc::clone(&broker.cluster), client.clone()));
         tokio::spawn(routes::run(Arc::clone(&broker.cluster), client.clone()));
+        tokio::spawn(static_topics::cleanup::run(Arc::clone(&broker.cluster)));
         if metrics::is_watched(&broker.core.settings().broker) {
             tokio::spawn(slave_lag::run(Arc::clone(&broker.cluster), client.clone()));
         }

@@ -11,7 +11,10 @@ impl Owner for Broker {
     fn write(&self, table: Table) -> Result<(), String> {
         match table {
             Table::DeletedTopics => self.core.persister.replace(table, &self.core.deleted_topics.snapshot()),
-            Table::Topics => self.core.persister.write_logged(table, &self.core.topics),
+            Table::QueueMappings | Table::Topics => {
+                self.core.topics.mappings.save(|file| self.core.persister.replace(Table::QueueMappings, file))?;
+                self.core.persister.write_logged(Table::Topics, &self.core.topics)
+            }
             Table::Groups => self.core.persister.write_logged(table, &self.core.groups),
             Table::History | Table::HistorySeal | Table::Offsets => {
                 history_files::write(&self.core.persister, &self.core.offsets)
@@ -40,7 +43,12 @@ impl Owner for Broker {
                     .expire(self.core.now_ms(), self.core.settings().broker.filter_data_clean_time_span);
                 self.consumers.filters.take_dirty()
             }
-            Table::Topics | Table::Groups | Table::History | Table::HistorySeal | Table::RequestModes => false,
+            Table::QueueMappings
+            | Table::Topics
+            | Table::Groups
+            | Table::History
+            | Table::HistorySeal
+            | Table::RequestModes => false,
         }
     }
 

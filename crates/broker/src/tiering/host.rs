@@ -62,7 +62,8 @@ impl Host for BrokerHost {
             (Table::RequestModes, json::to_pretty(&core.request_modes.snapshot())),
         ];
         let mut metadata = Metadata::default();
-        for (table, text) in tables {
+        let mappings = core.topics.mappings.has_any().then(|| json::to_pretty(&core.topics.mappings.snapshot()));
+        for (table, text) in tables.into_iter().chain(mappings.map(|text| (Table::QueueMappings, text))) {
             let name = table.file_name();
             let text = text.map_err(|error| Error::new(ErrorKind::Local, format!("cannot encode {name}: {error}")))?;
             metadata.files.insert(name.to_owned(), text.into());

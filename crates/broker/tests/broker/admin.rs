@@ -421,9 +421,6 @@ async fn producers_are_listed() {
     assert!(all.data["producers"][0].last_update_timestamp > 0);
     let sent = peer.call(Message::new("T").request("x")).await;
     assert_eq!(sent.code, ResponseCode::SUCCESS);
-    let later = peer.call(Request::new(RequestCode::UPDATE_AND_CREATE_STATIC_TOPIC)).await;
-    let words = " request type 513 not supported: this version of RaptorMQ has no static topics";
-    assert_rejected(&later, ResponseCode::REQUEST_CODE_NOT_SUPPORTED, words);
 }
 
 #[tokio::test]

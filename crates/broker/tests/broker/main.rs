@@ -36,6 +36,7 @@ mod secrets;
 mod send;
 mod sequences;
 mod settings;
+mod static_topics;
 #[path = "../support/mod.rs"]
 mod support;
 mod sync_flush;

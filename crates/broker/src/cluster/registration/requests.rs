@@ -178,11 +178,14 @@ pub(super) fn encode(
     if permission != PERM_READ | PERM_WRITE {
         topic_config_table.values_mut().for_each(|topic| topic.perm &= permission);
     }
+    let mappings = core.topics.mappings.all().into_iter().filter(|(name, _)| topic_config_table.contains_key(name));
+    let topic_queue_mapping_info_map = mappings.map(|(name, mapping)| (name, mapping.info())).collect();
     let body = RegisterBrokerBody {
         filter_server_list: Vec::new(),
         topic_config_serialize_wrapper: TopicConfigAndMappingSerializeWrapper {
             data_version,
             topic_config_table,
+            topic_queue_mapping_info_map,
             ..Default::default()
         },
     };

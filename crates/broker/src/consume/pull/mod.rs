@@ -4,6 +4,7 @@
 //! Java: `processor/PullMessageProcessor.java`.
 
 pub(crate) mod filter;
+pub(crate) mod logical;
 pub(crate) mod response;
 pub(crate) mod validation;
 
@@ -16,6 +17,7 @@ use raptormq_remoting::Responder;
 use raptormq_store::{Arrival, GetLimits, Queue};
 
 use self::filter::PullFilter;
+use self::logical::Position;
 use self::response::{read, read_cached, response_for, to_start};
 use self::validation::revalidate;
 use super::long_polling::NotSuspended;
@@ -41,6 +43,8 @@ pub(crate) struct Pull {
     pub(crate) progress: Arc<Progress>,
     /// With access control, the sender of a long poll: its permission may be revoked before a message arrives.
     pub(crate) sender: Option<Box<Sender>>,
+    /// For a static topic: the position in the logical queue.
+    pub(crate) logical: Option<Box<Position>>,
 }
 
 impl Pull {

@@ -119,7 +119,7 @@ pub(crate) fn response_for(consumers: &Consumers, pull: &Pull, mut result: GetRe
         (true, false) => pull.group.broker_id,
         (false, _) => 0,
     };
-    let header = PullMessageResponseHeader {
+    let mut header = PullMessageResponseHeader {
         suggest_which_broker_id: suggested,
         next_begin_offset: result.next_offset,
         min_offset: result.min_offset,
@@ -127,6 +127,10 @@ pub(crate) fn response_for(consumers: &Consumers, pull: &Pull, mut result: GetRe
         topic_sys_flag: Some(pull.topic_sys_flag),
         group_sys_flag: Some(pull.group.group_sys_flag),
         ..PullMessageResponseHeader::default()
+    };
+    let code = match &pull.logical {
+        Some(position) => position.translate(code, &mut header, result.status == GetStatus::OffsetReset),
+        None => code,
     };
     PullResponse { code, header, result }
 }

@@ -6,6 +6,7 @@
 //! `processor/SendMessageProcessor.java`, `processor/AbstractSendMessageProcessor.java`, `util/HookUtils.java`.
 
 mod delivery_time;
+mod logical;
 pub(crate) mod pending;
 pub(crate) mod response;
 mod send_properties;
@@ -120,8 +121,16 @@ impl<'a> From<&SendMessageRequestHeaderV2<'a>> for Send<'a> {
     }
 }
 
-/// Validates the send in RocketMQ's order and stages its messages.
+#[inline(always)]
 fn accept(broker: &Broker, call: &mut Call<'_, '_>, send: Send<'_>) -> Result<Reply, Failure> {
+    match broker.core.topics.mappings.has_any() {
+        true => logical::accept(broker, call, send),
+        false => accept_physical(broker, call, send),
+    }
+}
+
+/// Validates a send to a physical queue in RocketMQ's order, and stages its messages.
+fn accept_physical(broker: &Broker, call: &mut Call<'_, '_>, send: Send<'_>) -> Result<Reply, Failure> {
     validation::time(&broker.core)?;
     let target = validation::target(broker, call, &send)?;
     let parsed = SendProperties::read(send.properties);
@@ -269,6 +278,7 @@ fn stage(
         to: call.exchange(),
         slot,
         queue_id: target.queue_id,
+        offset_delta: 0,
         kind: match mode {
             _ if send.is_batch => SendKind::Batch,
             DeliveryMode::Timed(_) => SendKind::Timed,

@@ -24,6 +24,8 @@ pub(crate) struct StagedSend {
     pub(crate) to: Exchange,
     pub(crate) slot: Slot,
     pub(crate) queue_id: i32,
+    /// Added to the queue offset in the response, which is a logical one for a static topic.
+    pub(crate) offset_delta: i64,
     pub(crate) kind: SendKind,
     /// The batch is stored as one record, which the response reports.
     pub(crate) is_inner_batch: bool,
@@ -67,7 +69,8 @@ pub(crate) struct AppendedSend<'a> {
 pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: AppendedSend<'_>, out: &mut Output) {
     let core = &*broker.core;
     let AppendedSend { staged_response, key, staging, is_flushed_late, text, ready, pending } = sent;
-    let placed = *staging.placed(staged_response.slot);
+    let mut placed = *staging.placed(staged_response.slot);
+    placed.queue_offset = (placed.queue_offset + staged_response.offset_delta).max(-1);
     if let Err(failure) = put_result(core, placed.status) {
         broker.stats.counters.count_failed_append(&core.store, placed.status);
         let failure = if staged_response.kind == SendKind::Recall { recall::not_stored() } else { failure };

@@ -41,6 +41,8 @@ pub(crate) enum Table {
     /// Tables are written in this order. This one is first, so that a topic's readers are recorded before it is
     /// removed.
     DeletedTopics,
+    /// Only written together with the topics, and before them.
+    QueueMappings,
     Topics,
     Groups,
     /// These two are only written together with the offsets, and before them.
@@ -65,6 +67,7 @@ impl Table {
     pub(crate) fn file_name(self) -> &'static str {
         match self {
             Table::DeletedTopics => "deletedTopics.json",
+            Table::QueueMappings => "topicQueueMapping.json",
             Table::Topics => "topics.json",
             Table::Groups => "subscriptionGroup.json",
             Table::History => "consumerHistory.json",

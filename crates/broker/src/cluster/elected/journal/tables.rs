@@ -34,6 +34,18 @@ pub(super) struct Table {
 }
 
 pub(super) const TABLES: &[Table] = &[
+    // Before the topics, so that a static topic never appears as an ordinary one.
+    Table {
+        name: "queueMappings",
+        is_rule: true,
+        read: |cluster| encode(cluster.core.topics.mappings.snapshot().topic_queue_mapping_info_map),
+        take: |cluster, rows| {
+            if cluster.core.topics.replace_mappings(decode(rows)?, cluster.core.now_ms()) {
+                cluster.core.topics_changed();
+            }
+            Ok(())
+        },
+    },
     Table {
         name: TOPICS,
         is_rule: true,

@@ -1,0 +1,101 @@
+//! Drops the oldest items of the logical queues that this broker leads once their messages have expired, after which
+//! their brokers are no longer needed. Java: `topic/TopicQueueMappingCleanService.java`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raptormq_protocol::body::GroupList;
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::json;
+
+use super::PhysicalQueue;
+use crate::base::failure::Failure;
+use crate::cluster::Cluster;
+use crate::metadata::persister::Table;
+use crate::metadata::queue_mappings::{LogicalQueue, Mapping};
+
+/// How often the hour is compared with `deleteWhen`.
+const INTERVAL: Duration = Duration::from_secs(300);
+
+/// Cleans up during the hours of `deleteWhen`, until the future is dropped.
+pub(crate) async fn run(cluster: Arc<Cluster>) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let Ok(now) = jiff::Timestamp::from_millisecond(cluster.core.now_ms()) else { continue };
+        let hour = now.to_zoned(jiff::tz::TimeZone::system()).hour();
+        let is_time = cluster.core.settings().store.delete_when.split(';').any(|text| text.trim().parse() == Ok(hour));
+        if is_time {
+            drop_expired_items(&cluster).await;
+        }
+    }
+}
+
+/// Cleans up all static topics.
+pub(crate) async fn drop_expired_items(cluster: &Cluster) {
+    for (topic, mapping) in cluster.core.topics.mappings.all() {
+        if !cluster.core.role.is_writable() {
+            return;
+        }
+        clean_topic(cluster, &topic, &mapping).await;
+    }
+}
+
+async fn clean_topic(cluster: &Cluster, topic: &str, mapping: &Arc<Mapping>) {
+    let core = &*cluster.core;
+    let mut detail = mapping.detail.clone();
+    for queue in mapping.led_queues() {
+        match expired_count(cluster, &queue).await {
+            Ok(count) => detail.hosted_queues.entry(queue.id).and_modify(|items| drop(items.drain(..count))),
+            Err(Failure { remark, .. }) => {
+                tracing::warn!(topic, queue = queue.id, reason = &*remark, "cannot check for expired mapping items");
+                continue;
+            }
+        };
+    }
+    // The offsets that were moved out of the items must be on disk first.
+    if detail == mapping.detail || !matches!(core.persister.persist(Table::Offsets).await, Ok(Ok(()))) {
+        return;
+    }
+    core.topics.exclusively(|| {
+        let current = core.topics.get(topic).filter(|_| core.role.is_writable());
+        if let Some(current) = current.filter(|it| it.mapping.as_ref().is_some_and(|now| Arc::ptr_eq(now, mapping))) {
+            tracing::info!(topic, "dropped the mapping items whose messages have expired");
+            core.topics.put_static(current.config.clone(), detail, core.now_ms());
+            core.topics_changed();
+        }
+    });
+}
+
+/// The number of leading items without messages. Their groups get an offset in the item that remains.
+async fn expired_count(cluster: &Cluster, queue: &LogicalQueue) -> Result<usize, Failure> {
+    let physical = |item| PhysicalQueue { cluster, mapping: &queue.mapping, item };
+    let items = queue.decided_items().unwrap_or_default();
+    let mut count = 0;
+    while count + 1 < items.len() {
+        let oldest = physical(&items[count]);
+        if oldest.min_offset().await? < oldest.max_offset().await? {
+            break;
+        }
+        count += 1;
+    }
+    for expired in items[..count].iter().map(physical) {
+        // A group that lost its only offset would start at the end of the queue, and skip the messages before it.
+        let first = physical(&items[count]);
+        for group in groups_of(expired).await? {
+            if expired.consumer_offset(&group).await?.is_some() && first.consumer_offset(&group).await?.is_none() {
+                first.commit(&group, first.item.start_offset).await?;
+            }
+        }
+    }
+    Ok(count)
+}
+
+/// The groups that consume the topic at the queue's broker.
+async fn groups_of(queue: PhysicalQueue<'_>) -> Result<Vec<String>, Failure> {
+    if queue.is_local() {
+        return Ok(queue.cluster.core.offsets.groups_of(queue.mapping.topic()).into_iter().collect());
+    }
+    let response = queue.call(queue.request(RequestCode::QUERY_TOPIC_CONSUME_BY_WHO), |_| false).await?;
+    let groups: GroupList = json::from_slice(&response.body).map_err(Failure::body)?;
+    Ok(groups.group_list.into_iter().collect())
+}

@@ -1,0 +1,190 @@
+//! Requests to the brokers that have the earlier items of a static topic's queues, and the [`cleanup`] of expired items.
+
+pub(crate) mod cleanup;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::header::{
+    GetMinOffsetRequestHeader, Header, OffsetResponseHeader, QueryConsumerOffsetRequestHeader,
+    UpdateConsumerOffsetRequestHeader,
+};
+use raptormq_protocol::route::LogicQueueMappingItem as Item;
+use raptormq_remoting::{Client, Request, Response};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::{Cluster, routes};
+use crate::base::failure::Failure;
+use crate::metadata::offsets::QueueOffset;
+use crate::metadata::queue_mappings::Mapping;
+
+/// The request field that is `false` if the queue id and the offsets are physical, as in a forwarded request.
+pub(crate) const LOGICAL_FIELD: &str = "lo";
+/// The consumer offset that means "none".
+pub(crate) const NO_OFFSET: i64 = -1;
+
+/// The maximum number of requests that wait for other brokers.
+const IN_FLIGHT_MAX: usize = 4096;
+/// How long the address of a master is cached, unless a request to it fails.
+const ADDRESS_AGE_MAX: Duration = Duration::from_secs(30);
+
+/// The connections to the other brokers of static topics.
+pub(crate) struct Peers {
+    client: Client,
+    /// By broker name, for the names in the mappings.
+    masters: Mutex<HashMap<String, (Instant, String)>>,
+    in_flight: Arc<Semaphore>,
+}
+
+/// The physical queue of an item, on this broker or another.
+#[derive(Clone, Copy)]
+pub(crate) struct PhysicalQueue<'a> {
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) mapping: &'a Mapping,
+    pub(crate) item: &'a Item,
+}
+
+impl Peers {
+    pub(crate) fn new(client: Client) -> Peers {
+        Peers { client, masters: Mutex::default(), in_flight: Arc::new(Semaphore::new(IN_FLIGHT_MAX)) }
+    }
+
+    /// Admits a request that may wait for other brokers.
+    pub(crate) fn admit(&self) -> Result<OwnedSemaphorePermit, Failure> {
+        Arc::clone(&self.in_flight).try_acquire_owned().map_err(|_| Failure::overload())
+    }
+}
+
+impl PhysicalQueue<'_> {
+    pub(crate) fn is_local(self) -> bool {
+        self.mapping.is_local(self.item)
+    }
+
+    pub(crate) async fn min_offset(self) -> Result<i64, Failure> {
+        if self.is_local() {
+            let queue = self.cluster.core.store.queue(self.mapping.topic(), self.item.queue_id);
+            return Ok(queue.map_or(0, |queue| queue.min_offset()));
+        }
+        self.offset_from(self.request(RequestCode::GET_MIN_OFFSET)).await
+    }
+
+    pub(crate) async fn max_offset(self) -> Result<i64, Failure> {
+        if self.is_local() {
+            let store = &self.cluster.core.store;
+            let end = store.queue(self.mapping.topic(), self.item.queue_id).map(|queue| store.visible_end(&queue));
+            return end.unwrap_or(Ok(0)).map_err(|error| Failure::system(format!("cannot read the store: {error}")));
+        }
+        self.offset_from(self.request(RequestCode::GET_MAX_OFFSET)).await
+    }
+
+    /// The offset that the group has committed.
+    pub(crate) async fn consumer_offset(self, group: &str) -> Result<Option<i64>, Failure> {
+        let offset = match self.is_local() {
+            true => self.cluster.core.offsets.get(group, self.mapping.topic(), self.item.queue_id),
+            false => self.query_remote_offset(group, Some(false)).await?,
+        };
+        Ok(offset.filter(|offset| *offset >= 0))
+    }
+
+    /// Sends QUERY_CONSUMER_OFFSET to the other broker.
+    pub(crate) async fn query_remote_offset(
+        self,
+        consumer_group: &str,
+        set_zero_if_not_found: Option<bool>,
+    ) -> Result<Option<i64>, Failure> {
+        let (topic, queue_id) = (self.mapping.topic(), self.item.queue_id);
+        let header = QueryConsumerOffsetRequestHeader { consumer_group, topic, queue_id, set_zero_if_not_found };
+        let request = Request::new(RequestCode::QUERY_CONSUMER_OFFSET).header(&header);
+        let response = self.call(request, |code| code == ResponseCode::QUERY_NOT_FOUND).await?;
+        response.is_success().then(|| Ok(self.header_of::<OffsetResponseHeader>(&response)?.offset)).transpose()
+    }
+
+    /// Stores the group's offset.
+    pub(crate) async fn commit(self, consumer_group: &str, offset: i64) -> Result<(), Failure> {
+        let (core, topic, queue_id) = (&*self.cluster.core, self.mapping.topic(), self.item.queue_id);
+        if self.is_local() {
+            core.offsets.commit(consumer_group, topic, QueueOffset::new(queue_id, offset), core.now_ms());
+            return Ok(());
+        }
+        let (queue_id, commit_offset) = (Some(queue_id), Some(offset));
+        let header = UpdateConsumerOffsetRequestHeader { consumer_group, topic, queue_id, commit_offset };
+        self.call(Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).header(&header), |_| false).await.map(drop)
+    }
+
+    /// A request whose fields are the topic and the queue id.
+    pub(crate) fn request(self, code: RequestCode) -> Request {
+        let (topic, queue_id) = (self.mapping.topic(), self.item.queue_id);
+        Request::new(code).header(&GetMinOffsetRequestHeader { topic, queue_id })
+    }
+
+    /// Forwards a request whose response is an offset.
+    pub(crate) async fn offset_from(self, request: Request) -> Result<i64, Failure> {
+        Ok(self.header_of::<OffsetResponseHeader>(&self.call(request, |_| false).await?)?.offset)
+    }
+
+    pub(crate) fn header_of<'r, H: Header<'r>>(self, response: &'r Response) -> Result<H, Failure> {
+        response.header().map_err(|error| self.failure(ResponseCode::SYSTEM_ERROR, &error.to_string()))
+    }
+
+    /// Forwards a request to the master of the item's broker. A response is an error unless its code is SUCCESS or
+    /// `is_expected`.
+    pub(crate) async fn call(
+        self,
+        request: Request,
+        is_expected: fn(ResponseCode) -> bool,
+    ) -> Result<Response, Failure> {
+        let timeout = Duration::from_millis(self.cluster.core.settings().broker.forward_timeout);
+        // The signature is bound to the broker that the request names.
+        let request = request.field(LOGICAL_FIELD, "false").field("bname", self.broker_name());
+        let peers = &self.cluster.static_peers;
+        let calling = async {
+            let address = self.master().await?;
+            peers.client.call(&address, request, timeout).await.map_err(|error| error.to_string())
+        };
+        let response = tokio::time::timeout(timeout, calling).await;
+        let failure = match response.unwrap_or_else(|_| Err("no response within forwardTimeout".to_owned())) {
+            Ok(response) if response.is_success() || is_expected(response.code) => return Ok(response),
+            Ok(Response { code, remark, .. }) => {
+                let reason = format!("{code}: {}", remark.unwrap_or_default());
+                // Clients back off after these two. Any other code would seem to be about this broker.
+                if matches!(code, ResponseCode::FLOW_CONTROL | ResponseCode::SYSTEM_BUSY) {
+                    return Err(self.failure(code, &reason));
+                }
+                self.failure(ResponseCode::SYSTEM_ERROR, &reason)
+            }
+            Err(reason) => self.failure(ResponseCode::SYSTEM_ERROR, &reason),
+        };
+        peers.masters.lock().remove(self.broker_name());
+        Err(failure)
+    }
+
+    async fn master(self) -> Result<String, String> {
+        let (peers, name) = (&self.cluster.static_peers, self.broker_name());
+        let known = peers.masters.lock().get(name).filter(|(since, _)| since.elapsed() < ADDRESS_AGE_MAX).cloned();
+        if let Some((_, address)) = known {
+            return Ok(address);
+        }
+        let route = routes::route_of(self.cluster, &peers.client, self.mapping.topic()).await;
+        let brokers = route.ok_or("no name server responded")?.unwrap_or_default().broker_datas;
+        let address = brokers.iter().find(|broker| broker.broker_name == name).and_then(|it| it.broker_addrs.get(&0));
+        let address = address.ok_or("the topic's route has no master of that name")?;
+        let mut masters = peers.masters.lock();
+        masters.retain(|_, (since, _)| since.elapsed() < ADDRESS_AGE_MAX);
+        masters.insert(name.to_owned(), (Instant::now(), address.clone()));
+        Ok(address.clone())
+    }
+
+    fn broker_name(&self) -> &str {
+        self.item.bname.as_deref().unwrap_or_default()
+    }
+
+    fn failure(self, code: ResponseCode, reason: &str) -> Failure {
+        let (topic, broker) = (self.mapping.topic(), self.broker_name());
+        let remark =
+            format!("a request to {broker}, which has earlier messages of the topic {topic}, failed: {reason}");
+        Failure::new(code, remark)
+    }
+}

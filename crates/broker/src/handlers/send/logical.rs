@@ -1,0 +1,49 @@
+//! Sends to a logical queue of a static topic.
+
+use raptormq_protocol::code::ResponseCode;
+
+use super::send_properties::SendProperties;
+use super::{Send, accept_physical};
+use crate::base::failure::Failure;
+use crate::broker::Broker;
+use crate::handlers::call::{Call, Reply};
+use crate::handlers::static_topic::mapping_of;
+use crate::handlers::turn::StagedResponse;
+use crate::metadata::queue_mappings::offset_delta;
+
+/// The offset delta of a leader that has no logical offsets yet. Its sends report the offset -1.
+const UNDECIDED_DELTA: i64 = i64::MIN / 2;
+
+/// Accepts a send at a broker that has static topics.
+#[inline(never)]
+pub(super) fn accept(broker: &Broker, call: &mut Call<'_, '_>, send: Send<'_>) -> Result<Reply, Failure> {
+    let Some(mut mapping) = mapping_of(broker, call, send.topic) else { return accept_physical(broker, call, send) };
+    let guard = loop {
+        match mapping.begin_write() {
+            Some(guard) => break guard,
+            None => mapping = broker.core.topics.mappings.get(send.topic).ok_or_else(Failure::topic_deleted)?,
+        }
+    };
+    let any_id = || mapping.led_ids.get(call.turn.random_below(mapping.led_ids.len() as u32) as usize).copied();
+    let queue = mapping.queue(if send.queue_id < 0 { any_id().unwrap_or(send.queue_id) } else { send.queue_id })?;
+    let parsed = SendProperties::read(send.properties);
+    // A message that has been delayed before is stored at once.
+    if parsed.is_transactional || parsed.delay_level > 0 || parsed.wants_timer() {
+        let remark = format!(
+            "the static topic {} takes no delayed, timer or transactional messages, because its queue could move to \
+             another broker before they are delivered; send them to an ordinary topic",
+            send.topic
+        );
+        return Err(Failure::new(ResponseCode::MESSAGE_ILLEGAL, remark));
+    }
+    let leader = queue.leader();
+    let mut reply = accept_physical(broker, call, Send { queue_id: leader.queue_id, ..send })?;
+    if let Reply::Turn(staged_response) = &mut reply {
+        call.turn.write_guards.borrow_mut().push(guard);
+        if let StagedResponse::Send(staged) = staged_response {
+            staged.queue_id = queue.id;
+            staged.offset_delta = if leader.logic_offset < 0 { UNDECIDED_DELTA } else { offset_delta(leader) };
+        }
+    }
+    Ok(reply)
+}

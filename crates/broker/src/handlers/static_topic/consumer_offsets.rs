@@ -1,0 +1,127 @@
+//! Consumer offsets in a logical queue (14, 15).
+//!
+//! An offset is stored as a physical one at the broker of the item that contains it, and the newest item that has one
+//! counts. After a reset into an earlier item, the leader has the offset relative to its own start, so it is negative.
+
+use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::header::{
+    OffsetResponseHeader, QueryConsumerOffsetRequestHeader, UpdateConsumerOffsetRequestHeader,
+};
+use raptormq_remoting::Response;
+
+use super::Task;
+use super::queue_offsets::offset_response;
+use crate::base::failure::Failure;
+use crate::broker::Broker;
+use crate::cluster::static_topics::{NO_OFFSET, PhysicalQueue};
+use crate::handlers::call::{Call, Reply};
+use crate::handlers::offset;
+use crate::metadata::queue_mappings::{LogicalQueue, offset_delta, to_logical, to_physical};
+
+/// QUERY_CONSUMER_OFFSET (14).
+pub(in crate::handlers) fn query(
+    broker: &Broker,
+    call: &mut Call<'_, '_>,
+    header: &QueryConsumerOffsetRequestHeader<'_>,
+    queue: LogicalQueue,
+) -> Result<Reply, Failure> {
+    let (group, leader) = (header.consumer_group, queue.leader());
+    let stored = broker.core.offsets.get(group, header.topic, leader.queue_id).filter(|offset| *offset != NO_OFFSET);
+    if let Some(stored) = stored.filter(|_| leader.logic_offset >= 0) {
+        return Ok(call.success_with(&OffsetResponseHeader { offset: stored.saturating_add(offset_delta(leader)) }));
+    }
+    let (group, set_zero_if_not_found) = (group.to_owned(), header.set_zero_if_not_found);
+    Task::spawn(broker, call, async move |task| {
+        let items = queue.decided_items()?;
+        for item in items.iter().skip(1).rev() {
+            if let Some(offset) = logical_offset(task.physical(&queue, item), &group).await? {
+                return Ok(offset_response(offset));
+            }
+        }
+        // A new group starts in the first item by the rule for ordinary queues.
+        let first = task.physical(&queue, &items[0]);
+        if let Some(offset) = logical_offset(first, &group).await? {
+            return Ok(offset_response(offset));
+        }
+        let (consumer_group, topic, queue_id) = (&*group, queue.mapping.topic(), first.item.queue_id);
+        let header = QueryConsumerOffsetRequestHeader { consumer_group, topic, queue_id, set_zero_if_not_found };
+        let start = match first.is_local() {
+            true => Some(offset::consumer_offset(&task.broker, &header)?),
+            false => first.query_remote_offset(&group, set_zero_if_not_found).await?,
+        };
+        let not_found =
+            || Failure::new(ResponseCode::QUERY_NOT_FOUND, "Not found, maybe this group consumer boot first");
+        start.map(|offset| offset_response(to_logical(first.item, offset))).ok_or_else(not_found)
+    })
+}
+
+/// The logical offset that the group has committed in this item.
+async fn logical_offset(queue: PhysicalQueue<'_>, group: &str) -> Result<Option<i64>, Failure> {
+    let Some(offset) = queue.consumer_offset(group).await? else { return Ok(None) };
+    // A RocketMQ leader stores the offset that a pull commits without converting it. Converting it as a physical one
+    // would skip messages.
+    if offset_delta(queue.item) != 0 && offset >= queue.item.logic_offset {
+        let end = queue.max_offset().await?;
+        if offset > end {
+            return Ok(Some(offset.min(to_logical(queue.item, end))));
+        }
+    }
+    Ok(Some(to_logical(queue.item, offset)))
+}
+
+/// UPDATE_CONSUMER_OFFSET (15) of the logical offset `offset`.
+pub(in crate::handlers) fn update(
+    broker: &Broker,
+    call: &mut Call<'_, '_>,
+    header: &UpdateConsumerOffsetRequestHeader<'_>,
+    queue: LogicalQueue,
+    offset: i64,
+) -> Result<Reply, Failure> {
+    let (offsets, group, topic) = (&broker.core.offsets, header.consumer_group, header.topic);
+    if offsets.progress(group, topic, queue.leader().queue_id).is_some_and(|progress| progress.is_reset()) {
+        return Ok(offset::ignore_after_reset(call));
+    }
+    let index = queue.index_of(offset)?;
+    let item = &queue.items()[index];
+    let physical_offset = to_physical(item, offset).max(item.start_offset);
+    // Offsets in newer items would hide this one.
+    for newer in queue.items()[index + 1..].iter().filter(|item| queue.mapping.is_local(item)) {
+        if let Some(progress) = offsets.progress(group, topic, newer.queue_id) {
+            offsets.unset(&progress);
+        }
+    }
+    if index + 1 == queue.items().len() {
+        note_commit(broker, &queue, index, group);
+        return offset::commit(broker, call, header, item.queue_id, physical_offset);
+    }
+    let group = group.to_owned();
+    Task::spawn(broker, call, async move |task| {
+        task.physical(&queue, &queue.items()[index]).commit(&group, physical_offset).await?;
+        for newer in queue.items()[index + 1..].iter().filter(|item| !queue.mapping.is_local(item)) {
+            task.physical(&queue, newer).commit(&group, NO_OFFSET).await?;
+        }
+        Ok(Response::new(ResponseCode::SUCCESS))
+    })
+}
+
+/// Before a group's first commit in the local item `index`: moves its offsets in the earlier items to their ends, so that
+/// their brokers report no lag. Nothing else depends on it, so failures are ignored.
+pub(super) fn note_commit(broker: &Broker, queue: &LogicalQueue, index: usize, group: &str) {
+    let stored = || broker.core.offsets.get(group, queue.mapping.topic(), queue.items()[index].queue_id);
+    if index == 0 || broker.core.is_slave() || stored().is_some_and(|offset| offset >= 0) {
+        return;
+    }
+    let Ok(permit) = broker.cluster.static_peers.admit() else { return };
+    let (cluster, queue, group) = (broker.cluster.clone(), queue.clone(), group.to_owned());
+    tokio::task::spawn_local(async move {
+        let physical = |item| PhysicalQueue { cluster: &cluster, mapping: &queue.mapping, item };
+        for earlier in queue.items()[..index].iter().map(physical) {
+            let Ok(end) = earlier.max_offset().await else { continue };
+            // The group may have gone back meanwhile.
+            if let Ok(Some(_)) = physical(&queue.items()[index]).consumer_offset(&group).await {
+                let _ = earlier.commit(&group, end).await;
+            }
+        }
+        drop(permit);
+    });
+}

@@ -1,0 +1,105 @@
+//! Pulls from a logical queue (11, 361). The leader serves them, and fetches earlier messages from their brokers.
+
+use std::time::Duration;
+
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::header::{PullMessageRequestHeader, PullMessageResponseHeader};
+use raptormq_remoting::{Request, Response};
+
+use super::{Task, consumer_offsets, is_physical, mapping_of};
+use crate::base::failure::Failure;
+use crate::broker::Broker;
+use crate::consume::pull::Pull;
+use crate::consume::pull::logical::{Position, is_empty_result};
+use crate::consume::pull::validation::{pull_flag, validate};
+use crate::handlers::call::{Call, Reply};
+use crate::handlers::pull as physical;
+use crate::metadata::queue_mappings::{LogicalQueue, offset_delta, to_physical};
+
+/// How long a long poll waits at the end of an item whose successor has no offsets yet. Clients repeat it at once.
+const UNDECIDED_WAIT_MS_MAX: i64 = 200;
+
+/// Serves a pull at a broker that has static topics.
+#[inline(never)]
+pub(in crate::handlers) fn pull(
+    broker: &Broker,
+    call: &mut Call<'_, '_>,
+    header: &PullMessageRequestHeader<'_>,
+    is_lite: bool,
+) -> Result<Reply, Failure> {
+    let Some(mapping) = mapping_of(broker, call, header.topic) else {
+        return physical::run(broker, call, header, is_lite, None);
+    };
+    if is_physical(call) {
+        require_complete(broker)?;
+        return physical::run(broker, call, header, is_lite, None);
+    }
+    let queue = mapping.queue(header.queue_id)?;
+    let position = Position::of(&queue, header.queue_offset)?;
+    let item = &queue.items()[position.index];
+    let mut inner = PullMessageRequestHeader {
+        queue_id: item.queue_id,
+        queue_offset: position.physical_offset,
+        commit_offset: to_physical(item, header.commit_offset),
+        ..header.clone()
+    };
+    let is_leader = position.index + 1 == queue.items().len();
+    // An offset in another item is left to the client's periodic commit.
+    if !is_leader || inner.commit_offset < 0 {
+        inner.sys_flag &= !pull_flag::COMMIT_OFFSET;
+    }
+    if is_leader {
+        if inner.sys_flag & pull_flag::COMMIT_OFFSET != 0 {
+            consumer_offsets::note_commit(broker, &queue, position.index, header.consumer_group);
+        }
+        return physical::run(broker, call, &inner, is_lite, Some(Box::new(position)));
+    }
+    // The leader's rules apply to all of the queue, and the leader's physical queue has the group's reset.
+    let at_leader = PullMessageRequestHeader { queue_id: queue.leader().queue_id, ..header.clone() };
+    let allowed = validate(&broker.consumers, call.peer.peer_addr(), &at_leader, is_lite, &call.turn.last_topic)?;
+    if let Some(response) = reset_response(&queue, &allowed, header.queue_offset) {
+        call.out.respond_with(call.request, &response);
+        return Ok(Reply::Done);
+    }
+    inner.sys_flag &= !pull_flag::SUSPEND;
+    if mapping.is_local(item) {
+        require_complete(broker)?;
+        return physical::run(broker, call, &inner, is_lite, Some(Box::new(position)));
+    }
+    let request = Request::new(RequestCode::PULL_MESSAGE).header(&inner);
+    let wait_ms = if header.sys_flag & pull_flag::SUSPEND != 0 { header.suspend_timeout_millis } else { 0 };
+    Task::spawn(broker, call, async move |task| {
+        let source = task.physical(&queue, &queue.items()[position.index]);
+        let response = source.call(request, is_empty_result).await?;
+        let mut header: PullMessageResponseHeader = source.header_of(&response)?;
+        // The other broker's slaves do not serve the logical queue.
+        header.suggest_which_broker_id = 0;
+        let code = position.translate(response.code, &mut header, false);
+        if code == ResponseCode::PULL_NOT_FOUND {
+            tokio::time::sleep(Duration::from_millis(wait_ms.clamp(0, UNDECIDED_WAIT_MS_MAX).unsigned_abs())).await;
+        }
+        Ok(Response { remark: response.remark, ..Response::new(code).with_header(&header).body(response.body) })
+    })
+}
+
+/// Rejects a read of an earlier item at a slave: if it lagged, the consumer would leave the item before its end.
+fn require_complete(broker: &Broker) -> Result<(), Failure> {
+    match broker.core.is_slave() {
+        true => Err(Failure::system("only a master serves the earlier messages of a static topic's moved queue")),
+        false => Ok(()),
+    }
+}
+
+/// The response that redirects the consumer, if its group was reset to another offset than `requested`.
+fn reset_response(queue: &LogicalQueue, at_leader: &Pull, requested: i64) -> Option<Response> {
+    let leader = Some(queue.leader()).filter(|leader| leader.logic_offset >= 0)?;
+    let offset = at_leader.progress.take_reset()?.saturating_add(offset_delta(leader));
+    let header = PullMessageResponseHeader {
+        next_begin_offset: offset,
+        min_offset: queue.items()[0].logic_offset,
+        max_offset: at_leader.queue.max_offset().saturating_add(offset_delta(leader)),
+        offset_delta: Some(offset_delta(leader)),
+        ..PullMessageResponseHeader::default()
+    };
+    (offset != requested).then(|| Response::new(ResponseCode::PULL_OFFSET_MOVED).with_header(&header))
+}

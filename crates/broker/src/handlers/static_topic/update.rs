@@ -1,0 +1,141 @@
+//! Creates a static topic or changes its mapping (513).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raptormq_protocol::body::{TopicConfig, TopicFilterType};
+use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::header::CreateTopicRequestHeader;
+use raptormq_protocol::json;
+use raptormq_protocol::route::TopicQueueMappingDetail;
+use raptormq_remoting::Response;
+
+use super::Task;
+use crate::base::failure::Failure;
+use crate::broker::Broker;
+use crate::consume::long_polling;
+use crate::core::{Core, quorum};
+use crate::handlers::call::{Call, Reply};
+use crate::handlers::topic;
+use crate::metadata::attributes;
+use crate::metadata::names;
+use crate::metadata::persister::Table;
+use crate::metadata::queue_mappings::{self, Mapping};
+use crate::metadata::topics::QUEUES_MAX;
+
+/// How long an update waits for earlier sends to be appended and flushed.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often it checks whether they are appended.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// UPDATE_AND_CREATE_STATIC_TOPIC (513).
+///
+/// After the response, a queue whose leader has moved away never grows again: every send that was accepted for it is
+/// visible to consumers. The tool reads its end next, and consumers leave it there.
+pub(crate) fn update(
+    broker: &Broker,
+    call: &mut Call<'_, '_>,
+    header: CreateTopicRequestHeader<'_>,
+) -> Result<Reply, Failure> {
+    let core = &*broker.core;
+    core.require_master("create or update a topic")?;
+    topic::check_own(core, header.topic)?;
+    let detail: TopicQueueMappingDetail = json::from_slice(call.request.body).map_err(Failure::body)?;
+    let (topic, epoch) = (header.topic, detail.epoch);
+    check_names(core, topic, &detail)?;
+    let old = core.topics.exclusively(|| {
+        let old = core.topics.mappings.get(topic);
+        let detail = queue_mappings::merge(old.as_ref().map(|old| &old.detail), detail, header.force == Some(true));
+        let detail = detail.map_err(Failure::system)?;
+        core.topics.put_static(config_of(core, &header, &detail)?, detail, core.now_ms());
+        Ok::<_, Failure>(old)
+    })?;
+    core.topics_changed();
+    tracing::info!(topic, epoch, by = %call.peer.peer_addr(), "static topic created or updated");
+    let (persisted, registered) =
+        (core.persister.persisted(Table::Topics), broker.cluster.registrar.topics_registered());
+    Task::spawn(broker, call, async move |task| {
+        let (broker, core) = (&*task.broker, &*task.broker.core);
+        let late = |_| Failure::system("the mapping is set, but earlier sends still wait for the disk; try again");
+        tokio::time::timeout(SETTLE_TIMEOUT, settle_sends(core)).await.map_err(late)??;
+        quorum::metadata_replicated(core).await.unwrap_or_else(|_| Err(quorum::unconfirmed()))?;
+        persisted.await.unwrap_or_else(|_| Err("the broker is shutting down".to_owned())).map_err(Failure::system)?;
+        registered.await;
+        if let Some(old) = old {
+            end_long_polls(broker, &old);
+        }
+        Ok(Response::new(ResponseCode::SUCCESS))
+    })
+}
+
+fn check_names(core: &Core, topic: &str, detail: &TopicQueueMappingDetail) -> Result<(), Failure> {
+    // The broker itself writes to the physical queues of these topics.
+    if names::is_group_topic(topic) || names::is_lmq(topic) || core.topics.system.contains(topic) {
+        return Err(Failure::invalid(format!(
+            "{topic} is a system, retry, dead-letter or LMQ topic; it cannot be static"
+        )));
+    }
+    let settings = core.settings();
+    for (field, value, expected) in
+        [("topic", &detail.topic, topic), ("bname", &detail.bname, &settings.broker.broker_name)]
+    {
+        if value.as_deref() != Some(expected) {
+            let value = value.as_deref().unwrap_or_default();
+            return Err(Failure::invalid(format!("the mapping's {field} is {value:?}; expected {expected:?}")));
+        }
+    }
+    Ok(())
+}
+
+/// The topic's new settings. It keeps its attributes.
+fn config_of(
+    core: &Core,
+    header: &CreateTopicRequestHeader<'_>,
+    detail: &TopicQueueMappingDetail,
+) -> Result<TopicConfig, Failure> {
+    let local_items = detail.hosted_queues.values().flatten().filter(|item| item.bname == detail.bname);
+    let needed = local_items.map(|item| item.queue_id.saturating_add(1)).max().unwrap_or(0);
+    for (number, what) in [(header.read_queue_nums, "readQueueNums"), (header.write_queue_nums, "writeQueueNums")] {
+        if !(needed..=QUEUES_MAX).contains(&number) {
+            return Err(Failure::invalid(format!("{what} is {number}; the mapping needs {needed} to {QUEUES_MAX}")));
+        }
+    }
+    let known = core.topics.get(header.topic).map(|topic| topic.config.clone());
+    let changes = attributes::parse(header.attributes.unwrap_or_default())?;
+    let config = TopicConfig {
+        topic_name: header.topic.to_owned(),
+        read_queue_nums: header.read_queue_nums,
+        write_queue_nums: header.write_queue_nums,
+        perm: header.perm,
+        topic_filter_type: TopicFilterType::from_name(header.topic_filter_type),
+        topic_sys_flag: header.topic_sys_flag.unwrap_or_default(),
+        order: known.as_ref().is_some_and(|known| known.order),
+        attributes: Default::default(),
+    };
+    topic::with_attributes(core, config, &changes, true)
+}
+
+/// Waits until the sends that were accepted under earlier mappings are appended and, if readers need that, flushed.
+async fn settle_sends(core: &Core) -> Result<(), Failure> {
+    while !core.topics.mappings.is_drained() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    if core.identity.is_sync_flush {
+        let flushed = core.store.watermarks().flushed.reached(core.store.log_max_offset()).await;
+        flushed.map_err(|_| Failure::system("the commit log cannot be flushed; see the broker's log"))?;
+    }
+    Ok(())
+}
+
+/// Completes the suspended pulls of the queues that have moved away, so that their consumers look for the new leader.
+fn end_long_polls(broker: &Broker, old: &Arc<Mapping>) {
+    let (core, topic) = (&*broker.core, old.topic());
+    let Some(current) = core.topics.mappings.get(topic) else { return };
+    let moved = old.led_queues().filter(|queue| current.queue(queue.id).is_err());
+    let groups = core.offsets.groups_of(topic);
+    for queue in moved.filter_map(|queue| core.store.queue(topic, queue.leader().queue_id)) {
+        for group in &groups {
+            long_polling::end(&broker.consumers, &queue, group);
+        }
+    }
+}
