@@ -9,6 +9,7 @@ use arc_swap::ArcSwap;
 use crate::cluster::Cluster;
 use crate::consume::Consumers;
 use crate::core::Core;
+use crate::dedup::Dedup;
 use crate::deferred::Deferred;
 use crate::lite::Lite;
 use crate::pop::Pops;
@@ -23,6 +24,7 @@ pub struct Broker {
     pub(crate) stats: Arc<Stats>,
     pub(crate) consumers: Arc<Consumers>,
     pub(crate) deferred: Arc<Deferred>,
+    pub(crate) dedup: Arc<Dedup>,
     pub(crate) pops: Arc<Pops>,
     pub(crate) lite: Arc<Lite>,
     pub(crate) cluster: Arc<Cluster>,

@@ -25,6 +25,7 @@
 //! | `group_state` | lag, reset and deletion across all state of a consumer group |
 //! | `lite` | subscriptions to lite topics, and their delivery |
 //! | `pop` | pop, ack and revive |
+//! | `dedup` | finds repeated sends |
 //! | `deferred` | delay levels, timer messages, transactions |
 //! | `consume` | clients, filters, locks, pulls, long polling |
 //! | `stats` | counters and their samples |
@@ -44,6 +45,7 @@ mod broker;
 mod cluster;
 mod consume;
 mod core;
+mod dedup;
 mod deferred;
 mod error;
 mod group_state;

@@ -17,6 +17,7 @@ const LAYERS: &[&str] = &[
     "stats",
     "consume",
     "deferred",
+    "dedup",
     "pop",
     "lite",
     "group_state",

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use raptormq_protocol::attributes::dedup_window_seconds;
 use raptormq_protocol::attributes::{is_lite_parent, is_priority_topic};
 use raptormq_protocol::body::{
     CreateTopicListRequestBody, DataVersion, TopicConfig, TopicConfigAndMappingSerializeWrapper,
@@ -115,6 +116,12 @@ pub(super) fn with_attributes(
         return Err(Failure::system(
             "cleanup.policy=COMPACTION is not supported by this version of RaptorMQ: the last message of each key would \
              be deleted with the commit log. Create the topic without this attribute",
+        ));
+    }
+    if names::is_group_topic(&config.topic_name) && dedup_window_seconds(&config).is_some() {
+        return Err(Failure::system(
+            "a retry or dead-letter topic cannot have dedup.window.seconds, because each retry has the id of the original \
+             message; set the attribute on the original topic",
         ));
     }
     // If the topic were deleted and recreated, a lagging slave would keep the old type and skip the new messages.

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Cache};
@@ -14,6 +15,7 @@ use super::send::response::StagedSend;
 use super::send_back::StagedSendBack;
 use crate::core::Core;
 use crate::core::identity::Precomputed;
+use crate::dedup::turn::Candidates;
 use crate::deferred::transaction::End;
 use crate::metadata::queue_mappings::WriteGuard;
 use crate::metadata::topics::LastTopic;
@@ -40,6 +42,10 @@ pub(crate) struct Turn {
     pub(crate) pending_sends: PendingSends,
     /// One for each staged send to a static topic, until it is appended.
     pub(crate) write_guards: RefCell<Vec<WriteGuard>>,
+    /// The staged sends to topics with a deduplication window.
+    pub(crate) candidates: RefCell<Candidates>,
+    /// Sends to such topics are waiting for their tables.
+    pub(crate) holds_sends: Rc<Cell<bool>>,
     /// Transactions that the turn ends.
     pub(crate) ends: RefCell<Vec<End>>,
     /// Staging for the op messages of those transactions.
@@ -79,6 +85,8 @@ impl Turn {
             staged: Cell::new(0),
             pending_sends: PendingSends::default(),
             write_guards: RefCell::default(),
+            candidates: RefCell::default(),
+            holds_sends: Rc::default(),
             ends: RefCell::default(),
             ops: RefCell::new(core.store.staging()),
             random: RefCell::new(fastrand::Rng::with_seed(seed as u64)),

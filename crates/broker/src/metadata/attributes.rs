@@ -32,6 +32,8 @@ enum Values {
     OneOf(&'static [&'static str]),
     /// A number from the first to the second.
     Range(i64, i64),
+    /// A number of seconds up to this, where 0 turns the feature off.
+    Seconds(i64),
     Boolean,
     Text,
 }
@@ -45,6 +47,7 @@ pub(crate) const OF_TOPICS: &[Attribute] = &[
         Values::OneOf(&["UNSPECIFIED", "MIXED", "TRANSACTION", PRIORITY, "FIFO", "DELAY", LITE, "NORMAL"]),
     ),
     Attribute::changeable(RESERVE_TIME, Values::Range(-1, i64::MAX)),
+    Attribute::changeable(name::DEDUP_WINDOW, Values::Seconds(name::DEDUP_WINDOW_SECONDS_MAX)),
     Attribute::changeable(name::LITE_EXPIRATION, Values::Range(-1, name::LITE_EXPIRATION_MINUTES_MAX)),
 ];
 
@@ -138,6 +141,10 @@ fn check(all: &[Attribute], key: &str, value: Option<&str>, is_new: bool) -> Res
             Ok(())
         }
         (Values::Boolean, _) => Err(Failure::system("boolean attribute format is wrong.")),
+        (Values::Seconds(max), Some(value)) => match value.parse() {
+            Ok(seconds) if (0..=*max).contains(&seconds) => Ok(()),
+            _ => Err(Failure::system(format!("{key} is {value:?}; expected 1 to {max} seconds, or 0 to turn it off"))),
+        },
         (Values::Range(min, max), Some(value)) => match value.parse::<i64>() {
             Ok(number) if (*min..=*max).contains(&number) => Ok(()),
             Ok(_) => Err(Failure::system(format!("value is not in range({min}, {max})"))),

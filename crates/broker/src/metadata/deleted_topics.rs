@@ -66,6 +66,11 @@ impl DeletedTopics {
         self.0.lock().get(topic).is_some_and(|deletion| deletion.is_certain)
     }
 
+    /// When a master deleted the topic, if that is known.
+    pub(crate) fn deleted_at_ms(&self, topic: &str) -> Option<i64> {
+        self.0.lock().get(topic).filter(|deletion| deletion.is_certain).map(|deletion| deletion.timestamp)
+    }
+
     /// Records that the reader's queue is being deleted, possibly not for the first time.
     pub(crate) fn note(&self, reader: Reader<'_>, old: OldQueue, now_ms: i64) {
         let mut topics = self.0.lock();

@@ -6,7 +6,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use foldhash::quality::RandomState;
@@ -55,6 +55,14 @@ pub(crate) enum TopicKind {
     Priority,
 }
 
+/// For how long a topic stores a repeated send only once.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DedupWindow {
+    pub(crate) seconds: u32,
+    /// Changes when the topic is recreated or its window is turned off and on, but not with other updates.
+    pub(crate) generation: u64,
+}
+
 /// An immutable snapshot of a topic.
 #[derive(Debug)]
 pub(crate) struct Topic {
@@ -63,6 +71,9 @@ pub(crate) struct Topic {
     pub(crate) accepts_sends: bool,
     pub(crate) kind: TopicKind,
     pub(crate) requires_keys: bool,
+    pub(crate) dedup: Option<DedupWindow>,
+    /// Whether `kind` or `dedup` affects sends, so that an ordinary send needs only one test.
+    pub(crate) has_special_sends: bool,
     /// `None` unless the topic is static.
     pub(crate) mapping: Option<Arc<Mapping>>,
     has_batch_queues: bool,
@@ -89,7 +100,22 @@ impl Topic {
         };
         let (requires_keys, has_batch_queues) = (is_compacted(&config), is_batch(&config));
         let is_current = AtomicBool::new(false);
-        Topic { config, accepts_sends, kind, requires_keys, mapping: None, has_batch_queues, is_current, queues }
+        // A consumer's retry has the id of the original message.
+        let seconds = attributes::dedup_window_seconds(&config).filter(|_| !names::is_group_topic(&config.topic_name));
+        let dedup = seconds.map(|seconds| DedupWindow { seconds: seconds as u32, generation: 0 });
+        let has_special_sends = kind != TopicKind::Ordinary || dedup.is_some();
+        Topic {
+            config,
+            accepts_sends,
+            kind,
+            dedup,
+            has_special_sends,
+            requires_keys,
+            mapping: None,
+            has_batch_queues,
+            is_current,
+            queues,
+        }
     }
 
     /// The number of queues that exist for reading or writing.
@@ -183,6 +209,8 @@ pub(crate) struct Topics {
     /// The names of the system topics.
     pub(crate) system: SystemTopics,
     auto_create: AtomicBool,
+    /// The next [`DedupWindow::generation`].
+    dedup_generations: AtomicU64,
     /// LMQs are topics without being in the table.
     pub(crate) is_lmq_enabled: bool,
 }
@@ -201,6 +229,7 @@ impl Topics {
             requested_change: Mutex::default(),
             mappings: Mappings::default(),
             system: SystemTopics::default(),
+            dedup_generations: AtomicU64::new(0),
             auto_create: AtomicBool::new(settings.broker.auto_create_topic_enable),
             is_lmq_enabled: settings.store.enable_lmq && settings.store.enable_multi_dispatch,
         };
@@ -276,7 +305,13 @@ impl Topics {
     fn insert_entry(&self, config: TopicConfig) -> Arc<Topic> {
         self.invalidate(&config.topic_name);
         let mapping = self.mappings.get(&config.topic_name);
-        let topic = Arc::new(Topic { mapping, is_current: AtomicBool::new(true), ..Topic::new(config) });
+        let mut topic = Topic { mapping, is_current: AtomicBool::new(true), ..Topic::new(config) };
+        if let Some(window) = &mut topic.dedup {
+            let known = self.table.pin().get(topic.config.topic_name.as_str()).and_then(|known| known.dedup);
+            let next = || self.dedup_generations.fetch_add(1, Ordering::Relaxed);
+            window.generation = known.map_or_else(next, |known| known.generation);
+        }
+        let topic = Arc::new(topic);
         self.table.pin().insert(topic.config.topic_name.as_str().into(), Arc::clone(&topic));
         topic
     }
@@ -301,6 +336,11 @@ impl Topics {
 
     pub(crate) fn len(&self) -> usize {
         self.table.len()
+    }
+
+    /// The topics that have a deduplication window.
+    pub(crate) fn deduplicated(&self) -> Vec<Arc<Topic>> {
+        self.table.pin().values().filter(|topic| topic.dedup.is_some()).cloned().collect()
     }
 
     /// The topics of type LITE.

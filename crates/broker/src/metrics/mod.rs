@@ -7,6 +7,7 @@
 //! Layer: above `broker`, which it only reads, apart from the [`watchdog`]'s sample. It calls no handler.
 
 mod clients;
+mod dedup;
 mod deferred;
 mod health;
 mod lag;
@@ -132,6 +133,7 @@ impl Source for Monitor {
             (config.enable_stats_metrics, server::tables_and_requests),
             (config.enable_message_store_metrics, server::store),
             (true, tier::collect),
+            (true, dedup::collect),
             (config.enable_message_store_metrics && is_master, deferred::timer),
             (config.enable_transaction_metrics && is_master, deferred::half_messages),
             (config.enable_pop_metrics && is_master, deferred::pops),

@@ -4,5 +4,6 @@
 //! Layer: above `handlers`.
 
 pub(crate) mod dispatch;
+mod held;
 pub(crate) mod service;
 pub(crate) mod unsupported;

@@ -9,10 +9,12 @@ use raptormq_remoting::{Connection, IoThread, Outcome, Output, Service};
 use raptormq_store::Staging;
 
 use super::dispatch;
+use super::held::HeldSends;
 use crate::broker::Broker;
 use crate::cluster::elected::forwarding;
 use crate::consume::{long_polling, rebalance};
 use crate::handlers::call::{Call, Reply};
+use crate::handlers::send::idempotent;
 use crate::handlers::send::response::{self, AppendedSend};
 use crate::handlers::turn::{StagedResponse, Turn};
 use crate::handlers::{end_transaction, reply, send_back};
@@ -22,12 +24,13 @@ pub(crate) struct BrokerService {
     broker: Arc<Broker>,
     thread: IoThread,
     turn: Turn,
+    held: HeldSends,
 }
 
 impl BrokerService {
     pub(crate) fn new(broker: Arc<Broker>, thread: IoThread) -> BrokerService {
         let turn = Turn::new(&broker.core, thread.index + 1);
-        BrokerService { broker, thread, turn }
+        BrokerService { broker, thread, held: HeldSends::default(), turn }
     }
 }
 
@@ -48,6 +51,13 @@ impl BrokerService {
     fn flush(&self, appended_at: Instant) -> bool {
         self.thread.run_blocking(appended_at, || self.broker.core.store.flush_soon());
         appended_at.elapsed() > Duration::from_millis(self.broker.core.settings().store.sync_flush_timeout)
+    }
+
+    /// Holds a send until the deduplication tables are loaded. Returns whether there was room.
+    #[cold]
+    fn hold(&self, peer: &Connection, request: &Command<'_>) -> bool {
+        let new_service = || BrokerService::new(Arc::clone(&self.broker), self.thread.clone());
+        self.held.hold(&self.broker, (peer, request), &self.turn.holds_sends, new_service)
     }
 
     /// Records the transactions that ended in this turn.
@@ -79,6 +89,7 @@ impl Service for BrokerService {
                 }
                 Outcome::Turn(staged_response)
             }
+            Err(failure) if idempotent::is_loading(&failure) && self.hold(peer, request) => Outcome::Done,
             Err(failure) => {
                 let is_withheld = send_back::ignores_errors(request) && send_back::is_temporary(failure.code);
                 if !forwarding::try_forward(&self.broker.cluster, call.incoming(), &failure) && !is_withheld {
@@ -95,9 +106,14 @@ impl Service for BrokerService {
         let begin = Instant::now();
         // The spare thread must stay responsive while the others wait for the disk.
         let may_flush = self.turn.waits_for_flush.take() && !self.thread.is_spare;
-        match may_flush {
-            true => store.append_unflushed(&mut staging),
-            false => store.append(&mut staging),
+        let append = |staging: &mut Staging| match may_flush {
+            true => store.append_unflushed(staging),
+            false => store.append(staging),
+        };
+        if self.turn.candidates.borrow().is_empty() {
+            append(&mut staging);
+        } else {
+            self.turn.candidates.borrow_mut().append(&self.broker.dedup, &mut staging, append);
         }
         self.turn.write_guards.borrow_mut().clear();
         let appended_at = Instant::now();
@@ -135,6 +151,7 @@ impl Service for BrokerService {
                     text: &mut text,
                     ready,
                     pending,
+                    candidates: &self.turn.candidates,
                 };
                 response::finish(&self.broker, peer, sent, out);
             }

@@ -22,6 +22,7 @@ use crate::consume::{Consumers, start_log};
 use crate::core::members::Members;
 use crate::core::role::Role;
 use crate::core::{Core, SharedSettings};
+use crate::dedup::Dedup;
 use crate::deferred::Deferred;
 use crate::deferred::alarm::Alarm;
 use crate::deferred::schedule::Schedule;
@@ -165,6 +166,7 @@ impl Broker {
             tiering,
             stats,
             consumers,
+            dedup: Arc::new(Dedup::new(Arc::clone(&deferred))),
             deferred,
             pops,
             lite,

@@ -40,6 +40,7 @@ pub(super) fn run_housekeeping(broker: Arc<Broker>, client: Client, stop: onesho
     runtime.block_on(async {
         tokio::spawn(long_polling::run(Arc::clone(&broker.consumers)));
         tokio::spawn(long_polling::run_flushed(Arc::clone(&broker.consumers)));
+        tokio::spawn(Arc::clone(&broker.dedup).run());
         tokio::spawn(lite::arrivals::run(Arc::clone(&broker.lite)));
         tokio::spawn(lite::expiry::run(Arc::clone(&broker.lite)));
         tokio::spawn(lite::upkeep::run(Arc::clone(&broker.lite)));

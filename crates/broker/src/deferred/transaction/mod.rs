@@ -113,6 +113,13 @@ impl Transactions {
         self.known.notify_all();
     }
 
+    /// Whether the transaction of a half message is known to be neither ended nor claimed.
+    pub(crate) fn can_be_ended(&self, half_offset: i64) -> bool {
+        let state = self.state.lock();
+        let is_taken = |offset: i64| state.ended.contains(offset) || state.pending.contains(&offset);
+        state.is_known && !is_taken(half_offset) && !is_taken(state.newest(half_offset))
+    }
+
     /// Claims a half message in order to end it, and returns the offsets of all its copies. `None` if it is ended or
     /// claimed.
     pub(crate) fn claim(&self, half_offset: i64) -> Option<Vec<i64>> {

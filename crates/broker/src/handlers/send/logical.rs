@@ -9,7 +9,8 @@ use crate::broker::Broker;
 use crate::handlers::call::{Call, Reply};
 use crate::handlers::static_topic::mapping_of;
 use crate::handlers::turn::StagedResponse;
-use crate::metadata::queue_mappings::offset_delta;
+use crate::metadata::queue_mappings::{offset_delta, to_logical};
+use crate::metadata::topics::Topic;
 
 /// The offset delta of a leader that has no logical offsets yet. Its sends report the offset -1.
 const UNDECIDED_DELTA: i64 = i64::MIN / 2;
@@ -46,4 +47,15 @@ pub(super) fn accept(broker: &Broker, call: &mut Call<'_, '_>, send: Send<'_>) -
         }
     }
     Ok(reply)
+}
+
+/// The queue id and offset that a send reports for a position in one of the topic's physical queues.
+pub(super) fn position(topic: &Topic, (queue_id, offset): (i32, i64)) -> (i32, i64) {
+    let Some(mapping) = &topic.mapping else { return (queue_id, offset) };
+    let logical = |(id, items): (&i32, &Vec<_>)| {
+        let mut local = items.iter().filter(|item| mapping.is_local(item));
+        let item = local.find(|item| item.queue_id == queue_id)?;
+        Some((*id, if item.logic_offset < 0 { -1 } else { to_logical(item, offset) }))
+    };
+    mapping.detail.hosted_queues.iter().find_map(logical).unwrap_or((queue_id, -1))
 }

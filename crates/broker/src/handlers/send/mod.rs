@@ -6,6 +6,7 @@
 //! `processor/SendMessageProcessor.java`, `processor/AbstractSendMessageProcessor.java`, `util/HookUtils.java`.
 
 mod delivery_time;
+pub(crate) mod idempotent;
 mod logical;
 pub(crate) mod pending;
 pub(crate) mod response;
@@ -33,7 +34,6 @@ use crate::broker::Broker;
 use crate::core::{Core, replicas};
 use crate::deferred::timer;
 use crate::deferred::transaction::Transactions;
-use crate::metadata::topics::TopicKind;
 use crate::stats::Unconfirmed;
 
 /// The fields that all send requests have in common.
@@ -136,8 +136,11 @@ fn accept_physical(broker: &Broker, call: &mut Call<'_, '_>, send: Send<'_>) -> 
     let parsed = SendProperties::read(send.properties);
     // With LMQs, the messages of a batch could name the queues of another topic's lite topics.
     let may_name_lmqs = parsed.names_lmqs || (send.is_batch && broker.core.topics.is_lmq_enabled);
-    if target.topic.kind != TopicKind::Ordinary || may_name_lmqs {
-        return typed::accept(broker, call, &send, &parsed, &target);
+    if target.topic.has_special_sends || may_name_lmqs {
+        return match target.topic.dedup {
+            Some(_) => idempotent::accept(broker, call, &send, &parsed, &target),
+            None => typed::accept(broker, call, &send, &parsed, &target),
+        };
     }
     admit(broker, call, Message { send: &send, parsed: &parsed, body: call.request.body }, &target)
 }

@@ -1,5 +1,6 @@
 //! Responses to sends, written after the turn's append.
 
+use std::cell::RefCell;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -10,12 +11,14 @@ use raptormq_protocol::header::SendMessageResponseHeader;
 use raptormq_remoting::{Connection, Exchange, Output};
 use raptormq_store::{PutResult, PutStatus, Slot, Staging};
 
+use super::idempotent::{self, WithdrawnSend};
 use super::pending::{Flush, PendingSend, PendingSends};
 use crate::base::failure::{self, Failure};
 use crate::base::responses;
 use crate::broker::Broker;
 use crate::core::replicas::{self, SyncRule};
 use crate::core::{Core, quorum};
+use crate::dedup::turn::Candidates;
 use crate::handlers::recall;
 
 /// A send whose message is staged.
@@ -62,16 +65,21 @@ pub(crate) struct AppendedSend<'a> {
     pub(crate) ready: &'a ReadySent,
     /// The turn's sends whose responses must wait.
     pub(crate) pending: &'a PendingSends,
+    pub(crate) candidates: &'a RefCell<Candidates>,
 }
 
 /// Responds to an appended send, or queues it if the response must wait.
 #[inline(always)]
 pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: AppendedSend<'_>, out: &mut Output) {
     let core = &*broker.core;
-    let AppendedSend { staged_response, key, staging, is_flushed_late, text, ready, pending } = sent;
+    let AppendedSend { staged_response, key, staging, is_flushed_late, text, ready, pending, candidates } = sent;
     let mut placed = *staging.placed(staged_response.slot);
     placed.queue_offset = (placed.queue_offset + staged_response.offset_delta).max(-1);
     if let Err(failure) = put_result(core, placed.status) {
+        if let Some(reason) = candidates.borrow_mut().take_withdrawn(staging, staged_response.slot) {
+            let send = WithdrawnSend { staged: staged_response.clone(), key, reason, pending };
+            return idempotent::finish(broker, peer, send, out);
+        }
         broker.stats.counters.count_failed_append(&core.store, placed.status);
         let failure = if staged_response.kind == SendKind::Recall { recall::not_stored() } else { failure };
         return responses::reject(out, staged_response.to, &failure);

@@ -26,7 +26,7 @@ pub(super) struct SendProperties<'a> {
     /// The properties that the store needs, including the keys.
     pub(super) facts: DispatchProperties<'a>,
     /// Some properties must be removed before the message is stored.
-    needs_rewrite: bool,
+    pub(super) needs_rewrite: bool,
 }
 
 impl<'a> SendProperties<'a> {

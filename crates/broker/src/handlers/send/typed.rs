@@ -78,7 +78,12 @@ fn accept_rewritten(broker: &Broker, call: &Call<'_, '_>, send: &Send<'_>, targe
 
 /// The one copy of [`admit`] for these sends.
 #[inline(never)]
-fn admit_typed(broker: &Broker, call: &Call<'_, '_>, message: Message<'_>, target: &Target) -> Result<Reply, Failure> {
+pub(super) fn admit_typed(
+    broker: &Broker,
+    call: &Call<'_, '_>,
+    message: Message<'_>,
+    target: &Target,
+) -> Result<Reply, Failure> {
     admit(broker, call, message, target)
 }
 

@@ -1,0 +1,228 @@
+//! Finds the duplicates among the sends of one turn, and appends the rest.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use raptormq_protocol::message::properties::{Properties, name};
+use raptormq_protocol::message::record::RecordView;
+use raptormq_store::{PutStatus, Slot, Staging, Term};
+use smallvec::SmallVec;
+
+use super::identity::{self, Key};
+use super::table::{Entry, Table};
+use super::{Dedup, Placement, RecordKind};
+use crate::metadata::topics::Topic;
+
+/// A staged send to a topic with a window.
+#[derive(Clone, Copy)]
+pub(crate) struct Candidate {
+    pub(crate) slot: Slot,
+    pub(crate) queue_id: u16,
+    pub(crate) kind: RecordKind,
+}
+
+/// Why a staged send was not appended.
+pub(crate) enum Withdrawn {
+    Duplicate(Duplicate),
+    /// The broker's role changed after the send was staged.
+    Unchecked,
+}
+
+/// The first send of a duplicate.
+pub(crate) struct Duplicate {
+    pub(crate) topic: Arc<Topic>,
+    /// One for each message. If the first send was in the same turn, its append may have failed.
+    pub(crate) placements: Vec<Placement>,
+    /// The elected master's term, in which the log has these records.
+    pub(crate) term: Option<Arc<Term>>,
+}
+
+/// The candidates of an I/O thread's turn.
+#[derive(Default)]
+pub(crate) struct Candidates {
+    /// The topic of each run of consecutive candidates, and their positions in `sends`.
+    runs: Vec<(Arc<Topic>, Range<usize>)>,
+    sends: Vec<Checked>,
+    /// One for each record.
+    keys: Vec<Key>,
+    /// Kept until the responses are written.
+    withdrawn: BTreeMap<Slot, Withdrawn>,
+}
+
+struct Checked {
+    candidate: Candidate,
+    keys: Range<usize>,
+    /// The table's number for the first record; `None` unless the send is to be appended.
+    number: Option<u64>,
+}
+
+/// A duplicate before the append.
+struct Match {
+    slot: Slot,
+    topic: Arc<Topic>,
+    numbers: SmallVec<[u64; 1]>,
+}
+
+impl Candidates {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.sends.is_empty()
+    }
+
+    /// Adds a send of one message with this id and record.
+    #[inline]
+    pub(crate) fn add(&mut self, dedup: &Dedup, topic: &Arc<Topic>, candidate: Candidate, (id, record): (&str, &[u8])) {
+        let start = self.keys.len();
+        self.keys.push(Key::new(&dedup.hasher, id, record));
+        self.push(topic, candidate, start);
+    }
+
+    /// Adds a batch, unless one of its messages has no id.
+    pub(crate) fn add_batch(&mut self, dedup: &Dedup, staging: &Staging, topic: &Arc<Topic>, candidate: Candidate) {
+        let key = |index| {
+            let record = staging.record(candidate.slot, index);
+            let text = RecordView::parse(record).ok()?.properties();
+            Some(Key::new(&dedup.hasher, Properties(&text).get(name::UNIQ_KEY).filter(|id| !id.is_empty())?, record))
+        };
+        let (start, count) = (self.keys.len(), staging.log_offsets(candidate.slot).len());
+        self.keys.extend((0..count).map_while(key));
+        match self.keys.len() == start + count {
+            true => self.push(topic, candidate, start),
+            false => self.keys.truncate(start),
+        }
+    }
+
+    #[inline]
+    fn push(&mut self, topic: &Arc<Topic>, candidate: Candidate, keys_start: usize) {
+        let position = self.sends.len();
+        self.sends.push(Checked { candidate, keys: keys_start..self.keys.len(), number: None });
+        match self.runs.last_mut() {
+            Some((last, run)) if Arc::ptr_eq(last, topic) => run.end += 1,
+            _ => self.runs.push((Arc::clone(topic), position..position + 1)),
+        }
+    }
+
+    /// Why the send in `slot` was withdrawn, if it was.
+    #[cold]
+    pub(crate) fn take_withdrawn(&mut self, staging: &Staging, slot: Slot) -> Option<Withdrawn> {
+        // A connection that was aborted has left its entries behind, and later turns use the same slots.
+        self.withdrawn.remove(&slot).filter(|_| staging.is_withdrawn(slot))
+    }
+
+    /// Withdraws the duplicates from `staging`, calls `append`, and remembers the sends that it has stored.
+    #[inline(never)]
+    pub(crate) fn append(&mut self, dedup: &Dedup, staging: &mut Staging, append: impl FnOnce(&mut Staging)) {
+        // Taken first, so that a panic leaves nothing behind for the next turn.
+        let (mut runs, mut sends) = (std::mem::take(&mut self.runs), std::mem::take(&mut self.sends));
+        let term = dedup.core.role.as_master(|term| term);
+        let mut state = dedup.state.lock();
+        if term.is_none() || term != state.term {
+            drop(state);
+            for Checked { candidate, .. } in sends {
+                staging.withdraw(candidate.slot);
+                self.withdrawn.insert(candidate.slot, Withdrawn::Unchecked);
+            }
+            self.keys.clear();
+            return append(staging);
+        }
+        let (mut matches, tick) = (Vec::new(), state.tick);
+        for (topic, run) in &runs {
+            let table = state.table(topic, &dedup.counters);
+            for position in run.clone() {
+                let (Candidate { slot, queue_id, kind }, keys) =
+                    (sends[position].candidate, &self.keys[sends[position].keys.clone()]);
+                if table.find(keys[0]).is_some()
+                    && let Some(numbers) = first_send(dedup, table, staging, &sends, (slot, keys))
+                {
+                    staging.withdraw(slot);
+                    matches.push(Match { slot, topic: Arc::clone(topic), numbers });
+                    continue;
+                }
+                sends[position].number = Some(table.end());
+                for (key, index) in keys.iter().zip(0..) {
+                    // Until the append, the offsets say where the record is staged.
+                    let (log_offset, status) = (position as i64, PutStatus::Staged);
+                    let placement = Placement { log_offset, queue_offset: index, size: 0, queue_id, kind, status };
+                    table.push(Entry::new(*key, placement, tick));
+                }
+            }
+        }
+        append(staging);
+        let (mut added, mut has_failed) = (0, false);
+        for (topic, run) in &runs {
+            let table = state.table(topic, &dedup.counters);
+            for send in &sends[run.clone()] {
+                let Some(number) = send.number else { continue };
+                has_failed |= !place(table, staging, send.candidate.slot, number);
+                added += send.keys.len();
+            }
+        }
+        for Match { slot, topic, numbers } in matches {
+            let table = state.table(&topic, &dedup.counters);
+            let placements = numbers.iter().map(|number| *table.placement(*number)).collect();
+            // The store's term is read first. If the role is unchanged after that, it is the tables' term.
+            let duplicate = Duplicate { topic, placements, term: dedup.core.store.term() };
+            let is_current = dedup.core.role.term() == term && duplicate.term.is_some() == dedup.core.role.is_elected();
+            self.withdrawn
+                .insert(slot, if is_current { Withdrawn::Duplicate(duplicate) } else { Withdrawn::Unchecked });
+            dedup.counters.duplicates.fetch_add(numbers.len() as u64, Ordering::Relaxed);
+        }
+        for (topic, _) in runs.iter().filter(|_| has_failed) {
+            let table = state.table(topic, &dedup.counters);
+            added -= table.remove_failed();
+        }
+        state.entry_count += added;
+        dedup.enforce_limit(&mut state);
+        drop(state);
+        runs.clear();
+        sends.clear();
+        self.keys.clear();
+        (self.runs, self.sends) = (runs, sends);
+    }
+}
+
+/// The numbers of the earlier entries for the send in `slot`, if all its messages are duplicates.
+#[cold]
+fn first_send(
+    dedup: &Dedup,
+    table: &mut Table,
+    staging: &Staging,
+    sends: &[Checked],
+    (slot, keys): (Slot, &[Key]),
+) -> Option<SmallVec<[u64; 1]>> {
+    let find = |(index, key): (usize, &Key)| {
+        let number = table.find(*key)?;
+        let (first, record) = (*table.placement(number), staging.record(slot, index));
+        if first.status == PutStatus::Staged {
+            let staged = sends.get(first.log_offset as usize)?.candidate.slot;
+            return identity::is_same(staging.record(staged, first.queue_offset as usize), record).then_some(number);
+        }
+        // The transaction may have been rolled back, and a commit of the new attempt would then be ignored.
+        if first.kind == RecordKind::Half && !dedup.deferred.transactions.can_be_ended(first.queue_offset) {
+            return None;
+        }
+        match dedup.core.store.local_record_cached(first.log_offset) {
+            Ok(Some(stored)) => identity::is_same(&stored, record).then_some(number),
+            // This thread must not wait for the disk, so the key decides.
+            Ok(None) => Some(number),
+            Err(_) => None,
+        }
+    };
+    keys.iter().enumerate().map(find).collect()
+}
+
+/// Completes the entries of a send, which begin at `number`. Returns whether it was stored.
+#[inline]
+fn place(table: &mut Table, staging: &Staging, slot: Slot, number: u64) -> bool {
+    let placed = staging.placed(slot);
+    for (index, log_offset) in staging.log_offsets(slot).enumerate() {
+        let placement = table.placement(number + index as u64);
+        placement.log_offset = log_offset;
+        placement.queue_offset = placed.queue_offset + index as i64;
+        placement.size = staging.record(slot, index).len() as u32;
+        placement.status = if placed.status == PutStatus::Staged { PutStatus::UnknownError } else { placed.status };
+    }
+    placed.status == PutStatus::PutOk
+}

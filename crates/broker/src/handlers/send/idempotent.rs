@@ -1,0 +1,141 @@
+//! Sends to a topic with a [deduplication window](crate::dedup), and the responses to duplicates.
+
+use std::sync::Arc;
+
+use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::message::batch;
+use raptormq_protocol::message::id::OffsetMessageId;
+use raptormq_protocol::message::properties::{Properties, name};
+use raptormq_protocol::message::record::RecordView;
+use raptormq_remoting::{Connection, Output};
+
+use super::pending::{Flush, PendingSend, PendingSends};
+use super::response::{self, SendKind, StagedSend};
+use super::send_properties::SendProperties;
+use super::validation::Target;
+use super::{Message, Send, typed};
+use crate::base::failure::Failure;
+use crate::base::responses;
+use crate::broker::Broker;
+use crate::core::{Core, quorum, replicas};
+use crate::dedup::turn::{Candidate, Duplicate, Withdrawn};
+use crate::dedup::{Placement, RecordKind};
+use crate::handlers::call::{Call, Reply};
+use crate::handlers::recall;
+use crate::handlers::turn::StagedResponse;
+use crate::metadata::topics::TopicKind;
+
+const LOADING: &str = "the broker is loading the message ids of the topics with dedup.window.seconds; try again";
+
+/// Whether a send failed only because the tables are being loaded. It is then held, as far as there is room.
+pub(crate) fn is_loading(failure: &Failure) -> bool {
+    failure.code == ResponseCode::SYSTEM_BUSY && failure.remark == LOADING
+}
+
+/// Stages a send, and makes it a candidate for deduplication at the end of the turn.
+#[inline(never)]
+pub(super) fn accept(
+    broker: &Broker,
+    call: &Call<'_, '_>,
+    send: &Send<'_>,
+    parsed: &SendProperties<'_>,
+    target: &Target,
+) -> Result<Reply, Failure> {
+    let mut candidates = call.turn.candidates.borrow_mut();
+    // A send must not overtake those that are held.
+    if candidates.is_empty() && (call.turn.holds_sends.get() || broker.dedup.is_loading()) {
+        return Err(Failure::new(ResponseCode::SYSTEM_BUSY, LOADING));
+    }
+    let body = call.request.body;
+    let reply = match target.topic.kind == TopicKind::Ordinary && !(parsed.names_lmqs || send.is_batch) {
+        true => typed::admit_typed(broker, call, Message { send, parsed, body }, target),
+        false => typed::accept(broker, call, send, parsed, target),
+    };
+    if let Ok(Reply::Turn(StagedResponse::Send(staged))) = &reply
+        && !is_resent(send, parsed, body)
+    {
+        let kind = match staged.kind {
+            SendKind::Timed => RecordKind::Timed,
+            SendKind::Single if parsed.is_transactional => RecordKind::Half,
+            _ => RecordKind::Plain,
+        };
+        // A topic has at most 65,535 queues.
+        let candidate = Candidate { slot: staged.slot, queue_id: staged.queue_id as u16, kind };
+        let staging = call.turn.staging.borrow();
+        match parsed.facts.unique_key {
+            _ if send.is_batch => candidates.add_batch(&broker.dedup, &staging, &target.topic, candidate),
+            Some(id) if !id.is_empty() => {
+                candidates.add(&broker.dedup, &target.topic, candidate, (id, staging.record(staged.slot, 0)));
+            }
+            _ => {}
+        }
+    }
+    reply
+}
+
+/// Whether a consumer or a tool sends a stored message again, with its id. Brokers add `CLUSTER` to every message.
+#[inline]
+fn is_resent(send: &Send<'_>, parsed: &SendProperties<'_>, body: &[u8]) -> bool {
+    let was_stored = |text: &str| Properties(text).get(name::CLUSTER).is_some();
+    let mut inner = batch::decode_bytes(body).map_while(Result::ok);
+    send.reconsume_times > 0
+        || (parsed.needs_rewrite && was_stored(send.properties))
+        || (send.is_batch && inner.any(|(_, own)| was_stored(&String::from_utf8_lossy(own))))
+}
+
+/// A send that was withdrawn from its turn.
+pub(super) struct WithdrawnSend<'a> {
+    pub(super) staged: StagedSend,
+    pub(super) key: &'a str,
+    pub(super) reason: Withdrawn,
+    pub(super) pending: &'a PendingSends,
+}
+
+/// Responds to a duplicate with the result of the first send, once that is flushed and replicated as this send demands.
+#[cold]
+pub(super) fn finish(broker: &Arc<Broker>, peer: &Connection, send: WithdrawnSend<'_>, out: &mut Output) {
+    let (core, WithdrawnSend { staged, key, reason, pending }) = (&*broker.core, send);
+    let Withdrawn::Duplicate(Duplicate { topic, placements, term }) = reason else {
+        let failure = if core.role.is_elected() { quorum::unconfirmed() } else { response::not_available(core) };
+        return responses::reject(out, staged.to, &failure);
+    };
+    if let Err(failure) = placements.iter().try_for_each(|placement| response::put_result(core, placement.status)) {
+        return responses::reject(out, staged.to, &failure);
+    }
+    let Some(first) = placements.first().filter(|_| !staged.to.oneway) else { return };
+    let log_end = placements.iter().map(|one| one.log_offset + i64::from(one.size)).max().unwrap_or_default();
+    let (slaves, code) = match staged.waits_for_slaves.map(|rule| replicas::waits_for_slaves(core, rule, log_end)) {
+        Some(Err(code)) => (None, code),
+        Some(Ok(_)) | None => (staged.waits_for_slaves, ResponseCode::SUCCESS),
+    };
+    let physical = (i32::from(first.queue_id), first.queue_offset);
+    let (queue_id, queue_offset) = super::logical::position(&topic, physical);
+    let is_timed = first.kind == RecordKind::Timed;
+    let pending_send = PendingSend {
+        responder: peer.responder(staged.to),
+        batch_ids: Some(placements.iter().map(|one| message_id(core, one)).collect::<Vec<_>>().join(",")),
+        key: key.to_owned(),
+        // The response for a single message would be written with this broker's address.
+        kind: if is_timed { SendKind::Timed } else { SendKind::Batch },
+        recall_handle: is_timed.then(|| recall::handle_of(core, first.log_offset)).flatten(),
+        is_inner_batch: staged.is_inner_batch,
+        queue_id,
+        queue_offset,
+        log_offset: first.log_offset,
+        log_end,
+        code,
+        flush: if staged.waits_for_flush { Flush::Waited } else { Flush::Done },
+        slaves,
+        term,
+        _permit: core.limits.sends.acquire(),
+    };
+    pending.push(broker, pending_send);
+}
+
+/// The offset message id of a record. After a failover it has the address of the former master, as consumers see it.
+fn message_id(core: &Core, placement: &Placement) -> String {
+    let record = core.store.local_record_cached(placement.log_offset).ok().flatten();
+    let stored_by = record.and_then(|record| Some(RecordView::parse(&record).ok()?.store_host));
+    OffsetMessageId { store_host: stored_by.unwrap_or(core.identity.store_host), log_offset: placement.log_offset }
+        .to_string()
+}

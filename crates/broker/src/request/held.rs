@@ -1,0 +1,109 @@
+//! Holds the sends to topics with a deduplication window while a new master loads their tables.
+//!
+//! Rejecting them would send retries, which are most common just after a failover, to another broker.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::command::{Command, Language, Version};
+use raptormq_protocol::frame::{self, Serialization};
+use raptormq_remoting::{Connection, Outcome, Output, Request, Response, Service};
+
+use crate::base::limits::Permit;
+use crate::broker::Broker;
+
+/// How many bytes of requests an I/O thread holds. Further sends are rejected.
+const BYTES_MAX: usize = 64 << 20;
+
+/// The sends that one I/O thread holds, in their order of arrival.
+#[derive(Default)]
+pub(super) struct HeldSends {
+    sends: Rc<RefCell<Vec<HeldSend>>>,
+    bytes: Cell<usize>,
+}
+
+struct HeldSend {
+    peer: Connection,
+    request: Request,
+    flag: i32,
+    opaque: i32,
+    language: Language,
+    version: Version,
+    _permit: Permit,
+}
+
+impl HeldSends {
+    /// Holds a send, if there is room. `is_holding` stays set until all are released to a service from `new_service`.
+    pub(super) fn hold<S: Service + 'static>(
+        &self,
+        broker: &Arc<Broker>,
+        (peer, command): (&Connection, &Command<'_>),
+        is_holding: &Rc<Cell<bool>>,
+        new_service: impl FnOnce() -> S,
+    ) -> bool {
+        if !is_holding.replace(true) {
+            self.bytes.set(0);
+            let (broker, sends, is_holding) = (Arc::clone(broker), Rc::clone(&self.sends), Rc::clone(is_holding));
+            let service = new_service();
+            tokio::task::spawn_local(async move {
+                broker.dedup.loaded().await;
+                is_holding.set(false);
+                release(&service, &sends.take());
+            });
+        }
+        let fields = || command.fields.iter();
+        let bytes = self.bytes.get() + command.body.len() + fields().map(|(_, value)| value.len()).sum::<usize>();
+        if bytes > BYTES_MAX {
+            return false;
+        }
+        self.bytes.set(bytes);
+        let request = Request::new(RequestCode(command.code)).body(command.body.to_vec());
+        let request = fields().fold(request, |request, (key, value)| request.field(key, value));
+        let (&Command { flag, opaque, language, version, .. }, _permit) = (command, broker.core.limits.sends.acquire());
+        self.sends.borrow_mut().push(HeldSend {
+            peer: peer.clone(),
+            request,
+            flag,
+            opaque,
+            language,
+            version,
+            _permit,
+        });
+        true
+    }
+}
+
+/// Runs the sends as one turn of `service`.
+fn release<S: Service>(service: &S, sends: &[HeldSend]) {
+    let mut staged = Vec::new();
+    for send in sends {
+        let &HeldSend { flag, opaque, language, version, .. } = send;
+        let (code, body) = (send.request.code.0, &send.request.body[..]);
+        let mut command = Command { code, flag, opaque, language, version, body, ..Command::empty() };
+        // The fields come from a command, so they fit into one.
+        send.request.fields.iter().for_each(|(key, value)| drop(command.fields.push(key, value)));
+        let mut out = Output::new(Serialization::Json);
+        match service.handle(&send.peer, &command, &mut out) {
+            Outcome::Done => relay(&send.peer, &command, &mut out),
+            Outcome::Turn(ticket) => staged.push((&send.peer, command, ticket)),
+        }
+    }
+    service.end_turn();
+    for (peer, command, ticket) in staged {
+        let mut out = Output::new(Serialization::Json);
+        service.finish(peer, ticket, &mut out);
+        relay(peer, &command, &mut out);
+    }
+}
+
+/// Sends the response in `out`, if there is one, in the form that the connection uses.
+fn relay(peer: &Connection, request: &Command<'_>, out: &mut Output) {
+    let (bytes, mut scratch) = (out.buffer(), Vec::new());
+    let Ok(Some(frame)) = frame::split(bytes, usize::MAX) else { return };
+    let Ok(written) = Command::decode(bytes, &frame, &mut scratch) else { return };
+    let response = Response { remark: written.remark.map(str::to_owned), ..Response::new(ResponseCode(written.code)) };
+    let response = written.fields.iter().fold(response, |response, (key, value)| response.field(key, value));
+    peer.responder(request).respond_with(&response);
+}
