@@ -136,7 +136,9 @@ fn on_broker(
             }
         }
     }
-    offsets.extend(rewinds);
+    // A group that pops reads each physical queue at its own broker.
+    let pops = |queue_id| core.offsets.progress(group, name, queue_id).is_some_and(|progress| progress.is_popped());
+    offsets.extend(rewinds.into_iter().filter(|(queue_id, _)| !pops(*queue_id)));
     // A broker can have a static topic without any of its queues.
     if offsets.is_empty() && topic.mapping.is_none() {
         return Err(Failure::system("No queues to reset."));

@@ -1,5 +1,6 @@
 //! Creates a static topic or changes its mapping (513).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -132,10 +133,17 @@ fn end_long_polls(broker: &Broker, old: &Arc<Mapping>) {
     let (core, topic) = (&*broker.core, old.topic());
     let Some(current) = core.topics.mappings.get(topic) else { return };
     let moved = old.led_queues().filter(|queue| current.queue(queue.id).is_err());
-    let groups = core.offsets.groups_of(topic);
-    for queue in moved.filter_map(|queue| core.store.queue(topic, queue.leader().queue_id)) {
-        for group in &groups {
-            long_polling::end(&broker.consumers, &queue, group);
+    let moved_ids: BTreeSet<i32> = moved.map(|queue| queue.leader().queue_id).collect();
+    if moved_ids.is_empty() {
+        return;
+    }
+    let mut readers = Vec::new();
+    core.offsets.for_each(|group, read, queue_id, _| {
+        if read == topic && moved_ids.contains(&queue_id) {
+            readers.extend(core.store.queue(topic, queue_id).map(|queue| (queue, group.to_owned())));
         }
+    });
+    for (queue, group) in readers {
+        long_polling::end(&broker.consumers, &queue, &group);
     }
 }

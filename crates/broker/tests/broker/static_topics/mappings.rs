@@ -114,18 +114,6 @@ async fn a_rejected_change_changes_nothing() {
 #[tokio::test]
 async fn deferred_messages_and_orderly_pops_are_rejected_and_other_pops_read_each_broker() {
     let mut pair = Pair::new().await;
-    let pop = |order| {
-        let header = PopMessageRequestHeader {
-            consumer_group: "g",
-            topic: TOPIC,
-            queue_id: -1,
-            max_msg_nums: 32,
-            invisible_time: 60_000,
-            order,
-            ..PopMessageRequestHeader::default()
-        };
-        Request::new(RequestCode::POP_MESSAGE).header(&header)
-    };
     assert_eq!(pair.peers[B].call(pop(false)).await.code, ResponseCode::POLLING_TIMEOUT);
     pair.fill_and_move().await;
     for (name, value) in [("DELAY", "1"), ("TIMER_DELAY_SEC", "5"), ("TRAN_MSG", "true")] {

@@ -171,6 +171,18 @@ fn pull(offset: i64) -> Pull<'static> {
     Pull { queue_id: QUEUE, ..Pull::new(TOPIC, offset) }
 }
 
+fn pop(order: bool) -> Request {
+    Request::new(RequestCode::POP_MESSAGE).header(&PopMessageRequestHeader {
+        consumer_group: "g",
+        topic: TOPIC,
+        queue_id: -1,
+        max_msg_nums: 32,
+        invisible_time: 60_000,
+        order,
+        ..PopMessageRequestHeader::default()
+    })
+}
+
 async fn ok(peer: &Peer, request: Request) -> Response {
     let response = peer.call(request).await;
     assert_eq!(response.code, ResponseCode::SUCCESS, "{:?}", response.remark);

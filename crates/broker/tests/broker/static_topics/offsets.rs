@@ -127,4 +127,12 @@ async fn a_reset_by_time_moves_consumers_into_any_item() {
         ok(&pair.peers[A], commit(to + 1)).await;
         assert_eq!(committed(&pair).await, to + 1);
     }
+
+    // The first reset does not know that the group pops.
+    for _ in 0..2 {
+        reset(2_000).await;
+        let mut popped = bodies(&pair.peers[A].call(pop(false)).await);
+        popped.sort();
+        assert_eq!(popped, ["0.2", "2.0"]);
+    }
 }
