@@ -41,9 +41,12 @@ impl Message {
     /// Copies a stored message so that it can be sent again.
     ///
     /// The copy keeps the message id, so a query by id finds both. It also keeps the tag, keys, sharding key and user
-    /// properties. Delivery properties, such as a delay or a transaction, are dropped.
+    /// properties. Delivery properties, such as a delay or a transaction, are dropped. A topic with a deduplication
+    /// window does not take the copy for a duplicate.
     pub fn copy_of(stored: &MessageExt) -> Message {
-        const COPIED: [&str; 5] = [name::UNIQ_KEY, name::TAGS, name::KEYS, name::SHARDING_KEY, name::TRACE_CONTEXT];
+        // Brokers replace CLUSTER. It tells them that the message was stored before.
+        const COPIED: [&str; 6] =
+            [name::UNIQ_KEY, name::TAGS, name::KEYS, name::SHARDING_KEY, name::TRACE_CONTEXT, name::CLUSTER];
         let copied = stored.properties.iter().filter(|(key, _)| COPIED.contains(key) || !name::ALL.contains(key));
         // A broker sets the group on the retries of a pop.
         let was_retried = stored.property(name::FIRST_POP_TIME).is_some();

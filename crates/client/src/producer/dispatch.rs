@@ -48,6 +48,9 @@ const ELECTION_WAIT: Duration = Duration::from_millis(1500);
 /// How often the cached route is checked during that wait.
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// How long a retry waits to learn whether its topic has a deduplication window.
+const DEDUP_QUERY_WAIT: Duration = Duration::from_secs(1);
+
 /// The initial backoff when the connection's write buffer is full.
 const FULL_PAUSE: Duration = Duration::from_millis(1);
 /// The maximum backoff for a send that expects a response. A thousand of them may be waiting.
@@ -69,6 +72,12 @@ fn may_have_moved(error: &Error) -> bool {
     }
 }
 
+/// Whether a broker may have stored the message despite the error. An elected master that could not get it confirmed
+/// mentions its "DLedger group", in controller mode too.
+fn may_be_stored(error: &Error) -> bool {
+    error.outcome_unknown() || error.remark().is_some_and(|remark| remark.contains("DLedger group"))
+}
+
 impl Producer {
     /// Passes the first attempt to a connection. The task that reads the response completes the delivery or spawns a
     /// retry. Capacity is therefore released, and failures are retried, even if the [`Ack`] is never awaited.
@@ -84,6 +93,7 @@ impl Producer {
             attempt_began: began,
             is_bound: !matches!(target, Target::RoundRobin),
             tries: SmallVec::new(),
+            uncertain_try: None,
             sender,
             permit: None,
         });
@@ -225,6 +235,8 @@ struct Delivery {
     is_bound: bool,
     /// The queue of each attempt. Not empty once a request has been sent.
     tries: SmallVec<[Arc<PublishQueue>; DEFAULT_ATTEMPTS]>,
+    /// The last attempt that may have stored the message, as an index into `tries`.
+    uncertain_try: Option<usize>,
     /// Completes the [`Ack`].
     sender: oneshot::Sender<Result<SendReceipt>>,
     /// `None` while waiting for capacity.
@@ -321,12 +333,46 @@ impl Delivery {
             .with_advice("check the brokers' load, or increase timeout() or max_in_flight()"))
     }
 
-    /// Selects the queue for a retry.
-    async fn select_retry_queue(&mut self) -> Result<()> {
+    /// Selects the queue for a retry, unless one is `given`.
+    async fn select_retry_queue(&mut self, given: Option<Arc<PublishQueue>>) -> Result<()> {
         let failed_broker = self.tries.last().map(|to| to.queue.broker_name.as_str());
-        let to = self.shared.choose(&*self.route().await?, failed_broker).clone();
+        let to = match given {
+            Some(to) => to,
+            None => self.shared.choose(&*self.route().await?, failed_broker).clone(),
+        };
         self.tries.push(to);
         Ok(())
+    }
+
+    /// The queue for a retry that only the broker group of an earlier attempt can recognize as a duplicate. `None` if
+    /// the topic has no deduplication window or no other broker group, or that group has no reachable master.
+    async fn queue_in_same_group(&self, error: Option<&Error>) -> Option<Arc<PublishQueue>> {
+        let (client, topic) = (&self.shared.client, &self.outgoing.topic);
+        let (group, last) = (&self.tries[self.uncertain_try?].queue.broker_name, self.last_attempt());
+        let half_left = || self.deadline.saturating_duration_since(Instant::now()) / 2;
+        // Another broker is asked, because this one has just failed.
+        let other = client.known_route(topic)?.publish.iter().find(|to| to.queue.broker_name != *group)?.clone();
+        if !self.shared.dedup_topics.contains(client, topic, &other.address, DEDUP_QUERY_WAIT.min(half_left())).await {
+            return None;
+        }
+        let refused_address = error.is_some_and(Error::is_refused_connection).then_some(&last.address);
+        let is_usable =
+            |to: &&Arc<PublishQueue>| to.queue.broker_name == *group && Some(&to.address) != refused_address;
+        let elected_by = Instant::now() + ELECTION_WAIT.min(half_left());
+        loop {
+            let found = client
+                .known_route(topic)?
+                .publish
+                .iter()
+                .filter(is_usable)
+                .min_by_key(|to| to.queue != last.queue)
+                .cloned();
+            if found.is_some() || Instant::now() >= elected_by {
+                return found;
+            }
+            client.suspect_route(topic);
+            tokio::time::sleep(ROUTE_POLL_INTERVAL).await;
+        }
     }
 
     /// Writes the request to the selected broker's connection, which later passes the response to this delivery. If the
@@ -420,14 +466,19 @@ impl Delivery {
                 Step::Complete(outcome) => return self.end(outcome),
                 Step::Retry(error) => error,
             };
+            if error.as_ref().is_none_or(may_be_stored) {
+                self.uncertain_try = self.tries.len().checked_sub(1);
+            }
+            let same_group = self.queue_in_same_group(error.as_ref()).await;
             if let Some(error) = error {
                 tracing::debug!(%error, topic = self.outgoing.topic, "retrying the send");
-                if error.kind() == ErrorKind::Unreachable && !self.wait_for_same_broker().await {
+                if error.kind() == ErrorKind::Unreachable && same_group.is_none() && !self.wait_for_same_broker().await
+                {
                     let outcome = Err(self.failure(error));
                     return self.end(outcome);
                 }
             }
-            let begun = match self.select_retry_queue().await {
+            let begun = match self.select_retry_queue(same_group).await {
                 Ok(()) => self.begin_attempt(Instant::now()).await,
                 Err(error) => Err((error, self)),
             };

@@ -2,10 +2,12 @@
 //!
 //! `send` holds the options of a send, and [`outgoing`] validates and encodes the message once. `dispatch` selects a
 //! queue, writes the request to the broker's connection, and retries on another broker if that may help. `fault` and
-//! `detect` track which brokers to avoid. `transaction` and `request` implement transactions and request-reply,
-//! `recall` cancels timer messages, and `hook` defines the application's hooks.
+//! `detect` track which brokers to avoid, and `dedup` the topics whose retries stay at their broker. `transaction` and
+//! `request` implement transactions and request-reply, `recall` cancels timer messages, and `hook` defines the
+//! application's hooks.
 
 mod builder;
+mod dedup;
 mod detect;
 mod dispatch;
 mod fault;
@@ -25,6 +27,7 @@ use tokio::sync::Semaphore;
 
 pub use self::builder::ProducerBuilder;
 pub(crate) use self::builder::{DEFAULT_TOPIC_QUEUES, ProducerSettings};
+use self::dedup::DedupTopics;
 use self::fault::Faults;
 pub use self::hook::{EndedContext, ProducerHook, SentContext};
 pub(crate) use self::outgoing::Outgoing;
@@ -83,6 +86,7 @@ struct Shared {
     faults: Option<Faults>,
     /// Whether unreachable brokers are probed.
     detects: bool,
+    dedup_topics: DedupTopics,
     tracer: Option<Tracer>,
 }
 
@@ -92,7 +96,8 @@ impl Producer {
     /// Nothing is sent before the first poll. If the future is dropped after that, the message may still be sent.
     ///
     /// If the broker is unreachable, busy or lacks the topic, the send is retried on another broker. A lost response
-    /// can therefore cause a duplicate.
+    /// can therefore cause a duplicate. If the topic has the attribute `dedup.window.seconds`, such a retry goes to the
+    /// same broker group as long as that is reachable, and the message is stored once.
     pub fn send(&self, message: Message) -> Send<'_> {
         Send::one(self, message)
     }

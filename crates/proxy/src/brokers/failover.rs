@@ -132,6 +132,27 @@ impl Brokers {
         }
     }
 
+    /// Like [`Brokers::call`], for a send that only this broker can recognize as a duplicate. Returns `None` if the
+    /// message should go to another broker after all: this one has been unreachable for longer than a change of master
+    /// takes, or has a full disk. In that case it would still have acknowledged a duplicate.
+    pub(crate) async fn call_while_reachable(
+        &self,
+        broker: &str,
+        request: &Request,
+        timeout: Duration,
+    ) -> Option<Result<Response, BrokerError>> {
+        if self.shared.masters.is_hung(broker) {
+            return None;
+        }
+        let result = self.call(broker, request, timeout).await;
+        let is_full = result.as_ref().is_ok_and(|response| {
+            response.code == ResponseCode::SERVICE_NOT_AVAILABLE
+                && Symptom::of_response(request.code, response) == Some(Symptom::Ambiguous)
+        });
+        let is_down = is_master_failure(request.code, &result) && self.shared.masters.is_down(broker);
+        (!(is_full || is_down)).then_some(result)
+    }
+
     /// Sends the request if the connection to `address` is ready for it.
     #[inline]
     fn try_begin(&self, address: &str, call: &MasterCall<'_>) -> Option<Begun> {

@@ -32,8 +32,8 @@ pub(super) struct Masters {
 struct Master {
     address: Option<Arc<str>>,
     failed_at: Option<Instant>,
-    /// A call has timed out, and no probe has had a response since.
-    is_silent: bool,
+    /// When a call timed out, if no probe has had a response since.
+    silent_since: Option<Instant>,
     /// When calls first and last found no working master.
     outage: Option<(Instant, Instant)>,
     /// Since when the name servers have listed no master.
@@ -95,7 +95,7 @@ impl Masters {
 
     /// The names and addresses of the registered masters that have timed out.
     pub(super) fn silent(&self) -> Vec<(String, Arc<str>)> {
-        self.select(|master| master.is_silent && master.vacant_since.is_none())
+        self.select(|master| master.silent_since.is_some() && master.vacant_since.is_none())
     }
 
     /// Signals each change of an address.
@@ -131,7 +131,7 @@ impl Masters {
     pub(super) fn record_failure(&self, broker: &str, address: &str, is_silent: bool) {
         self.with(broker, address, |master| {
             master.failed_at = Some(Instant::now());
-            master.is_silent |= is_silent;
+            master.silent_since = master.silent_since.or(is_silent.then(Instant::now));
             self.has_failures.store(true, Ordering::Relaxed);
         });
     }
@@ -149,12 +149,24 @@ impl Masters {
 
     pub(super) fn record_recovery(&self, broker: &str) {
         if let Some(master) = self.table.lock().get_mut(broker) {
-            (master.outage, master.is_silent) = (None, false);
+            (master.outage, master.silent_since) = (None, None);
         }
     }
 
     pub(super) fn is_failing(&self, broker: &str) -> bool {
         self.has_failures.load(Ordering::Relaxed) && self.table.lock().get(broker).is_some_and(Master::is_failing)
+    }
+
+    /// Whether the master has responded to neither calls nor probes for [`OUTAGE_MAX`].
+    pub(super) fn is_hung(&self, broker: &str) -> bool {
+        let is_hung = |master: &Master| master.silent_since.is_some_and(|since| since.elapsed() >= OUTAGE_MAX);
+        self.has_failures.load(Ordering::Relaxed) && self.table.lock().get(broker).is_some_and(is_hung)
+    }
+
+    /// Whether calls have found no working master for [`OUTAGE_MAX`].
+    pub(super) fn is_down(&self, broker: &str) -> bool {
+        let outage = self.table.lock().get(broker).and_then(|master| master.outage);
+        outage.is_some_and(|(since, last)| last - since >= OUTAGE_MAX)
     }
 
     /// Calls `visit` on the master of `broker` if it still has this address.
@@ -175,7 +187,7 @@ impl Master {
     }
 
     fn is_failing(&self) -> bool {
-        self.is_silent || self.failed_at.is_some_and(|at| at.elapsed() < AVOID_TIME)
+        self.silent_since.is_some() || self.failed_at.is_some_and(|at| at.elapsed() < AVOID_TIME)
     }
 }
 

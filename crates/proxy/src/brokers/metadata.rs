@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use raptormq_protocol::attributes::dedup_window_seconds;
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE, SubscriptionGroupConfig, TopicConfig, TopicList};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{
@@ -45,9 +46,16 @@ pub(crate) enum TopicType {
     Mixed,
 }
 
+/// The attributes of a topic that affect sends.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TopicTraits {
+    pub(crate) kind: TopicType,
+    pub(crate) has_dedup_window: bool,
+}
+
 pub(super) struct Metadata {
     routes: Arc<Cache<Arc<Route>>>,
-    types: Arc<Cache<TopicType>>,
+    types: Arc<Cache<TopicTraits>>,
     groups: Arc<Cache<Arc<SubscriptionGroupConfig>>>,
     cluster: Arc<Cache<Arc<ClusterInfo>>>,
 }
@@ -119,9 +127,14 @@ impl Brokers {
 
     /// The type of a topic, according to one of its brokers.
     pub(crate) async fn topic_type(&self, topic: &str) -> Result<TopicType, BrokerError> {
+        self.topic_traits(topic).await.map(|traits| traits.kind)
+    }
+
+    /// The traits of a topic, according to one of its brokers.
+    pub(crate) async fn topic_traits(&self, topic: &str) -> Result<TopicTraits, BrokerError> {
         let fetch = |_| {
             let config = self.clone().query_any(Some(topic.to_owned()), topic_request(topic));
-            config.map(|config| config.map(TopicType::of)).boxed()
+            config.map(|config| config.map(TopicTraits::of)).boxed()
         };
         self.shared.metadata.types.get(topic, fetch).await
     }
@@ -257,6 +270,12 @@ pub(super) fn body<T: DeserializeOwned>(response: Response) -> Result<T, BrokerE
     json::from_slice(&success(response)?.body).map_err(BrokerError::malformed)
 }
 
+impl TopicTraits {
+    fn of(topic: TopicConfig) -> TopicTraits {
+        TopicTraits { kind: TopicType::of(&topic), has_dedup_window: dedup_window_seconds(&topic).is_some() }
+    }
+}
+
 impl TopicType {
     const NAMES: [(TopicType, &str); 7] = [
         (TopicType::Normal, "NORMAL"),
@@ -273,7 +292,7 @@ impl TopicType {
         self == message || (self == TopicType::Mixed && !matches!(message, TopicType::Priority | TopicType::Lite))
     }
 
-    fn of(topic: TopicConfig) -> TopicType {
+    fn of(topic: &TopicConfig) -> TopicType {
         let Some(value) = topic.attributes.get("message.type") else { return TopicType::Normal };
         TopicType::NAMES.iter().find(|(_, name)| name == value).map_or(TopicType::Unspecified, |(known, _)| *known)
     }

@@ -30,7 +30,7 @@ pub(crate) use self::failover::{is_master_failure, with_poll_time};
 use self::masters::Masters;
 pub(crate) use self::masters::{master_of, serving_address};
 use self::metadata::Metadata;
-pub(crate) use self::metadata::TopicType;
+pub(crate) use self::metadata::{TopicTraits, TopicType};
 pub(crate) use self::roster::{Membership, ROSTER_NAMESPACE, Roster};
 pub(crate) use self::route::{QUEUES_MAX, Queue, Route};
 use self::signing::Signing;

@@ -13,7 +13,7 @@ use raptormq_protocol::names;
 pub(crate) use self::recall::recall;
 pub(crate) use self::send::send;
 pub(crate) use self::transaction::{TransactionId, end_transaction};
-use crate::brokers::TopicType;
+use crate::brokers::{TopicTraits, TopicType};
 use crate::status::{RpcError, require};
 use crate::{Proxy, lite};
 
@@ -32,16 +32,17 @@ async fn check_lite_parent(proxy: &Proxy, topic: &str) -> Result<(), RpcError> {
     Ok(())
 }
 
-/// Checks that the topic accepts messages of this type.
-pub(crate) async fn check_type(proxy: &Proxy, topic: &str, actual: TopicType) -> Result<(), RpcError> {
+/// Checks that the topic accepts messages of this type. Returns its traits, if it had to look them up.
+pub(crate) async fn check_type(proxy: &Proxy, topic: &str, actual: TopicType) -> Result<Option<TopicTraits>, RpcError> {
     if !proxy.config.enable_topic_message_type_check || names::is_group_topic(topic) {
-        return Ok(());
+        return Ok(None);
     }
-    let expected = proxy.brokers.topic_type(topic).await?;
+    let traits = proxy.brokers.topic_traits(topic).await?;
+    let expected = traits.kind;
     require!(
         expected.accepts(actual),
         Code::MessagePropertyConflictWithType,
         "TopicMessageType validate failed, the expected type is {expected}, but actual type is {actual}"
     );
-    Ok(())
+    Ok(Some(traits))
 }

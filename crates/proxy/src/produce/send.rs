@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use raptormq_grpc::unstable::{self as pb, Code};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::hash::java_hash;
 use raptormq_protocol::header::{SendMessageRequestHeaderV2, SendMessageResponseHeader};
 use raptormq_protocol::message::batch::{self, InnerMessage};
 use raptormq_protocol::message::id::OffsetMessageId;
@@ -71,9 +72,16 @@ async fn store(
     messages: &[PreparedMessage<'_>],
 ) -> Result<pb::SendMessageResponse, RpcError> {
     let route = auto_create::route(proxy, topic).await?;
+    let mut traits = None;
     for same_kind in messages.chunk_by(|one, next| one.kind == next.kind) {
-        check_type(proxy, topic, same_kind[0].kind).await?;
+        traits = check_type(proxy, topic, same_kind[0].kind).await?;
     }
+    // A single broker gets every retry anyway.
+    let places_by_id = route.data.broker_datas.len() > 1
+        && match traits {
+            Some(traits) => traits.has_dedup_window,
+            None => proxy.brokers.topic_traits(topic).await.is_ok_and(|traits| traits.has_dedup_window),
+        };
     if messages.iter().any(|message| message.has_lite_topic) {
         check_lite_parent(proxy, topic).await?;
     }
@@ -86,7 +94,11 @@ async fn store(
     let (mut entries, mut advice) = (Vec::with_capacity(messages.len()), None);
     while entries.len() < messages.len() {
         let batch = next_batch(topic, &messages[entries.len()..]);
-        let (queue, response) = send_batch(proxy, call, topic, &route, batch).await;
+        let (queue, response) = match places_by_id && batch[0].group_hash.is_none() {
+            // Boxed, so that the future of an ordinary send stays small.
+            true => Box::pin(send_by_id(proxy, call, topic, &route, batch)).await,
+            false => send_batch(proxy, call, topic, &route, batch).await,
+        };
         match response.and_then(|response| add_entries(response, queue, batch, &mut entries)).map_err(RpcError::from) {
             Ok(remark) => advice = advice.or(remark),
             Err(error) if entries.is_empty() => return Err(error),
@@ -123,6 +135,29 @@ async fn send_batch<'r>(
         }
         is_first = false;
     }
+}
+
+/// Sends to a topic with a deduplication window. The message id selects the queue, so that a client's retry reaches
+/// the broker of its first attempt, through any proxy and whichever queue the client names.
+async fn send_by_id<'r>(
+    proxy: &Proxy,
+    call: &Call,
+    topic: &str,
+    route: &'r Route,
+    batch: &[PreparedMessage<'_>],
+) -> (&'r Queue, Result<Response, BrokerError>) {
+    let (brokers, hash) = (&proxy.brokers, java_hash(batch[0].message_id));
+    let own = queue::choose(brokers, route, Some(hash));
+    let request = call.on_behalf(send_request(topic, own, batch));
+    if let Some(response) = brokers.call_while_reachable(&own.broker, &request, call.timeout(TIMEOUT)).await {
+        return (own, response);
+    }
+    let others: Vec<_> = route.writable.iter().filter(|queue| queue.broker != own.broker).collect();
+    let working: Vec<_> = others.iter().copied().filter(|queue| !brokers.is_failing(&queue.broker)).collect();
+    let choices = if working.is_empty() { others } else { working };
+    let queue = (hash.unsigned_abs() as usize).checked_rem(choices.len()).map_or(own, |index| choices[index]);
+    let request = call.on_behalf(send_request(topic, queue, batch));
+    (queue, brokers.call(&queue.broker, &request, call.timeout(TIMEOUT)).await)
 }
 
 /// The leading messages that fit into one request, at least one. A batch has one queue, no system flag and no delay.
