@@ -13,6 +13,7 @@ use raptormq_protocol::header::{GetSubscriptionGroupConfigRequestHeader, UpdateC
 use raptormq_remoting::{Client, Request};
 
 use super::lite_sync::LiteSync;
+use super::static_topics::LOGICAL_FIELD;
 use super::{Cluster, log_comparison, slave, timer_sync};
 use crate::core::Core;
 use crate::deferred::transaction;
@@ -157,7 +158,7 @@ async fn commit(client: &Client, master: &str, header: &UpdateConsumerOffsetRequ
     let call =
         |request| async move { client.call(master, request, slave::TIMEOUT).await.map_err(|error| error.to_string()) };
     let (group, topic) = (header.consumer_group, header.topic);
-    let update = Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).header(header);
+    let update = Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).header(header).field(LOGICAL_FIELD, "false");
     let mut response = call(update.clone()).await?;
     if response.code == ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST {
         // The group was created at the slave. Querying it creates it at the master, with `autoCreateSubscriptionGroup`.

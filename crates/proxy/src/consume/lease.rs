@@ -150,7 +150,9 @@ impl Lease {
     pub(super) async fn end_if_expired(&self, proxy: &Proxy, timeout: Duration) -> bool {
         let Location { queue_id, queue_offset, ref lite_topic, .. } = self.location;
         let header = GetMinOffsetRequestHeader { topic: &self.location.stored_topic(), queue_id };
-        let response = self.call(proxy, timeout, Request::new(RequestCode::GET_MIN_OFFSET).header(&header)).await;
+        // A pop reads physical queues, also those of a static topic.
+        let request = Request::new(RequestCode::GET_MIN_OFFSET).header(&header).field("lo", "false");
+        let response = self.call(proxy, timeout, request).await;
         let min = response.ok().and_then(|response| response.header::<OffsetResponseHeader>().ok());
         let has_expired = lite_topic.is_none() && min.is_some_and(|min| (0..min.offset).contains(&queue_offset));
         if has_expired {

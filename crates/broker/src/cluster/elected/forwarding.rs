@@ -107,6 +107,10 @@ fn fallback_response(core: &Core, call: Incoming<'_, '_>) -> Option<Response> {
         return Some(Response::new(ResponseCode::SERVICE_NOT_AVAILABLE).remark(NOT_MASTER));
     }
     let query: QueryConsumerOffsetRequestHeader<'_> = call.request.header().ok()?;
+    // The offset in a static topic's queue may be at another broker.
+    if core.topics.mappings.get(query.topic).is_some() {
+        return None;
+    }
     let offset = core.offsets.get(query.consumer_group, query.topic, query.queue_id)?;
     Some(Response::new(ResponseCode::SUCCESS).with_header(&OffsetResponseHeader { offset }))
 }

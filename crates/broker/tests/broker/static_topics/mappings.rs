@@ -51,10 +51,20 @@ async fn a_slave_copies_the_mapping_and_uses_it_when_promoted() {
     let peer = slave.peer();
     until("the slave has it", async || mapping_at(&peer).await == Some(detail(B, &pair.items))).await;
     assert_eq!(peer.call(update(&detail(B, &pair.items))).await.code, ResponseCode::SYSTEM_ERROR);
+    pair.send("new").await;
+    ok(&pair.peers[B], commit(10_000)).await;
+    let query = about(RequestCode::QUERY_CONSUMER_OFFSET);
+    until("the slave has the offset", async || peer.call(query.clone()).await.fields.get("offset") == Some("10000"))
+        .await;
+    let end = about(RequestCode::GET_MAX_OFFSET);
+    until("the slave has the message", async || offset(&peer.call(end.clone()).await) == 10_001).await;
+    ok(&peer, commit(10_001)).await;
+    until("the master has the slave's commit", async || offset(&pair.at_leader(query.clone()).await) == 10_001).await;
+
     pair.rigs[B].stop().await;
     ok(&peer, Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("brokerRole=ASYNC_MASTER\nbrokerId=0")).await;
     until("it is the master", async || peer.runtime().await["brokerActive"] == "true").await;
-    assert_eq!(ok(&peer, message().request("x")).await.fields.get("queueOffset"), Some("10000"));
+    assert_eq!(ok(&peer, message().request("x")).await.fields.get("queueOffset"), Some("10001"));
     assert_eq!(bodies(&peer.pull(pull(2)).await), ["0.2"]);
 }
 
