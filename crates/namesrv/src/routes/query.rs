@@ -138,9 +138,13 @@ mod tests {
         let mut routes = Routes::default();
         let mut topics = topics(&["A", "B"], 1);
         topics.topic_queue_mapping_info_map.insert("A".to_owned(), Default::default());
-        routes.register(Registration { topics, ..broker("a", 0, "a:0") }, &config()).unwrap();
-        let mapping = routes.route("A", false).unwrap().topic_queue_mapping_by_broker.unwrap();
-        assert_eq!(mapping.keys().collect::<Vec<_>>(), ["a"]);
+        // The second registration has the same version, and restores the deleted topic.
+        for _ in 0..2 {
+            routes.register(Registration { topics: topics.clone(), ..broker("a", 0, "a:0") }, &config()).unwrap();
+            let mapping = routes.route("A", false).unwrap().topic_queue_mapping_by_broker.unwrap();
+            assert_eq!(mapping.keys().collect::<Vec<_>>(), ["a"]);
+            routes.delete_topic("A");
+        }
     }
 
     #[test]

@@ -230,8 +230,9 @@ impl Routes {
                 self.topics.insert(topic, broker_name, queue_data(broker_name, config, perm_mask));
             }
         }
-        if is_changed {
-            for (topic, mapping) in &topics.topic_queue_mapping_info_map {
+        // Without its mapping, a topic that returns after a deletion here would look like an ordinary one.
+        for (topic, mapping) in &topics.topic_queue_mapping_info_map {
+            if is_changed || !self.mappings.contains(topic, broker_name) {
                 self.mappings.insert(topic, broker_name, mapping.clone());
             }
         }
