@@ -11,6 +11,7 @@ mod clients;
 mod conditions;
 mod config_files;
 mod controller;
+mod dedup;
 mod delay;
 mod delay_load;
 mod delay_times;

@@ -79,3 +79,41 @@ async fn a_transactional_producer_is_known_to_its_brokers_before_it_sends() {
         eventually("heartbeats to both", || is_registered("broker-0") && is_registered("broker-1")).await;
     }
 }
+
+/// Sends a message to brokers that never respond to a send, and returns the broker of each attempt.
+async fn unanswered_attempts(cluster: &Cluster, after_first: impl FnOnce(&mut State, &str)) -> Vec<String> {
+    let client = Client::connect(cluster.namesrv()).await.unwrap();
+    let producer = client.producer("p").retries(4).timeout(WAIT_TIMEOUT).try_timeout(Duration::from_millis(200));
+    let producer = producer.start().await.unwrap();
+    cluster.state.lock().requests.clear();
+    cluster.state.lock().silent.insert(RequestCode::SEND_MESSAGE_V2);
+    let attempts = || {
+        let state = cluster.state.lock();
+        let sends = state.requests.iter().filter(|(_, code)| *code == RequestCode::SEND_MESSAGE_V2);
+        Vec::from_iter(sends.map(|(broker, _)| broker.clone()))
+    };
+    let ack = producer.enqueue(Message::new("T", "x")).await.unwrap();
+    eventually("the first attempt", || !attempts().is_empty()).await;
+    let first = attempts().remove(0);
+    after_first(&mut cluster.state.lock(), &first);
+    ack.await.unwrap_err();
+    attempts()
+}
+
+#[tokio::test]
+async fn a_retry_stays_at_a_reachable_broker_only_if_the_topic_has_a_dedup_window() {
+    // A stalled machine can make any step time out, so each expectation gets several chances.
+    let expect = async |has_window, moves_broker: bool, is_expected: fn(&[String]) -> bool| loop {
+        let (cluster, (_socket, closed)) = (Cluster::start(2).with_topics(&["T"]), closed_port());
+        cluster.state.lock().has_dedup_window = has_window;
+        let change = |state: &mut State, first: &str| {
+            state.addresses.extend(moves_broker.then(|| (first.to_owned(), closed)));
+        };
+        if is_expected(&unanswered_attempts(&cluster, change).await) {
+            break;
+        }
+    };
+    in_time(expect(false, false, |to| matches!(to, [first, second, ..] if first != second))).await;
+    in_time(expect(true, false, |to| to.len() == 5 && to.iter().all(|one| *one == to[0]))).await;
+    in_time(expect(true, true, |to| to.iter().any(|one| *one != to[0]))).await;
+}

@@ -93,6 +93,8 @@ pub struct State {
     pub broker_id: i64,
     /// Whether each member is listed twice, as with an old and a new connection.
     pub lists_twice: bool,
+    /// Whether the topics have a deduplication window.
+    pub has_dedup_window: bool,
     /// The byte limit of each pull.
     pub pull_bytes: Vec<Option<i32>>,
     /// The topic of each route request.
@@ -352,6 +354,10 @@ impl Broker {
             RequestCode::LOCK_BATCH_MQ => {
                 let body: LockBatchRequestBody = json::from_slice(request.body).unwrap();
                 ok().body(json::to_vec(&LockBatchResponseBody { lock_ok_mq_set: body.mq_set }).unwrap())
+            }
+            RequestCode::GET_TOPIC_CONFIG => {
+                let seconds = u8::from(state.has_dedup_window);
+                ok().body(format!(r#"{{"topicName":"T","attributes":{{"dedup.window.seconds":"{seconds}"}}}}"#))
             }
             RequestCode::UNLOCK_BATCH_MQ | RequestCode::CHECK_CLIENT_CONFIG => ok(),
             RequestCode::PULL_MESSAGE | RequestCode::LITE_PULL_MESSAGE => return self.pull(state, peer, request),

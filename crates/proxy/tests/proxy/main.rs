@@ -4,6 +4,7 @@
 
 mod announcements;
 mod auto_create;
+mod dedup;
 mod failover;
 mod health;
 mod lite;
