@@ -20,8 +20,8 @@ use bytes::Bytes;
 
 pub mod faulty;
 pub(crate) mod fuse;
-pub(crate) mod host;
 pub mod memory;
+pub(crate) mod os;
 pub mod read_only;
 pub mod real;
 pub(crate) mod syncs;

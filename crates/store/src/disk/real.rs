@@ -1,7 +1,7 @@
 //! The file system.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, IoSliceMut, Read, Write};
+use std::io::{self, Read, Write};
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
@@ -11,20 +11,16 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rustix::fs::{Advice, FallocateFlags, FlockOperation, fadvise};
-use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use rustix::fs::FlockOperation;
+use rustix::io::Errno;
 
-use super::{Disk, Entry, LogFile, Space, Usage, checked_range};
-use crate::disk::host::{self, TMPFS_MAGIC};
+use super::{Disk, Entry, LogFile, Space, Usage, checked_range, os};
 
 /// The content of the `lock` file.
 const LOCK: &[u8; 4] = b"lock";
 
 /// The permission bits of users outside a file's owner and group.
 const OTHERS_MODE: u32 = 0o007;
-
-/// The unit of `st_blocks` in `stat(2)`.
-const STAT_BLOCK_BYTES: u64 = 512;
 
 /// Bytes that are written at once where zeros have to be written.
 static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
@@ -165,11 +161,11 @@ impl Disk for RealDisk {
     }
 
     fn sync_folder(&self, directory: &Path) -> io::Result<()> {
+        // The last two differ on macOS.
+        const UNSUPPORTED: [Errno; 4] = [Errno::INVAL, Errno::BADF, Errno::OPNOTSUPP, Errno::NOTSUP];
         static WARNED: Once = Once::new();
         match File::open(directory)?.sync_all() {
-            Err(error)
-                if matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::BADF | Errno::OPNOTSUPP)) =>
-            {
+            Err(error) if Errno::from_io_error(&error).is_some_and(|errno| UNSUPPORTED.contains(&errno)) => {
                 WARNED.call_once(|| {
                     tracing::warn!(
                         target: raptormq_config::TERMINAL,
@@ -185,11 +181,11 @@ impl Disk for RealDisk {
     }
 
     fn can_sync_all(&self, directory: &Path) -> bool {
-        host::has_reliable_syncfs(directory)
+        os::has_reliable_syncfs(directory)
     }
 
     fn sync_all(&self, directory: &Path) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(File::open(directory)?)?)
+        os::syncfs(&File::open(directory)?)
     }
 
     fn lock(&self, root: &Path) -> io::Result<Box<dyn Send + Sync>> {
@@ -276,13 +272,13 @@ fn opened(how: &mut OpenOptions, path: &Path) -> io::Result<Arc<dyn LogFile>> {
 ///
 /// The length is set last, so a process that is killed meanwhile leaves an empty file.
 fn reserve(file: &File, len: u64) -> io::Result<()> {
-    let in_memory = rustix::fs::fstatfs(file).is_ok_and(|stat| stat.f_type == TMPFS_MAGIC);
+    let in_memory = os::is_in_memory(file);
     if len > 0 && !in_memory {
         // A failing allocation would briefly take all free space, and make other small writes fail.
         if rustix::fs::fstatvfs(file).is_ok_and(|stat| stat.f_bavail.saturating_mul(stat.f_frsize) < len) {
             return Err(Errno::NOSPC.into());
         }
-        match rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, 0, len) {
+        match os::allocate(file, len) {
             Ok(()) => {}
             Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS | rustix::io::Errno::INVAL) => {}
             Err(error) => return Err(error.into()),
@@ -442,7 +438,8 @@ fn are_resident(view: &[u8]) -> bool {
         // from: the first begins at or after the mapping's own start, which is that of a page. The kernel reads no
         // memory of the range and writes one byte a page into `is_resident`, of which there are at most `PAGES`.
         #[allow(unsafe_code)]
-        let result = unsafe { libc::mincore(std::ptr::without_provenance_mut(at), len, is_resident.as_mut_ptr()) };
+        let result =
+            unsafe { libc::mincore(std::ptr::without_provenance_mut(at), len, is_resident.as_mut_ptr().cast()) };
         if result != 0 || is_resident[..len.div_ceil(page_bytes)].iter().any(|page| page & 1 == 0) {
             return false;
         }
@@ -470,8 +467,7 @@ impl LogFile for RealFile {
         checked_range(at, into.len() as u64, self.len)?;
         let mut done = 0;
         while done < into.len() {
-            let rest = &mut into[done..];
-            match preadv2(&self.file, &mut [IoSliceMut::new(rest)], at + done as u64, ReadWriteFlags::NOWAIT) {
+            match os::read_without_waiting(&self.file, at + done as u64, &mut into[done..]) {
                 // Linux 5.9 and 5.10 return 0 for a page that is being read ahead.
                 Ok(0) => return Ok(false),
                 Ok(count) => done += count,
@@ -508,8 +504,7 @@ impl LogFile for RealFile {
     fn read_ahead(&self, at: u64, len: usize) {
         let len = self.len.saturating_sub(at).min(len as u64);
         if let Some(len) = NonZeroU64::new(len) {
-            // Advice only: without it the read that follows waits longer.
-            let _ = fadvise(&self.file, at, Some(len), Advice::WillNeed);
+            os::read_ahead(&self.file, at, len);
         }
     }
 
@@ -537,20 +532,8 @@ impl LogFile for RealFile {
 
     fn zero(&self, at: u64, len: u64) -> io::Result<()> {
         checked_range(at, len, self.len)?;
-        if len == 0 {
+        if len == 0 || os::zero(&self.file, at, len, self.len)? {
             return Ok(());
-        }
-        // Zeroing a range allocates it, so punch a hole instead if the file is sparse.
-        let is_sparse =
-            self.file.metadata().is_ok_and(|data| data.blocks().saturating_mul(STAT_BLOCK_BYTES) < self.len);
-        let mut modes = [FallocateFlags::ZERO_RANGE, FallocateFlags::PUNCH_HOLE];
-        if is_sparse {
-            modes.reverse();
-        }
-        for mode in modes {
-            if rustix::fs::fallocate(&self.file, mode | FallocateFlags::KEEP_SIZE, at, len).is_ok() {
-                return Ok(());
-            }
         }
         let mut at = at;
         let end = at + len;
@@ -607,11 +590,14 @@ mod tests {
     fn a_read_without_waiting_that_gives_nothing_is_left_to_one_that_waits() {
         let empty = RealFile::new(tempfile::tempfile().unwrap(), 8).unwrap();
         let write_only = File::options().write(true).open("/dev/null").unwrap();
-        let can_tell = preadv2(&empty.file, &mut [IoSliceMut::new(&mut [0])], 0, ReadWriteFlags::NOWAIT).is_ok();
+        let has_call = os::read_without_waiting(&write_only, 0, &mut [0]) != Err(Errno::NOSYS);
+        let can_tell = os::read_without_waiting(&empty.file, 0, &mut [0]).is_ok();
         assert_eq!(empty.read_cached_at(0, &mut [0; 8]).ok(), can_tell.then_some(false));
-        assert!(!RealFile::new(write_only, 8).unwrap().read_cached_at(0, &mut [0; 8]).unwrap());
+        let rejected = RealFile::new(write_only, 8).unwrap().read_cached_at(0, &mut [0; 8]);
+        assert_eq!(rejected.ok(), has_call.then_some(false));
     }
 
+    #[cfg(target_os = "linux")]
     #[test]
     fn a_directory_that_cannot_be_synced_is_no_error() {
         // procfs returns EINVAL, as VirtualBox's shared file system does.
@@ -661,7 +647,7 @@ mod tests {
         assert_eq!(file.view(5 << 20, 5).unwrap(), vec![0; 5]);
         file.sync().unwrap();
         let blocks = fs::metadata(&path).unwrap().blocks();
-        assert!(blocks * STAT_BLOCK_BYTES < 1 << 20, "{blocks} blocks");
+        assert!(blocks * 512 < 1 << 20, "{blocks} blocks");
     }
 
     #[test]
@@ -669,7 +655,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("f");
         let free_bytes = RealDisk.usage(directory.path()).unwrap().free_bytes;
-        let in_memory = rustix::fs::statfs(directory.path()).unwrap().f_type == TMPFS_MAGIC;
+        let in_memory = os::is_in_memory(&File::open(directory.path()).unwrap());
         if !in_memory && free_bytes < 1 << 42 {
             let rejected = RealDisk.create(&path, 1 << 43, Space::Reserved);
             assert_eq!(rejected.err().map(|error| error.kind()), Some(io::ErrorKind::StorageFull));

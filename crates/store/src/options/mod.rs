@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::consume_queue::QueueType;
 use crate::consume_queue::entry::{BATCH_ENTRY_BYTES, ENTRY_BYTES};
 use crate::consume_queue::ext::BitMaps;
-use crate::disk::host::MEMORY_BYTES;
+use crate::disk::os::MEMORY_BYTES;
 use crate::maintenance::retention::{CleanOptions, HoursError};
 use crate::startup::layout::FILE_START_MAX;
 

@@ -1,24 +1,69 @@
-//! Properties of the host: its memory limit, and whether `syncfs` is reliable.
+//! Linux's system calls, its cgroups, and the cases in which `syncfs` is reliable.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::{self, IoSliceMut};
+use std::num::NonZeroU64;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::sync::LazyLock;
+
+use rustix::fs::{Advice, FallocateFlags};
+use rustix::io::{Errno, ReadWriteFlags};
+
+/// The unit of `st_blocks` in `stat(2)`.
+const STAT_BLOCK_BYTES: u64 = 512;
 
 /// File system magic numbers (`statfs(2)`).
-pub(crate) const TMPFS_MAGIC: i64 = 0x0102_1994;
+const TMPFS_MAGIC: i64 = 0x0102_1994;
 const EXT4_MAGIC: i64 = 0xEF53;
 const XFS_MAGIC: i64 = 0x5846_5342;
 const BTRFS_MAGIC: i64 = 0x9123_683E;
 const F2FS_MAGIC: i64 = 0xF2F5_2010;
 const OVERLAYFS_MAGIC: i64 = 0x794C_7630;
 
-/// Bytes of memory: the machine's, or the limit of this process's container or service if that is less.
-pub(crate) static MEMORY_BYTES: LazyLock<i64> = LazyLock::new(|| {
+/// Whether the file is on tmpfs.
+pub(crate) fn is_in_memory(file: &File) -> bool {
+    rustix::fs::fstatfs(file).is_ok_and(|stat| stat.f_type == TMPFS_MAGIC)
+}
+
+/// Allocates the first `len` bytes of a file without changing its length.
+pub(crate) fn allocate(file: &File, len: u64) -> Result<(), Errno> {
+    rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, 0, len)
+}
+
+/// Reads only what is in the page cache.
+#[inline]
+pub(crate) fn read_without_waiting(file: &File, at: u64, into: &mut [u8]) -> Result<usize, Errno> {
+    rustix::io::preadv2(file, &mut [IoSliceMut::new(into)], at, ReadWriteFlags::NOWAIT)
+}
+
+/// Starts to read a range into the page cache.
+pub(crate) fn read_ahead(file: &File, at: u64, len: NonZeroU64) {
+    // Advice only: without it the read that follows waits longer.
+    let _ = rustix::fs::fadvise(file, at, Some(len), Advice::WillNeed);
+}
+
+/// Makes a range read as zeros. Returns `false` if the caller has to write them.
+pub(crate) fn zero(file: &File, at: u64, len: u64, file_len: u64) -> io::Result<bool> {
+    // Zeroing a range allocates it, so punch a hole instead if the file is sparse.
+    let is_sparse = file.metadata().is_ok_and(|data| data.blocks().saturating_mul(STAT_BLOCK_BYTES) < file_len);
+    let mut modes = [FallocateFlags::ZERO_RANGE, FallocateFlags::PUNCH_HOLE];
+    if is_sparse {
+        modes.reverse();
+    }
+    Ok(modes.into_iter().any(|mode| rustix::fs::fallocate(file, mode | FallocateFlags::KEEP_SIZE, at, len).is_ok()))
+}
+
+/// Syncs the whole file system that contains `directory`.
+pub(crate) fn syncfs(directory: &File) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(directory)?)
+}
+
+pub(crate) fn memory_bytes() -> i64 {
     let info = rustix::system::sysinfo();
     let total = i64::try_from((info.totalram as u128).saturating_mul(info.mem_unit.into())).unwrap_or(i64::MAX);
     let cgroups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     memory_limit(Path::new("/sys/fs/cgroup"), &cgroups).map_or(total, |limit| limit.min(total))
-});
+}
 
 /// The lowest limit of these cgroups and of those above them. A container may see its own cgroup as the topmost.
 fn memory_limit(mount: &Path, cgroups: &str) -> Option<i64> {
