@@ -434,8 +434,8 @@ config! {
         pub is_in_broker_container: bool = "isInBrokerContainer" => false, hidden, no_effect;
         /// Seconds after which an idle entry for suspended pops is removed (5.4).
         pub pop_polling_map_expire_time_seconds: u32 = "popPollingMapExpireTimeSeconds" => 600, later, no_effect;
-        /// Collect network metrics (5.4).
-        pub enable_remoting_metrics: bool = "enableRemotingMetrics" => true, later, no_effect;
+        /// Collect the latency of requests (5.4).
+        pub enable_remoting_metrics: bool = "enableRemotingMetrics" => true, later;
         /// Collect store metrics (5.4).
         pub enable_message_store_metrics: bool = "enableMessageStoreMetrics" => true, later;
         /// Collect pop metrics (5.4).
@@ -540,7 +540,7 @@ config! {
         /// the limit, heartbeats are rejected, queues are not locked, and pulls return immediately.
         pub client_bytes_max: u64 = "clientBytesMax" [1048576..=1099511627776] => 256 * 1024 * 1024, own;
         /// Maximum number of message ids that are remembered for all topics with the attribute dedup.window.seconds, at
-        /// up to 90 bytes each. At the limit, the oldest ids are forgotten before their window ends.
+        /// up to 100 bytes each. At the limit, the oldest ids are forgotten before their window ends.
         pub dedup_max_entries: u32 = "dedupMaxEntries" [64..=1000000000] => 1_000_000, dynamic, own;
     }
 }

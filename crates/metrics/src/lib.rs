@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod body;
+mod buckets;
 mod connections;
 mod exporter;
 mod health;
@@ -23,6 +24,7 @@ mod snapshot;
 mod source;
 mod tally;
 
+pub use buckets::Buckets;
 pub use connections::Connections;
 pub use exporter::Exporter;
 pub use health::{Check, Health, Status};

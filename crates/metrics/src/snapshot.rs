@@ -8,6 +8,7 @@ use foldhash::HashMap;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
+use crate::Buckets;
 use crate::labels::{Key, LabelSets, SetId};
 use crate::metric::{Kind, Metric};
 
@@ -63,6 +64,16 @@ impl Snapshot {
         if let Kind::Histogram(bounds) = family.metric.kind {
             family.buckets_mut(series)[bounds.partition_point(|bound| *bound < sum / count as f64)] += count;
         }
+    }
+
+    /// Adds observations that were already sorted into the buckets of this histogram.
+    pub fn add_buckets<const N: usize>(&mut self, metric: Metric, labels: &[(&'static str, &str)], added: &Buckets<N>) {
+        let key = self.sets.key_of(labels, &mut self.buffer);
+        let family = self.families.entry(metric.name).or_insert_with(|| Family::new(metric));
+        let series = family.add(&mut self.sets, key, self.series_max, added.sum);
+        let counts = family.buckets_mut(series);
+        debug_assert_eq!(counts.len(), N + 1, "the buckets have the bounds of the metric");
+        counts.iter_mut().zip(added.counts.iter().chain([&added.above])).for_each(|(count, more)| *count += more);
     }
 
     /// Adds all series of another snapshot, under the current node.

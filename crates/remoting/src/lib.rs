@@ -29,6 +29,7 @@ mod rejections;
 mod resolve;
 mod server;
 mod socket;
+mod timing;
 mod tls;
 mod warnings;
 
@@ -45,6 +46,7 @@ pub use self::rejections::RejectionLog;
 pub use self::resolve::{resolve, resolve_host};
 pub use self::server::{ConnectionUsage, ServerProbe};
 pub use self::server::{InProcess, IoThread, Listen, Outcome, Server, ServerOptions, Service, listen};
+pub use self::timing::{Served, Timed};
 pub use self::tls::{ClientTls, PeerStream, PeerTls, TlsError};
 pub use self::warnings::Warnings;
 

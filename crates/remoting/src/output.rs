@@ -6,7 +6,7 @@ use std::io::{self, IoSlice};
 use bytes::Bytes;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::{CommandWriter, Head};
-use raptormq_protocol::frame::Serialization;
+use raptormq_protocol::frame::{PREFIX_BYTES, Serialization};
 use raptormq_protocol::header::Header;
 use smallvec::SmallVec;
 
@@ -35,6 +35,8 @@ pub struct Output {
     serialization: Serialization,
     /// Only for direct calls: the response, if it was passed as values.
     direct: Option<Box<Option<Response>>>,
+    /// The code of the last response that was not written because its request was one-way.
+    withheld_code: Option<i16>,
 }
 
 impl Output {
@@ -88,7 +90,11 @@ impl Output {
         remark: Option<&'h str>,
     ) -> Option<CommandWriter<'_, 'h>> {
         let Exchange { opaque, oneway } = to.into();
-        (!oneway).then(|| self.writer(Head::response(code.0, opaque, remark)))
+        if oneway {
+            self.withheld_code = i16::try_from(code.0).ok();
+            return None;
+        }
+        Some(self.writer(Head::response(code.0, opaque, remark)))
     }
 
     /// The former name of [`Output::write_response`].
@@ -136,6 +142,33 @@ impl Output {
             };
             message::write(self, head, &response.fields, None, &response.body);
         }
+    }
+
+    /// The position of the next command, which is valid until something is sent.
+    #[inline]
+    pub(crate) fn mark(&self) -> usize {
+        self.buffer.len()
+    }
+
+    /// The code of the response that was written after [`Output::mark`] returned `mark`, if any. It is read back because
+    /// precomputed responses are copied straight into the buffer. In both serializations it is the first field.
+    pub(crate) fn response_code(&self, mark: usize) -> Option<ResponseCode> {
+        let Some(header) = self.buffer.get(mark + PREFIX_BYTES..) else {
+            return Some(self.direct.as_deref()?.as_ref()?.code);
+        };
+        Some(ResponseCode(match self.serialization {
+            Serialization::Rocketmq => i16::from_be_bytes(*header.first_chunk()?).into(),
+            Serialization::Json => {
+                let number = header.strip_prefix(b"{\"code\":")?;
+                let len = number.iter().position(|byte| *byte == b',')?;
+                str::from_utf8(&number[..len]).ok()?.parse().ok()?
+            }
+        }))
+    }
+
+    /// Takes the code of the last response to a one-way request.
+    pub(crate) fn take_withheld_code(&mut self) -> Option<ResponseCode> {
+        self.withheld_code.take().map(|code| ResponseCode(code.into()))
     }
 
     /// Bytes that are not sent yet.

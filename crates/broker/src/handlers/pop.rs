@@ -229,6 +229,9 @@ async fn respond_later(
             return responder
                 .write_response(|to, out| PopResponse { request: &pop.request, popped, is_full }.write(to, out));
         }
+        if waiting.is_some() {
+            responder.set_long_polling();
+        }
         let next_pass = async {
             match waiting {
                 Some(waiting) => waiting.wait(&pop, &popped).await,

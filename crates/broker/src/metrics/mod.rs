@@ -17,7 +17,7 @@ mod server;
 pub(crate) mod status;
 mod store_times;
 pub(crate) mod tier;
-mod traffic;
+pub(crate) mod traffic;
 pub(crate) mod watchdog;
 
 use std::io::ErrorKind;

@@ -10,11 +10,11 @@ use crate::metadata::attributes::MESSAGE_TYPE;
 use crate::metadata::names::{self, LMQ_PREFIX};
 use crate::metadata::retry_topics;
 use crate::pop::revive;
+use crate::stats::histograms::SIZE;
 use crate::stats::labels::flag;
 
 const MESSAGES_IN: Metric = Metric::counter("rocketmq_messages_in_total", "Messages that were stored.");
 const BYTES_IN: Metric = Metric::counter("rocketmq_throughput_in_total", "Bytes that were stored.");
-const SIZE: Metric = Metric::histogram("rocketmq_message_size", "Bytes of stored messages: sum and count only.", &[]);
 const MESSAGES_OUT: Metric = Metric::counter("rocketmq_messages_out_total", "Messages delivered to consumers.");
 const BYTES_OUT: Metric = Metric::counter("rocketmq_throughput_out_total", "Bytes delivered to consumers.");
 const FAILED: Metric = Metric::counter("raptormq_put_failures_total", "Valid messages that could not be stored.");
@@ -25,21 +25,31 @@ const UNCONFIRMED: Metric =
 const PUT_P99: Metric =
     Metric::gauge("raptormq_put_latency_p99", "99th percentile of the last whole minute's appends.").unit("seconds");
 
+/// Starts to count message sizes, if metrics are enabled.
+pub(crate) fn observe_sizes(broker: &Broker) {
+    if let Some(sizes) = broker.stats.events.sizes.clone() {
+        sizes.observe(&broker.core.store, incoming_topics(broker));
+    }
+}
+
 pub(super) fn incoming(broker: &Broker, out: &mut Snapshot) {
-    let revive_topic = revive::topic(&broker.core.settings().broker);
-    let bookkeeping = [names::TRANS_OP_HALF_TOPIC, names::METADATA_TOPIC, &revive_topic];
+    let is_incoming = incoming_topics(broker);
     for queues in broker.core.store.queues().chunk_by(|one, other| one.topic == other.topic) {
         let topic = queues[0].topic.as_str();
         let counts = queues.iter().map(|queue| broker.stats.events.promotion_baseline.since(queue));
         let [messages, bytes] = counts.fold([0; 2], |sum, more| [sum[0] + more[0], sum[1] + more[1]]);
-        if messages == 0 || !is_counted(topic) || bookkeeping.contains(&topic) {
+        if messages == 0 || !is_incoming(topic) {
             continue;
         }
-        let is_system = flag(broker.core.topics.system.contains(topic));
-        let labels = [("topic", topic), ("message_type", message_type(broker, topic)), ("is_system", is_system)];
+        let labels = incoming_labels(broker, topic);
         out.add(MESSAGES_IN, &labels, messages as f64);
         out.add(BYTES_IN, &labels, bytes as f64);
-        out.add_many(SIZE, &labels, messages, bytes as f64);
+    }
+    for (topic, buckets) in broker.stats.events.sizes.iter().flat_map(|sizes| sizes.counts(&broker.core.store)) {
+        match topic.as_str() {
+            "" => out.add_buckets(SIZE, &[("otel_metric_overflow", "true")], &buckets),
+            topic => out.add_buckets(SIZE, &incoming_labels(broker, topic), &buckets),
+        }
     }
     out.add(PUT_P99, &[], broker.stats.put_times.percentile(0.99) / 1000.0);
 }
@@ -67,6 +77,19 @@ pub(super) fn outgoing(broker: &Broker, out: &mut Snapshot) {
         out.add(MESSAGES_OUT, labels, messages as f64);
         out.add(BYTES_OUT, labels, bytes as f64);
     });
+}
+
+/// Tells whether a topic's messages count as incoming. The broker's own bookkeeping does not.
+fn incoming_topics(broker: &Broker) -> impl Fn(&str) -> bool + use<> {
+    let revive_topic = revive::topic(&broker.core.settings().broker);
+    move |topic| {
+        is_counted(topic) && ![names::TRANS_OP_HALF_TOPIC, names::METADATA_TOPIC, &revive_topic].contains(&topic)
+    }
+}
+
+fn incoming_labels<'a>(broker: &Broker, topic: &'a str) -> [(&'static str, &'a str); 3] {
+    let is_system = flag(broker.core.topics.system.contains(topic));
+    [("topic", topic), ("message_type", message_type(broker, topic)), ("is_system", is_system)]
 }
 
 fn is_counted(topic: &str) -> bool {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use raptormq_config::BrokerSettings;
 use raptormq_metrics::{Exporter, Health};
-use raptormq_remoting::{InProcess, Server};
+use raptormq_remoting::{InProcess, Server, Timed};
 use raptormq_store::disk::Disk;
 use raptormq_store::disk::real::RealDisk;
 use raptormq_store::{Clock, StoreOptions, SystemClock};
@@ -89,9 +89,14 @@ fn launch(
     }
     let (exporter, monitor) = metrics::start(&settings);
     let (broker, candidacy) = Broker::open(settings, state, disk, clock)?;
+    metrics::traffic::observe_sizes(&broker);
     let server = {
-        let broker = Arc::clone(&broker);
-        Server::start(options, move |thread| BrokerService::new(Arc::clone(&broker), thread))
+        let (latencies, broker) = (broker.stats.events.latencies.clone(), Arc::clone(&broker));
+        let service = move |thread| BrokerService::new(Arc::clone(&broker), thread);
+        match latencies {
+            Some(latencies) => Server::start(options, move |thread| Timed::new(service(thread), latencies.observer())),
+            None => Server::start(options, service),
+        }
     };
     let server = server.inspect_err(|_| close_store(&broker))?;
     let slaves = match chosen {

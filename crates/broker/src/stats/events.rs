@@ -1,5 +1,5 @@
-//! Events that are counted only for metrics, and only while those are enabled. Plain sends, pulls and acks are not
-//! among them.
+//! Events that are counted only for metrics, and only while those are enabled. Plain sends, pulls and acks count
+//! only in the [histograms](super::histograms).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,6 +9,7 @@ use raptormq_metrics::{Metric, Snapshot, Tally};
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_store::timer::TimerOptions;
 
+use super::histograms::{MessageSizes, RequestLatencies};
 use super::labels::{STORAGE, flag, group_labels};
 use super::promotion_baseline::PromotionBaseline;
 use crate::core::Core;
@@ -63,6 +64,8 @@ pub(crate) struct Events {
     transactions: Option<Tally>,
     timer: Option<Tally>,
     pops: Option<Tally>,
+    pub(crate) latencies: Option<Arc<RequestLatencies>>,
+    pub(crate) sizes: Option<Arc<MessageSizes>>,
     pub(crate) promotion_baseline: PromotionBaseline,
 }
 
@@ -85,6 +88,8 @@ impl Events {
             transactions: tally(config.enable_transaction_metrics),
             timer: tally(config.enable_message_store_metrics),
             pops: tally(config.enable_pop_metrics),
+            latencies: RequestLatencies::new(config),
+            sizes: MessageSizes::new(config),
             promotion_baseline: PromotionBaseline::default(),
         }
     }
@@ -92,6 +97,7 @@ impl Events {
     pub(crate) fn collect(&self, out: &mut Snapshot) {
         let tallies = [&self.dead_letters, &self.transactions, &self.timer, &self.pops].into_iter().flatten();
         tallies.chain(self.requests.as_deref()).for_each(|tally| tally.collect(out));
+        self.latencies.iter().for_each(|latencies| latencies.collect(out));
     }
 
     /// Called when a slave is about to become the master.

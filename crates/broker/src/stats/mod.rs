@@ -10,6 +10,7 @@
 
 pub(crate) mod events;
 mod failures;
+pub(crate) mod histograms;
 pub(crate) mod labels;
 pub(crate) mod promotion_baseline;
 mod put_times;

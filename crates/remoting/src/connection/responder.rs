@@ -4,6 +4,7 @@ use raptormq_protocol::code::ResponseCode;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Close, Connection, Notifier, Outbox, Peer};
+use crate::timing::Deferred;
 use crate::{Exchange, Output, Response};
 
 /// A handle for responding to a request later, from any thread. If it is dropped unused, the requester waits until it
@@ -13,11 +14,20 @@ pub struct Responder {
     connection: Connection,
     to: Exchange,
     has_responded: bool,
+    timing: Option<Box<Deferred>>,
 }
 
 impl Responder {
     pub(super) fn new(connection: Connection, to: Exchange) -> Responder {
-        Responder { connection, to, has_responded: false }
+        Responder { connection, to, has_responded: false, timing: Deferred::current() }
+    }
+
+    /// Notes that the request waits for messages, so that a [`Timed`](crate::Timed) service reports it separately.
+    #[inline]
+    pub fn set_long_polling(&mut self) {
+        if let Some(timing) = &mut self.timing {
+            timing.is_long_polling = true;
+        }
     }
 
     /// The connection that the request arrived on.
@@ -50,7 +60,11 @@ impl Responder {
         let is_direct = peer.is_in_process && self.to.opaque < 0;
         let output = if is_direct { outbox.direct_output() } else { &mut outbox.output };
         output.lend_buffer(|| Vec::with_capacity(512));
+        let mark = output.mark();
         write(self.to, output);
+        if let Some(timing) = &self.timing {
+            timing.report(output, mark);
+        }
         if is_direct {
             return self.connection.respond_directly(outbox, self.to.opaque);
         }

@@ -1,7 +1,9 @@
 //! The limits of appends, reads and queries, which may be changed while the store is open.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use crate::write::sizes::SizeObserver;
 use crate::{Preflight, Store, StoreOptions};
 
 /// The fields of [`StoreOptions`] that have these names, and the settings that it cannot gain because it is released.
@@ -19,6 +21,8 @@ pub(crate) struct Limits {
     pub(crate) has_lmq_quota: AtomicBool,
     /// See [`Preflight::set_index_tags`].
     pub(crate) index_tags: AtomicBool,
+    /// See [`Store::observe_sizes`].
+    pub(crate) size_observer: OnceLock<SizeObserver>,
 }
 
 /// The limits of one read.

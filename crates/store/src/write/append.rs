@@ -91,6 +91,9 @@ impl Shared {
         // Only the wake-up is deferred: `appended` itself advanced under the log's lock, after the write and before any
         // queue entry. Each append wakes for its own advance, so no waiter depends on a later one.
         self.log.appended.wake();
+        if let Some(observer) = self.limits.size_observer.get() {
+            observer.report(staging);
+        }
         if overdue {
             self.write_overdue(staging.puts.iter().map(|put| &put.queue));
         }

@@ -9,4 +9,5 @@ pub(crate) mod dispatch;
 pub(crate) mod offset_property;
 pub(crate) mod properties;
 pub(crate) mod replication;
+pub(crate) mod sizes;
 pub(crate) mod staging;

@@ -85,7 +85,8 @@ pub(crate) fn read_later(consumers: &Consumers, pull: Pull, responder: Responder
     });
 }
 
-pub(crate) fn suspend(consumers: &Consumers, pull: Pull, responder: Responder, asked_ms: i64) {
+pub(crate) fn suspend(consumers: &Consumers, pull: Pull, mut responder: Responder, asked_ms: i64) {
+    responder.set_long_polling();
     let config = &consumers.core.settings().broker;
     let timeout_ms = match config.long_polling_enable {
         true => u64::try_from(asked_ms).unwrap_or(0),

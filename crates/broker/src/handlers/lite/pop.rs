@@ -131,6 +131,9 @@ async fn respond_later(
             let response = PopResponse { kind: request.kind, popped, is_full };
             return responder.write_response(|to, out| response.write(to, out));
         }
+        if !goes_on {
+            responder.set_long_polling();
+        }
         tokio::select! {
             biased;
             () = withdrawn.notified() => return responder.respond(ResponseCode::POLLING_TIMEOUT, Some("withdrawn")),
