@@ -120,6 +120,7 @@ impl Error {
             ResponseCode::SERVICE_NOT_AVAILABLE | ResponseCode::GO_AWAY => ErrorKind::ServiceUnavailable,
             ResponseCode::NO_PERMISSION => ErrorKind::NotPermitted,
             ResponseCode::TOPIC_NOT_EXIST => ErrorKind::TopicNotExist,
+            ResponseCode::NOT_LEADER_FOR_QUEUE => ErrorKind::NoRoute,
             _ if remark.is_some_and(|remark| remark.contains(ACCESS_DENIED)) => ErrorKind::NotPermitted,
             _ => ErrorKind::Refused,
         };

@@ -206,7 +206,7 @@ impl QueueWatcher {
 impl Source {
     /// The offset after the queue's current last message.
     async fn end(&self, route: &Route, queue: &MessageQueue) -> Result<i64> {
-        let (_, address) = route.member(&queue.broker_name, MASTER_ID).ok_or_else(|| no_route(queue))?;
+        let (_, address) = route.member_for(queue, MASTER_ID).ok_or_else(|| no_route(queue))?;
         calls::max_offset(&self.client, address, queue).await
     }
 
@@ -217,7 +217,7 @@ impl Source {
         from: ConsumeFrom,
         group: Option<&str>,
     ) -> Result<i64> {
-        let (_, address) = route.member(&queue.broker_name, MASTER_ID).ok_or_else(|| no_route(queue))?;
+        let (_, address) = route.member_for(queue, MASTER_ID).ok_or_else(|| no_route(queue))?;
         if let Some(group) = group {
             let group = self.client.with_namespace(group);
             if let Some(offset) = calls::committed_offset(&self.client, address, &group, queue).await? {
@@ -269,7 +269,7 @@ impl Source {
 
     async fn pull(&self, queue: &MessageQueue, offset: i64, broker_id: i64) -> Result<Pulled> {
         let route = self.client.known_route(&queue.topic).ok_or_else(|| no_route(queue))?;
-        let (_, address) = route.member(&queue.broker_name, broker_id).ok_or_else(|| no_route(queue))?;
+        let (_, address) = route.member_for(queue, broker_id).ok_or_else(|| no_route(queue))?;
         let pull = Pull {
             group: READER_GROUP,
             queue,

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use raptormq_protocol::body::MessageQueue;
-use raptormq_protocol::route::TopicRouteData;
+use raptormq_protocol::route::{TopicQueueMappingInfo, TopicRouteData};
+
+use crate::names;
 
 /// Permission bit: consumers may read.
 const PERM_READ: i32 = 4;
@@ -34,6 +36,10 @@ pub(crate) struct Route {
     pub(crate) subscribe: Vec<MessageQueue>,
     /// The addresses of each broker group's members, by broker name and id.
     brokers: BTreeMap<String, BTreeMap<i64, String>>,
+    /// The brokers with readable physical queues, sorted.
+    pub(crate) readable: Vec<String>,
+    /// For a static topic, the name of the broker that leads each logical queue. Otherwise empty.
+    leaders: Vec<String>,
 }
 
 impl Route {
@@ -62,7 +68,55 @@ impl Route {
             .collect();
         subscribe.sort();
         subscribe.dedup();
-        Route { publish, subscribe, brokers }
+        let mut readable: Vec<String> = subscribe.iter().map(|queue| queue.broker_name.clone()).collect();
+        readable.dedup();
+        let route = Route { publish, subscribe, brokers, readable, leaders: Vec::new() };
+        match &data.topic_queue_mapping_by_broker {
+            Some(mappings) => route.with_logical_queues(topic, mappings),
+            None => route,
+        }
+    }
+
+    /// Replaces the physical queues of a static topic with its logical ones.
+    ///
+    /// Every queue is listed, so that keys and allocations do not change during a move. One without a leader is
+    /// directed to a broker that rejects its requests, which refreshes the route.
+    fn with_logical_queues(mut self, topic: &str, mappings: &BTreeMap<String, TopicQueueMappingInfo>) -> Route {
+        let mut mappings: Vec<_> = mappings.iter().collect();
+        mappings.sort_by_key(|(broker, mapping)| (self.brokers.contains_key(*broker), mapping.epoch));
+        let Some(&(fallback, newest)) = mappings.last() else { return self };
+        let total = mappings.iter().map(|(_, mapping)| mapping.total_queues).max().unwrap_or(0).min(QUEUES_MAX);
+        let broker_name = names::logical_broker_name(&newest.scope);
+        let any_master = self.publish.first().map(|to| to.address.clone());
+        let is_readable = !self.subscribe.is_empty();
+        (self.publish, self.subscribe) = (Vec::new(), Vec::new());
+        for queue_id in 0..total {
+            let leader = mappings.iter().rev().find(|(_, mapping)| mapping.curr_id_map.contains_key(&queue_id));
+            let leader = leader.map_or(fallback, |(broker, _)| broker);
+            let queue = MessageQueue { topic: topic.to_owned(), broker_name: broker_name.clone(), queue_id };
+            if let Some(any_master) = &any_master {
+                let address = self.master(leader).unwrap_or(any_master).to_owned();
+                self.publish.push(Arc::new(PublishQueue { queue: queue.clone(), address }));
+            }
+            self.subscribe.extend(is_readable.then_some(queue));
+            self.leaders.push(leader.clone());
+        }
+        self
+    }
+
+    /// The name of the broker group that serves a queue. A static topic has only logical queues, because its brokers
+    /// would take a physical queue id for a logical one.
+    pub(crate) fn broker_of<'a>(&'a self, queue: &'a MessageQueue) -> Option<&'a str> {
+        if self.leaders.is_empty() {
+            return Some(&queue.broker_name);
+        }
+        let leader = self.leaders.get(usize::try_from(queue.queue_id).ok()?)?;
+        names::is_logical_broker(&queue.broker_name).then_some(leader)
+    }
+
+    /// Like [`Route::member`], for the group that serves a queue.
+    pub(crate) fn member_for(&self, queue: &MessageQueue, id: i64) -> Option<(i64, &str)> {
+        self.member(self.broker_of(queue)?, if self.leaders.is_empty() { id } else { MASTER_ID })
     }
 
     /// The route for a topic that does not exist yet: that of its template topic, limited to the number of queues the
@@ -75,7 +129,7 @@ impl Route {
             (queues.read_queue_nums, queues.write_queue_nums) = (count, count);
         }
         // Nothing can be read before the topic exists.
-        Route { subscribe: Vec::new(), ..Route::of(topic, &data) }
+        Route { subscribe: Vec::new(), readable: Vec::new(), ..Route::of(topic, &data) }
     }
 
     /// Redirects sends to the brokers' VIP ports.
@@ -106,8 +160,7 @@ impl Route {
 
     /// One broker from each group with readable queues, preferably the master.
     pub(crate) fn readable_brokers(&self) -> impl Iterator<Item = &str> {
-        let groups = self.subscribe.chunk_by(|one, next| one.broker_name == next.broker_name);
-        groups.filter_map(|queues| self.member(&queues[0].broker_name, MASTER_ID)).map(|(_, address)| address)
+        self.readable.iter().filter_map(|name| self.member(name, MASTER_ID)).map(|(_, address)| address)
     }
 }
 

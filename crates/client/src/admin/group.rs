@@ -163,6 +163,11 @@ impl Admin {
     /// Sets the offset of a group in one queue.
     #[doc(alias = "updateConsumeOffset")]
     pub async fn commit_offset(&self, address: &str, group: &str, queue: &MessageQueue, offset: i64) -> Result<()> {
-        self.call(address, calls::commit_request(group, queue, offset)).await.map(drop)
+        self.call(address, super::about_queue(calls::commit_request(group, queue, offset), queue)).await.map(drop)
+    }
+
+    /// A group's committed offset in a queue, or `None` if the broker has none.
+    pub async fn committed_offset(&self, address: &str, group: &str, queue: &MessageQueue) -> Result<Option<i64>> {
+        calls::read_committed(self.call(address, super::about_queue(calls::query_request(group, queue), queue)).await)
     }
 }

@@ -12,7 +12,7 @@ use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::properties::name;
 use raptormq_remoting::Request;
 
-use super::{Admin, read_header};
+use super::{Admin, about_queue, read_header};
 use crate::clock;
 use crate::consumer::calls::{self, BODY_BYTES_MAX};
 use crate::error::{Error, ErrorKind, Result};
@@ -222,7 +222,7 @@ impl Admin {
             max_msg_bytes: Some(PULL_BYTES_MAX),
             ..PullMessageRequestHeader::default()
         };
-        let request = Request::new(RequestCode::PULL_MESSAGE).header(&header);
+        let request = about_queue(Request::new(RequestCode::PULL_MESSAGE).header(&header), queue);
         let response = self.client.remoting().call(address, request, self.timeout).await?;
         let status = match response.code {
             ResponseCode::SUCCESS => PullStatus::Found,
@@ -234,6 +234,7 @@ impl Admin {
         let header: PullMessageResponseHeader = read_header(&response, address)?;
         let messages = if status == PullStatus::Found { decode(&response.body, address)? } else { Vec::new() };
         let mut messages = messages;
+        calls::make_logical(&mut messages, queue, &header);
         for message in &mut messages {
             message.broker_name.clone_from(&queue.broker_name);
             message.set_property(name::MIN_OFFSET, header.min_offset.to_string());
@@ -251,19 +252,23 @@ impl Admin {
     /// The first offset of a queue.
     pub async fn min_offset(&self, address: &str, queue: &MessageQueue) -> Result<i64> {
         let header = GetMinOffsetRequestHeader { topic: &queue.topic, queue_id: queue.queue_id };
-        let response = self.call(address, Request::new(RequestCode::GET_MIN_OFFSET).header(&header)).await?;
+        self.offset(address, queue, Request::new(RequestCode::GET_MIN_OFFSET).header(&header)).await
+    }
+
+    async fn offset(&self, address: &str, queue: &MessageQueue, request: Request) -> Result<i64> {
+        let response = self.call(address, about_queue(request, queue)).await?;
         Ok(read_header::<OffsetResponseHeader>(&response, address)?.offset)
     }
 
     /// The offset after a queue's last message.
     pub async fn max_offset(&self, address: &str, queue: &MessageQueue) -> Result<i64> {
-        calls::max_offset(&self.client, address, queue).await
+        self.offset(address, queue, calls::max_offset_request(queue)).await
     }
 
     /// The offset of the first message stored at or after a time, in milliseconds since the Unix epoch.
     #[doc(alias = "searchOffset")]
     pub async fn offset_by_time(&self, address: &str, queue: &MessageQueue, time_ms: i64) -> Result<i64> {
-        calls::offset_by_time(&self.client, address, queue, time_ms).await
+        self.offset(address, queue, calls::search_request(queue, time_ms)).await
     }
 
     /// A topic's writable queues, each with its broker's address. For a topic that the first send would create, these
@@ -292,7 +297,7 @@ impl Admin {
     #[doc(alias = "fetchSubscribeMessageQueues")]
     pub async fn subscribe_queues(&self, topic: &str) -> Result<Vec<(MessageQueue, String)>> {
         let route = Route::of(topic, &self.topic_route(topic).await?);
-        let address = |queue: &MessageQueue| route.member(&queue.broker_name, 0).map(|(_, address)| address.to_owned());
+        let address = |queue: &MessageQueue| route.member_for(queue, 0).map(|(_, address)| address.to_owned());
         Ok(route.subscribe.iter().filter_map(|queue| Some((queue.clone(), address(queue)?))).collect())
     }
 }

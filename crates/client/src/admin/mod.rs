@@ -18,6 +18,7 @@ mod pages;
 mod progress;
 mod role;
 pub mod state;
+mod static_topic;
 mod topic;
 mod traces;
 mod track;
@@ -27,6 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::header::Header;
 use raptormq_protocol::route::BrokerData;
 use raptormq_remoting::{Request, Response};
@@ -35,6 +37,7 @@ use serde::de::DeserializeOwned;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name_server::read_body;
+use crate::names;
 
 pub use self::acl::{AclConfig, AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 pub use self::broker::{HealthCheck, TopicStorage};
@@ -157,6 +160,11 @@ impl Admin {
 /// The address of a broker group's master, which has the lowest id, or of another member if there is no master.
 fn any_member(broker: &BrokerData) -> Option<&str> {
     broker.broker_addrs.values().next().map(String::as_str)
+}
+
+/// Marks a request about a physical queue. Otherwise the broker of a static topic takes the id for a logical one.
+fn about_queue(request: Request, queue: &MessageQueue) -> Request {
+    if names::is_logical_broker(&queue.broker_name) { request } else { request.field("lo", "false") }
 }
 
 fn read_header<'a, H: Header<'a>>(response: &'a Response, address: &str) -> Result<H> {

@@ -113,7 +113,7 @@ pub(crate) async fn pull(client: &Client, address: &str, pull: &Pull<'_>) -> Res
     let code = if pull.is_lite { RequestCode::LITE_PULL_MESSAGE } else { RequestCode::PULL_MESSAGE };
     let request = Request::new(code).header(&header);
     let response = client.remoting().call(address, request, PULL_TIMEOUT).await?;
-    let outcome = match response.code {
+    let mut outcome = match response.code {
         ResponseCode::SUCCESS => {
             let unreadable =
                 |error| Error::protocol(format!("{address} sent messages that cannot be decoded")).with_source(error);
@@ -124,6 +124,9 @@ pub(crate) async fn pull(client: &Client, address: &str, pull: &Pull<'_>) -> Res
         code => return Err(Error::from_response(code.0, response.remark.as_deref(), address)),
     };
     let header: PullMessageResponseHeader = read_header(&response)?;
+    if let PullOutcome::Found(messages) = &mut outcome {
+        make_logical(messages, pull.queue, &header);
+    }
     Ok(Pulled {
         outcome,
         next_offset: header.next_begin_offset,
@@ -131,6 +134,14 @@ pub(crate) async fn pull(client: &Client, address: &str, pull: &Pull<'_>) -> Res
         max_offset: header.max_offset,
         suggested_broker_id: header.suggest_which_broker_id,
     })
+}
+
+/// Gives the messages of a static topic their logical position. Their records have the physical one.
+pub(crate) fn make_logical(messages: &mut [MessageExt], queue: &MessageQueue, header: &PullMessageResponseHeader) {
+    let Some(delta) = header.offset_delta else { return };
+    for message in messages {
+        (message.queue_id, message.queue_offset) = (queue.queue_id, message.queue_offset.saturating_add(delta));
+    }
 }
 
 /// Decodes a pull response. Skips a message whose body is corrupt or cannot be decompressed, because it would block the
@@ -179,14 +190,23 @@ pub(crate) async fn committed_offset(
     group: &str,
     queue: &MessageQueue,
 ) -> Result<Option<i64>> {
+    read_committed(client.call(address, query_request(group, queue)).await)
+}
+
+/// The request for a committed offset.
+pub(crate) fn query_request(group: &str, queue: &MessageQueue) -> Request {
     let header = QueryConsumerOffsetRequestHeader {
         consumer_group: group,
         topic: &queue.topic,
         queue_id: queue.queue_id,
         set_zero_if_not_found: None,
     };
-    let request = Request::new(RequestCode::QUERY_CONSUMER_OFFSET).header(&header);
-    match client.call(address, request).await {
+    Request::new(RequestCode::QUERY_CONSUMER_OFFSET).header(&header)
+}
+
+/// Reads the outcome of a [`query_request`].
+pub(crate) fn read_committed(response: Result<Response>) -> Result<Option<i64>> {
+    match response {
         Ok(response) => read_offset(&response).map(Some),
         Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => Ok(None),
         Err(error) => Err(error),
@@ -206,9 +226,13 @@ pub(crate) fn commit_request(group: &str, queue: &MessageQueue, offset: i64) -> 
 
 /// The offset after a queue's last message.
 pub(crate) async fn max_offset(client: &Client, address: &str, queue: &MessageQueue) -> Result<i64> {
+    read_offset(&client.call(address, max_offset_request(queue)).await?)
+}
+
+/// The request of [`max_offset`].
+pub(crate) fn max_offset_request(queue: &MessageQueue) -> Request {
     let header = GetMaxOffsetRequestHeader { topic: &queue.topic, queue_id: queue.queue_id, committed: true };
-    let request = Request::new(RequestCode::GET_MAX_OFFSET).header(&header);
-    read_offset(&client.call(address, request).await?)
+    Request::new(RequestCode::GET_MAX_OFFSET).header(&header)
 }
 
 /// The offset of a queue's first message.
@@ -220,14 +244,18 @@ pub(crate) async fn min_offset(client: &Client, address: &str, queue: &MessageQu
 
 /// The offset of the first message stored at or after a timestamp in milliseconds.
 pub(crate) async fn offset_by_time(client: &Client, address: &str, queue: &MessageQueue, time_ms: i64) -> Result<i64> {
+    read_offset(&client.call(address, search_request(queue, time_ms)).await?)
+}
+
+/// The request of [`offset_by_time`].
+pub(crate) fn search_request(queue: &MessageQueue, time_ms: i64) -> Request {
     let header = SearchOffsetRequestHeader {
         topic: &queue.topic,
         queue_id: queue.queue_id,
         timestamp: time_ms,
         boundary_type: None,
     };
-    let request = Request::new(RequestCode::SEARCH_OFFSET_BY_TIMESTAMP).header(&header);
-    read_offset(&client.call(address, request).await?)
+    Request::new(RequestCode::SEARCH_OFFSET_BY_TIMESTAMP).header(&header)
 }
 
 /// Sends a message back for redelivery after a delay level. Level 0 backs off by the redelivery count, and -1 moves the

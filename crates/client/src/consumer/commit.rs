@@ -75,7 +75,7 @@ impl Shared {
     pub(super) fn master_or_slave(&self, queue: &MessageQueue) -> Result<(i64, String)> {
         let no_route = || Error::new(ErrorKind::NoRoute, format!("no broker is available for {queue}"));
         let route = self.client.known_route(&queue.topic).ok_or_else(no_route)?;
-        let (id, address) = route.member(&queue.broker_name, MASTER_ID).ok_or_else(no_route)?;
+        let (id, address) = route.member_for(queue, MASTER_ID).ok_or_else(no_route)?;
         Ok((id, address.to_owned()))
     }
 }

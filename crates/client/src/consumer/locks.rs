@@ -22,6 +22,8 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
 /// The delay after a failed renewal. The next attempt still falls within the 30 s for which a lock is trusted.
 const RETRY_PAUSE: Duration = Duration::from_secs(4);
 
+type Queues = BTreeSet<MessageQueue>;
+
 impl Shared {
     /// Whether queues have to be locked.
     pub(super) fn needs_locks(&self) -> bool {
@@ -31,7 +33,7 @@ impl Shared {
     /// Tries to lock queues and returns those that were locked. Failed requests are logged.
     pub(super) async fn lock(&self, queues: &[MessageQueue]) -> BTreeSet<MessageQueue> {
         let mut locked = BTreeSet::new();
-        for (broker, outcome) in self.lock_by_broker(queues).await {
+        for (broker, _, outcome) in self.lock_by_broker(queues).await {
             match outcome {
                 Ok(queues) => locked.extend(queues),
                 Err(error) => tracing::warn!(group = self.settings.group, broker, %error, "cannot lock queues"),
@@ -40,15 +42,17 @@ impl Shared {
         locked
     }
 
-    async fn lock_by_broker<'q>(&self, queues: &'q [MessageQueue]) -> Vec<(&'q str, Result<BTreeSet<MessageQueue>>)> {
-        let calls = by_broker(queues).into_iter().map(async |(broker, queues)| {
+    /// Returns each broker's name, the queues that were requested from it, and those that it granted.
+    async fn lock_by_broker(&self, queues: &[MessageQueue]) -> Vec<(String, Queues, Result<Queues>)> {
+        let calls = self.by_broker(queues).into_iter().map(async |(broker, queues)| {
             let body = LockBatchRequestBody {
                 client_id: self.client.id().to_owned(),
                 consumer_group: self.settings.group.clone(),
                 mq_set: queues,
                 only_this_broker: false,
             };
-            (broker, self.lock_at(broker, &body).await)
+            let outcome = self.lock_at(&broker, &body).await;
+            (broker, body.mq_set, outcome)
         });
         join_all(calls).await
     }
@@ -64,14 +68,14 @@ impl Shared {
     /// Releases locks. If a broker is unreachable, its locks expire.
     pub(super) async fn unlock(&self, queues: &[MessageQueue]) {
         let _renewing = self.renewing.lock().await;
-        let calls = by_broker(queues).into_iter().map(async |(broker, queues)| {
+        let calls = self.by_broker(queues).into_iter().map(async |(broker, queues)| {
             let body = UnlockBatchRequestBody {
                 client_id: self.client.id().to_owned(),
                 consumer_group: self.settings.group.clone(),
                 mq_set: queues,
                 only_this_broker: false,
             };
-            let address = self.master_of(body.mq_set.first(), broker)?;
+            let address = self.master_of(body.mq_set.first(), &broker)?;
             let request = Request::new(RequestCode::UNLOCK_BATCH_MQ).body(to_json(&body)?);
             self.client.call(&address, request).await
         });
@@ -91,9 +95,9 @@ impl Shared {
         let names: Vec<MessageQueue> = queues.iter().map(|queue| queue.queue.clone()).collect();
         let mut lost = Vec::new();
         let outcomes = self.lock_by_broker(&names).await;
-        let complete = outcomes.iter().all(|(_, outcome)| outcome.is_ok());
-        for (broker, outcome) in outcomes {
-            let of_broker = queues.iter().filter(|queue| queue.queue.broker_name == *broker);
+        let complete = outcomes.iter().all(|(_, _, outcome)| outcome.is_ok());
+        for (broker, requested, outcome) in outcomes {
+            let of_broker = queues.iter().filter(|queue| requested.contains(&queue.queue));
             match outcome {
                 Ok(locked) => of_broker.for_each(|queue| match locked.contains(&queue.queue) && queue.is_locked() {
                     true => queue.set_locked(),
@@ -115,6 +119,17 @@ impl Shared {
         complete
     }
 
+    /// Groups queues by the name of the broker that serves them.
+    fn by_broker(&self, queues: &[MessageQueue]) -> BTreeMap<String, Queues> {
+        let mut by_broker: BTreeMap<String, Queues> = BTreeMap::new();
+        for queue in queues {
+            let route = self.client.known_route(&queue.topic);
+            let broker = route.as_ref().and_then(|route| route.broker_of(queue)).unwrap_or(&queue.broker_name);
+            by_broker.entry(broker.to_owned()).or_default().insert(queue.clone());
+        }
+        by_broker
+    }
+
     /// The address of the master of a broker group.
     pub(super) fn master_of(&self, queue: Option<&MessageQueue>, broker: &str) -> Result<String> {
         let no_route = || Error::new(crate::error::ErrorKind::NoRoute, format!("{broker} has no master"));
@@ -133,14 +148,6 @@ pub(super) async fn renewal_loop(shared: Arc<Shared>) {
         }
         pause = if shared.renew_locks().await { RENEWAL_INTERVAL } else { RETRY_PAUSE };
     }
-}
-
-fn by_broker(queues: &[MessageQueue]) -> BTreeMap<&str, BTreeSet<MessageQueue>> {
-    let mut by_broker: BTreeMap<&str, BTreeSet<MessageQueue>> = BTreeMap::new();
-    for queue in queues {
-        by_broker.entry(&queue.broker_name).or_default().insert(queue.clone());
-    }
-    by_broker
 }
 
 fn to_json(body: &impl serde::Serialize) -> Result<Vec<u8>> {

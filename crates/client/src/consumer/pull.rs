@@ -86,7 +86,7 @@ impl Puller {
         let queue = &self.queue.queue;
         let no_route = || Error::new(ErrorKind::NoRoute, format!("no broker is available for {queue}"));
         let route = client.known_route(&queue.topic).ok_or_else(no_route)?;
-        let (broker_id, address) = route.member(&queue.broker_name, self.broker_id).ok_or_else(no_route)?;
+        let (broker_id, address) = route.member_for(queue, self.broker_id).ok_or_else(no_route)?;
         // Manually assigned queues have no subscription at the broker, so each pull carries the filter.
         let (subscription, own) = match (subscriptions.get(&queue.topic), &self.shared.sink) {
             (Some(subscription), _) => (subscription, None),
@@ -171,7 +171,9 @@ impl Puller {
                 }
             }
             // A master that has been demoted to a slave responds with SYSTEM_BUSY.
-            None | Some(ResponseCode::SYSTEM_BUSY) => self.shared.client.suspect_route(&self.queue.queue.topic),
+            None | Some(ResponseCode::SYSTEM_BUSY | ResponseCode::NOT_LEADER_FOR_QUEUE) => {
+                self.shared.client.suspect_route(&self.queue.queue.topic);
+            }
             Some(_) => {}
         }
         // The failed broker may be the slave that the master suggested.

@@ -85,7 +85,7 @@ impl Shared {
         // Skip hung brokers. Waiting for one would delay the other brokers' queues for every topic.
         let wanted = new.len();
         new.retain(|queue| {
-            !route.member(&queue.broker_name, MASTER_ID).is_some_and(|(_, address)| self.client.is_hung(address))
+            !route.member_for(queue, MASTER_ID).is_some_and(|(_, address)| self.client.is_hung(address))
         });
         complete &= new.len() == wanted;
         if self.needs_locks() && !new.is_empty() {
@@ -232,7 +232,7 @@ impl Shared {
     /// The start offset of a queue: the group's committed offset, or else the configured position.
     async fn first_offset(&self, route: &Route, queue: &MessageQueue) -> Result<i64> {
         let no_route = || Error::new(ErrorKind::NoRoute, format!("no broker is available for {queue}"));
-        let (_, address) = route.member(&queue.broker_name, MASTER_ID).ok_or_else(no_route)?;
+        let (_, address) = route.member_for(queue, MASTER_ID).ok_or_else(no_route)?;
         let group = &self.settings.group;
         let stored = match &self.local_offsets {
             Some(local) => local.get(queue),

@@ -59,15 +59,18 @@ const FULL_PAUSE_MAX: Duration = Duration::from_millis(64);
 /// Whether a failed send may be retried.
 fn may_retry(error: &Error) -> bool {
     match error.code() {
-        Some(code) => RETRY_CODES.contains(&code),
+        Some(code) => RETRY_CODES.contains(&code) || code == ResponseCode::NOT_LEADER_FOR_QUEUE,
         None => matches!(error.kind(), ErrorKind::Unreachable | ErrorKind::Busy | ErrorKind::Timeout),
     }
 }
 
-/// Whether the broker group may have a new master. RocketMQ slaves respond with SYSTEM_BUSY.
+/// Whether the broker group may have a new master, or a logical queue a new leader. RocketMQ slaves respond with SYSTEM_BUSY.
 fn may_have_moved(error: &Error) -> bool {
     match error.code() {
-        Some(code) => matches!(code, ResponseCode::SERVICE_NOT_AVAILABLE | ResponseCode::SYSTEM_BUSY),
+        Some(code) => matches!(
+            code,
+            ResponseCode::SERVICE_NOT_AVAILABLE | ResponseCode::SYSTEM_BUSY | ResponseCode::NOT_LEADER_FOR_QUEUE
+        ),
         None => matches!(error.kind(), ErrorKind::Unreachable | ErrorKind::Timeout),
     }
 }
@@ -171,7 +174,10 @@ impl Shared {
         if let Some(known) = route.publish.iter().find(is_it) {
             return Ok(known.clone());
         }
-        let address = route.master(&queue.broker_name).map(|address| self.client.send_address(address));
+        let address = route
+            .broker_of(&queue)
+            .and_then(|broker| route.master(broker))
+            .map(|address| self.client.send_address(address));
         let Some(address) = address else {
             let text =
                 format!("The broker[{}] not exist, or has no master for topic {}", queue.broker_name, queue.topic);
@@ -472,8 +478,8 @@ impl Delivery {
             let same_group = self.queue_in_same_group(error.as_ref()).await;
             if let Some(error) = error {
                 tracing::debug!(%error, topic = self.outgoing.topic, "retrying the send");
-                if error.kind() == ErrorKind::Unreachable && same_group.is_none() && !self.wait_for_same_broker().await
-                {
+                let needs_route = matches!(error.kind(), ErrorKind::Unreachable | ErrorKind::NoRoute);
+                if needs_route && same_group.is_none() && !self.wait_for_same_broker().await {
                     let outcome = Err(self.failure(error));
                     return self.end(outcome);
                 }
@@ -590,10 +596,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_java_retry_codes_are_retried() {
+    fn only_the_java_retry_codes_and_moved_queues_are_retried() {
         for code in 0..3000 {
             let error = Error::from_response(code, None, "b:1");
-            assert_eq!(may_retry(&error), [17, 14, 1, 2, 16, 204, 205, 1500].contains(&code), "{code}");
+            assert_eq!(may_retry(&error), [17, 14, 1, 2, 16, 204, 205, 501, 1500].contains(&code), "{code}");
         }
         assert!(may_retry(&Error::new(ErrorKind::Unreachable, "")));
         assert!(!may_retry(&Error::new(ErrorKind::TooLarge, "")));

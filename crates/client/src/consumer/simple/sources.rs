@@ -92,8 +92,7 @@ impl Sources {
 
     /// Makes the readable brokers of a route the sources of its topic.
     pub(super) fn follow(&mut self, topic: &str, route: &Route, starts_at_first: bool) {
-        let mut names: Vec<&str> = route.subscribe.iter().map(|queue| queue.broker_name.as_str()).collect();
-        names.dedup();
+        let names: Vec<&str> = route.readable.iter().map(String::as_str).collect();
         self.entries.retain(|Entry { source, .. }| source.topic != topic || names.contains(&&*source.broker_name));
         for name in names {
             if self.entries.iter().any(|Entry { source, .. }| source.topic == topic && source.broker_name == name) {
