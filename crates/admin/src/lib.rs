@@ -19,6 +19,7 @@ pub mod connect;
 mod failure;
 mod output;
 mod session;
+mod static_topic;
 
 // Compiled with the crate, because it generates command lines from the private declarations.
 #[cfg(test)]

@@ -85,7 +85,9 @@ mod tests {
     fn unsupported_commands_are_listed_with_their_reasons() {
         let listed = absent_commands();
         assert!(
-            listed.contains("| addBroker removeBroker | RaptorMQ does not have broker containers yet |\n"),
+            listed.contains(
+                "| addBroker removeBroker | RaptorMQ needs no broker container: run one process for each broker |\n"
+            ),
             "{listed}"
         );
         let names = listed.lines().skip(2).flat_map(|row| row.split('|').nth(1).unwrap().split_whitespace());

@@ -6,5 +6,6 @@ pub(crate) mod consumers;
 pub(crate) mod lag;
 pub(crate) mod messages;
 pub(crate) mod settings;
+pub(crate) mod static_topics;
 pub(crate) mod targets;
 pub(crate) mod traffic;

@@ -22,6 +22,7 @@ mod print_messages;
 mod progress;
 mod role;
 mod send;
+mod static_topic;
 mod stats;
 mod timer;
 mod topic;
@@ -108,8 +109,8 @@ const COMMANDS: &[Command] = &[
     message::QUEUE,
     send::SEND,
     print_messages::CONSUME,
-    unsupported::UPDATE_STATIC_TOPIC,
-    unsupported::REMAPPING_STATIC_TOPIC,
+    static_topic::UPDATE,
+    static_topic::REMAP,
     export::METADATA,
     export::CONFIGS,
     export::METRICS,

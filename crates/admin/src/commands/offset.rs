@@ -8,6 +8,7 @@ use raptormq_protocol::header::ResetOffsetRequestHeader;
 use raptormq_protocol::names::retry_topic;
 use raptormq_protocol::route::TopicRouteData;
 
+use crate::cluster::static_topics::Progress;
 use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
@@ -272,7 +273,8 @@ async fn clone(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     if source == target {
         return Err(Failure::argument(format!("-s and -d both name the group {source}: nothing to copy")));
     }
-    let stats = session.admin.group_progress(source).await?;
+    let Progress { stats, logical } =
+        Progress::of(session, source, session.admin.group_progress(source).await?).await?;
     let route = session.admin.topic_route(topic).await?;
     let brokers: BTreeMap<&str, &str> = targets::brokers(&route).into_iter().collect();
     // The retry topic belongs to the source group only.
@@ -283,11 +285,9 @@ async fn clone(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     }
     let mut is_copied = false;
     for (queue, offset) in offsets {
-        let Some(address) = brokers.get(queue.broker_name.as_str()) else {
-            let text = format!(
-                "broker {} is not in the route of {topic}: the offset of {queue} was not copied",
-                queue.broker_name
-            );
+        let broker = logical.get(queue).map_or(&queue.broker_name, |logical| &logical.leader);
+        let Some(address) = brokers.get(broker.as_str()) else {
+            let text = format!("broker {broker} is not in the route of {topic}: the offset of {queue} was not copied");
             session.report_failure(&Failure::argument(text));
             continue;
         };

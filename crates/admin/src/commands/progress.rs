@@ -12,9 +12,10 @@ use raptormq_protocol::names::group_of_retry_topic;
 
 use crate::cluster::consumers;
 use crate::cluster::lag;
+use crate::cluster::static_topics::Progress;
 use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
-use crate::failure::{Failure, Result};
+use crate::failure::Result;
 use crate::output::text::{self, truncate};
 use crate::session::{CONCURRENT_QUERIES_MAX, Session, line, record};
 
@@ -47,6 +48,8 @@ async fn one_group(session: &Session<'_>, arguments: &Arguments, group: &str) ->
         },
         None => session.admin.counting_unacked().group_progress(group).await?,
     };
+    let progress = Progress::of(session, group, stats).await?;
+    let stats = &progress.stats;
     if stats.offset_table.is_empty() && arguments.get("t").is_none() {
         // The broker has no offsets. The group may still be online: broadcasting consumers store them locally.
         let address = session.admin.broker_of_group(group).await?;
@@ -71,7 +74,8 @@ async fn one_group(session: &Session<'_>, arguments: &Arguments, group: &str) ->
     );
     let (mut diff_total, mut inflight_total) = (0, 0);
     for (queue, offset) in &stats.offset_table {
-        let (diff, inflight) = (lag::diff(offset), lag::in_flight(offset));
+        let diff = progress.lag(queue, offset);
+        let inflight = lag::in_flight(offset).min(diff);
         (diff_total, inflight_total) = (diff_total + diff, inflight_total + inflight);
         let last_time = match offset.last_timestamp {
             0 => "N/A".to_owned(),
@@ -168,7 +172,8 @@ async fn all_groups(session: &Session<'_>, arguments: &Arguments) -> Result<()> 
                 None => session.admin.counting_unacked().group_progress(group).await,
             };
             // Keep only the totals, since there may be many queues.
-            let stats = stats.map(|stats| (stats.consume_tps, Some(lag::total_diff(&stats)))).map_err(Failure::from);
+            let progress = async { Progress::of(session, group, stats?).await }.await;
+            let stats = progress.map(|progress| (progress.stats.consume_tps, Some(progress.total_lag())));
             (group, stats, members_of(session, group).await)
         }
     });

@@ -14,6 +14,7 @@ use raptormq_protocol::route::TopicRouteData;
 
 use crate::cluster::consumers;
 use crate::cluster::lag;
+use crate::cluster::static_topics::{self, Progress};
 use crate::cluster::targets::{self, MASTER_ID};
 use crate::cluster::traffic::{self, GET_NUMS, PUT_NUMS};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
@@ -135,7 +136,12 @@ async fn line_of<'t>(session: &Session<'_>, part: Result<Part<'t>>) -> Result<Li
                 .topic_progress(group, topic.name, &topic.route)
                 .await
                 .map_err(Failure::from);
-            let lag = stats.map(|stats| lag::total_diff(&stats));
+            let lag = match stats {
+                Ok(stats) if static_topics::is_static(&topic.route) => {
+                    Progress::of(session, group, stats).await.map(|progress| progress.total_lag())
+                }
+                stats => stats.map(|stats| lag::total_diff(&stats)),
+            };
             Some(Consumed { group: number, received, lag })
         }
         None => None,

@@ -10,6 +10,7 @@ use raptormq_protocol::names::is_group_topic;
 use raptormq_protocol::route::{ClusterInfo, TopicRouteData};
 
 use crate::cluster::settings;
+use crate::cluster::static_topics;
 use crate::cluster::targets::{self, MASTER_ID};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
@@ -128,6 +129,10 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         ..TopicConfig::default()
     };
     let (name, queues) = (&topic.topic_name, topic.write_queue_nums);
+    // With -b there may be no name server, so a failed lookup is no error.
+    if let Some(route) = session.admin.topic_route(name).await.ok().filter(static_topics::is_static) {
+        return update_static(session, arguments, topic, &route).await;
+    }
     if let Some(address) = arguments.get("b") {
         targets::check_master(session, address).await?;
         put(session, address, &topic).await?;
@@ -158,6 +163,37 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     line!(session, "{}", text::topic(&topic));
     if let Some(warning) = settings::unread_queues(&topic) {
         session.report(&warning);
+    }
+    Ok(())
+}
+
+/// Changes the permission and attributes of a static topic. Its mapping determines the number of queues.
+async fn update_static(
+    session: &Session<'_>,
+    arguments: &Arguments,
+    topic: TopicConfig,
+    route: &TopicRouteData,
+) -> Result<()> {
+    let name = &topic.topic_name;
+    if arguments.has("r") || arguments.has("w") || topic.order {
+        return Err(Failure::argument(format!(
+            "{name} is a static topic, to which -r, -w and -o do not apply; updateStaticTopic adds queues"
+        )));
+    }
+    let masters = match arguments.get("b") {
+        Some(address) => [address.to_owned()].into(),
+        None => targets::masters(session, arguments.require("c")?).await?,
+    };
+    for address in masters {
+        let Some(TopicConfig { read_queue_nums, write_queue_nums, .. }) =
+            topic_at(session, route, name, &address).await?
+        else {
+            let text = format!("{address} is not a master of static topic {name}; remappingStaticTopic adds brokers");
+            session.report_failure(&Failure::argument(text));
+            continue;
+        };
+        put(session, &address, &TopicConfig { read_queue_nums, write_queue_nums, ..topic.clone() }).await?;
+        line!(session, "create topic to {address} success.");
     }
     Ok(())
 }
@@ -211,6 +247,9 @@ async fn delete(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let route = session.admin.topic_route(topic).await?;
     if route.broker_datas.iter().all(|group| group.cluster != cluster) {
         return Err(Failure::argument(format!("topic {topic} is not in cluster {cluster}; see topicClusterList")));
+    }
+    if static_topics::is_static(&route) && route.broker_datas.iter().any(|group| group.cluster != cluster) {
+        session.report(&format!("static topic {topic} is also in other clusters, and is incomplete without this one"));
     }
     for address in masters {
         let work = session.admin.delete_topic_in_broker(&address, topic);
@@ -370,6 +409,9 @@ async fn status(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     }
     if let Some(error) = without.filter(|_| all.offset_table.is_empty()) {
         return Err(error.into());
+    }
+    if let Some(layout) = static_topics::layout(session, topic, &route).await? {
+        static_topics::add_logical_offsets(&layout, &mut all);
     }
     line!(
         session,

@@ -11,7 +11,7 @@ pub(crate) const ADD_BROKER: Command = Command {
         Opt::value("c", "brokerContainerAddr", "The container, host:port").required(),
         Opt::path("b", "brokerConfigPath", "Configuration files of brokers").required(),
     ],
-    run: Run::Unsupported("RaptorMQ does not have broker containers yet"),
+    run: Run::Unsupported("RaptorMQ needs no broker container: run one process for each broker"),
 };
 
 pub(crate) const REMOVE_BROKER: Command = Command {
@@ -22,36 +22,7 @@ pub(crate) const REMOVE_BROKER: Command = Command {
         Opt::value("c", "brokerContainerAddr", "The container, host:port").required(),
         Opt::value("b", "brokerIdentity", "The broker: cluster:name:id").required(),
     ],
-    run: Run::Unsupported("RaptorMQ does not have broker containers yet"),
-};
-
-pub(crate) const UPDATE_STATIC_TOPIC: Command = Command {
-    name: "updateStaticTopic",
-    about: "Create a static topic, whose queue ids stay the same when queues move between brokers",
-    kind: Kind::Changes,
-    options: &[
-        Opt::value("c", "clusters", "Clusters, comma-separated").one_of(),
-        Opt::value("b", "brokers", "Names of brokers, comma-separated").one_of(),
-        Opt::value("t", "topic", "Name of the topic").required(),
-        Opt::value("qn", "totalQueueNum", "Total number of queues").required(),
-        Opt::path("mf", "mapFile", "File that maps queues to brokers"),
-        Opt::value("fr", "forceReplace", "Whether to replace the existing mapping, true or false"),
-    ],
-    run: Run::Unsupported("RaptorMQ does not have static topics yet"),
-};
-
-pub(crate) const REMAPPING_STATIC_TOPIC: Command = Command {
-    name: "remappingStaticTopic",
-    about: "Move the queues of a static topic to other brokers",
-    kind: Kind::Changes,
-    options: &[
-        Opt::value("c", "clusters", "Clusters, comma-separated").one_of(),
-        Opt::value("b", "brokers", "Names of brokers, comma-separated").one_of(),
-        Opt::value("t", "topic", "Name of the topic").required(),
-        Opt::path("mf", "mapFile", "File that maps queues to brokers"),
-        Opt::value("fr", "forceReplace", "Whether to replace the existing mapping, true or false"),
-    ],
-    run: Run::Unsupported("RaptorMQ does not have static topics yet"),
+    run: Run::Unsupported("RaptorMQ needs no broker container: run one process for each broker"),
 };
 
 pub(crate) const EXPORT_METADATA_IN_ROCKS_DB: Command = Command {

@@ -7,4 +7,5 @@ mod effects;
 mod queries;
 mod scripts;
 mod snapshots;
+mod static_topics;
 mod users;

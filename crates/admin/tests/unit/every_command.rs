@@ -49,6 +49,7 @@ const MAY_BE_NEW: &[(&str, &str)] = &[
     ("queryMsgByUniqueKey", "g"),
     // These commands create it.
     ("updateTopic", "t"),
+    ("updateStaticTopic", "t"),
     ("updateSubGroup", "g"),
     ("cloneGroupOffset", "d"),
     // Brokers create a topic on the first send.
@@ -171,8 +172,8 @@ fn entity(option: &Known) -> Entity {
         "group" | "groupName" | "consumerGroup" | "producerGroup" | "srcGroup" | "destGroup" | "consumer" => {
             Entity::Group
         }
-        "cluster" | "clusterName" => Entity::Cluster,
-        "brokerName" | "broker" => Entity::Broker,
+        "cluster" | "clusterName" | "clusters" => Entity::Cluster,
+        "brokerName" | "broker" | "brokers" => Entity::Broker,
         _ => Entity::Nothing,
     }
 }
@@ -202,6 +203,7 @@ impl Fixture {
             (Entity::Address, "controllerAddress") => self.controller.as_str(),
             (Entity::Address, _) => &self.broker,
             (Entity::Topic, "parentTopic") => "Chats",
+            (Entity::Topic, _) if command.name.contains("Static") => "Ledger",
             (Entity::Topic, _) => "Orders",
             (Entity::Group, _) if command.name.contains("Lite") => "chatters",
             (Entity::Group, "destGroup") => "heirs",
@@ -510,6 +512,7 @@ fn state(fixture: &Fixture) -> Vec<String> {
     [
         "topicList",
         "topicRoute -t Orders",
+        "topicRoute -t Ledger",
         "topicStatus -t Orders",
         "updateOrderConf -t Orders -m get",
         // This fails if the key has been deleted.
@@ -621,6 +624,7 @@ fn with_cluster(test: impl FnOnce(&Fixture)) {
         call(["getControllerMetaData", "-a", &fixture.controller].map(str::to_owned).into()).out.contains("Id\tn0")
     });
     fixture.prepare("updateTopic -c DefaultCluster -t Orders -r 1 -w 1");
+    fixture.prepare("updateStaticTopic -c DefaultCluster -t Ledger -qn 1");
     fixture.prepare("updateSubGroup -c DefaultCluster -g readers");
     fixture.prepare("updateTopic -c DefaultCluster -t Chats -r 1 -w 1 -a +message.type=LITE");
     fixture.prepare("updateSubGroup -c DefaultCluster -g chatters --attributes +lite.bind.topic=Chats");
