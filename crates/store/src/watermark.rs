@@ -102,7 +102,8 @@ impl Watermark {
     }
 
     fn poll_reached(&self, offset: i64, number: &mut Option<u64>, context: &Context<'_>) -> Poll<Result<(), Stopped>> {
-        let now = || match self.value() >= offset {
+        // With a weaker ordering, arm64 may load the value before it has stored `waiting` below, and miss an advance.
+        let now = || match self.value.load(Ordering::SeqCst) >= offset {
             true => Some(Ok(())),
             false => self.stopped.load(Ordering::SeqCst).then_some(Err(Stopped)),
         };
