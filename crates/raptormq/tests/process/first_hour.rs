@@ -74,11 +74,11 @@ fn a_failed_start_names_the_line_or_the_port() {
 
 #[test]
 fn a_signal_interrupts_a_slow_start() {
-    use rustix::fs::{CWD, FileType, Mode, OFlags};
+    use rustix::fs::{Mode, OFlags};
     let home = tempfile::tempdir().unwrap();
     // It reads its certificate from a pipe, into which nothing is written.
     let pipe = home.path().join("pipe");
-    rustix::fs::mknodat(CWD, &pipe, FileType::Fifo, Mode::RWXU, 0).unwrap();
+    assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     let (mut command, _) = broker(home.path(), "tls.server.certPath=~/pipe\ntls.server.keyPath=~/pipe");
     let starting = Process::start(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
     let _open =
