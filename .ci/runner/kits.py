@@ -154,6 +154,18 @@ S3_RECIPES: Recipes = {
         mv "$1/mamba/env/bin/minio" "$1"; rm -r "$1/mamba" """,
     ),
 }
+# Only the jobs of other platforms need these. The arm64 standard library is built from rust-src.
+CROSS_RECIPES: Recipes = {
+    "cross-rust": (
+        [],
+        """thrice micromamba create -q -y --no-deps -r "$1/mamba" -p "$1/env" --override-channels -c conda-forge \\
+          {rust,rust-src,rust-std-x86_64-unknown-linux-gnu,rust-std-aarch64-apple-darwin}=1.96.0
+        rm -r "$1/mamba"
+        debian() { DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \\
+          qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross; }
+        debian || { thrice apt-get update -qq; thrice debian; }""",
+    ),
+}
 
 
 def install(logs: Path, recipes: Recipes = RECIPES) -> None:

@@ -1,0 +1,63 @@
+"""Other platforms, from x86-64 Linux: a type check for macOS, and arm64 binaries under qemu-user."""
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+from runner import CACHE, ROOT, TARGET, Word, kits, libtest
+from runner.job import Job
+from runner.result import Failure
+
+pytestmark = pytest.mark.job(cores=2, minutes=15, needs=["platforms_kit"], on_request=True)
+
+MACOS, ARM64 = "aarch64-apple-darwin", "aarch64-unknown-linux-gnu"
+TOOLCHAIN = CACHE / "cross-rust/env"
+CARGO = TOOLCHAIN / "bin/cargo"
+BUILD: dict[str, Word] = {
+    "RUSTC": TOOLCHAIN / "bin/rustc",
+    "CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER": "cc",
+    "CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER": "aarch64-linux-gnu-gcc",
+}
+# The standard library is built from source, which is unstable. The binary and the tests share their dependencies.
+ARM64_BUILD: dict[str, Word] = BUILD | {
+    "CARGO_TARGET_DIR": TARGET / "arm64",
+    "RUSTC_BOOTSTRAP": 1,
+    "CARGO_UNSTABLE_FEATURE_UNIFICATION": "true",
+    "CARGO_RESOLVER_FEATURE_UNIFICATION": "workspace",
+}
+ARM64_OPTIONS = ["-Zbuild-std", "--locked", "--target", ARM64]
+# The core of Graviton 2 and Ampere Altra. The features of qemu's default processor are much slower to emulate.
+QEMU = ["qemu-aarch64", "-L", "/usr/aarch64-linux-gnu", "-cpu", "neoverse-n1"]
+# Too slow under emulation: hundreds of thousands of crash images, and an index file of 400 MB in a simulated disk.
+SKIPPED = ["crash::", "keys_are_put_in_while_the_disk_hangs_in_making_a_file"]
+
+
+@pytest.mark.job(cores=0.5, minutes=20, needs=[])
+def test_platforms_kit(job: Job) -> None:
+    kits.install(job.directory, kits.CROSS_RECIPES)
+    # Jobs have no network, and other platforms have other dependencies.
+    for project in [ROOT, TOOLCHAIN / "lib/rustlib/src/rust/library"]:
+        fetch: list[str | Path] = ["env", "RUSTC_BOOTSTRAP=1", f"RUSTC={BUILD['RUSTC']}", CARGO, "fetch", "--quiet", "--locked"]
+        subprocess.run([*fetch, "--manifest-path", project / "Cargo.toml"], check=True)
+    job.result.passed += 1
+
+
+def test_macos(job: Job) -> None:
+    """Checks all Rust code. The build scripts of C libraries need Apple's SDK, so they are replaced by empty results."""
+    metadata = job.run("metadata", CARGO, "metadata", "--quiet", "--format-version=1", "--filter-platform", MACOS, **BUILD)
+    libraries = [package["links"] for package in json.loads(metadata.output)["packages"] if package["links"]]
+    overrides = [f"--config=target.{MACOS}.{library}.rustc-link-lib=[]" for library in libraries]
+    command = ["check", "--locked", "--workspace", "--all-targets", "--keep-going", "--target", MACOS, *overrides]
+    check = job.run("check", CARGO, *command, **BUILD, CARGO_TARGET_DIR=TARGET / "macos")
+    job.check(check.status == 0 and "\nwarning: " not in check.output, Failure(check.ending()))
+
+
+def test_arm64(job: Job) -> None:
+    build = job.run("build", CARGO, "build", *ARM64_OPTIONS, "-p", "raptormq", **ARM64_BUILD)
+    assert build.status == 0, build.ending()
+    job.succeeds(job.start("quickstart", *QEMU, TARGET / "arm64" / ARM64 / "debug/raptormq", "quickstart"))
+    tests = ["test", *ARM64_OPTIONS, "--no-fail-fast", "-p", "raptormq-store", "--tests", "--"]
+    runner = {"CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER": " ".join(QEMU)}
+    libtest.count(job, job.start("store", CARGO, *tests, *(f"--skip={name}" for name in SKIPPED), **ARM64_BUILD, **runner))
+    libtest.count(job, job.start("crash", CARGO, *tests, "crash::every_crash_leaves", CRASH_SEED=1, **ARM64_BUILD, **runner))
