@@ -114,6 +114,12 @@ impl Candidates {
     /// Withdraws the duplicates from `staging`, calls `append`, and remembers the sends that it has stored.
     #[inline(never)]
     pub(crate) fn append(&mut self, dedup: &Dedup, staging: &mut Staging, append: impl FnOnce(&mut Staging)) {
+        // An append without a record would move the checkpoint's timestamp past that of the last message.
+        let append = |staging: &mut Staging| {
+            if !staging.is_all_withdrawn() {
+                append(staging);
+            }
+        };
         // Taken first, so that a panic leaves nothing behind for the next turn.
         let (mut runs, mut sends) = (std::mem::take(&mut self.runs), std::mem::take(&mut self.sends));
         let term = dedup.core.role.as_master(|term| term);

@@ -336,6 +336,11 @@ impl Staging {
         self.puts[slot.0].queue = Arc::new(nowhere);
     }
 
+    /// Whether every put was [withdrawn](Staging::withdraw).
+    pub fn is_all_withdrawn(&self) -> bool {
+        (0..self.puts.len()).all(|position| self.is_withdrawn(Slot(position)))
+    }
+
     /// Whether a put was [withdrawn](Staging::withdraw).
     pub fn is_withdrawn(&self, slot: Slot) -> bool {
         self.puts[slot.0].queue.topic.is_empty()
