@@ -17,6 +17,8 @@ QUEUES, BATCH, BODY = 4, 32, b"x" * 1024
 TIMEOUT_S = 120
 # Sends to this topic go to its lite topics in turn.
 LITE_PARENT, LITE_TOPICS = "LiteTest", 1024
+# A topic with a deduplication window.
+DEDUP_TOPIC = "OnceTest"
 # The default of haTransferBatchSize.
 COPIED_BYTES = 32768
 
@@ -50,8 +52,12 @@ def send(topic: str, queue: int, is_binary: bool = False) -> bytes:
 
 
 def create_lite_parent() -> bytes:
-    fields = {"topic": LITE_PARENT, "defaultTopic": "TBW102", "readQueueNums": QUEUES, "writeQueueNums": QUEUES, "perm": 6}
-    return request(CREATE_TOPIC, fields | {"topicFilterType": "SINGLE_TAG", "order": "false", "attributes": "+message.type=LITE"})
+    return create_topic(LITE_PARENT, "+message.type=LITE")
+
+
+def create_topic(topic: str, attributes: str) -> bytes:
+    fields = {"topic": topic, "defaultTopic": "TBW102", "readQueueNums": QUEUES, "writeQueueNums": QUEUES, "perm": 6}
+    return request(CREATE_TOPIC, fields | {"topicFilterType": "SINGLE_TAG", "order": "false", "attributes": attributes})
 
 
 def pull(topic: str, queue: int, offset: int, hold_ms: int = 0) -> bytes:
