@@ -28,8 +28,6 @@ PROXY_PROM = {"metricsExporterType": "PROM", "metricsPromExporterPort": 5560}
 RECORDED = {"metricsLabel": "zone:a", "transactionTimeOut": 3_600_000}
 # Series of Java's page that ours need not have; docs/operating/metrics.md says why.
 ABSENT = [
-    r"^rocketmq_rpc_latency",
-    r'^rocketmq_message_size_bucket.*le="\d',
     r'^rocketmq_\w+_out_total.*is_system="true"',
     r'message_type="(fifo|delay)".*topic="(Fifo|Delayed)"',
     r"^rocketmq_pop_revive_(lag|latency).*queue_id=\"[1-7]",
@@ -41,8 +39,12 @@ RETRY_BYTES, ORIGIN_GROUP = r'^rocketmq_throughput_out_total.*is_retry="true".*t
 # Series whose values depend on neither time nor machine.
 EXACT = (
     r'^rocketmq_(\w+_(total|messages)\{.*topic="(Orders|Payments|Timed|Jobs)"'
-    r"|\w+_connections|broker_permission|consumer_group_number|\w+_(time|latency)_milliseconds_count)"
+    r"|\w+_connections|broker_permission|consumer_group_number|\w+_(time|latency)_milliseconds_count|message_size_bucket.*topic=.Orders)"
 )
+# The player repeats these requests while it waits.
+REPEATED = r'request_code="heart_beat"|response_code="polling_timeout"'
+# RocketMQ counts the recording's batch of two small messages as one observation.
+BATCH_SIZES = r'^rocketmq_message_size_bucket.*topic="Orders"'
 # promtool's complaints about the names that we inherit from RocketMQ and its exporter.
 INHERITED = r'^rocketmq_\w+ .*(base unit "seconds"|camelCase|should not have "_(total|count)" suffix)'
 
@@ -77,7 +79,7 @@ def declared(page):
     """The name of each TYPE line, its type, and the unit that the samples append to that name."""
     page = re.sub(r"# HELP.*\n", "", page)
     found = re.findall(r"# TYPE (rocketmq_\w+) (\w+)\n\1_?(bytes|seconds|milliseconds|)", page)
-    return {row for row in found if row[0] != "rocketmq_rpc_latency"}
+    return set(found)
 
 
 def differences_from_java(page):
@@ -86,7 +88,9 @@ def differences_from_java(page):
         if any(re.search(pattern, series) for pattern in ABSENT):
             continue
         expected = value + len(ORIGIN_GROUP) if re.search(RETRY_BYTES, series) else value
-        if series not in ours or (re.search(EXACT, series) and ours[series] != expected):
+        expected += bool(re.search(BATCH_SIZES, series))
+        is_exact = re.search(EXACT, series) and not re.search(REPEATED, series)
+        if series not in ours or (is_exact and ours[series] != expected):
             problems.append(f"{series} is {ours.get(series)}, expected {expected}")
     types = {(f"{name}_{unit}".rstrip("_"), kind, "") for name, kind, unit in declared(JAVA_PAGE)}
     return problems + sorted((types | NEWER) ^ declared(page))

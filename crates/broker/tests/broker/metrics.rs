@@ -176,6 +176,60 @@ async fn legacy_metrics_include_consumer_statistics_and_escape_client_ids() {
     assert!(!get(&rig, "/metrics/legacy").1.contains("Unsubscribed"));
 }
 
+/// The values of the lines of a histogram that start with `name` and contain all `labels`.
+fn histogram(rig: &Rig, name: &str, labels: &[&str]) -> Vec<f64> {
+    let page = get(rig, "/metrics").1;
+    let lines = page.lines().filter(|line| line.starts_with(name) && labels.iter().all(|label| line.contains(label)));
+    lines.map(|line| line.rsplit(' ').next().unwrap().parse().unwrap()).collect()
+}
+
+#[tokio::test]
+async fn message_sizes_are_counted_in_buckets() {
+    let rig = Rig::with(serve);
+    for bytes in [1, 2000, 2000, 600_000] {
+        assert!(rig.peer().send("T", &"x".repeat(bytes)).await.is_success());
+    }
+    let of_topic = |name| histogram(&rig, name, &[r#"topic="T""#]);
+    assert_eq!(of_topic("rocketmq_message_size_bucket"), [1., 3., 3., 4., 4., 4., 4.]);
+    assert_eq!(of_topic("rocketmq_message_size_sum"), of_topic("rocketmq_throughput_in_total"));
+}
+
+#[tokio::test]
+async fn requests_are_timed_by_code_and_unknown_codes_share_a_series() {
+    let rig = Rig::with(serve);
+    let peer = rig.peer();
+    // The first response is deferred until the topic is persisted, and the second is precomputed.
+    for _ in 0..2 {
+        assert!(peer.send("T", "x").await.is_success());
+    }
+    for code in [9001, 9002, -7] {
+        assert_eq!(peer.call(Request::new(RequestCode(code))).await.code, ResponseCode::REQUEST_CODE_NOT_SUPPORTED);
+    }
+    let pull = [("consumerGroup", "G"), ("topic", "T"), ("queueId", "0"), ("queueOffset", "2"), ("maxMsgNums", "1")];
+    let waits = [("sysFlag", "6"), ("suspendTimeoutMillis", "20"), ("subscription", "*")];
+    let fields = pull.into_iter().chain(waits).chain([("commitOffset", "0"), ("subVersion", "0")]);
+    let pull = fields.fold(Request::new(RequestCode::PULL_MESSAGE), |request, (key, value)| request.field(key, value));
+    assert_eq!(peer.call(pull).await.code, ResponseCode::PULL_NOT_FOUND);
+
+    let count = |labels: &[&str]| histogram(&rig, "rocketmq_rpc_latency_milliseconds_count", labels);
+    assert_eq!(count(&[r#"request_code="send_message"#, r#"response_code="success""#, r#"polling="false""#]), [2.]);
+    assert_eq!(count(&[r#"request_code="other""#, r#"response_code="request_code_not_supported""#]), [3.]);
+    let waited = [r#"request_code="pull_message""#, r#"response_code="pull_not_found""#, r#"polling="true""#];
+    assert_eq!(count(&waited), [1.]);
+    assert!(histogram(&rig, "rocketmq_rpc_latency_milliseconds_sum", &waited)[0] >= 20.);
+}
+
+#[tokio::test]
+async fn the_histograms_can_be_disabled() {
+    let rig = Rig::with(|settings| {
+        serve(settings);
+        (settings.broker.enable_remoting_metrics, settings.broker.enable_request_metrics) = (false, false);
+    });
+    assert!(rig.peer().send("T", "x").await.is_success());
+    let page = get(&rig, "/metrics").1;
+    assert!(page.contains("rocketmq_topic_number") && !page.contains("rpc_latency") && !page.contains("message_size"));
+}
+
 #[tokio::test]
 async fn the_limit_and_the_switches_cut_the_page() {
     let rig = Rig::with(|settings| {
