@@ -28,6 +28,7 @@
 //! | `dedup` | finds repeated sends |
 //! | `deferred` | delay levels, timer messages, transactions |
 //! | `consume` | clients, filters, locks, pulls, long polling |
+//! | `flow_control` | rate limits, and the flow control of cold reads |
 //! | `stats` | counters and their samples |
 //! | `access` | permission checks |
 //! | `tiering` | tiered storage, retention per topic |
@@ -48,6 +49,7 @@ mod core;
 mod dedup;
 mod deferred;
 mod error;
+mod flow_control;
 mod group_state;
 mod handlers;
 mod lite;

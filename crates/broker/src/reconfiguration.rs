@@ -12,6 +12,7 @@ use raptormq_protocol::code::ResponseCode;
 use raptormq_store::StoreOptions;
 
 use crate::base::failure::Failure;
+use crate::base::responses::reject_pending;
 use crate::broker::Broker;
 use crate::cluster::elected::controlled;
 use crate::cluster::ha;
@@ -21,9 +22,10 @@ use crate::options::{self, intervals};
 
 /// Carries out a change and responds to its request.
 pub(crate) fn run(broker: &Broker, change: SettingsChange) {
-    match update(broker, &change.changes) {
+    let changes = (change.changes)(&broker.core.settings());
+    match changes.and_then(|changes| update(broker, &changes)) {
         Ok(remark) => change.responder.respond(ResponseCode::SUCCESS, change.remark.or(remark).as_deref()),
-        Err(failure) => change.reject(&failure),
+        Err(failure) => reject_pending(change.responder, &failure),
     }
 }
 
@@ -91,6 +93,7 @@ fn apply(broker: &Broker, new: BrokerSettings, store: StoreOptions) {
     broker.core.store.set_clean_options(store.clean);
     broker.core.slaves.set_options(ha::options(&new));
     broker.core.store.set_reads_ahead(new.store.data_read_ahead_enable);
+    broker.consumers.flow.apply_settings(&new);
     broker.tiering.apply_settings(&new);
     broker.cluster.registrar.apply_settings(&new);
     if let Some(controlled) = broker.cluster.controlled() {

@@ -15,6 +15,7 @@ const LAYERS: &[&str] = &[
     "tiering",
     "access",
     "stats",
+    "flow_control",
     "consume",
     "deferred",
     "dedup",

@@ -3,6 +3,7 @@
 //! Java: `common/…/common/BrokerConfig.java`, `BrokerIdentity.java`.
 
 use crate::macros::config;
+use crate::rate_limits::{GroupThresholds, RateLimits};
 
 config! {
     /// Broker settings other than storage and networking.
@@ -369,14 +370,14 @@ config! {
         pub subscription_expired_timeout: u64 = "subscriptionExpiredTimeout" => 600_000, dynamic, no_effect;
         /// Estimate the lag of filtered groups from samples.
         pub estimate_accumulation: bool = "estimateAccumulation" => true, dynamic, no_effect;
-        /// Adapt the limits of cold reads to the load.
-        pub cold_ctr_strategy_enable: bool = "coldCtrStrategyEnable" => false, no_effect;
+        /// Let groups exceed cgColdReadThreshold while all cold reads are below 80% of globalColdReadThreshold.
+        pub cold_ctr_strategy_enable: bool = "coldCtrStrategyEnable" => false, dynamic;
         /// Adapt the limits of cold reads with a PID controller.
         pub use_pid_cold_ctr_strategy: bool = "usePIDColdCtrStrategy" => true, no_effect;
-        /// Limit on cold reads per group, in bytes per second.
-        pub cg_cold_read_threshold: u64 = "cgColdReadThreshold" => 3_145_728, no_effect;
-        /// Limit on cold reads of all groups together, in bytes per second.
-        pub global_cold_read_threshold: u64 = "globalColdReadThreshold" => 104_857_600, no_effect;
+        /// Limit on cold reads per group, in bytes per 5 seconds.
+        pub cg_cold_read_threshold: u64 = "cgColdReadThreshold" => 3_145_728, dynamic;
+        /// Limit on cold reads of all groups together, in bytes per 5 seconds.
+        pub global_cold_read_threshold: u64 = "globalColdReadThreshold" => 104_857_600, dynamic;
         /// Interval in milliseconds between requests to the address server. The first request is sent at startup.
         pub fetch_namesrv_addr_interval: u64 = "fetchNamesrvAddrInterval" [1..=9223372036854775807] => 10_000, dynamic;
         /// Return retried messages to pop consumers under the name of the retry topic.
@@ -536,6 +537,18 @@ config! {
         /// /readyz fails when a write, an I/O thread or a slave's metadata sync has made no progress for this many
         /// milliseconds.
         pub health_stall_timeout_millis: u64 = "healthStallTimeoutMillis" [1000..=2147483647] => 30_000, dynamic, own;
+        /// Rate limits per topic, as in Orders:sendMessages=500,sendBytes=10MiB;*:consumeMessages=1000. The quantities are
+        /// sendMessages, sendBytes, consumeMessages and consumeBytes, each per second at this broker.
+        pub topic_rate_limits: RateLimits = "topicRateLimits" => RateLimits::default(), dynamic, own;
+        /// Rate limits per consumer group, in the form of topicRateLimits: consumeMessages and consumeBytes.
+        pub group_rate_limits: RateLimits = "groupRateLimits" => RateLimits::default(), dynamic, own;
+        /// Rate limits per user or account, in the form of topicRateLimits. They need access control.
+        pub user_rate_limits: RateLimits = "userRateLimits" => RateLimits::default(), dynamic, own;
+        /// Milliseconds of unused rate limit that can be saved up and used at once.
+        pub rate_limit_burst_millis: u64 = "rateLimitBurstMillis" [10..=60000] => 1000, dynamic, own;
+        /// Groups with their own value of cgColdReadThreshold, as in Reports:1048576;Audit:50MiB. The command
+        /// updateColdDataFlowCtrGroupConfig changes one entry.
+        pub cold_read_group_thresholds: GroupThresholds = "coldReadGroupThresholds" => GroupThresholds::default(), dynamic, own;
         /// Total memory in bytes for client state: group members, subscriptions, queue locks and suspended pulls. Above
         /// the limit, heartbeats are rejected, queues are not locked, and pulls return immediately.
         pub client_bytes_max: u64 = "clientBytesMax" [1048576..=1099511627776] => 256 * 1024 * 1024, own;

@@ -27,6 +27,7 @@ mod no_effect;
 mod normalize;
 mod properties;
 mod proxy;
+mod rate_limits;
 mod secret;
 mod server;
 mod settings;
@@ -47,6 +48,7 @@ pub use key::{Family, Flags, Key};
 pub use namesrv::NamesrvConfig;
 pub use properties::{Entry, Properties};
 pub use proxy::{MetricCollectorMode, ProxyConfig, ProxyMode, ProxySettings};
+pub use rate_limits::{GroupThresholds, RateLimits};
 pub use secret::{is_declared, is_secret, may_be_secret, may_reveal_secret, reveals_secret, secret_keys};
 pub use server::ServerConfig;
 #[doc(hidden)]

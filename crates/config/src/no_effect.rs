@@ -19,7 +19,6 @@ const NOTES: &[(&str, &str)] = &[
     ("syncMasterFlushOffsetWhenStartup", "a master does not fetch messages from its slaves at startup"),
     ("lockInStrictMode", "queues are locked on this broker only, not on a majority of its replicas"),
     ("useStaticSubscription", "subscriptions come from the consumers"),
-    ("coldDataFlowControlEnable", "reads of old messages are not throttled"),
     ("socksProxyConfig", "connections are made directly"),
     ("clusterTest", "only routes that are registered with this name server are returned"),
 ];

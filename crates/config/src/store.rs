@@ -370,8 +370,8 @@ config! {
         pub max_consume_queue_scan: u32 = "maxConsumeQueueScan" => 20_000, dynamic, no_effect;
         /// Messages above which counts are estimated.
         pub sample_count_threshold: u32 = "sampleCountThreshold" => 5000, dynamic, no_effect;
-        /// Limit reads of cold data.
-        pub cold_data_flow_control_enable: bool = "coldDataFlowControlEnable" => false, no_effect;
+        /// Limit reads of cold data to cgColdReadThreshold and globalColdReadThreshold.
+        pub cold_data_flow_control_enable: bool = "coldDataFlowControlEnable" => false, dynamic;
         /// Query the operating system for which data is in memory.
         pub cold_data_scan_enable: bool = "coldDataScanEnable" => false, no_effect;
         /// Read ahead in the commit log after a pull or a slave has had to wait for the disk.
@@ -380,8 +380,8 @@ config! {
         pub timer_cold_data_check_interval_ms: u64 = "timerColdDataCheckIntervalMs" => 60_000, no_effect;
         /// Distance in pages between samples in a scan for cold data.
         pub sample_steps: u32 = "sampleSteps" => 32, no_effect;
-        /// Percentage of physical memory that is considered hot.
-        pub access_message_in_memory_hot_ratio: u32 = "accessMessageInMemoryHotRatio" => 26, no_effect;
+        /// A message is cold if it is farther from the end of the log than this percentage of physical memory.
+        pub access_message_in_memory_hot_ratio: u32 = "accessMessageInMemoryHotRatio" => 26, dynamic;
         /// Fill consume queues on several threads.
         pub enable_build_consume_queue_concurrently: bool = "enableBuildConsumeQueueConcurrently" => false, no_effect;
         /// Threads for enableBuildConsumeQueueConcurrently.

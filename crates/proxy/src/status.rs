@@ -60,7 +60,7 @@ impl From<BrokerError> for RpcError {
                 _ => Code::InternalServerError,
             },
             BrokerError::Rejected { code, .. } => match *code {
-                ResponseCode::SYSTEM_BUSY => Code::TooManyRequests,
+                ResponseCode::SYSTEM_BUSY | ResponseCode::FLOW_CONTROL => Code::TooManyRequests,
                 ResponseCode::REQUEST_CODE_NOT_SUPPORTED => Code::NotImplemented,
                 ResponseCode::TOPIC_NOT_EXIST => Code::TopicNotFound,
                 ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST => Code::ConsumerGroupNotFound,
@@ -97,6 +97,7 @@ mod tests {
             (rejected(14), 50001),
             (rejected(17), 40402),
             (rejected(26), 40403),
+            (rejected(215), 42900),
             (rejected(2017), 42901),
             (rejected(2018), 42902),
             (CallError::Busy { address: address.clone(), what: "calls" }.into(), 42900),

@@ -199,6 +199,9 @@ fn targets_of(route: &TopicRouteData, own_name: &str) -> Targets {
     of_broker.flatten().collect()
 }
 
+/// Marks the send of a forwarded message, so that no rate limit rejects it.
+pub(crate) const ESCAPED_FIELD: &str = "escaped";
+
 /// Sends a message as its producer would have sent it without a delay.
 async fn send(core: &Core, client: &Client, record: &Bytes, target: &Target) -> Result<(), String> {
     let view = RecordView::parse(record).map_err(|error| error.to_string())?;
@@ -228,8 +231,11 @@ async fn send(core: &Core, client: &Client, record: &Bytes, target: &Target) -> 
     };
     let body = Bytes::copy_from_slice(view.body);
     // The signature is bound to the broker that the request names.
-    let request =
-        Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).field("bname", &target.broker_name).body(body);
+    let request = Request::new(RequestCode::SEND_MESSAGE_V2)
+        .header(&header)
+        .field(ESCAPED_FIELD, "true")
+        .field("bname", &target.broker_name)
+        .body(body);
     let response = client.call(&target.address, request, SEND_TIMEOUT).await.map_err(|error| error.to_string())?;
     match response.code {
         // The message is stored in all of these cases.

@@ -37,12 +37,14 @@ use self::read_pools::ReadPools;
 use self::start_log::PendingStarts;
 use crate::base::budget::Budget;
 use crate::core::Core;
+use crate::flow_control::FlowControl;
 use crate::stats::Stats;
 
 /// The state of the connected clients and of their waiting requests.
 pub(crate) struct Consumers {
     pub(crate) core: Arc<Core>,
     pub(crate) stats: Arc<Stats>,
+    pub(crate) flow: Arc<FlowControl>,
     /// For work that outlives its request: jobs of the read pools, and responses that wait for start offsets.
     this: Weak<Consumers>,
     pub(crate) clients: Clients,
@@ -69,6 +71,7 @@ impl Consumers {
         let settings = core.settings();
         Arc::new_cyclic(|this| Consumers {
             this: this.clone(),
+            flow: FlowControl::new(Arc::clone(&core), budget.clone()),
             clients: Clients::new(budget.clone()),
             proxies: Proxies::default(),
             changed_groups: Mutex::default(),

@@ -16,9 +16,11 @@ use crate::access::sender::Sender;
 use crate::base::failure::Failure;
 use crate::base::responses::{self, reject_pending};
 use crate::broker::Broker;
+use crate::consume::long_polling::SUSPEND_MAX;
 use crate::consume::pop_polling::{Kind, Target};
 use crate::consume::start_log;
 use crate::core::Core;
+use crate::flow_control::quota::Quota;
 use crate::group_state::history;
 use crate::metadata::retry_topics;
 use crate::pop::fetch::{Batch, Popped};
@@ -153,9 +155,22 @@ fn remainder(time: Duration, step: Duration) -> Duration {
     Duration::from_nanos((time.as_nanos() % step.as_nanos()) as u64)
 }
 
-fn run(broker: &Broker, call: &mut Call<'_, '_>, pop: Pop, left_ms: i64) -> Result<Reply, Failure> {
+fn run(broker: &Broker, call: &mut Call<'_, '_>, mut pop: Pop, left_ms: i64) -> Result<Reply, Failure> {
     let timeout = poll_timeout(left_ms);
-    match pop.take_cached(&broker.pops)? {
+    let mut must_wait = false;
+    if broker.consumers.flow.limits_reads() {
+        let Target { topic, group, .. } = &pop.request.target;
+        pop.quota = Quota::of(&broker.consumers.flow, call.incoming(), topic, group);
+        // A notification delivers nothing. The pop that follows it waits instead.
+        must_wait = pop.request.kind != Kind::Notification && pop.quota.as_ref().is_some_and(|quota| quota.must_wait());
+    }
+    let first = if must_wait { None } else { pop.take_cached(&broker.pops)? };
+    if let Some(quota) = &pop.quota
+        && first.as_ref().is_some_and(|popped| popped.is_cold_blocked && popped.batches.is_empty())
+    {
+        quota.count_cold_delay();
+    }
+    match first {
         Some(popped) if pop.is_served_by(&popped) || (timeout.is_none() && !popped.awaits_archive()) => {
             match start_log::pending(&broker.consumers, &pop.request.target.group, &pop.request.target.topic) {
                 None => PopResponse { request: &pop.request, popped, is_full: false }.write(call.exchange(), call.out),
@@ -202,6 +217,14 @@ async fn respond_later(
 ) {
     let mut poll = timeout.and_then(|timeout| Poll::new(&broker.pops, &pop, timeout));
     let is_full = timeout.is_some() && poll.is_none();
+    if let Some(quota) = pop.quota.as_deref().filter(|_| pop.request.kind != Kind::Notification) {
+        let Target { topic, group, .. } = &pop.request.target;
+        let waiter = Waiter { connection: responder.connection(), withdrawn, sender: sender.as_ref(), topic, group };
+        // Boxed, so that the task of a pop without limits stays small.
+        if let Err(failure) = Box::pin(waiter.wait(&broker.core, quota, timeout)).await {
+            return reject_pending(responder, &failure);
+        }
+    }
     let mut archive_deadline = None;
     while !responder.connection().is_closed() {
         let watched = poll.as_ref().map_or(Ok(()), |poll| poll.watch(&mut pop));
@@ -248,6 +271,31 @@ async fn respond_later(
         if let Some(Err(failure)) = sender.as_ref().map(|sender| sender.may_still_consume(&broker.core, topic, group)) {
             return reject_pending(responder, &failure);
         }
+    }
+}
+
+/// A pop that may have to wait for a rate limit.
+pub(super) struct Waiter<'a> {
+    pub(super) connection: &'a Connection,
+    pub(super) withdrawn: &'a Notify,
+    pub(super) sender: Option<&'a Sender>,
+    pub(super) topic: &'a str,
+    pub(super) group: &'a str,
+}
+
+impl Waiter<'_> {
+    /// Waits until the pop may go on, or its client has disconnected.
+    pub(super) async fn wait(self, core: &Core, quota: &Quota, timeout: Option<Duration>) -> Result<(), Failure> {
+        if !quota.must_wait() {
+            return Ok(());
+        }
+        tokio::select! {
+            biased;
+            () = self.withdrawn.notified() => return Err(Failure::new(ResponseCode::POLLING_TIMEOUT, "withdrawn")),
+            admitted = quota.wait(timeout.unwrap_or_default().min(SUSPEND_MAX)) => admitted?,
+            () = closed(self.connection) => {}
+        }
+        self.sender.map_or(Ok(()), |sender| sender.may_still_consume(core, self.topic, self.group))
     }
 }
 

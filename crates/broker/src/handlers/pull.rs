@@ -11,8 +11,9 @@ use crate::broker::Broker;
 use crate::consume::pull::logical::Position;
 use crate::consume::pull::response::{read_cached, to_start};
 use crate::consume::pull::validation::{pull_flag, validate};
-use crate::consume::pull::{Pull, read_later, suspend};
+use crate::consume::pull::{Pull, read_later, suspend, throttle};
 use crate::consume::{recreated_topics, start_log};
+use crate::flow_control::quota::Quota;
 use crate::group_state::history;
 
 /// PULL_MESSAGE (11).
@@ -99,6 +100,13 @@ pub(super) fn serve(
     let wait_ms = (header.sys_flag & pull_flag::SUSPEND != 0).then_some(header.suspend_timeout_millis);
     if broker.core.access.is_on && wait_ms.is_some() {
         pull.sender = Some(Box::new(Sender::of(&broker.core, call.incoming())?));
+    }
+    if broker.consumers.flow.limits_reads()
+        && let Some(quota) = Quota::of(&broker.consumers.flow, call.incoming(), header.topic, header.consumer_group)
+        && throttle::apply(&mut pull, quota)
+    {
+        throttle::spawn(&broker.consumers, pull, call.responder(), wait_ms);
+        return Ok(Reply::Done);
     }
     match (read_cached(&broker.consumers, &pull), wait_ms) {
         (Some(response), Some(wait_ms)) if response.code == ResponseCode::PULL_NOT_FOUND => {

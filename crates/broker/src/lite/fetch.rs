@@ -13,14 +13,16 @@ use raptormq_store::{GetLimits, GetResult, GetStatus, Queue};
 use super::group::{Group, STEP_MAX, State};
 use super::ready::Signal;
 use super::{Lite, arrivals, validation};
+use crate::base::budget::Exhausted;
 use crate::base::failure::Failure;
 use crate::consume::pop_polling::Kind;
 use crate::consume::pull::response::count_lite_read;
+use crate::flow_control::quota::Quota;
 use crate::pop::fetch::{BYTES_MAX, Batch};
 use crate::pop::record::{MESSAGES_MAX, ORDER_QUEUE_ID, Receipt};
 use crate::stats::Counters;
 
-/// A lite topic that cannot be read is blocked for this long, so that the others are still served.
+/// A lite topic that cannot or may not be read now is blocked for this long, so that the others are still served.
 const UNREADABLE_PAUSE_MS: i64 = 1000;
 
 /// A pop or a notification of a lite consumer.
@@ -34,6 +36,8 @@ pub(crate) struct Request {
     pub(crate) attempt_id: Option<String>,
     /// The sender wants an error if the client has not sent its complete set to this broker.
     pub(crate) requires_subscription: bool,
+    /// The limits that its messages are charged to.
+    pub(crate) quota: Option<Box<Quota>>,
 }
 
 /// The result of a pass.
@@ -109,6 +113,7 @@ impl Request {
             revive_queue_id: ORDER_QUEUE_ID,
         };
         let remaining = GetLimits { count: self.count, bytes: BYTES_MAX };
+        let remaining = self.quota.as_ref().map_or(remaining, |quota| quota.clamp(remaining));
         let mut pass = Pass { lite, request: self, group, may_wait, remaining, claimed: Vec::new(), popped };
         let outcome = pass.run();
         if pass.claimed.is_empty() {
@@ -191,6 +196,11 @@ impl Pass<'_> {
             if !may_receive || from >= queue.max_offset() {
                 continue;
             }
+            if let Some(quota) = request.quota.as_ref().filter(|quota| quota.is_cold_blocked(&queue, from)) {
+                quota.count_cold_delay();
+                self.block(&queue)?;
+                continue;
+            }
             let Some(result) = self.read(&queue, from) else {
                 self.put_back(queue);
                 return Ok(Outcome::NeedsDisk);
@@ -250,6 +260,9 @@ impl Pass<'_> {
             Ok(true)
         })?;
         if is_claimed {
+            if let Some(quota) = &request.quota {
+                quota.charge(queue, from, result);
+            }
             self.remaining.count = self.remaining.count.saturating_sub(result.count);
             self.remaining.bytes = self.remaining.bytes.saturating_sub(result.bytes);
             self.popped.slices.extend_from_slice(&result.slices);
@@ -267,14 +280,25 @@ impl Pass<'_> {
         });
     }
 
+    /// Takes a lite topic off the list for a while.
+    #[cold]
+    fn block(&self, queue: &Arc<Queue>) -> Result<(), Exhausted> {
+        let until_ms = self.lite.core.now_ms() + UNREADABLE_PAUSE_MS;
+        self.group.with(|state| match state.batches.is_blocked(queue) {
+            true => Ok(()),
+            false => {
+                let blocked = state.batches.block(self.lite.budget(), queue, until_ms).map(drop);
+                blocked.inspect_err(|_| state.offer(queue))
+            }
+        })?;
+        self.lite.alarm.ring(until_ms);
+        Ok(())
+    }
+
     #[cold]
     fn pause(&self, queue: &Arc<Queue>, from: i64) -> Failure {
-        let until_ms = self.lite.core.now_ms() + UNREADABLE_PAUSE_MS;
-        self.group.with(|state| {
-            if !state.batches.is_blocked(queue) && state.batches.block(self.lite.budget(), queue, until_ms).is_err() {
-                state.offer(queue);
-            }
-        });
+        // Without memory for the block, the next pass meets the same error.
+        let _ = self.block(queue);
         Failure::system(format!("cannot read from the store: offset {from} of {}; see the broker's log", queue.topic))
     }
 

@@ -56,8 +56,9 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    pub(crate) fn new(request: &Request, first: &Popped) -> Listener {
-        Listener { signal: Arc::clone(&first.signal), kind: request.kind }
+    /// Without a `first` pass, the next one switches to the request's list.
+    pub(crate) fn new(request: &Request, first: Option<&Popped>) -> Listener {
+        Listener { signal: first.map(|first| Arc::clone(&first.signal)).unwrap_or_default(), kind: request.kind }
     }
 
     /// Resolves when the list changes after this call. Called before each pass.

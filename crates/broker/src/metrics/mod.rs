@@ -9,6 +9,7 @@
 mod clients;
 mod dedup;
 mod deferred;
+mod flow_control;
 mod health;
 mod lag;
 mod legacy;
@@ -133,6 +134,7 @@ impl Source for Monitor {
             (config.enable_stats_metrics, server::tables_and_requests),
             (config.enable_message_store_metrics, server::store),
             (true, tier::collect),
+            (true, flow_control::collect),
             (true, dedup::collect),
             (config.enable_message_store_metrics && is_master, deferred::timer),
             (config.enable_transaction_metrics && is_master, deferred::half_messages),

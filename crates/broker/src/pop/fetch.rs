@@ -27,6 +27,7 @@ use crate::consume::filter::TagFilter;
 use crate::consume::pop_polling::Kind;
 use crate::consume::start_offsets;
 use crate::core::quorum::{self, Scope};
+use crate::flow_control::quota::RECHECK_MS;
 use crate::metadata::offsets::{GroupQueue, Progress, ReadActivity, Row};
 use crate::metadata::persister::Table;
 use crate::stats::Counters;
@@ -48,6 +49,8 @@ pub(crate) struct Popped {
     pub(super) is_held_back: bool,
     /// The next messages of a queue are archived and not in memory yet.
     has_archived: bool,
+    /// The next messages of a queue are cold, and the group is over its threshold.
+    pub(crate) is_cold_blocked: bool,
 }
 
 impl Popped {
@@ -111,6 +114,7 @@ impl Pop {
 impl<'a> Pass<'a> {
     fn new(pops: &'a Pops, pop: &'a Pop) -> Pass<'a> {
         let remaining = GetLimits { count: pop.request.count, bytes: BYTES_MAX };
+        let remaining = pop.quota.as_ref().map_or(remaining, |quota| quota.clamp(remaining));
         Pass { pops, pop, may_wait: false, remaining, popped: Popped::default() }
     }
 
@@ -145,7 +149,8 @@ impl<'a> Pass<'a> {
                 Ok(()) => {}
             }
             // Lower priorities must not overtake messages that were too large for this response, or not in memory.
-            if is_by_priority && self.popped.rest > 0 && (!self.popped.batches.is_empty() || self.popped.has_archived) {
+            let Popped { rest, batches, has_archived, is_cold_blocked, .. } = &self.popped;
+            if is_by_priority && (*is_cold_blocked || (*rest > 0 && (!batches.is_empty() || *has_archived))) {
                 self.remaining.count = 0;
             }
         }
@@ -186,6 +191,12 @@ impl<'a> Pass<'a> {
                     continue;
                 }
             };
+            if self.pop.quota.as_ref().is_some_and(|quota| quota.is_cold_blocked(queue, from)) {
+                // The queue is not part of `rest`, or a notification would start a pop that finds nothing.
+                self.popped.is_cold_blocked = true;
+                self.poll_again(RECHECK_MS as i64);
+                return Ok(());
+            }
             if !is_pop && self.is_filtered_out(queue, from..end)? {
                 break end;
             }
@@ -393,6 +404,9 @@ impl<'a> Pass<'a> {
         self.remaining.bytes = self.remaining.bytes.saturating_sub(result.bytes);
         Counters::add(&pops.stats.counters.pulls_found, 1);
         Counters::add(&pops.stats.counters.messages_out, result.count as u64);
+        if let Some(quota) = &self.pop.quota {
+            quota.charge(queue, batch.start_offset, result);
+        }
         if cursor.progress.note_read(result.count, result.bytes, Duration::ZERO) {
             let (group, progress) = (self.pop.allowed.group.clone(), cursor.progress.clone());
             pops.core.offsets.record_activity(ReadActivity { group, queue: Arc::clone(queue), progress });

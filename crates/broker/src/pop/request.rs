@@ -17,6 +17,7 @@ use crate::base::failure::Failure;
 use crate::consume::filter::TagFilter;
 use crate::consume::filter::sql::Expression;
 use crate::consume::pop_polling::{Kind, Target};
+use crate::flow_control::quota::Quota;
 use crate::metadata::names::{GROUP_TOPIC_BYTES_MAX, RETRY_PREFIX};
 use crate::metadata::offsets::Row;
 use crate::metadata::retry_topics;
@@ -43,6 +44,8 @@ pub(crate) struct Pop {
     pub(crate) request: Request,
     pub(super) selector: Selector,
     pub(super) allowed: Allowed,
+    /// The limits that its messages are charged to.
+    pub(crate) quota: Option<Box<Quota>>,
 }
 
 pub(super) enum Selector {
@@ -74,7 +77,7 @@ impl Pop {
         };
         let rejected =
             || Failure::new(ResponseCode::SUBSCRIPTION_PARSE_FAILED, "parse the consumer's subscription failed");
-        Ok(Pop { request, selector: selector.ok_or_else(rejected)?, allowed })
+        Ok(Pop { request, selector: selector.ok_or_else(rejected)?, allowed, quota: None })
     }
 
     /// Whether the group's previous pop of the topic had another filter or order, or there was none.

@@ -155,6 +155,9 @@ requests! {
     DELETE_EXPIRED_COMMITLOG => cleanup::expired_files, Admin, Admin;
     UPDATE_BROKER_CONFIG => config::update, Admin, Admin;
     GET_BROKER_CONFIG => config::get, Admin, Account;
+    UPDATE_COLD_DATA_FLOW_CTR_CONFIG => cold_reads::update, Admin, Admin;
+    REMOVE_COLD_DATA_FLOW_CTR_CONFIG => cold_reads::remove, Admin, Admin;
+    GET_COLD_DATA_FLOW_CTR_INFO => cold_reads::info, Admin, Account;
     SET_COMMITLOG_READ_MODE => config::set_read_mode, Admin, Admin;
     GET_BROKER_RUNTIME_INFO => admin::runtime_info, Admin, Account;
     VIEW_BROKER_STATS_DATA(ViewBrokerStatsDataRequestHeader) => admin::stats, Admin, Account;

@@ -80,9 +80,6 @@ pub(super) const UNSUPPORTED: &[(RequestCode, Unsupported)] = &[
     (RequestCode::NOTIFY_UNSUBSCRIBE_LITE, Unsupported::InRocketMq),
     (RequestCode::CHECK_ROCKSDB_CQ_WRITE_PROGRESS, Unsupported::NotImplemented("RocksDB")),
     (RequestCode::EXPORT_ROCKSDB_CONFIG_TO_JSON, Unsupported::NotImplemented("RocksDB")),
-    (RequestCode::UPDATE_COLD_DATA_FLOW_CTR_CONFIG, Unsupported::NotImplemented("flow control of cold reads")),
-    (RequestCode::REMOVE_COLD_DATA_FLOW_CTR_CONFIG, Unsupported::NotImplemented("flow control of cold reads")),
-    (RequestCode::GET_COLD_DATA_FLOW_CTR_INFO, Unsupported::NotImplemented("flow control of cold reads")),
 ];
 
 /// The error for a request that has no handler.

@@ -153,6 +153,11 @@ impl BrokerSettings {
             self.use_controller_mode_defaults();
         }
         self.reject_unsupported()?;
+        if self.broker.group_rate_limits.limits_sends() {
+            let reason = "a consumer group has only consumeMessages and consumeBytes; limit sends with \
+                          topicRateLimits or userRateLimits";
+            return Err(ConfigError::Refused { key: "groupRateLimits".to_owned(), reason });
+        }
         self.auth.check()?;
         self.tier.check()?;
         if self.ignored_acl_warning().is_some() {

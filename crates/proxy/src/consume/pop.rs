@@ -107,7 +107,7 @@ impl Pop {
         const POP: RequestCode = RequestCode::POP_MESSAGE;
         let until = Instant::now() + self.polling;
         let mut last = self.pop(client, &self.source, &self.request, Duration::ZERO).await;
-        if !last.as_ref().is_ok_and(is_empty) && !is_master_failure(POP, &last) {
+        if !last.as_ref().is_ok_and(may_repeat) && !is_master_failure(POP, &last) {
             return Ok((self.source.clone(), last.map_err(|error| self.error(error))?));
         }
         let Source { group, topic, .. } = &*self.source;
@@ -126,13 +126,14 @@ impl Pop {
             last = self.pop(client, &arrival.source, &request, Duration::ZERO).await;
             match last {
                 Ok(response) if response.is_success() => return Ok((arrival.source, response)),
-                Ok(ref response) if is_empty(response) => {}
+                Ok(ref response) if may_repeat(response) => {}
                 _ if is_master_failure(POP, &last) => {}
                 // The client sees this error when it names that broker.
                 _ => sources.retain(|source| *source != arrival.source),
             }
         }
-        if sources.iter().all(|source| self.proxy.brokers.is_failing(&source.broker)) {
+        let is_limited = last.as_ref().is_ok_and(|response| response.code == ResponseCode::FLOW_CONTROL);
+        if is_limited || sources.iter().all(|source| self.proxy.brokers.is_failing(&source.broker)) {
             return Ok((self.source.clone(), last?));
         }
         Err(no_new_message())
@@ -236,6 +237,11 @@ impl Undeliverable {
 
 fn is_empty(response: &Response) -> bool {
     matches!(response.code, ResponseCode::POLLING_TIMEOUT | ResponseCode::PULL_NOT_FOUND)
+}
+
+/// Whether a receive that has time left should pop again. A broker delays a pop before it rejects it for a rate limit.
+fn may_repeat(response: &Response) -> bool {
+    is_empty(response) || response.code == ResponseCode::FLOW_CONTROL
 }
 
 pub(super) fn no_new_message() -> RpcError {

@@ -6,6 +6,7 @@
 pub(crate) mod filter;
 pub(crate) mod logical;
 pub(crate) mod response;
+pub(crate) mod throttle;
 pub(crate) mod validation;
 
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use super::long_polling::NotSuspended;
 use super::{Consumers, recreated_topics};
 use crate::access::sender::Sender;
 use crate::base::responses::reject_pending;
+use crate::flow_control::quota::Quota;
 use crate::metadata::offsets::Progress;
 
 /// A validated pull, with everything needed to execute and resume it.
@@ -43,6 +45,8 @@ pub(crate) struct Pull {
     pub(crate) progress: Arc<Progress>,
     /// With access control, the sender of a long poll: its permission may be revoked before a message arrives.
     pub(crate) sender: Option<Box<Sender>>,
+    /// The limits that its messages are charged to.
+    quota: Option<Box<Quota>>,
     /// For a static topic: the position in the logical queue.
     pub(crate) logical: Option<Box<Position>>,
 }

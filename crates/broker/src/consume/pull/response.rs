@@ -99,6 +99,9 @@ pub(crate) fn response_for(consumers: &Consumers, pull: &Pull, mut result: GetRe
         GetStatus::Found => {
             Counters::add(&consumers.stats.counters.pulls_found, 1);
             Counters::add(&consumers.stats.counters.messages_out, result.count as u64);
+            if let Some(quota) = &pull.quota {
+                quota.charge(&pull.queue, pull.queue_offset, &result);
+            }
             if pull.progress.note_read(result.count, result.bytes, took) {
                 record_activity(&consumers.core, pull, &result);
             }

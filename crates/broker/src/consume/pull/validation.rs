@@ -56,6 +56,7 @@ pub(crate) fn validate(
         is_lite,
         has_own_filter,
         sender: None,
+        quota: None,
         logical: None,
         rules,
         topic_sys_flag: topic.config.topic_sys_flag,

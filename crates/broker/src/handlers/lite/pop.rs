@@ -16,8 +16,9 @@ use crate::base::failure::Failure;
 use crate::base::responses::{self, reject_pending};
 use crate::broker::Broker;
 use crate::consume::pop_polling::Kind;
+use crate::flow_control::quota::Quota;
 use crate::handlers::call::{Call, Reply};
-use crate::handlers::pop::{closed, left_ms, poll_key, poll_timeout, require_timely};
+use crate::handlers::pop::{Waiter, closed, left_ms, poll_key, poll_timeout, require_timely};
 use crate::lite::fetch::{Outcome, Popped, Request};
 use crate::lite::polling::{Listener, Poll};
 
@@ -40,6 +41,7 @@ pub(crate) fn pop(
         invisible_ms: header.invisible_time,
         attempt_id: header.attempt_id.filter(|id| !id.is_empty()).map(str::to_owned),
         requires_subscription: requires_subscription(call),
+        quota: quota(broker, call, header.topic, header.consumer_group),
     };
     run(broker, call, request, poll_timeout(left_ms))
 }
@@ -61,6 +63,7 @@ pub(crate) fn notification(
         invisible_ms: 0,
         attempt_id: None,
         requires_subscription: requires_subscription(call),
+        quota: quota(broker, call, header.topic, header.consumer_group),
     };
     run(broker, call, request, poll_timeout(left_ms(&broker.core, header.born_time, header.poll_time)))
 }
@@ -71,18 +74,27 @@ fn requires_subscription(call: &Call<'_, '_>) -> bool {
     call.request.fields.get("requireSubscription") == Some("true")
 }
 
+fn quota(broker: &Broker, call: &Call<'_, '_>, parent: &str, group: &str) -> Option<Box<Quota>> {
+    let (core, flow) = (&broker.core, &broker.consumers.flow);
+    // The request is not validated yet, and unknown names must not get meters.
+    let is_limited = flow.limits_reads() && core.topics.get(parent).is_some() && core.groups.get(group).is_some();
+    is_limited.then(|| Quota::of(flow, call.incoming(), parent, group)).flatten()
+}
+
 fn run(
     broker: &Broker,
     call: &mut Call<'_, '_>,
     request: Request,
     timeout: Option<Duration>,
 ) -> Result<Reply, Failure> {
-    let first = request.take_cached(&broker.lite)?;
-    if first.outcome == Outcome::Found || (first.outcome == Outcome::Empty && timeout.is_none()) {
-        PopResponse { kind: request.kind, popped: first, is_full: false }.write(call.exchange(), call.out);
-        return Ok(Reply::Done);
-    }
-    let listener = Listener::new(&request, &first);
+    let must_wait = request.kind == Kind::Pop && request.quota.as_ref().is_some_and(|quota| quota.must_wait());
+    let listener = match (!must_wait).then(|| request.take_cached(&broker.lite)).transpose()? {
+        Some(first) if first.outcome == Outcome::Found || (first.outcome == Outcome::Empty && timeout.is_none()) => {
+            PopResponse { kind: request.kind, popped: first, is_full: false }.write(call.exchange(), call.out);
+            return Ok(Reply::Done);
+        }
+        first => Listener::new(&request, first.as_ref()),
+    };
     let sender = broker.core.access.is_on.then(|| Sender::of(&broker.core, call.incoming())).transpose()?;
     let broker = broker.this.upgrade().ok_or_else(|| Failure::system("the broker is shutting down"))?;
     let (responder, key) = (call.responder(), poll_key(call));
@@ -114,6 +126,13 @@ async fn respond_later(
     let poll = timeout.and_then(|timeout| Poll::new(&broker.lite, &request, timeout));
     let is_full = timeout.is_some() && poll.is_none();
     let deadline = poll.as_ref().map_or_else(Instant::now, |poll| poll.deadline);
+    if let Some(quota) = request.quota.as_deref().filter(|_| request.kind == Kind::Pop) {
+        let Request { parent: topic, group, .. } = &request;
+        let waiter = Waiter { connection: responder.connection(), withdrawn, sender: sender.as_ref(), topic, group };
+        if let Err(failure) = Box::pin(waiter.wait(&broker.core, quota, timeout)).await {
+            return reject_pending(responder, &failure);
+        }
+    }
     while !responder.connection().is_closed() {
         let changed = listener.changed();
         let mut popped = match request.take_cached(&broker.lite) {

@@ -9,6 +9,7 @@ mod delivery_time;
 pub(crate) mod idempotent;
 mod logical;
 pub(crate) mod pending;
+mod rate_limit;
 pub(crate) mod response;
 mod send_properties;
 mod typed;
@@ -133,6 +134,11 @@ fn accept(broker: &Broker, call: &mut Call<'_, '_>, send: Send<'_>) -> Result<Re
 fn accept_physical(broker: &Broker, call: &mut Call<'_, '_>, send: Send<'_>) -> Result<Reply, Failure> {
     validation::time(&broker.core)?;
     let target = validation::target(broker, call, &send)?;
+    if broker.consumers.flow.limits_sends()
+        && let Some(rejected) = rate_limit::check(broker, call, &send)
+    {
+        return rejected;
+    }
     let parsed = SendProperties::read(send.properties);
     // With LMQs, the messages of a batch could name the queues of another topic's lite topics.
     let may_name_lmqs = parsed.names_lmqs || (send.is_batch && broker.core.topics.is_lmq_enabled);
