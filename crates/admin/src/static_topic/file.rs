@@ -56,8 +56,8 @@ pub(crate) fn parse(topic: &str, text: &[u8]) -> Result<Layout> {
     let mut copies = file["brokerConfigMap"].take();
     for copy in copies.as_object_mut().into_iter().flat_map(|copies| copies.values_mut()) {
         if let Some(Value::Object(queues)) = copy.pointer_mut("/mappingDetail/hostedQueues") {
-            // RocketMQ writes the second copy of a moving queue's chain as a reference to the first.
-            queues.retain(|_, chain| chain.get("$ref").is_none());
+            // RocketMQ writes the second copy of a moving queue's chain as references to the first.
+            queues.retain(|_, chain| chain.get("$ref").or(chain.pointer("/0/$ref")).is_none());
         }
     }
     let copies: Copies =

@@ -96,6 +96,8 @@ impl Puller {
         // Piggyback a commit only to a master, and only if the group stores its offsets on the broker.
         let handles = !matches!(self.shared.sink, Sink::PollBuffer(_));
         let commits = broker_id == MASTER_ID && local_offsets.is_none() && handles;
+        // RocketMQ would store the logical offset of a static topic as a physical one.
+        let commits = commits && !crate::names::is_logical_broker(&queue.broker_name);
         let commit_offset = self.queue.commit_offset().filter(|_| commits);
         let pull = Pull {
             group: &settings.group,
