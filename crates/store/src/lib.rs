@@ -10,8 +10,8 @@
 //! * **Maintenance** (`maintenance`). Background threads flush, advance the checkpoint, and delete expired files.
 //! * **Offline tools** (`offline`). [`Offline`] reads and checks a stopped store.
 //!
-//! They share the data structures in `commit_log`, `consume_queue` and `index`. `epoch` adds master changes, and
-//! [`timer`] adds timer messages.
+//! They share the data structures in `commit_log`, `consume_queue` and `index`. `epoch` adds master changes,
+//! [`timer`] adds timer messages, and `compaction` adds compacted topics.
 //!
 //! Progress is a few offsets on one log, each a [`Watermark`]: appended, flushed and dispatched. The files match
 //! RocketMQ's byte for byte (`docs/internals/formats.md`). All file access goes through [`disk`], and time comes from a
@@ -21,6 +21,7 @@ mod aliases;
 mod archive;
 pub mod clock;
 mod commit_log;
+mod compaction;
 mod consume_queue;
 pub mod disk;
 mod epoch;
@@ -39,6 +40,8 @@ pub use archive::error::is_archive_error;
 pub use archive::{Archive, ArchivedRecords, Wait};
 pub use clock::{Clock, SystemClock};
 pub use commit_log::ReadError;
+pub use compaction::import::CompactedImport;
+pub use compaction::{CompactionOptions, CompactionStatus, TOMBSTONE_PROPERTY, read_compacted_file};
 pub use consume_queue::entry::{BATCH_ENTRY_BYTES, BatchQueueEntry, ENTRY_BYTES, QueueEntry};
 pub use consume_queue::ext::{BitMaps, Extension};
 pub use consume_queue::table::QueueNameError;

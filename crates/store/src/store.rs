@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use crate::archive::expiry::Expiry;
 use crate::clock::Clock;
 use crate::commit_log::CommitLog;
+use crate::compaction::table::Compaction;
 use crate::consume_queue::files::QueueFiles;
 use crate::consume_queue::table::{QueueNameError, QueueTable};
 use crate::consume_queue::tails::{LogEnds, TailsFile};
@@ -39,7 +40,8 @@ pub struct Store {
 
 /// The state that the store shares with its background threads.
 ///
-/// Lock order: `maintenance`, then `lite`, then the log's tail, then `dispatch`, then a queue's tail or the index.
+/// Lock order: `maintenance`, then `lite`, then the log's tail, then `dispatch`, then a queue's tail or the index. A
+/// compacted log's lock comes between `maintenance` and a queue's tail.
 pub(crate) struct Shared {
     pub(crate) options: Arc<StoreOptions>,
     pub(crate) limits: Arc<Limits>,
@@ -72,6 +74,7 @@ pub(crate) struct Shared {
     /// See [`Store::is_timer_outdated`].
     pub(crate) is_timer_outdated: AtomicBool,
     pub(crate) clean: Clean,
+    pub(crate) compaction: Compaction,
     pub(crate) expiry: Mutex<Expiry>,
     /// See [`Store::set_hides_deleted`].
     pub(crate) hides_deleted: AtomicBool,

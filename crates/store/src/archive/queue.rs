@@ -1,4 +1,4 @@
-//! Reading one queue from the archive.
+//! Reading one queue from its compacted log and from the archive.
 
 use std::io;
 use std::ops::Range;
@@ -8,8 +8,10 @@ use raptormq_protocol::message::record::{RecordHead, RecordView};
 
 use super::error::{archive_error, uncertain};
 use super::{Archive, Wait};
+use crate::compaction::reader::CompactedReader;
 use crate::consume_queue::Queue;
 use crate::consume_queue::entry::QueueEntry;
+use crate::read::pull::ReadMode;
 use crate::store::Shared;
 use crate::write::dispatch::place;
 use crate::write::properties::DispatchProperties;
@@ -17,9 +19,10 @@ use crate::write::properties::DispatchProperties;
 /// Where a record's header has its queue offset.
 const QUEUE_OFFSET_AT: usize = 20;
 
-/// The archived part of a queue.
+/// The archived part of a queue. Up to the end of its compacted log, only that counts.
 pub(crate) struct ArchivedQueue<'a> {
-    archive: &'a dyn Archive,
+    compacted: Option<CompactedReader<'a>>,
+    archive: Option<&'a dyn Archive>,
     queue: &'a Queue,
     /// Whether a message that the archive lacks may still turn up.
     is_uncertain: bool,
@@ -46,17 +49,40 @@ pub(crate) struct ArchivedRecord {
 impl Shared {
     /// The archived part of a queue, if it may have one. A recreated topic's messages are not the deleted queue's.
     pub(crate) fn archived<'a>(&'a self, queue: &'a Queue) -> Option<ArchivedQueue<'a>> {
-        let bounds = queue.has_bounds().then(|| queue.bounds()).filter(|bounds| bounds.is_archived())?;
-        let archive = self.archive().filter(|_| !queue.is_deleted())?;
-        Some(ArchivedQueue { archive, queue, is_uncertain: bounds.is_uncertain })
+        let bounds = queue.has_bounds().then(|| queue.bounds()).filter(|_| !queue.is_deleted())?;
+        let compacted = bounds.compacted.and_then(|_| self.compacted_reader(queue));
+        let archive = self.archive().filter(|_| bounds.is_archived());
+        let is_uncertain = bounds.is_uncertain;
+        (compacted.is_some() || archive.is_some()).then_some(ArchivedQueue { compacted, archive, queue, is_uncertain })
     }
 }
 
 impl<'a> ArchivedQueue<'a> {
     /// A block that begins with the message at an offset. If that is certainly gone, it begins with the next one.
     pub(crate) fn read(&self, offset: i64, not_before_ms: i64, wait: Wait) -> io::Result<Option<Block<'a>>> {
+        self.read_with(offset, not_before_ms, wait, if wait == Wait::Yes { ReadMode::Disk } else { ReadMode::Memory })
+    }
+
+    /// Like `read`, where `mode` applies to the compacted log and `wait` to the archive.
+    fn read_with(
+        &self,
+        mut offset: i64,
+        not_before_ms: i64,
+        wait: Wait,
+        mode: ReadMode,
+    ) -> io::Result<Option<Block<'a>>> {
         let queue = self.queue;
-        let found = self.archive.read(&queue.topic, queue.queue_id, offset, not_before_ms, wait);
+        if let Some(compacted) = self.compacted.as_ref().filter(|compacted| offset < compacted.end()) {
+            if let Some(bytes) = compacted.block_from(offset, mode)? {
+                let mut block = Block { queue, bytes, at: 0 };
+                return block.seek(offset).map(|()| Some(block));
+            } else if compacted.end() >= queue.local_min_offset() {
+                return Ok(None);
+            }
+            offset = compacted.end();
+        }
+        let Some(archive) = self.archive else { return Ok(None) };
+        let found = archive.read(&queue.topic, queue.queue_id, offset, not_before_ms, wait);
         let found = found.map_err(archive_error)?.filter(|_| !queue.is_deleted());
         if self.is_uncertain && found.as_ref().is_none_or(|found| found.offsets.start > offset) {
             return Err(uncertain());
@@ -69,22 +95,31 @@ impl<'a> ArchivedQueue<'a> {
 
     /// The record that holds the message at an offset, and the offset of its first message.
     pub(crate) fn record(&self, offset: i64, not_before_ms: i64, wait: Wait) -> io::Result<Option<(i64, Bytes)>> {
-        let Some(mut block) = self.read(offset, not_before_ms, wait)? else { return Ok(None) };
+        let Some(mut block) = self.read_with(offset, not_before_ms, wait, ReadMode::Disk)? else { return Ok(None) };
         let record = block.next_record()?.filter(|record| record.offsets.start <= offset);
         // A copy, so that it does not keep the block in memory.
         Ok(record.map(|record| (record.offsets.start, Bytes::copy_from_slice(&block.bytes[record.position]))))
     }
 
-    /// The offset of the first message that was stored at or after a time.
+    pub(crate) fn compacted_end(&self) -> Option<i64> {
+        self.compacted.as_ref().map(CompactedReader::end)
+    }
+
+    /// The offset of the archive's first message that was stored at or after a time.
     pub(crate) fn offset_by_time(&self, timestamp_ms: i64) -> io::Result<Option<i64>> {
+        let is_covered = self.compacted_end().is_some_and(|end| end >= self.queue.local_min_offset());
+        let Some(archive) = self.archive.filter(|_| !is_covered) else { return Ok(None) };
         if self.is_uncertain {
             return Err(uncertain());
         }
-        self.archive.offset_by_time(&self.queue.topic, self.queue.queue_id, timestamp_ms).map_err(archive_error)
+        archive.offset_by_time(&self.queue.topic, self.queue.queue_id, timestamp_ms).map_err(archive_error)
     }
 
     pub(crate) fn approximate_time(&self, offset: i64) -> Option<i64> {
-        self.archive.approximate_time(&self.queue.topic, self.queue.queue_id, offset)
+        match self.compacted.as_ref().filter(|compacted| offset < compacted.end()) {
+            Some(compacted) => compacted.approximate_time(offset),
+            None => self.archive?.approximate_time(&self.queue.topic, self.queue.queue_id, offset),
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Where a queue begins for its readers, if an archive extends it or a reserve time shortens it.
+//! Where a queue begins for its readers, if an archive, a compacted log or a reserve time changes that.
 //!
 //! [`Queue::min_offset`] is a lower bound. Reads pass over what turns out to be missing or expired, so a value that is
 //! too low costs a little time, while one that is too high makes consumers skip messages.
@@ -18,6 +18,16 @@ pub(crate) struct Bounds {
     pub(crate) is_uncertain: bool,
     pub(crate) reserved_ms: Option<i64>,
     pub(crate) expired: Expired,
+    pub(crate) compacted: Option<CompactedRange>,
+    /// Counts how often the compacted log stopped being this queue's, so that a compaction that overlaps is discarded.
+    pub(crate) restarts: u32,
+}
+
+/// The offsets that are read from the compacted log, even if the local files or the archive have them too.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CompactedRange {
+    pub(crate) first: i64,
+    pub(crate) end: i64,
 }
 
 /// The messages that are known to have expired.
@@ -34,7 +44,15 @@ pub(crate) struct Expired {
 impl Bounds {
     fn local(local_from: i64) -> Bounds {
         let expired = Expired { until: 0, next_stored_ms: i64::MIN, generation: 0 };
-        Bounds { local_from, archived_from: None, is_uncertain: false, reserved_ms: None, expired }
+        Bounds {
+            local_from,
+            archived_from: None,
+            is_uncertain: false,
+            reserved_ms: None,
+            expired,
+            compacted: None,
+            restarts: 0,
+        }
     }
 
     /// Whether the archive may have messages of the queue.
@@ -56,7 +74,8 @@ impl Bounds {
 
     fn min_offset(&self) -> i64 {
         let archived_from = if self.is_uncertain { 0 } else { self.archived_from.unwrap_or(i64::MAX) };
-        self.local_from.min(archived_from).max(self.expired.until)
+        let first = self.compacted.map_or(self.local_from.min(archived_from), |compacted| compacted.first);
+        first.max(self.expired.until)
     }
 }
 
@@ -83,9 +102,26 @@ impl Queue {
         tail.bounds.as_deref().copied().unwrap_or_else(|| Bounds::local(self.min_offset()))
     }
 
-    /// Whether the archive may have messages of the queue.
+    /// Whether the archive or a compacted log may have messages of the queue.
     pub(crate) fn is_archived(&self) -> bool {
-        self.has_bounds() && self.bounds().is_archived()
+        self.has_bounds() && self.bounds().is_archived() || self.compacted().is_some()
+    }
+
+    pub(crate) fn compacted(&self) -> Option<CompactedRange> {
+        self.has_bounds().then(|| self.bounds().compacted).flatten()
+    }
+
+    /// The offset from which pulls read the local files.
+    pub(crate) fn pulled_locally_from(&self) -> i64 {
+        let bounds = self.bounds();
+        bounds.local_from.max(bounds.compacted.map_or(0, |compacted| compacted.end))
+    }
+
+    /// Called when the compacted log was deleted, or may hold the messages of a deleted topic.
+    pub(crate) fn forget_compacted(&self) {
+        if self.has_bounds() {
+            self.change_bounds(|bounds| (bounds.compacted, bounds.restarts) = (None, bounds.restarts.wrapping_add(1)));
+        }
     }
 
     /// Changes the bounds, which the queue has from now on, and with them the minimum offset.

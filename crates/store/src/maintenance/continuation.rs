@@ -4,34 +4,14 @@ use std::io;
 
 use crate::consume_queue::QueueType;
 use crate::startup::layout::FILE_START_MAX;
-use crate::store::Store;
+use crate::store::{Shared, Store};
 
 impl Store {
     /// Makes a queue without local messages continue at `end`, where its archived messages end, and creates it if
     /// necessary. Those messages must be before the start of the log. Does nothing to a queue that has local messages
     /// or has reached `end`. The change survives a power failure after [`Store::sync_queues`].
     pub fn continue_queue_at(&self, topic: &str, queue_id: i32, queue_type: QueueType, end: i64) -> io::Result<()> {
-        let shared = &*self.shared;
-        let invalid = |reason: &str| io::Error::other(format!("cannot continue {topic}-{queue_id} at {end}: {reason}"));
-        if self.queue(topic, queue_id).map_or(end <= 0, |queue| !queue.can_continue_at(end)) {
-            return Ok(());
-        }
-        // Excludes retention, snapshots of the queue ends, and truncation.
-        let _maintenance = shared.maintenance.lock();
-        let log_min = shared.log.min_offset();
-        if log_min == 0 {
-            return Ok(());
-        }
-        if end >= FILE_START_MAX / queue_type.entry_bytes() as i64 {
-            return Err(invalid("the offset is too large"));
-        }
-        shared.queues.load_type(topic, queue_type).map_err(|_| invalid("the topic has another queue.type"))?;
-        let queue = shared.queues.get_or_create(topic, queue_id).map_err(io::Error::other)?;
-        shared.tails.forget()?;
-        shared.log.between_appends(|_| {
-            let _dispatch = shared.dispatch.lock();
-            if queue.can_continue_at(end) { queue.continue_at(&shared.files, end) } else { Ok(()) }
-        })
+        self.shared.continue_queue_at(topic, queue_id, queue_type, end)
     }
 
     /// Makes all queue entries that were written so far durable.
@@ -51,5 +31,37 @@ impl Store {
         shared.dispatched.advance(start);
         shared.log.add_first_file()?;
         Ok(start)
+    }
+}
+
+impl Shared {
+    /// See [`Store::continue_queue_at`].
+    pub(crate) fn continue_queue_at(
+        &self,
+        topic: &str,
+        queue_id: i32,
+        queue_type: QueueType,
+        end: i64,
+    ) -> io::Result<()> {
+        let invalid = |reason: &str| io::Error::other(format!("cannot continue {topic}-{queue_id} at {end}: {reason}"));
+        if self.queues.get(topic, queue_id).map_or(end <= 0, |queue| !queue.can_continue_at(end)) {
+            return Ok(());
+        }
+        // Excludes retention, snapshots of the queue ends, and truncation.
+        let _maintenance = self.maintenance.lock();
+        let log_min = self.log.min_offset();
+        if log_min == 0 {
+            return Ok(());
+        }
+        if end >= FILE_START_MAX / queue_type.entry_bytes() as i64 {
+            return Err(invalid("the offset is too large"));
+        }
+        self.queues.load_type(topic, queue_type).map_err(|_| invalid("the topic has another queue.type"))?;
+        let queue = self.queues.get_or_create(topic, queue_id).map_err(io::Error::other)?;
+        self.tails.forget()?;
+        self.log.between_appends(|_| {
+            let _dispatch = self.dispatch.lock();
+            if queue.can_continue_at(end) { queue.continue_at(&self.files, end) } else { Ok(()) }
+        })
     }
 }

@@ -1,4 +1,4 @@
-//! Pulls from queues that reach into the archive, or whose messages expire.
+//! Pulls from queues that reach into the archive or a compacted log, or whose messages expire.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use raptormq_protocol::message::record::RecordView;
 use super::pull::{Filter, GetLimits, GetResult, GetStatus, ReadMode, WantsExtended, WantsRecord};
 use super::scan::Read;
 use crate::archive::Wait;
-use crate::archive::queue::Block;
+use crate::archive::queue::{ArchivedQueue, Block};
 use crate::consume_queue::Queue;
 use crate::consume_queue::entry::ENTRY_BYTES;
 use crate::store::Store;
@@ -33,8 +33,8 @@ impl Store {
         read.finish()
     }
 
-    /// Starts a read, at the minimum offset if the requested one has expired. A consumer that was sent there instead
-    /// would find it expired too when it comes back, and never catch up.
+    /// Starts a read, at the minimum offset if the requested one has expired or was compacted away. A consumer that was
+    /// sent there instead might find it gone too when it comes back, and never catch up.
     #[inline(never)]
     pub(super) fn begin_bounded<'a>(
         &'a self,
@@ -44,7 +44,7 @@ impl Store {
         mode: ReadMode,
     ) -> Read<'a> {
         let min = queue.min_offset();
-        if !(0..min).contains(&requested) || self.not_before_ms(queue).is_none() {
+        if !(0..min).contains(&requested) || self.not_before_ms(queue).is_none() && queue.compacted().is_none() {
             return self.begin(queue, requested, limits, mode);
         }
         let mut read = self.begin(queue, min, limits, mode);
@@ -104,8 +104,11 @@ impl Read<'_> {
     fn run_archived(&mut self, filter: &mut Filter<'_>, not_before_ms: i64) {
         let (shared, queue, from) = (&*self.store.shared, self.queue, self.result.next_offset);
         // Later messages may be local though the archive lacks them, so a gap ends here.
-        let gone_until = queue.local_min_offset().max(from + 1).min(self.end);
-        let Some(archived) = shared.archived(queue) else { return self.result.next_offset = gone_until };
+        let local_min = queue.local_min_offset();
+        let archived = shared.archived(queue);
+        let compacted_end = archived.as_ref().and_then(ArchivedQueue::compacted_end);
+        let gone_until = local_min.max(compacted_end.unwrap_or(from + 1)).min(self.end);
+        let Some(archived) = archived else { return self.result.next_offset = gone_until };
         let mut records_left = (shared.limits.filter_bytes_max.get() / ENTRY_BYTES).max(self.limits.count).max(1);
         let mut wait = if self.mode == ReadMode::Disk { Wait::Yes } else { Wait::No };
         while self.result.next_offset < gone_until {

@@ -1,6 +1,7 @@
 //! Reading a record by its log offset.
 //!
-//! [`Store::record`] is for requests: it reaches into the archive, and omits what has expired or was deleted.
+//! [`Store::record`] is for requests: it reaches into compacted logs and the archive, and omits
+//! what has expired or was deleted.
 //! [`Store::local_record`] returns whatever the log has.
 
 use std::io;
@@ -26,6 +27,11 @@ impl Store {
     /// The record at a log offset. May block on the disk or the archive.
     pub fn record(&self, log_offset: i64) -> Result<Bytes, ReadError> {
         let local = self.local_record(log_offset);
+        if matches!(local, Err(ReadError::NotThere(_)))
+            && let Some(record) = self.shared.compacted_record(log_offset)?
+        {
+            return Ok(record);
+        }
         if !self.shared.hides_records() {
             return local;
         }
@@ -40,6 +46,9 @@ impl Store {
     /// Like [`Store::record`]; `None` if the record is not in memory.
     pub fn record_cached(&self, log_offset: i64) -> Result<Option<Bytes>, ReadError> {
         let local = self.local_record_cached(log_offset);
+        if matches!(local, Err(ReadError::NotThere(_))) && self.shared.may_have_compacted(log_offset) {
+            return Ok(None);
+        }
         if !self.shared.hides_records() {
             return local;
         }

@@ -261,10 +261,10 @@ impl<'a> Read<'a> {
         }
     }
 
-    /// Whether the queue's files no longer have the next offset, which the archive may have.
+    /// Whether the next offset is no longer read from the queue's files. The archive or a compacted log may have it.
     #[inline(never)]
     pub(super) fn has_left_files(&mut self) -> bool {
-        self.is_gone = self.queue.has_bounds() && self.result.next_offset < self.queue.local_min_offset();
+        self.is_gone = self.queue.has_bounds() && self.result.next_offset < self.queue.pulled_locally_from();
         self.is_gone
     }
 

@@ -40,18 +40,29 @@ impl Store {
             Boundary::Lower => first_at_or_after(timestamp_ms),
             Boundary::Upper => {
                 let behind = first_at_or_after(timestamp_ms.saturating_add(1))?;
-                let is_gone = behind == min || self.is_bounded(queue) && self.timestamp_at(queue, behind - 1)? < 0;
-                Ok(if is_gone { 0 } else { behind - 1 })
+                let last = self.offset_before(queue, behind)?;
+                let is_gone = last < min || self.is_bounded(queue) && self.timestamp_at(queue, last)? < 0;
+                Ok(if is_gone { 0 } else { last })
             }
             Boundary::Nearest => {
                 let after = first_at_or_after(timestamp_ms)?;
-                let before = after - 1;
-                if after == min || after == max {
+                let before = self.offset_before(queue, after)?;
+                if before < min {
                     return Ok(after.min(max - 1));
+                } else if after == max {
+                    return Ok(before);
                 }
                 let distance = |offset| io::Result::Ok(self.timestamp_at(queue, offset)?.abs_diff(timestamp_ms));
                 Ok(if distance(before)? < distance(after)? { before } else { after })
             }
+        }
+    }
+
+    /// The offset that precedes another, skipping the gaps of a compacted log; -1 if that has none.
+    fn offset_before(&self, queue: &Queue, offset: i64) -> io::Result<i64> {
+        match self.shared.compacted_reader(queue).filter(|compacted| offset <= compacted.end()) {
+            Some(compacted) => Ok(compacted.offset_before(offset)?.unwrap_or(-1)),
+            None => Ok(offset - 1),
         }
     }
 
@@ -99,6 +110,9 @@ impl Store {
             && self.shared.may_precede_log(timestamp_ms)
         {
             found = found.min(archived.offset_by_time(timestamp_ms)?.unwrap_or(found));
+        }
+        if let Some(compacted) = self.shared.compacted_reader(queue) {
+            found = compacted.offset_by_time(timestamp_ms)?.unwrap_or(found.max(compacted.end()));
         }
         Ok(found.max(queue.min_offset()).min(end))
     }

@@ -2,6 +2,7 @@
 
 use crate::clock::Clock;
 use crate::commit_log::CommitLog;
+use crate::compaction::table::Compaction;
 use crate::consume_queue::QueueType;
 use crate::consume_queue::files::QueueFiles;
 use crate::consume_queue::load::{self, Loading};
@@ -119,10 +120,12 @@ impl Store {
                 let _ = disk.remove(&root.join("lock"));
             }
         })?;
-        let recovered = shared.recover(&found).map_err(|error| OpenError::Io { root, error })?;
+        let recovered = shared.recover(&found).map_err(|error| OpenError::Io { root: root.clone(), error })?;
         shared.begin_cleaning();
         shared.log_earliest_time();
-        Ok(Store { shared: Arc::new(shared), background: Mutex::new(None), recovered })
+        let store = Store { shared: Arc::new(shared), background: Mutex::new(None), recovered };
+        store.attach_compacted_logs().map_err(|error| OpenError::Io { root, error })?;
+        Ok(store)
     }
 }
 
@@ -169,6 +172,7 @@ impl Shared {
             index.read_slots_ahead();
         }
         let checkpoint = CheckpointFile::load(&*disk, &options.root)?;
+        let compaction = Compaction::load(&*disk, &options.root)?;
         let opened_at_ms = clock.now_ms();
         let clean = Clean::new(options.clean.clone(), opened_at_ms);
         Ok(Shared {
@@ -195,6 +199,7 @@ impl Shared {
             damaged_until: AtomicI64::new(0),
             is_timer_outdated: AtomicBool::new(root.iter().any(|entry| entry.name == OUTDATED_FILE)),
             clean,
+            compaction,
             expiry: Mutex::default(),
             hides_deleted: AtomicBool::new(false),
             appended_count: AtomicU64::new(0),

@@ -2,7 +2,8 @@
 //!
 //! [`Shared::clean_step`] checks the time and the disk usage, and deletes at most one log file, the oldest. The queues
 //! and the index are then trimmed to the new start of the log. [`policy`] decides what may be deleted, within the limit
-//! that the [`archive`] sets. Locks that appends need are held only to update a number or a list.
+//! that the [`archive`] and [`compaction`] set.
+//! Locks that appends need are held only to update a number or a list.
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,10 +20,12 @@ use crate::read::statistics::emptiest;
 use crate::store::{Shared, Store};
 
 mod archive;
+mod compaction;
 mod policy;
 mod queues;
 
 use archive::DeletionLimit;
+use compaction::AwaitedCompaction;
 pub use policy::{CleanOptions, Hours, HoursError};
 use policy::{Full, Need, Used};
 pub use queues::DoomedQueues;
@@ -47,6 +50,7 @@ pub(crate) struct Clean {
     /// Pending timer messages need the log from this offset on.
     retained_from: AtomicI64,
     pub(crate) limit: DeletionLimit,
+    pub(crate) compaction: AwaitedCompaction,
     state: Mutex<State>,
 }
 
@@ -93,6 +97,7 @@ enum Outcome {
     Deleted,
     NotDue,
     AwaitsUpload,
+    AwaitsCompaction,
 }
 
 impl Clean {
@@ -117,6 +122,7 @@ impl Clean {
             is_full: AtomicBool::new(false),
             retained_from: AtomicI64::new(i64::MAX),
             limit: DeletionLimit::default(),
+            compaction: AwaitedCompaction::default(),
             state: Mutex::new(state),
         }
     }
@@ -292,6 +298,9 @@ impl Shared {
             if !self.clean.limit.admit(next_start, need) {
                 return Ok(Outcome::AwaitsUpload);
             }
+            if !self.is_copied(next_start)? {
+                return Ok(Outcome::AwaitsCompaction);
+            }
             // The queue offsets must be durable before the messages from which they could be rebuilt are deleted.
             self.settle_queues()?;
             self.settle_lite_topics(next_start)?;
@@ -323,6 +332,15 @@ impl Shared {
                      rejected, unless tieredStoreDeleteUnuploaded=true",
                     path.display()
                 ));
+                None
+            }
+            Ok(Outcome::AwaitsCompaction) => {
+                if need.is_scarce {
+                    state.warn_once(format!(
+                        "disk space is low, but {} is not deleted until its messages of compacted topics are copied",
+                        path.display()
+                    ));
+                }
                 None
             }
             Err(error) => {

@@ -20,11 +20,14 @@ impl Store {
         DoomedQueues { shared: self.shared.clone(), queues }
     }
 
-    /// Removes a topic's queues, their files and its lite topics, and hides its archived messages. The others stay in the
-    /// log until it expires. A recreated topic starts at offset 0.
+    /// Removes a topic's queues, their files, its compacted logs and its lite topics, and hides its archived messages.
+    /// The others stay in the log until it expires. A recreated topic starts at offset 0.
     pub fn delete_topic(&self, topic: &str) -> io::Result<()> {
         self.shared.forget_archived(topic, None, &self.queues_of(topic))?;
+        // First so that a failure changes nothing else, and again for a compaction that began in between.
+        self.shared.delete_compacted(topic, None)?;
         let queues = self.shared.queues.remove(topic);
+        self.shared.delete_compacted(topic, None)?;
         self.shared.tails.forget()?;
         for queue in queues {
             self.shared.files.remove(&queue)?;
@@ -47,7 +50,9 @@ impl DoomedQueues {
                     continue;
                 }
                 self.shared.forget_archived(&queue.topic, Some(queue.queue_id), std::slice::from_ref(queue))?;
+                self.shared.delete_compacted(&queue.topic, Some(queue.queue_id))?;
                 if queues.remove_queue(queue) {
+                    self.shared.delete_compacted(&queue.topic, Some(queue.queue_id))?;
                     tracing::info!(?queue, "deleted a queue");
                     tails.forget()?;
                     files.remove(queue)?;

@@ -24,6 +24,7 @@ use crate::read::pull::ReadMode;
 use crate::write::dispatch::{place, queue_of};
 use crate::write::properties::{DispatchProperties, Tags};
 
+mod compacted;
 mod index;
 mod lite;
 mod missing_queues;
@@ -101,6 +102,7 @@ impl Offline {
         index.end(&mut check)?;
         check.queues(&self.queues.all());
         check.lite_topics();
+        check.compacted_logs();
         check.checkpoint();
         check.config();
         Ok(check.summary)

@@ -1,0 +1,132 @@
+//! Copying a queue's records to the end of its compacted log.
+
+use std::io;
+
+use bytes::Bytes;
+use raptormq_protocol::message::record::RecordView;
+
+use super::Run;
+use super::manifest::{End, Manifest};
+use super::segment::{Keyed, SegmentBuilder};
+use crate::archive::Wait;
+use crate::commit_log::{ReadError, check_record};
+use crate::consume_queue::entry::QueueEntry;
+
+/// Queue entries that are read at once.
+const ENTRIES: usize = 256;
+/// Read-ahead after a record that came from disk.
+const READ_AHEAD_BYTES: usize = 2 << 20;
+
+/// The segment being filled, and the manifest that will list it.
+struct Copy {
+    builder: SegmentBuilder,
+    manifest: Manifest,
+}
+
+impl Run<'_> {
+    /// Copies one segment of the records before a queue offset and a log offset that were not stored after a time.
+    /// Returns whether there were any.
+    pub(super) fn copy_segment(&mut self, end: i64, log_end: i64, not_after_ms: i64) -> io::Result<bool> {
+        let shared = &*self.store.shared;
+        let log_end = log_end.min(shared.lasting_end());
+        let mut copy = Copy { builder: SegmentBuilder::default(), manifest: Manifest::clone(&self.manifest) };
+        while copy.builder.len() < self.options.segment_bytes() && copy.manifest.end.offset < end {
+            self.check_not_obsolete()?;
+            let local_min = self.queue.local_min_offset();
+            if copy.manifest.end.offset < local_min {
+                self.copy_archived(&mut copy, local_min)?;
+            } else if !self.copy_local(&mut copy, log_end, not_after_ms)? {
+                break;
+            }
+        }
+        let Copy { builder, mut manifest } = copy;
+        // A gap alone is not recorded, because a member whose log is being refilled may yet receive those messages.
+        if manifest.end == self.manifest.end || builder.len() == 0 && manifest.end.last_log_offset < 0 {
+            return Ok(false);
+        }
+        if !manifest.is_dirty(0) {
+            manifest.dirty_since_ms = shared.clock.now_ms();
+        }
+        let added = self.log.write_segment(shared, builder)?;
+        manifest.segments.extend(added.as_ref().map(|segment| segment.info));
+        self.commit(manifest, added).map(|()| true)
+    }
+
+    /// Copies some records from the commit log. Returns whether more may follow.
+    fn copy_local(&self, copy: &mut Copy, log_end: i64, not_after_ms: i64) -> io::Result<bool> {
+        let queue = self.queue;
+        let entries = self.store.local_entries(queue, copy.manifest.end.offset, ENTRIES)?;
+        for entry in &entries {
+            let offset = copy.manifest.end.offset;
+            if copy.builder.len() >= self.options.segment_bytes() || !entry.is_blank() && entry.log_end() > log_end {
+                return Ok(false);
+            } else if entry.is_blank() {
+                copy.manifest.end = End { offset: offset + 1, last_log_offset: -1, ..copy.manifest.end };
+                continue;
+            }
+            let copied = self.read_record(entry).and_then(|record| {
+                let view = check_record(&record, entry.log_offset)?;
+                let properties = view.properties();
+                let keyed = Keyed::of(queue, &view, &properties);
+                if view.topic != queue.topic || view.queue_id != queue.queue_id || keyed.offsets.start != offset {
+                    let reason = "the record does not match its consume queue entry".to_owned();
+                    return Err(ReadError::Damaged { log_offset: entry.log_offset, reason });
+                } else if view.store_timestamp_ms > not_after_ms {
+                    return Ok(None);
+                }
+                copy.builder.push(&view, &keyed, &record[..view.size]);
+                Ok(Some(keyed.offsets.end))
+            });
+            let offset = match copied {
+                Ok(Some(next)) => next,
+                Ok(None) => return Ok(false),
+                Err(ReadError::Io(error)) => return Err(error),
+                Err(error) => {
+                    self.check_not_obsolete()?;
+                    if matches!(error, ReadError::Damaged { .. }) {
+                        tracing::error!(?queue, offset, %error, "compaction skips a corrupt message");
+                    }
+                    copy.manifest.has_gap = true;
+                    let files = &self.store.shared.files;
+                    queue.offset_after(files, queue.position_of(files, offset)?)?
+                }
+            };
+            copy.manifest.end = End { offset, log_end: entry.log_end(), last_log_offset: entry.log_offset };
+        }
+        Ok(!entries.is_empty())
+    }
+
+    fn read_record(&self, entry: &QueueEntry) -> Result<Bytes, ReadError> {
+        let log = &self.store.shared.log;
+        let record = log.slice(entry.log_offset, entry.size.max(0) as usize)?;
+        // A device error while reading a mapping would kill the process.
+        if !log.is_cached(entry.log_offset, record.len())? {
+            log.fetch(entry.log_offset, record.len(), READ_AHEAD_BYTES)?;
+        }
+        Ok(record)
+    }
+
+    /// Copies a block of the messages that left the commit log before they were copied, as after a restore from tiered
+    /// storage. Passes over those that the archive lacks too.
+    fn copy_archived(&self, copy: &mut Copy, local_min: i64) -> io::Result<()> {
+        let (shared, from) = (&*self.store.shared, copy.manifest.end.offset);
+        let archived = shared.archived(self.queue);
+        let mut block = archived.map(|archived| archived.read(from, i64::MIN, Wait::Yes)).transpose()?.flatten();
+        let mut next = from;
+        while let Some(block) = &mut block
+            && let Some(record) = block.next_record()?.filter(|record| record.offsets.start < local_min)
+        {
+            let bytes = &block.bytes[record.position];
+            let view = RecordView::parse(bytes).map_err(io::Error::other)?;
+            copy.builder.push(&view, &Keyed::of(self.queue, &view, &view.properties()), bytes);
+            copy.manifest.has_gap |= record.offsets.start > next;
+            next = record.offsets.end;
+        }
+        if next == from {
+            (copy.manifest.has_gap, next) = (true, local_min);
+        }
+        let log_end = shared.log.min_offset().max(copy.manifest.end.log_end);
+        copy.manifest.end = End { offset: next, log_end, last_log_offset: -1 };
+        Ok(())
+    }
+}

@@ -1,0 +1,135 @@
+//! The file that lists a compacted log's segments. Replacing it is the only way in which the log changes.
+
+use std::io;
+use std::path::Path;
+
+use bytes::{Buf, BufMut, TryGetError};
+
+use super::encoding::{Span, corrupt, seal, unseal};
+use crate::disk::Disk;
+
+pub(crate) const FILE: &str = "manifest";
+const MAGIC: &[u8; 8] = b"RMQCMANI";
+/// Enough for four million segments.
+const BYTES_MAX: u64 = 256 << 20;
+
+/// A compacted log at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Manifest {
+    pub(crate) end: End,
+    /// Whether some messages before the end were never copied.
+    pub(crate) has_gap: bool,
+    /// Before this offset, each key has one record at most.
+    pub(crate) clean_offset: i64,
+    /// When the last cleaning pass ended.
+    pub(crate) cleaned_ms: i64,
+    /// When the first record from `clean_offset` on was added.
+    pub(crate) dirty_since_ms: i64,
+    /// The tombstones before this offset have been the only records of their keys since `tombstones_since_ms`; 0 if
+    /// none are waiting for their removal.
+    pub(crate) tombstones_before: i64,
+    pub(crate) tombstones_since_ms: i64,
+    /// In the order of their offsets.
+    pub(crate) segments: Vec<SegmentInfo>,
+}
+
+/// Where a compacted log ends, in its queue and in the commit log. The latter tells a recreated queue from the old one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct End {
+    /// The queue offset at which copying continues.
+    pub(crate) offset: i64,
+    /// All messages before `offset` begin before this log offset.
+    pub(crate) log_end: i64,
+    /// The log offset of the last of them; -1 if it is not known.
+    pub(crate) last_log_offset: i64,
+}
+
+/// A segment in the manifest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SegmentInfo {
+    /// Names the file. No two segments of a store have the same number.
+    pub(crate) number: u64,
+    pub(crate) bytes: u64,
+    pub(crate) records: u32,
+    pub(crate) tombstones: u32,
+    pub(crate) span: Span,
+}
+
+impl Manifest {
+    pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Manifest> {
+        let bytes = disk.read(path, BYTES_MAX)?;
+        let manifest = Manifest::decode(unseal(MAGIC, &bytes, path)?).map_err(|error| corrupt(path, error))?;
+        let last_end = manifest.segments.last().map_or(0, |segment| segment.span.end);
+        let is_ordered = Span::are_ascending(manifest.segments.iter().map(|segment| segment.span))
+            && last_end.max(manifest.clean_offset) <= manifest.end.offset;
+        if is_ordered { Ok(manifest) } else { Err(corrupt(path, "the offsets are out of order")) }
+    }
+
+    fn decode(mut bytes: &[u8]) -> Result<Manifest, TryGetError> {
+        let has_gap = bytes.try_get_u32()? & 1 != 0;
+        let mut next = || bytes.try_get_i64();
+        let mut manifest = Manifest {
+            has_gap,
+            end: End { offset: next()?, log_end: next()?, last_log_offset: next()? },
+            clean_offset: next()?,
+            cleaned_ms: next()?,
+            dirty_since_ms: next()?,
+            tombstones_before: next()?,
+            tombstones_since_ms: next()?,
+            segments: Vec::new(),
+        };
+        while !bytes.is_empty() {
+            manifest.segments.push(SegmentInfo {
+                number: bytes.try_get_u64()?,
+                bytes: bytes.try_get_u64()?,
+                records: bytes.try_get_u32()?,
+                tombstones: bytes.try_get_u32()?,
+                span: Span::decode(&mut bytes)?,
+            });
+        }
+        Ok(manifest)
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        seal(MAGIC, |out| {
+            out.put_u32(self.has_gap.into());
+            let End { offset, log_end, last_log_offset } = self.end;
+            let cleaning = [self.clean_offset, self.cleaned_ms, self.dirty_since_ms];
+            let tombstones = [self.tombstones_before, self.tombstones_since_ms];
+            for field in [offset, log_end, last_log_offset].into_iter().chain(cleaning).chain(tombstones) {
+                out.put_i64(field);
+            }
+            for segment in &self.segments {
+                out.put_u64(segment.number);
+                out.put_u64(segment.bytes);
+                out.put_u32(segment.records);
+                out.put_u32(segment.tombstones);
+                segment.span.encode(out);
+            }
+        })
+    }
+
+    /// The offset of the first message, or the end if there is none.
+    pub(super) fn first_offset(&self) -> i64 {
+        self.segments.first().map_or(self.end.offset, |segment| segment.span.first)
+    }
+
+    /// The segments that have messages at or after an offset.
+    pub(super) fn segments_from(&self, offset: i64) -> &[SegmentInfo] {
+        &self.segments[self.segments.partition_point(|segment| segment.span.end <= offset)..]
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.bytes).sum()
+    }
+
+    pub(super) fn dirty_bytes(&self) -> u64 {
+        self.segments_from(self.clean_offset).iter().map(|segment| segment.bytes).sum()
+    }
+
+    /// Whether some bytes, and at least this share of them, have not been cleaned.
+    pub(super) fn is_dirty(&self, percent: u8) -> bool {
+        let dirty_bytes = self.dirty_bytes();
+        dirty_bytes > 0 && u128::from(dirty_bytes) * 100 >= u128::from(self.bytes()) * u128::from(percent.min(100))
+    }
+}

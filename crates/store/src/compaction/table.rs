@@ -1,0 +1,216 @@
+//! The compacted topics and logs of a store: loading them, matching them with their queues, and deleting them.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::RwLock;
+use smol_str::SmolStr;
+
+use super::DIRECTORY;
+use super::log::CompactedLog;
+use super::manifest::{self, End, Manifest};
+use super::reader::SegmentCache;
+use super::segment::number_of;
+use crate::consume_queue::entry::QueueEntry;
+use crate::consume_queue::policy::is_internal;
+use crate::consume_queue::{Queue, QueueType};
+use crate::disk::Disk;
+use crate::startup::layout::LayoutError;
+use crate::store::{Shared, Store};
+
+/// The state of compaction. Its locks are never held during disk I/O.
+#[derive(Default)]
+pub(crate) struct Compaction {
+    directory: PathBuf,
+    topics: RwLock<BTreeSet<SmolStr>>,
+    logs: RwLock<BTreeMap<(SmolStr, i32), Arc<CompactedLog>>>,
+    last_number: AtomicU64,
+    pub(super) segments: SegmentCache,
+    /// The files that no manifest listed when the store was opened.
+    unlisted: Vec<PathBuf>,
+}
+
+/// The topic, the queue id and the directory of each compacted log under a store's root.
+pub(crate) fn log_directories(disk: &dyn Disk, root: &Path) -> io::Result<Vec<(SmolStr, i32, PathBuf)>> {
+    let (mut found, all) = (Vec::new(), root.join(DIRECTORY));
+    for topic in disk.list(&all)?.into_iter().filter(|entry| entry.is_folder) {
+        let of_topic = all.join(&topic.name);
+        for queue in disk.list(&of_topic)?.into_iter().filter(|entry| entry.is_folder) {
+            if let Some(queue_id) = queue.name.parse().ok().filter(|id: &i32| *id >= 0 && id.to_string() == queue.name)
+            {
+                found.push((topic.name.as_str().into(), queue_id, of_topic.join(&queue.name)));
+            }
+        }
+    }
+    Ok(found)
+}
+
+impl Compaction {
+    /// Reads the manifests. Changes nothing.
+    pub(crate) fn load(disk: &dyn Disk, root: &Path) -> Result<Compaction, LayoutError> {
+        const REMEDY: &str = "restore the queue's directory from a backup or another replica, or move it away to start \
+                              without its compacted messages";
+        let mut loaded = Compaction { directory: root.join(DIRECTORY), ..Compaction::default() };
+        for (topic, queue_id, directory) in log_directories(disk, root).map_err(LayoutError::io(&loaded.directory))? {
+            let path = directory.join(manifest::FILE);
+            let invalid = |found: String| LayoutError::wrong(&path, "a valid compacted log".to_owned(), found, REMEDY);
+            let files = disk.list(&directory).map_err(LayoutError::io(&directory))?;
+            let has_manifest = files.iter().any(|file| file.name == manifest::FILE);
+            let manifest = match has_manifest.then(|| Manifest::read(disk, &path)).transpose() {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(invalid(error.to_string())),
+                manifest => manifest.map_err(LayoutError::io(&path))?,
+            };
+            let mut listed: HashSet<u64> = manifest.iter().flat_map(|it| &it.segments).map(|it| it.number).collect();
+            for (number, file) in files.iter().filter_map(|file| Some((number_of(&file.name)?, file))) {
+                loaded.last_number.fetch_max(number, Ordering::Relaxed);
+                if !listed.remove(&number) {
+                    loaded.unlisted.push(directory.join(&file.name));
+                }
+            }
+            if let Some(number) = listed.iter().min() {
+                return Err(invalid(format!("that segment {number} is missing")));
+            }
+            if let Some(manifest) = manifest {
+                loaded.mark(&topic, true);
+                loaded.logs.get_mut().insert((topic, queue_id), Arc::new(CompactedLog::new(directory, manifest)));
+            }
+        }
+        Ok(loaded)
+    }
+
+    pub(super) fn mark(&self, topic: &str, is_compacted: bool) {
+        if is_compacted && !is_internal(topic) {
+            self.topics.write().insert(topic.into());
+        } else {
+            self.topics.write().remove(topic);
+        }
+    }
+
+    pub(crate) fn is_marked(&self, topic: &str) -> bool {
+        self.topics.read().contains(topic)
+    }
+
+    pub(super) fn marked_topics(&self) -> Vec<SmolStr> {
+        self.topics.read().iter().cloned().collect()
+    }
+
+    pub(super) fn get(&self, queue: &Queue) -> Option<Arc<CompactedLog>> {
+        let log = self.logs.read().get(&(queue.topic.clone(), queue.queue_id)).cloned();
+        log.filter(|_| !queue.is_deleted())
+    }
+
+    /// A new log has no files until its first change.
+    pub(super) fn get_or_create(&self, queue: &Queue) -> Arc<CompactedLog> {
+        let create = || {
+            let directory = self.directory.join(&*queue.topic).join(queue.queue_id.to_string());
+            Arc::new(CompactedLog::new(directory, Manifest::default()))
+        };
+        self.logs.write().entry((queue.topic.clone(), queue.queue_id)).or_insert_with(create).clone()
+    }
+
+    pub(super) fn has_logs(&self) -> bool {
+        !self.logs.read().is_empty()
+    }
+
+    /// The logs with their topics and queue ids.
+    pub(super) fn logs(&self) -> Vec<((SmolStr, i32), Arc<CompactedLog>)> {
+        self.logs.read().iter().map(|(name, log)| (name.clone(), log.clone())).collect()
+    }
+
+    pub(super) fn next_number(&self) -> u64 {
+        self.last_number.fetch_add(1, Ordering::Relaxed).wrapping_add(1)
+    }
+}
+
+impl Store {
+    /// Connects the compacted logs to the recovered queues, and removes what a crash left of unfinished changes.
+    pub(crate) fn attach_compacted_logs(&self) -> io::Result<()> {
+        let shared = &*self.shared;
+        // After a kill, the manifests that were read may not be durable yet.
+        for (_, _, directory) in log_directories(&*shared.disk, &shared.options.root)? {
+            shared.disk.sync_folder(&directory)?;
+        }
+        shared.compaction.unlisted.iter().try_for_each(|path| shared.disk.remove(path))?;
+        for ((topic, queue_id), log) in shared.compaction.logs() {
+            // Queues that were rebuilt from the commit log lack those that have no message there.
+            let queue_type = self.queues_of(&topic).first().map_or(QueueType::Simple, |queue| queue.queue_type);
+            self.continue_queue_at(&topic, queue_id, queue_type, log.manifest().end.offset)?;
+            match self.queue(&topic, queue_id).filter(|queue| queue.max_offset() > 0) {
+                Some(queue) => drop(shared.verify_compacted(&queue)?),
+                // The commit log is complete, so the topic was deleted, for example by RocketMQ.
+                None => shared.delete_compacted(&topic, Some(queue_id))?,
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Shared {
+    /// Lets a queue's readers see its compacted log, or deletes that if it holds another queue's messages: the topic was
+    /// recreated at the master, or the commit log was replaced by one that has diverged. Returns the queue's count of
+    /// restarts for which the result holds.
+    pub(crate) fn verify_compacted(&self, queue: &Queue) -> io::Result<u32> {
+        // Only a queue with bounds counts its restarts.
+        queue.change_bounds(|_| {});
+        let restarts = queue.bounds().restarts;
+        let Some(log) = self.compaction.get(queue) else { return Ok(restarts) };
+        if self.continues(queue, log.manifest().end)? {
+            log.attach(queue, restarts);
+            return Ok(restarts);
+        }
+        tracing::warn!(?queue, "deleting a compacted log whose messages do not belong to the present queue");
+        self.delete_compacted(&queue.topic, Some(queue.queue_id))?;
+        Ok(queue.bounds().restarts)
+    }
+
+    /// Whether no local entry of a queue contradicts the end of a compacted log.
+    fn continues(&self, queue: &Queue, end: End) -> io::Result<bool> {
+        let first = queue.local_min_offset();
+        if first >= end.offset {
+            return Ok(true);
+        }
+        let is_later = self.entry_at(queue, first)?.is_some_and(|entry| entry.log_offset >= end.log_end);
+        let last = self.entry_at(queue, end.offset - 1)?.filter(|_| end.last_log_offset >= 0);
+        Ok(!is_later && last.is_none_or(|entry| entry.log_offset == end.last_log_offset))
+    }
+
+    /// The local entry of the message at an offset.
+    pub(super) fn entry_at(&self, queue: &Queue, offset: i64) -> io::Result<Option<QueueEntry>> {
+        let entry = queue.position_of(&self.files, offset).and_then(|position| queue.entry(&self.files, position));
+        // Tested afterwards, because the queue may be trimmed at any moment.
+        if !(queue.local_min_offset()..queue.max_offset()).contains(&offset) {
+            return Ok(None);
+        }
+        Ok(entry?.filter(|entry| !entry.is_blank()))
+    }
+
+    /// Whether a queue has a message before a log offset that its compacted log lacks.
+    pub(crate) fn has_uncopied(&self, queue: &Queue, log_end: i64) -> io::Result<bool> {
+        let copied = self.compaction.get(queue).map_or(0, |log| log.manifest().end.offset);
+        for offset in copied.max(queue.local_min_offset())..queue.max_offset() {
+            if let Some(entry) = self.entry_at(queue, offset)? {
+                return Ok(entry.log_offset < log_end);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Durably deletes the compacted logs of one or all queues of a topic.
+    pub(crate) fn delete_compacted(&self, topic: &str, queue_id: Option<i32>) -> io::Result<()> {
+        let names = (SmolStr::from(topic), queue_id.unwrap_or(0))..=(topic.into(), queue_id.unwrap_or(i32::MAX));
+        let doomed: Vec<_> =
+            self.compaction.logs.read().range(names).map(|(name, log)| (name.clone(), log.clone())).collect();
+        for (name, log) in doomed {
+            // It stays in the table meanwhile, so that no other log uses its directory.
+            log.delete(self, self.queues.get(topic, name.1).as_deref())?;
+            let mut logs = self.compaction.logs.write();
+            if logs.get(&name).is_some_and(|known| Arc::ptr_eq(known, &log)) {
+                logs.remove(&name);
+            }
+        }
+        Ok(())
+    }
+}
