@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use arc_swap::ArcSwap;
 
 use crate::cluster::Cluster;
+use crate::compaction::Compaction;
 use crate::consume::Consumers;
 use crate::core::Core;
 use crate::dedup::Dedup;
@@ -21,6 +22,7 @@ use crate::tiering::Tiering;
 pub struct Broker {
     pub(crate) core: Arc<Core>,
     pub(crate) tiering: Arc<Tiering>,
+    pub(crate) compaction: Arc<Compaction>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) consumers: Arc<Consumers>,
     pub(crate) deferred: Arc<Deferred>,

@@ -31,6 +31,7 @@
 //! | `flow_control` | rate limits, and the flow control of cold reads |
 //! | `stats` | counters and their samples |
 //! | `access` | permission checks |
+//! | `compaction` | compacted topics |
 //! | `tiering` | tiered storage, retention per topic |
 //! | `core` | settings, clock, store, metadata, role |
 //! | `takeover` | checks and imports a RocketMQ 5 store |
@@ -44,6 +45,7 @@ mod access;
 mod base;
 mod broker;
 mod cluster;
+mod compaction;
 mod consume;
 mod core;
 mod dedup;
@@ -75,4 +77,5 @@ pub use preflight::dry_run::{DryRun, PortCheck, dry_run};
 pub use raptormq_metrics::Health;
 pub use startup::{RunningBroker, check, start, start_with};
 pub use takeover::bucket::restore_store;
+pub use takeover::compaction::export_compacted_topics;
 pub use takeover::import::{ImportError, ImportOptions, ImportReport, import_store};

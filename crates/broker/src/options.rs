@@ -10,11 +10,15 @@ use raptormq_metrics::Options;
 use raptormq_protocol::frame::Serialization;
 use raptormq_remoting::{Listen, ServerOptions};
 use raptormq_store::{
-    CleanOptions, Hours, OptionsError, StoreOptions, TransferLimits, in_memory_bytes, parse_delay_levels,
+    CleanOptions, CompactionOptions, Hours, OptionsError, StoreOptions, TransferLimits, in_memory_bytes,
+    parse_delay_levels,
 };
 
 use crate::error::StartError;
 use crate::metadata::persister::Intervals;
+
+/// The lower bound of `maxOffsetMapSize`.
+const OFFSET_MAP_BYTES_MIN: u64 = 1 << 20;
 
 /// How far below the broker's port its VIP port is.
 const VIP_PORT_BELOW: u16 = 2;
@@ -64,6 +68,17 @@ pub(crate) fn serialization(settings: &BrokerSettings) -> Serialization {
     match settings.system.serialize_type {
         SerializeType::Json => Serialization::Json,
         SerializeType::Rocketmq => Serialization::Rocketmq,
+    }
+}
+
+/// The settings of a compaction.
+pub(crate) fn compaction_options(config: &StoreConfig) -> CompactionOptions {
+    CompactionOptions {
+        map_bytes: usize::try_from(config.max_offset_map_size.max(OFFSET_MAP_BYTES_MIN)).unwrap_or(usize::MAX),
+        tombstone_retention_ms: config.compaction_delete_retention_ms,
+        min_lag_ms: config.compaction_min_lag_ms,
+        dirty_percent: config.compaction_min_dirty_percent.min(100) as u8,
+        ..CompactionOptions::default()
     }
 }
 

@@ -13,6 +13,7 @@ const LAYERS: &[&str] = &[
     "takeover",
     "core",
     "tiering",
+    "compaction",
     "access",
     "stats",
     "flow_control",
@@ -87,7 +88,7 @@ fn lower_layers_comments_and_strings_are_accepted() {
 
 #[test]
 fn unlisted_modules_globs_and_uses_of_the_broker_are_reported() {
-    assert!(check("compaction/mod.rs", "")[0].contains("`compaction` has no layer"));
+    assert!(check("billing/mod.rs", "")[0].contains("`billing` has no layer"));
     assert!(check("pop/mod.rs", "use super::*;")[0].contains("imports the whole crate root"));
     assert!(check("preflight/mod.rs", "use crate::broker::Broker;")[0].contains("must not use the whole `Broker`"));
 }

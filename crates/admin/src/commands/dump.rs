@@ -1,7 +1,8 @@
-//! `dumpCompactionLog`: prints the messages in a compaction log or any other file of records. It needs no server.
+//! `dumpCompactionLog`: prints the messages in a compaction log, ours or RocketMQ's, or any other file of records.
+//! It needs no server.
 
 use std::fs::File;
-use std::io::{BufReader, Read};
+use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
 
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::record::{RecordHead, RecordView};
@@ -15,6 +16,12 @@ use crate::session::{Session, line};
 const HEAD_BYTES: usize = 8;
 /// Size of the largest record that is read. By default, brokers accept messages of up to 4 MiB.
 const RECORD_BYTES_MAX: u64 = 256 << 20;
+
+/// The magic number and version of a segment of RaptorMQ's compacted logs (`docs/internals/formats.md`).
+const SEGMENT_MAGIC: &[u8] = b"RMQCSEGM\0\0\0\x01";
+/// The size of a segment's header without its index entries, and of one entry.
+const SEGMENT_HEADER_BYTES: u64 = 20;
+const SEGMENT_ENTRY_BYTES: u64 = 48;
 
 pub(crate) const COMMAND: Command = Command {
     name: "dumpCompactionLog",
@@ -35,7 +42,11 @@ async fn dump(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         return Err(Failure::argument(format!("{path}: not a regular file")));
     }
     let mut reader = BufReader::new(File::open(path).map_err(failed)?);
-    let (mut at, mut record) = (0, Vec::new());
+    let (mut at, mut record) = (records_start(reader.fill_buf().map_err(failed)?), Vec::new());
+    if at > file.len() {
+        return Err(Failure::argument(format!("{path}: the file ends within its index of {at} bytes")));
+    }
+    reader.seek(SeekFrom::Start(at)).map_err(failed)?;
     loop {
         match read_record(&mut reader, file.len() - at, &mut record).map_err(failed)? {
             ReadResult::Message(message, body_bytes) => print(session, &message, body_bytes)?,
@@ -47,6 +58,13 @@ async fn dump(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         at += record.len() as u64;
         session.progress(|| format!("byte {at} of {}", file.len()));
     }
+}
+
+/// Where the records begin in a file that starts with `head`.
+fn records_start(head: &[u8]) -> u64 {
+    let entry_count =
+        head.strip_prefix(SEGMENT_MAGIC).and_then(<[u8]>::first_chunk).map(|count| u32::from_be_bytes(*count));
+    entry_count.map_or(0, |count| SEGMENT_HEADER_BYTES + SEGMENT_ENTRY_BYTES * u64::from(count))
 }
 
 fn print(session: &Session<'_>, message: &MessageExt, body_bytes: usize) -> Result<()> {
@@ -146,6 +164,12 @@ pub(crate) mod tests {
         for end in [&[][..], &[0; 3], &[0; 100], &blank(100)] {
             assert_eq!(read(&[&record()[..], &record(), end].concat()), (both.clone(), None), "{end:?}");
         }
+    }
+
+    #[test]
+    fn the_index_of_a_segment_is_skipped() {
+        let segment = [SEGMENT_MAGIC, &2_u32.to_be_bytes()].concat();
+        assert_eq!([&segment[..], &record(), SEGMENT_MAGIC].map(records_start), [116, 0, 0]);
     }
 
     #[test]

@@ -7,6 +7,7 @@
 //! role changes. Its state is [`Cluster`].
 
 pub(crate) mod address_server;
+pub(crate) mod compacted_copy;
 pub(crate) mod copy_status;
 mod dns;
 pub(crate) mod elected;

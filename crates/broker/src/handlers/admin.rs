@@ -11,7 +11,7 @@ use crate::metrics::runtime::runtime_table;
 
 /// GET_BROKER_RUNTIME_INFO (28). With our own field `healthChecks=true`, the response includes the checks of `/readyz`.
 /// With `proxies=true`, it lists the proxies and their clients instead, and with `storageOfTopic=NAME` it has only that
-/// topic's size in tiered storage and its retention.
+/// topic's size in tiered storage, its retention and its compaction statistics.
 pub(crate) fn runtime_info(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     if call.request.fields.get(ProxyTable::FIELD) == Some("true") {
         let mut table = ProxyTable::default();
@@ -20,7 +20,8 @@ pub(crate) fn runtime_info(broker: &Broker, call: &mut Call<'_, '_>) -> Result<R
         return call.success_json(&table);
     }
     if let Some(topic) = call.request.fields.get("storageOfTopic") {
-        let table = crate::metrics::tier::topic_table(broker, topic);
+        let mut table = crate::metrics::tier::topic_table(broker, topic);
+        table.extend(crate::metrics::compaction::topic_table(broker, topic));
         return call.success_json(&KVTable { table });
     }
     let mut table = runtime_table(broker);

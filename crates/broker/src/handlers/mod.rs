@@ -13,6 +13,7 @@ pub(crate) mod call;
 pub(crate) mod cleanup;
 pub(crate) mod client;
 pub(crate) mod cold_reads;
+pub(crate) mod compaction;
 pub(crate) mod config;
 pub(crate) mod end_transaction;
 pub(crate) mod group;

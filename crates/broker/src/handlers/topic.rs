@@ -111,12 +111,13 @@ pub(super) fn with_attributes(
     if is_static && (is_lite_parent(&config) || is_priority_topic(&config)) {
         return Err(Failure::invalid(format!("a static topic cannot have the {MESSAGE_TYPE} LITE or PRIORITY")));
     }
-    // A compacted topic that an earlier version or RocketMQ created can still be updated.
-    if known.is_none() && is_compacted(&config) {
-        return Err(Failure::system(
-            "cleanup.policy=COMPACTION is not supported by this version of RaptorMQ: the last message of each key would \
-             be deleted with the commit log. Create the topic without this attribute",
-        ));
+    // A topic that RocketMQ created with such attributes can still be updated.
+    if let Some(other) = compaction_conflict(&config)
+        && known.as_ref().is_none_or(|known| compaction_conflict(&known.config).is_none())
+    {
+        return Err(Failure::invalid(format!(
+            "cleanup.policy=COMPACTION cannot be combined with {other}; remove one of the two attributes"
+        )));
     }
     if names::is_group_topic(&config.topic_name) && dedup_window_seconds(&config).is_some() {
         return Err(Failure::system(
@@ -131,6 +132,20 @@ pub(super) fn with_attributes(
         ));
     }
     Ok(config)
+}
+
+/// The attribute with which a compacted topic could not retain the last message of each key, if it has one.
+fn compaction_conflict(config: &TopicConfig) -> Option<String> {
+    let conflicts = |(name, value): &(&String, &String)| match name.as_str() {
+        MESSAGE_TYPE => matches!(value.as_str(), "LITE" | "PRIORITY"),
+        attributes::RESERVE_TIME => value.parse().is_ok_and(|hours: i64| hours > 0),
+        _ => false,
+    };
+    let conflict = || match is_batch(config) {
+        true => Some("queue.type=BatchCQ".to_owned()),
+        false => config.attributes.iter().find(conflicts).map(|(name, value)| format!("{name}={value}")),
+    };
+    is_compacted(config).then(conflict).flatten()
 }
 
 /// Stores the topics that changed, and responds once they are persisted and registered.

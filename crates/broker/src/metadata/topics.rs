@@ -146,6 +146,10 @@ impl Topic {
     fn open_queue(&self, store: &Store, queue_id: i32) -> Option<Arc<Queue>> {
         let name = &self.config.topic_name;
         store.set_queue_type(name, if self.is_batch() { QueueType::Batch } else { QueueType::Simple });
+        // The store must know this before the first message, but the topics are passed on to it in the background.
+        if self.requires_keys && self.is_current.load(Ordering::Acquire) {
+            store.set_compacted(name, true);
+        }
         store.queue_or_create(name, queue_id).ok()
     }
 

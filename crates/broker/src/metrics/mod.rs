@@ -7,6 +7,7 @@
 //! Layer: above `broker`, which it only reads, apart from the [`watchdog`]'s sample. It calls no handler.
 
 mod clients;
+pub(crate) mod compaction;
 mod dedup;
 mod deferred;
 mod flow_control;
@@ -134,6 +135,7 @@ impl Source for Monitor {
             (config.enable_stats_metrics, server::tables_and_requests),
             (config.enable_message_store_metrics, server::store),
             (true, tier::collect),
+            (true, compaction::collect),
             (true, flow_control::collect),
             (true, dedup::collect),
             (config.enable_message_store_metrics && is_master, deferred::timer),

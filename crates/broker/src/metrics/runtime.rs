@@ -67,6 +67,9 @@ pub(crate) fn runtime_table(broker: &Broker) -> BTreeMap<String, String> {
     for (key, value) in super::dedup::runtime_entries(broker) {
         put(key, value);
     }
+    for (key, value) in super::compaction::runtime_entries(broker) {
+        put(key, value);
+    }
     // RocketMQ reports -1 until the first message is stored.
     let log_min_offset = if statistics.log_max_offset == 0 { -1 } else { statistics.log_min_offset };
     put("commitLogMinOffset", log_min_offset.to_string());

@@ -350,7 +350,10 @@ impl<'a> Pass<'a> {
 
     /// Returns `None` if the messages are archived and not in memory yet.
     fn read(&self, queue: &Arc<Queue>, from: i64, remaining: GetLimits) -> io::Result<Option<GetResult>> {
-        let is_local = || from.max(queue.min_offset()) >= queue.local_min_offset();
+        let is_local = || {
+            let from = from.max(queue.min_offset());
+            from >= queue.local_min_offset() || is_compacted(self.pops, queue, from)
+        };
         let get = |filter: Filter<'_>| match self.may_wait && is_local() {
             true => Some(self.pops.core.store.get_filtered(queue, from, &remaining, filter)),
             false => self.pops.core.store.get_cached_filtered(queue, from, &remaining, filter),
@@ -435,6 +438,12 @@ impl Batch {
             };
         Batch { queue: queue.clone(), start_offset, offsets, counts: BTreeMap::new(), slices: result.slices.to_vec() }
     }
+}
+
+/// Whether an offset is read from the compacted log, which is on the local disk.
+#[cold]
+fn is_compacted(pops: &Pops, queue: &Queue, offset: i64) -> bool {
+    offset < pops.core.store.compaction_status(queue).end_offset
 }
 
 fn records(slices: &[Bytes]) -> impl Iterator<Item = RecordView<'_>> {

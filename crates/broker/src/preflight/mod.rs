@@ -52,6 +52,7 @@ pub(crate) struct Network {
     /// Each client belongs to the thread that uses it.
     pub(crate) housekeeping_client: Client,
     pub(crate) replication_client: Client,
+    pub(crate) compaction_client: Client,
 }
 
 /// The loaded state that a [`Broker`](crate::Broker) is built from, apart from the store's contents.
@@ -93,6 +94,7 @@ impl Network {
         Ok(Network {
             housekeeping_client: registration::client(settings)?,
             replication_client: registration::client(settings)?,
+            compaction_client: registration::client(settings)?,
             ha_addresses: ha::bind_addresses(settings, server.listen[0].address.ip())?,
             server,
         })

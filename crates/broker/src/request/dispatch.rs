@@ -94,6 +94,7 @@ requests! {
     VIEW_MESSAGE_BY_ID(ViewMessageRequestHeader) => query::view_message, Admin, Account;
     QUERY_MESSAGE(QueryMessageRequestHeader) => query::query_message, Admin, Subscribe("topic", "");
     QUERY_CONSUME_QUEUE(QueryConsumeQueueRequestHeader) => query::query_consume_queue, Admin, Subscribe("topic", "");
+    GET_COMPACTED_RECORDS(PullMessageRequestHeader) => compaction::records, Admin, Subscribe("topic", "");
     FIND_MESSAGES => state::find, Admin, Account;
     QUERY_MESSAGE_STATE(MessageStateRequestHeader) => state::of_message, Admin, Subscribe("topic", "group");
     QUERY_GROUP_STATE(GroupStateRequestHeader) => state::of_group, Admin, Group("group");

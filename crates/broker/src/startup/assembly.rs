@@ -17,6 +17,7 @@ use crate::broker::Broker;
 use crate::cluster::elected::{Candidacy, Opening, controlled, dledger};
 use crate::cluster::registration::Registrar;
 use crate::cluster::{Cluster, ha};
+use crate::compaction::Compaction;
 use crate::consume::filter::registry::ConsumerFilters;
 use crate::consume::{Consumers, start_log};
 use crate::core::members::Members;
@@ -40,6 +41,7 @@ use crate::metadata::topics::Topics;
 use crate::pop::{Pops, revive};
 use crate::preflight::{self, LaunchError, LoadedState};
 use crate::stats::Stats;
+use crate::takeover;
 use crate::tiering::Tiering;
 
 impl Broker {
@@ -80,7 +82,8 @@ impl Broker {
         let budget = Budget::new(settings.broker.client_bytes_max);
         let filters = Arc::new(ConsumerFilters::new(&settings.broker, filters, budget.clone(), clock.now_ms()));
         let options = StoreOptions { bit_maps: Some(Arc::clone(&filters) as Arc<dyn BitMaps>), ..store_options };
-        let store = crate::takeover::open_store(&settings, options.clone(), Arc::clone(&disk), Arc::clone(&clock))?;
+        let compacted = takeover::compaction::compacted_topics(&topics);
+        let store = takeover::open_store(&settings, options.clone(), &compacted, &disk, Arc::clone(&clock))?;
         crate::metadata::file_modes::restrict(&settings, &*disk, &store, &options);
         let now_ms = clock.now_ms();
         // Read these again: another broker may have held the store and written them since the preflight.
@@ -162,6 +165,7 @@ impl Broker {
             start_log::restore(&core);
         }
         let broker = Arc::new_cyclic(|this| Broker {
+            compaction: Arc::new(Compaction::new(Arc::clone(&core))),
             core,
             tiering,
             stats,

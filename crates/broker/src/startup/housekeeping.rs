@@ -61,6 +61,7 @@ pub(super) fn run_housekeeping(broker: Arc<Broker>, client: Client, stop: onesho
             }));
         }
         tokio::spawn(Arc::clone(&broker.tiering).follow_topics());
+        tokio::spawn(Arc::clone(&broker.compaction).follow_topics());
         tokio::spawn(address_server::run(Arc::clone(&broker.cluster)));
         let registering = tokio::spawn(registration::run(Arc::clone(&broker.cluster), client.clone()));
         tokio::spawn(membership::run(Arc::clone(&broker.cluster), client.clone()));

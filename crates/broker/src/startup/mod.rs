@@ -1,9 +1,10 @@
 //! Starts and stops the broker: [`assembly`] builds its layers, and this module runs the server and the threads for
-//! [`housekeeping`], [`delivery`], [`persistence`], replication and timers.
+//! [`housekeeping`], [`delivery`], [`persistence`], the [`compactor`], replication and timers.
 //!
 //! Layer: the highest.
 
 mod assembly;
+mod compactor;
 pub(crate) mod delivery;
 pub(crate) mod housekeeping;
 pub(crate) mod persistence;
@@ -47,6 +48,7 @@ pub struct RunningBroker {
     deliverer: Thread,
     timer: Thread,
     persister: Thread,
+    compactor: Thread,
     exporter: Exporter,
     monitor: Arc<Monitor>,
 }
@@ -74,8 +76,13 @@ fn launch(
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
 ) -> Result<RunningBroker, LaunchError> {
-    let Network { server: options, ha_addresses, housekeeping_client: client, replication_client: master_client } =
-        network;
+    let Network {
+        server: options,
+        ha_addresses,
+        housekeeping_client: client,
+        replication_client: master_client,
+        compaction_client,
+    } = network;
     let ha_port = settings.store.ha_listen_port;
     // A port that the system chooses must be known before the broker registers.
     let chosen = match ha_port {
@@ -119,6 +126,10 @@ fn launch(
         let broker = Arc::clone(&broker);
         Thread::spawn("broker-timer", move |_| timer::run(&broker.deferred))?
     };
+    let compactor = {
+        let broker = Arc::clone(&broker);
+        Thread::spawn("broker-compact", move |_| compactor::run(&broker, compaction_client))?
+    };
     let housekeeping = {
         let broker = Arc::clone(&broker);
         Thread::spawn("broker-housekeeping", move |stop| run_housekeeping(broker, client, stop))?
@@ -136,6 +147,7 @@ fn launch(
         deliverer,
         timer,
         persister,
+        compactor,
         exporter,
         monitor,
     })
@@ -209,6 +221,7 @@ impl RunningBroker {
     /// connections, and flushes everything to disk.
     pub async fn shutdown(self) {
         self.monitor.stopping();
+        self.broker.compaction.stop();
         if let Some(elected) = &self.broker.cluster.elected {
             elected.leave().await;
         }
@@ -225,6 +238,7 @@ impl RunningBroker {
         let _ = tokio::time::timeout(CATCH_UP_MAX, caught_up).await;
         let last_upload_end = self.broker.tiering.last_upload_end();
         self.replication.end().await;
+        self.compactor.end().await;
         // Close the store first, so that every delivery that the delay offsets cover is on disk.
         close_store(&self.broker);
         pop::worker::commit(&self.broker.pops, pop::worker::safe_end(&self.broker.core));
@@ -259,13 +273,14 @@ fn close_store(broker: &Broker) {
 impl Drop for RunningBroker {
     fn drop(&mut self) {
         self.broker.deferred.alarm.stop();
+        self.broker.compaction.stop();
         self.broker.core.persister.stop();
         self.broker.deferred.timer.alarm.stop();
         if let Some(tier) = self.broker.tiering.tier() {
             tier.stop();
         }
         // Wait for their last writes, so that no file reappears after the caller removes the store directory.
-        for thread in [&self.persister, &self.timer] {
+        for thread in [&self.persister, &self.timer, &self.compactor] {
             if thread.handle.lock().take().is_some_and(|handle| handle.join().is_err()) {
                 tracing::error!("a broker thread panicked");
             }

@@ -1,56 +1,20 @@
-//! Data outside the commit log that only RocketMQ 5 can serve: compaction logs and tiered storage.
+//! Data outside the commit log that only RocketMQ 5 can serve: its tiered storage.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
 
 use raptormq_config::BrokerSettings;
 use raptormq_protocol::json;
 use raptormq_protocol::message::record::body_crc;
-use raptormq_store::disk::Disk;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::{Takeover, counted};
 use crate::base::import_command::import_command;
 
-/// Maximum number of topics listed in a message.
-const NAMED_MAX: usize = 5;
 const TIERED_FILE: &str = "tieredStoreMetadata.json";
 /// Maximum size of the tiered storage metadata that is read.
 const TIERED_BYTES_MAX: u64 = 1 << 30;
-
-/// Topics that have messages in a compaction log.
-pub(super) fn compaction(takeover: &Takeover<'_>) -> io::Result<Option<String>> {
-    let directory = takeover.root.join("compaction/compactionLog");
-    let mut topics = Vec::new();
-    for topic in takeover.disk.list(&directory)? {
-        if topic.is_folder && has_records(&**takeover.disk, &directory.join(&topic.name))? {
-            topics.push(topic.name);
-        }
-    }
-    let count = counted(topics.len() as u64, "compacted topic");
-    let names = topics[..topics.len().min(NAMED_MAX)].join(", ");
-    let more = if topics.len() > NAMED_MAX { ", …" } else { "" };
-    let text =
-        format!("{count} in compaction/ ({names}{more}: keep them on RocketMQ; here their latest values would expire)");
-    Ok((!topics.is_empty()).then_some(text))
-}
-
-/// Whether any queue file of a topic begins with a record. The files are preallocated, so they may be empty.
-fn has_records(disk: &dyn Disk, topic: &Path) -> io::Result<bool> {
-    for queue in disk.list(topic)?.iter().filter(|entry| entry.is_folder) {
-        let directory = topic.join(&queue.name);
-        for file in disk.list(&directory)?.iter().filter(|entry| entry.len >= size_of::<i32>() as u64) {
-            let mut size = [0; size_of::<i32>()];
-            disk.open_to_read(&directory.join(&file.name))?.read_at(0, &mut size)?;
-            if i32::from_be_bytes(size) != 0 {
-                return Ok(true);
-            }
-        }
-    }
-    Ok(false)
-}
 
 /// The relevant part of `tieredStoreMetadata.json`.
 #[derive(Deserialize)]

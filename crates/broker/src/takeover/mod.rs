@@ -1,13 +1,15 @@
 //! Takes over a RocketMQ 5 store without losing data.
 //!
-//! Before the store is modified, it is searched for data that this broker cannot serve: the [`files`] of compaction and
+//! Before the store is modified, it is searched for data that this broker cannot serve: the [`files`] of
 //! tiered storage, and state in [`rocksdb`] that is still [`unimported`]. Such data prevents the start. It only causes a
 //! warning if RaptorMQ has run on the store since, or is configured to ignore it. [`import`] converts the RocksDB
 //! state and the tiered messages, and records that in the [`ledger`]. A lost store is restored from its [`bucket`].
+//! The logs of [`compaction`] are imported at the first start.
 //!
 //! Layer: below `core`, because it runs before the store is open.
 
 pub(crate) mod bucket;
+pub(crate) mod compaction;
 mod files;
 pub(crate) mod import;
 mod ledger;
@@ -41,24 +43,41 @@ struct Takeover<'a> {
     torn_logs: RefCell<BTreeSet<PathBuf>>,
 }
 
-/// Opens the store, unless data would be lost.
+/// Opens the store, unless data would be lost. `compacted` names the compacted topics.
 pub(crate) fn open_store(
     settings: &BrokerSettings,
     options: StoreOptions,
-    disk: Arc<dyn Disk>,
+    compacted: &[String],
+    disk: &Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
 ) -> Result<Store, OpenError> {
     let root = options.root.clone();
     let config = &settings.store;
-    let store = Store::open_if(options, Arc::clone(&disk), clock, |store| {
-        store.set_index_tags(config.index_tags_enable);
-        if settings.tier_url().is_some() {
-            store.keep_until_archived();
-        }
-        check(settings, store, &disk, &root)
-    })?;
+    let store = Store::open_if(options, Arc::clone(disk), clock, |store| admit(settings, store, disk, compacted))?;
     store.set_lite_quotas(config.lite_topics_max as usize, config.enable_lmq_quota);
+    if let Err(error) = compaction::import(settings, &store, &**disk, compacted) {
+        // The first error is the one to report.
+        drop(store.close());
+        return Err(OpenError::Io { root, error });
+    }
     Ok(store)
+}
+
+/// Checks the store, and gives it the settings that it needs before recovery.
+fn admit(
+    settings: &BrokerSettings,
+    store: &Preflight<'_>,
+    disk: &Arc<dyn Disk>,
+    compacted: &[String],
+) -> Result<(), LayoutError> {
+    let root = Path::new(&settings.store.store_path_root_dir);
+    store.set_index_tags(settings.store.index_tags_enable);
+    if settings.tier_url().is_some() {
+        store.keep_until_archived();
+    }
+    check(settings, store, disk, root)?;
+    compaction::prepare(store, &**disk, root, compacted)
+        .map_err(|error| LayoutError::Io { path: root.to_owned(), error })
 }
 
 /// Rejects a store in which data would be lost. Does not modify it.
@@ -80,7 +99,7 @@ pub(crate) fn check(
     let has_run = store.served_until().is_some();
     let searched = Takeover::new(settings, store, disk, root).and_then(|takeover| {
         root::warn_of_unknown_entries(&takeover)?;
-        Ok((takeover.unsupported(TieredStorage::find(&takeover)?)?, unimported::search(&takeover)?))
+        Ok((TieredStorage::find(&takeover)?.map(|tier| tier.describe(settings)), unimported::search(&takeover)?))
     });
     let (unsupported, unimported) = match searched {
         Ok(found) => found,
@@ -131,11 +150,6 @@ impl<'a> Takeover<'a> {
             ledger: Ledger::load(&**disk, root)?,
             torn_logs: RefCell::default(),
         })
-    }
-
-    /// Describes compacted topics and `tier`: the kind of data, its amount, and in parentheses how to save it.
-    fn unsupported(&self, tier: Option<TieredStorage>) -> io::Result<Vec<String>> {
-        Ok(files::compaction(self)?.into_iter().chain(tier.map(|tier| tier.describe(self.settings))).collect())
     }
 
     /// Whether the last broker was stopped cleanly.

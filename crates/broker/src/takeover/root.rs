@@ -11,13 +11,14 @@ use super::Takeover;
 const NAMED_MAX: usize = 20;
 
 /// Each also counts with a suffix after a dot, as in `abort.bak` and `timerwheel.52`.
-const KNOWN: [&str; 20] = [
+const KNOWN: [&str; 21] = [
     "abort",
     "batchconsumequeue",
     "brokerIdentity",
     "brokerIdentity-temp",
     "checkpoint",
     "commitlog",
+    "compacted",
     "compaction",
     "config",
     "consumequeue",

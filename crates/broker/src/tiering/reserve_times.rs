@@ -10,6 +10,7 @@ use super::options::HOUR_MS;
 use crate::core::Core;
 use crate::metadata::attributes::RESERVE_TIME;
 use crate::metadata::change_feed::{Revision, Tracked};
+use crate::metadata::topics::is_compacted;
 
 /// What the store has been told.
 #[derive(Default)]
@@ -61,10 +62,10 @@ impl ReserveTimes {
 }
 
 /// The topic's reserve time. As in RocketMQ, the attribute is in hours, and -1 and 0 select the default. The broker's own
-/// topics have none, because it needs their messages until it has processed them.
+/// topics have none, because it needs their messages until it has processed them. Nor has a compacted topic.
 pub(super) fn reserved_ms(config: &TopicConfig) -> Option<i64> {
     let hours = config.attributes.get(RESERVE_TIME)?.parse::<i64>().ok()?;
-    (hours > 0 && Tier::uploads(&config.topic_name)).then(|| hours.saturating_mul(HOUR_MS))
+    (hours > 0 && !is_compacted(config) && Tier::uploads(&config.topic_name)).then(|| hours.saturating_mul(HOUR_MS))
 }
 
 #[cfg(test)]

@@ -126,11 +126,6 @@ async fn invalid_topics_are_rejected() {
         (CreateTopicRequestHeader { read_queue_nums: i32::MAX, ..base.clone() }, 29, "readQueueNums is 2147483647"),
         (CreateTopicRequestHeader { attributes: Some("+a=b"), ..base.clone() }, 1, "unsupported key: a"),
         (
-            CreateTopicRequestHeader { attributes: Some("+cleanup.policy=COMPACTION"), ..base.clone() },
-            1,
-            "cleanup.policy=COMPACTION is not supported",
-        ),
-        (
             CreateTopicRequestHeader { attributes: Some("-message.type"), ..base.clone() },
             1,
             "only add attribute is supported",

@@ -88,13 +88,11 @@ fn a_store_that_raptormq_has_used_opens() {
 }
 
 #[test]
-fn compaction_rocksdb_and_tiered_storage_count_where_they_hold_something() {
-    let (compacted, tiered) =
-        ("compaction/compactionLog/Prices/0/00000000000000000000", "config/tieredStoreMetadata.json");
+fn rocksdb_and_tiered_storage_count_where_they_hold_something() {
+    let tiered = "config/tieredStoreMetadata.json";
     for (file, content, found) in [
         ("compaction/position-checkpoint", "{}", None),
-        (compacted, "\0\0\0\0", None),
-        (compacted, "\0\0\0x", Some("1 compacted topic in compaction/ (Prices:")),
+        ("compaction/compactionLog/Deleted/0/00000000000000000000", "\0\0\0x", None),
         ("config/topics/CURRENT", "x", Some("run `raptormq store import /store`")),
         ("config/rdb/CURRENT", "x", Some("RocksDB in config/rdb")),
         ("kvStore/CURRENT", "x", Some("RocksDB in kvStore")),

@@ -22,6 +22,7 @@ mod convert;
 pub(crate) mod dist;
 pub(crate) mod doctor;
 mod embedded;
+mod export_compacted_topics;
 mod export_lite_topics;
 pub(crate) mod find;
 pub(crate) mod health;

@@ -61,6 +61,8 @@ enum Action {
         #[arg(short, long, default_value_t = i64::MAX)]
         count: i64,
     },
+    /// Write compacted topics in RocketMQ's format, before going back to RocketMQ
+    ExportCompactedTopics(super::export_compacted_topics::ExportCompactedTopics),
     /// Write lite topics and their offsets in RocketMQ's format, before going back to RocketMQ 5.5
     ExportLiteTopics(super::export_lite_topics::ExportLiteTopics),
     /// Convert RocketMQ's state in RocksDB and its tiered messages; its files stay in place
@@ -100,6 +102,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
             let selection = Selection { topic, queue: *queue, offsets: *offset..offset.saturating_add(*count) };
             read(&invocation, store, |opened, out| dump(opened, &selection, out))
         }
+        Action::ExportCompactedTopics(export) => export.run(&invocation),
         Action::ExportLiteTopics(export) => export.run(&invocation),
         Action::Import(import) => import.run(&invocation),
         Action::Restore(restore) => restore.run(&invocation),

@@ -5,6 +5,7 @@
 //! system queues. Messages for a lite topic or with a priority pass through [`typed`]. Java:
 //! `processor/SendMessageProcessor.java`, `processor/AbstractSendMessageProcessor.java`, `util/HookUtils.java`.
 
+mod compacted;
 mod delivery_time;
 pub(crate) mod idempotent;
 mod logical;
@@ -19,7 +20,6 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use raptormq_protocol::body::TopicFilterType;
-use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{SendMessageRequestHeader, SendMessageRequestHeaderV2};
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::sys_flag;
@@ -166,6 +166,9 @@ fn admit(broker: &Broker, call: &Call<'_, '_>, message: Message<'_>, target: &Ta
     let mut mode = match send.is_batch {
         true => {
             validation::batch(send)?;
+            if target.topic.requires_keys {
+                compacted::check_batch(body)?;
+            }
             DeliveryMode::Plain
         }
         false => DeliveryMode::of(&broker.core, send, parsed, target)?,
@@ -195,8 +198,8 @@ enum DeliveryMode {
 impl DeliveryMode {
     #[inline(always)]
     fn of(core: &Core, send: &Send<'_>, parsed: &SendProperties<'_>, target: &Target) -> Result<DeliveryMode, Failure> {
-        if parsed.facts.keys.is_none() && target.topic.requires_keys {
-            return Err(Failure::new(ResponseCode::MESSAGE_ILLEGAL, "Required message key is missing"));
+        if target.topic.requires_keys {
+            compacted::check(send.properties)?;
         }
         // Old consumers send transactional messages back as delayed messages, with all their properties.
         let is_half = parsed.is_transactional && !(send.reconsume_times > 0 && parsed.delay_level > 0);

@@ -21,7 +21,9 @@ impl ArchiveWait {
     /// Starts to download those of a pop's messages that are archived. Returns whether to try again in a moment.
     pub(super) fn waits_for(&mut self, store: &Store, id: &PopId, offsets: impl Iterator<Item = i64>) -> bool {
         let Some(queue) = store.queue(&id.topic, id.queue_id) else { return false };
-        let mut archived = offsets.filter(|offset| *offset < queue.local_min_offset()).peekable();
+        let is_archived =
+            |offset: &i64| *offset < queue.local_min_offset() && *offset >= store.compaction_status(&queue).end_offset;
+        let mut archived = offsets.filter(is_archived).peekable();
         if archived.peek().is_none() {
             return false;
         }

@@ -144,13 +144,13 @@ pub fn import_store(
 fn find_tier(takeover: &Takeover<'_>) -> io::Result<Option<TieredStorage>> {
     let settings = takeover.settings;
     let mut tier = TieredStorage::find(takeover)?;
-    let unsupported = takeover.unsupported(tier.take_if(|_| settings.tier_url().is_none()))?;
+    let unsupported = tier.take_if(|_| settings.tier_url().is_none());
     // After the import, the broker would take this store for one that it has run on, and only warn.
-    if !unsupported.is_empty()
+    if let Some(unsupported) = unsupported
         && !settings.system.ignore_unsupported_store_data
         && takeover.store.served_until().is_none()
     {
-        let found = unsupported.join(", and ");
+        let found = unsupported.describe(settings);
         return Err(io::Error::other(format!(
             "cannot import {found}; set ignoreUnsupportedStoreData=true to discard that data"
         )));

@@ -1,0 +1,100 @@
+//! Compacted topics (`cleanup.policy=COMPACTION`), whose last message of each key outlives the commit log.
+//!
+//! The store keeps the compacted logs. This module tells it which topics are compacted ([`marks`]), and decides when a
+//! queue is compacted ([`schedule`]). Every broker of a group compacts its own copy, whatever its role.
+//!
+//! Layer: above `core`. Its state is [`Compaction`].
+
+mod marks;
+pub(crate) mod schedule;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use self::marks::Marks;
+use crate::core::Core;
+
+/// The broker's compacted topics, and the state of the thread `broker-compact`.
+pub(crate) struct Compaction {
+    pub(crate) core: Arc<Core>,
+    marks: Mutex<Marks>,
+    has_topics: watch::Sender<bool>,
+    is_stopped: watch::Sender<bool>,
+    /// The queues, by topic and id, for which another broker may have older messages than this one.
+    pub(crate) uncopied: Mutex<BTreeSet<(String, i32)>>,
+    /// Failed compactions since the start.
+    pub(crate) error_count: AtomicU64,
+    /// The last error, while some queue cannot be compacted.
+    pub(crate) failure: Mutex<Option<String>>,
+}
+
+impl Compaction {
+    pub(crate) fn new(core: Arc<Core>) -> Compaction {
+        let marks = Marks::new(&core);
+        Compaction {
+            has_topics: watch::Sender::new(!marks.topics.is_empty()),
+            marks: Mutex::new(marks),
+            core,
+            is_stopped: watch::Sender::new(false),
+            uncopied: Mutex::default(),
+            error_count: AtomicU64::new(0),
+            failure: Mutex::default(),
+        }
+    }
+
+    /// Passes new and deleted compacted topics on to the store, until the future is dropped.
+    pub(crate) async fn follow_topics(self: Arc<Compaction>) {
+        let mut changes = self.core.topic_changes.subscribe();
+        loop {
+            self.update_marks();
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn update_marks(&self) {
+        let mut marks = self.marks.lock();
+        marks.update(&self.core);
+        let has_topics = !marks.topics.is_empty();
+        self.has_topics.send_if_modified(|had| std::mem::replace(had, has_topics) != has_topics);
+    }
+
+    /// The names of the compacted topics.
+    pub(crate) fn topics(&self) -> Vec<String> {
+        self.marks.lock().topics.iter().cloned().collect()
+    }
+
+    /// Waits until there is a compacted topic.
+    pub(crate) async fn needed(&self) {
+        // The sender lives as long as `self`.
+        drop(self.has_topics.subscribe().wait_for(|has_topics| *has_topics).await);
+    }
+
+    /// Cancels the running compaction, and ends the thread.
+    pub(crate) fn stop(&self) {
+        self.is_stopped.send_replace(true);
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        *self.is_stopped.borrow()
+    }
+
+    /// Waits until [`Compaction::stop`] is called.
+    pub(crate) async fn stopped(&self) {
+        // The sender lives as long as `self`.
+        drop(self.is_stopped.subscribe().wait_for(|is_stopped| *is_stopped).await);
+    }
+
+    /// Records a failed compaction, and logs it unless it is the same as the last one.
+    fn note_failure(&self, failure: String) {
+        self.error_count.fetch_add(1, Ordering::Relaxed);
+        if self.failure.lock().replace(failure.clone()).is_none_or(|last| last != failure) {
+            tracing::warn!("{failure}; the commit log files with its messages are retained until that succeeds");
+        }
+    }
+}

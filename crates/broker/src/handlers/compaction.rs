@@ -1,0 +1,63 @@
+//! Serves a compacted queue to another broker of the group, which [copies](crate::cluster::compacted_copy) it.
+
+use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::header::PullMessageRequestHeader;
+use raptormq_remoting::{Output, Response};
+use raptormq_store::{GetLimits, GetResult, GetStatus};
+
+use super::call::{Call, Reply};
+use crate::base::failure::Failure;
+use crate::broker::Broker;
+use crate::cluster::compacted_copy::{COMPLETE_FIELD, LOG_END_FIELD};
+use crate::core::Core;
+
+/// A response is full once it has this many bytes.
+const PAGE_BYTES: usize = 1 << 20;
+
+/// GET_COMPACTED_RECORDS (29020). Unlike a pull, it needs no group, and works at slaves and for unreadable topics.
+pub(crate) fn records(
+    broker: &Broker,
+    call: &mut Call<'_, '_>,
+    header: PullMessageRequestHeader<'_>,
+) -> Result<Reply, Failure> {
+    let PullMessageRequestHeader { topic, queue_id, queue_offset, .. } = header;
+    if !broker.core.store.is_compacted(topic) {
+        return Err(Failure::new(
+            ResponseCode::TOPIC_NOT_EXIST,
+            format!("{topic} is not a compacted topic of this broker"),
+        ));
+    }
+    let topic = topic.to_owned();
+    Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
+        let response = page(&broker.core, &topic, queue_id, queue_offset)?;
+        Ok(move |to, out: &mut Output| out.respond_with(to, &response))
+    }))
+}
+
+fn page(core: &Core, topic: &str, queue_id: i32, from: i64) -> Result<Response, Failure> {
+    let (store, mut body) = (&core.store, Vec::new());
+    let (mut last, mut is_complete) = (GetResult::no_queue(), true);
+    if let Some(queue) = store.queue(topic, queue_id) {
+        is_complete = store.compaction_status(&queue).is_complete;
+        let mut from = from.max(queue.min_offset());
+        // One read returns only as much as a consumer may pull.
+        loop {
+            last = store.get(&queue, from, &GetLimits { count: usize::MAX >> 1, bytes: PAGE_BYTES }, &mut |_| true);
+            if last.status == GetStatus::OffsetFoundNull {
+                return Err(Failure::system(format!("cannot read offset {from} of queue {queue_id} of topic {topic}")));
+            }
+            last.slices.iter().for_each(|slice| body.extend_from_slice(slice));
+            if last.count == 0 || body.len() >= PAGE_BYTES {
+                break;
+            }
+            from = last.next_offset;
+        }
+    }
+    Ok(Response::new(ResponseCode::SUCCESS)
+        .field("nextBeginOffset", &last.next_offset.to_string())
+        .field("minOffset", &last.min_offset.to_string())
+        .field("maxOffset", &last.max_offset.to_string())
+        .field(COMPLETE_FIELD, &is_complete.to_string())
+        .field(LOG_END_FIELD, &core.settled_log_end().to_string())
+        .body(body))
+}

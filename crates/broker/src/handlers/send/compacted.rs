@@ -1,0 +1,30 @@
+//! Validates the messages of a compacted topic.
+
+use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::message::batch;
+use raptormq_protocol::message::properties::{Properties, name};
+use raptormq_store::TOMBSTONE_PROPERTY;
+
+use crate::base::failure::Failure;
+
+/// Requires a key, as RocketMQ does, and rejects a tombstone that would silently be stored as a value.
+#[cold]
+pub(super) fn check(properties: &str) -> Result<(), Failure> {
+    let last =
+        |wanted: &str| Properties(properties).iter().filter(|(name, _)| *name == wanted).last().map(|(_, value)| value);
+    if last(name::KEYS).is_none_or(|keys| keys.trim().is_empty()) {
+        return Err(Failure::new(ResponseCode::MESSAGE_ILLEGAL, "Required message key is missing"));
+    }
+    if !matches!(last(TOMBSTONE_PROPERTY), None | Some("true" | "false")) {
+        let remark = format!("the property {TOMBSTONE_PROPERTY} is illegal: expected true to delete the key, or false");
+        return Err(Failure::new(ResponseCode::MESSAGE_ILLEGAL, remark));
+    }
+    Ok(())
+}
+
+/// Checks each message of a batch. RocketMQ accepts those without a key, but never delivers them.
+#[cold]
+pub(super) fn check_batch(body: &[u8]) -> Result<(), Failure> {
+    // A malformed batch is rejected when it is staged.
+    batch::decode_bytes(body).map_while(Result::ok).try_for_each(|(_, own)| check(&String::from_utf8_lossy(own)))
+}

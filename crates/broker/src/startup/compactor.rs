@@ -1,0 +1,37 @@
+//! The thread `broker-compact`: compacts queues, and copies those that this broker lacks from its group.
+
+use std::sync::Arc;
+
+use raptormq_remoting::Client;
+
+use crate::broker::Broker;
+use crate::cluster::compacted_copy::Copier;
+use crate::compaction::schedule::Schedule;
+
+/// Runs until the compaction is stopped. It sleeps while there is no compacted topic.
+pub(super) fn run(broker: &Broker, client: Client) {
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            return tracing::error!(%error, "cannot create the compaction runtime; no topic will be compacted");
+        }
+    };
+    let compaction = &broker.compaction;
+    let mut copier = Copier::new(Arc::clone(&broker.cluster), Arc::clone(compaction), client);
+    let mut schedule = Schedule::new();
+    // Both steps block on the disk. That delays nothing else, because the runtime has no other work.
+    let working = async {
+        loop {
+            compaction.needed().await;
+            copier.step().await;
+            tokio::time::sleep(schedule.step(compaction)).await;
+        }
+    };
+    runtime.block_on(async {
+        tokio::select! {
+            biased;
+            () = compaction.stopped() => {}
+            _ = working => {}
+        }
+    });
+}

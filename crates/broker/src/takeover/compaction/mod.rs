@@ -1,0 +1,205 @@
+//! Imports RocketMQ's compaction logs at the first start, and writes them again before a store goes back to RocketMQ.
+//!
+//! Only the messages that have left the commit log are imported, and RocketMQ's [`files`] are not changed. A marker file
+//! says that the import is done. It is removed once RocketMQ has run on the store again.
+
+mod files;
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use raptormq_config::{BrokerSettings, TERMINAL};
+use raptormq_protocol::body::TopicConfigSerializeWrapper;
+use raptormq_protocol::message::record::{self, Placement, RecordView};
+use raptormq_store::disk::Disk;
+use raptormq_store::{Clock, GetLimits, GetStatus, Preflight, Queue, Store};
+
+use self::files::{FileSizes, LOG_DIRECTORY, LogReader, QueueWriter};
+use crate::metadata::persister::{Persister, Table};
+use crate::metadata::topics::is_compacted;
+use crate::options;
+
+const MARKER: &str = "compaction/raptormq.imported";
+/// The limits of one read from the store.
+const READ_LIMITS: GetLimits = GetLimits { count: 1024, bytes: 1 << 20 };
+
+/// The names of the compacted topics in a table.
+pub(crate) fn compacted_topics(topics: &TopicConfigSerializeWrapper) -> Vec<String> {
+    topics.topic_config_table.iter().filter(|(_, config)| is_compacted(config)).map(|(name, _)| name.clone()).collect()
+}
+
+/// Copies a record from a RocketMQ compaction log, without its position there. That is not a commit log offset, so a
+/// retry of the message would find another one.
+pub(crate) fn append_detached(view: &RecordView<'_>, bytes: &[u8], out: &mut Vec<u8>) {
+    let (start, RecordView { queue_offset, store_timestamp_ms, .. }) = (out.len(), *view);
+    out.extend_from_slice(bytes);
+    record::patch(&mut out[start..], &Placement { queue_offset, log_offset: -1, store_timestamp_ms });
+}
+
+/// Marks the compacted topics before the store can delete anything, and notes whether RocketMQ has run last.
+pub(super) fn prepare(store: &Preflight<'_>, disk: &dyn Disk, root: &Path, topics: &[String]) -> io::Result<()> {
+    topics.iter().for_each(|topic| store.set_compacted(topic));
+    if store.served_until() != Some(i64::MAX) && disk.modified_ms(&root.join(MARKER)).is_ok() {
+        disk.remove(&root.join(MARKER))?;
+        disk.sync_folder(&root.join("compaction"))?;
+    }
+    Ok(())
+}
+
+/// Imports RocketMQ's files of these topics, unless that is done. Can be repeated after a crash.
+pub(super) fn import(settings: &BrokerSettings, store: &Store, disk: &dyn Disk, topics: &[String]) -> io::Result<()> {
+    let root = Path::new(&settings.store.store_path_root_dir);
+    if topics.is_empty() || disk.modified_ms(&root.join(MARKER)).is_ok() {
+        return Ok(());
+    }
+    let mut has_files = false;
+    for topic in topics {
+        let directory = root.join(LOG_DIRECTORY).join(topic);
+        for entry in disk.list(&directory)?.iter().filter(|entry| entry.is_folder) {
+            let Ok(queue_id @ 0..) = entry.name.parse() else { continue };
+            let queue = store.queue_or_create(topic, queue_id).map_err(io::Error::other)?;
+            import_queue(settings, store, disk, &queue, &directory.join(&entry.name)).map_err(|error| {
+                let advice = match error.kind() {
+                    io::ErrorKind::InvalidData => {
+                        "; restore the file, or set ignoreUnsupportedStoreData=true to skip the rest of it"
+                    }
+                    _ => "",
+                };
+                io::Error::new(
+                    error.kind(),
+                    format!("cannot import queue {queue_id} of the compacted topic {topic}: {error}{advice}"),
+                )
+            })?;
+            has_files = true;
+        }
+    }
+    if has_files { disk.replace(&root.join(MARKER), &[]) } else { Ok(()) }
+}
+
+fn import_queue(
+    settings: &BrokerSettings,
+    store: &Store,
+    disk: &dyn Disk,
+    queue: &Arc<Queue>,
+    directory: &Path,
+) -> io::Result<()> {
+    let (status, max_offset) = (store.compaction_status(queue), queue.max_offset());
+    // If no commit log file has expired, the files of an empty queue belong to a deleted topic.
+    if status.is_complete && (max_offset > 0 || store.log_min_offset() == 0) {
+        return Ok(());
+    }
+    let paths = files::log_files(disk, directory)?;
+    if paths.is_empty() {
+        return Ok(());
+    }
+    // A consume queue that was cleaned up or rebuilt no longer knows its end.
+    let end = if max_offset > 0 { queue.local_min_offset() } else { i64::MAX };
+    let mut import =
+        store.import_compacted(&queue.topic, queue.queue_id, &options::compaction_options(&settings.store))?;
+    // RocketMQ lacks what was sent to RaptorMQ earlier, unless that was exported.
+    let mut next = status.end_offset;
+    read_queue(store, queue, next, |_, bytes| import.append(bytes))?;
+    let (mut count, mut detached) = (0_u64, Vec::new());
+    for path in paths {
+        let mut reader = LogReader::open(disk, &path)?;
+        while next < end {
+            let (view, bytes) = match reader.next() {
+                Ok(Some(record)) => record,
+                Ok(None) => break,
+                Err(error)
+                    if error.kind() == io::ErrorKind::InvalidData && settings.system.ignore_unsupported_store_data =>
+                {
+                    tracing::warn!(target: TERMINAL, "{error}; the rest of the file is not imported");
+                    break;
+                }
+                Err(error) => return Err(error),
+            };
+            if (next..end).contains(&view.queue_offset) {
+                detached.clear();
+                append_detached(&view, bytes, &mut detached);
+                import.append(&detached)?;
+                count += 1;
+            }
+            next = next.max(view.queue_offset.saturating_add(1));
+        }
+    }
+    import.finish(if max_offset > 0 { end } else { next })?;
+    tracing::info!(topic = &*queue.topic, queue_id = queue.queue_id, count, "imported RocketMQ's compaction log");
+    Ok(())
+}
+
+/// Visits the records of a queue before the offset `end`.
+fn read_queue(
+    store: &Store,
+    queue: &Arc<Queue>,
+    end: i64,
+    mut visit: impl FnMut(&RecordView<'_>, &[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut from = queue.min_offset();
+    while from < end {
+        let result = store.get(queue, from, &READ_LIMITS, &mut |_| true);
+        if result.status == GetStatus::OffsetFoundNull || result.next_offset <= from {
+            return Err(io::Error::other(format!("cannot read offset {from}: {}", result.status.name())));
+        }
+        for mut rest in result.slices.iter().map(|slice| &slice[..]) {
+            while !rest.is_empty() {
+                let view = RecordView::parse(rest).map_err(io::Error::other)?;
+                if view.queue_offset < end {
+                    visit(&view, &rest[..view.size])?;
+                }
+                rest = &rest[view.size..];
+            }
+        }
+        from = result.next_offset;
+    }
+    Ok(())
+}
+
+/// Replaces RocketMQ's compaction logs in the store of a stopped broker with the current content of the compacted
+/// topics, because RocketMQ serves such topics only from there. Returns the numbers of queues and of messages.
+pub fn export_compacted_topics(
+    settings: &BrokerSettings,
+    disk: Arc<dyn Disk>,
+    clock: Arc<dyn Clock>,
+) -> io::Result<(usize, u64)> {
+    let sizes = FileSizes::of(&settings.store)?;
+    let options = options::store_options(&settings.store).map_err(io::Error::other)?;
+    let root = options.root.clone();
+    let persister =
+        Persister::<()>::new(Arc::clone(&disk), &root, settings.store.enable_lmq, options::intervals(settings));
+    let table: TopicConfigSerializeWrapper = persister.load_logged(Table::Topics).map_err(io::Error::other)?;
+    let topics = compacted_topics(&table);
+    if topics.is_empty() {
+        return Ok((0, 0));
+    }
+    let batch_topics = table.topic_config_table.iter().filter(|(_, config)| crate::metadata::topics::is_batch(config));
+    let options =
+        raptormq_store::StoreOptions { batch_topics: batch_topics.map(|(name, _)| name.clone()).collect(), ..options };
+    // Without its threads, the store deletes no expired log files.
+    let store =
+        Store::open_manual_if(options, Arc::clone(&disk), clock, |store| super::admit(settings, store, &disk, &topics));
+    let store = store.map_err(io::Error::other)?;
+    let exported = import(settings, &store, &*disk, &topics).and_then(|()| export(&store, &*disk, &root, sizes));
+    store.close().and(exported)
+}
+
+fn export(store: &Store, disk: &dyn Disk, root: &Path, sizes: FileSizes) -> io::Result<(usize, u64)> {
+    files::remove_all(disk, root)?;
+    disk.replace(&root.join(MARKER), &[])?;
+    let (queues, mut count) = (store.compacted_queues(), 0);
+    for queue in &queues {
+        let mut writer = QueueWriter::new(disk, root, sizes, &queue.topic, queue.queue_id);
+        let written = read_queue(store, queue, store.visible_end(queue)?, |view, bytes| {
+            count += 1;
+            writer.append(view, bytes)
+        });
+        written.and_then(|()| writer.finish()).map_err(|error| {
+            io::Error::other(format!(
+                "cannot export queue {} of topic {}: {error}; nothing is lost, but repeat the export before RocketMQ starts",
+                queue.queue_id, queue.topic
+            ))
+        })?;
+    }
+    Ok((queues.len(), count))
+}
