@@ -260,9 +260,9 @@ def kinds():
     yield send("New", properties=properties(UNIQ_KEY="k", TRAN_MSG="false"))
     yield settings(rejectTransactionMessage="false")
     yield send("New", **half)
-    for step in [topic("Compact", attributes="+cleanup.policy=COMPACTION"), send("Compact"),
-                 send("Compact", properties=properties(KEYS=""))]:
-        yield {**step, "differs": "there is no compaction"}
+    yield topic("Compact", attributes="+cleanup.policy=COMPACTION")
+    yield send("Compact")
+    yield send("Compact", properties=properties(KEYS=""))
     yield topic("Plain", attributes="+cleanup.policy=DELETE")
     yield send("Plain")
     for level in [1, 18, 19, 0, -1, "x"]:
@@ -513,8 +513,8 @@ def topics():
                                          "+odd.key=1", "message.type=FIFO", "+cleanup.policy=COMPACTION",
                                          "+queue.type=x", "+cleanup.policy=x", "+message.type=x", "+queue.type=SimpleCQ"]):
         create = topic(f"Fresh{number}", attributes=attributes) | (more_types if attributes == "+message.type=x" else {})
-        for step in [create, ask(GET_TOPIC, topic=f"Fresh{number}")]:
-            yield {**step, "differs": "there is no compaction"} if "COMPACTION" in attributes else step
+        yield create
+        yield ask(GET_TOPIC, topic=f"Fresh{number}")
     yield topic("Gone")
     yield send("Gone")
     for name in ["Gone", "Gone", "", "TBW102", "SELF_TEST_TOPIC"]:
