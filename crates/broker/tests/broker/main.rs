@@ -19,6 +19,7 @@ mod dledger;
 mod dledger_stops;
 mod failover;
 mod filters;
+mod flow_control;
 mod formats;
 mod group;
 mod health;

@@ -2,6 +2,7 @@
 
 mod access;
 mod delivery;
+mod flow_control;
 mod reading;
 mod roles;
 mod subscriptions;

@@ -1,6 +1,7 @@
 //! Tiered storage with a directory as the bucket, as clients see it.
 
 mod expiry;
+mod flow_control;
 mod outages;
 mod reading;
 mod replicas;

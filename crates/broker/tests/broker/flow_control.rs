@@ -1,0 +1,267 @@
+//! Rate limits and the flow control of cold reads, on a clock that the tests move.
+
+use std::sync::Arc;
+
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::header::PopMessageRequestHeader;
+use raptormq_protocol::message::batch::{self, InnerMessage};
+use raptormq_remoting::{Request, Response};
+use raptormq_store::clock::ManualClock;
+use serde_json::{Value, json};
+
+use crate::metrics;
+use crate::pop::{names, pop, wanted};
+use crate::support::*;
+
+const OK: ResponseCode = ResponseCode::SUCCESS;
+const LIMITED: ResponseCode = ResponseCode::FLOW_CONTROL;
+const COLD_REMARK: &str = "This consumer group is reading cold data. It has been flow control";
+/// Every message is cold, and one is over a group's threshold.
+pub(crate) const ALL_COLD: &str =
+    "coldDataFlowControlEnable=true\naccessMessageInMemoryHotRatio=0\ncgColdReadThreshold=100";
+/// Long enough for any of the tests' buckets to drain.
+pub(crate) const DRAIN_MS: i64 = 59_000;
+
+fn update(text: &str) -> Request {
+    Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(text.to_owned())
+}
+
+pub(crate) async fn configure(peer: &Peer, text: &str) {
+    let response = peer.call(update(text)).await;
+    assert!(response.is_success(), "{response:?}");
+}
+
+pub(crate) async fn info(peer: &Peer) -> Value {
+    serde_json::from_slice(&peer.call(Request::new(RequestCode::GET_COLD_DATA_FLOW_CTR_INFO)).await.body).unwrap()
+}
+
+/// Waits until limits have delayed this many requests in total.
+pub(crate) async fn delayed(peer: &Peer, count: u64) {
+    until("requests are delayed", async || {
+        let info = info(peer).await;
+        let entries = info["rateLimitTable"].as_array().into_iter().flatten();
+        entries.map(|entry| entry["delayed"].as_u64().unwrap()).sum::<u64>() >= count
+    })
+    .await;
+}
+
+struct Limited {
+    rig: Rig,
+    peer: Peer,
+    clock: Arc<ManualClock>,
+}
+
+impl Limited {
+    /// A broker whose topic T has the messages "0", "1" and so on, and then gets these settings.
+    async fn new(count: usize, settings: &str) -> Limited {
+        let clock = still_clock();
+        let rig = Rig::with_clock(clock.clone(), metrics::serve);
+        let peer = rig.peer();
+        for number in 0..count {
+            assert!(peer.send("T", &number.to_string()).await.is_success());
+        }
+        configure(&peer, settings).await;
+        Limited { rig, peer, clock }
+    }
+
+    async fn sends<const N: usize>(&self, topic: &str) -> [ResponseCode; N] {
+        let mut codes = [OK; N];
+        for code in &mut codes {
+            *code = self.peer.send(topic, "x").await.code;
+        }
+        codes
+    }
+
+    async fn pull(&self, group: &str, offset: i64) -> Response {
+        self.peer.pull(Pull { group, ..Pull::new("T", offset) }).await
+    }
+}
+
+fn batch_of(count: usize) -> Request {
+    let mut body = Vec::new();
+    (0..count).for_each(|_| batch::encode(&InnerMessage { flag: 0, body: b"x", properties: "" }, &mut body).unwrap());
+    Request::new(RequestCode::SEND_BATCH_MESSAGE).header(&Message::new("T").header("")).body(body)
+}
+
+#[tokio::test]
+async fn sends_over_a_limit_are_rejected_counted_and_not_stored() {
+    let broker = Limited::new(0, "topicRateLimits=*:sendMessages=2;Free:sendMessages=unlimited").await;
+    assert_eq!(broker.sends("T").await, [OK, OK]);
+    let remark = "[RATE_LIMIT]topic T is over its send limit in topicRateLimits; retry in 1 ms";
+    assert_rejected(&broker.peer.send("T", "x").await, LIMITED, remark);
+    assert_eq!(metrics::values(&broker.rig, "raptormq_rate_limit_rejected_total"), [1]);
+    assert_eq!(bodies(&broker.pull("g", 0).await).len(), 2);
+    assert_eq!(broker.sends("Other").await, [OK, OK, LIMITED]);
+    for topic in ["Free", "%RETRY%g", "%DLQ%g", "RMQ_SYS_TRACE_TOPIC"] {
+        assert_eq!(broker.sends(topic).await, [OK; 3], "{topic}");
+    }
+    broker.clock.advance(500);
+    assert_eq!(broker.sends("T").await, [OK, LIMITED]);
+    configure(&broker.peer, "topicRateLimits=none").await;
+    assert_eq!(broker.sends("T").await, [OK; 3]);
+}
+
+#[tokio::test]
+async fn a_send_larger_than_the_burst_passes_and_is_paid_back() {
+    let broker = Limited::new(0, "topicRateLimits=T:sendMessages=10;Large:sendBytes=1KiB").await;
+    assert!(broker.peer.call(batch_of(50)).await.is_success());
+    assert!(broker.peer.send("Large", &"x".repeat(5 * 1024)).await.is_success());
+    broker.clock.advance(3999);
+    assert_eq!([broker.sends("T").await, broker.sends("Large").await], [[LIMITED]; 2]);
+    broker.clock.advance(500);
+    assert!(broker.peer.call(batch_of(50)).await.is_success());
+    assert_eq!(broker.sends("Large").await, [OK]);
+}
+
+#[tokio::test]
+async fn an_invalid_limit_names_its_key_and_changes_nothing() {
+    let broker = Limited::new(0, "topicRateLimits=T:sendMessages=1").await;
+    for (key, value) in [
+        ("userRateLimits", "app:send=5"),
+        ("groupRateLimits", "g:sendMessages=5"),
+        ("rateLimitBurstMillis", "0"),
+        ("coldReadGroupThresholds", "g:0"),
+    ] {
+        let response = broker.peer.call(update(&format!("topicRateLimits=\n{key}={value}"))).await;
+        assert_eq!(response.code, ResponseCode::INVALID_PARAMETER);
+        assert!(response.remark.as_ref().unwrap().contains(key), "{response:?}");
+    }
+    assert_eq!(broker.sends("T").await, [OK, LIMITED]);
+}
+
+#[tokio::test]
+async fn pulls_over_a_limit_wait_and_are_served_in_order() {
+    let broker = Limited::new(8, "groupRateLimits=*:consumeMessages=2").await;
+    assert_eq!(bodies(&broker.pull("g", 0).await), ["0", "1"]);
+    assert_eq!(broker.pull("g", 2).await.code, LIMITED);
+    assert_eq!(bodies(&broker.pull("other", 0).await), ["0", "1"]);
+    assert_eq!(bodies(&broker.pull("TOOLS_CONSUMER", 0).await).len(), 8);
+
+    let waiting = |offset| broker.peer.pull(Pull::new("T", offset).waiting(60_000));
+    let first = async {
+        let response = waiting(2).await;
+        // The second is still waiting, since the first has filled the bucket again. A change of the limit frees it.
+        configure(&broker.peer, "groupRateLimits=").await;
+        response
+    };
+    let second = async {
+        delayed(&broker.peer, 2).await;
+        let release = async {
+            delayed(&broker.peer, 3).await;
+            broker.clock.advance(1);
+        };
+        tokio::join!(waiting(4), release).0
+    };
+    let (first, second) = tokio::join!(first, second);
+    assert_eq!([bodies(&first), bodies(&second)], [["2", "3"], ["4", "5"]]);
+}
+
+#[tokio::test]
+async fn a_long_poll_is_charged_when_its_message_arrives_and_a_delayed_one_still_polls() {
+    let broker = Limited::new(1, "topicRateLimits=T:consumeMessages=1").await;
+    for offset in [1, 2] {
+        let send = async {
+            if offset == 2 {
+                delayed(&broker.peer, 1).await;
+                broker.clock.advance(1000);
+            }
+            broker.peer.wait_for_suspended(1).await;
+            broker.peer.send("T", "new").await
+        };
+        let (pulled, _) = tokio::join!(broker.peer.pull(Pull::new("T", offset).waiting(60_000)), send);
+        assert_eq!(bodies(&pulled), ["new"]);
+    }
+    assert_eq!(broker.pull("other", 0).await.code, LIMITED);
+}
+
+#[tokio::test]
+async fn pops_over_a_limit_wait_without_claiming_messages() {
+    let broker = Limited::new(5, "groupRateLimits=g:consumeMessages=2").await;
+    assert_eq!(names(&pop(&broker.peer, wanted(32)).await), "0 1");
+    assert_eq!(broker.peer.get(RequestCode::POP_MESSAGE, &wanted(32)).await.code, LIMITED);
+    let release = async {
+        delayed(&broker.peer, 2).await;
+        broker.clock.advance(1000);
+    };
+    let long_pop = pop(&broker.peer, PopMessageRequestHeader { poll_time: 60_000, ..wanted(32) });
+    assert_eq!(names(&tokio::join!(long_pop, release).0), "2 3");
+}
+
+#[tokio::test]
+async fn a_push_consumer_over_its_cold_threshold_gets_rocketmqs_response() {
+    let broker = Limited::new(3, ALL_COLD).await;
+    broker.peer.heartbeat("c", &[("g", &[("T", "*")])]).await;
+    let bytes = broker.pull("g", 0).await.body.len();
+    assert_rejected(&broker.pull("g", 0).await, ResponseCode::SYSTEM_BUSY, COLD_REMARK);
+    let state = info(&broker.peer).await;
+    assert_eq!([&state["runtimeTable"]["g"]["coldAcc"], &state["globalAcc"]], [bytes; 2]);
+    assert_eq!(broker.pull("g", 3).await.code, ResponseCode::PULL_NOT_FOUND);
+    for _ in 0..2 {
+        assert_eq!(bodies(&broker.pull("TOOLS_CONSUMER", 0).await).len(), 3);
+    }
+
+    // The group may read hot messages, and those are not counted.
+    configure(&broker.peer, "accessMessageInMemoryHotRatio=26").await;
+    assert_eq!(broker.pull("g", 0).await.code, OK);
+    assert_eq!(info(&broker.peer).await["globalAcc"], bytes);
+    configure(&broker.peer, "accessMessageInMemoryHotRatio=0").await;
+    broker.clock.advance(DRAIN_MS);
+    assert_eq!(broker.pull("g", 0).await.code, OK);
+
+    // Spare capacity lifts the group's threshold, but not the global one.
+    configure(&broker.peer, "coldCtrStrategyEnable=true").await;
+    assert_eq!(broker.pull("g", 0).await.code, OK);
+    configure(&broker.peer, "cgColdReadThreshold=1000000\nglobalColdReadThreshold=100").await;
+    assert_eq!(broker.pull("g", 0).await.code, ResponseCode::SYSTEM_BUSY);
+    configure(&broker.peer, "coldDataFlowControlEnable=false").await;
+    assert_eq!(broker.pull("g", 0).await.code, OK);
+}
+
+#[tokio::test]
+async fn any_other_puller_waits_and_then_gets_one_cold_message() {
+    let broker = Limited::new(3, ALL_COLD).await;
+    assert_eq!(bodies(&broker.pull("g", 0).await).len(), 3);
+    assert_eq!(bodies(&broker.pull("g", 0).await), ["0"]);
+}
+
+#[tokio::test]
+async fn a_pop_waits_for_cold_messages() {
+    let broker = Limited::new(2, ALL_COLD).await;
+    let wanted = PopMessageRequestHeader { invisible_time: 10 * DRAIN_MS, ..wanted(1) };
+    assert_eq!(names(&pop(&broker.peer, wanted.clone()).await), "0");
+    assert_eq!(names(&pop(&broker.peer, wanted.clone()).await), "");
+    let notified = broker.peer.get(RequestCode::NOTIFICATION, &wanted).await;
+    assert_eq!(notified.fields.get("hasMsg"), Some("false"));
+    let release = async {
+        delayed(&broker.peer, 3).await;
+        broker.clock.advance(DRAIN_MS);
+    };
+    let long_pop = pop(&broker.peer, PopMessageRequestHeader { poll_time: 60_000, ..wanted });
+    assert_eq!(names(&tokio::join!(long_pop, release).0), "1");
+}
+
+#[tokio::test]
+async fn group_thresholds_are_edited_one_at_a_time_and_written_to_the_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("broker.conf");
+    std::fs::write(&file, "").unwrap();
+    let rig = Rig::with(|settings| settings.broker.broker_config_path = file.display().to_string());
+    let peer = rig.peer();
+    let set = |text: &'static str| peer.call(Request::new(RequestCode::UPDATE_COLD_DATA_FLOW_CTR_CONFIG).body(text));
+    let (first, second) = tokio::join!(set("g=1000\n"), set("h=5\ni=6\n"));
+    assert_eq!([first.code, second.code], [OK; 2]);
+    for text in ["j=1\nk=many", "j=0", "j;k=1"] {
+        assert_eq!(set(text).await.code, ResponseCode::INVALID_PARAMETER, "{text}");
+    }
+    for group in ["h", "i", "unknown"] {
+        assert!(peer.call(Request::new(RequestCode::REMOVE_COLD_DATA_FLOW_CTR_CONFIG).body(group)).await.is_success());
+    }
+    // As recorded from RocketMQ.
+    let expected = json!({
+        "runtimeTable": {}, "configTable": {"g": 1000}, "cgColdReadThreshold": 3_145_728,
+        "globalColdReadThreshold": 104_857_600, "globalAcc": 0,
+    });
+    assert_eq!(info(&peer).await, expected);
+    let persisted = raptormq_config::Properties::parse(&file, &std::fs::read(&file).unwrap()).unwrap();
+    assert_eq!(persisted.get("coldReadGroupThresholds"), Some("g:1000"));
+}
