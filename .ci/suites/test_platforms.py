@@ -29,11 +29,21 @@ ARM64_BUILD: dict[str, Word] = BUILD | {
 ARM64_OPTIONS = ["-Zbuild-std", "--locked", "--target", ARM64]
 # The core of Graviton 2 and Ampere Altra. The features of qemu's default processor are much slower to emulate.
 QEMU = ["qemu-aarch64", "-L", "/usr/aarch64-linux-gnu", "-cpu", "neoverse-n1"]
-# Too slow under emulation: hundreds of thousands of crash images, and an index file of 400 MB in a simulated disk.
-SKIPPED = ["crash::", "keys_are_put_in_while_the_disk_hangs_in_making_a_file"]
+# Too slow under emulation: they open thousands of crash images, or fill large files of a simulated disk.
+SKIPPED = [
+    "crash::",
+    "hostile::",
+    "a_crash_at_any_moment_of_a_truncation_is_recovered",
+    "a_crash_during_either_conversion_loses_nothing",
+    "a_damaged_log_is_copied_as_far_as_it_is_good",
+    "a_disk_fault_at_any_call_loses_no_acknowledged_message",
+    "every_bit_that_the_formats_check_counts",
+    "files_are_filled_unless_much_is_synced_at_once",
+    "keys_are_put_in_while_the_disk_hangs_in_making_a_file",
+]
 
 
-@pytest.mark.job(cores=0.5, minutes=20, needs=[])
+@pytest.mark.job(cores=0.5, minutes=41, needs=[])
 def test_platforms_kit(job: Job) -> None:
     kits.install(job.directory, kits.CROSS_RECIPES)
     # Jobs have no network, and other platforms have other dependencies.
@@ -53,11 +63,12 @@ def test_macos(job: Job) -> None:
     job.check(check.status == 0 and "\nwarning: " not in check.output, Failure(check.ending()))
 
 
+@pytest.mark.job(minutes=40)
 def test_arm64(job: Job) -> None:
     build = job.run("build", CARGO, "build", *ARM64_OPTIONS, "-p", "raptormq", **ARM64_BUILD)
     assert build.status == 0, build.ending()
-    job.succeeds(job.start("quickstart", *QEMU, TARGET / "arm64" / ARM64 / "debug/raptormq", "quickstart"))
+    binary = TARGET / "arm64" / ARM64 / "debug/raptormq"
+    job.succeeds(job.start("quickstart", "env", "-C", job.directory, *QEMU, binary, "quickstart"))
     tests = ["test", *ARM64_OPTIONS, "--no-fail-fast", "-p", "raptormq-store", "--tests", "--"]
     runner = {"CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER": " ".join(QEMU)}
     libtest.count(job, job.start("store", CARGO, *tests, *(f"--skip={name}" for name in SKIPPED), **ARM64_BUILD, **runner))
-    libtest.count(job, job.start("crash", CARGO, *tests, "crash::every_crash_leaves", CRASH_SEED=1, **ARM64_BUILD, **runner))
