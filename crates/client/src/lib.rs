@@ -116,8 +116,9 @@ pub use raptormq_remoting::{ClientTls, TlsError};
 pub use self::admin::IndexType;
 pub use self::admin::state;
 pub use self::admin::{
-    AclConfig, AclInfo, Admin, HealthCheck, KeyQuery, KeyQueryResult, PolicyEntryInfo, PolicyInfo, PullFrom,
-    PullResult, PullStatus, QueueRange, QueueReset, TopicStorage, TraceKind, TraceRecord, Track, TrackType, UserInfo,
+    AclConfig, AclInfo, Admin, ColdReadInfo, ColdReader, HealthCheck, KeyQuery, KeyQueryResult, LimitedName,
+    PolicyEntryInfo, PolicyInfo, PullFrom, PullResult, PullStatus, QueueRange, QueueReset, TopicStorage, TraceKind,
+    TraceRecord, Track, TrackType, UserInfo,
 };
 pub use self::admin::{
     ClientRole, ControllerAdmin, ControllerMetadata, ElectedMaster, RoleChange, RolePlan, UserError,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use raptormq_client::Admin;
 use raptormq_config::{BrokerConfig, ClientNetConfig, Environment, Family as _, ServerConfig, StoreConfig, TierConfig};
+use serde_json::json;
 
 use crate::cluster::targets::{self, MASTER_ID};
 use crate::cluster::{lag, settings};
@@ -104,6 +105,108 @@ pub(crate) const SET_READ_AHEAD: Command = Command {
     run: Run::Handler(|session, arguments| Box::pin(set_read_ahead(session, arguments))),
 };
 
+pub(crate) const GET_COLD_DATA_FLOW_CTR_INFO: Command = Command {
+    name: "getColdDataFlowCtrInfo",
+    about: "Show the cold reads of groups, and what rate limits have affected",
+    kind: Kind::Shows,
+    options: &[BROKER, CLUSTER],
+    run: Run::Handler(|session, arguments| Box::pin(cold_read_info(session, arguments))),
+};
+
+const MASTERS: Opt = Opt::value("c", "clusterName", "All masters of this cluster");
+const GROUP: Opt = Opt::value("g", "consumerGroup", "Name of the group").required();
+
+pub(crate) const UPDATE_COLD_DATA_FLOW_CTR_GROUP_CONFIG: Command = Command {
+    name: "updateColdDataFlowCtrGroupConfig",
+    about: "Set a group's threshold for cold reads",
+    kind: Kind::Changes,
+    options: &[BROKER, MASTERS, GROUP, Opt::number("v", "threshold", "Bytes per 5 seconds").required()],
+    run: Run::Handler(|session, arguments| Box::pin(set_cold_read_threshold(session, arguments))),
+};
+
+pub(crate) const REMOVE_COLD_DATA_FLOW_CTR_GROUP_CONFIG: Command = Command {
+    name: "removeColdDataFlowCtrGroupConfig",
+    about: "Return a group to the default threshold for cold reads",
+    kind: Kind::Changes,
+    options: &[BROKER, MASTERS, GROUP],
+    run: Run::Handler(|session, arguments| Box::pin(remove_cold_read_threshold(session, arguments))),
+};
+
+async fn broker_or_masters(session: &Session<'_>, arguments: &Arguments) -> Result<BTreeSet<String>> {
+    match (arguments.get("b"), arguments.get("c")) {
+        (Some(address), _) => Ok(BTreeSet::from([address.to_owned()])),
+        (None, Some(cluster)) => targets::masters(session, cluster).await,
+        (None, None) => Err(Failure::Usage),
+    }
+}
+
+async fn set_cold_read_threshold(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
+    let (group, text) = (arguments.require("g")?, arguments.require("v")?);
+    let invalid = || Failure::argument(format!("-v {text}: expected a positive number of bytes per 5 seconds"));
+    let bytes = arguments.number::<i64>("v")?.filter(|bytes| *bytes > 0).ok_or_else(invalid)?;
+    for address in broker_or_masters(session, arguments).await? {
+        let work = session.admin.set_cold_read_threshold(&address, group, bytes.unsigned_abs());
+        session
+            .change(format_args!("set the cold read threshold of {group} to {bytes} on broker {address}"), work)
+            .await?;
+        if !session.is_dry_run() {
+            line!(session, "updateColdDataFlowCtrGroupConfig success, {address}");
+        }
+    }
+    Ok(())
+}
+
+async fn remove_cold_read_threshold(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
+    let group = arguments.require("g")?;
+    for address in broker_or_masters(session, arguments).await? {
+        let work = session.admin.remove_cold_read_threshold(&address, group);
+        session.change(format_args!("remove the cold read threshold of {group} on broker {address}"), work).await?;
+        if !session.is_dry_run() {
+            line!(session, "remove broker cold read threshold success, {address}");
+        }
+    }
+    Ok(())
+}
+
+async fn cold_read_info(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
+    let brokers = match (arguments.get("b"), arguments.get("c")) {
+        (Some(address), _) => vec![(format!("============{address}============"), Some(address.to_owned()))],
+        (None, Some(cluster)) => brokers_with_headings(session, cluster).await?,
+        (None, None) => return Err(Failure::argument("specify a broker with -b HOST:PORT or a cluster with -c NAME")),
+    };
+    for (head, address) in brokers {
+        line!(session, " {head}");
+        let Some(address) = address else { continue };
+        let info = session.admin.cold_read_info(&address).await?;
+        let readers = info.readers.iter().map(|(group, reader)| {
+            let (first, last) = (text::time(reader.first_read_ms), text::time(reader.last_read_ms));
+            (group, json!({"coldAcc": reader.bytes, "createTimeFormat": first, "lastColdReadTimeFormat": last}))
+        });
+        let limited = info.limited.iter().map(|limited| {
+            json!({
+                "scope": limited.scope, "name": limited.name, "operation": limited.operation,
+                "rejected": limited.rejected, "delayed": limited.delayed, "lastLimitedAgoMs": limited.last_limited_ago_ms,
+            })
+        });
+        // In RocketMQ's order.
+        let mut fields = vec![
+            ("globalAcc", json!(info.global_bytes)),
+            ("cgColdReadThreshold", json!(info.default_threshold)),
+            ("configTable", json!(info.group_thresholds)),
+            ("globalColdReadThreshold", json!(info.global_threshold)),
+            ("runtimeTable", json!(readers.collect::<BTreeMap<_, _>>())),
+        ];
+        if !info.limited.is_empty() {
+            fields.push(("rateLimitTable", limited.collect()));
+        }
+        let lines: Vec<_> = fields.iter().map(|(key, value)| format!("\t\"{key}\":{value}")).collect();
+        line!(session, "{{\n{}\n}}", lines.join(",\n"));
+        fields.insert(0, ("brokerAddr", json!(address)));
+        session.record(&fields)?;
+    }
+    Ok(())
+}
+
 async fn set_read_ahead(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let reads_ahead = match arguments.number::<i64>("m")? {
         Some(0) => true,
@@ -194,7 +297,15 @@ async fn change(session: &Session<'_>, address: &str, settings: &BTreeMap<String
     if session.is_dry_run() {
         return Ok(());
     }
-    settings::check_values(address, &current(session, address, settings).await?, settings)
+    let wanted = settings.iter().map(|(key, value)| (key.clone(), as_listed(key, value))).collect();
+    settings::check_values(address, &current(session, address, settings).await?, &wanted)
+}
+
+/// A value as a broker lists it. Lists of limits are sorted, and lose their units.
+fn as_listed(key: &str, value: &str) -> String {
+    let mut config = BrokerConfig::default();
+    let is_list = BrokerConfig::key(key).is_some_and(|key| key.kind == "list") && config.set(key, value).is_ok();
+    config.get(key).filter(|_| is_list).unwrap_or_else(|| value.to_owned())
 }
 
 /// A broker's settings. RaptorMQ lists RocketMQ's later keys only if they differ from their defaults, so the

@@ -37,42 +37,6 @@ pub(crate) const EXPORT_METADATA_IN_ROCKS_DB: Command = Command {
     run: Run::Unsupported("RaptorMQ does not have RocksDB yet"),
 };
 
-pub(crate) const GET_COLD_DATA_FLOW_CTR_INFO: Command = Command {
-    name: "getColdDataFlowCtrInfo",
-    about: "Show how much groups read from disk",
-    kind: Kind::Shows,
-    options: &[
-        Opt::value("b", "brokerAddr", "The broker, host:port"),
-        Opt::value("c", "clusterName", "All brokers of this cluster"),
-    ],
-    run: Run::Unsupported("RaptorMQ does not have flow control of cold reads yet"),
-};
-
-pub(crate) const UPDATE_COLD_DATA_FLOW_CTR_GROUP_CONFIG: Command = Command {
-    name: "updateColdDataFlowCtrGroupConfig",
-    about: "Limit how much a group may read from disk",
-    kind: Kind::Changes,
-    options: &[
-        Opt::value("b", "brokerAddr", "The broker, host:port"),
-        Opt::value("c", "clusterName", "All brokers of this cluster"),
-        Opt::value("g", "consumerGroup", "Name of the group").required(),
-        Opt::value("v", "threshold", "Bytes per second").required(),
-    ],
-    run: Run::Unsupported("RaptorMQ does not have flow control of cold reads yet"),
-};
-
-pub(crate) const REMOVE_COLD_DATA_FLOW_CTR_GROUP_CONFIG: Command = Command {
-    name: "removeColdDataFlowCtrGroupConfig",
-    about: "Remove a group's disk read limit",
-    kind: Kind::Changes,
-    options: &[
-        Opt::value("b", "brokerAddr", "The broker, host:port"),
-        Opt::value("c", "clusterName", "All brokers of this cluster"),
-        Opt::value("g", "consumerGroup", "Name of the group").required(),
-    ],
-    run: Run::Unsupported("RaptorMQ does not have flow control of cold reads yet"),
-};
-
 /// Two commands use a different long name for the common `-n` option.
 const NAMESERVERS: Opt = Opt::value("n", "nameserverAddr", "Name servers, host:port, separated by ;");
 

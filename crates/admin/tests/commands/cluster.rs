@@ -165,6 +165,9 @@ async fn groups_brokers_and_name_servers_are_administrated() {
     ok(&cluster, &format!("updateBrokerConfig -b {address} -k waitTimeMillsInSendQueue -v 321")).await;
     let settings = ok(&cluster, &format!("getBrokerConfig -b {address}")).await;
     assert!(settings.contains(&format!("{:<50}=  321\n", "waitTimeMillsInSendQueue")), "{settings}");
+    for limits in ["T:sendBytes=1MiB;*:sendMessages=100000", "none"] {
+        ok(&cluster, &format!("updateBrokerConfig -b {address} -k topicRateLimits -v {limits}")).await;
+    }
     let mode = ok(&cluster, &format!("setCommitLogReadAheadMode -b {address} -m 1")).await;
     assert!(mode.ends_with("rstStrset commitlog readahead mode success, mode: 1\n"), "{mode}");
     let settings = ok(&cluster, &format!("getBrokerConfig -b {address}")).await;

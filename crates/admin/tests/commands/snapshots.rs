@@ -76,6 +76,9 @@ const NEW: &[Step] = &[
     all("allocateMQ -t Orders -i 10.0.0.1,10.0.0.2"),
     all("resetMasterFlushOffset -b {broker} -o 0"),
     all("setCommitLogReadAheadMode -b {broker} -m 0"),
+    all("updateColdDataFlowCtrGroupConfig -b {broker} -g reports -v 1024"),
+    all("getColdDataFlowCtrInfo -b {broker}"),
+    all("removeColdDataFlowCtrGroupConfig -b {broker} -g reports"),
     all("setConsumeMode -c DefaultCluster -t Orders -g readers -m PULL"),
     all("exportPopRecord -c DefaultCluster"),
 ];

@@ -43,6 +43,8 @@ const RETRY_CODES: [ResponseCode; 8] = [
 /// The backoff before retrying an unreachable broker when there is no alternative; it may be starting up. The last
 /// value equals the longest reconnect backoff, so the attempt after it does connect.
 const SAME_BROKER_PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(1)];
+/// The backoff after a rate limit, multiplied by the number of attempts so far.
+const RATE_LIMIT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a send waits for a master to be elected if the route has none.
 const ELECTION_WAIT: Duration = Duration::from_millis(1500);
 /// How often the cached route is checked during that wait.
@@ -59,7 +61,11 @@ const FULL_PAUSE_MAX: Duration = Duration::from_millis(64);
 /// Whether a failed send may be retried.
 fn may_retry(error: &Error) -> bool {
     match error.code() {
-        Some(code) => RETRY_CODES.contains(&code) || code == ResponseCode::NOT_LEADER_FOR_QUEUE,
+        Some(code) => {
+            RETRY_CODES.contains(&code)
+                || code == ResponseCode::FLOW_CONTROL
+                || code == ResponseCode::NOT_LEADER_FOR_QUEUE
+        }
         None => matches!(error.kind(), ErrorKind::Unreachable | ErrorKind::Busy | ErrorKind::Timeout),
     }
 }
@@ -478,6 +484,11 @@ impl Delivery {
             let same_group = self.queue_in_same_group(error.as_ref()).await;
             if let Some(error) = error {
                 tracing::debug!(%error, topic = self.outgoing.topic, "retrying the send");
+                if error.code() == Some(ResponseCode::FLOW_CONTROL) {
+                    // The other half of the remaining time is left to the retry.
+                    let left = self.deadline.saturating_duration_since(Instant::now());
+                    tokio::time::sleep((RATE_LIMIT_PAUSE * self.tries.len() as u32).min(left / 2)).await;
+                }
                 let needs_route = matches!(error.kind(), ErrorKind::Unreachable | ErrorKind::NoRoute);
                 if needs_route && same_group.is_none() && !self.wait_for_same_broker().await {
                     let outcome = Err(self.failure(error));

@@ -61,6 +61,16 @@ async fn a_send_fails_over_from_a_busy_broker() {
 }
 
 #[tokio::test]
+async fn a_send_backs_off_after_a_rate_limit() {
+    let cluster = Cluster::start(1).with_topics(&["T"]);
+    cluster.script_responses(0, SEND, &[ResponseCode::FLOW_CONTROL; 2]);
+    let (producer, began) = (producer(&cluster).await, std::time::Instant::now());
+    producer.send(Message::new("T", "x")).await.unwrap();
+    assert!(began.elapsed().as_millis() >= 300);
+    assert_eq!(cluster.count(SEND), 3);
+}
+
+#[tokio::test]
 async fn a_send_fails_after_three_attempts_with_the_last_error() {
     let cluster = Cluster::start(1).with_topics(&["T"]);
     cluster.script_responses(0, SEND, &[ResponseCode::SYSTEM_BUSY; 9]);

@@ -98,7 +98,13 @@ async fn request(shared: &Shared, source: &Source, count: usize) -> Result<(Grou
         attempt_id: attempt_id.as_deref(),
     };
     let is_empty = |code| {
-        matches!(code, ResponseCode::POLLING_TIMEOUT | ResponseCode::POLLING_FULL | ResponseCode::PULL_NOT_FOUND)
+        matches!(
+            code,
+            ResponseCode::POLLING_TIMEOUT
+                | ResponseCode::POLLING_FULL
+                | ResponseCode::PULL_NOT_FOUND
+                | ResponseCode::FLOW_CONTROL
+        )
     };
     let request = Request::new(RequestCode::POP_MESSAGE).header(&header);
     let response = shared.call_accepting(source, request, CALL_TIMEOUT, is_empty).await.map_err(explain)?;
