@@ -41,7 +41,7 @@ pub use archive::{Archive, ArchivedRecords, Wait};
 pub use clock::{Clock, SystemClock};
 pub use commit_log::ReadError;
 pub use compaction::import::CompactedImport;
-pub use compaction::{CompactionOptions, CompactionStatus, TOMBSTONE_PROPERTY, read_compacted_file};
+pub use compaction::{CompactionOptions, CompactionStatus, TOMBSTONE_PROPERTY};
 pub use consume_queue::entry::{BATCH_ENTRY_BYTES, BatchQueueEntry, ENTRY_BYTES, QueueEntry};
 pub use consume_queue::ext::{BitMaps, Extension};
 pub use consume_queue::table::QueueNameError;

@@ -61,6 +61,7 @@ impl Run<'_> {
             if copy.builder.len() >= self.options.segment_bytes() || !entry.is_blank() && entry.log_end() > log_end {
                 return Ok(false);
             } else if entry.is_blank() {
+                copy.manifest.has_gap = true;
                 copy.manifest.end = End { offset: offset + 1, last_log_offset: -1, ..copy.manifest.end };
                 continue;
             }

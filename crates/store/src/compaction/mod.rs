@@ -6,12 +6,10 @@
 //! [read](reader) from there. [`import`] fills it from another source, and [`table`] ties it to its queue.
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::consume_queue::Queue;
-use crate::disk::Disk;
 use crate::startup::preflight::Preflight;
 use crate::store::{Shared, Store};
 
@@ -28,7 +26,6 @@ pub(crate) mod table;
 
 use log::CompactedLog;
 use manifest::Manifest;
-use segment::Segment;
 
 /// A message in which this property is `true` marks its key as deleted.
 pub const TOMBSTONE_PROPERTY: &str = "TOMBSTONE";
@@ -177,20 +174,6 @@ impl Store {
             result => result,
         }
     }
-}
-
-/// Visits the records of a compacted log's segment file. Returns false if the file has another format.
-pub fn read_compacted_file(
-    disk: &dyn Disk,
-    path: &Path,
-    visit: &mut dyn FnMut(&[u8]) -> io::Result<()>,
-) -> io::Result<bool> {
-    let file = disk.open_to_read(path)?;
-    if !Segment::has_magic(&*file)? {
-        return Ok(false);
-    }
-    Segment::open(file, path)?.for_each_record(|_, record| visit(record))?;
-    Ok(true)
 }
 
 /// A compaction of one queue.

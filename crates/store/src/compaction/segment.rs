@@ -50,11 +50,6 @@ pub(super) struct BlockInfo {
 }
 
 impl Segment {
-    pub(super) fn has_magic(file: &dyn LogFile) -> io::Result<bool> {
-        let mut magic = [0; MAGIC.len()];
-        Ok(file.len() >= magic.len() as u64 && file.read_at(0, &mut magic).map(|()| magic == *MAGIC)?)
-    }
-
     /// Reads and verifies the index.
     pub(crate) fn open(file: Arc<dyn LogFile>, path: &Path) -> io::Result<Segment> {
         let read = |len: u64| {
@@ -151,8 +146,7 @@ impl<'a> Keyed<'a> {
         }
         .unwrap_or((view.queue_offset, 1));
         // Different keys that are not UTF-8 may have the same text.
-        let is_exact =
-            properties.len() == view.properties_bytes.len() && properties.as_bytes() == view.properties_bytes;
+        let is_exact = properties.as_bytes() == view.properties_bytes;
         let key = key.filter(|key| !key.is_empty() && count == 1 && (is_exact || !key.contains('\u{fffd}')));
         Keyed { offsets: first..first.saturating_add(count.into()), key, is_tombstone: is_tombstone && key.is_some() }
     }

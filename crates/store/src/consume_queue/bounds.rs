@@ -160,6 +160,7 @@ impl Queue {
     pub(super) fn forget_archived(&self) {
         if self.has_bounds() {
             self.change_bounds(|bounds| bounds.archived_from = None);
+            self.forget_compacted();
         }
     }
 }

@@ -51,15 +51,9 @@ impl Queue {
         files.remove(self)?;
         if new.queue_offset == 0 {
             self.forget_archived();
-            self.forget_compacted();
         }
         self.set_empty(if self.batch.is_some() { 0 } else { new.queue_offset }, new.queue_offset, None);
-        self.replay(files, new, false)?;
-        // Again, because a compaction that looked at the queue while it was empty could not tell that it is a new one.
-        if new.queue_offset == 0 {
-            self.forget_compacted();
-        }
-        Ok(())
+        self.replay(files, new, false).map(drop)
     }
 
     /// Declares that the queue begins and ends at this entry position and queue offset.

@@ -427,6 +427,10 @@ impl Queue {
     fn add_replayed(&self, new: &NewEntry<'_>) {
         self.push(new);
         self.next_offset.store(self.max_offset(), Ordering::Release);
+        // While the queue was empty, nothing showed whether a compacted log belongs to it.
+        if new.queue_offset == 0 {
+            self.forget_compacted();
+        }
     }
 
     /// Skips the offset of a record that has no entry in its batch queue. RocketMQ writes such a record for a message

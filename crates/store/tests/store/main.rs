@@ -7,6 +7,7 @@ mod batch_queue;
 mod check;
 mod clock_back;
 mod common;
+mod compaction;
 mod continuation;
 mod controller;
 mod copy;

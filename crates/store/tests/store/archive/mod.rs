@@ -151,3 +151,21 @@ fn a_new_slave_reads_the_archive_until_its_queue_restarts() {
     (0..2).for_each(|_| slave.step(20_000));
     assert_eq!(slave.queue("T").min_offset(), 1);
 }
+
+#[test]
+fn compaction_takes_what_has_left_the_log_from_the_archive_and_then_hides_it() {
+    let (tiered, _) = partly_archived();
+    let (store, queue) = (&tiered.store, tiered.queue("T"));
+    let compact = || store.compact(&queue, &raptormq_store::CompactionOptions::default(), &|| false);
+    store.set_compacted("T", true);
+    tiered.archive.is_down.store(true, Ordering::Relaxed);
+    assert!(is_archive_error(&compact().unwrap_err()));
+    tiered.archive.is_down.store(false, Ordering::Relaxed);
+    compact().unwrap();
+    let status = store.compaction_status(&queue);
+    assert!(status.is_complete && status.removed_records > 30 && status.records + status.removed_records == 40);
+
+    tiered.archive.is_down.store(true, Ordering::Relaxed);
+    assert_eq!(tiered.consume("T", 0), tiered.log_offsets(status.removed_records as usize..40));
+    assert_eq!(store.offset_by_time(&queue, 0, Boundary::Lower).unwrap(), queue.min_offset());
+}
