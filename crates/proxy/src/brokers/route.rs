@@ -92,6 +92,11 @@ impl Route {
         Route { data, writable, slots, readable, sends, shares, has_retained_master }
     }
 
+    /// Whether the topic is static. Its brokers expect logical queue ids in sends, but these queues are physical.
+    pub(crate) fn is_static(&self) -> bool {
+        self.data.topic_queue_mapping_by_broker.as_ref().is_some_and(|mappings| !mappings.is_empty())
+    }
+
     pub(crate) fn has_broker(&self, name: &str) -> bool {
         has_broker(&self.data, name)
     }
@@ -104,7 +109,9 @@ impl Route {
     /// Whether a master is missing, a slave may be acting for one, or the route did not come from a name server.
     pub(super) fn is_incomplete(&self) -> bool {
         let is_doubtful = |broker: &BrokerData| master_of(broker).is_none() || broker.cluster.is_empty();
+        // The queues of a static topic move without any change to its brokers.
         self.has_retained_master
+            || self.is_static()
             || self.writable.is_empty()
             || self.writable.len() < self.slots.len()
             || self.data.broker_datas.iter().any(is_doubtful)

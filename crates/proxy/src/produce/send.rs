@@ -85,6 +85,11 @@ async fn store(
     if messages.iter().any(|message| message.has_lite_topic) {
         check_lite_parent(proxy, topic).await?;
     }
+    require!(
+        !route.is_static(),
+        Code::Unsupported,
+        "gRPC clients cannot send to a static topic; use a remoting client"
+    );
     require!(!route.writable.is_empty(), Code::Forbidden, "no writable queue");
     if messages.iter().any(|message| message.kind == TopicType::Transaction) {
         // Transaction checks must find this producer, even if its settings do not list the topic.

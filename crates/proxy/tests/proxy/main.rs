@@ -18,6 +18,7 @@ mod routes;
 mod send;
 mod sessions;
 mod signatures;
+mod static_topics;
 mod stopping;
 mod support;
 mod tiered;
