@@ -53,7 +53,7 @@ fn import(target: &Rig, source: &Rig) -> CompactedImport {
 #[test]
 fn the_last_message_of_each_key_outlives_retention_and_a_restart() {
     let directory = tempfile::tempdir().unwrap();
-    let (disk, root) = (RealDisk::default(), directory.path().to_owned());
+    let (disk, root) = (RealDisk, directory.path().to_owned());
     let options = StoreOptions { commit_log_folders: vec![root.join("commitlog")], root, ..options() };
     let mut rig = Rig::with(options.clone(), &disk, START_MS);
     rig.send(["a", "a b", "b", "", "a", "", "b", "b"]);
@@ -139,11 +139,8 @@ fn more_keys_than_the_map_holds_take_more_passes() {
 fn ten_million_keys_are_compacted_in_bounded_memory() {
     const KEYS: usize = 10_000_000;
     let directory = tempfile::tempdir().unwrap();
-    let rig = Rig::with(
-        StoreOptions { index_enabled: false, ..StoreOptions::new(directory.path()) },
-        &RealDisk::default(),
-        START_MS,
-    );
+    let rig =
+        Rig::with(StoreOptions { index_enabled: false, ..StoreOptions::new(directory.path()) }, &RealDisk, START_MS);
     let (queue, mut staging) = (rig.queue(), rig.store.staging());
     for number in 0..KEYS + KEYS / 10 {
         staging.put(&queue, &message(b"value", &[&format!("KEYS\u{1}{}\u{2}", number % KEYS)])).unwrap();
