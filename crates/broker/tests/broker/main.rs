@@ -8,6 +8,7 @@ mod batch_deletion;
 mod busy;
 mod clean;
 mod clients;
+mod compaction;
 mod conditions;
 mod config_files;
 mod controller;

@@ -1,0 +1,137 @@
+//! A new slave copies the compacted messages, and keeps them as master.
+
+use raptormq_config::BrokerRole;
+use raptormq_testkit::Cluster;
+
+use super::*;
+use crate::group::{Group, Mode};
+
+/// A cluster without a broker.
+async fn name_server() -> Cluster {
+    let mut cluster = Cluster::start().await.unwrap();
+    cluster.stop_broker().await;
+    cluster
+}
+
+async fn wait_until_complete(peer: &Peer) {
+    let is_complete = async || {
+        let status = peer.runtime().await;
+        status.get("compactionIncompleteQueues").is_some_and(|count| count == "0") && status["compactionRecords"] == "4"
+    };
+    until("the slave has the compacted queues", is_complete).await;
+}
+
+/// Starts a slave with an empty store.
+fn new_slave(master: &Compacted, name_server: &str) -> Rig {
+    Rig::with_clock(master.clock.clone(), |settings| {
+        configure(settings);
+        (settings.store.broker_role, settings.broker.broker_id) = (BrokerRole::Slave, 1);
+        (settings.broker.namesrv_addr, settings.broker.slave_read_enable) = (name_server.to_owned(), true);
+    })
+}
+
+async fn promote(slave: &Rig) -> Peer {
+    let peer = slave.peer();
+    ok(&peer, Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("brokerRole=ASYNC_MASTER\nbrokerId=0")).await;
+    until("it is the master", async || peer.runtime().await["brokerActive"] == "true").await;
+    peer
+}
+
+#[tokio::test]
+async fn a_new_slave_continues_a_queue_that_has_no_message_in_the_log() {
+    let names = name_server().await;
+    let mut master = Compacted::with_history(|settings| in_cluster(settings, &names)).await;
+    let mut slave = new_slave(&master, names.namesrv_addr());
+    wait_until_complete(&slave.peer()).await;
+    master.rig.kill();
+    slave.restart().await;
+    let peer = promote(&slave).await;
+    ok(&peer, put("a=3")).await;
+    wait_for(&peer, "3:c=1 6:d=1 7:b=4 8:a=3").await;
+}
+
+#[tokio::test]
+async fn a_new_slave_joins_the_copy_with_its_log() {
+    let names = name_server().await;
+    let master = Compacted::with_history(|settings| in_cluster(settings, &names)).await;
+    master.send(&["a=3"]).await;
+    let slave = new_slave(&master, names.namesrv_addr());
+    wait_for(&slave.peer(), "3:c=1 6:d=1 7:b=4 8:a=3").await;
+    master.send(&["c=2"]).await;
+    wait_for(&slave.peer(), "6:d=1 7:b=4 8:a=3 9:c=2").await;
+}
+
+fn in_cluster(settings: &mut BrokerSettings, cluster: &Cluster) {
+    settings.broker.namesrv_addr = cluster.namesrv_addr().to_owned();
+}
+
+/// The bodies in the first queue of T, which may have got other offsets if sends were retried.
+async fn values(peer: &Peer) -> String {
+    content(peer).await.split(' ').filter_map(|entry| entry.split(':').nth(1)).collect::<Vec<_>>().join(" ")
+}
+
+/// A group whose members have deleted the log with [`HISTORY`].
+async fn group_with_history(mode: Mode, names: &Cluster) -> Group {
+    let group = Group::in_mode(mode, 3, |settings| {
+        configure(settings);
+        in_cluster(settings, names);
+        settings.broker.slave_read_enable = true;
+    });
+    group.clock.advance(HOUR_MS);
+    group.ok(create(COMPACTION)).await;
+    let mut last = 0;
+    for body in HISTORY {
+        last = log_offset(&group.ok(put(body)).await);
+    }
+    for (_, rig) in group.running() {
+        let peer = rig.peer();
+        until("the messages have left the log", async || {
+            group.clock.advance(2);
+            if log_start(&peer).await <= last && log_offset(&group.ok(filler()).await) > last + FILE_BYTES {
+                ok(&peer, Request::new(RequestCode::DELETE_EXPIRED_COMMITLOG)).await;
+            }
+            log_start(&peer).await > last
+        })
+        .await;
+    }
+    group
+}
+
+/// Each member in turn loses its store, so that in the end all have only copies.
+async fn wiped_members_recover(mode: Mode) {
+    let names = name_server().await;
+    let mut group = group_with_history(mode, &names).await;
+    for member in 0..3 {
+        group.rigs[member].stop().await;
+        group.settled().await;
+        std::fs::remove_dir_all(group.rigs[member].directory.path().join("store")).unwrap();
+        group.rigs[member].start();
+        group.settled().await;
+        wait_until_complete(&group.rigs[member].peer()).await;
+    }
+    group.ok(put("a=3")).await;
+    until("the master has every key", async || values(&group.master().await).await == "c=1 d=1 b=4 a=3").await;
+}
+
+#[tokio::test]
+async fn wiped_dledger_members_recover() {
+    wiped_members_recover(Mode::Dledger).await;
+}
+
+#[tokio::test]
+async fn wiped_controlled_members_recover() {
+    wiped_members_recover(Mode::Controller).await;
+}
+
+#[tokio::test]
+async fn a_master_that_lacks_the_old_messages_copies_them_from_its_slave() {
+    let names = name_server().await;
+    let mut master = Compacted::with_history(|settings| in_cluster(settings, &names)).await;
+    let slave = new_slave(&master, names.namesrv_addr());
+    wait_until_complete(&slave.peer()).await;
+    master.rig.stop().await;
+    std::fs::remove_dir_all(master.rig.directory.path().join("store/compacted")).unwrap();
+    master.start();
+    wait_for(&master.peer, LATEST).await;
+    wait_until_complete(&master.peer).await;
+}
