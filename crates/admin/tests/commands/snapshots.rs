@@ -150,6 +150,10 @@ const USERS: &[Step] = &[
     all("deleteUser -c DefaultCluster -u billing"),
 ];
 
+/// A static topic.
+const STATIC: &[Step] =
+    &[all("updateStaticTopic -c DefaultCluster -t Ledger -qn 4"), all("remappingStaticTopic -b broker-a -t Ledger")];
+
 /// Steps that delete or reset something.
 const REMOVING: &[Step] = &[
     all("resetOffsetByTime -g readers -t Orders -s now"),
@@ -318,6 +322,7 @@ impl Scenario<'_> {
 
 /// Patterns for values that vary between runs, and their replacements.
 const MASKS: &[(&str, &str)] = &[
+    (r"file \S*/Ledger-\d+", "file /tmp/Ledger-EPOCH"),
     (r"127\.0\.0\.1:[2-6]\d{4}", "127.0.0.1:40000"),
     (r"\b\d{4}-\d\d-\d\d \d\d:\d\d:\d\d,\d{3}", "2026-11-21 12:28:33,640"),
     (r"\b\d{4}-\d\d-\d\d \d\d:\d\d:\d\d", "2026-11-21 12:28:33"),
@@ -443,6 +448,7 @@ async fn every_command_matches_its_snapshot() {
     client.shutdown().await;
     scenario.play(USERS).await;
     scenario.play(REMOVING).await;
+    scenario.play(STATIC).await;
     scenario.play_lite_topics().await;
     scenario.play_controller_mode().await;
 
