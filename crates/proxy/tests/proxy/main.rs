@@ -11,6 +11,7 @@ mod lite;
 mod permissions;
 mod ports;
 mod priority;
+mod rate_limits;
 mod receiving;
 mod remoting;
 mod request_bodies;
