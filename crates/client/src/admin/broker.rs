@@ -33,6 +33,16 @@ pub struct TopicStorage {
     pub tiered_bytes: Option<u64>,
     /// The topic's attribute `reserve.time`, if it is in effect and limits retention.
     pub reserve_time_ms: Option<u64>,
+    /// The messages in the topic's compacted logs. This and the following fields are `None` unless it is compacted.
+    pub compacted_records: Option<u64>,
+    /// The size of the compacted logs.
+    pub compacted_bytes: Option<u64>,
+    /// The part of that size that still awaits compaction.
+    pub dirty_bytes: Option<u64>,
+    /// The messages in the compacted logs that mark a key as deleted.
+    pub tombstones: Option<u64>,
+    /// When a queue was last compacted, in milliseconds since the Unix epoch; 0 for never.
+    pub last_compacted_ms: Option<u64>,
 }
 
 impl Admin {
@@ -60,7 +70,15 @@ impl Admin {
         let request = Request::new(RequestCode::GET_BROKER_RUNTIME_INFO).field("storageOfTopic", topic);
         let status: KVTable = self.fetch(address, request, "a status table").await?;
         let number = |key| status.table.get(key)?.parse().ok();
-        Ok(TopicStorage { tiered_bytes: number("tieredStoreTopicBytes"), reserve_time_ms: number("reserveTimeMillis") })
+        Ok(TopicStorage {
+            tiered_bytes: number("tieredStoreTopicBytes"),
+            reserve_time_ms: number("reserveTimeMillis"),
+            compacted_records: number("compactedRecords"),
+            compacted_bytes: number("compactedBytes"),
+            dirty_bytes: number("compactedDirtyBytes"),
+            tombstones: number("compactedTombstones"),
+            last_compacted_ms: number("compactedLastTimeStamp"),
+        })
     }
 
     /// The proxies that are connected to a broker, and the clients behind them.

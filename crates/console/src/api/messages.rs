@@ -33,6 +33,9 @@ pub(super) struct MessageRequest {
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct MessageDetail {
+    /// Present if the topic is compacted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    compacted: bool,
     /// A message that has not reached its topic yet is in a system topic.
     message: MessageView,
     /// Null if it could not be determined.
@@ -89,7 +92,8 @@ pub(super) async fn show(call: &Call, request: MessageRequest) -> Result<Json<Me
     // Decoding a whole body can take seconds.
     let formats = call.console.formats.current();
     let message = call.console.work.run(move || Ok(view::show(&formats, &message, usize::MAX))).await?;
-    Ok(Json(MessageDetail { message, state, tracks: tracks.collect(), errors }))
+    let compacted = snapshot.topic(topic).compacted;
+    Ok(Json(MessageDetail { message, compacted, state, tracks: tracks.collect(), errors }))
 }
 
 #[derive(Deserialize)]

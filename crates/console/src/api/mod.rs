@@ -13,6 +13,7 @@ mod delivery;
 mod find;
 mod formats;
 pub(crate) mod groups;
+mod limits;
 mod lite;
 mod messages;
 mod offsets;
@@ -78,6 +79,12 @@ pub(crate) const ENDPOINTS: &[Endpoint] = endpoints! {
     GET "clients" Viewer Cached clients::list, "List connected producers and consumers";
     GET "client" Viewer Cached clients::show, "Get a consumer's running information";
 
+    GET "topic/limits" Viewer Cached limits::of_topic, "Get a topic's rate limits, and how often they were hit";
+    GET "group/limits" Viewer Cached limits::of_group, "Get a group's rate limits and cold-read threshold, and how often they were hit";
+    GET "acl/user/limits" FullAdmin Cached limits::of_user, "Get a user's rate limits, and how often they were hit";
+    POST "limits/save" FullAdmin Audited limits::save, "Set or remove the rate limits of a topic, group or user";
+    POST "group/coldreads" FullAdmin Audited limits::save_cold_reads, "Set or remove a group's threshold for cold reads";
+
     GET "messages/find" Viewer Direct find::find, "Find messages by key or id in all topics, including those that are waiting";
     GET "messages/search" Viewer Direct search::search, "Search a topic, as server-sent events";
     GET "messages/tail" Viewer Direct search::tail, "Follow a topic, as server-sent events";
@@ -87,6 +94,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = endpoints! {
     GET "trace" Viewer Cached messages::trace, "Get a message's sends, delivery attempts, retries and dead letters";
     POST "message/send" Operator Audited send::send, "Send a message";
     POST "message/resend" Operator Audited send::resend, "Redeliver stored messages";
+    POST "message/tombstone" Operator Audited send::tombstone, "Delete the key of a message in a compacted topic";
 
     GET "deadletters/groups" Viewer Cached dead_letters::groups, "List the groups that have dead letters";
     GET "deadletters" Viewer Direct dead_letters::list, "List a group's open, resent or dismissed dead letters";

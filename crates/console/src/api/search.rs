@@ -258,13 +258,16 @@ fn add_failures(servers: &[Server], failures: Vec<Error>, errors: &mut Errors) {
 
 /// The ranges to scan: the offsets that the key index returns or, if that result may be truncated, the whole time span.
 async fn candidates(
-    cluster: &Cluster,
+    cluster: &Arc<Cluster>,
     servers: &[Server],
     topic: &str,
     criteria: &Criteria,
     errors: &mut Errors,
 ) -> Result<Vec<Range>> {
-    if let Some(key) = &criteria.key {
+    // The index does not cover the messages that only a compacted log retains.
+    if let Some(key) = &criteria.key
+        && !cluster.snapshot().await.topic(topic).compacted
+    {
         // The index stores times in whole seconds.
         let span = ((criteria.span.0 - 1000).max(0), criteria.span.1);
         let found = messages::by_key(cluster, topic, key, span, false).await?;

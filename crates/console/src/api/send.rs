@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 use super::BATCH_MAX;
 use crate::dead_letters::marks::Resend;
 use crate::dead_letters::work::{self, Attempt};
-use crate::failure::{Code, Result};
+use crate::failure::{Code, Outcomes, Result};
 use crate::http::call::Call;
 use crate::http::reply::Partial;
 use crate::http::request::{Batch, Flag, Integer, Lazy, Natural};
-use crate::messages::MessageLocation;
 use crate::messages::content::Content;
 use crate::messages::resend::{Reason, ResendRoute, Resender, Target};
 use crate::messages::send::{SendOptions, Sender};
+use crate::messages::{self, MessageLocation};
 
 /// At most one of `delayLevel`, `deliverAt`, `orderKey`, `transaction`, `priority` and `liteTopic` may be set.
 #[derive(Deserialize)]
@@ -132,6 +132,20 @@ pub(super) async fn send(call: &Call, request: SendRequest) -> Result<Partial<Se
         failure => failure.map(|failure| failure.message),
     };
     Ok(Partial { body: SendResult { rows, error: failure.clone() }, failure })
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct TombstoneRequest {
+    /// Any message with the key. The tombstone is sent to its queue.
+    message: MessageLocation,
+}
+
+pub(super) async fn tombstone(call: &Call, request: TombstoneRequest) -> Result<Outcomes> {
+    messages::tombstone::send(call, &request.message).await?;
+    let mut outcomes = Outcomes::default();
+    outcomes.add(&request.message.to_string(), Ok(()));
+    Ok(outcomes)
 }
 
 #[derive(Deserialize)]

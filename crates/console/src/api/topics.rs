@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use raptormq_client::TopicStorage;
-use raptormq_protocol::attributes::{self, LITE_EXPIRATION, LITE_EXPIRATION_MINUTES_MAX};
+use raptormq_protocol::attributes::{
+    self, DEDUP_WINDOW, DEDUP_WINDOW_SECONDS_MAX, LITE_EXPIRATION, LITE_EXPIRATION_MINUTES_MAX,
+};
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::release;
 use raptormq_protocol::route::TopicRouteData;
@@ -13,7 +15,8 @@ use super::{BATCH_MAX, QueueNumber, Rows};
 use crate::cluster::groups::{self, QueueProgress};
 use crate::cluster::partial::AtLeast;
 use crate::cluster::snapshot::Topic;
-use crate::cluster::topics::{self, MessageType};
+use crate::cluster::static_topics::{self, LogicalQueue};
+use crate::cluster::topics::{self, CLEANUP_POLICY, COMPACTION, MessageType};
 use crate::cluster::{Server, concurrently};
 use crate::failure::{Errors, Outcomes, Result};
 use crate::http::call::Call;
@@ -33,10 +36,14 @@ pub(super) struct TopicRequest {
 
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
 pub(super) struct TopicDetail {
     topic: Topic,
     brokers: Vec<TopicBroker>,
     queues: Vec<TopicQueue>,
+    /// Present if the topic is static. All other queue ids and offsets are those of its physical queues.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    logical_queues: Option<Vec<LogicalQueue>>,
     groups: Vec<TopicGroup>,
     errors: Errors,
 }
@@ -65,6 +72,38 @@ struct TopicBroker {
     /// The attribute `reserve.time`. Present if it is in effect and limits retention.
     #[serde(skip_serializing_if = "Option::is_none")]
     reserve_time_ms: Option<u64>,
+    /// Present if repeated sends are stored only once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dedup_window_seconds: Option<i64>,
+    /// Present if the topic is compacted and the broker is RaptorMQ's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    compaction: Option<Compaction>,
+}
+
+/// The compacted logs of a topic on one broker.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+struct Compaction {
+    records: u64,
+    bytes: u64,
+    /// The part of `bytes` that awaits compaction.
+    dirty_bytes: u64,
+    tombstones: u64,
+    /// 0 if no queue has been compacted.
+    last_compacted: u64,
+}
+
+impl Compaction {
+    fn of(storage: &TopicStorage) -> Option<Compaction> {
+        Some(Compaction {
+            records: storage.compacted_records?,
+            bytes: storage.compacted_bytes?,
+            dirty_bytes: storage.dirty_bytes?,
+            tombstones: storage.tombstones?,
+            last_compacted: storage.last_compacted_ms.unwrap_or(0),
+        })
+    }
 }
 
 #[derive(Serialize)]
@@ -131,6 +170,7 @@ pub(super) async fn show(call: &Call, request: TopicRequest) -> Result<Json<Topi
         inspection.errors.0.into_iter().for_each(|error| errors.add(error));
     }
     let mut topic = snapshot.topic(name);
+    topic.compacted |= configs.iter().any(|(_, config)| topics::is_compacted(config));
     let messages = Some(queues.values().map(|queue| queue.max_offset - queue.min_offset).sum());
     let last_produced = Some(queues.values().map(|queue| queue.last_update_timestamp).fold(0, i64::max));
     (topic.messages, topic.last_produced) = if is_complete { (messages, last_produced) } else { (None, None) };
@@ -146,6 +186,10 @@ pub(super) async fn show(call: &Call, request: TopicRequest) -> Result<Json<Topi
         max_offset: offset.max_offset,
         last_produced: offset.last_update_timestamp.max(0),
     });
+    let logical_queues = match static_topics::is_static(&route) {
+        true => Some(static_topics::logical_queues(cluster, &responding, name, &mut errors).await),
+        false => None,
+    };
     // Other brokers would compute their runtime statistics in vain.
     let is_raptormq =
         |server: &Server| snapshot.node(&server.address).is_ok_and(|node| node.text(release::VERSION_KEY).is_some());
@@ -157,7 +201,7 @@ pub(super) async fn show(call: &Call, request: TopicRequest) -> Result<Json<Topi
         .iter()
         .filter_map(|server| on_broker(&route, &configs, server, storage(server).unwrap_or_default()))
         .collect();
-    Ok(Json(TopicDetail { topic, brokers, queues: queues.collect(), groups, errors }))
+    Ok(Json(TopicDetail { topic, brokers, queues: queues.collect(), logical_queues, groups, errors }))
 }
 
 /// Prefers the broker's configuration to the route, which reflects a change slightly later.
@@ -182,6 +226,8 @@ fn on_broker(
         lite_expiration_minutes: config.and_then(attributes::lite_expiration_minutes),
         tiered_bytes: storage.tiered_bytes,
         reserve_time_ms: storage.reserve_time_ms,
+        dedup_window_seconds: config.and_then(attributes::dedup_window_seconds),
+        compaction: Compaction::of(&storage),
     })
 }
 
@@ -198,6 +244,11 @@ pub(super) struct SaveTopicRequest {
     message_type: Option<MessageType>,
     /// Minutes after its last message at which a lite topic is deleted; 0 for never. If omitted, it stays as it is.
     lite_expiration_minutes: Option<Integer<0, LITE_EXPIRATION_MINUTES_MAX>>,
+    /// Seconds for which a repeated send is stored only once; 0 turns that off. If omitted, it stays as it is.
+    dedup_window_seconds: Option<Integer<0, DEDUP_WINDOW_SECONDS_MAX>>,
+    /// Creates a topic that retains the last message of each key. The policy of an existing topic cannot be changed.
+    #[serde(default)]
+    compacted: Flag,
     #[serde(default)]
     order: Flag,
     clusters: Option<Vec<String>>,
@@ -209,8 +260,13 @@ pub(super) async fn save(call: &Call, request: SaveTopicRequest) -> Result<Outco
     raptormq_client::names::check_topic(&request.topic)?;
     let expiration =
         request.lite_expiration_minutes.map(|minutes| (format!("+{LITE_EXPIRATION}"), minutes.0.to_string()));
+    let window = request.dedup_window_seconds.map(|Integer(seconds)| match seconds {
+        0 => (format!("-{DEDUP_WINDOW}"), String::new()),
+        _ => (format!("+{DEDUP_WINDOW}"), seconds.to_string()),
+    });
+    let policy = request.compacted.0.then(|| (format!("+{CLEANUP_POLICY}"), COMPACTION.to_owned()));
     let config = TopicConfig {
-        attributes: expiration.into_iter().collect(),
+        attributes: [expiration, window, policy].into_iter().flatten().collect(),
         topic_name: request.topic,
         read_queue_nums: request.read_queues.0 as i32,
         write_queue_nums: request.write_queues.0 as i32,

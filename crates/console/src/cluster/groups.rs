@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use raptormq_client::names::is_system_group;
 use raptormq_client::{Admin, Error, MessageQueue, QueueReset, ResponseCode};
-use raptormq_protocol::body::{ConsumerConnection, ConsumerRunningInfo, OffsetWrapper, QueueTimeSpan};
+use raptormq_protocol::body::{ConsumeStats, ConsumerConnection, ConsumerRunningInfo, OffsetWrapper, QueueTimeSpan};
 use raptormq_protocol::header::ResetOffsetRequestHeader;
 use raptormq_protocol::heartbeat::{EXPRESSION_TAG, MessageModel, SubscriptionData};
 use raptormq_protocol::names;
 use serde::Serialize;
 
 use super::snapshot::Group;
-use super::{Cluster, Server, concurrently, topics};
+use super::{Cluster, Server, concurrently, static_topics, topics};
 use crate::failure::{Code, Errors, Result};
 
 /// How long a survey waits for a group's clients.
@@ -141,8 +141,9 @@ pub(crate) async fn inspect(
     let addresses;
     (inspection.members, addresses) =
         members(cluster, proxy.map_or(servers, std::slice::from_ref), group, &mut inspection.errors).await;
-    let responses =
+    let mut responses =
         cluster.query_each(servers, &mut inspection.errors, |address| admin.consume_stats(address, group, topic)).await;
+    complete_static_topics(cluster, &admin, group, &mut responses).await;
     let mut lagging = BTreeSet::new();
     for (server, stats) in responses {
         inspection.rate += stats.consume_tps;
@@ -173,6 +174,24 @@ pub(crate) async fn inspect(
         }
     }
     inspection
+}
+
+/// Corrects a group's offsets in static topics, and adds the queues of brokers at which it has no offset yet.
+async fn complete_static_topics(cluster: &Cluster, admin: &Admin, group: &str, all: &mut [(&Server, ConsumeStats)]) {
+    let topics = |stats: &ConsumeStats| BTreeSet::from_iter(stats.offset_table.keys().map(|queue| queue.topic.clone()));
+    let mut found = BTreeSet::new();
+    for (server, stats) in all.iter() {
+        found.extend(cluster.ordinary_topics.mappings(admin, &server.address, topics(stats)).await.into_keys());
+    }
+    for (Server { address, .. }, stats) in all.iter_mut().filter(|_| !found.is_empty()) {
+        for topic in &found - &topics(stats) {
+            // The broker may not have the topic.
+            let more = admin.consume_stats(address, group, Some(&topic)).await.unwrap_or_default();
+            stats.offset_table.extend(more.offset_table);
+        }
+        let mappings = cluster.ordinary_topics.mappings(admin, address, &found & &topics(stats)).await;
+        static_topics::correct_offsets(admin, &mappings, group, stats).await;
+    }
 }
 
 /// The running information of the clients that respond. `addresses` has a server for each client id.

@@ -67,6 +67,9 @@ enum Kind {
     TierFailure,
     TierOutage,
     TierLag,
+    CompactionFailure,
+    CompactionIncomplete,
+    DedupFull,
 }
 
 #[derive(Serialize)]
@@ -184,7 +187,7 @@ fn of_broker(members: &[Node], all: &mut Vec<Finding>) {
         all.extend(
             node.text("storeFailure").map(|failure| Level::Critical.with_detail(Kind::StoreFailure, name, failure)),
         );
-        all.extend(of_tier(node));
+        all.extend([of_tier(node), of_compaction(node), of_dedup(node)].into_iter().flatten());
     }
 }
 
@@ -197,6 +200,24 @@ fn of_tier(node: &Node) -> Option<Finding> {
         _ => return None,
     };
     Some(Finding { address: Some(node.server.address.clone()), ..finding })
+}
+
+fn of_compaction(node: &Node) -> Option<Finding> {
+    let name = &node.server.name;
+    let finding = match (node.text("compactionFailure"), node.count("compactionIncompleteQueues")) {
+        (Some(failure), _) => Level::Critical.with_detail(Kind::CompactionFailure, name, failure),
+        (_, Some(count @ 1..)) => Level::Warning.with_value(Kind::CompactionIncomplete, name, count),
+        _ => return None,
+    };
+    Some(Finding { address: Some(node.server.address.clone()), ..finding })
+}
+
+/// The count of evictions never falls, so the finding lasts only while the table is at least nine tenths full.
+fn of_dedup(node: &Node) -> Option<Finding> {
+    let (entries, entries_max) = (node.count("dedupEntries")?, node.count("dedupMaxEntries")?);
+    let is_full = node.count("dedupEvictedEarly")? > 0 && entries >= entries_max - entries_max / 10;
+    let finding = Level::Warning.with_value(Kind::DedupFull, &node.server.name, entries_max);
+    is_full.then(|| Finding { address: Some(node.server.address.clone()), ..finding })
 }
 
 fn of_replicas(group: &ReplicaGroup, all: &mut Vec<Finding>) {
@@ -367,6 +388,23 @@ mod tests {
         assert_eq!(kind(("tieredStoreLagMillis", "4300000")), "tierLag");
         assert_eq!(kind(("tieredStoreOutage", "timed out")), "tierOutage");
         assert_eq!(kind(("tieredStoreFailure", "404 NoSuchBucket")), "tierFailure");
+    }
+
+    #[test]
+    fn deduplication_is_reported_while_it_forgets_ids_early() {
+        let is_reported = |entries, evicted| {
+            let status = [("dedupEntries", entries), ("dedupMaxEntries", "1000"), ("dedupEvictedEarly", evicted)];
+            of_dedup(&node("a", 0, &status)).is_some()
+        };
+        assert!(is_reported("1000", "5") && !is_reported("1000", "0") && !is_reported("10", "5"));
+    }
+
+    #[test]
+    fn a_failed_compaction_is_reported_before_missing_messages() {
+        let status = [("compactionIncompleteQueues", "2"), ("compactionFailure", "No space left on device")];
+        let kind = |status| to_json(&of_compaction(&node("a", 0, status)))["kind"].clone();
+        assert_eq!([kind(&status), kind(&status[..1])], ["compactionFailure", "compactionIncomplete"]);
+        assert!(kind(&[("compactionIncompleteQueues", "0")]).is_null());
     }
 
     #[test]

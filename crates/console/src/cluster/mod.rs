@@ -11,12 +11,14 @@ pub(crate) mod controllers;
 pub(crate) mod flow;
 pub(crate) mod groups;
 pub(crate) mod health;
+pub(crate) mod limits;
 pub(crate) mod node;
 pub(crate) mod partial;
 pub(crate) mod proxies;
 pub(crate) mod replicas;
 pub(crate) mod sampler;
 pub(crate) mod snapshot;
+pub(crate) mod static_topics;
 mod survey;
 mod tables;
 pub(crate) mod tier;
@@ -34,6 +36,7 @@ use raptormq_protocol::route::BrokerData;
 
 use self::cache::ResponseCache;
 use self::snapshot::Snapshot;
+use self::static_topics::OrdinaryTopics;
 use self::survey::Surveys;
 use crate::failure::{Code, Errors, Failure, Outcomes, Result, ServerError};
 use crate::files::history::History;
@@ -52,12 +55,15 @@ pub(crate) struct Cluster {
     pub(crate) slow_admin: Admin,
     pub(crate) history: Arc<History>,
     pub(crate) cache: ResponseCache,
+    /// Held while an entry of a broker's rate limits is replaced, which rewrites all of them.
+    pub(crate) editing_limits: tokio::sync::Mutex<()>,
     has_account: bool,
     /// The controllers that the options name. Brokers may name others.
     configured_controllers: Vec<String>,
     /// When the console last changed a broker's configuration.
     reconfigured_at: Mutex<Option<Instant>>,
     surveys: Surveys,
+    ordinary_topics: OrdinaryTopics,
     /// The servers that timed out in the last survey, by address.
     unresponsive: Mutex<HashMap<String, Failure>>,
 }
@@ -145,6 +151,7 @@ impl Cluster {
             admin: admin.with_timeout(options.timeout),
             history,
             cache: ResponseCache::default(),
+            editing_limits: tokio::sync::Mutex::default(),
             has_account: !options.access_key.is_empty(),
             configured_controllers: match options.name_servers.first() {
                 Some(first) if first == name_servers => options.controllers.clone(),
@@ -152,6 +159,7 @@ impl Cluster {
             },
             reconfigured_at: Mutex::default(),
             surveys: Surveys::default(),
+            ordinary_topics: OrdinaryTopics::default(),
             unresponsive: Mutex::default(),
         })
     }

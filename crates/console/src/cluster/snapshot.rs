@@ -70,6 +70,9 @@ pub(crate) struct Topic {
     /// Present if it has more write queues than read queues.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unread: Option<Box<UnreadQueues>>,
+    /// Present if it retains the last message of each key. `messages`, `bytes` and `lag` then include removed messages.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) compacted: bool,
 }
 
 /// Write queues beyond `readQueueNums`. No consumer is assigned to them.
@@ -179,6 +182,7 @@ impl Snapshot {
             });
             let (is_first, size) = (topic.brokers.is_empty(), current.and_then(|tables| tables.sizes.get(name)));
             topic.brokers.push(node.server.name.clone());
+            topic.compacted |= topics::is_compacted(config);
             join(&mut topic.queues, is_first, Some(config.read_queue_nums.into()), Add::add);
             join(&mut topic.in_rate, is_first, size.map(|size| size.rate), Add::add);
             join(&mut topic.messages, is_first, size.map(|size| size.messages), Add::add);

@@ -16,7 +16,7 @@ use raptormq_protocol::release;
 
 use super::flow::Flow;
 use super::node::Node;
-use super::{CONCURRENCY_MAX, Cluster, concurrently, groups};
+use super::{CONCURRENCY_MAX, Cluster, concurrently, groups, static_topics};
 use crate::failure::{Code, Failure, Result};
 
 /// How many topics, and how many groups, one survey queries on a broker.
@@ -98,8 +98,10 @@ impl Tables {
         let groups = admin.all_groups(address).await?.subscription_group_table;
         self.groups = groups.into_iter().map(|(name, config)| (name, Arc::new(config))).collect();
         let all = admin.counting_unacked().all_consume_stats(address, false).await?.consume_stats_list;
+        let mut all: Vec<_> = all.into_iter().flatten().collect();
+        correct_static_offsets(cluster, admin, address, &mut all).await;
         let mut before = std::mem::take(&mut self.progress);
-        for (group, stats) in all.into_iter().flatten() {
+        for (group, stats) in all {
             let progress = Progress::new(stats, before.remove(&group), Instant::now());
             self.progress.insert(group, progress);
         }
@@ -166,6 +168,21 @@ impl Tables {
         for (name, differ) in due.into_iter().zip(results) {
             self.comparisons.insert(name.clone(), Comparison { differ, queried: now });
         }
+    }
+}
+
+async fn correct_static_offsets(
+    cluster: &Cluster,
+    admin: &Admin,
+    address: &str,
+    all: &mut [(String, Vec<ConsumeStats>)],
+) {
+    let queues = all.iter().flat_map(|(_, stats)| stats).flat_map(|stats| &stats.offset_table);
+    let lagging = queues.filter(|(_, offset)| groups::lag(offset) > 0).map(|(queue, _)| queue.topic.clone()).collect();
+    let mappings = &cluster.ordinary_topics.mappings(admin, address, lagging).await;
+    if !mappings.is_empty() {
+        let each = all.iter_mut().flat_map(|(group, stats)| stats.iter_mut().map(|stats| (group.as_str(), stats)));
+        concurrently(each, |(group, stats)| static_topics::correct_offsets(admin, mappings, group, stats)).await;
     }
 }
 

@@ -3,16 +3,21 @@
 use std::collections::BTreeSet;
 
 use raptormq_client::{Admin, Error, ErrorKind};
-use raptormq_protocol::attributes::{LITE, MESSAGE_TYPE, PRIORITY};
+use raptormq_protocol::attributes::{DEDUP_WINDOW, LITE, MESSAGE_TYPE, PRIORITY};
 use raptormq_protocol::body::{TopicConfig, TopicStatsTable};
+use raptormq_protocol::route::TopicRouteData;
 use serde::{Deserialize, Deserializer, Serialize, de};
 
-use super::{Cluster, Server, Targets};
+use super::{Cluster, Server, Targets, static_topics};
 use crate::failure::{Errors, Outcomes, Result};
 
 pub(crate) const UNSPECIFIED: &str = "UNSPECIFIED";
 pub(crate) const MESSAGE_TYPES: [&str; 8] =
     [UNSPECIFIED, "NORMAL", "DELAY", "FIFO", "TRANSACTION", "MIXED", PRIORITY, LITE];
+
+/// The attribute of a compacted topic, and its value.
+pub(crate) const CLEANUP_POLICY: &str = "cleanup.policy";
+pub(crate) const COMPACTION: &str = "COMPACTION";
 
 /// The kind of messages that a topic accepts.
 #[derive(Clone, Copy, Serialize)]
@@ -32,6 +37,10 @@ pub(crate) fn message_type(config: &TopicConfig) -> &'static str {
     MESSAGE_TYPES.into_iter().find(|kind| attribute == Some(kind)).unwrap_or(UNSPECIFIED)
 }
 
+pub(crate) fn is_compacted(config: &TopicConfig) -> bool {
+    config.attributes.get(CLEANUP_POLICY).is_some_and(|policy| policy == COMPACTION)
+}
+
 /// A topic's configuration on a broker. RocketMQ 4.x can only return the configurations of all topics.
 pub(crate) async fn config_at(admin: &Admin, address: &str, topic: &str) -> Result<TopicConfig, Error> {
     match admin.topic_config(address, topic).await {
@@ -39,6 +48,14 @@ pub(crate) async fn config_at(admin: &Admin, address: &str, topic: &str) -> Resu
             admin.all_topics(address).await?.topic_config_table.remove(topic).ok_or(error)
         }
         config => config,
+    }
+}
+
+/// A topic's route, which is empty if the topic does not exist.
+pub(crate) async fn route_if_any(cluster: &Cluster, topic: &str) -> Result<TopicRouteData> {
+    match cluster.admin.topic_route(topic).await {
+        Err(error) if error.kind() == ErrorKind::TopicNotExist => Ok(TopicRouteData::default()),
+        route => Ok(route?),
     }
 }
 
@@ -70,15 +87,33 @@ pub(crate) async fn save(
 ) -> Result<Outcomes> {
     config.attributes.extend(kind.map(|kind| (format!("+{MESSAGE_TYPE}"), kind.to_owned())));
     let servers = cluster.brokers(targets).await?;
-    Ok(cluster.change(&servers, |address| Box::pin(cluster.slow_admin.put_topic(address, &config))).await)
+    static_topics::check_save(&route_if_any(cluster, &config.topic_name).await?, &servers, &config)?;
+    Ok(cluster.change(&servers, |address| Box::pin(put(&cluster.slow_admin, address, config.clone()))).await)
+}
+
+/// Brokers reject a request that repeats the cleanup policy or removes an absent attribute, so those are left out.
+async fn put(admin: &Admin, address: &str, mut config: TopicConfig) -> Result<(), Error> {
+    let (set_policy, remove_window) = (format!("+{CLEANUP_POLICY}"), format!("-{DEDUP_WINDOW}"));
+    if config.attributes.contains_key(&set_policy) || config.attributes.contains_key(&remove_window) {
+        let old = match config_at(admin, address, &config.topic_name).await {
+            Err(error) if error.code().is_some() => TopicConfig::default(),
+            old => old?,
+        };
+        if is_compacted(&old) {
+            config.attributes.remove(&set_policy);
+        }
+        if !old.attributes.contains_key(DEDUP_WINDOW) {
+            config.attributes.remove(&remove_window);
+        }
+    }
+    admin.put_topic(address, &config).await
 }
 
 /// Deletes a topic on these brokers, and its route in each cluster where no other broker has it.
 pub(crate) async fn delete(cluster: &Cluster, servers: &[Server], topic: &str) -> Result<()> {
-    let route = match cluster.admin.topic_route(topic).await {
-        Err(error) if error.kind() == ErrorKind::TopicNotExist => Vec::new(),
-        route => Server::leading(&route?.broker_datas),
-    };
+    let route = route_if_any(cluster, topic).await?;
+    static_topics::check_delete(&route, servers, topic)?;
+    let route = Server::leading(&route.broker_datas);
     // Include responsive brokers outside the route, because they may not have registered the topic yet.
     let mut targets = servers.to_vec();
     targets

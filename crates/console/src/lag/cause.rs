@@ -6,6 +6,7 @@ use serde::Serialize;
 use super::queues::{Head, LaggingQueue, Standstill};
 use crate::cluster::flow::Rates;
 use crate::cluster::groups::{self, Inspection};
+use crate::cluster::limits::Throttle;
 
 /// Clients commit every five seconds, so a group that keeps up has lag of about that age.
 const LAG_SECONDS_MIN: i64 = 10;
@@ -31,6 +32,8 @@ pub(super) enum Cause {
     Blocked { lag: i64, messages: Vec<Head> },
     /// The client holds the queue of this message and does not process it. It needs a restart.
     ClientStalled { lag: i64, message: Head },
+    /// A rate limit or the flow control of cold reads slows the group down.
+    Throttled { lag: i64, throttle: Throttle },
     /// Consumers are connected, but none has fetched this message for a minute or more.
     NotFetched { lag: i64, message: Head },
     /// Popped messages are not acknowledged. They do not hold up their queues. `message` is the oldest.
@@ -87,6 +90,7 @@ pub(super) struct Evidence<'a> {
     pub(super) disabled_on: Vec<String>,
     pub(super) rates: Option<Rates>,
     pub(super) listing: Listing,
+    pub(super) throttle: Option<Throttle>,
 }
 
 pub(super) fn find(evidence: Evidence<'_>) -> Cause {
@@ -106,8 +110,12 @@ pub(super) fn find(evidence: Evidence<'_>) -> Cause {
     if lag > 0 && inspection.members.connection_set.is_empty() {
         return without_members(&evidence, lag);
     }
-    if let Some(cause) = of_standstill(queues, lag) {
-        return cause;
+    match (of_standstill(queues, lag), evidence.throttle) {
+        (None | Some(Cause::NotFetched { .. }), Some(throttle)) if queues.iter().any(is_behind) => {
+            return Cause::Throttled { lag, throttle };
+        }
+        (Some(cause), _) => return cause,
+        _ => {}
     }
     if !inspection.errors.is_empty() || evidence.listing == Listing::Slave {
         return unknown(Reason::Incomplete);
@@ -223,6 +231,10 @@ mod tests {
     }
 
     fn cause(client: Client, queues: &[Queue], rates: Option<(f64, f64)>) -> Value {
+        cause_under(None, client, queues, rates)
+    }
+
+    fn cause_under(throttle: Option<Throttle>, client: Client, queues: &[Queue], rates: Option<(f64, f64)>) -> Value {
         let sub_string = if client == Client::Filtering { "wanted" } else { "*" }.into();
         let name = |queue_id| MessageQueue { topic: "T".into(), broker_name: "b".into(), queue_id };
         let consume_failed_tps = f64::from(client == Client::OrderlyFailing);
@@ -246,7 +258,18 @@ mod tests {
         }
         let rates = rates.map(|(produced, consumed)| Rates { produced, consumed });
         let (disabled_on, listing) = (Vec::new(), Listing::Complete);
-        to_json(&find(Evidence { inspection: &inspection, queues: &lagging, disabled_on, rates, listing }))
+        to_json(&find(Evidence { inspection: &inspection, queues: &lagging, disabled_on, rates, listing, throttle }))
+    }
+
+    #[test]
+    fn a_limit_explains_lag_unless_a_message_blocks_the_queue() {
+        let code = |queue| {
+            let throttle = Throttle { limit: "group", name: "g".into(), broker: "b".into() };
+            cause_under(Some(throttle), Client::Concurrent, &[queue], Some((3.0, 1.0)))["code"].clone()
+        };
+        assert_eq!(code(moving()), "throttled");
+        assert_eq!(code(Queue { lag_seconds: 1, ..moving() }), "notBehind");
+        assert_eq!(code(caching(5, 10)), "blocked");
     }
 
     #[test]

@@ -16,9 +16,10 @@ use raptormq_protocol::names::RETRY_PREFIX;
 use serde::Serialize;
 
 use self::cause::{Cause, Evidence, Listing};
-use self::queues::{Head, Mode, QueueFacts};
+use self::queues::{Head, LaggingQueue, Mode, QueueFacts};
 use crate::cluster::flow::Rates;
 use crate::cluster::groups::Inspection;
+use crate::cluster::limits::{FlowControl, Throttle};
 use crate::cluster::snapshot::Group;
 use crate::cluster::{Cluster, Server};
 use crate::failure::Errors;
@@ -77,16 +78,29 @@ pub(crate) async fn diagnose(
         }
         true => Listing::Complete,
     };
+    let throttle = throttle(cluster, group, &lagging).await;
     let cause = cause::find(Evidence {
         inspection,
         queues: &lagging,
         disabled_on: disabled.map(|(server, _)| server.name.clone()).collect(),
         rates: group.rates,
         listing,
+        throttle,
     });
     // The sums over a group's lite topics have the queue id -1, and no head.
     let heads = lagging.into_iter().map(|queue| queue.head).filter(|head| head.queue_id >= 0).collect();
     Diagnosis { cause, rates: group.rates, mode, heads }
+}
+
+/// A limit that slows the group down at a broker where it lags. As for the states, a failure is not an error.
+async fn throttle(cluster: &Cluster, group: &Group, lagging: &[LaggingQueue]) -> Option<Throttle> {
+    let topics_at = |server: &Server| -> Vec<_> {
+        lagging.iter().filter(|queue| queue.head.broker == server.name).map(|queue| queue.head.topic.as_str()).collect()
+    };
+    let (admin, mut servers, ignored) = (cluster.fail_fast_admin(), group.servers(), &mut Errors::default());
+    servers.retain(|server| !topics_at(server).is_empty());
+    let reports = cluster.query_each(&servers, ignored, |address| FlowControl::query(&admin, address)).await;
+    reports.into_iter().find_map(|(server, flow)| flow.throttle(&server.name, &group.name, &topics_at(server)))
 }
 
 /// The group's state at each broker that reports it, by broker name. The lag is known without it, so a failure is not

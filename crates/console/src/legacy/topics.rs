@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{SYSTEM_MARK, add_nulls, by_queue, client_exception, each, message_with_code};
 use crate::api::QUEUES;
 use crate::cluster::topics::{self, MESSAGE_TYPES};
-use crate::cluster::{Server, Targets, concurrently, groups};
+use crate::cluster::{Server, Targets, concurrently, groups, static_topics};
 use crate::failure::{Errors, Outcomes, Result};
 use crate::http::call::Call;
 
@@ -115,5 +115,8 @@ pub(super) async fn delete(call: &Call) -> Result<()> {
 pub(super) async fn delete_on_broker(call: &Call) -> Result<()> {
     let server = call.cluster.first(&Targets::of(None, Some(call.arguments.text("brokerName")?))).await?;
     server.check_master()?;
-    Ok(call.cluster.slow_admin.delete_topic_in_broker(&server.address, call.resource("topic")?).await?)
+    let topic = call.resource("topic")?;
+    let route = topics::route_if_any(&call.cluster, topic).await?;
+    static_topics::check_delete(&route, std::slice::from_ref(&server), topic)?;
+    Ok(call.cluster.slow_admin.delete_topic_in_broker(&server.address, topic).await?)
 }

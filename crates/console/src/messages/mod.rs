@@ -11,6 +11,7 @@ pub(crate) mod ranges;
 pub(crate) mod resend;
 pub(crate) mod scan;
 pub(crate) mod send;
+pub(crate) mod tombstone;
 pub(crate) mod traces;
 pub(crate) mod view;
 

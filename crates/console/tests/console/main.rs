@@ -3,18 +3,22 @@
 
 mod bodies;
 mod changes;
+mod compaction;
 mod controllers;
 mod dead_letters;
+mod deduplication;
 mod find;
 mod findings;
 mod impostor;
 mod lag;
+mod limits;
 mod messages;
 mod outages;
 mod page;
 mod roles;
 mod safety;
 mod secrets;
+mod static_topics;
 mod support;
 mod topic_types;
 mod topology;

@@ -1,8 +1,8 @@
-// Priority topics and lite topics.
+// Priority, lite, compacted and static topics, and limits.
 
 import en from "../src/locales/en.json";
-import { choose, confirm, fill, press, rows, sees, visit } from "./browser";
-import { apiReturns, BROKER, prints, type Cases } from "./cluster";
+import { choose, confirm, fill, front, press, rows, sees, visit } from "./browser";
+import { apiReturns, BROKER, createGroup, prints, type Cases } from "./cluster";
 import { looksRight } from "./looks";
 
 async function createTopic(name: string, type: string, more: Parameters<typeof fill>[0] = {}) {
@@ -29,6 +29,59 @@ export const topicTypes: Cases = {
     await prints(`queryMsgByOffset -t jobs -b broker-a -i 2 -o 0`, /_SYS_MSG_PRIORITY_=2/);
     await visit("topic/jobs");
     await sees(en["topic.priorities"]);
+  },
+
+  async "compacted-topic"() {
+    await visit("topic");
+    await press("topic.create");
+    await fill({ name: "prices", writeQueues: 1, readQueues: 1, "dedup.window": 120 });
+    await front().getByLabel(en["compaction.on"]).check();
+    await looksRight("compacted-dialog");
+    await confirm("create");
+    await apiReturns("topics", '"compacted":true');
+    await send("prices", { keys: "bread" });
+    await visit("topic/prices");
+    await sees(/repeated within 2 min/);
+    await rows("compaction", "broker-a").waitFor();
+    await looksRight("compacted-topic");
+
+    await visit("message/bread?topic=prices&broker=broker-a&queueId=0&offset=0");
+    await press("key.delete");
+    await looksRight("delete-key");
+    await confirm("delete");
+    await prints("queryMsgByOffset -t prices -b broker-a -i 0 -o 1", /TOMBSTONE=true/);
+    await visit(`cluster/${BROKER}`);
+    await sees(en["dedup.duplicates"]);
+    await looksRight("deduplication");
+  },
+
+  async "static-topic"() {
+    await prints("updateStaticTopic -t ledger -qn 2 -b broker-a", /ledger/);
+    await apiReturns("topic?topic=ledger", "logicalQueues");
+    await visit("topic/ledger");
+    await rows("static.queues", "broker-a / 1").waitFor();
+    await looksRight("static-topic");
+    await press("edit");
+    await sees(en["static.fixed"]);
+    await choose("perm", "4");
+    await confirm("save");
+    await apiReturns("topic?topic=ledger", '"perm":4');
+  },
+
+  async limits() {
+    await createGroup("reports");
+    await visit("consumer/reports?tab=limits");
+    await press("limits.set");
+    await fill({ "limits.consumeBytes": "2MiB" });
+    await looksRight("limits-dialog");
+    await confirm("save");
+    await rows("limits.rates", "2 MiB").waitFor();
+    await press("limits.cold.set");
+    await fill({ "limits.cold.threshold": 4096 });
+    await confirm("save");
+    await rows("limits.cold", "4 KiB").waitFor();
+    await prints(`getBrokerConfig -b ${BROKER}`, /reports:consumeBytes=2097152/);
+    await looksRight("limits");
   },
 
   async "lite-topics"() {

@@ -71,7 +71,10 @@ export type FindingKind =
   | "unsafeAcks"
   | "tierFailure"
   | "tierOutage"
-  | "tierLag";
+  | "tierLag"
+  | "compactionFailure"
+  | "compactionIncomplete"
+  | "dedupFull";
 export type FindingLevel = "critical" | "warning" | "info";
 export type ResendRoute = "retry" | "topic" | "direct";
 export type DeadLetterState = "open" | "resent" | "dismissed";
@@ -107,6 +110,11 @@ export type LagCause =
       code: "clientStalled";
       lag: number;
       message: QueueHead;
+    }
+  | {
+      code: "throttled";
+      lag: number;
+      throttle: Throttle;
     }
   | {
       code: "notFetched";
@@ -151,6 +159,10 @@ export type ReadMode = "pull" | "orderly" | "pop" | "popOrderly";
 export type UnknownLagReason =
   "noOffsets" | "broadcasting" | "incomplete" | "unlistedConsumers" | "measuring" | "notMoving";
 export type ExportFormat = "csv" | "json" | "ndjson" | "xlsx";
+/**
+ * What a limit applies to.
+ */
+export type LimitScope = "topic" | "group" | "user";
 /**
  * The kind of messages that a topic accepts.
  */
@@ -206,6 +218,8 @@ export interface Schemas {
   Broker: Broker;
   BrokerDetail: BrokerDetail;
   BrokerGroupConfig: BrokerGroupConfig;
+  BrokerLimits: BrokerLimits;
+  BrokerLimitsList: BrokerLimitsList;
   BrokerList: BrokerList;
   ChangeResult: ChangeResult;
   ChangeResults: ChangeResults;
@@ -214,6 +228,9 @@ export interface Schemas {
   ClientList: ClientList;
   ClientSubscriptions: ClientSubscriptions;
   CloneOffsetsRequest: CloneOffsetsRequest;
+  ColdReads: ColdReads;
+  ColdReadsRequest: ColdReadsRequest;
+  Compaction: Compaction;
   ConfigChange: ConfigChange;
   ConfigureBrokerRequest: ConfigureBrokerRequest;
   ConsumeRates: ConsumeRates;
@@ -272,10 +289,13 @@ export interface Schemas {
   GroupRates: GroupRates;
   KeyChange: KeyChange;
   LagCause: LagCause;
+  LimitHits: LimitHits;
+  LimitScope: LimitScope;
   LiteGroupLag: LiteGroupLag;
   LiteSubscriber: LiteSubscriber;
   LiteTopic: LiteTopic;
   LiteTopicLag: LiteTopicLag;
+  LogicalQueue: LogicalQueue;
   LoginRequest: LoginRequest;
   Message: Message;
   MessageDetail: MessageDetail;
@@ -295,6 +315,7 @@ export interface Schemas {
   ProxyList: ProxyList;
   QueueHead: QueueHead;
   QueueProgress: QueueProgress;
+  QueueSegment: QueueSegment;
   ReadMode: ReadMode;
   Readable: Readable;
   Replica: Replica;
@@ -320,6 +341,7 @@ export interface Schemas {
   SaveAccountRequest: SaveAccountRequest;
   SaveDescriptorsRequest: SaveDescriptorsRequest;
   SaveGroupRequest: SaveGroupRequest;
+  SaveLimitsRequest: SaveLimitsRequest;
   SavePolicyRequest: SavePolicyRequest;
   SaveSettingsRequest: SaveSettingsRequest;
   SaveTopicRequest: SaveTopicRequest;
@@ -341,7 +363,9 @@ export interface Schemas {
   Subscribers: Subscribers;
   Subscription: Subscription;
   ThreadPool: ThreadPool;
+  Throttle: Throttle;
   TieredStorage: TieredStorage;
+  TombstoneRequest: TombstoneRequest;
   Topic: Topic;
   TopicBroker: TopicBroker;
   TopicDetail: TopicDetail;
@@ -681,6 +705,59 @@ export interface ExponentialRetryPolicy {
   multiplier: number;
 }
 /**
+ * The limits of a topic, group or user at one broker.
+ */
+export interface BrokerLimits {
+  broker: string;
+  /**
+   * Null unless the name is a group's and the broker has flow control of cold reads.
+   */
+  coldReads: ColdReads | null;
+  /**
+   * The rates that apply, including the defaults. Unlimited quantities are omitted.
+   */
+  effective: {
+    [k: string]: number;
+  };
+  hits: LimitHits[];
+  /**
+   * The name's own rates per second, by quantity. Null if the broker has no rate limits.
+   */
+  rates: {
+    [k: string]: string;
+  } | null;
+}
+/**
+ * The thresholds are in bytes per 5 seconds.
+ */
+export interface ColdReads {
+  defaultThreshold: number;
+  enabled: boolean;
+  /**
+   * The group's own.
+   */
+  threshold: number | null;
+}
+/**
+ * How often a limit has been hit.
+ */
+export interface LimitHits {
+  delayed: number;
+  lastLimitedAgoMs: number;
+  operation: "send" | "consume" | "cold_read";
+  rejected: number;
+}
+/**
+ * A list, and the servers whose rows are missing from it.
+ */
+export interface BrokerLimitsList {
+  /**
+   * The servers that could not be queried, each with its first error.
+   */
+  errors: ServerError[];
+  rows: BrokerLimits[];
+}
+/**
  * A list, and the servers whose rows are missing from it.
  */
 export interface BrokerList {
@@ -778,6 +855,31 @@ export interface CloneOffsetsRequest {
    * Defaults to all topics except retry topics.
    */
   topic?: string | null;
+}
+export interface ColdReadsRequest {
+  brokers?: string[] | null;
+  clusters?: string[] | null;
+  group: string;
+  /**
+   * Bytes per 5 seconds. Omit it to restore the brokers' default.
+   */
+  threshold?: number | null;
+}
+/**
+ * The compacted logs of a topic on one broker.
+ */
+export interface Compaction {
+  bytes: number;
+  /**
+   * The part of `bytes` that awaits compaction.
+   */
+  dirtyBytes: number;
+  /**
+   * 0 if no queue has been compacted.
+   */
+  lastCompacted: number;
+  records: number;
+  tombstones: number;
 }
 export interface ConfigChange {
   applied: boolean;
@@ -1324,6 +1426,17 @@ export interface QueueHead {
   waitingSeconds: number | null;
 }
 /**
+ * The limit that slows a group down.
+ */
+export interface Throttle {
+  broker: string;
+  limit: "topic" | "group" | "coldRead";
+  /**
+   * The topic or group that has the limit.
+   */
+  name: string;
+}
+/**
  * Messages per second over the last minute.
  */
 export interface GroupRates {
@@ -1648,11 +1761,33 @@ export interface LiteTopic {
   minOffset: number;
   subscribers: LiteSubscriber[];
 }
+/**
+ * A queue of a static topic, as clients see it.
+ */
+export interface LogicalQueue {
+  queueId: number;
+  /**
+   * The physical queues that store it, oldest first. The last one is at its leader. Empty if no broker reports it.
+   */
+  segments: QueueSegment[];
+}
+export interface QueueSegment {
+  broker: string;
+  /**
+   * The logical offset of its first message. Null until a remapping has finished.
+   */
+  logicalOffset: number | null;
+  queueId: number;
+}
 export interface LoginRequest {
   password: string;
   user: string;
 }
 export interface MessageDetail {
+  /**
+   * Present if the topic is compacted.
+   */
+  compacted?: boolean;
   /**
    * The servers that could not be queried, each with its first error.
    */
@@ -1777,6 +1912,10 @@ export interface Topic {
    * An estimate.
    */
   bytes: number | null;
+  /**
+   * Present if it retains the last message of each key. `messages`, `bytes` and `lag` then include removed messages.
+   */
+  compacted?: boolean;
   groups: number | null;
   inRate: number | null;
   lag: number | null;
@@ -2083,6 +2222,22 @@ export interface SaveGroupRequest {
   config?: GroupConfigPatch | null;
   group: string;
 }
+export interface SaveLimitsRequest {
+  brokers?: string[] | null;
+  clusters?: string[] | null;
+  /**
+   * `*` sets the defaults of the scope.
+   */
+  name: string;
+  /**
+   * Replaces the name's rates. The keys are `sendMessages`, `sendBytes`, `consumeMessages` and `consumeBytes`. A value
+   * is a number per second, for bytes also with `KiB`, `MiB` or `GiB`, or `unlimited`.
+   */
+  rates: {
+    [k: string]: string;
+  };
+  scope: LimitScope;
+}
 export interface SavePolicyRequest {
   actions: string[];
   brokers?: string[] | null;
@@ -2119,6 +2274,14 @@ export interface SaveSettingsRequest {
 export interface SaveTopicRequest {
   brokers?: string[] | null;
   clusters?: string[] | null;
+  /**
+   * Creates a topic that retains the last message of each key. The policy of an existing topic cannot be changed.
+   */
+  compacted?: boolean;
+  /**
+   * Seconds for which a repeated send is stored only once; 0 turns that off. If omitted, it stays as it is.
+   */
+  dedupWindowSeconds?: number | null;
   /**
    * Minutes after its last message at which a lite topic is deleted; 0 for never. If omitted, it stays as it is.
    */
@@ -2280,6 +2443,12 @@ export interface Span {
   time: number;
   topic: string;
 }
+export interface TombstoneRequest {
+  /**
+   * Any message with the key. The tombstone is sent to its queue.
+   */
+  message: MessageLocation;
+}
 /**
  * A topic's route and configuration on one broker.
  */
@@ -2292,6 +2461,14 @@ export interface TopicBroker {
   };
   broker: string;
   cluster: string;
+  /**
+   * Present if the topic is compacted and the broker is RaptorMQ's.
+   */
+  compaction?: Compaction | null;
+  /**
+   * Present if repeated sends are stored only once.
+   */
+  dedupWindowSeconds?: number | null;
   /**
    * Present if the topic's lite topics expire.
    */
@@ -2317,6 +2494,10 @@ export interface TopicDetail {
    */
   errors: ServerError[];
   groups: TopicGroup[];
+  /**
+   * Present if the topic is static. All other queue ids and offsets are those of its physical queues.
+   */
+  logicalQueues?: LogicalQueue[] | null;
   queues: TopicQueue[];
   topic: Topic;
 }
@@ -2386,6 +2567,7 @@ export interface Verdict {
 export interface GetResponses {
   acl: Acl;
   "acl/check": Verdict;
+  "acl/user/limits": BrokerLimitsList;
   audit: AuditEntryList;
   broker: BrokerDetail;
   brokers: BrokerList;
@@ -2396,6 +2578,7 @@ export interface GetResponses {
   "deadletters/groups": DeadLetterGroupList;
   formats: FormatList;
   group: GroupDetail;
+  "group/limits": BrokerLimitsList;
   "group/lite": LiteGroupLag;
   groups: GroupList;
   message: MessageDetail;
@@ -2408,6 +2591,7 @@ export interface GetResponses {
   session: SessionInfo;
   settings: Settings;
   topic: TopicDetail;
+  "topic/limits": BrokerLimitsList;
   "topic/lite": ParentTopic;
   topics: TopicList;
   trace: Trace;
@@ -2436,15 +2620,18 @@ export interface PostRequests {
   "format/descriptors/save": SaveDescriptorsRequest;
   "format/topic": TopicFormatRequest;
   "group/clone": CloneOffsetsRequest;
+  "group/coldreads": ColdReadsRequest;
   "group/delete": DeleteGroupsRequest;
   "group/monitor": MonitorRequest;
   "group/reset": ResetOffsetsRequest;
   "group/save": SaveGroupRequest;
   "group/skip": SkipMessageRequest;
+  "limits/save": SaveLimitsRequest;
   login: LoginRequest;
   logout: NoArguments;
   "message/resend": ResendRequest;
   "message/send": SendRequest;
+  "message/tombstone": TombstoneRequest;
   "messages/export": ExportRequest;
   settings: SaveSettingsRequest;
   "topic/delete": DeleteTopicsRequest;
@@ -2474,15 +2661,18 @@ export interface PostResponses {
   "format/descriptors/save": ChangeResults;
   "format/topic": ChangeResults;
   "group/clone": ChangeResults;
+  "group/coldreads": ChangeResults;
   "group/delete": ChangeResults;
   "group/monitor": ChangeResults;
   "group/reset": OffsetResetList;
   "group/save": ChangeResults;
   "group/skip": ChangeResults;
+  "limits/save": ChangeResults;
   login: SessionInfo;
   logout: SessionInfo;
   "message/resend": ResendResults;
   "message/send": SendResult;
+  "message/tombstone": ChangeResults;
   settings: Settings;
   "topic/delete": ChangeResults;
   "topic/save": ChangeResults;

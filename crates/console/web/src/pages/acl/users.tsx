@@ -1,16 +1,17 @@
 // The users of access control 2.0.
 
-import { Plus } from "lucide";
+import { Gauge, Plus } from "lucide";
 import type { AclUser } from "../../api/types";
 import { t, word } from "../../lib/texts";
 import { Action } from "../../ui/Action";
 import { Button } from "../../ui/Button";
 import { HIDDEN } from "../../ui/Code";
 import { badge, text, type Column } from "../../ui/columns";
-import { openDialog } from "../../ui/Dialog";
+import { Dialog, openDialog } from "../../ui/Dialog";
 import { Secret, Select, Text, useForm } from "../../ui/form";
 import { Table } from "../../ui/Table";
 import { useTargets } from "../../ui/targets";
+import { Limits } from "../Limits";
 import { RoleButton } from "./roles";
 import { Remove, RowActions, type Scope } from "./scope";
 
@@ -49,8 +50,29 @@ export function AclUsers({ rows, brokers }: Scope & { rows: AclUser[] }) {
           <Button icon={Plus} label="user.create" onClick={() => openDialog(<SaveUser brokers={brokers} />)} />
         </>
       }
-      actions={(row) => <RowActions edit={<SaveUser brokers={brokers} user={row} />} remove={remove(row)} />}
+      actions={(row) => (
+        <>
+          <Button
+            kind="quiet"
+            icon={Gauge}
+            label="limits"
+            onClick={() => openDialog(<UserLimits name={row.username} />)}
+          />
+          <RowActions edit={<SaveUser brokers={brokers} user={row} />} remove={remove(row)} />
+        </>
+      )}
     />
+  );
+}
+
+function UserLimits({ name }: { name: string }) {
+  return (
+    <Dialog wide title="limits">
+      <div class="dialog-body stack">
+        <strong>{name}</strong>
+        <Limits scope="user" name={name} />
+      </div>
+    </Dialog>
   );
 }
 

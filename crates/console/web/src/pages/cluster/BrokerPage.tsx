@@ -35,7 +35,7 @@ export function BrokerPage({ name: address }: { name: string }) {
   );
 }
 
-function Summary({ of: { broker, ha, disk, tier, pools } }: { of: BrokerDetail }) {
+function Summary({ of: { broker, ha, disk, tier, pools, runtime } }: { of: BrokerDetail }) {
   const series = useSeries("broker", brokerKey(broker));
   const groups = useLive("replicas").data?.rows.filter((group) => group.name === broker.name) ?? [];
   const parts = ["totalBytes", "freeBytes", "commitLogBytes", "consumeQueueBytes", "indexBytes"] as const;
@@ -69,6 +69,7 @@ function Summary({ of: { broker, ha, disk, tier, pools } }: { of: BrokerDetail }
         </Card>
       </div>
       {tier && <Tier of={tier} />}
+      {runtime?.dedupEntries && <Deduplication status={runtime} />}
       <ReplicaTable groups={groups} />
       <RangePicker />
       <div class="columns">
@@ -110,6 +111,21 @@ function Summary({ of: { broker, ha, disk, tier, pools } }: { of: BrokerDetail }
         )}
       </div>
     </>
+  );
+}
+
+function Deduplication({ status }: { status: NonNullable<BrokerDetail["runtime"]> }) {
+  const number = (key: string) => count(Number(status[key] ?? 0));
+  return (
+    <Card title="dedup">
+      <Facts
+        of={{
+          "dedup.duplicates": number("dedupDuplicates"),
+          "dedup.entries": `${number("dedupEntries")} / ${number("dedupMaxEntries")}`,
+          "dedup.evicted": number("dedupEvictedEarly"),
+        }}
+      />
+    </Card>
   );
 }
 

@@ -76,6 +76,10 @@ function answer({ group, diagnosis: { cause, mode } }: GroupDetail): Answer {
         advice: "why.clientStalled.advice",
         lines: [<HeadLine head={cause.message} />],
       };
+    case "throttled": {
+      const { limit, name, broker } = cause.throttle;
+      return { tone: "warn", sentence: t(`why.throttled.${limit}`, { name, broker }), advice: "why.throttled.advice" };
+    }
     case "notFetched":
       return {
         tone: "warn",

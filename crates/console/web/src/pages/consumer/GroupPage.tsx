@@ -14,6 +14,7 @@ import { Card, Facts, Page, Stat, Tabs } from "../../ui/layout";
 import { atLeast, Badge, Empty, Loaded } from "../../ui/status";
 import { Table } from "../../ui/Table";
 import { CLIENT_COLUMNS, runningInfoButton, Subscriptions } from "../Clients";
+import { Limits } from "../Limits";
 import { DeadLetterSearch } from "../message/DeadLetters";
 import { attributeFacts, settingsOf } from "./attributes";
 import { Diagnosis } from "./Diagnosis";
@@ -51,6 +52,7 @@ export function GroupPage({ name }: { name: string }) {
                 liteTopics: settingsOf(detail.configs[0]?.config.attributes).parent && <LiteLag group={name} />,
                 clients: <Members of={detail} />,
                 config: <Config of={detail} />,
+                limits: <Limits scope="group" name={name} />,
                 deadLetters: <DeadLetterSearch of={detail.group} />,
               }}
             />

@@ -1,6 +1,6 @@
 // One message, in a dialog or as a page that can be linked to.
 
-import { Download, Pencil, Redo2, Route, Send } from "lucide";
+import { Download, Pencil, Redo2, Route, Send, Trash2 } from "lucide";
 import { useOnce } from "../../api/load";
 import type { Message, MessageLocation, MessageState } from "../../api/types";
 import { bytes, exactTime, time } from "../../lib/format";
@@ -13,7 +13,7 @@ import { Card, Facts, Page, Terms } from "../../ui/layout";
 import { Loaded, Notice } from "../../ui/status";
 import { Body } from "./Body";
 import { Delivery, hasArrived } from "./Delivery";
-import { ResendMessages, SendMessage } from "./dialogs";
+import { DeleteKey, ResendMessages, SendMessage } from "./dialogs";
 import { messageExporter } from "./MessageTable";
 import { deadLetterGroup, messageHref, originalTopic, locationLabel, locationOf } from "./location";
 
@@ -39,14 +39,14 @@ export function MessagePage({ name: id }: { name: string }) {
 function View({ params }: { params: Params }) {
   return (
     <Loaded from={useOnce("message", params)}>
-      {({ message, state }) => {
+      {({ message, compacted, state }) => {
         const group = deadLetterGroup(message.topic);
         // Users do not know, and may have no access to, the system topic in which a message waits.
         const boundFor = state && !hasArrived(state.status) ? state.topic : undefined;
         const location = { t: message.topic, b: message.broker, i: message.queueId, o: message.offset };
         return (
           <>
-            <Actions message={message} group={group} boundFor={boundFor} />
+            <Actions message={message} group={group} boundFor={boundFor} compacted={compacted} />
             {group && <Cause message={message} group={group} />}
             {state && <State of={state} message={message} />}
             <Body of={message} />
@@ -86,7 +86,8 @@ function State({ of, message }: { of: MessageState; message: Message }) {
   );
 }
 
-function Actions({ message, group, boundFor }: { message: Message; group?: string; boundFor?: string }) {
+function Actions(props: { message: Message; group?: string; boundFor?: string; compacted?: boolean }) {
+  const { message, group, boundFor, compacted } = props;
   const topic = boundFor ?? originalTopic(message);
   return (
     <div class="row">
@@ -113,6 +114,14 @@ function Actions({ message, group, boundFor }: { message: Message; group?: strin
         needs="operator"
         onClick={() => openDialog(<SendMessage topic={topic} like={message} />)}
       />
+      {compacted && !boundFor && message.properties.TOMBSTONE !== "true" && (
+        <Button
+          icon={Trash2}
+          label="key.delete"
+          needs="operator"
+          onClick={() => openDialog(<DeleteKey of={message} />)}
+        />
+      )}
       <a class="button" href={href("messageTrace", message.id, { topic, traceTopic: route.value.params.traceTopic })}>
         <Icon of={Route} />
         {t("trace")}

@@ -12,7 +12,7 @@ import { openDialog } from "../../ui/Dialog";
 import { Check, Integer, Moment, Select, Text, useForm } from "../../ui/form";
 import { BATCH_MAX } from "./batches";
 import { useContent } from "./content";
-import { locationLabel } from "./location";
+import { locationLabel, locationOf } from "./location";
 
 export { ResendMessages } from "./resend";
 
@@ -30,6 +30,18 @@ export function SendButton({ topic, type }: { topic?: string; type?: Topic["type
       label="send.message"
       needs="operator"
       onClick={() => openDialog(<SendMessage topic={topic} type={type} />)}
+    />
+  );
+}
+
+export function DeleteKey({ of }: { of: Message }) {
+  return (
+    <Action
+      title="key.delete"
+      verb="delete"
+      path="message/tombstone"
+      bodies={[{ message: locationOf(of) }]}
+      warning={t("key.delete.warning", { key: of.keys, queue: `${of.broker} / ${of.queueId}` })}
     />
   );
 }

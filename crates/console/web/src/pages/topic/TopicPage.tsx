@@ -13,9 +13,11 @@ import { Table } from "../../ui/Table";
 import { typeName } from "../../ui/typeFilter";
 import { ResetButtons } from "../consumer/offsets";
 import { PROGRESS } from "../consumer/progress";
+import { Limits } from "../Limits";
 import { SendButton } from "../message/dialogs";
 import { MessageSearch } from "../message/MessageSearch";
 import { Tail } from "../message/Tail";
+import { TopicNotices, TopicTables } from "./details";
 import { DeleteTopics, permName, SaveTopic } from "./dialogs";
 import { LiteTopics } from "./LiteTopics";
 
@@ -59,7 +61,7 @@ export function TopicPage({ name }: { name: string }) {
       icon={Pencil}
       label="edit"
       needs="admin"
-      onClick={() => openDialog(<SaveTopic topic={name} at={[row]} />)}
+      onClick={() => openDialog(<SaveTopic of={load.data} at={[row]} />)}
     />
   );
   return (
@@ -73,6 +75,7 @@ export function TopicPage({ name }: { name: string }) {
               messages: <MessageSearch topic={name} />,
               tail: <Tail topic={name} />,
               consumers: <Consumers of={detail} />,
+              limits: <Limits scope="topic" name={name} />,
               route: <Table titled name="route" rows={detail.brokers} columns={ROUTES} actions={edit} />,
             }}
           />
@@ -82,16 +85,12 @@ export function TopicPage({ name }: { name: string }) {
   );
 }
 
-function Actions({ of: { topic, brokers, groups } }: { of: TopicDetail }) {
+function Actions({ of }: { of: TopicDetail }) {
+  const { topic, brokers, groups } = of;
   return (
     <>
       <ResetButtons topics={[topic.name]} groups={groups.map((row) => row.group)} />
-      <Button
-        icon={Pencil}
-        label="edit"
-        needs="admin"
-        onClick={() => openDialog(<SaveTopic topic={topic.name} at={brokers} />)}
-      />
+      <Button icon={Pencil} label="edit" needs="admin" onClick={() => openDialog(<SaveTopic of={of} at={brokers} />)} />
       <Button
         icon={Trash2}
         label="delete"
@@ -103,7 +102,8 @@ function Actions({ of: { topic, brokers, groups } }: { of: TopicDetail }) {
   );
 }
 
-function Summary({ of: { topic, brokers, queues } }: { of: TopicDetail }) {
+function Summary({ of }: { of: TopicDetail }) {
+  const { topic, brokers, queues } = of;
   const series = useSeries("topic", topic.name);
   const hasStorage = brokers.some((row) => (row.tieredBytes ?? row.reserveTimeMs) !== undefined);
   return (
@@ -113,6 +113,7 @@ function Summary({ of: { topic, brokers, queues } }: { of: TopicDetail }) {
           {t("topic.unread", { brokers: topic.unread.brokers.join(", "), messages: topic.unread.messages })}
         </Notice>
       )}
+      <TopicNotices of={of} />
       <dl class="stats">
         <Stat
           label="produced"
@@ -143,6 +144,7 @@ function Summary({ of: { topic, brokers, queues } }: { of: TopicDetail }) {
       </div>
       {topic.type === "PRIORITY" && <Notice tone="info">{t("topic.priorities")}</Notice>}
       {hasStorage && <Table titled name="retention" rows={brokers} columns={STORAGE} />}
+      <TopicTables of={of} />
       <Table titled name="queues" rows={queues} columns={QUEUES} />
     </>
   );

@@ -5,22 +5,25 @@ import { t, word } from "../../lib/texts";
 import { Action } from "../../ui/Action";
 import { mqadmin } from "../../ui/Code";
 import { text, total } from "../../ui/columns";
-import { Integer, Select, Text, useForm } from "../../ui/form";
+import { Check, Integer, Select, Text, useForm } from "../../ui/form";
+import { Notice } from "../../ui/status";
 import { Table } from "../../ui/Table";
 import { useTargets } from "../../ui/targets";
 import { typeName } from "../../ui/typeFilter";
 
 const TYPES: MessageType[] = ["NORMAL", "FIFO", "DELAY", "TRANSACTION", "PRIORITY", "LITE", "MIXED", "UNSPECIFIED"];
 const EXPIRATION_MINUTES_MAX = 43_200;
+const DEDUP_SECONDS_MAX = 86_400;
 
 export const permName = (perm: number) => `${word("perm", String(perm & 6))} (${perm})`;
 
 /** Creates a topic, or updates it on the brokers in `at`. */
-export function SaveTopic({ topic = "", at }: { topic?: string; at?: TopicDetail["brokers"] }) {
+export function SaveTopic({ of, at }: { of?: TopicDetail; at?: TopicDetail["brokers"] }) {
   const { readQueues = 8, writeQueues = 8, perm = 6, order, messageType } = at?.[0] ?? {};
   const initialType = messageType ?? (at ? "UNSPECIFIED" : "NORMAL");
   const [form, bind] = useForm({
-    topic,
+    topic: of?.topic.name ?? "",
+    compacted: of?.topic.compacted ?? false,
     readQueues,
     writeQueues,
     perm,
@@ -31,24 +34,43 @@ export function SaveTopic({ topic = "", at }: { topic?: string; at?: TopicDetail
   const liteExpirationMinutes = form.messageType === "LITE" ? minutes : undefined;
   const targets = useTargets(at?.map((row) => row.broker));
   const newType = at && !messageType && form.messageType === initialType ? undefined : form.messageType;
+  const initialWindow = Math.max(0, ...(at ?? []).map((row) => row.dedupWindowSeconds ?? 0));
+  const [dedupSeconds, setDedupSeconds] = useState(initialWindow);
+  // RocketMQ's brokers do not know the attribute.
+  const dedupWindowSeconds = dedupSeconds || initialWindow ? dedupSeconds : undefined;
   const shrinks = at?.some((row) => row.readQueues > form.readQueues);
   const isWritable = (form.perm & 2) !== 0;
   const warning = isWritable && form.readQueues < form.writeQueues ? "topic.strands" : shrinks && "topic.shrinks";
+  const body = { ...form, messageType: newType, liteExpirationMinutes, dedupWindowSeconds };
+  const attributes = [
+    newType && `+message.type=${newType}`,
+    newType === "LITE" && `+lite.topic.expiration=${minutes}`,
+    form.compacted && !at && "+cleanup.policy=COMPACTION",
+    dedupWindowSeconds !== undefined && `+dedup.window.seconds=${dedupWindowSeconds}`,
+  ];
+  const a = attributes.filter(Boolean).join(",") || undefined;
+  const options = (r: number, w: number) => ({ t: form.topic, r, w, p: form.perm, o: form.order, a });
+  // Each broker of a static topic keeps its own number of queues.
+  const fixed = of?.logicalQueues && at;
   return (
     <Action
       title={at ? "topic.edit" : "topic.create"}
       verb={at ? "save" : "create"}
       path="topic/save"
-      bodies={targets.bodies({ ...form, messageType: newType, liteExpirationMinutes })}
-      warning={warning ? t(warning, { count: form.readQueues }) : undefined}
-      mqadmin={targets.mqadmin("updateTopic", {
-        t: form.topic,
-        r: form.readQueues,
-        w: form.writeQueues,
-        p: form.perm,
-        o: form.order,
-        a: newType && `+message.type=${newType}${newType === "LITE" ? `,+lite.topic.expiration=${minutes}` : ""}`,
-      })}
+      bodies={
+        fixed?.map(({ broker, readQueues, writeQueues }) => ({
+          ...body,
+          readQueues,
+          writeQueues,
+          brokers: [broker],
+        })) ?? targets.bodies(body)
+      }
+      warning={warning && !fixed ? t(warning, { count: form.readQueues }) : undefined}
+      mqadmin={
+        fixed?.map((row) =>
+          mqadmin("updateTopic", { b: row.addresses[0], ...options(row.readQueues, row.writeQueues) }),
+        ) ?? targets.mqadmin("updateTopic", options(form.readQueues, form.writeQueues))
+      }
     >
       <Text label="name" hint={at ? undefined : "name.hint"} required disabled={!!at} {...bind("topic")} />
       <Select
@@ -68,11 +90,19 @@ export function SaveTopic({ topic = "", at }: { topic?: string; at?: TopicDetail
         />
       )}
       <div class="fields">
-        <Integer label="writeQueues" {...bind("writeQueues")} />
-        <Integer label="readQueues" {...bind("readQueues")} />
+        {!fixed && <Integer label="writeQueues" {...bind("writeQueues")} />}
+        {!fixed && <Integer label="readQueues" {...bind("readQueues")} />}
         <Select label="perm" options={[6, 4, 2, 0]} name={permName} {...bind("perm")} />
       </div>
-      {targets.fields}
+      <Integer
+        label="dedup.window"
+        hint="dedup.window.hint"
+        max={DEDUP_SECONDS_MAX}
+        value={dedupSeconds}
+        onChange={setDedupSeconds}
+      />
+      {(!at || form.compacted) && <Check text={t("compaction.on")} disabled={!!at} {...bind("compacted")} />}
+      {fixed ? <Notice tone="info">{t("static.fixed")}</Notice> : targets.fields}
     </Action>
   );
 }

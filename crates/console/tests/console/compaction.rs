@@ -1,0 +1,48 @@
+//! Compacted topics.
+
+use raptormq_testkit::Cluster;
+use serde_json::json;
+
+use crate::support::{TestConsole, column, row, with_topic};
+
+#[tokio::test]
+async fn a_compacted_topic_is_created_scanned_across_its_gaps_and_loses_a_deleted_key() {
+    let cluster = Cluster::builder().set("compactionScheduleInternal", "100").set("compactionMinDirtyPercent", "0");
+    let cluster = cluster.start().await.unwrap();
+    let site = TestConsole::start(&cluster, |_| {});
+    let caller = site.caller();
+    let topic = json!({ "topic": "C", "readQueues": 1, "writeQueues": 1, "perm": 6, "compacted": true });
+    caller.done("topic/save", topic.clone()).await;
+    caller.done("topic/save", topic).await;
+    caller.until("topics", |all| row(all, "C")["compacted"] == true).await;
+    caller.until("topic?topic=C", |detail| detail["queues"].is_array()).await;
+    for (key, copies) in [("a", 1), ("b", 1), ("c", 200), ("d", 100)] {
+        caller.done("message/send", json!({ "topic": "C", "body": "x", "keys": key, "copies": copies })).await;
+    }
+    let search = async |query: &str, offsets: &[i64]| {
+        caller
+            .until(&format!("messages/search?topic=C&{query}"), |found| column(&found["messages"], "offset") == offsets)
+            .await
+    };
+    search("order=newest", &[301, 201, 1, 0]).await;
+    search("order=oldest", &[0, 1, 201, 301]).await;
+    search("key=c", &[201]).await;
+    caller.until("topic?topic=C", |detail| detail["brokers"][0]["compaction"]["records"] == 4).await;
+
+    let message = json!({ "topic": "C", "broker": cluster.broker_name(), "queueId": 0, "offset": 1 });
+    caller.done("message/tombstone", json!({ "message": message })).await;
+    let found = search("key=b", &[302]).await;
+    assert_eq!(found["messages"][0]["properties"]["TOMBSTONE"], "true");
+}
+
+#[tokio::test]
+async fn an_ordinary_topic_gets_no_tombstone_and_cannot_become_compacted() {
+    let (_cluster, _site, caller) = with_topic().await;
+    let sent = caller.done("message/send", json!({ "topic": "T", "body": "x", "keys": "k" })).await["rows"][0].clone();
+    let message = json!({ "topic": "T", "broker": sent["broker"], "queueId": sent["queueId"], "offset": 0 });
+    let response = caller.post("message/tombstone", json!({ "message": message })).await;
+    assert!(response.to_string().contains("T is not a compacted topic"), "{response}");
+    let topic = json!({ "topic": "T", "readQueues": 3, "writeQueues": 3, "perm": 6, "compacted": true });
+    assert!(caller.post("topic/save", topic).await.to_string().contains("cleanup.policy"));
+    assert!(caller.get("topic?topic=T").await["topic"]["compacted"].is_null());
+}
