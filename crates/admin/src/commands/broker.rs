@@ -201,8 +201,10 @@ async fn cold_read_info(session: &Session<'_>, arguments: &Arguments) -> Result<
         }
         let lines: Vec<_> = fields.iter().map(|(key, value)| format!("\t\"{key}\":{value}")).collect();
         line!(session, "{{\n{}\n}}", lines.join(",\n"));
-        fields.insert(0, ("brokerAddr", json!(address)));
-        session.record(&fields)?;
+        if session.is_json() {
+            fields.insert(0, ("brokerAddr", json!(address)));
+            session.record(&fields)?;
+        }
     }
     Ok(())
 }
