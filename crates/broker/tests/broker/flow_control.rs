@@ -9,6 +9,7 @@ use raptormq_remoting::{Request, Response};
 use raptormq_store::clock::ManualClock;
 use serde_json::{Value, json};
 
+use crate::group::send_back;
 use crate::metrics;
 use crate::pop::{names, pop, wanted};
 use crate::support::*;
@@ -185,6 +186,68 @@ async fn pops_over_a_limit_wait_without_claiming_messages() {
     };
     let long_pop = pop(&broker.peer, PopMessageRequestHeader { poll_time: 60_000, ..wanted(32) });
     assert_eq!(names(&tokio::join!(long_pop, release).0), "2 3");
+}
+
+#[tokio::test]
+async fn acks_and_retries_pass_while_every_limit_is_exceeded() {
+    let limits = "topicRateLimits=*:sendMessages=1,consumeMessages=1\ngroupRateLimits=*:consumeMessages=1";
+    let broker = Limited::new(1, limits).await;
+    assert_eq!(broker.sends("T").await, [OK, LIMITED]);
+    let popped = pop(&broker.peer, wanted(32)).await;
+    assert_eq!(broker.pull("g", 0).await.code, LIMITED);
+    assert_eq!(broker.peer.get(RequestCode::ACK_MESSAGE, &popped[0].header(None)).await.code, OK);
+    for _ in 0..3 {
+        assert_eq!(broker.peer.call(send_back(0)).await.code, OK);
+    }
+    broker.clock.advance(DRAIN_MS);
+    assert_eq!(names(&pop(&broker.peer, wanted(32)).await), "x");
+}
+
+#[tokio::test]
+async fn a_clock_that_is_set_neither_stops_a_producer_nor_grants_more_than_a_burst() {
+    const DAY_MS: i64 = 86_400_000;
+    let broker = Limited::new(0, "topicRateLimits=T:sendMessages=2").await;
+    assert_eq!(broker.sends("T").await, [OK, OK, LIMITED]);
+    broker.clock.advance(DAY_MS);
+    assert_eq!(broker.sends("T").await, [OK, OK, LIMITED]);
+    broker.clock.advance(-DAY_MS);
+    assert_eq!(broker.sends("T").await, [LIMITED]);
+    broker.clock.advance(500);
+    assert_eq!(broker.sends("T").await, [OK, LIMITED]);
+}
+
+#[tokio::test]
+async fn a_slave_neither_charges_nor_limits_the_sends_that_it_rejects() {
+    let broker = Limited::new(0, "topicRateLimits=T:sendMessages=2").await;
+    assert_eq!(broker.sends("T").await, [OK]);
+    configure(&broker.peer, "brokerRole=SLAVE\nbrokerId=1").await;
+    assert_eq!(broker.sends("T").await, [ResponseCode::SYSTEM_BUSY; 3]);
+    configure(&broker.peer, "brokerRole=ASYNC_MASTER\nbrokerId=0").await;
+    until("the broker is a master", async || broker.sends("Other").await == [OK]).await;
+    assert_eq!(broker.sends("T").await, [OK, LIMITED]);
+}
+
+#[tokio::test]
+async fn a_delayed_pull_at_the_end_of_its_queue_follows_an_offset_reset() {
+    let broker = Limited::new(1, "groupRateLimits=g:consumeMessages=1").await;
+    assert_eq!(broker.pull("g", 0).await.code, OK);
+    let reset = async {
+        delayed(&broker.peer, 1).await;
+        let fields = [
+            ("topic", "T"),
+            ("group", "g"),
+            ("queueId", "0"),
+            ("offset", "0"),
+            ("timestamp", "0"),
+            ("isForce", "true"),
+        ];
+        let request = Request::new(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET);
+        let request = fields.into_iter().fold(request, |request, (key, value)| request.field(key, value));
+        assert_eq!(broker.peer.call(request).await.code, OK);
+        broker.clock.advance(1000);
+    };
+    let (pulled, ()) = tokio::join!(broker.peer.pull(Pull::new("T", 1).waiting(600_000)), reset);
+    assert_eq!(pulled.fields.get("nextBeginOffset"), Some("0"), "{pulled:?}");
 }
 
 #[tokio::test]

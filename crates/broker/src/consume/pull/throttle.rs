@@ -40,7 +40,9 @@ async fn wait(consumers: Arc<Consumers>, mut pull: Pull, responder: Responder, w
         Err(failure) => return reject_pending(responder, &failure),
     }
     let left_ms = timeout.saturating_sub(began.elapsed()).as_millis() as i64;
-    match left_ms > 0 && pull.queue_offset == pull.queue.max_offset() && !responder.connection().is_closed() {
+    // An offset reset resumes only suspended pulls, so it has missed this one.
+    let has_nothing = pull.queue_offset == pull.queue.max_offset() && !pull.progress.is_reset();
+    match left_ms > 0 && has_nothing && !responder.connection().is_closed() {
         true => super::suspend(&consumers, pull, responder, left_ms),
         false => resume(&consumers, pull, responder, None),
     }
