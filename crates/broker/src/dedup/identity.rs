@@ -1,8 +1,9 @@
 //! Decides whether two sends carry the same message.
 //!
 //! A message id alone does not: the Go client repeats its ids above 65,536 messages per second, and the remoting clients
-//! keep the id when an application changes a message object and sends it again. The [`Key`] therefore covers the body,
-//! and two records with equal keys are [compared](is_same).
+//! keep the id when an application changes a message object and sends it again. A send is therefore
+//! [compared](is_same) with the last record that has its [`Key`]. Earlier records do not count, because such an object may
+//! return to an earlier value.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
@@ -11,40 +12,37 @@ use foldhash::quality::RandomState;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
 
-/// The position of the body's CRC in a record, after its size and magic.
-const BODY_CRC_AT: usize = 8;
-
-/// The system properties that a producer chooses. It sends the same values with each attempt.
-const CHOSEN: [&str; 8] = [
-    name::TAGS,
-    name::KEYS,
-    name::SHARDING_KEY,
-    name::TRAN_MSG,
-    name::DELAY,
-    name::TIMER_DELAY_SEC,
-    name::TIMER_DELAY_MS,
-    name::TIMER_DELIVER_MS,
+/// The system properties that may differ between two attempts, most of them because a broker or proxy sets them.
+const PER_ATTEMPT: [&str; 15] = [
+    name::WAIT,
+    name::CLUSTER,
+    name::MSG_REGION,
+    name::TRACE_ON,
+    name::TRACE_CONTEXT,
+    name::REAL_TOPIC,
+    name::REAL_QID,
+    name::TRANSACTION_ID,
+    name::TIMER_OUT_MS,
+    name::TIMER_ENQUEUE_MS,
+    name::INNER_BASE,
+    name::INNER_MULTI_QUEUE_OFFSET,
+    name::CRC32,
+    name::BORN_HOST,
+    name::BORN_TIMESTAMP,
 ];
 
 /// Prefixes of the properties that tracing agents set anew for each attempt, in lower case.
 const TRACING: [&str; 8] =
     ["traceparent", "tracestate", "baggage", "b3", "x-b3-", "sw8", "uber-trace-id", "x-datadog-"];
 
-/// A 128-bit digest of a message's id and body.
+/// The hash of a message id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Key {
-    pub(super) hash: u64,
-    /// The end of the id, where clients put a counter, combined with the body's CRC.
-    pub(super) check: u64,
-}
+pub(super) struct Key(pub(super) u64);
 
 impl Key {
-    /// The key of an encoded record with this message id.
     #[inline]
-    pub(super) fn new(hasher: &RandomState, id: &str, record: &[u8]) -> Key {
-        let crc = record.get(BODY_CRC_AT..).and_then(<[u8]>::first_chunk).map_or(0, |crc| u32::from_ne_bytes(*crc));
-        let end = id.as_bytes().last_chunk().map_or(0, |end| u64::from_ne_bytes(*end));
-        Key { hash: hasher.hash_one((crc, id)), check: end ^ u64::from(crc) }
+    pub(super) fn new(hasher: &RandomState, id: &str) -> Key {
+        Key(hasher.hash_one(id))
     }
 }
 
@@ -59,11 +57,7 @@ fn content(text: &str) -> BTreeMap<&str, &str> {
     let is_tracing = |name: &str| {
         TRACING.iter().any(|prefix| name.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix)))
     };
-    let is_content = |name: &str| match name::ALL.contains(&name) {
-        true => name == name::UNIQ_KEY || CHOSEN.contains(&name),
-        false => !is_tracing(name),
-    };
-    Properties(text).iter().filter(|(name, _)| is_content(name)).collect()
+    Properties(text).iter().filter(|(name, _)| !(PER_ATTEMPT.contains(name) || is_tracing(name))).collect()
 }
 
 #[cfg(test)]

@@ -181,7 +181,7 @@ impl<'a> Load<'a> {
             };
             let (Ok(view), cursor) = (RecordView::parse(&record), &mut cursors[index]) else { continue };
             if *cursor.newest_ms.get_or_insert(view.store_timestamp_ms) - view.store_timestamp_ms <= cursor.window_ms {
-                self.add(&view, &record);
+                self.add(&view);
                 next.extend(cursor.previous(store).map_err(ReadError::Io)?.map(|log_offset| (log_offset, index)));
             }
         }
@@ -189,7 +189,7 @@ impl<'a> Load<'a> {
     }
 
     /// Adds a record, if a producer has sent it to a topic with a window.
-    fn add(&mut self, view: &RecordView<'_>, record: &[u8]) -> Option<()> {
+    fn add(&mut self, view: &RecordView<'_>) -> Option<()> {
         let text = view.properties();
         let (mut id, mut real_topic, mut real_queue_id) = (None, None, None);
         for (name, value) in Properties(&text).iter() {
@@ -197,8 +197,9 @@ impl<'a> Load<'a> {
                 name::UNIQ_KEY => id = Some(value),
                 name::REAL_TOPIC => real_topic = Some(value),
                 name::REAL_QID => real_queue_id = Some(value),
-                // The broker has stored the message again.
-                name::TIMER_DEQUEUE_MS | name::TRANSACTION_CHECK_TIMES => return None,
+                // The timer has stored the message again. The copy of a checked half message is added, however: it
+                // differs from every retry, and hides the original.
+                name::TIMER_DEQUEUE_MS => return None,
                 _ => {}
             }
         }
@@ -228,7 +229,7 @@ impl<'a> Load<'a> {
             kind,
             status: PutStatus::PutOk,
         };
-        let key = Key::new(&self.dedup.hasher, id?, record);
+        let key = Key::new(&self.dedup.hasher, id?);
         recent.entries.push_front(Entry::new(key, placement, self.tick.wrapping_sub(age)));
         self.count += 1;
         self.has_half_messages |= kind == RecordKind::Half;

@@ -134,7 +134,7 @@ impl Table {
 
     #[inline]
     fn bucket(&self, key: Key) -> usize {
-        key.hash as usize & (self.buckets.len() - 1)
+        key.0 as usize & (self.buckets.len() - 1)
     }
 
     /// Makes entry `number` the newest of its bucket, and returns its distance to the previous one.
@@ -178,7 +178,7 @@ mod tests {
         for step in 0..20_000_u32 {
             // The ticks wrap around.
             let tick = (step / 50).wrapping_sub(100);
-            let key = Key { hash: random.u64(..300), check: random.u64(..3) };
+            let key = Key(random.u64(..300) | random.u64(..3) << 32);
             match random.u32(..200) {
                 0 => {
                     let count = random.usize(..=list.len());
@@ -199,7 +199,7 @@ mod tests {
                     table.push(entry);
                 }
             }
-            let key = Key { hash: random.u64(..300), check: random.u64(..3) };
+            let key = Key(random.u64(..300) | random.u64(..3) << 32);
             let expected = list.iter().rev().find(|(_, entry)| entry.key == key && !entry.has_failed());
             assert_eq!((table.find(key), table.len()), (expected.map(|(number, _)| *number), list.len()), "{step}");
         }
@@ -213,7 +213,7 @@ mod tests {
             assert!(bytes <= 100 * table.len() + 4096, "{bytes} bytes for {} entries", table.len());
         };
         for hash in 0..100_000 {
-            table.push(entry(Key { hash, check: 0 }, PutStatus::PutOk, 0));
+            table.push(entry(Key(hash), PutStatus::PutOk, 0));
             check(&table);
         }
         while table.len() > 0 {

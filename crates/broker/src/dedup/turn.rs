@@ -71,20 +71,19 @@ impl Candidates {
         self.sends.is_empty()
     }
 
-    /// Adds a send of one message with this id and record.
+    /// Adds a send of one message with this id.
     #[inline]
-    pub(crate) fn add(&mut self, dedup: &Dedup, topic: &Arc<Topic>, candidate: Candidate, (id, record): (&str, &[u8])) {
+    pub(crate) fn add(&mut self, dedup: &Dedup, topic: &Arc<Topic>, candidate: Candidate, id: &str) {
         let start = self.keys.len();
-        self.keys.push(Key::new(&dedup.hasher, id, record));
+        self.keys.push(Key::new(&dedup.hasher, id));
         self.push(topic, candidate, start);
     }
 
     /// Adds a batch, unless one of its messages has no id.
     pub(crate) fn add_batch(&mut self, dedup: &Dedup, staging: &Staging, topic: &Arc<Topic>, candidate: Candidate) {
         let key = |index| {
-            let record = staging.record(candidate.slot, index);
-            let text = RecordView::parse(record).ok()?.properties();
-            Some(Key::new(&dedup.hasher, Properties(&text).get(name::UNIQ_KEY).filter(|id| !id.is_empty())?, record))
+            let text = RecordView::parse(staging.record(candidate.slot, index)).ok()?.properties();
+            Some(Key::new(&dedup.hasher, Properties(&text).get(name::UNIQ_KEY).filter(|id| !id.is_empty())?))
         };
         let (start, count) = (self.keys.len(), staging.log_offsets(candidate.slot).len());
         self.keys.extend((0..count).map_while(key));
@@ -205,16 +204,16 @@ fn first_send(
             let staged = sends.get(first.log_offset as usize)?.candidate.slot;
             return identity::is_same(staging.record(staged, first.queue_offset as usize), record).then_some(number);
         }
-        // The transaction may have been rolled back, and a commit of the new attempt would then be ignored.
-        if first.kind == RecordKind::Half && !dedup.deferred.transactions.can_be_ended(first.queue_offset) {
+        // The rollback of the first attempt, which may be the response to a check, would also end the new one.
+        let Dedup { core, deferred, .. } = dedup;
+        if first.kind == RecordKind::Half
+            && !deferred.transactions.awaits_first_check(&core.offsets, first.queue_offset)
+        {
             return None;
         }
-        match dedup.core.store.local_record_cached(first.log_offset) {
-            Ok(Some(stored)) => identity::is_same(&stored, record).then_some(number),
-            // This thread must not wait for the disk, so the key decides.
-            Ok(None) => Some(number),
-            Err(_) => None,
-        }
+        // This thread must not wait for the disk, and storing a message twice is better than dropping another one.
+        let stored = core.store.local_record_cached(first.log_offset).ok()??;
+        identity::is_same(&stored, record).then_some(number)
     };
     keys.iter().enumerate().map(find).collect()
 }

@@ -20,7 +20,7 @@ const BYTES_MAX: usize = 64 << 20;
 /// The sends that one I/O thread holds, in their order of arrival.
 #[derive(Default)]
 pub(super) struct HeldSends {
-    sends: Rc<RefCell<Vec<HeldSend>>>,
+    sends: Rc<RefCell<Vec<(HeldSend, Permit)>>>,
     bytes: Cell<usize>,
 }
 
@@ -31,7 +31,6 @@ struct HeldSend {
     opaque: i32,
     language: Language,
     version: Version,
-    _permit: Permit,
 }
 
 impl HeldSends {
@@ -50,7 +49,9 @@ impl HeldSends {
             tokio::task::spawn_local(async move {
                 broker.dedup.loaded().await;
                 is_holding.set(false);
-                release(&service, &sends.take());
+                // Their own permits would make the limit of pending sends reject them.
+                let sends: Vec<_> = sends.take().into_iter().map(|(send, _)| send).collect();
+                release(&service, &sends);
             });
         }
         let fields = || command.fields.iter();
@@ -61,16 +62,9 @@ impl HeldSends {
         self.bytes.set(bytes);
         let request = Request::new(RequestCode(command.code)).body(command.body.to_vec());
         let request = fields().fold(request, |request, (key, value)| request.field(key, value));
-        let (&Command { flag, opaque, language, version, .. }, _permit) = (command, broker.core.limits.sends.acquire());
-        self.sends.borrow_mut().push(HeldSend {
-            peer: peer.clone(),
-            request,
-            flag,
-            opaque,
-            language,
-            version,
-            _permit,
-        });
+        let &Command { flag, opaque, language, version, .. } = command;
+        let send = HeldSend { peer: peer.clone(), request, flag, opaque, language, version };
+        self.sends.borrow_mut().push((send, broker.core.limits.sends.acquire()));
         true
     }
 }

@@ -6,13 +6,15 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use raptormq_config::{BrokerRole, FlushDiskType};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::header::EndTransactionRequestHeader;
+use raptormq_protocol::header::{CreateTopicRequestHeader, EndTransactionRequestHeader};
+use raptormq_protocol::json;
 use raptormq_protocol::message::batch::{self, InnerMessage};
 use raptormq_protocol::message::sys_flag;
+use raptormq_protocol::route::{LogicQueueMappingItem, TopicQueueMappingDetail};
 use raptormq_remoting::{Request, Response};
 use raptormq_store::disk::Usage;
 use raptormq_store::disk::faulty::FaultyDisk;
-use raptormq_store::disk::memory::MemoryDisk;
+use raptormq_store::disk::memory::{Fault, MemoryDisk};
 use tempfile::TempDir;
 
 use crate::failover::in_both_modes;
@@ -127,6 +129,47 @@ async fn other_content_under_the_same_id_and_resends_are_stored() {
     assert_eq!(count(&peer, "T").await, 13);
 }
 
+/// The Java and Go remoting clients keep the id of a message object that is changed and sent again.
+#[tokio::test]
+async fn a_reused_message_may_return_to_an_earlier_value() {
+    let mut rig = Rig::new();
+    let peer = rig.peer();
+    ok(&peer, create("T").field("attributes", "+cleanup.policy=COMPACTION,+dedup.window.seconds=3600")).await;
+    let switch = |state| message("T", "a").property("KEYS", "lamp").request(state);
+    for state in ["on", "off", "on", "on"] {
+        ok(&peer, switch(state)).await;
+    }
+    rig.restart().await;
+    let peer = rig.peer();
+    for state in ["on", "off"] {
+        ok(&peer, switch(state)).await;
+    }
+    assert_eq!(bodies(&peer.pull(Pull::new("T", 0)).await), ["on", "off", "on", "off"]);
+}
+
+#[tokio::test]
+async fn system_properties_that_a_producer_sets_distinguish_messages() {
+    let rig = Rig::new();
+    let peer = prepared(&rig).await;
+    for name in ["CORRELATION_ID", "REPLY_TO_CLIENT", "PGROUP", "BUYER_ID"] {
+        let request = |value| message("T", name).property(name, value).request("x");
+        assert_ne!(sent(&peer, &request("1")).await, sent(&peer, &request("2")).await, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_send_is_stored_if_the_first_cannot_be_compared_without_the_disk() {
+    let (directory, disk) = (TempDir::new().unwrap(), MemoryDisk::default());
+    let mut rig = Rig::on(settings(&directory), Arc::new(disk.clone()));
+    let order = |key| message("T", "a").property("KEYS", key).request("paid");
+    let first = sent(&prepared(&rig).await, &order("1")).await;
+    rig.restart().await;
+    let peer = rig.peer();
+    assert_eq!(sent(&peer, &order("1")).await, first);
+    disk.set_cold(true);
+    assert_ne!(sent(&peer, &order("2")).await, first);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn attempts_in_one_turn_and_on_several_threads_are_stored_once() {
     let rig = Rig::with(|settings| settings.server.io_threads = 3);
@@ -180,6 +223,31 @@ async fn every_kind_of_send_is_recognized_also_after_a_restart_with_a_skewed_clo
 }
 
 #[tokio::test]
+async fn a_retry_at_a_static_topic_gets_the_logical_queue_and_offset() {
+    let rig = Rig::new();
+    let (peer, bname) = (prepared(&rig).await, Some("broker-a".to_owned()));
+    let item = |queue_id| {
+        vec![LogicQueueMappingItem { bname: bname.clone(), queue_id, logic_offset: 100, ..Default::default() }]
+    };
+    let hosted_queues = [(0, item(1)), (1, item(0))].into();
+    let detail = TopicQueueMappingDetail {
+        bname,
+        topic: Some("T".into()),
+        epoch: 1,
+        total_queues: 2,
+        hosted_queues,
+        ..Default::default()
+    };
+    let header =
+        CreateTopicRequestHeader { topic: "T", read_queue_nums: 2, write_queue_nums: 2, perm: 6, ..Default::default() };
+    let update = Request::new(RequestCode::UPDATE_AND_CREATE_STATIC_TOPIC).header(&header);
+    ok(&peer, update.body(json::to_vec(&detail).unwrap())).await;
+    let first = sent(&peer, &message("T", "a").queue(1).request("x")).await;
+    assert_eq!(first[..2], ["1", "100"]);
+    assert_eq!(sent(&peer, &message("T", "a").queue(0).request("x")).await, first);
+}
+
+#[tokio::test]
 async fn a_batch_with_one_new_message_is_stored_whole() {
     let rig = Rig::new();
     let peer = prepared(&rig).await;
@@ -193,17 +261,63 @@ async fn a_message_that_was_rolled_back_can_be_sent_and_committed_again() {
     let rig = Rig::new();
     let peer = prepared(&rig).await;
     for decision in [sys_flag::TRANSACTION_ROLLBACK, sys_flag::TRANSACTION_COMMIT] {
-        let response = ok(&peer, half("a").request("x")).await;
-        let header = EndTransactionRequestHeader {
-            producer_group: "producers",
-            tran_state_table_offset: result(&response)[1].parse().unwrap(),
-            commit_log_offset: log_offset(&response),
-            commit_or_rollback: decision,
-            ..EndTransactionRequestHeader::default()
-        };
-        ok(&peer, Request::new(RequestCode::END_TRANSACTION).header(&header)).await;
+        end(&peer, &ok(&peer, half("a").request("x")).await, decision).await;
     }
     assert_eq!(count(&peer, "T").await, 1);
+}
+
+async fn end(peer: &Peer, half: &Response, decision: i32) {
+    let header = EndTransactionRequestHeader {
+        producer_group: "producers",
+        tran_state_table_offset: result(half)[1].parse().unwrap(),
+        commit_log_offset: log_offset(half),
+        commit_or_rollback: decision,
+        ..EndTransactionRequestHeader::default()
+    };
+    ok(peer, Request::new(RequestCode::END_TRANSACTION).header(&header)).await;
+}
+
+/// A producer that has had no response has not run its local transaction, so it responds to a check with a rollback.
+#[tokio::test]
+async fn the_rollback_of_a_checked_attempt_does_not_end_its_retry() {
+    for restarts in [false, true] {
+        let clock = still_clock();
+        let mut rig = Rig::with_clock(clock.clone(), |settings| settings.broker.transaction_check_interval = 50);
+        let (peer, request) = (prepared(&rig).await, half("a").request("x"));
+        let first = ok(&peer, request.clone()).await;
+        until("the transaction is checked", async || {
+            clock.advance(1000);
+            offset(&ok(&peer, about(RequestCode::GET_MAX_OFFSET, "RMQ_SYS_TRANS_HALF_TOPIC")).await) > 1
+        })
+        .await;
+        if restarts {
+            rig.restart().await;
+        }
+        let peer = rig.peer();
+        let retry = ok(&peer, request).await;
+        end(&peer, &first, sys_flag::TRANSACTION_ROLLBACK).await;
+        end(&peer, &retry, sys_flag::TRANSACTION_COMMIT).await;
+        assert_eq!(count(&peer, "T").await, 1, "{restarts}");
+    }
+}
+
+/// No check would ever follow if the producer died after the response.
+#[tokio::test]
+async fn a_half_message_that_the_checks_have_passed_is_not_reused_after_a_restart() {
+    let clock = still_clock();
+    let mut rig = Rig::with_clock(clock.clone(), |settings| settings.broker.transaction_check_interval = 50);
+    let (peer, request) = (prepared(&rig).await, half("a").request("x"));
+    let first = ok(&peer, request.clone()).await;
+    end(&peer, &first, sys_flag::TRANSACTION_ROLLBACK).await;
+    let progress = about(RequestCode::QUERY_CONSUMER_OFFSET, "RMQ_SYS_TRANS_HALF_TOPIC");
+    until("the checks have passed it", async || {
+        clock.advance(1000);
+        let response = peer.call(progress.clone().field("consumerGroup", "CID_RMQ_SYS_TRANS")).await;
+        response.is_success() && offset(&response) == 1
+    })
+    .await;
+    rig.restart().await;
+    assert_ne!(sent(&rig.peer(), &request).await, result(&first));
 }
 
 #[tokio::test]
@@ -311,6 +425,44 @@ async fn a_duplicate_is_not_acknowledged_without_the_slave() {
 }
 
 #[tokio::test]
+async fn a_slave_confirms_a_duplicate_and_recognizes_it_after_a_promotion_by_hand() {
+    let mut master = Rig::with(|settings| {
+        (settings.store.broker_role, settings.store.slave_timeout) = (BrokerRole::SyncMaster, 50);
+        (settings.store.in_sync_replicas, settings.is_in_sync_replicas_set) = (2, true);
+    });
+    let (peer, request) = (prepared(&master).await, message("T", "a").request("x"));
+    let (first, retry) = (peer.call(request.clone()).await, peer.call(request.clone()).await);
+    assert_eq!([first.code, retry.code], [ResponseCode::FLUSH_SLAVE_TIMEOUT; 2]);
+    // Without a name server a slave copies no topics, so it gets this one beforehand.
+    let mut slave = Rig::new();
+    prepared(&slave).await;
+    (slave.settings.store.broker_role, slave.settings.broker.broker_id) = (BrokerRole::Slave, 1);
+    slave.settings.store.ha_master_address = format!("127.0.0.1:{}", master.settings.store.ha_listen_port);
+    slave.restart().await;
+    until("the retry succeeds", async || peer.call(request.clone()).await.is_success()).await;
+    master.kill();
+    let peer = slave.peer();
+    ok(&peer, Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("brokerRole=ASYNC_MASTER\nbrokerId=0")).await;
+    until("it is the master", async || peer.runtime().await["brokerActive"] == "true").await;
+    assert_eq!((sent(&peer, &request).await, count(&peer, "T").await), (result(&first), 1));
+}
+
+#[tokio::test]
+async fn a_failed_disk_acknowledges_no_duplicate() {
+    let (directory, disk) = (TempDir::new().unwrap(), MemoryDisk::default());
+    let rig = Rig::on(settings(&directory), Arc::new(disk.clone()));
+    let (peer, request) = (prepared(&rig).await, message("T", "a").request("x"));
+    ok(&peer, request.clone()).await;
+    until("the disk has failed", async || {
+        disk.fail_next(Fault::Sync);
+        peer.send("Other", "x").await;
+        peer.runtime().await.contains_key("storeFailure")
+    })
+    .await;
+    assert_eq!(peer.call(request).await.code, ResponseCode::SERVICE_NOT_AVAILABLE);
+}
+
+#[tokio::test]
 async fn a_full_disk_rejects_both_attempts_of_a_new_message_and_acknowledges_a_duplicate() {
     let (directory, disk, clock) = (TempDir::new().unwrap(), MemoryDisk::default(), still_clock());
     let rig = Rig::on_with_clock(settings(&directory), Arc::new(disk.clone()), clock.clone());
@@ -344,6 +496,8 @@ async fn sends_wait_in_their_order_while_the_ids_are_loaded() {
     for ids in ids.chunks(1000) {
         ok(&peer, batch_of("T", 0, &Vec::from_iter(ids.iter().map(String::as_str)))).await;
     }
+    // The waiting sends fill this limit, which must not reject them when they are released.
+    rig.settings.broker.send_thread_pool_queue_capacity = 20;
     rig.restart().await;
     let peer = rig.peer();
     ok(&peer, about(RequestCode::GET_TOPIC_CONFIG, "T")).await;

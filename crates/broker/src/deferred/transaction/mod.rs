@@ -113,11 +113,11 @@ impl Transactions {
         self.known.notify_all();
     }
 
-    /// Whether the transaction of a half message is known to be neither ended nor claimed.
-    pub(crate) fn can_be_ended(&self, half_offset: i64) -> bool {
-        let state = self.state.lock();
-        let is_taken = |offset: i64| state.ended.contains(offset) || state.pending.contains(&offset);
-        state.is_known && !is_taken(half_offset) && !is_taken(state.newest(half_offset))
+    /// Whether a half message is known to be open, and its producer has not been asked about it yet.
+    pub(crate) fn awaits_first_check(&self, offsets: &Offsets, half_offset: i64) -> bool {
+        let (done, state) = (done(offsets, &self.half), self.state.lock());
+        let is_taken = state.ended.contains(half_offset) || state.pending.contains(&half_offset);
+        state.is_known && half_offset >= done && !is_taken && !state.copies.contains_key(&half_offset)
     }
 
     /// Claims a half message in order to end it, and returns the offsets of all its copies. `None` if it is ended or

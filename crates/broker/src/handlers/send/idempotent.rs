@@ -32,6 +32,14 @@ pub(crate) fn is_loading(failure: &Failure) -> bool {
     failure.code == ResponseCode::SYSTEM_BUSY && failure.remark == LOADING
 }
 
+/// Whether the send cannot be staged yet, because the tables are being loaded or it would overtake a held send.
+#[inline]
+pub(super) fn must_wait(broker: &Broker, call: &Call<'_, '_>, target: &Target) -> bool {
+    target.topic.dedup.is_some()
+        && call.turn.candidates.borrow().is_empty()
+        && (call.turn.holds_sends.get() || broker.dedup.is_loading())
+}
+
 /// Stages a send, and makes it a candidate for deduplication at the end of the turn.
 #[inline(never)]
 pub(super) fn accept(
@@ -41,9 +49,7 @@ pub(super) fn accept(
     parsed: &SendProperties<'_>,
     target: &Target,
 ) -> Result<Reply, Failure> {
-    let mut candidates = call.turn.candidates.borrow_mut();
-    // A send must not overtake those that are held.
-    if candidates.is_empty() && (call.turn.holds_sends.get() || broker.dedup.is_loading()) {
+    if must_wait(broker, call, target) {
         return Err(Failure::new(ResponseCode::SYSTEM_BUSY, LOADING));
     }
     let body = call.request.body;
@@ -61,12 +67,12 @@ pub(super) fn accept(
         };
         // A topic has at most 65,535 queues.
         let candidate = Candidate { slot: staged.slot, queue_id: staged.queue_id as u16, kind };
-        let staging = call.turn.staging.borrow();
+        let mut candidates = call.turn.candidates.borrow_mut();
         match parsed.facts.unique_key {
-            _ if send.is_batch => candidates.add_batch(&broker.dedup, &staging, &target.topic, candidate),
-            Some(id) if !id.is_empty() => {
-                candidates.add(&broker.dedup, &target.topic, candidate, (id, staging.record(staged.slot, 0)));
+            _ if send.is_batch => {
+                candidates.add_batch(&broker.dedup, &call.turn.staging.borrow(), &target.topic, candidate)
             }
+            Some(id) if !id.is_empty() => candidates.add(&broker.dedup, &target.topic, candidate, id),
             _ => {}
         }
     }
@@ -101,6 +107,10 @@ pub(super) fn finish(broker: &Arc<Broker>, peer: &Connection, send: WithdrawnSen
     };
     if let Err(failure) = placements.iter().try_for_each(|placement| response::put_result(core, placement.status)) {
         return responses::reject(out, staged.to, &failure);
+    }
+    // After a failure of the disk, the first send may never become durable.
+    if core.store.failure().is_some() {
+        return responses::reject(out, staged.to, &response::not_available(core));
     }
     let Some(first) = placements.first().filter(|_| !staged.to.oneway) else { return };
     let log_end = placements.iter().map(|one| one.log_offset + i64::from(one.size)).max().unwrap_or_default();

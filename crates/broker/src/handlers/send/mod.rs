@@ -134,7 +134,9 @@ fn accept(broker: &Broker, call: &mut Call<'_, '_>, send: Send<'_>) -> Result<Re
 fn accept_physical(broker: &Broker, call: &mut Call<'_, '_>, send: Send<'_>) -> Result<Reply, Failure> {
     validation::time(&broker.core)?;
     let target = validation::target(broker, call, &send)?;
+    // A held send is charged when it is released.
     if broker.consumers.flow.limits_sends()
+        && !idempotent::must_wait(broker, call, &target)
         && let Some(rejected) = rate_limit::check(broker, call, &send)
     {
         return rejected;

@@ -175,3 +175,16 @@ async fn permissions_apply_to_archived_messages_and_no_user_is_uploaded() {
     }
     assert!(!tiered.bucket.contains("-secret"));
 }
+
+#[tokio::test]
+async fn a_deduplication_window_covers_only_the_local_log() {
+    let mut tiered = Tiered::new(|_| ());
+    ok(&tiered.peer, create("T").field("attributes", "+dedup.window.seconds=86400")).await;
+    tiered.send(0..1).await;
+    tiered.evict().await;
+    let local = log_offset(&ok(&tiered.peer, numbered(1)).await);
+    tiered.rig.restart().await;
+    let peer = tiered.rig.peer();
+    assert_eq!(log_offset(&ok(&peer, numbered(1)).await), local);
+    assert!(log_offset(&ok(&peer, numbered(0)).await) > local);
+}
