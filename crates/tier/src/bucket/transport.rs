@@ -11,6 +11,7 @@ use object_store::client::{
 use object_store::{ClientConfigKey, ClientOptions};
 use reqwest::tls::Certificate;
 
+use super::failure::root_cause;
 use super::location::is_name;
 use super::transfer_time;
 
@@ -95,7 +96,11 @@ impl HttpService for Transport {
 impl Transport {
     async fn attempt(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let is_head = request.method() == reqwest::Method::HEAD;
-        let response = self.0.call(request).await.map_err(retried)?;
+        // Only the host and port: the rest of a URL may have credentials.
+        let port = request.uri().port().map(|port| format!(":{port}")).unwrap_or_default();
+        let endpoint = format!("{}{port}", request.uri().host().unwrap_or_default());
+        let failed = |error| retried(io::Error::other(format!("request to {endpoint} failed: {}", root_cause(&error))));
+        let response = self.0.call(request).await.map_err(failed)?;
         if response.status().is_success() {
             return Ok(response);
         }
