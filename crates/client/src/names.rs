@@ -4,26 +4,12 @@
 
 use std::borrow::Cow;
 
-pub(crate) use raptormq_protocol::names::AUTO_CREATE_TOPIC;
 use raptormq_protocol::names::{self, GROUP_BYTES_MAX, LEGAL_PATTERN, SYSTEM_GROUP_PREFIX, SYSTEM_TOPIC_PREFIX};
+pub(crate) use raptormq_protocol::names::{AUTO_CREATE_TOPIC, is_logical_broker, logical_broker_name};
 #[doc(inline)]
 pub use raptormq_protocol::names::{DEAD_LETTER_PREFIX, RETRY_PREFIX, TOOLS_GROUP, TRACE_TOPIC, retry_topic};
-use raptormq_protocol::route::MAPPING_SCOPE_GLOBAL;
 
 use crate::error::{Error, Result};
-
-/// The prefix of the broker name of a static topic's logical queues.
-const LOGICAL_BROKER_PREFIX: &str = "__syslo__";
-
-/// The broker name of the logical queues of a static topic with this mapping scope.
-pub fn logical_broker_name(scope: &str) -> String {
-    format!("{LOGICAL_BROKER_PREFIX}{}", if scope == MAPPING_SCOPE_GLOBAL { "global__" } else { scope })
-}
-
-/// Whether a queue with this broker name is a logical queue of a static topic.
-pub(crate) fn is_logical_broker(broker_name: &str) -> bool {
-    broker_name.starts_with(LOGICAL_BROKER_PREFIX)
-}
 
 /// Groups reserved for brokers and tools. Java: `MixAll.PREDEFINE_GROUP_SET`.
 const SYSTEM_GROUPS: [&str; 14] = [

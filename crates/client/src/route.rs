@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use raptormq_protocol::body::MessageQueue;
-use raptormq_protocol::route::{TopicQueueMappingInfo, TopicRouteData};
+use raptormq_protocol::route::TopicRouteData;
 
 use crate::names;
 
@@ -71,18 +71,15 @@ impl Route {
         let mut readable: Vec<String> = subscribe.iter().map(|queue| queue.broker_name.clone()).collect();
         readable.dedup();
         let route = Route { publish, subscribe, brokers, readable, leaders: Vec::new() };
-        match &data.topic_queue_mapping_by_broker {
-            Some(mappings) => route.with_logical_queues(topic, mappings),
-            None => route,
-        }
+        route.with_logical_queues(topic, data)
     }
 
     /// Replaces the physical queues of a static topic with its logical ones.
     ///
     /// Every queue is listed, so that keys and allocations do not change during a move. One without a leader is
     /// directed to a broker that rejects its requests, which refreshes the route.
-    fn with_logical_queues(mut self, topic: &str, mappings: &BTreeMap<String, TopicQueueMappingInfo>) -> Route {
-        let mut mappings: Vec<_> = mappings.iter().collect();
+    fn with_logical_queues(mut self, topic: &str, data: &TopicRouteData) -> Route {
+        let mut mappings: Vec<_> = data.topic_queue_mapping_by_broker.iter().flatten().collect();
         mappings.sort_by_key(|(broker, mapping)| (self.brokers.contains_key(*broker), mapping.epoch));
         let Some(&(fallback, newest)) = mappings.last() else { return self };
         let total = mappings.iter().map(|(_, mapping)| mapping.total_queues).max().unwrap_or(0).min(QUEUES_MAX);
@@ -91,15 +88,14 @@ impl Route {
         let is_readable = !self.subscribe.is_empty();
         (self.publish, self.subscribe) = (Vec::new(), Vec::new());
         for queue_id in 0..total {
-            let leader = mappings.iter().rev().find(|(_, mapping)| mapping.curr_id_map.contains_key(&queue_id));
-            let leader = leader.map_or(fallback, |(broker, _)| broker);
+            let leader = data.leader_of(queue_id).unwrap_or(fallback);
             let queue = MessageQueue { topic: topic.to_owned(), broker_name: broker_name.clone(), queue_id };
             if let Some(any_master) = &any_master {
                 let address = self.master(leader).unwrap_or(any_master).to_owned();
                 self.publish.push(Arc::new(PublishQueue { queue: queue.clone(), address }));
             }
             self.subscribe.extend(is_readable.then_some(queue));
-            self.leaders.push(leader.clone());
+            self.leaders.push(leader.to_owned());
         }
         self
     }

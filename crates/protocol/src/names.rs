@@ -5,6 +5,10 @@
 //!
 //! Java: `common/topic/TopicValidator.java`, `common/MixAll.java`, `client/Validators.java`.
 
+use crate::route::MAPPING_SCOPE_GLOBAL;
+
+/// Prefix of the broker name under which clients see the logical queues of a static topic.
+const LOGICAL_BROKER_PREFIX: &str = "__syslo__";
 /// Prefix of the topic that holds a group's retries.
 pub const RETRY_PREFIX: &str = "%RETRY%";
 /// Prefix of the topic that holds a group's dead letters.
@@ -144,6 +148,16 @@ pub fn is_send_forbidden(topic: &str) -> bool {
             | SELF_TEST_TOPIC
             | OFFSET_MOVED_TOPIC
     )
+}
+
+/// The broker name of the logical queues of a static topic with this mapping scope.
+pub fn logical_broker_name(scope: &str) -> String {
+    format!("{LOGICAL_BROKER_PREFIX}{}", if scope == MAPPING_SCOPE_GLOBAL { "global__" } else { scope })
+}
+
+/// Whether a queue with this broker name is a logical queue of a static topic.
+pub fn is_logical_broker(broker_name: &str) -> bool {
+    broker_name.starts_with(LOGICAL_BROKER_PREFIX)
 }
 
 #[cfg(test)]

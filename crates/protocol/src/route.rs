@@ -25,6 +25,15 @@ pub struct TopicRouteData {
     pub topic_queue_mapping_by_broker: Option<BTreeMap<String, TopicQueueMappingInfo>>,
 }
 
+impl TopicRouteData {
+    /// The name of the broker that leads a logical queue of a static topic. If several claim it, the newest epoch counts.
+    pub fn leader_of(&self, queue_id: i32) -> Option<&str> {
+        let mappings = self.topic_queue_mapping_by_broker.iter().flatten();
+        let claims = mappings.filter(|(_, mapping)| mapping.curr_id_map.contains_key(&queue_id));
+        claims.max_by_key(|(_, mapping)| mapping.epoch).map(|(broker, _)| broker.as_str())
+    }
+}
+
 /// The addresses of a broker group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

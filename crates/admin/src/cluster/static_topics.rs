@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use raptormq_client::{ErrorKind, ResponseCode};
 use raptormq_protocol::body::{ConsumeStats, MessageQueue, OffsetWrapper, TopicOffset, TopicStatsTable};
-use raptormq_protocol::names::is_group_topic;
+use raptormq_protocol::names::{is_group_topic, logical_broker_name};
 use raptormq_protocol::route::{LogicQueueMappingItem as Segment, TopicRouteData};
 
 use super::targets;
@@ -149,6 +149,6 @@ fn logical(segment: &Segment, physical_offset: i64) -> i64 {
 }
 
 fn logical_queue(layout: &Layout, queue_id: i32) -> MessageQueue {
-    let broker_name = raptormq_client::names::logical_broker_name(&layout.scope);
+    let broker_name = logical_broker_name(&layout.scope);
     MessageQueue { topic: layout.topic().to_owned(), broker_name, queue_id }
 }

@@ -11,6 +11,7 @@ use raptormq_protocol::body::{MessageQueue, PERM_READ, QueryAssignmentRequestBod
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::GetRouteInfoRequestHeader;
 use raptormq_protocol::json;
+use raptormq_protocol::names::logical_broker_name;
 use raptormq_protocol::route::TopicRouteData;
 use raptormq_remoting::{Client, Request, Responder, Response};
 use tokio::sync::Notify;
@@ -20,7 +21,6 @@ use crate::base::failure::Failure;
 use crate::base::responses::reject_pending;
 use crate::consume::assignment::assigned;
 use crate::metadata::names;
-use crate::metadata::queue_mappings::logical_broker_name;
 use crate::metadata::topics::QUEUES_MAX;
 
 /// The timeout for a name server's response. Java: `TopicRouteInfoManager.GET_TOPIC_ROUTE_TIMEOUT`.

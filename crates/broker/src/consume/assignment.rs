@@ -9,11 +9,11 @@ use raptormq_protocol::body::{
     MessageQueue, MessageQueueAssignment, MessageRequestMode, QueryAssignmentRequestBody, QueryAssignmentResponseBody,
 };
 use raptormq_protocol::heartbeat::MessageModel;
+use raptormq_protocol::names::is_logical_broker;
 
 use super::Consumers;
 use crate::core::Core;
 use crate::metadata::names;
-use crate::metadata::queue_mappings::LOGICAL_BROKER_PREFIX;
 
 /// The queue id for all of a topic's queues at a broker.
 const ALL_QUEUES: i32 = -1;
@@ -43,7 +43,7 @@ pub(crate) fn assigned(
 
 /// A static topic is pulled from its logical queues, and popped from its physical ones.
 fn queues_for(mode: MessageRequestMode, queues: &[MessageQueue]) -> Cow<'_, [MessageQueue]> {
-    let is_logical = |queue: &MessageQueue| queue.broker_name.starts_with(LOGICAL_BROKER_PREFIX);
+    let is_logical = |queue: &MessageQueue| is_logical_broker(&queue.broker_name);
     if !queues.iter().any(is_logical) {
         return Cow::Borrowed(queues);
     }

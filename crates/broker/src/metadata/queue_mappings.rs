@@ -4,23 +4,19 @@
 //! last one is the queue's leader. An item lasts to the end of its physical queue: no tool sets `endOffset` or uses a
 //! physical queue twice. Java: `topic/TopicQueueMappingManager.java`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use raptormq_protocol::body::DataVersion;
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::route::{
-    LogicQueueMappingItem as Item, MAPPING_SCOPE_GLOBAL, TopicQueueMappingDetail, TopicQueueMappingInfo,
-};
+use raptormq_protocol::route::{LogicQueueMappingItem as Item, TopicQueueMappingDetail, TopicQueueMappingInfo};
 use serde::{Deserialize, Serialize};
 
 use super::topics::QUEUES_MAX;
 use crate::base::failure::Failure;
 
-/// The start of the broker name under which clients see logical queues.
-pub(crate) const LOGICAL_BROKER_PREFIX: &str = "__syslo__";
 /// The maximum number of items in a logical queue, which bounds the requests that one query causes.
 const ITEMS_MAX: usize = 1024;
 /// The largest offset in an item, so that sums of offsets cannot overflow.
@@ -155,6 +151,12 @@ impl Mapping {
         item.bname == self.detail.bname
     }
 
+    /// The ids of the physical queues here that continue a queue of another broker.
+    pub(crate) fn moved_in(&self) -> BTreeSet<i32> {
+        let items = self.detail.hosted_queues.values().flatten();
+        items.filter(|item| self.is_local(item) && item.generation > 0).map(|item| item.queue_id).collect()
+    }
+
     /// The logical queue, or NOT_LEADER_FOR_QUEUE (501).
     pub(crate) fn queue(self: &Arc<Self>, id: i32) -> Result<LogicalQueue, Failure> {
         if self.led_ids.binary_search(&id).is_ok() {
@@ -233,11 +235,6 @@ impl LogicalQueue {
             self.mapping.topic()
         ))
     }
-}
-
-/// The broker name under which clients see the logical queues of this scope.
-pub(crate) fn logical_broker_name(scope: &str) -> String {
-    format!("{LOGICAL_BROKER_PREFIX}{}", if scope == MAPPING_SCOPE_GLOBAL { "global__" } else { scope })
 }
 
 /// The logical offset minus the physical offset of a message in a decided item.
