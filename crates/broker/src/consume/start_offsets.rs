@@ -1,7 +1,8 @@
 //! Decides where a group starts in a queue for which it has no offset.
 //!
 //! Only a group that is new to a topic may begin at the end, and it does so in all queues at once. Any other queue
-//! without an offset was added later, and the group reads all of it.
+//! without an offset was added later, and the group reads all of it. So it does with a static topic's queue that has
+//! moved here, since it may have read the earlier messages at another broker.
 
 use std::io;
 use std::sync::Arc;
@@ -20,9 +21,10 @@ pub(crate) fn begin(consumers: &Consumers, group: &str, queue: &Arc<Queue>, from
     let (topic, queue_id) = (&*queue.topic, queue.queue_id);
     let from_start =
         from_start || retry_topics::kind_of(topic) != 0 || recreated_topics::was_read_by(&consumers.core, topic, group);
+    let moved_in = consumers.core.topics.mappings.get(topic).map(|mapping| mapping.moved_in()).unwrap_or_default();
     let queue_count = consumers.core.topics.get(topic).map_or(0, |topic| topic.config.read_queue_nums.min(QUEUES_MAX));
     let first_offset = |id: i32| match consumers.core.store.queue(topic, id) {
-        Some(queue) if from_start => Ok((id, queue.min_offset().max(0))),
+        Some(queue) if from_start || moved_in.contains(&id) => Ok((id, queue.min_offset().max(0))),
         Some(queue) => latest_start(&consumers.core, &queue).map(|offset| (id, offset)),
         None => Ok((id, 0)),
     };

@@ -33,7 +33,11 @@ pub(crate) fn query_consumer_offset(
 ) -> Result<Reply, Failure> {
     match static_topic::queue_of(broker, call, header.topic, header.queue_id)? {
         Some(queue) => consumer_offsets::query(broker, call, &header, queue),
-        None => Ok(call.success_with(&OffsetResponseHeader { offset: consumer_offset(broker, &header)? })),
+        None => {
+            let rewound = consumer_offsets::rewound(broker, call, &header);
+            let offset = rewound.map_or_else(|| consumer_offset(broker, &header), Ok)?;
+            Ok(call.success_with(&OffsetResponseHeader { offset }))
+        }
     }
 }
 

@@ -23,6 +23,9 @@ use crate::metadata::queue_mappings::Mapping;
 
 /// The request field that is `false` if the queue id and the offsets are physical, as in a forwarded request.
 pub(crate) const LOGICAL_FIELD: &str = "lo";
+/// The field of a forwarded offset query that also asks for a negative offset, which a reset into an earlier item leaves.
+/// A RocketMQ leader could not convert one.
+pub(crate) const REWOUND_FIELD: &str = "rewound";
 /// The consumer offset that means "none".
 pub(crate) const NO_OFFSET: i64 = -1;
 
@@ -80,13 +83,13 @@ impl PhysicalQueue<'_> {
         self.offset_from(self.request(RequestCode::GET_MAX_OFFSET)).await
     }
 
-    /// The offset that the group has committed.
+    /// The group's stored offset. It is negative after a reset into an earlier item.
     pub(crate) async fn consumer_offset(self, group: &str) -> Result<Option<i64>, Failure> {
         let offset = match self.is_local() {
             true => self.cluster.core.offsets.get(group, self.mapping.topic(), self.item.queue_id),
             false => self.query_remote_offset(group, Some(false)).await?,
         };
-        Ok(offset.filter(|offset| *offset >= 0))
+        Ok(offset.filter(|offset| *offset != NO_OFFSET))
     }
 
     /// Sends QUERY_CONSUMER_OFFSET to the other broker.
@@ -97,7 +100,7 @@ impl PhysicalQueue<'_> {
     ) -> Result<Option<i64>, Failure> {
         let (topic, queue_id) = (self.mapping.topic(), self.item.queue_id);
         let header = QueryConsumerOffsetRequestHeader { consumer_group, topic, queue_id, set_zero_if_not_found };
-        let request = Request::new(RequestCode::QUERY_CONSUMER_OFFSET).header(&header);
+        let request = Request::new(RequestCode::QUERY_CONSUMER_OFFSET).header(&header).field(REWOUND_FIELD, "true");
         let response = self.call(request, |code| code == ResponseCode::QUERY_NOT_FOUND).await?;
         response.is_success().then(|| Ok(self.header_of::<OffsetResponseHeader>(&response)?.offset)).transpose()
     }

@@ -2,6 +2,7 @@
 //!
 //! An offset is stored as a physical one at the broker of the item that contains it, and the newest item that has one
 //! counts. After a reset into an earlier item, the leader has the offset relative to its own start, so it is negative.
+//! That offset still counts after the queue has moved on.
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{
@@ -13,7 +14,7 @@ use super::Task;
 use super::queue_offsets::offset_response;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
-use crate::cluster::static_topics::{NO_OFFSET, PhysicalQueue};
+use crate::cluster::static_topics::{NO_OFFSET, PhysicalQueue, REWOUND_FIELD};
 use crate::handlers::call::{Call, Reply};
 use crate::handlers::offset;
 use crate::metadata::queue_mappings::{LogicalQueue, offset_delta, to_logical, to_physical};
@@ -55,9 +56,22 @@ pub(in crate::handlers) fn query(
     })
 }
 
+/// The negative offset in a physical queue, if the group has one and a leader asks for it.
+pub(in crate::handlers) fn rewound(
+    broker: &Broker,
+    call: &Call<'_, '_>,
+    header: &QueryConsumerOffsetRequestHeader<'_>,
+) -> Option<i64> {
+    call.request.fields.get(REWOUND_FIELD)?;
+    broker.core.offsets.get(header.consumer_group, header.topic, header.queue_id).filter(|offset| *offset < NO_OFFSET)
+}
+
 /// The logical offset that the group has committed in this item.
 async fn logical_offset(queue: PhysicalQueue<'_>, group: &str) -> Result<Option<i64>, Failure> {
     let Some(offset) = queue.consumer_offset(group).await? else { return Ok(None) };
+    if offset < 0 {
+        return Ok(Some(offset.saturating_add(offset_delta(queue.item))));
+    }
     // A RocketMQ leader stores the offset that a pull commits without converting it. Converting it as a physical one
     // would skip messages.
     if offset_delta(queue.item) != 0 && offset >= queue.item.logic_offset {
@@ -118,7 +132,7 @@ pub(super) fn note_commit(broker: &Broker, queue: &LogicalQueue, index: usize, g
         for earlier in queue.items()[..index].iter().map(physical) {
             let Ok(end) = earlier.max_offset().await else { continue };
             // The group may have gone back meanwhile.
-            if let Ok(Some(_)) = physical(&queue.items()[index]).consumer_offset(&group).await {
+            if let Ok(Some(0..)) = physical(&queue.items()[index]).consumer_offset(&group).await {
                 let _ = earlier.commit(&group, end).await;
             }
         }

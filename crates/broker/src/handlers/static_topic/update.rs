@@ -1,7 +1,6 @@
 //! Creates a static topic or changes its mapping (513).
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_protocol::body::{TopicConfig, TopicFilterType};
@@ -21,8 +20,8 @@ use crate::handlers::topic;
 use crate::metadata::attributes;
 use crate::metadata::names;
 use crate::metadata::persister::Table;
-use crate::metadata::queue_mappings::{self, Mapping};
-use crate::metadata::topics::QUEUES_MAX;
+use crate::metadata::queue_mappings;
+use crate::metadata::topics::{QUEUES_MAX, is_compacted};
 
 /// How long an update waits for earlier sends to be appended and flushed.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,17 +43,18 @@ pub(crate) fn update(
     let detail: TopicQueueMappingDetail = json::from_slice(call.request.body).map_err(Failure::body)?;
     let (topic, epoch) = (header.topic, detail.epoch);
     check_names(core, topic, &detail)?;
-    let old = core.topics.exclusively(|| {
+    core.topics.exclusively(|| {
         let old = core.topics.mappings.get(topic);
         let detail = queue_mappings::merge(old.as_ref().map(|old| &old.detail), detail, header.force == Some(true));
         let detail = detail.map_err(Failure::system)?;
         core.topics.put_static(config_of(core, &header, &detail)?, detail, core.now_ms());
-        Ok::<_, Failure>(old)
+        Ok::<_, Failure>(())
     })?;
     core.topics_changed();
     tracing::info!(topic, epoch, by = %call.peer.peer_addr(), "static topic created or updated");
     let (persisted, registered) =
         (core.persister.persisted(Table::Topics), broker.cluster.registrar.topics_registered());
+    let topic = topic.to_owned();
     Task::spawn(broker, call, async move |task| {
         let (broker, core) = (&*task.broker, &*task.broker.core);
         let late = |_| Failure::system("the mapping is set, but earlier sends still wait for the disk; try again");
@@ -62,9 +62,7 @@ pub(crate) fn update(
         quorum::metadata_replicated(core).await.unwrap_or_else(|_| Err(quorum::unconfirmed()))?;
         persisted.await.unwrap_or_else(|_| Err("the broker is shutting down".to_owned())).map_err(Failure::system)?;
         registered.await;
-        if let Some(old) = old {
-            end_long_polls(broker, &old);
-        }
+        release_readers(broker, &topic);
         Ok(Response::new(ResponseCode::SUCCESS))
     })
 }
@@ -113,7 +111,12 @@ fn config_of(
         order: known.as_ref().is_some_and(|known| known.order),
         attributes: Default::default(),
     };
-    topic::with_attributes(core, config, &changes, true)
+    let config = topic::with_attributes(core, config, &changes, true)?;
+    // A tombstone cannot remove the key's messages at other brokers, which would return when it expires.
+    if is_compacted(&config) {
+        return Err(Failure::invalid("a static topic cannot have cleanup.policy=COMPACTION; use an ordinary topic"));
+    }
+    Ok(config)
 }
 
 /// Waits until the sends that were accepted under earlier mappings are appended and, if readers need that, flushed.
@@ -129,21 +132,21 @@ async fn settle_sends(core: &Core) -> Result<(), Failure> {
 }
 
 /// Completes the suspended pulls of the queues that have moved away, so that their consumers look for the new leader.
-fn end_long_polls(broker: &Broker, old: &Arc<Mapping>) {
-    let (core, topic) = (&*broker.core, old.topic());
-    let Some(current) = core.topics.mappings.get(topic) else { return };
-    let moved = old.led_queues().filter(|queue| current.queue(queue.id).is_err());
-    let moved_ids: BTreeSet<i32> = moved.map(|queue| queue.leader().queue_id).collect();
-    if moved_ids.is_empty() {
-        return;
-    }
+/// Only that one redirects consumers after a reset.
+fn release_readers(broker: &Broker, topic: &str) {
+    let core = &*broker.core;
+    let Some(mapping) = core.topics.mappings.get(topic) else { return };
+    let led_ids: BTreeSet<i32> = mapping.led_queues().map(|queue| queue.leader().queue_id).collect();
     let mut readers = Vec::new();
     core.offsets.for_each(|group, read, queue_id, _| {
-        if read == topic && moved_ids.contains(&queue_id) {
-            readers.extend(core.store.queue(topic, queue_id).map(|queue| (queue, group.to_owned())));
+        if read == topic && !led_ids.contains(&queue_id) {
+            readers.push((group.to_owned(), queue_id));
         }
     });
-    for (queue, group) in readers {
-        long_polling::end(&broker.consumers, &queue, &group);
+    for (group, queue_id) in readers {
+        if let Some(queue) = core.store.queue(topic, queue_id) {
+            long_polling::end(&broker.consumers, &queue, &group);
+        }
+        core.offsets.progress(&group, topic, queue_id).and_then(|progress| progress.take_reset());
     }
 }

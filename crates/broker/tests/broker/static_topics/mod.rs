@@ -2,6 +2,7 @@
 
 mod mappings;
 mod offsets;
+mod other_features;
 mod remapping;
 
 use std::collections::BTreeMap;
@@ -108,9 +109,12 @@ impl Pair {
         header.queue_offset
     }
 
+    fn name_server(&self) -> Peer {
+        Peer::new(self.names.namesrv_addr().rsplit(':').next().unwrap().parse().unwrap())
+    }
+
     async fn route(&self) -> TopicRouteData {
-        let port = self.names.namesrv_addr().rsplit(':').next().unwrap().parse().unwrap();
-        json::from_slice(&Peer::new(port).call(about(RequestCode::GET_ROUTEINFO_BY_TOPIC)).await.body)
+        json::from_slice(&self.name_server().call(about(RequestCode::GET_ROUTEINFO_BY_TOPIC)).await.body)
             .unwrap_or_default()
     }
 
@@ -172,15 +176,18 @@ fn pull(offset: i64) -> Pull<'static> {
 }
 
 fn pop(order: bool) -> Request {
-    Request::new(RequestCode::POP_MESSAGE).header(&PopMessageRequestHeader {
+    Request::new(RequestCode::POP_MESSAGE).header(&PopMessageRequestHeader { order, ..pop_header() })
+}
+
+fn pop_header() -> PopMessageRequestHeader<'static> {
+    PopMessageRequestHeader {
         consumer_group: "g",
         topic: TOPIC,
         queue_id: -1,
         max_msg_nums: 32,
         invisible_time: 60_000,
-        order,
         ..PopMessageRequestHeader::default()
-    })
+    }
 }
 
 async fn ok(peer: &Peer, request: Request) -> Response {

@@ -19,6 +19,14 @@ async fn committed(pair: &Pair) -> i64 {
     offset(&pair.at_leader(about(RequestCode::QUERY_CONSUMER_OFFSET)).await)
 }
 
+async fn reset_to(pair: &Pair, timestamp: i64) {
+    let header =
+        ResetOffsetRequestHeader { topic: TOPIC, group: "g", queue_id: -1, offset: None, timestamp, is_force: true };
+    for peer in &pair.peers {
+        ok(peer, Request::new(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET).header(&header)).await;
+    }
+}
+
 /// The group's physical offsets at a broker, by queue id.
 async fn physical(peer: &Peer) -> Vec<i64> {
     let stats: ConsumeStats = json::from_slice(&ok(peer, about(RequestCode::GET_CONSUME_STATS)).await.body).unwrap();
@@ -95,20 +103,7 @@ async fn offsets_and_times_span_all_items() {
 #[tokio::test]
 async fn a_reset_by_time_moves_consumers_into_any_item() {
     let (pair, start_ms) = moved_twice().await;
-    let reset = async |after_ms: i64| {
-        let timestamp = start_ms + after_ms;
-        let header = ResetOffsetRequestHeader {
-            topic: TOPIC,
-            group: "g",
-            queue_id: -1,
-            offset: None,
-            timestamp,
-            is_force: true,
-        };
-        for peer in &pair.peers {
-            ok(peer, Request::new(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET).header(&header)).await;
-        }
-    };
+    let reset = async |after_ms: i64| reset_to(&pair, start_ms + after_ms).await;
     let waiting = async {
         pair.peers[A].wait_for_suspended(1).await;
         reset(1_000).await;
@@ -135,4 +130,23 @@ async fn a_reset_by_time_moves_consumers_into_any_item() {
         popped.sort();
         assert_eq!(popped, ["0.2", "2.0"]);
     }
+}
+
+#[tokio::test]
+async fn a_reset_into_an_earlier_item_outlives_further_moves_and_a_restart() {
+    let (mut pair, start_ms) = moved_twice().await;
+    reset_to(&pair, start_ms + 1_000).await;
+    for _ in 0..2 {
+        pair.fill_and_move().await;
+        assert_eq!(committed(&pair).await, 1);
+    }
+    ok(&pair.peers[A], commit(2)).await;
+    assert_eq!(committed(&pair).await, 2);
+    // The former leader does not redirect the consumer when it gets there.
+    assert_eq!(bodies(&pair.at_leader(pull(20_000).request()).await)[0], "2.0");
+
+    reset_to(&pair, start_ms).await;
+    pair.rigs[A].restart().await;
+    pair.peers[A] = pair.rigs[A].peer();
+    assert_eq!(committed(&pair).await, 0);
 }
