@@ -15,17 +15,16 @@ use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::{Client, Request, Response};
 use raptormq_store::Queue;
 
+use super::compacted_ends::{self, QueueKey};
 use super::static_topics::LOGICAL_FIELD;
-use super::{Cluster, ha_tls, membership, slave, timer_sync};
+use super::{Cluster, ha_tls, membership, slave};
 use crate::compaction::Compaction;
 use crate::consume::pull::validation::pull_flag;
 use crate::options::compaction_options;
 use crate::takeover::compaction::append_detached;
 
-/// The fields of GET_COMPACTED_RECORDS, besides those that a pull has too. Whether the responding broker has the
-/// whole queue, and the end of its commit log.
+/// The field of GET_COMPACTED_RECORDS that a pull lacks: whether the responding broker has the whole queue.
 pub(crate) const COMPLETE_FIELD: &str = "complete";
-pub(crate) const LOG_END_FIELD: &str = timer_sync::LOG_END_FIELD;
 
 /// The timeout of a request, which may wait for the other broker's disk.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,20 +33,18 @@ const STEP_MAX: Duration = Duration::from_secs(1);
 /// The pause before a queue is attempted again. It doubles each time.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// A group that every RocketMQ broker has, and the number of messages per pull.
+/// A group that every RocketMQ broker has.
 const PULL_GROUP: &str = "TOOLS_CONSUMER";
-const PULL_COUNT: i32 = 1024;
-
-/// A topic and a queue id.
-type QueueKey = (String, i32);
+/// The maximum number of messages in a page. The first page has one, because the source may turn out to be useless.
+const PAGE_COUNT: i32 = 16_384;
 
 pub(crate) struct Copier {
     cluster: Arc<Cluster>,
     compaction: Arc<Compaction>,
     name_server_client: Client,
     broker_client: Client,
-    /// The start of the commit log and the master, for which `verified` holds.
-    situation: (i64, Option<String>),
+    /// The master, for which `attempts` holds; `None` at a master.
+    master: Option<String>,
     attempts: HashMap<QueueKey, Attempts>,
     /// The queues to attempt next.
     due: VecDeque<QueueKey>,
@@ -58,8 +55,6 @@ pub(crate) struct Copier {
 struct Attempts {
     next: Instant,
     pause: Duration,
-    /// The master has nothing that this broker lacks.
-    is_verified: bool,
     /// An incomplete queue was copied. That is done only once.
     has_partial_copy: bool,
 }
@@ -78,8 +73,6 @@ struct Page {
     min_offset: i64,
     max_offset: i64,
     is_complete: bool,
-    /// `None` from RocketMQ.
-    log_end: Option<i64>,
 }
 
 impl Copier {
@@ -89,7 +82,7 @@ impl Copier {
             name_server_client: client,
             cluster,
             compaction,
-            situation: (0, None),
+            master: None,
             attempts: HashMap::new(),
             due: VecDeque::new(),
             last_logged: String::new(),
@@ -99,7 +92,7 @@ impl Copier {
     /// Copies queues for about a second, or until the current one is done. Blocks its thread while it writes.
     pub(crate) async fn step(&mut self) {
         if self.due.is_empty() {
-            self.plan();
+            self.plan().await;
         }
         if self.due.is_empty() {
             return;
@@ -110,12 +103,8 @@ impl Copier {
             if let Some(attempts) = self.attempts.get_mut(&key) {
                 (attempts.next, attempts.pause) = (Instant::now() + attempts.pause, PAUSE_MAX.min(attempts.pause * 2));
             }
-            match copied {
-                Err(reason) if reason != self.last_logged => {
-                    tracing::warn!(topic = key.0, queue_id = key.1, reason, "cannot copy a compacted queue; retrying");
-                    self.last_logged = reason;
-                }
-                _ => {}
+            if let Err(reason) = copied {
+                self.warn(format!("queue {} of topic {}", key.1, key.0), reason);
             }
             if start.elapsed() >= STEP_MAX {
                 break;
@@ -123,41 +112,45 @@ impl Copier {
         }
     }
 
-    /// Lists the queues that may lack messages.
-    fn plan(&mut self) {
-        let core = &*self.cluster.core;
-        let (log_start, master) =
-            (core.store.log_min_offset(), self.cluster.registrar.master_addr().filter(|_| core.is_slave()));
-        let is_changed = (log_start, &master) != (self.situation.0, &self.situation.1);
-        self.situation = (log_start, master);
-        let mut earlier = std::mem::take(&mut self.attempts);
-        for topic in self.compaction.topics().iter().filter_map(|name| core.topics.get(name)) {
-            let name = &topic.config.topic_name;
-            for queue_id in 0..topic.queue_count() {
-                let queue = core.store.queue(name, queue_id);
-                let is_incomplete =
-                    queue.as_ref().is_some_and(|queue| !core.store.compaction_status(queue).is_complete);
-                // Without a message in its log, a slave cannot tell whether the master has older ones.
-                let is_unknown =
-                    core.is_slave() && log_start > 0 && queue.is_none_or(|queue| !has_local_messages(&queue));
-                if !is_incomplete && !is_unknown {
-                    continue;
-                }
-                let key = (name.clone(), queue_id);
-                let attempts = earlier.remove(&key).filter(|_| !is_changed).unwrap_or_else(Attempts::new);
-                if (is_incomplete || !attempts.is_verified) && attempts.next <= Instant::now() {
-                    self.due.push_back(key.clone());
-                }
-                self.attempts.insert(key, attempts);
+    /// Logs a failure unless the last one had the same reason.
+    fn warn(&mut self, what: String, reason: String) {
+        if reason != self.last_logged {
+            tracing::warn!(reason, "cannot copy {what}; retrying");
+            self.last_logged = reason;
+        }
+    }
+
+    /// Lists the queues that lack messages.
+    async fn plan(&mut self) {
+        let core = Arc::clone(&self.cluster.core);
+        let master = self.cluster.registrar.master_addr().filter(|master| core.is_slave() && !master.is_empty());
+        if let Some(master) = &master {
+            let topics = self.compaction.topics();
+            if let Err(reason) =
+                compacted_ends::follow_master(&self.cluster, &self.broker_client, master, &topics).await
+            {
+                self.warn(format!("the ends of the compacted queues from {master}"), reason);
             }
         }
-        let unverified = self.attempts.iter().filter(|(_, attempts)| !attempts.is_verified).map(|(key, _)| key.clone());
-        *self.compaction.uncopied.lock() = unverified.collect();
+        let mut earlier = std::mem::take(&mut self.attempts);
+        if master != self.master {
+            (self.master, earlier) = (master, HashMap::new());
+        }
+        for queue in
+            core.store.compacted_queues().iter().filter(|queue| !core.store.compaction_status(queue).is_complete)
+        {
+            let key = (queue.topic.to_string(), queue.queue_id);
+            let attempts = earlier.remove(&key).unwrap_or_else(Attempts::new);
+            if attempts.next <= Instant::now() {
+                self.due.push_back(key.clone());
+            }
+            self.attempts.insert(key, attempts);
+        }
     }
 
     /// The master, then the other members.
     async fn sources(&self) -> Vec<Source> {
-        let master = self.situation.1.clone().filter(|master| !master.is_empty());
+        let master = &self.master;
         let members = membership::members_of(&self.cluster, &self.name_server_client).await.unwrap_or_default();
         let own = self.cluster.registrar.broker_addr();
         let others =
@@ -173,34 +166,22 @@ impl Copier {
     /// Copies a queue from the first source that has all of it, or else what the master has.
     async fn complete(&mut self, key: &QueueKey, sources: &mut [Source]) -> Result<(), String> {
         let core = Arc::clone(&self.cluster.core);
-        if !core.store.is_compacted(&key.0) {
-            return Ok(());
-        }
-        let queue = core.store.queue_or_create(&key.0, key.1).map_err(|error| error.to_string())?;
-        let is_complete = || core.store.compaction_status(&queue).is_complete;
+        let queue = core.store.queue(&key.0, key.1).filter(|_| core.store.is_compacted(&key.0));
+        let Some(queue) = queue.filter(|queue| !core.store.compaction_status(queue).is_complete) else { return Ok(()) };
         let (mut outcome, mut partial) = (Ok(()), None);
         for (index, source) in sources.iter_mut().enumerate() {
-            // Another slave may still have the queue of a deleted topic.
-            if !source.is_master && is_complete() && partial.is_none() {
-                break;
-            }
-            let (first, end) = match self.probe(source, &queue).await {
-                Ok(Some(offer)) => offer,
-                Ok(None) => continue,
-                Err(reason) => {
-                    outcome = outcome.and(Err(format!("{}: {reason}", source.address)));
-                    continue;
+            let end = queue.local_min_offset();
+            match self.fetch(source, &queue, 0, 1).await {
+                Ok(Some(first)) if first.max_offset >= end && first.is_complete => {
+                    return self.copy(source, &queue, first, end).await;
                 }
-            };
-            if is_complete() && end <= queue.max_offset() {
-                self.attempts.entry(key.clone()).and_modify(|attempts| attempts.is_verified = true);
-                return Ok(());
-            }
-            if first.is_complete {
-                return self.copy(source, &queue, first, end).await;
-            }
-            if source.is_master && (first.min_offset < queue.min_offset() || end > queue.max_offset()) {
-                partial = Some((index, first, end));
+                Ok(Some(first))
+                    if first.max_offset >= end && source.is_master && first.min_offset < queue.min_offset() =>
+                {
+                    partial = Some((index, first, end));
+                }
+                Ok(_) => {}
+                Err(reason) => outcome = outcome.and(Err(format!("{}: {reason}", source.address))),
             }
         }
         match partial.filter(|_| self.attempts.get(key).is_some_and(|attempts| !attempts.has_partial_copy)) {
@@ -211,30 +192,6 @@ impl Copier {
             }
             None => outcome,
         }
-    }
-
-    /// The source's first page, and the offset up to which the queue must be copied. `None` if the source cannot be
-    /// used yet, because one of the two logs lags.
-    async fn probe(&self, source: &mut Source, queue: &Queue) -> Result<Option<(Page, i64)>, String> {
-        let core = &*self.cluster.core;
-        let Some(first) = self.fetch(source, queue, 0).await? else { return Ok(None) };
-        if source.is_master && !has_local_messages(queue) && first.max_offset > queue.max_offset() {
-            // The missing messages may still arrive with the log.
-            let has_log = match first.log_end {
-                Some(log_end) => {
-                    timer_sync::wait_for_log(core, log_end).await;
-                    core.settled_log_end() >= log_end
-                }
-                None => timer_sync::has_log_of(core, &self.broker_client, &source.address).await,
-            };
-            if !has_log {
-                return Ok(None);
-            }
-            let end = if has_local_messages(queue) { queue.local_min_offset() } else { first.max_offset };
-            return Ok(Some((first, end)));
-        }
-        let end = queue.local_min_offset();
-        Ok((first.max_offset >= end).then_some((first, end)))
     }
 
     /// Replaces the queue's compacted log with the source's messages before `end`.
@@ -251,7 +208,10 @@ impl Copier {
             import.append(&page.records).map_err(failed)?;
             (from, bytes) = (page.next_offset, bytes + page.records.len());
             if from < end {
-                let next = self.fetch(source, queue, from).await.map_err(|reason| format!("{address}: {reason}"))?;
+                let next = self
+                    .fetch(source, queue, from, PAGE_COUNT)
+                    .await
+                    .map_err(|reason| format!("{address}: {reason}"))?;
                 page = next.ok_or_else(|| format!("{address} no longer serves the queue"))?;
             }
         }
@@ -262,13 +222,13 @@ impl Copier {
     }
 
     /// `None` if the source is a RocketMQ slave, which does not tell whether it has the whole queue.
-    async fn fetch(&self, source: &mut Source, queue: &Queue, from: i64) -> Result<Option<Page>, String> {
+    async fn fetch(&self, source: &mut Source, queue: &Queue, from: i64, count: i32) -> Result<Option<Page>, String> {
         let header = PullMessageRequestHeader {
             consumer_group: PULL_GROUP,
             topic: &queue.topic,
             queue_id: queue.queue_id,
             queue_offset: from,
-            max_msg_nums: PULL_COUNT,
+            max_msg_nums: count,
             sys_flag: pull_flag::SUBSCRIPTION,
             subscription: Some("*"),
             ..PullMessageRequestHeader::default()
@@ -283,11 +243,7 @@ impl Copier {
             if response.code != ResponseCode::REQUEST_CODE_NOT_SUPPORTED {
                 slave::check_success(&response)?;
                 let is_complete = response.fields.get(COMPLETE_FIELD) == Some("true");
-                return Ok(Some(Page {
-                    is_complete,
-                    log_end: Some(number(&response, LOG_END_FIELD)?),
-                    ..Page::of(&response)?
-                }));
+                return Ok(Some(Page { is_complete, ..Page::of(&response)? }));
             }
         }
         let response = if source.is_master { Some(call(RequestCode::PULL_MESSAGE).await?) } else { None };
@@ -296,13 +252,9 @@ impl Copier {
     }
 }
 
-fn has_local_messages(queue: &Queue) -> bool {
-    queue.local_min_offset() < queue.max_offset()
-}
-
 impl Attempts {
     fn new() -> Attempts {
-        Attempts { next: Instant::now(), pause: PAUSE_MIN, is_verified: false, has_partial_copy: false }
+        Attempts { next: Instant::now(), pause: PAUSE_MIN, has_partial_copy: false }
     }
 }
 
@@ -314,7 +266,6 @@ impl Page {
             min_offset: number(response, "minOffset")?,
             max_offset: number(response, "maxOffset")?,
             is_complete: true,
-            log_end: None,
         })
     }
 

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::elected::Candidacy;
 use super::elected::journal::handover;
 use super::log_comparison::compare_logs;
-use super::{Cluster, elected, escape, ha_tls, role_change, slave, timer_sync, user_sync};
+use super::{Cluster, compacted_ends, elected, escape, ha_tls, role_change, slave, timer_sync, user_sync};
 use crate::consume::long_polling;
 use crate::core::role;
 use crate::error::StartError;
@@ -193,6 +193,7 @@ async fn follow_configured_role(replica: Arc<Replica>) {
                 if let Err(error) = handover::take(cluster) {
                     tracing::warn!(%error, "cannot read the last master's consumer offsets; messages may be repeated");
                 }
+                compacted_ends::adopt_from_group(cluster, client).await;
                 role_change::promote(cluster);
             }
             _ => {}

@@ -8,6 +8,7 @@
 
 pub(crate) mod address_server;
 pub(crate) mod compacted_copy;
+pub(crate) mod compacted_ends;
 pub(crate) mod copy_status;
 mod dns;
 pub(crate) mod elected;
@@ -32,6 +33,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use raptormq_replication::Following;
 
+use self::compacted_ends::KnownEnds;
 use self::copy_status::TableCopies;
 use self::elected::Elected;
 use self::elected::controlled::Controlled;
@@ -69,6 +71,7 @@ pub(crate) struct Cluster {
     pub(crate) following: Following,
     pub(crate) slave_lag: Mutex<SlaveLag>,
     pub(crate) table_copies: TableCopies,
+    pub(crate) compacted_ends: KnownEnds,
 }
 
 impl Cluster {
@@ -97,6 +100,7 @@ impl Cluster {
             ha_tls,
             slave_lag: Mutex::default(),
             table_copies: TableCopies::default(),
+            compacted_ends: KnownEnds::default(),
         })
     }
 

@@ -8,7 +8,6 @@
 mod marks;
 pub(crate) mod schedule;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -24,8 +23,6 @@ pub(crate) struct Compaction {
     marks: Mutex<Marks>,
     has_topics: watch::Sender<bool>,
     is_stopped: watch::Sender<bool>,
-    /// The queues, by topic and id, for which another broker may have older messages than this one.
-    pub(crate) uncopied: Mutex<BTreeSet<(String, i32)>>,
     /// Failed compactions since the start.
     pub(crate) error_count: AtomicU64,
     /// The last error, while some queue cannot be compacted.
@@ -40,7 +37,6 @@ impl Compaction {
             marks: Mutex::new(marks),
             core,
             is_stopped: watch::Sender::new(false),
-            uncopied: Mutex::default(),
             error_count: AtomicU64::new(0),
             failure: Mutex::default(),
         }
@@ -64,7 +60,7 @@ impl Compaction {
         self.has_topics.send_if_modified(|had| std::mem::replace(had, has_topics) != has_topics);
     }
 
-    /// The names of the compacted topics.
+    /// The names of the compacted topics, sorted.
     pub(crate) fn topics(&self) -> Vec<String> {
         self.marks.lock().topics.iter().cloned().collect()
     }

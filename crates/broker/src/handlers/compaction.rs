@@ -8,7 +8,7 @@ use raptormq_store::{GetLimits, GetResult, GetStatus};
 use super::call::{Call, Reply};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
-use crate::cluster::compacted_copy::{COMPLETE_FIELD, LOG_END_FIELD};
+use crate::cluster::compacted_copy::COMPLETE_FIELD;
 use crate::core::Core;
 
 /// A response is full once it has this many bytes.
@@ -20,7 +20,7 @@ pub(crate) fn records(
     call: &mut Call<'_, '_>,
     header: PullMessageRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
-    let PullMessageRequestHeader { topic, queue_id, queue_offset, .. } = header;
+    let PullMessageRequestHeader { topic, queue_id, queue_offset, max_msg_nums, .. } = header;
     if !broker.core.store.is_compacted(topic) {
         return Err(Failure::new(
             ResponseCode::TOPIC_NOT_EXIST,
@@ -29,12 +29,12 @@ pub(crate) fn records(
     }
     let topic = topic.to_owned();
     Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
-        let response = page(&broker.core, &topic, queue_id, queue_offset)?;
+        let response = page(&broker.core, &topic, queue_id, queue_offset, max_msg_nums.max(1) as usize)?;
         Ok(move |to, out: &mut Output| out.respond_with(to, &response))
     }))
 }
 
-fn page(core: &Core, topic: &str, queue_id: i32, from: i64) -> Result<Response, Failure> {
+fn page(core: &Core, topic: &str, queue_id: i32, from: i64, mut count: usize) -> Result<Response, Failure> {
     let (store, mut body) = (&core.store, Vec::new());
     let (mut last, mut is_complete) = (GetResult::no_queue(), true);
     if let Some(queue) = store.queue(topic, queue_id) {
@@ -42,12 +42,13 @@ fn page(core: &Core, topic: &str, queue_id: i32, from: i64) -> Result<Response, 
         let mut from = from.max(queue.min_offset());
         // One read returns only as much as a consumer may pull.
         loop {
-            last = store.get(&queue, from, &GetLimits { count: usize::MAX >> 1, bytes: PAGE_BYTES }, &mut |_| true);
+            last = store.get(&queue, from, &GetLimits { count, bytes: PAGE_BYTES }, &mut |_| true);
             if last.status == GetStatus::OffsetFoundNull {
                 return Err(Failure::system(format!("cannot read offset {from} of queue {queue_id} of topic {topic}")));
             }
             last.slices.iter().for_each(|slice| body.extend_from_slice(slice));
-            if last.count == 0 || body.len() >= PAGE_BYTES {
+            count = count.saturating_sub(last.count);
+            if last.count == 0 || count == 0 || body.len() >= PAGE_BYTES {
                 break;
             }
             from = last.next_offset;
@@ -58,6 +59,5 @@ fn page(core: &Core, topic: &str, queue_id: i32, from: i64) -> Result<Response, 
         .field("minOffset", &last.min_offset.to_string())
         .field("maxOffset", &last.max_offset.to_string())
         .field(COMPLETE_FIELD, &is_complete.to_string())
-        .field(LOG_END_FIELD, &core.settled_log_end().to_string())
         .body(body))
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use raptormq_metrics::{Metric, Snapshot};
 
 use crate::broker::Broker;
+use crate::cluster::compacted_ends::unknown_queues;
 
 const SIZE: Metric = Metric::gauge("raptormq_compaction_size", "Size of a topic's compacted logs.").unit("bytes");
 const DIRTY: Metric =
@@ -41,9 +42,8 @@ impl Totals {
     fn of(broker: &Broker, topics: &[String]) -> Totals {
         let (store, mut totals) = (&broker.core.store, Totals::default());
         for topic in topics {
-            let keys = (topic.clone(), 0)..=(topic.clone(), i32::MAX);
-            let uncopied: Vec<i32> = broker.compaction.uncopied.lock().range(keys).map(|key| key.1).collect();
-            totals.incomplete_queues += uncopied.len() as u64;
+            let unknown = if broker.core.is_slave() { unknown_queues(&broker.cluster, topic) } else { Vec::new() };
+            totals.incomplete_queues += unknown.len() as u64;
             for queue in store.queues_of(topic) {
                 let status = store.compaction_status(&queue);
                 totals.queues += 1;
@@ -52,7 +52,7 @@ impl Totals {
                 totals.records += status.records;
                 totals.tombstones += status.tombstones;
                 totals.incomplete_queues +=
-                    u64::from(!status.is_complete && uncopied.binary_search(&queue.queue_id).is_err());
+                    u64::from(!status.is_complete && unknown.binary_search(&queue.queue_id).is_err());
                 totals.removed_records += status.removed_records;
                 totals.written_bytes += status.written_bytes;
                 totals.last_cleaned_ms = totals.last_cleaned_ms.max(status.last_cleaned_ms);

@@ -10,7 +10,7 @@ use raptormq_store::{Store, Term};
 use tokio::time::sleep;
 
 use super::{Context, metadata_writer, rocketmq_master};
-use crate::cluster::role_change;
+use crate::cluster::{compacted_ends, role_change};
 use crate::core::quorum::{Destination, Quorum};
 use crate::metadata::names;
 
@@ -33,7 +33,7 @@ pub(super) async fn run(context: &Context, client: &Client) {
         };
         let acting = async {
             match &role {
-                Role::Master { epoch, .. } => lead(context, *epoch).await,
+                Role::Master { epoch, .. } => lead(context, client, *epoch).await,
                 Role::Slave { epoch, master_address, .. } => follow(context, client, *epoch, master_address).await,
                 Role::None => {}
             }
@@ -76,9 +76,9 @@ impl Context {
     }
 }
 
-async fn lead(context: &Context, epoch: Epoch) {
+async fn lead(context: &Context, client: &Client, epoch: Epoch) {
     let term = begun(&context.cluster.core.store, epoch).await;
-    if let Err(error) = serve(context, &term).await
+    if let Err(error) = serve(context, client, &term).await
         && !term.is_over()
     {
         tracing::warn!(target: raptormq_config::TERMINAL, "this broker cannot be the master: cannot read its metadata: {error}");
@@ -98,7 +98,7 @@ async fn begun(store: &Store, epoch: Epoch) -> Arc<Term> {
 }
 
 /// Loads the metadata, and serves clients once a quorum has everything from earlier terms.
-async fn serve(context: &Context, term: &Arc<Term>) -> io::Result<()> {
+async fn serve(context: &Context, client: &Client, term: &Arc<Term>) -> io::Result<()> {
     let Context { cluster, elected } = context;
     let (epoch, own_term) = (term.epoch, Arc::clone(term));
     let quorum = Arc::new(Quorum::new(Arc::clone(term), elected.forwarder.destination.clone()));
@@ -117,6 +117,7 @@ async fn serve(context: &Context, term: &Arc<Term>) -> io::Result<()> {
     let _ = metadata_writer::write_changes(&quorum, context).await;
     term.confirmed().reached(term.start).await.map_err(io::Error::other)?;
     elected.deletions.repeat(&cluster.core)?;
+    compacted_ends::adopt_from_group(cluster, client).await;
     cluster.core.quorum.store(Some(Arc::clone(&quorum)));
     // No name server may see the id 0 with an earlier epoch.
     cluster.core.topics.set_state_version(epoch.into());

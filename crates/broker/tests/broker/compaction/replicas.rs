@@ -51,6 +51,38 @@ async fn a_new_slave_continues_a_queue_that_has_no_message_in_the_log() {
 }
 
 #[tokio::test]
+async fn a_slave_that_is_promoted_before_its_copy_continues_the_queue_of_its_group() {
+    let names = name_server().await;
+    let mut master = Compacted::with_history(|settings| in_cluster(settings, &names)).await;
+    let mut slave = new_slave(&master, names.namesrv_addr());
+    wait_until_complete(&slave.peer()).await;
+    slave.stop().await;
+    master.rig.stop().await;
+    let store = slave.directory.path().join("store");
+    for directory in ["compacted", "consumequeue/T"] {
+        std::fs::remove_dir_all(store.join(directory)).unwrap();
+    }
+    std::fs::remove_file(store.join("raptormq.queues")).unwrap();
+    // The slave finds no master, only another slave.
+    (master.rig.settings.store.broker_role, master.rig.settings.broker.broker_id) = (BrokerRole::Slave, 2);
+    master.rig.settings.broker.slave_read_enable = true;
+    master.start();
+    let (name_server, old) =
+        (raptormq_testkit::peer::Peer::new(names.namesrv_addr()), master.rig.broker().broker_addr());
+    until("the old master is registered", async || {
+        let brokers = name_server.call(Request::new(RequestCode::GET_BROKER_CLUSTER_INFO)).await.body;
+        String::from_utf8_lossy(&brokers).contains(old)
+    })
+    .await;
+    slave.start();
+    let peer = promote(&slave).await;
+    assert_eq!(ok(&peer, put("a=3")).await.fields.get("queueOffset"), Some("8"));
+    for peer in [&peer, &master.peer] {
+        wait_for(peer, "3:c=1 6:d=1 7:b=4 8:a=3").await;
+    }
+}
+
+#[tokio::test]
 async fn a_new_slave_joins_the_copy_with_its_log() {
     let names = name_server().await;
     let master = Compacted::with_history(|settings| in_cluster(settings, &names)).await;
@@ -71,10 +103,11 @@ async fn values(peer: &Peer) -> String {
 }
 
 /// A group whose members have deleted the log with [`HISTORY`].
-async fn group_with_history(mode: Mode, names: &Cluster) -> Group {
+async fn group_with_history(mode: Mode, names: &Cluster, preferred_leader: &str) -> Group {
     let group = Group::in_mode(mode, 3, |settings| {
         configure(settings);
         in_cluster(settings, names);
+        settings.store.preferred_leader_id = preferred_leader.to_owned();
         settings.broker.slave_read_enable = true;
     });
     group.clock.advance(HOUR_MS);
@@ -100,7 +133,7 @@ async fn group_with_history(mode: Mode, names: &Cluster) -> Group {
 /// Each member in turn loses its store, so that in the end all have only copies.
 async fn wiped_members_recover(mode: Mode) {
     let names = name_server().await;
-    let mut group = group_with_history(mode, &names).await;
+    let mut group = group_with_history(mode, &names, "").await;
     for member in 0..3 {
         group.rigs[member].stop().await;
         group.settled().await;
@@ -116,6 +149,21 @@ async fn wiped_members_recover(mode: Mode) {
 #[tokio::test]
 async fn wiped_dledger_members_recover() {
     wiped_members_recover(Mode::Dledger).await;
+}
+
+#[tokio::test]
+async fn a_wiped_member_that_is_elected_at_once_loses_no_key() {
+    let names = name_server().await;
+    let mut group = group_with_history(Mode::Dledger, &names, "n0").await;
+    group.rigs[0].stop().await;
+    group.settled().await;
+    std::fs::remove_dir_all(group.rigs[0].directory.path().join("store")).unwrap();
+    group.rigs[0].start();
+    until("the preferred member is the master", async || group.settled().await == 0).await;
+    group.ok(put("a=3")).await;
+    for (_, rig) in group.running() {
+        until("the member has every key", async || values(&rig.peer()).await == "c=1 d=1 b=4 a=3").await;
+    }
 }
 
 #[tokio::test]
