@@ -32,6 +32,8 @@ pub const TOMBSTONE_PROPERTY: &str = "TOMBSTONE";
 
 /// The directory of the compacted logs in the store's root. RocketMQ's is `compaction`.
 pub(crate) const DIRECTORY: &str = "compacted";
+/// The directories in which RocketMQ has one for each compacted topic.
+const ROCKETMQ_DIRECTORIES: [&str; 2] = ["compaction/compactionLog", "compaction/compactionCq"];
 
 /// Upper limit of [`CompactionOptions::segment_bytes`].
 const SEGMENT_BYTES_MAX: usize = 64 << 20;
@@ -107,6 +109,17 @@ impl Preflight<'_> {
     /// Marks a topic as compacted before retention first runs. A topic that has a compacted log is marked already.
     pub fn set_compacted(&self, topic: &str) {
         self.shared.compaction.mark(topic, true);
+    }
+
+    /// Deletes the compacted logs of the topics that were deleted by a broker which does not know those files.
+    pub fn delete_compacted_if(&self, is_deleted: impl Fn(&str) -> bool) -> io::Result<()> {
+        for topic in self.shared.compaction.marked_topics().iter().filter(|topic| is_deleted(topic)) {
+            tracing::warn!(%topic, "deleting the compacted logs of a topic that no longer exists");
+            self.shared.delete_compacted(topic, None)?;
+            self.shared.compaction.mark(topic, false);
+            self.shared.remove_compacted_directory(topic)?;
+        }
+        Ok(())
     }
 }
 

@@ -6,27 +6,30 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use smol_str::SmolStr;
 
-use super::DIRECTORY;
 use super::log::CompactedLog;
 use super::manifest::{self, End, Manifest};
 use super::reader::SegmentCache;
 use super::segment::number_of;
+use super::{DIRECTORY, ROCKETMQ_DIRECTORIES};
 use crate::consume_queue::entry::QueueEntry;
 use crate::consume_queue::policy::is_internal;
+use crate::consume_queue::table::is_directory_name;
 use crate::consume_queue::{Queue, QueueType};
 use crate::disk::Disk;
 use crate::startup::layout::LayoutError;
 use crate::store::{Shared, Store};
 
-/// The state of compaction. Its locks are never held during disk I/O.
+/// The state of compaction. The locks that readers take are never held during disk I/O.
 #[derive(Default)]
 pub(crate) struct Compaction {
     directory: PathBuf,
     topics: RwLock<BTreeSet<SmolStr>>,
     logs: RwLock<BTreeMap<(SmolStr, i32), Arc<CompactedLog>>>,
+    /// Keeps a log from being created while the directory of its topic is removed.
+    creating: Mutex<()>,
     last_number: AtomicU64,
     pub(super) segments: SegmentCache,
     /// The files that no manifest listed when the store was opened.
@@ -108,6 +111,7 @@ impl Compaction {
             let directory = self.directory.join(&*queue.topic).join(queue.queue_id.to_string());
             Arc::new(CompactedLog::new(directory, Manifest::default()))
         };
+        let _creating = self.creating.lock();
         self.logs.write().entry((queue.topic.clone(), queue.queue_id)).or_insert_with(create).clone()
     }
 
@@ -133,7 +137,13 @@ impl Store {
         for (_, _, directory) in log_directories(&*shared.disk, &shared.options.root)? {
             shared.disk.sync_folder(&directory)?;
         }
-        shared.compaction.unlisted.iter().try_for_each(|path| shared.disk.remove(path))?;
+        for path in &shared.compaction.unlisted {
+            match shared.disk.remove(path) {
+                // Its whole log may have been deleted since it was loaded.
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
         for ((topic, queue_id), log) in shared.compaction.logs() {
             // Queues that were rebuilt from the commit log lack those that have no message there.
             let queue_type = self.queues_of(&topic).first().map_or(QueueType::Simple, |queue| queue.queue_type);
@@ -196,6 +206,28 @@ impl Shared {
             }
         }
         Ok(false)
+    }
+
+    /// Removes what remains of a deleted topic. That includes RocketMQ's files, which could otherwise be imported into a
+    /// new topic with the same name.
+    pub(crate) fn remove_compacted_topic(&self, topic: &str) -> io::Result<()> {
+        if !is_directory_name(topic) {
+            return Ok(());
+        }
+        for directory in ROCKETMQ_DIRECTORIES {
+            self.disk.remove_folder(&self.options.root.join(directory).join(topic))?;
+        }
+        self.remove_compacted_directory(topic)
+    }
+
+    /// Removes the directory of a topic, unless that has a compacted log.
+    pub(crate) fn remove_compacted_directory(&self, topic: &str) -> io::Result<()> {
+        if !is_directory_name(topic) {
+            return Ok(());
+        }
+        let _creating = self.compaction.creating.lock();
+        let has_log = self.compaction.logs.read().range((topic.into(), 0)..=(topic.into(), i32::MAX)).next().is_some();
+        if has_log { Ok(()) } else { self.disk.remove_folder(&self.compaction.directory.join(topic)) }
     }
 
     /// Durably deletes the compacted logs of one or all queues of a topic.

@@ -1,10 +1,12 @@
 //! Imports RocketMQ's compaction logs at the first start, and writes them again before a store goes back to RocketMQ.
 //!
 //! Only the messages that have left the commit log are imported, and RocketMQ's [`files`] are not changed. A marker file
-//! says that the import is done. It is removed once RocketMQ has run on the store again.
+//! says that the import is done. It is removed once RocketMQ has run on the store again. RocketMQ keeps the files of a
+//! topic that it deletes, so those get a marker of their own.
 
 mod files;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -21,6 +23,10 @@ use crate::metadata::topics::is_compacted;
 use crate::options;
 
 const MARKER: &str = "compaction/raptormq.imported";
+/// In the log directory of a topic that RocketMQ has deleted.
+const DELETED_MARKER: &str = "raptormq.deleted";
+/// The last offset of each queue that RocketMQ need not compact again.
+const CHECKPOINT: &str = "compaction/position-checkpoint";
 /// The limits of one read from the store.
 const READ_LIMITS: GetLimits = GetLimits { count: 1024, bytes: 1 << 20 };
 
@@ -37,10 +43,28 @@ pub(crate) fn append_detached(view: &RecordView<'_>, bytes: &[u8], out: &mut Vec
     record::patch(&mut out[start..], &Placement { queue_offset, log_offset: -1, store_timestamp_ms });
 }
 
-/// Marks the compacted topics before the store can delete anything, and notes whether RocketMQ has run last.
+/// Marks the compacted topics before the store can delete anything, and notes what RocketMQ has done if it has run last.
 pub(super) fn prepare(store: &Preflight<'_>, disk: &dyn Disk, root: &Path, topics: &[String]) -> io::Result<()> {
     topics.iter().for_each(|topic| store.set_compacted(topic));
-    if store.served_until() != Some(i64::MAX) && disk.modified_ms(&root.join(MARKER)).is_ok() {
+    if store.served_until() == Some(i64::MAX) {
+        return Ok(());
+    }
+    // The queues are tested too, so that nothing is discarded if only the topic table is missing.
+    let is_deleted = |topic: &str| !topics.iter().any(|name| name == topic) && store.queues_of(topic).is_empty();
+    store.delete_compacted_if(is_deleted)?;
+    for topic in disk.list(&root.join(LOG_DIRECTORY))?.iter().filter(|entry| entry.is_folder && is_deleted(&entry.name))
+    {
+        let marker = root.join(LOG_DIRECTORY).join(&topic.name).join(DELETED_MARKER);
+        if disk.modified_ms(&marker).is_err() {
+            tracing::warn!(
+                "RocketMQ's compaction log of {} is not imported, because the topic was deleted; see {}",
+                topic.name,
+                marker.display()
+            );
+            disk.replace(&marker, &[])?;
+        }
+    }
+    if disk.modified_ms(&root.join(MARKER)).is_ok() {
         disk.remove(&root.join(MARKER))?;
         disk.sync_folder(&root.join("compaction"))?;
     }
@@ -85,8 +109,9 @@ fn import_queue(
     directory: &Path,
 ) -> io::Result<()> {
     let (status, max_offset) = (store.compaction_status(queue), queue.max_offset());
-    // If no commit log file has expired, the files of an empty queue belong to a deleted topic.
-    if status.is_complete && (max_offset > 0 || store.log_min_offset() == 0) {
+    // If no commit log file has expired, the files of an empty queue belong to a deleted topic too.
+    let is_deleted = store.log_min_offset() == 0 || disk.modified_ms(&directory.with_file_name(DELETED_MARKER)).is_ok();
+    if status.is_complete && (max_offset > 0 || is_deleted) {
         return Ok(());
     }
     let paths = files::log_files(disk, directory)?;
@@ -201,5 +226,11 @@ fn export(store: &Store, disk: &dyn Disk, root: &Path, sizes: FileSizes) -> io::
             ))
         })?;
     }
+    // RocketMQ's compaction fails if the keys after this position do not fit into its map.
+    let position = |queue: &Arc<Queue>| {
+        (format!("{}_{}", queue.topic, queue.queue_id), store.compaction_status(queue).clean_offset - 1)
+    };
+    let positions: BTreeMap<_, _> = queues.iter().map(position).collect();
+    disk.replace(&root.join(CHECKPOINT), serde_json::json!({ "queueOffsetMap": positions }).to_string().as_bytes())?;
     Ok((queues.len(), count))
 }

@@ -1,10 +1,12 @@
 //! Compacted topics, as clients see them.
 
 mod consuming;
+mod operating;
 mod replicas;
 mod rocketmq_files;
 mod sending;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use raptormq_config::BrokerSettings;
@@ -83,6 +85,10 @@ impl Compacted {
             log_start(&self.peer).await >= end
         })
         .await;
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.rig.directory.path().join("store").join(name)
     }
 
     fn start(&mut self) {
@@ -207,6 +213,7 @@ async fn a_recreated_topic_starts_empty_and_has_its_new_policy() {
     }
     broker.restart().await;
     assert_eq!(content(&broker.peer).await, "0:y=1 1:y=2");
+    assert!(!broker.path("compacted/T").exists());
     assert!(!broker.peer.runtime().await.contains_key("compactionQueues"));
     broker.expire().await;
     assert_eq!(content(&broker.peer).await, "");

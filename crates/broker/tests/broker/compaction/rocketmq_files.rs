@@ -12,10 +12,6 @@ use crate::group::send_back;
 const LOG: &str = "compaction/compactionLog/T/0";
 
 impl Compacted {
-    fn path(&self, name: &str) -> PathBuf {
-        self.rig.directory.path().join("store").join(name)
-    }
-
     /// A stopped store that has [`LATEST`] only in RocketMQ's files, two messages in each.
     async fn of_rocketmq() -> Compacted {
         let mut broker = Compacted::with_history(|settings| {
@@ -29,6 +25,13 @@ impl Compacted {
         fs::remove_dir_all(broker.path("compacted")).unwrap();
         fs::remove_file(broker.path("compaction/raptormq.imported")).unwrap();
         broker
+    }
+
+    /// Restarts without the proof that RaptorMQ has run last.
+    async fn restart_as_copy(&mut self) {
+        self.rig.stop().await;
+        fs::remove_file(self.path("raptormq.queues")).unwrap();
+        self.start();
     }
 
     fn log_files(&self) -> [PathBuf; 2] {
@@ -50,8 +53,32 @@ async fn the_files_are_imported_once() {
 
     ok(&broker.peer, Request::new(RequestCode::DELETE_TOPIC_IN_BROKER).field("topic", "T")).await;
     ok(&broker.peer, create(COMPACTION)).await;
-    broker.restart().await;
+    broker.restart_as_copy().await;
     assert_eq!(content(&broker.peer).await, "");
+}
+
+#[tokio::test]
+async fn a_topic_that_rocketmq_has_deleted_does_not_come_back() {
+    let mut broker = Compacted::of_rocketmq().await;
+    broker.start();
+    broker.rig.stop().await;
+    // RocketMQ leaves both its own compaction logs and ours.
+    fs::remove_dir_all(broker.path("consumequeue/T")).unwrap();
+    fs::remove_dir_all(broker.path("config")).unwrap();
+    fs::remove_file(broker.path("raptormq.queues")).unwrap();
+    broker.start();
+    ok(&broker.peer, create(COMPACTION)).await;
+    assert_eq!(content(&broker.peer).await, "");
+    broker.restart_as_copy().await;
+    broker.send(&["e=1"]).await;
+    assert_eq!(content(&broker.peer).await, "0:e=1");
+}
+
+#[tokio::test]
+async fn the_export_tells_rocketmq_what_is_compacted_already() {
+    let broker = Compacted::of_rocketmq().await;
+    let checkpoint = fs::read_to_string(broker.path("compaction/position-checkpoint")).unwrap();
+    assert!(checkpoint.starts_with(r#"{"queueOffsetMap":{"T_0":7"#), "{checkpoint}");
 }
 
 #[tokio::test]

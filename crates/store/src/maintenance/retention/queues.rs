@@ -33,6 +33,7 @@ impl Store {
             self.shared.files.remove(&queue)?;
         }
         self.shared.files.remove_topic(topic)?;
+        self.shared.remove_compacted_topic(topic)?;
         self.shared.delete_lite_topics_of(topic)
     }
 }
@@ -62,6 +63,7 @@ impl DoomedQueues {
             let topic = &of_topic[0].topic;
             if queues.of_topic(topic).is_empty() {
                 files.remove_topic(topic)?;
+                self.shared.remove_compacted_directory(topic)?;
                 self.shared.delete_lite_topics_of(topic)?;
             }
         }
