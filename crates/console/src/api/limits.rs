@@ -158,10 +158,11 @@ pub(super) async fn save_cold_reads(call: &Call, request: ColdReadsRequest) -> R
     let servers = cluster.members(&super::targets(request.clusters, request.brokers)?).await?;
     let results = concurrently(&servers, |server| async move {
         cluster.check_responsive(server)?;
-        Ok(match bytes {
+        match bytes {
             Some(bytes) => cluster.slow_admin.set_cold_read_threshold(&server.address, group, bytes).await?,
             None => cluster.slow_admin.remove_cold_read_threshold(&server.address, group).await?,
-        })
+        }
+        Ok(())
     });
     Ok(outcomes(&servers, results.await))
 }

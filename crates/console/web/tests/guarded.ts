@@ -96,6 +96,10 @@ export const guarded: Cases = {
     await press("user.create");
     await fill({ user: "alice", password: "12345678" });
     await confirm("save");
+    await press("limits", rows("users", "alice"));
+    await rows("limits.rates", "broker-users").waitFor();
+    await looksRight("user-limits");
+    await confirm("close");
     await tab("Policies");
     await press("policy.create");
     await fill({ subject: "User:alice", resource: "Topic:orders*", sourceIps: "192.0.2.0/24" });

@@ -52,12 +52,20 @@ export const topicTypes: Cases = {
     await prints("queryMsgByOffset -t prices -b broker-a -i 0 -o 1", /TOMBSTONE=true/);
     await visit(`cluster/${BROKER}`);
     await sees(en["dedup.duplicates"]);
+    await sees(en["appends.p99"]);
     await looksRight("deduplication");
+
+    await visit("topic/prices");
+    await press("edit");
+    await fill({ "dedup.window": 0 });
+    await confirm("save");
+    await front().getByText("repeated within").waitFor({ state: "detached" });
   },
 
   async "static-topic"() {
     await prints("updateStaticTopic -t ledger -qn 2 -b broker-a", /ledger/);
     await apiReturns("topic?topic=ledger", "logicalQueues");
+    await send("ledger", {});
     await visit("topic/ledger");
     await rows("static.queues", "broker-a / 1").waitFor();
     await looksRight("static-topic");
@@ -82,6 +90,17 @@ export const topicTypes: Cases = {
     await rows("limits.cold", "4 KiB").waitFor();
     await prints(`getBrokerConfig -b ${BROKER}`, /reports:consumeBytes=2097152/);
     await looksRight("limits");
+
+    await createTopic("exports", "NORMAL");
+    await visit("topic/exports?tab=limits");
+    await press("limits.set");
+    await fill({ "limits.sendMessages": 750 });
+    await confirm("save");
+    await rows("limits.rates", "750").waitFor();
+    await press("limits.set");
+    await fill({ "limits.sendMessages": "" });
+    await confirm("save");
+    await rows("limits.rates", "750").waitFor({ state: "detached" });
   },
 
   async "lite-topics"() {

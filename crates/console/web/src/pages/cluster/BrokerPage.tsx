@@ -69,7 +69,12 @@ function Summary({ of: { broker, ha, disk, tier, pools, runtime } }: { of: Broke
         </Card>
       </div>
       {tier && <Tier of={tier} />}
-      {runtime?.dedupEntries && <Deduplication status={runtime} />}
+      {runtime && (
+        <div class="columns">
+          <Appends status={runtime} />
+          {runtime.dedupEntries && <Deduplication status={runtime} />}
+        </div>
+      )}
       <ReplicaTable groups={groups} />
       <RangePicker />
       <div class="columns">
@@ -114,7 +119,28 @@ function Summary({ of: { broker, ha, disk, tier, pools, runtime } }: { of: Broke
   );
 }
 
-function Deduplication({ status }: { status: NonNullable<BrokerDetail["runtime"]> }) {
+type Status = NonNullable<BrokerDetail["runtime"]>;
+
+function Appends({ status }: { status: Status }) {
+  const number = (key: string, format: (value: number) => string) => {
+    const value = Number(status[key]);
+    return <NumberValue value={Number.isNaN(value) ? null : value} format={format} />;
+  };
+  const milliseconds = (value: number) => t("unit.ms", { n: count(value) });
+  return (
+    <Card title="appends">
+      <Facts
+        of={{
+          "appends.p99": number("putLatency99", milliseconds),
+          "appends.p999": number("putLatency999", milliseconds),
+          "appends.size": number("putMessageAverageSize", bytes),
+        }}
+      />
+    </Card>
+  );
+}
+
+function Deduplication({ status }: { status: Status }) {
   const number = (key: string) => count(Number(status[key] ?? 0));
   return (
     <Card title="dedup">
