@@ -43,6 +43,7 @@ SKIPPED = [
 ]
 
 
+# Jobs start in descending order of `minutes`, and this one must start before those that need it.
 @pytest.mark.job(cores=0.5, minutes=41, needs=[])
 def test_platforms_kit(job: Job) -> None:
     kits.install(job.directory, kits.CROSS_RECIPES)
