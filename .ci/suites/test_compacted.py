@@ -1,5 +1,6 @@
 """Compacted topics with RocketMQ's client, its store files, and its broker as master and as slave."""
 
+import json
 import re
 
 import pytest
@@ -27,7 +28,7 @@ EXPIRY = {"fileReservedTime": 0, "deleteWhen": ";".join(f"{hour:02}" for hour in
 SLAVE = {"brokerRole": "SLAVE", "brokerId": 1, "listenPort": PORT_SLAVE, "haListenPort": PORT_SLAVE + 1}
 
 
-@pytest.mark.job(cores=0.3, minutes=0.4, on_request=True)
+@pytest.mark.job(cores=0.3, minutes=0.3)
 def test_compacted_clients(job):
     def client(step):
         job.count(job.start(f"client-{step}", *java(job.directory / "client", "java-5.3.3"), "Compacted", NAMESRV, step))
@@ -46,7 +47,7 @@ def test_compacted_clients(job):
         job.check(len(keys) == len(set(keys)) == 20, Failure(f"dumpCompactionLog shows the keys {keys}"))
 
 
-@pytest.mark.job(cores=0.5, minutes=1, on_request=True)
+@pytest.mark.job(cores=0.5, minutes=0.8)
 def test_compacted_takeover(job):
     """Our broker imports what RocketMQ has compacted, and RocketMQ serves and compacts what ours exports."""
     store, table = job.directory / "store", Table(job)
@@ -97,16 +98,22 @@ def test_compacted_java_master(job):
         table.wait_for(PORT_SLAVE, "at our slave, after more sends", is_compacted=True)
 
 
-@pytest.mark.job(cores=0.5, minutes=1.5, on_request=True)
+@pytest.mark.job(cores=0.5, minutes=1, on_request=True)
 def test_compacted_java_slave(job):
-    table = Table(job)
+    """RocketMQ 5.3.3 cannot copy a topic with attributes from any master, so the slave starts with the topic."""
+    store, table = job.directory / "store", Table(job)
+    for directory in "config", f"compaction/compactionLog/{TOPIC}/0", f"compaction/compactionCq/{TOPIC}/0":
+        (store / directory).mkdir(parents=True)
+    topic = {"topicName": TOPIC, "readQueueNums": 1, "writeQueueNums": 1, "perm": 6}
+    topic["attributes"] = {"cleanup.policy": "COMPACTION"}
+    (store / "config/topics.json").write_text(json.dumps({"topicConfigTable": {TOPIC: topic}, "dataVersion": {}}))
     with Cluster(job) as cluster:
         cluster.namesrv()
         cluster.broker("a", **SETTINGS | EXPIRY)
         create_topic(cluster, 1)
         table.put([*range(20), *range(10)])
         expire(job, cluster.home("a") / "store")
-        start_java(job, "java", job.directory / "store", **SLAVE)
+        start_java(job, "java", store, **SLAVE)
         table.wait_for(PORT_SLAVE, "at RocketMQ's slave")
 
 
