@@ -22,7 +22,7 @@ const RESERVED_MAX: Duration = Duration::from_hours(1);
 pub(crate) struct Route {
     /// The name server's data, but with the last master of a broker that has only just lost it.
     pub(crate) data: TopicRouteData,
-    /// The writable queues on masters, sorted by broker name and id.
+    /// The writable queues on masters, sorted by broker name and id. For a static topic: all its logical queues, by id.
     pub(crate) writable: Vec<Queue>,
     /// The slots that message groups are hashed to: an index into `writable`, or `None` for each queue of a broker that
     /// temporarily accepts no messages. This keeps the message groups of other brokers on their queues.
@@ -88,12 +88,15 @@ impl Route {
                 writable.extend(share.reserved_since.is_none().then(|| Queue { broker: name.clone(), id }));
             }
         }
+        if let Some(logical) = writable.first().and_then(|any| logical_queues(&data, old, any)) {
+            slots = (0..logical.len() as u32).map(Some).collect();
+            writable = logical;
+        }
         let sends = AtomicUsize::new(RandomState::new().hash_one(()) as usize);
         Route { data, writable, slots, readable, sends, shares, has_retained_master }
     }
 
-    /// Whether the topic is static. Its brokers expect logical queue ids in sends, but these queues are physical.
-    pub(crate) fn is_static(&self) -> bool {
+    fn is_static(&self) -> bool {
         self.data.topic_queue_mapping_by_broker.as_ref().is_some_and(|mappings| !mappings.is_empty())
     }
 
@@ -116,6 +119,17 @@ impl Route {
             || self.writable.len() < self.slots.len()
             || self.data.broker_datas.iter().any(is_doubtful)
     }
+}
+
+/// The logical queues of a static topic. One without a leader stays in the list, so that no message group changes its
+/// queue. It has its last leader, or else the broker of `any`, which rejects its messages.
+fn logical_queues(data: &TopicRouteData, old: Option<&Route>, any: &Queue) -> Option<Vec<Queue>> {
+    let total = data.topic_queue_mapping_by_broker.as_ref()?.values().map(|mapping| mapping.total_queues).max()?;
+    let queue = |id: i32| {
+        let last = || old.and_then(|old| old.writable.get(id as usize)).filter(|last| has_broker(data, &last.broker));
+        Queue { broker: data.leader_of(id).map_or_else(|| last().unwrap_or(any).broker.clone(), Arc::from), id }
+    };
+    Some((0..total.min(QUEUES_MAX)).map(queue).collect())
 }
 
 /// Restores the masters that have been absent for less time than an election or a restart may take. Returns whether

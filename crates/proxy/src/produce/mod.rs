@@ -3,6 +3,7 @@
 mod queue;
 mod recall;
 mod send;
+mod static_topic;
 mod transaction;
 
 use std::time::Duration;
@@ -12,6 +13,7 @@ use raptormq_protocol::names;
 
 pub(crate) use self::recall::recall;
 pub(crate) use self::send::send;
+pub(crate) use self::static_topic::no_leader;
 pub(crate) use self::transaction::{TransactionId, end_transaction};
 use crate::brokers::{TopicTraits, TopicType};
 use crate::status::{RpcError, require};

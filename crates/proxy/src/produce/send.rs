@@ -11,7 +11,7 @@ use raptormq_protocol::message::id::OffsetMessageId;
 use raptormq_protocol::names;
 use raptormq_remoting::{Request, Response};
 
-use super::{TIMEOUT, TransactionId, check_lite_parent, check_type, queue};
+use super::{TIMEOUT, TransactionId, check_lite_parent, check_type, queue, static_topic};
 use crate::access::Want;
 use crate::brokers::{BrokerError, Queue, Route, TopicType, is_master_failure, success};
 use crate::call::Call;
@@ -85,11 +85,6 @@ async fn store(
     if messages.iter().any(|message| message.has_lite_topic) {
         check_lite_parent(proxy, topic).await?;
     }
-    require!(
-        !route.is_static(),
-        Code::Unsupported,
-        "gRPC clients cannot send to a static topic; use a remoting client"
-    );
     require!(!route.writable.is_empty(), Code::Forbidden, "no writable queue");
     if messages.iter().any(|message| message.kind == TopicType::Transaction) {
         // Transaction checks must find this producer, even if its settings do not list the topic.
@@ -99,11 +94,16 @@ async fn store(
     let (mut entries, mut advice) = (Vec::with_capacity(messages.len()), None);
     while entries.len() < messages.len() {
         let batch = next_batch(topic, &messages[entries.len()..]);
-        let (queue, response) = match places_by_id && batch[0].group_hash.is_none() {
+        let (queue, mut response) = match places_by_id && batch[0].group_hash.is_none() {
             // Boxed, so that the future of an ordinary send stays small.
             true => Box::pin(send_by_id(proxy, call, topic, &route, batch)).await,
             false => send_batch(proxy, call, topic, &route, batch).await,
         };
+        if static_topic::has_moved(&response) {
+            let (place, request) =
+                ((queue.id, batch[0].group_hash.is_some()), |to: &Queue| send_request(topic, to, batch));
+            response = Box::pin(static_topic::resend(proxy, call, topic, place, request)).await;
+        }
         match response.and_then(|response| add_entries(response, queue, batch, &mut entries)).map_err(RpcError::from) {
             Ok(remark) => advice = advice.or(remark),
             Err(error) if entries.is_empty() => return Err(error),

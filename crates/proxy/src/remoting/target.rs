@@ -12,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use raptormq_protocol::body::{ConsumerConnection, LockBatchRequestBody};
 use raptormq_protocol::code::{RequestCode as Code, ResponseCode};
 use raptormq_protocol::json;
-use raptormq_protocol::names::{RETRY_PREFIX, group_of_retry_topic, retry_topic};
+use raptormq_protocol::names::{RETRY_PREFIX, group_of_retry_topic, is_logical_broker, retry_topic};
 use raptormq_remoting::Request;
 use tokio::time::timeout;
 
@@ -30,11 +30,21 @@ pub(super) async fn broker_of(client: &Client, request: &mut Request) -> Result<
     if matches!(request.code, Code::LOCK_BATCH_MQ | Code::UNLOCK_BATCH_MQ) {
         let mut body: LockBatchRequestBody = json::from_slice(&request.body).map_err(Failure::system)?;
         let first = body.mq_set.pop_first().ok_or_else(|| Failure::system("the request names no queue"))?;
-        return Ok(first.broker_name);
+        return match is_logical_broker(&first.broker_name) {
+            true => leader_of(client, &first.topic, first.queue_id).await,
+            false => Ok(first.broker_name),
+        };
     }
     let tag = if request.code == Code::END_TRANSACTION { transaction::take_tag(request) } else { None };
     if let Some(broker) = named_broker(request) {
-        return Ok(broker.to_owned());
+        if !is_logical_broker(broker) {
+            return Ok(broker.to_owned());
+        }
+        let queue_id = field(request, &["e", "queueId"]).and_then(|id| id.parse().ok());
+        let (topic, queue_id) = field(request, &["b", "topic"])
+            .zip(queue_id)
+            .ok_or_else(|| Failure::system("the request names no queue"))?;
+        return leader_of(client, topic, queue_id).await;
     }
     let topic = field(request, &["b", "topic"]);
     let mut possible = match (tag, topic) {
@@ -60,6 +70,12 @@ pub(super) async fn broker_of(client: &Client, request: &mut Request) -> Result<
         );
         Failure::new(ResponseCode::VERSION_NOT_SUPPORTED, remark)
     })
+}
+
+/// The broker that leads a logical queue of a static topic.
+async fn leader_of(client: &Client, topic: &str, queue_id: i32) -> Result<String, Failure> {
+    let route = client.proxy.brokers.route(topic).await?;
+    Ok(route.data.leader_of(queue_id).ok_or_else(|| crate::produce::no_leader(topic, queue_id))?.to_owned())
 }
 
 pub(super) fn named_broker(request: &Request) -> Option<&str> {
