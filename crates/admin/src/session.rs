@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::io::Write;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -54,6 +55,8 @@ impl Streams<'_> {
 pub(crate) struct Session<'o> {
     /// The client for the cluster.
     pub(crate) admin: Admin,
+    /// Where files go whose place the operator does not choose.
+    pub(crate) temporary_directory: PathBuf,
     /// The output mode.
     output: Output,
     /// The prefix of error messages: the command's name.
@@ -76,7 +79,13 @@ impl Serialize for Record<'_> {
 }
 
 impl<'o> Session<'o> {
-    pub(crate) fn new(admin: Admin, program: &str, output: Output, streams: Streams<'o>) -> Session<'o> {
+    pub(crate) fn new(
+        admin: Admin,
+        temporary_directory: PathBuf,
+        program: &str,
+        output: Output,
+        streams: Streams<'o>,
+    ) -> Session<'o> {
         let progress = match streams.shows_progress {
             // The default style would draw a bar without the message.
             true => ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr())
@@ -86,6 +95,7 @@ impl<'o> Session<'o> {
         let program = program.to_owned();
         Session {
             admin,
+            temporary_directory,
             output,
             program,
             streams: RefCell::new(streams),

@@ -296,7 +296,9 @@ impl Call<'_> {
             let builder = connect::secure(builder, properties).map_err(Failure::Message)?;
             let builder = credentials::signing(builder, properties).map_err(Failure::Message)?;
             let client = builder.connect().await?;
-            let session = Session::new(client.admin().giving_up(), &self.program(), output, streams.reborrow());
+            let directory = properties.get("java.io.tmpdir").map_or_else(std::env::temp_dir, Into::into);
+            let session =
+                Session::new(client.admin().giving_up(), directory, &self.program(), output, streams.reborrow());
             let ending = tokio::select! {
                 // Polled first, so that the signal handlers are installed before anything is printed.
                 biased;

@@ -260,7 +260,8 @@ impl<'a, 'o> Topic<'a, 'o> {
 
     /// Writes a mapping file to the temporary directory, and returns its path.
     fn save(&self, epoch: i64, suffix: &str, text: &[u8]) -> Result<String> {
-        let path = std::env::temp_dir().join(format!("{}-{epoch}.{suffix}", self.name)).display().to_string();
+        let path =
+            self.session.temporary_directory.join(format!("{}-{epoch}.{suffix}", self.name)).display().to_string();
         if !self.session.is_dry_run() {
             output::file::write(&path, text)?;
         }
@@ -286,7 +287,12 @@ impl Brokers for Topic<'_, '_> {
         let hosted = copy.mapping_detail.iter().flat_map(|mapping| &mapping.hosted_queues);
         let led = hosted.filter(|(_, chain)| chain.last().is_some_and(|last| last.bname.as_deref() == Some(broker)));
         let led: Vec<i32> = led.map(|(id, _)| *id).collect();
-        let work = self.session.admin.put_static_topic(self.master(broker)?, copy, self.is_forced);
+        let mut copy = copy.clone();
+        // A broker that joins the topic takes the attributes of the others.
+        if self.copies.contains_key(broker) {
+            copy.topic.attributes.clear();
+        }
+        let work = self.session.admin.put_static_topic(self.master(broker)?, &copy, self.is_forced);
         self.session.change(format_args!("let broker {broker} lead queues {led:?} of topic {}", self.name), work).await
     }
 

@@ -39,7 +39,10 @@ pub(crate) async fn apply(
             brokers.put(broker, &unchanged_copy(&layout, broker, copies)).await?;
         }
     }
-    for broker in resigning {
+    // Only a successful response says that a queue's end is final. A broker that resigned in an interrupted run may still
+    // have sends in flight, or a slave without the mapping.
+    let resigned = sealed.keys().map(String::as_str).filter(|broker| !resigning.contains(broker));
+    for broker in resigning.iter().copied().chain(resigned) {
         brokers.put(broker, &layout.copy_for(broker, copies)).await?;
     }
     let mut ends = BTreeMap::new();

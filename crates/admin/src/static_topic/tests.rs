@@ -21,6 +21,8 @@ const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 struct Model {
     copies: RefCell<Copies>,
     ends: RefCell<BTreeMap<(String, i32), i64>>,
+    /// Physical queues that were handed over by a request that failed. Sends that are in flight still reach them.
+    unsettled: RefCell<BTreeSet<(String, i32)>>,
     /// The number of requests until one fails.
     budget: Cell<Option<usize>>,
     /// Whether RocketMQ's tool has started a successor before stopping the old leader.
@@ -36,6 +38,9 @@ impl Model {
             for segment in writers {
                 *self.ends.borrow_mut().entry((broker_of(segment).to_owned(), segment.queue_id)).or_default() += 7001;
             }
+        }
+        for queue in self.unsettled.borrow().iter() {
+            *self.ends.borrow_mut().entry(queue.clone()).or_default() += 7001;
         }
         let budget = self.budget.get();
         self.budget.set(budget.and_then(|left| left.checked_sub(1)));
@@ -95,11 +100,16 @@ impl Brokers for Model {
             for (id, segments) in &old.hosted_queues {
                 let (was, is) = (segments.last().unwrap(), new.hosted_queues[id].last().unwrap());
                 assert!(is_same(was, is) || (new.epoch > old.epoch && is.generation > was.generation));
+                if broker_of(was) == broker && !is_same(was, is) {
+                    self.unsettled.borrow_mut().insert((broker.to_owned(), was.queue_id));
+                }
                 assert!(!is_same(was, is) || [-1, is.logic_offset].contains(&was.logic_offset));
             }
         }
-        // The response may be lost too.
-        self.request()
+        // The broker may also fail while it waits for earlier sends.
+        self.request()?;
+        self.unsettled.borrow_mut().retain(|(other, _)| other != broker);
+        Ok(())
     }
 
     async fn ends(&self, broker: &str, queue_ids: &BTreeSet<i32>) -> Result<BTreeMap<i32, i64>> {

@@ -21,7 +21,7 @@ pub(crate) async fn call(cluster: &Cluster, line: &str) -> Outcome {
 }
 
 /// As [`call`], with system properties.
-async fn call_with(cluster: &Cluster, line: &str, system_properties: BTreeMap<String, String>) -> Outcome {
+pub(crate) async fn call_with(cluster: &Cluster, line: &str, system_properties: BTreeMap<String, String>) -> Outcome {
     let mut words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
     words.extend(["-n".to_owned(), cluster.namesrv_addr().to_owned()]);
     let (done, outcome) = tokio::sync::oneshot::channel();

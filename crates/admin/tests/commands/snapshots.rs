@@ -208,10 +208,11 @@ impl Scenario<'_> {
         words.extend(["-n".to_owned(), self.cluster.namesrv_addr().to_owned()]);
         let endless = ENDLESS.iter().find(|(name, _)| *name == words[0]);
         let lines_max = endless.map_or(LINES_MAX, |(_, lines)| *lines);
+        let system_properties = BTreeMap::from([("java.io.tmpdir".to_owned(), self.directory.clone())]);
         let (done, outcome) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || {
             let (mut out, mut errors) = (LimitedOutput { text: Vec::new(), lines_max }, Vec::new());
-            let invocation = Invocation { style: Style::Raptormq, words, system_properties: BTreeMap::new() };
+            let invocation = Invocation { style: Style::Raptormq, words, system_properties };
             let status = run_on(invocation, &mut out, &mut errors);
             // The receiver is dropped if the test has already ended.
             drop(done.send((status, out.text, errors)));

@@ -1,11 +1,13 @@
 //! Static topics on two brokers, with the commands and the Rust client.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use raptormq_client::{Client, ConsumeFrom, Message, MessageView, Producer};
-use raptormq_testkit::{Cluster, TIMEOUT, until};
+use raptormq_client::{Client, ConsumeFrom, Message, MessageView, Producer, Retry};
+use raptormq_testkit::{Cluster, Peer, TIMEOUT, until};
+use tempfile::TempDir;
 
-use crate::cluster::{ok, rejected};
+use crate::cluster::{call_with, ok, rejected};
 
 async fn two_brokers() -> (Cluster, Cluster) {
     let first = Cluster::start().await.unwrap();
@@ -16,9 +18,11 @@ async fn two_brokers() -> (Cluster, Cluster) {
 }
 
 /// Runs a command and waits until the route shows its result. Returns the path of its `.after` file.
-async fn change(cluster: &Cluster, topic: &str, line: &str) -> String {
-    let output = ok(cluster, &format!("{line} -t {topic}")).await;
-    let after = output.split_whitespace().last().unwrap().to_owned();
+async fn change(cluster: &Cluster, files: &TempDir, topic: &str, line: &str) -> String {
+    let properties = BTreeMap::from([("java.io.tmpdir".to_owned(), files.path().display().to_string())]);
+    let outcome = call_with(cluster, &format!("{line} -t {topic}"), properties).await;
+    assert_eq!(outcome.status, 0, "{line}: {outcome:?}");
+    let after = outcome.out.split_whitespace().last().unwrap().to_owned();
     let epoch = after.rsplit(['-', '.']).nth(1).unwrap();
     let route = format!("topicRoute -t {topic}");
     until("the route is current", async || crate::cluster::call(cluster, &route).await.out.matches(epoch).count() == 2)
@@ -41,13 +45,14 @@ async fn send_round(producer: &Producer, topic: &str, round: u8) {
 #[tokio::test]
 async fn the_rust_client_follows_moving_queues() {
     let (cluster, _second) = two_brokers().await;
-    change(&cluster, "Moving", "updateStaticTopic -c DefaultCluster -qn 2").await;
+    let files = TempDir::new().unwrap();
+    change(&cluster, &files, "Moving", "updateStaticTopic -c DefaultCluster -qn 2").await;
     let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
     let producer = client.producer("writers").start().await.unwrap();
     let (sender, mut received) = tokio::sync::mpsc::unbounded_channel();
     let handler = move |message: MessageView| {
         sender.send((message.queue_id(), message.body().to_vec(), message.queue_offset())).unwrap();
-        std::future::ready(Ok::<(), raptormq_client::Retry>(()))
+        std::future::ready(Ok::<(), Retry>(()))
     };
     let consumer = client.consumer("readers").subscribe("Moving", "*").from(ConsumeFrom::First).orderly();
     let consumer = consumer.start(handler).await.unwrap();
@@ -64,13 +69,13 @@ async fn the_rust_client_follows_moving_queues() {
         }
         assert_eq!(seen.into_values().collect::<Vec<_>>(), offsets);
         if !broker.is_empty() {
-            change(&cluster, "Moving", &format!("remappingStaticTopic -b {broker}")).await;
+            change(&cluster, &files, "Moving", &format!("remappingStaticTopic -b {broker}")).await;
         }
     }
     consumer.shutdown().await;
 
     send_round(&producer, "Moving", 3).await;
-    change(&cluster, "Moving", "remappingStaticTopic -b broker-b").await;
+    change(&cluster, &files, "Moving", "remappingStaticTopic -b broker-b").await;
     send_round(&producer, "Moving", 4).await;
     ok(&cluster, "updateSubGroup -c DefaultCluster -g heirs").await;
     ok(&cluster, "cloneGroupOffset -s readers -d heirs -t Moving").await;
@@ -93,9 +98,10 @@ async fn the_rust_client_follows_moving_queues() {
 #[tokio::test]
 async fn a_static_topic_grows_follows_files_and_is_deleted() {
     let (cluster, mut second) = two_brokers().await;
-    let created = change(&cluster, "Growing", "updateStaticTopic -b broker-a -qn 2").await;
-    let moved = change(&cluster, "Growing", "remappingStaticTopic -b broker-b").await;
-    change(&cluster, "Growing", &format!("remappingStaticTopic -b broker-b -mf {moved}")).await;
+    let files = TempDir::new().unwrap();
+    let created = change(&cluster, &files, "Growing", "updateStaticTopic -b broker-a -qn 2").await;
+    let moved = change(&cluster, &files, "Growing", "remappingStaticTopic -b broker-b").await;
+    change(&cluster, &files, "Growing", &format!("remappingStaticTopic -b broker-b -mf {moved}")).await;
     ok(&cluster, "updateTopic -c DefaultCluster -t Plain").await;
     let before = ok(&cluster, "topicRoute -t Growing").await;
     for (line, hint) in [
@@ -114,8 +120,8 @@ async fn a_static_topic_grows_follows_files_and_is_deleted() {
     ok(&cluster, "updateTopic -t Growing -c DefaultCluster -a +message.type=FIFO").await;
     assert_eq!(ok(&cluster, "topicRoute -t Growing").await, before);
 
-    change(&cluster, "Growing", &format!("remappingStaticTopic -b broker-a -mf {created} -fr true")).await;
-    change(&cluster, "Growing", "updateStaticTopic -c DefaultCluster -qn 5").await;
+    change(&cluster, &files, "Growing", &format!("remappingStaticTopic -b broker-a -mf {created} -fr true")).await;
+    change(&cluster, &files, "Growing", "updateStaticTopic -c DefaultCluster -qn 5").await;
     assert_eq!(ok(&cluster, "topicStatus -t Growing").await.matches("__syslo__global__").count(), 5);
 
     second.stop_broker().await;
@@ -124,4 +130,80 @@ async fn a_static_topic_grows_follows_files_and_is_deleted() {
     assert!(rejected(&cluster, "remappingStaticTopic -t Growing -b broker-a").await.contains("start its broker"));
     ok(&cluster, "deleteTopic -t Growing -c DefaultCluster").await;
     assert!(rejected(&cluster, "remappingStaticTopic -t Growing -b broker-a").await.contains("does not exist"));
+}
+
+#[tokio::test]
+async fn a_broker_that_joins_gets_the_attributes() {
+    let (cluster, files) = (Cluster::start().await.unwrap(), TempDir::new().unwrap());
+    let properties = BTreeMap::from([("java.io.tmpdir".to_owned(), files.path().display().to_string())]);
+    assert_eq!(call_with(&cluster, "updateStaticTopic -t Joined -b broker-a -qn 1", properties).await.status, 0);
+    until("the topic has a route", async || ok(&cluster, "topicList").await.contains("Joined")).await;
+    ok(&cluster, "updateTopic -t Joined -c DefaultCluster -a +dedup.window.seconds=60").await;
+    let second = Cluster::builder().set("namesrvAddr", cluster.namesrv_addr()).set("brokerName", "broker-b");
+    let second = second.start().await.unwrap();
+    until("both brokers are registered", async || ok(&cluster, "clusterList").await.contains("broker-b")).await;
+    change(&cluster, &files, "Joined", "remappingStaticTopic -b broker-b").await;
+    let admin = Client::connect(cluster.namesrv_addr()).await.unwrap().admin();
+    for address in [cluster.broker_addr(), second.broker_addr()] {
+        assert_eq!(
+            admin.topic_mapping(address, "Joined").await.unwrap().topic.attributes["dedup.window.seconds"],
+            "60"
+        );
+    }
+}
+
+/// The steps are those of RocketMQ's tool, and of ours: the new leader first, or the old one.
+#[tokio::test]
+async fn a_move_that_was_interrupted_after_any_request_is_completed() {
+    let (cluster, second) = two_brokers().await;
+    let files = TempDir::new().unwrap();
+    let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
+    let (admin, producer) = (client.admin(), client.producer("writers").start().await.unwrap());
+    let (old, new) = (cluster.broker_addr(), second.broker_addr());
+    let cases: [&[(&str, i64)]; 5] =
+        [&[(old, -1)], &[(old, -1), (new, 10_000)], &[(new, -1)], &[(new, -1), (old, -1)], &[(new, 10_000)]];
+    for (number, steps) in cases.into_iter().enumerate() {
+        let topic = &format!("Interrupted{number}");
+        change(&cluster, &files, topic, "updateStaticTopic -b broker-a -qn 1").await;
+        send_round(&producer, topic, 0).await;
+        let mut moving = admin.topic_mapping(old, topic).await.unwrap();
+        for &(address, logic_offset) in steps {
+            let mapping = moving.mapping_detail.as_mut().unwrap();
+            let chain = mapping.hosted_queues.get_mut(&0).unwrap();
+            chain.resize(2, chain[0].clone());
+            (chain[1].generation, chain[1].bname, chain[1].logic_offset) = (1, Some("broker-b".into()), logic_offset);
+            mapping.bname = Some(if address == old { "broker-a" } else { "broker-b" }.into());
+            mapping.epoch += 1;
+            admin.put_static_topic(address, &moving, false).await.unwrap();
+        }
+        let target = ["broker-b", "broker-a"][number % 2];
+        change(&cluster, &files, topic, &format!("remappingStaticTopic -b {target}")).await;
+        send_round(&producer, topic, 1).await;
+        assert_eq!(ok(&cluster, &format!("printMsg -t {topic}")).await.matches("MSGID: ").count(), 2, "{topic}");
+    }
+}
+
+#[tokio::test]
+async fn a_consumer_of_a_moved_queue_chooses_its_retries_and_dead_letters() {
+    let (cluster, second) = two_brokers().await;
+    let files = TempDir::new().unwrap();
+    change(&cluster, &files, "Failing", "updateStaticTopic -b broker-a -qn 1").await;
+    let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
+    send_round(&client.producer("writers").start().await.unwrap(), "Failing", 0).await;
+    change(&cluster, &files, "Failing", "remappingStaticTopic -b broker-b").await;
+    let handler = |message: MessageView| {
+        let is_first = message.ext().reconsume_times == 0;
+        std::future::ready(Err::<(), _>(if is_first {
+            Retry::After(Duration::from_secs(1))
+        } else {
+            Retry::DeadLetter
+        }))
+    };
+    let consumer = client.consumer("readers").subscribe("Failing", "*").from(ConsumeFrom::First);
+    let consumer = consumer.start(handler).await.unwrap();
+    let peers = [cluster.broker_addr(), second.broker_addr()].map(Peer::new);
+    let count = async |topic: &str| peers[0].max_offset(topic, 0).await + peers[1].max_offset(topic, 0).await;
+    until("the message is a dead letter", async || count("%DLQ%readers").await > 0).await;
+    assert!(count("SCHEDULE_TOPIC_XXXX").await > 0, "the retry has the first delay level");
+    consumer.shutdown().await;
 }

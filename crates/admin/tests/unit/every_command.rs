@@ -58,6 +58,8 @@ const MAY_BE_NEW: &[(&str, &str)] = &[
     // The setting may precede the topic or group that it applies to.
     ("setConsumeMode", "t"),
     ("setConsumeMode", "g"),
+    ("updateColdDataFlowCtrGroupConfig", "g"),
+    ("removeColdDataFlowCtrGroupConfig", "g"),
     ("grantRole", "g"),
     ("grantRole", "traceTopic"),
     ("revokeRole", "g"),
@@ -108,7 +110,9 @@ fn call(words: Vec<String>) -> CallResult {
 /// Like [`call`], with RaptorMQ-specific options.
 fn call_with(words: Vec<String>, ours: &[Extra]) -> CallResult {
     let (line, begin) = (words.join(" "), Instant::now());
-    let invocation = Invocation { style: Style::Mqadmin, words, system_properties: BTreeMap::new() };
+    let directory = tempfile::tempdir().unwrap();
+    let system_properties = BTreeMap::from([("java.io.tmpdir".to_owned(), directory.path().display().to_string())]);
+    let invocation = Invocation { style: Style::Mqadmin, words, system_properties };
     let (mut out, mut errors) = (LimitedOutput(Vec::new()), Vec::new());
     let mut streams =
         Streams { out: &mut out, errors: &mut errors, is_terminal: false, has_colors: false, shows_progress: false };

@@ -19,12 +19,16 @@ impl Admin {
 
     /// Stores a static topic and its mapping on one broker. With `force`, the broker does not compare it with the old
     /// mapping. Use `mqadmin remappingStaticTopic` to move queues: it updates the brokers in a safe order.
+    ///
+    /// The topic's attributes, named without `+`, are added to those that the broker has. RocketMQ ignores them.
     #[doc(alias = "createStaticTopic")]
     pub async fn put_static_topic(&self, address: &str, topic: &TopicConfigAndQueueMapping, force: bool) -> Result<()> {
         let TopicConfigAndQueueMapping { mapping_detail, topic } = topic;
         let mapping = mapping_detail.as_ref().ok_or_else(|| Error::invalid("a static topic needs a mapping"))?;
         let body =
             json::to_vec(mapping).map_err(|error| Error::invalid("cannot encode the mapping").with_source(error))?;
+        let attributes: Vec<String> = topic.attributes.iter().map(|(name, value)| format!("+{name}={value}")).collect();
+        let attributes = attributes.join(",");
         let header = CreateTopicRequestHeader {
             topic: &topic.topic_name,
             default_topic: AUTO_CREATE_TOPIC,
@@ -34,7 +38,7 @@ impl Admin {
             topic_filter_type: topic.topic_filter_type.name(),
             topic_sys_flag: Some(topic.topic_sys_flag),
             order: topic.order,
-            attributes: None,
+            attributes: Some(&attributes),
             force: Some(force),
         };
         let request = Request::new(RequestCode::UPDATE_AND_CREATE_STATIC_TOPIC).header(&header).body(body);
