@@ -30,12 +30,15 @@ impl Shared {
         self.settings.deliveries_max.map_or(16, i32::from)
     }
 
-    /// Sends a message back for redelivery after a delay level. If that fails, resends it as a new message.
+    /// Sends a message back for redelivery after a delay level. If that fails, resends it as a new message, as is
+    /// always the case for a static topic: a logical queue does not tell which broker has the message.
     pub(super) async fn send_back(&self, queue: &ProcessQueue, message: &MessageExt, delay_level: i32) -> Result<()> {
         let Err(error) = self.call_send_back(queue, message, delay_level).await else { return Ok(()) };
         tracing::debug!(id = message.msg_id, %error, "cannot send the message back; resending it as a new message");
-        let redelivery =
-            Redelivery { reconsume_times: message.reconsume_times + 1, reconsume_times_max: self.deliveries_max() };
+        let times = message.reconsume_times;
+        // A broker dead-letters a message whose count exceeds its limit.
+        let reconsume_times_max = if delay_level < 0 { times } else { self.deliveries_max() };
+        let redelivery = Redelivery { reconsume_times: times + 1, reconsume_times_max, delay_level };
         self.send_again(message, redelivery).await.map_err(|second| second.during(error))
     }
 
@@ -57,7 +60,8 @@ impl Shared {
     pub(super) async fn send_to_dead_letters(&self, message: &MessageExt) -> Result<()> {
         // For a group that locks queues, the broker dead-letters a message whose count has reached its limit.
         let times = message.reconsume_times;
-        self.send_again(message, Redelivery { reconsume_times: times, reconsume_times_max: times }).await
+        self.send_again(message, Redelivery { reconsume_times: times, reconsume_times_max: times, delay_level: 0 })
+            .await
     }
 
     /// Sends a message to the group's retry topic.
@@ -65,7 +69,7 @@ impl Shared {
         let topic = names::retry_topic(&self.settings.group);
         let route = self.client.publish_route(&topic, QUEUES_OF_NEW_TOPIC).await?;
         let to = &route.publish[clock::now_ms() as usize % route.publish.len()];
-        let text = properties_of(message, &self.client.with_namespace(&message.topic));
+        let text = properties_of(message, &self.client.with_namespace(&message.topic), redelivery.delay_level);
         let header = SendMessageRequestHeaderV2 {
             producer_group: INNER_PRODUCER_GROUP,
             topic: &topic,
@@ -92,11 +96,13 @@ impl Shared {
 struct Redelivery {
     reconsume_times: i32,
     reconsume_times_max: i32,
+    /// Unless it is positive, the delay grows with the count.
+    delay_level: i32,
 }
 
 /// The properties of a resent message.
-fn properties_of(message: &MessageExt, origin_topic: &str) -> String {
-    let level = (FIRST_DELAY_LEVEL + message.reconsume_times).to_string();
+fn properties_of(message: &MessageExt, origin_topic: &str, delay_level: i32) -> String {
+    let level = if delay_level > 0 { delay_level } else { FIRST_DELAY_LEVEL + message.reconsume_times }.to_string();
     let origin = message.property(name::ORIGIN_MESSAGE_ID).unwrap_or(&message.msg_id);
     let changed = [(name::RETRY_TOPIC, origin_topic), (name::ORIGIN_MESSAGE_ID, origin), (name::DELAY, &level)];
     let is_kept = |name: &str| !LEFT_OUT.contains(&name) && !changed.iter().any(|(changed, _)| *changed == name);
