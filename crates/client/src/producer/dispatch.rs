@@ -607,10 +607,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_java_retry_codes_and_moved_queues_are_retried() {
+    fn only_the_java_retry_codes_flow_control_and_moved_queues_are_retried() {
         for code in 0..3000 {
             let error = Error::from_response(code, None, "b:1");
-            assert_eq!(may_retry(&error), [17, 14, 1, 2, 16, 204, 205, 501, 1500].contains(&code), "{code}");
+            assert_eq!(may_retry(&error), [17, 14, 1, 2, 16, 204, 205, 215, 501, 1500].contains(&code), "{code}");
         }
         assert!(may_retry(&Error::new(ErrorKind::Unreachable, "")));
         assert!(!may_retry(&Error::new(ErrorKind::TooLarge, "")));
