@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use raptormq_config::{BrokerRole, FlushDiskType};
+use raptormq_config::{BrokerRole, FlushDiskType, RateLimits, Value as _};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{CreateTopicRequestHeader, EndTransactionRequestHeader};
 use raptormq_protocol::json;
@@ -136,15 +136,13 @@ async fn a_reused_message_may_return_to_an_earlier_value() {
     let peer = rig.peer();
     ok(&peer, create("T").field("attributes", "+cleanup.policy=COMPACTION,+dedup.window.seconds=3600")).await;
     let switch = |state| message("T", "a").property("KEYS", "lamp").request(state);
-    for state in ["on", "off", "on", "on"] {
-        ok(&peer, switch(state)).await;
+    for (state, offset) in [("on", "0"), ("off", "1"), ("on", "2"), ("on", "2")] {
+        assert_eq!(sent(&peer, &switch(state)).await[1], offset);
     }
     rig.restart().await;
-    let peer = rig.peer();
-    for state in ["on", "off"] {
-        ok(&peer, switch(state)).await;
+    for (state, offset) in [("on", "2"), ("off", "3")] {
+        assert_eq!(sent(&rig.peer(), &switch(state)).await[1], offset);
     }
-    assert_eq!(bodies(&peer.pull(Pull::new("T", 0)).await), ["on", "off", "on", "off"]);
 }
 
 #[tokio::test]
@@ -377,7 +375,7 @@ async fn at_the_limit_the_busiest_topic_loses_its_oldest_ids() {
     rig.restart().await;
     let peer = rig.peer();
     assert_eq!(sent(&peer, &request(99)).await[1], "99");
-    assert_eq!(status(&peer, "dedupEntries").await, 64);
+    until("the loaded ids are reported", async || status(&peer, "dedupEntries").await == 64).await;
     assert_eq!(sent(&peer, &request(0)).await[1], "100");
 }
 
@@ -496,7 +494,8 @@ async fn sends_wait_in_their_order_while_the_ids_are_loaded() {
     for ids in ids.chunks(1000) {
         ok(&peer, batch_of("T", 0, &Vec::from_iter(ids.iter().map(String::as_str)))).await;
     }
-    // The waiting sends fill this limit, which must not reject them when they are released.
+    // The waiting sends fill these limits, which must not count them again when they are released.
+    rig.settings.broker.topic_rate_limits = RateLimits::read("T:sendMessages=20").unwrap();
     rig.settings.broker.send_thread_pool_queue_capacity = 20;
     rig.restart().await;
     let peer = rig.peer();
