@@ -12,6 +12,7 @@ from runner.result import Failure
 
 GET_TOPIC, PUT_STATIC_TOPIC = 351, 513
 TOPIC, GROUP, QUEUES = "Ledger", "Accountants", 4
+PROXY_PORT = 28080
 PORTS = {"broker-a": PORT_A, "broker-b": PORT_B, "broker-java": PORT_SLAVE}
 
 
@@ -30,16 +31,10 @@ def test_static_topics(job):
         assert process.status == 0 and "Exception" not in process.output, process.ending()
         return process.output
 
-    def advance():
-        """Waits until every queue has delivered a message that was sent after this call."""
-        goal = client.output.count("ROUND") + 2
-        until_delivered("all queues advance", lambda: client.status is not None or client.output.count("ROUND") >= goal)
-        assert client.status is None, client.ending()
-
     def remap(tool, brokers, *words):
         output = tool("remappingStaticTopic", "-b", brokers, *words)
         until(f"the route shows {brokers}", lambda: leaders(job) == set(brokers.split(",")))
-        advance()
+        advance(client)
         job.result.passed += 1
         return output
 
@@ -56,7 +51,7 @@ def test_static_topics(job):
         stop = job.directory / "stop"
         program = [*java(job.directory / "client", "java-5.3.3"), "StaticTopic", TOPIC, GROUP, stop]
         client = job.start("client-static", *program, NAMESRV_ADDR=NAMESRV)
-        advance()
+        advance(client)
 
         for brokers in ["broker-b", "broker-java", "broker-a,broker-b", "broker-a"]:
             remap(ours, brokers)
@@ -73,6 +68,38 @@ def test_static_topics(job):
         job.count(client)
         progress = ours("consumerProgress", "-g", GROUP)
         job.check(progress.count("__syslo__global__") == QUEUES and "Diff Total: 0\n" in progress, Failure(progress))
+
+
+@pytest.mark.interop
+@pytest.mark.job(cores=0.5, minutes=0.4, needs=["release", "kits"], on_request=True)
+def test_static_topics_proxy(job):
+    with Cluster(job) as cluster:
+        cluster.namesrv()
+        cluster.broker("a")
+        cluster.broker("b", brokerName="broker-b", listenPort=PORT_B)
+        for address in [BROKER_A, BROKER_B]:
+            cluster.registered(address)
+        cluster.proxy("proxy", grpcServerPort=PROXY_PORT + 1, remotingListenPort=PROXY_PORT)
+        cluster.change("updateSubGroup", "-g", GROUP)
+        cluster.mqadmin("updateStaticTopic", "-t", TOPIC, "-b", "broker-a", "-qn", QUEUES)
+        until("both brokers are in the route", lambda: len(mappings(job)) == 2)
+        stop = job.directory / "stop"
+        program = [*java(job.directory / "client", "java-5.3.3"), "StaticTopic", TOPIC, GROUP, stop]
+        client = job.start("client-static", *program, NAMESRV_ADDR=f"127.0.0.1:{PROXY_PORT}")
+        advance(client)
+        for brokers in ["broker-b", "broker-a,broker-b"]:
+            cluster.mqadmin("remappingStaticTopic", "-t", TOPIC, "-b", brokers)
+            advance(client)
+        stop.touch()
+        until_delivered("the client has checked all queues", lambda: client.status is not None)
+        job.count(client)
+
+
+def advance(client):
+    """Waits until every queue has delivered a message that was sent after this call."""
+    goal = client.output.count("ROUND") + 2
+    until_delivered("all queues advance", lambda: client.status is not None or client.output.count("ROUND") >= goal)
+    assert client.status is None, client.ending()
 
 
 def mappings(job):

@@ -48,7 +48,7 @@ async fn the_rust_client_follows_moving_queues() {
     let files = TempDir::new().unwrap();
     change(&cluster, &files, "Moving", "updateStaticTopic -c DefaultCluster -qn 2").await;
     let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
-    let producer = client.producer("writers").start().await.unwrap();
+    let producer = client.producer("writers").timeout(TIMEOUT).start().await.unwrap();
     let (sender, mut received) = tokio::sync::mpsc::unbounded_channel();
     let handler = move |message: MessageView| {
         sender.send((message.queue_id(), message.body().to_vec(), message.queue_offset())).unwrap();
@@ -158,7 +158,7 @@ async fn a_move_that_was_interrupted_after_any_request_is_completed() {
     let (cluster, second) = two_brokers().await;
     let files = TempDir::new().unwrap();
     let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
-    let (admin, producer) = (client.admin(), client.producer("writers").start().await.unwrap());
+    let (admin, producer) = (client.admin(), client.producer("writers").timeout(TIMEOUT).start().await.unwrap());
     let (old, new) = (cluster.broker_addr(), second.broker_addr());
     let cases: [&[(&str, i64)]; 5] =
         [&[(old, -1)], &[(old, -1), (new, 10_000)], &[(new, -1)], &[(new, -1), (old, -1)], &[(new, 10_000)]];
@@ -189,7 +189,7 @@ async fn a_consumer_of_a_moved_queue_chooses_its_retries_and_dead_letters() {
     let files = TempDir::new().unwrap();
     change(&cluster, &files, "Failing", "updateStaticTopic -b broker-a -qn 1").await;
     let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
-    send_round(&client.producer("writers").start().await.unwrap(), "Failing", 0).await;
+    send_round(&client.producer("writers").timeout(TIMEOUT).start().await.unwrap(), "Failing", 0).await;
     change(&cluster, &files, "Failing", "remappingStaticTopic -b broker-b").await;
     let handler = |message: MessageView| {
         let is_first = message.ext().reconsume_times == 0;
@@ -199,6 +199,8 @@ async fn a_consumer_of_a_moved_queue_chooses_its_retries_and_dead_letters() {
             Retry::DeadLetter
         }))
     };
+    // The producer's client has the route from before the move.
+    let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
     let consumer = client.consumer("readers").subscribe("Failing", "*").from(ConsumeFrom::First);
     let consumer = consumer.start(handler).await.unwrap();
     let peers = [cluster.broker_addr(), second.broker_addr()].map(Peer::new);
