@@ -15,14 +15,17 @@ use raptormq_protocol::header::{GetMaxOffsetRequestHeader, OffsetResponseHeader}
 use raptormq_remoting::{Client, Request};
 use raptormq_store::{Queue, QueueType};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::static_topics::LOGICAL_FIELD;
 use super::{Cluster, ha_tls, membership, slave, timer_sync};
 use crate::core::Core;
 use crate::metadata::topics::is_compacted;
 
-/// The timeout of a request. A silent broker delays a promotion by this much.
-const TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout of a request. A promotion is delayed by this much if the whole group is silent.
+const TIMEOUT: Duration = Duration::from_secs(8);
+/// How long a promotion waits for each further broker once one has responded.
+const FURTHER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A topic and a queue id.
 pub(super) type QueueKey = (String, i32);
@@ -104,7 +107,7 @@ pub(super) async fn adopt_from_group(cluster: &Arc<Cluster>, client: &Client) {
     if keys.is_empty() {
         return;
     }
-    let members = tokio::time::timeout(TIMEOUT, membership::members_of(cluster, client)).await;
+    let members = timeout(TIMEOUT, membership::members_of(cluster, client)).await;
     let members = members.ok().and_then(Result::ok).unwrap_or_default();
     let mut others: BTreeSet<_> = members.broker_addrs.into_values().chain(cluster.registrar.master_addr()).collect();
     others.remove(&cluster.registrar.broker_addr());
@@ -113,15 +116,23 @@ pub(super) async fn adopt_from_group(cluster: &Arc<Cluster>, client: &Client) {
         let (client, keys) = (client.clone(), keys.clone());
         async move { ends_at(&client, &address, &keys).await }
     };
-    let responses = others.into_iter().map(ask).collect::<JoinSet<_>>().join_all().await;
-    if responses.iter().all(Result::is_err) {
+    let (mut requests, mut responses) = (others.into_iter().map(ask).collect::<JoinSet<_>>(), Vec::new());
+    while responses.is_empty()
+        && let Some(response) = requests.join_next().await
+    {
+        responses.extend(response.ok().and_then(Result::ok));
+    }
+    while let Ok(Some(response)) = timeout(FURTHER_TIMEOUT, requests.join_next()).await {
+        responses.extend(response.ok().and_then(Result::ok));
+    }
+    if responses.is_empty() {
         return tracing::warn!(
             count = keys.len(),
             "no other broker has reported the ends of the compacted queues that have no message in the commit log; \
              they continue at the offsets that this broker has"
         );
     }
-    for (key, end) in responses.into_iter().flatten().flat_map(|ends| keys.iter().zip(ends)) {
+    for (key, end) in responses.into_iter().flat_map(|ends| keys.iter().zip(ends)) {
         if let Err(reason) = continue_at(core, key, end) {
             tracing::warn!("{reason}");
         }

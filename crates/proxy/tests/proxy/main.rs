@@ -4,6 +4,7 @@
 
 mod announcements;
 mod auto_create;
+mod compaction;
 mod dedup;
 mod failover;
 mod health;

@@ -1,0 +1,51 @@
+//! gRPC clients of a compacted topic.
+
+use raptormq_grpc::unstable as pb;
+use raptormq_protocol::body::TopicConfig;
+use raptormq_protocol::code::RequestCode;
+use raptormq_remoting::Request;
+use raptormq_testkit::peer::topic_request;
+
+use crate::receiving::{receive, receive_request};
+use crate::support::*;
+
+/// A message of C whose id and body are `KEY=VALUE`.
+fn keyed(body: &str) -> pb::Message {
+    message("C", body, |system| system.keys = vec![body[..1].to_owned()])
+}
+
+#[tokio::test]
+async fn a_consumer_receives_the_last_message_or_the_tombstone_of_each_key() {
+    let broker_keys = [("compactionScheduleInternal", "100"), ("compactionMinDirtyPercent", "0")];
+    let fixture =
+        Fixture::with(Mode::Local, &broker_keys, &[("grpcClientConsumerMinLongPollingTimeoutMillis", "0")]).await;
+    let queues = Queues { read: 1, write: 1, perm: 6 };
+    let config = TopicConfig { topic_name: "C".into(), read_queue_nums: 1, write_queue_nums: 1, ..Default::default() };
+    fixture.broker.ok(topic_request(&config).field("attributes", "+cleanup.policy=COMPACTION")).await;
+    fixture.topic("C", "NORMAL", queues).await;
+    let client = fixture.client("c");
+    let rejected = client.send([plain("C", "no key")]).await.status.unwrap();
+    assert_eq!((rejected.code, &*rejected.message), (50001, "Required message key is missing"));
+
+    // A new group begins at the end of the queue.
+    let short = receive_request(|request| {
+        (request.message_queue, request.long_polling_timeout) = (queue("C"), Some(pb::duration(0)));
+    });
+    assert_eq!(receive(&client, short).await.code, 40401);
+    let mut tombstone = keyed("a=deleted");
+    tombstone.user_properties.insert("TOMBSTONE".into(), "true".into());
+    for message in [keyed("a=1"), keyed("b=1"), keyed("c=1"), keyed("c=2"), tombstone] {
+        client.sent(message).await;
+    }
+    let min_offset = Request::new(RequestCode::GET_MIN_OFFSET).field("topic", "C").field("queueId", "0");
+    until("the topic is compacted", async || fixture.broker.offset(min_offset.clone()).await == Some(1)).await;
+    let mut received = Vec::new();
+    until("the messages", async || {
+        received.extend(client.receive("G", "C").await.1);
+        received.len() >= 3
+    })
+    .await;
+    let bodies: Vec<_> = received.iter().map(|message| str::from_utf8(&message.body).unwrap()).collect();
+    assert_eq!(bodies, ["b=1", "c=2", "a=deleted"]);
+    assert_eq!(received[2].user_properties["TOMBSTONE"], "true");
+}
