@@ -15,6 +15,7 @@ if [[ $pairing = abroad || $pairing = record4 ]]; then
 fi
 
 # Of unimplemented commands, run only the help and missing-option lines.
+# Static topics and cold reads have their own jobs, `static_topics` and `cold_reads`.
 # Users and policies are compared with golden/access instead, on a broker that enforces them.
 absent='addBroker|removeBroker|updateStaticTopic|remappingStaticTopic|exportMetadataInRocksDB'
 absent+='|\w+ColdData\w+|\w+User|\w+Acl|rocksDBConfigToJson|checkRocksdbCqWriteProgress'

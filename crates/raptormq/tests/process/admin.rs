@@ -223,7 +223,7 @@ fn the_exit_code_is_rocketmqs_unless_strict_mode_is_on() {
         ("topicRoute -t noSuchTopic", 0, 1, 1),
         ("topicRoute", 1, 1, 2),
         ("noSuchCommand", 0, 1, 2),
-        ("getColdDataFlowCtrInfo -b x:1", 1, 1, 1),
+        ("addBroker -c x:1 -b broker.conf", 1, 1, 1),
     ] {
         let status = |line: &str, variables: &[(&str, &str)]| mqadmin(home.path(), line, variables).status;
         let by_option = status(&format!("{line} --strict-exit"), &strict[..1]);
