@@ -4,10 +4,11 @@
 //! servers and runs the events. Clients record what they see in the [`ledger`], events record what they allow, and the
 //! [`oracle`] compares the two, and [`states`] compares the ledger with what the brokers say about messages. Beside the
 //! workload, a [`witness`] stays connected to each replica, and the epochs of [`elections`] and [`controllers`] are
-//! watched, and a [`bucket`] may fail at any time. The [`runner`] runs schedules in parallel, each in its own
-//! namespaces.
+//! watched, and a [`bucket`] may fail at any time. A [`sequence`] of sends tests a [`compacted`] topic, and another one
+//! the [`remapping`] of a static topic. The [`runner`] runs schedules in parallel, each in its own namespaces.
 
 mod bucket;
+mod compacted;
 mod controllers;
 mod elections;
 mod event;
@@ -15,9 +16,11 @@ mod ledger;
 mod net;
 mod node;
 mod oracle;
+mod remapping;
 mod replicas;
 mod runner;
 mod schedule;
+mod sequence;
 mod stage;
 mod states;
 mod topology;

@@ -321,7 +321,7 @@ impl Replicas {
             format!("member {member} has offsets {first}..{next} of {end}, and lacks {count} messages: {example:?}");
         self.expect(lost.is_empty() && next >= end, Kind::Lost, detail);
         let is_stored_once = seen.values().collect::<BTreeSet<_>>().len() == seen.len();
-        self.expect(is_stored_once, Kind::Duplicate, "a message that was sent once is stored twice".to_owned());
+        self.expect(is_stored_once, Kind::Duplicate, "a message is stored twice".to_owned());
         Ok(())
     }
 

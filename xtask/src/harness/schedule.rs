@@ -138,7 +138,9 @@ impl Schedule {
         }
         workload.spread_over(&topology);
         topology.has_large_tables = topology.shapes.iter().any(|shape| !shape.elects()) && random.one_in(2);
-        topology.is_tiered = preset != Preset::Upgrade && random.one_in(2);
+        if preset != Preset::Upgrade {
+            topology.draw_new_features(random);
+        }
         Schedule { topology, workload, steps }
     }
 }
@@ -168,6 +170,8 @@ mod tests {
             format!("forced deletion {}", topology.deletes_forcibly),
             format!("old queues {}", topology.has_old_queues),
             format!("slave reads {}", topology.slaves_serve_reads),
+            format!("static topic {}", topology.has_static_topic),
+            format!("limits {}", topology.has_limits),
             format!("proxy {}", workload.uses_proxy()),
         ]);
         for (broker, shape) in topology.shapes.iter().enumerate() {
@@ -176,6 +180,8 @@ mod tests {
                 features.insert(format!("{shape:?} with large tables"));
             }
             features.insert(format!("{shape:?} with tiered storage {}", topology.is_tiered));
+            features.extend(topology.deduplicates.then(|| format!("{shape:?} with deduplication")));
+            features.extend(topology.has_compacted_topic.then(|| format!("{shape:?} with a compacted topic")));
             features.insert(format!("{shape:?} with access control {}", topology.has_access_control));
             if *shape != Shape::Single {
                 features.insert(format!("{shape:?} with shared secret {}", topology.has_shared_secret));

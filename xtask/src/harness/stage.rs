@@ -22,13 +22,15 @@ use super::ledger::{Allowance, Ledger, Time};
 use super::net::{Host, create_bridge};
 use super::node::{Node, Program, build_clock};
 use super::oracle::{self, Kind, Violation};
+use super::remapping::{self, Moves, Remapping};
 use super::replicas::Replicas;
 use super::schedule::{Schedule, Step};
+use super::sequence::Sequence;
 use super::topology::{APPLICATION, ControllerAddress, OPERATOR, Shape, Topology, broker_name, group_keys, pair_keys};
 use super::witness::{self, Witness};
 use super::workload::remoting::{Remoting, decode};
 use super::workload::{self, Load, Mode, Sharing, group_name, number_of, topic_name};
-use super::{TIMEOUT, states, until, within};
+use super::{TIMEOUT, compacted, states, until, within};
 
 /// How long consumption may stall before the missing messages count as lost. The longest legitimate wait is a proxy's
 /// route refresh followed by an invisible time.
@@ -139,7 +141,7 @@ impl Stage {
                 };
             }
             let addresses = members.iter().map(Node::address).collect();
-            let witness = Witness::new(load.clone(), operator(), broker, shape == Shape::Pair, addresses);
+            let witness = Witness::new(load.clone(), operator(), broker, topology, addresses);
             let controllers = controllers.clone().filter(|_| topology.shapes[broker] == Shape::Controlled);
             let (witness, elections) = (Arc::new(witness), Arc::new(Elections::new(broker, &members)));
             let (load, runtime) = (load.clone(), runtime.clone());
@@ -220,12 +222,24 @@ impl Stage {
 
     pub(super) fn run(&mut self, steps: &[Step], seed: u64) -> Result<()> {
         self.start_servers()?;
+        let remapping =
+            self.topology.has_static_topic.then(|| Remapping::create(self.binary.clone(), self.load.clone()));
+        let remapping = remapping.transpose()?;
         self.start_clients(seed);
+        let (compacted, logical) = self.start_sequences();
+        let moves = remapping.as_ref().map(|remapping| remapping.start(Random::new(seed)));
         let brokers = self.brokers.iter().flat_map(|replicas| &replicas.members);
         let outages = self.topology.is_tiered.then(|| Outages::start(brokers, self.load.clone(), Random::new(seed)));
         let played = steps.iter().try_for_each(|step| self.run_step(step));
         outages.into_iter().try_for_each(Outages::end)?;
+        moves.into_iter().try_for_each(Moves::end)?;
         played?;
+        if let Some((remapping, sequence)) = remapping.zip(logical) {
+            remapping.check(&sequence, &mut self.brokers)?;
+        }
+        for (sequence, replicas) in compacted.iter().zip(&mut self.brokers) {
+            compacted::check(sequence, replicas, self.topology.slaves_serve_reads)?;
+        }
         self.finish()
     }
 
@@ -266,7 +280,12 @@ impl Stage {
         if self.topology.has_large_tables && !self.topology.shapes[broker].elects() {
             requests.extend(create_unused_topics_and_groups());
         }
-        requests.push(witness::create_topic(witness::TOPIC, 1));
+        let witnessed = witness::create_topic(witness::TOPIC, 1);
+        requests.push(match self.topology.deduplicates {
+            true => witnessed.field("attributes", "+dedup.window.seconds=86400"),
+            false => witnessed,
+        });
+        requests.extend(self.topology.has_compacted_topic.then(compacted::create_topic));
         requests.push(create_group(witness::GROUP, false, 16, &json!({})));
         requests.extend(topics.map(|topic| self.topic_request(topic)));
         requests.extend((0..workload.consumers.len()).map(|group| self.group_request(group)));
@@ -321,6 +340,14 @@ impl Stage {
         });
     }
 
+    /// Starts the producers of each broker name's compacted topic, and of the static topic.
+    fn start_sequences(&self) -> (Vec<Arc<Sequence>>, Option<Arc<Sequence>>) {
+        let _entered = self.runtime.enter();
+        let compacting = self.brokers.chunks(1).filter(|_| self.topology.has_compacted_topic);
+        let logical = self.topology.has_static_topic.then(|| Sequence::start(remapping::TOPIC, &self.brokers));
+        (compacting.map(|broker| Sequence::start(compacted::TOPIC, broker)).collect(), logical)
+    }
+
     fn run_step(&mut self, step: &Step) -> Result<()> {
         std::thread::sleep(step.pause);
         let replicas = &mut self.brokers[step.broker];
@@ -338,6 +365,9 @@ impl Stage {
         self.controllers.iter().try_for_each(|controllers| controllers.settle())?;
         for replicas in &mut self.brokers {
             replicas.settle()?;
+            if self.topology.has_compacted_topic {
+                compacted::wait_for_copies(replicas)?;
+            }
             replicas.elections.plan(&self.load, 0);
         }
         self.brokers[step.broker].check_against(&baseline)?;

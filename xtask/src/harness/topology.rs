@@ -6,7 +6,7 @@ use std::path::Path;
 
 use raptormq_testkit::Random;
 
-use super::Draw as _;
+use super::{Draw as _, compacted};
 use crate::process::Flush;
 
 /// The brokers that share a broker name.
@@ -75,6 +75,12 @@ pub(super) struct Topology {
     pub(super) has_large_tables: bool,
     /// Tiered storage, with outages of the bucket.
     pub(super) is_tiered: bool,
+    /// The witnesses' topic has a deduplication window, and they repeat sends.
+    pub(super) deduplicates: bool,
+    pub(super) has_compacted_topic: bool,
+    pub(super) has_static_topic: bool,
+    /// Rate limits and flow control of cold reads, at about the rates of the workload.
+    pub(super) has_limits: bool,
     /// `haTlsMode` of the first, second and third broker of each name; a fourth has the first's. `None` leaves the key out.
     pub(super) tls_modes: Option<[&'static str; 3]>,
     /// Set if a shape is [`Shape::Controlled`].
@@ -93,6 +99,10 @@ pub(super) const ROLL_WINDOW_S: u64 = 20;
 /// User names and passwords.
 pub(super) const OPERATOR: (&str, &str) = ("operator", "password of the operator");
 pub(super) const APPLICATION: (&str, &str) = ("application", "password of the application");
+const LIMIT_KEYS: &str = "topicRateLimits=*:sendMessages=3;witness:sendMessages=40\n\
+    groupRateLimits=*:consumeMessages=25;witnesses:consumeMessages=unlimited\n\
+    coldDataFlowControlEnable=true\naccessMessageInMemoryHotRatio=0\ncgColdReadThreshold=65536\n\
+    coldReadGroupThresholds=witnesses:1GiB\n";
 const SERVERS: &str = r#"{"accessKey":"servers","secretKey":"password of the servers"}"#;
 
 impl Topology {
@@ -110,6 +120,10 @@ impl Topology {
             has_acting_master: false,
             has_large_tables: false,
             is_tiered: false,
+            deduplicates: false,
+            has_compacted_topic: false,
+            has_static_topic: false,
+            has_limits: false,
             tls_modes: None,
         }
     }
@@ -140,6 +154,17 @@ impl Topology {
         self.tls_modes = random.one_in(2).then_some(modes);
     }
 
+    /// Draws the features that a binary of the last release does not have.
+    pub(super) fn draw_new_features(&mut self, random: &mut Random) {
+        self.is_tiered = random.one_in(2);
+        self.deduplicates = random.one_in(2);
+        self.has_compacted_topic = random.one_in(2);
+        self.has_limits = random.one_in(3);
+        // A slave without elections gets the mapping late, so its promotion could undo a move.
+        let has_pair = (0..self.shapes.len()).any(|broker| self.first_shape(broker) == Shape::Pair);
+        self.has_static_topic = self.shapes.len() == 2 && !has_pair;
+    }
+
     /// A broker's configuration without its addresses and its role. Keys that are not listed keep their defaults.
     pub(super) fn broker_keys(&self, member: usize) -> String {
         // Sizes and intervals are scaled down so that what takes days in production happens within a minute.
@@ -152,6 +177,8 @@ impl Topology {
         );
         keys.extend(self.variations().map(|key| format!("{key}\n")));
         keys.extend(self.tls_modes.map(|modes| format!("haTlsMode={}\n", modes[member % 3])));
+        keys.extend(self.has_compacted_topic.then_some(compacted::KEYS));
+        keys.extend(self.has_limits.then_some(LIMIT_KEYS));
         if self.has_access_control {
             let (name, password) = OPERATOR;
             keys += &format!(
@@ -205,9 +232,16 @@ impl Topology {
 impl fmt::Display for Topology {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}, {}", self.shapes, self.flush.name())?;
-        let access_control = self.has_access_control.then_some("access control");
-        let features = access_control.into_iter().chain(self.has_large_tables.then_some("large tables"));
-        let features = features.chain(self.is_tiered.then_some("tiered storage"));
+        let features = [
+            (self.has_access_control, "access control"),
+            (self.has_large_tables, "large tables"),
+            (self.is_tiered, "tiered storage"),
+            (self.deduplicates, "deduplication"),
+            (self.has_compacted_topic, "compacted topic"),
+            (self.has_static_topic, "static topic"),
+            (self.has_limits, "limits"),
+        ];
+        let features = features.into_iter().filter_map(|(is_on, name)| is_on.then_some(name));
         features.chain(self.variations()).try_for_each(|key| write!(f, ", {key}"))?;
         self.tls_modes.map_or(Ok(()), |modes| write!(f, ", haTlsMode={}", modes.join("/")))?;
         self.control.map_or(Ok(()), |control| write!(f, "\ntopology: {control:?}"))

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::ledger::Time;
 use super::oracle::{Kind, Violation};
-use super::topology::broker_name;
+use super::topology::{Shape, Topology, broker_name};
 use super::workload::Load;
 use super::workload::remoting::{Remoting, decode};
 
@@ -43,6 +43,10 @@ pub(super) struct Record {
     pub(super) is_stopped: bool,
     /// The brokers are a master and its slave, without epochs.
     pub(super) is_pair: bool,
+    /// The topic has a deduplication window.
+    deduplicates: bool,
+    /// Sends to repeat at any member: those that failed, and some that did not.
+    retries: Vec<Attempt>,
     pub(super) burst_until: Time,
     pub(super) acknowledged: Vec<Sent>,
     /// Topics whose creation was acknowledged.
@@ -65,6 +69,15 @@ pub(super) struct Sent {
     /// The member that stored it.
     pub(super) master: usize,
     pub(super) queue_offset: i64,
+}
+
+/// The first attempt to send a message.
+#[derive(Clone, Copy)]
+struct Attempt {
+    number: u64,
+    sent: Time,
+    /// [`Record::log_offset_max`] at that time.
+    before: Option<i64>,
 }
 
 /// Some are so long that replication frames split them.
@@ -92,10 +105,12 @@ impl Witness {
         load: Arc<Load>,
         client: Arc<Remoting>,
         broker: usize,
-        is_pair: bool,
+        topology: &Topology,
         addresses: Vec<String>,
     ) -> Self {
-        Witness { load, client, broker, addresses, record: Mutex::new(Record { is_pair, ..Record::default() }) }
+        let (is_pair, deduplicates) = (topology.first_shape(broker) == Shape::Pair, topology.deduplicates);
+        let record = Mutex::new(Record { is_pair, deduplicates, ..Record::default() });
+        Witness { load, client, broker, addresses, record }
     }
 
     /// Starts the clients on the current runtime.
@@ -117,19 +132,17 @@ impl Witness {
     }
 
     async fn send(&self, member: usize) -> anyhow::Result<()> {
-        let sent = self.load.now();
-        let (number, before) = {
-            let mut record = self.record.lock();
-            if record.is_stopped {
-                return Ok(());
-            }
-            record.next_number += 1;
-            (record.next_number, record.log_offset_max)
-        };
+        let now = self.load.now();
+        let Some(attempt) = self.record.lock().next_attempt(now) else { return Ok(()) };
+        let Attempt { number, sent, before } = attempt;
         let properties = format!("UNIQ_KEY\u{1}{number}\u{2}");
         let header = SendMessageRequestHeaderV2 { properties: Some(&properties), ..send_header(GROUP, TOPIC) };
         let request = Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body(body(number));
-        let Some(response) = self.client.success(&self.addresses[member], request).await else { return Ok(()) };
+        let response = self.client.success(&self.addresses[member], request).await;
+        if response.is_none() || sent == now && number.is_multiple_of(7) {
+            self.record.lock().retries.push(attempt);
+        }
+        let Some(response) = response else { return Ok(()) };
         let SendMessageResponseHeader { msg_id, queue_offset, .. } = response.header()?;
         let id = u128::from_str_radix(msg_id, 16)?;
         let (address, log_offset) = (format!("{}:{}", Ipv4Addr::from((id >> 96) as u32), (id >> 64) as u32), id as i64);
@@ -182,6 +195,14 @@ impl Witness {
 }
 
 impl Record {
+    fn next_attempt(&mut self, now: Time) -> Option<Attempt> {
+        // A broker cannot recognize a message whose log file it has lost.
+        let retry = self.retries.pop().filter(|_| self.deduplicates && !self.has_gaps);
+        self.next_number += 1;
+        let new = Attempt { number: self.next_number, sent: now, before: self.log_offset_max };
+        (!self.is_stopped).then(|| retry.unwrap_or(new))
+    }
+
     /// Compares a successful pull with all earlier ones. Returns the next offset.
     pub(super) fn see(&mut self, from: i64, response: &Response) -> anyhow::Result<i64> {
         let mut next = from;

@@ -1,0 +1,79 @@
+//! A producer that sends ascending numbers to queue 0 of a topic, one at a time, to whichever broker accepts them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use parking_lot::Mutex;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::header::SendMessageRequestHeaderV2;
+use raptormq_remoting::Request;
+use raptormq_testkit::peer::send_header;
+
+use super::replicas::Replicas;
+use super::workload::remoting::decode;
+use super::{until, witness};
+
+const PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) struct Sequence {
+    topic: &'static str,
+    acknowledged: Mutex<Vec<u64>>,
+    is_stopped: AtomicBool,
+}
+
+/// A third of the messages have a key of their own, and the others share five keys.
+pub(super) fn key(number: u64) -> String {
+    if number.is_multiple_of(3) { format!("own{number}") } else { format!("shared{}", number % 5) }
+}
+
+impl Sequence {
+    /// Starts to send to the members of these broker names, on the current runtime.
+    pub(super) fn start(topic: &'static str, brokers: &[Replicas]) -> Arc<Sequence> {
+        let sequence = Arc::new(Sequence { topic, acknowledged: Mutex::default(), is_stopped: false.into() });
+        let addresses: Vec<_> = brokers.iter().flat_map(|it| &it.members).map(|member| member.address()).collect();
+        let (own, client) = (sequence.clone(), brokers[0].witness.client.clone());
+        tokio::spawn(async move {
+            let mut target = 0;
+            for number in (0..).take_while(|_| !own.is_stopped.load(Ordering::Relaxed)) {
+                let properties = format!("KEYS\u{1}{}\u{2}", key(number));
+                let header =
+                    SendMessageRequestHeaderV2 { properties: Some(&properties), ..send_header(witness::GROUP, topic) };
+                let request = Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body(number.to_string());
+                match client.success(&addresses[target], request).await {
+                    Some(_) => own.acknowledged.lock().push(number),
+                    None => target = (target + 1) % addresses.len(),
+                }
+                tokio::time::sleep(PAUSE).await;
+            }
+        });
+        sequence
+    }
+
+    /// Waits for a few more acknowledged sends, and stops. Returns all acknowledged numbers.
+    pub(super) fn finish(&self) -> Result<Vec<u64>> {
+        let goal = self.acknowledged.lock().len() + 4;
+        until(&format!("{} accepts sends", self.topic), || Ok((self.acknowledged.lock().len() >= goal).then_some(())))?;
+        self.is_stopped.store(true, Ordering::Relaxed);
+        Ok(self.acknowledged.lock().clone())
+    }
+
+    /// The numbers that a member delivers, from the start of the queue to its end.
+    pub(super) fn read(&self, replicas: &Replicas, member: usize) -> Result<Vec<u64>> {
+        let (mut numbers, mut offset) = (Vec::new(), 0);
+        until(&format!("{} is read to its end", self.topic), || {
+            while let Some(response) = replicas.call(member, witness::pull(self.topic, offset, 0)) {
+                for message in decode(&response).context("the response has no valid records")? {
+                    numbers.push(std::str::from_utf8(&message.body)?.parse()?);
+                }
+                match witness::next_offset(&response) {
+                    Some(next) if next > offset => offset = next,
+                    _ => return Ok((response.code == ResponseCode::PULL_NOT_FOUND).then_some(())),
+                }
+            }
+            Ok(None)
+        })?;
+        Ok(numbers)
+    }
+}
