@@ -49,7 +49,7 @@ impl Preset {
     /// none, because it needs a build of the last release.
     pub(super) fn fixed_seeds(self) -> &'static [u64] {
         match self {
-            Preset::Any => &[1629, 2632, 4370, 5858],
+            Preset::Any => &[30, 1629, 2632, 4370, 5858],
             Preset::Failover => &[138, 1654, 2652, 4780, 6203, 7064, 7976],
             Preset::Controller => &[1224, 1470, 2928, 4087, 4177, 4391, 4901],
             Preset::Pair => &[7037, 7511],
