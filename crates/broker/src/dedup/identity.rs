@@ -31,7 +31,7 @@ const PER_ATTEMPT: [&str; 15] = [
     name::BORN_TIMESTAMP,
 ];
 
-/// Prefixes of the properties that tracing agents set anew for each attempt, in lower case.
+/// Prefixes of the properties that tracing agents change with each attempt, in lower case.
 const TRACING: [&str; 8] =
     ["traceparent", "tracestate", "baggage", "b3", "x-b3-", "sw8", "uber-trace-id", "x-datadog-"];
 

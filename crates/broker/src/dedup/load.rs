@@ -198,7 +198,7 @@ impl<'a> Load<'a> {
                 name::REAL_TOPIC => real_topic = Some(value),
                 name::REAL_QID => real_queue_id = Some(value),
                 // The timer has stored the message again. The copy of a checked half message is added, however: it
-                // differs from every retry, and hides the original.
+                // differs from every retry, and hides the first attempt.
                 name::TIMER_DEQUEUE_MS => return None,
                 _ => {}
             }

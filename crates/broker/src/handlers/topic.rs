@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use raptormq_protocol::attributes::dedup_window_seconds;
-use raptormq_protocol::attributes::{is_lite_parent, is_priority_topic};
+use raptormq_protocol::attributes::{dedup_window_seconds, is_lite_parent, is_priority_topic};
 use raptormq_protocol::body::{
     CreateTopicListRequestBody, DataVersion, TopicConfig, TopicConfigAndMappingSerializeWrapper,
     TopicConfigAndQueueMapping, TopicFilterType, TopicList, TopicOffset, TopicStatsTable,
@@ -39,7 +38,18 @@ pub(crate) fn create(
     header: CreateTopicRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     let timing = broker.stats.events.creating_topic(broker.core.topics.system.contains(header.topic));
-    let config = TopicConfig {
+    let config = requested_config(&header);
+    check_own(&broker.core, header.topic)?;
+    let changes = attributes::parse(header.attributes.unwrap_or_default())?;
+    broker.core.topics.exclusively(|| {
+        let config = validated(&broker.core, config, &changes)?;
+        Ok(put_all(broker, call, vec![config], timing))
+    })
+}
+
+/// The settings that a request names, without the attributes.
+pub(super) fn requested_config(header: &CreateTopicRequestHeader<'_>) -> TopicConfig {
+    TopicConfig {
         topic_name: header.topic.to_owned(),
         read_queue_nums: header.read_queue_nums,
         write_queue_nums: header.write_queue_nums,
@@ -48,13 +58,7 @@ pub(crate) fn create(
         topic_sys_flag: header.topic_sys_flag.unwrap_or_default(),
         order: header.order,
         attributes: BTreeMap::new(),
-    };
-    check_own(&broker.core, header.topic)?;
-    let changes = attributes::parse(header.attributes.unwrap_or_default())?;
-    broker.core.topics.exclusively(|| {
-        let config = validated(&broker.core, config, &changes)?;
-        Ok(put_all(broker, call, vec![config], timing))
-    })
+    }
 }
 
 /// UPDATE_AND_CREATE_TOPIC_LIST (18): applies all topics, or none if one is invalid.

@@ -441,3 +441,13 @@ pub fn offset(response: &Response) -> i64 {
 pub fn assert_rejected(response: &Response, code: ResponseCode, remark: &str) {
     assert_eq!((response.code, response.remark.as_deref().unwrap_or_default()), (code, remark));
 }
+
+/// Makes a slave the master by hand.
+pub async fn promote(slave: &Rig) -> Peer {
+    let peer = slave.peer();
+    let request = Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("brokerRole=ASYNC_MASTER\nbrokerId=0");
+    let response = peer.call(request).await;
+    assert!(response.is_success(), "{:?}", response.remark);
+    until("it is the master", async || peer.runtime().await["brokerActive"] == "true").await;
+    peer
+}

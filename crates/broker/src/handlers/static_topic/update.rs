@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raptormq_protocol::body::{TopicConfig, TopicFilterType};
+use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::CreateTopicRequestHeader;
 use raptormq_protocol::json;
@@ -99,18 +99,9 @@ fn config_of(
             return Err(Failure::invalid(format!("{what} is {number}; the mapping needs {needed} to {QUEUES_MAX}")));
         }
     }
-    let known = core.topics.get(header.topic).map(|topic| topic.config.clone());
+    let order = core.topics.get(header.topic).is_some_and(|topic| topic.config.order);
     let changes = attributes::parse(header.attributes.unwrap_or_default())?;
-    let config = TopicConfig {
-        topic_name: header.topic.to_owned(),
-        read_queue_nums: header.read_queue_nums,
-        write_queue_nums: header.write_queue_nums,
-        perm: header.perm,
-        topic_filter_type: TopicFilterType::from_name(header.topic_filter_type),
-        topic_sys_flag: header.topic_sys_flag.unwrap_or_default(),
-        order: known.as_ref().is_some_and(|known| known.order),
-        attributes: Default::default(),
-    };
+    let config = TopicConfig { order, ..topic::requested_config(header) };
     let config = topic::with_attributes(core, config, &changes, true)?;
     // A tombstone cannot remove the key's messages at other brokers, which would return when it expires.
     if is_compacted(&config) {

@@ -30,13 +30,6 @@ fn new_slave(master: &Compacted, name_server: &str) -> Rig {
     })
 }
 
-async fn promote(slave: &Rig) -> Peer {
-    let peer = slave.peer();
-    ok(&peer, Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("brokerRole=ASYNC_MASTER\nbrokerId=0")).await;
-    until("it is the master", async || peer.runtime().await["brokerActive"] == "true").await;
-    peer
-}
-
 #[tokio::test]
 async fn a_new_slave_continues_a_queue_that_has_no_message_in_the_log() {
     let names = name_server().await;

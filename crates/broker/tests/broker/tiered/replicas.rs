@@ -33,13 +33,6 @@ async fn catch_up(slave: &Rig, master: &Tiered) {
         .await;
 }
 
-async fn promote(slave: &Rig) -> Peer {
-    let peer = slave.peer();
-    ok(&peer, Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("brokerRole=ASYNC_MASTER\nbrokerId=0")).await;
-    until("it is the master", async || peer.runtime().await["brokerActive"] == "true").await;
-    peer
-}
-
 #[tokio::test]
 async fn a_slave_keeps_its_files_until_they_are_uploaded_and_continues_after_its_promotion() {
     let mut master = Tiered::new(|_| ());
