@@ -93,10 +93,12 @@ def fill(broker: Server, store: Path) -> dict[str, Any]:
 
 
 def take_sparse_files(home: Path) -> dict[str, Any]:
-    """Replaces each timer wheel, 37 MiB of zeros with a few slots, by its length and those slots."""
+    """Replaces each large file that is mostly zeros, such as a timer wheel of 37 MiB, by its length and its other parts."""
     files = {}
-    for path in home.rglob("timerwheel"):
+    for path in sorted(filter(Path.is_file, home.rglob("*"))):
         content = path.read_bytes()
+        if len(content) < 65536 or content.count(0) < 0.9 * len(content):
+            continue
         slots = {at: content[at : at + 32].hex() for at in range(0, len(content), 32) if any(content[at : at + 32])}
         files[str(path.relative_to(home))] = {"length": len(content), "hex": slots}
         path.unlink()

@@ -1,22 +1,15 @@
 //! Users, waiting timer messages and popped messages that an earlier release stored, at one broker and in a DLedger group.
 
-use std::path::PathBuf;
-
-use raptormq_auth::Credentials;
-use raptormq_broker::RunningBroker;
-use raptormq_protocol::body::KVTable;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::PopMessageRequestHeader;
-use raptormq_protocol::json;
-use raptormq_protocol::message::MessageExt;
 use raptormq_remoting::{Request, Response};
+use raptormq_testkit::free_broker_port;
 use raptormq_testkit::peer::pull_header;
-use raptormq_testkit::{Peer, free_broker_port, until};
 
+use super::brokers::{ADMIN, Brokers, bodies, members, signed};
 use super::{Home, MINUTE_MS, broker_settings, check_store, fixtures, request};
 
 const HOUR_MS: i64 = 60 * MINUTE_MS;
-const ADMIN: &str = "operator";
 /// May consume Orders as the group shipping.
 const READER: &str = "accountant";
 
@@ -46,20 +39,20 @@ async fn assert_every_release_resumes(case: &str) {
         println!("{}", fixture.display());
         let home = Home::copy_of(&fixture);
 
-        let brokers = Brokers::start(&home, MINUTE_MS);
+        let brokers = start(&home, MINUTE_MS);
         assert_eq!(brokers.call(signed(READER, pull("Timers"))).await.code, ResponseCode::NO_PERMISSION);
         assert_eq!(bodies(&brokers.call(signed(ADMIN, pull("Timers"))).await), ["delivered"]);
         assert_eq!(bodies(&brokers.call(signed(READER, pop("shipping", false))).await), ["order 4", "order 5"]);
         assert!(brokers.call(request(&home.recording["ack"])).await.is_success());
-        // In a DLedger group, these releases did not persist the FIFO table where the next master reads it.
-        if brokers.0.len() == 1 {
+        // In a DLedger group, 0.2.0 did not persist the FIFO table where the next master reads it.
+        if members(&home).count() == 1 || !fixture.parent().unwrap().ends_with("2") {
             assert_eq!(brokers.call(signed(ADMIN, pop("ledger", true))).await.code, ResponseCode::POLLING_TIMEOUT);
             assert!(brokers.call(request(&home.recording["fifoAck"])).await.is_success());
             assert_eq!(bodies(&brokers.call(signed(ADMIN, pop("ledger", true))).await)[0], "order 2");
         }
         brokers.stop().await;
 
-        let brokers = Brokers::start(&home, 71 * HOUR_MS);
+        let brokers = start(&home, 71 * HOUR_MS);
         let timers = brokers.call_until(signed(ADMIN, pull("Timers")), |found| bodies(found).len() >= 3).await;
         assert_eq!(bodies(&timers), ["delivered", "in an hour", "in 70 hours"]);
         let again = brokers.call_until(signed(READER, pop("shipping", false)), Response::is_success).await;
@@ -69,54 +62,14 @@ async fn assert_every_release_resumes(case: &str) {
     }
 }
 
-struct Brokers(Vec<(RunningBroker, Peer)>);
-
-impl Brokers {
-    fn start(home: &Home, later_ms: i64) -> Brokers {
-        let peers: Vec<_> =
-            (0..members(home).count()).map(|id| format!("n{id}-127.0.0.1:{}", free_broker_port())).collect();
-        let start = |member: PathBuf| {
-            let mut settings = broker_settings(&member);
-            settings.store.dleger_peers = peers.join(";");
-            home.start(settings, later_ms)
-        };
-        Brokers(members(home).map(start).collect())
-    }
-
-    /// The master's response.
-    async fn call(&self, request: Request) -> Response {
-        let role_errors = [ResponseCode::SERVICE_NOT_AVAILABLE, ResponseCode::SLAVE_NOT_AVAILABLE];
-        self.call_until(request, |response| !role_errors.contains(&response.code)).await
-    }
-
-    async fn call_until(&self, request: Request, is_wanted: impl Fn(&Response) -> bool) -> Response {
-        let mut last = None;
-        until("the expected response from the master", async || {
-            for (_, peer) in &self.0 {
-                let status = peer.ok(signed(ADMIN, Request::new(RequestCode::GET_BROKER_RUNTIME_INFO))).await;
-                if json::from_slice::<KVTable>(&status.body).unwrap().table["brokerActive"] == "true" {
-                    last = Some(peer.call(request.clone()).await);
-                }
-            }
-            last.take_if(|response| is_wanted(response)).ok_or_else(|| format!("{last:?}"))
-        })
-        .await
-    }
-
-    async fn stop(self) {
-        for (broker, _) in self.0 {
-            broker.shutdown().await;
-        }
-    }
-}
-
-fn members(home: &Home) -> impl Iterator<Item = PathBuf> {
-    (0..home.recording["members"].as_u64().unwrap()).map(|id| home.directory.path().join(format!("n{id}")))
-}
-
-fn signed(user: &str, request: Request) -> Request {
-    let signature = Credentials::new(user, &format!("{user}-secret")).sign(request.fields.iter(), &request.body);
-    signature.into_iter().fold(request, |request, (key, value)| request.field(key, &value))
+fn start(home: &Home, later_ms: i64) -> Brokers {
+    let peers: Vec<_> =
+        (0..members(home).count()).map(|id| format!("n{id}-127.0.0.1:{}", free_broker_port())).collect();
+    Brokers::start(home, later_ms, |member| {
+        let mut settings = broker_settings(member);
+        settings.store.dleger_peers = peers.join(";");
+        settings
+    })
 }
 
 fn pull(topic: &str) -> Request {
@@ -133,9 +86,4 @@ fn pop(consumer_group: &str, order: bool) -> Request {
         order,
         ..Default::default()
     })
-}
-
-fn bodies(response: &Response) -> Vec<String> {
-    let messages = MessageExt::decode_all(&response.body, 1 << 20).unwrap();
-    messages.iter().map(|message| String::from_utf8_lossy(&message.body).into_owned()).collect()
 }

@@ -1,6 +1,8 @@
 //! The stores and configuration files of earlier releases (`golden/released`) open without loss.
 
+mod brokers;
 mod features;
+mod topics;
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
@@ -11,7 +13,7 @@ use raptormq_broker::RunningBroker;
 use raptormq_config::{BrokerSettings, Environment, NamesrvSettings, Properties};
 use raptormq_namesrv::RunningNamesrv;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_remoting::Request;
+use raptormq_remoting::{Request, Response};
 use raptormq_store::disk::Disk as _;
 use raptormq_store::disk::read_only::ReadOnlyDisk;
 use raptormq_store::disk::real::RealDisk;
@@ -74,16 +76,19 @@ async fn assert_opens_intact(home: &Home) {
 /// Every message byte for byte, by offset and by key; consumer offsets, topics, groups, accounts.
 async fn assert_recorded_responses(peer: &Peer, steps: &Value) {
     for step in steps.as_array().unwrap() {
-        let response = peer.call(request(&step["request"])).await;
-        let found = json!({
-            "request": step["request"],
-            "code": response.code.0,
-            "fields": response.fields.iter().collect::<Value>(),
-            "hex": response.body.iter().map(|byte| format!("{byte:02x}")).collect::<String>(),
-            "json": serde_json::from_slice::<Value>(&response.body).ok(),
-        });
-        assert!(includes(&found, step), "recorded {step}\nfound {found}\n{:?}", response.remark);
+        assert_recorded_response(&peer.call(request(&step["request"])).await, step);
     }
+}
+
+fn assert_recorded_response(response: &Response, step: &Value) {
+    let found = json!({
+        "request": step["request"],
+        "code": response.code.0,
+        "fields": response.fields.iter().collect::<Value>(),
+        "hex": response.body.iter().map(|byte| format!("{byte:02x}")).collect::<String>(),
+        "json": serde_json::from_slice::<Value>(&response.body).ok(),
+    });
+    assert!(includes(&found, step), "recorded {step}\nfound {found}\n{:?}", response.remark);
 }
 
 /// A later release may add fields.
