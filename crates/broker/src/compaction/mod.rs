@@ -21,7 +21,6 @@ use crate::core::Core;
 pub(crate) struct Compaction {
     pub(crate) core: Arc<Core>,
     marks: Mutex<Marks>,
-    has_topics: watch::Sender<bool>,
     is_stopped: watch::Sender<bool>,
     /// Failed compactions since the start.
     pub(crate) error_count: AtomicU64,
@@ -31,10 +30,8 @@ pub(crate) struct Compaction {
 
 impl Compaction {
     pub(crate) fn new(core: Arc<Core>) -> Compaction {
-        let marks = Marks::new(&core);
         Compaction {
-            has_topics: watch::Sender::new(!marks.topics.is_empty()),
-            marks: Mutex::new(marks),
+            marks: Mutex::new(Marks::new(&core)),
             core,
             is_stopped: watch::Sender::new(false),
             error_count: AtomicU64::new(0),
@@ -54,21 +51,12 @@ impl Compaction {
     }
 
     fn update_marks(&self) {
-        let mut marks = self.marks.lock();
-        marks.update(&self.core);
-        let has_topics = !marks.topics.is_empty();
-        self.has_topics.send_if_modified(|had| std::mem::replace(had, has_topics) != has_topics);
+        self.marks.lock().update(&self.core);
     }
 
     /// The names of the compacted topics, sorted.
     pub(crate) fn topics(&self) -> Vec<String> {
         self.marks.lock().topics.iter().cloned().collect()
-    }
-
-    /// Waits until there is a compacted topic.
-    pub(crate) async fn needed(&self) {
-        // The sender lives as long as `self`.
-        drop(self.has_topics.subscribe().wait_for(|has_topics| *has_topics).await);
     }
 
     /// Cancels the running compaction, and ends the thread.

@@ -1,9 +1,9 @@
-//! Compacted topics in the metrics and the runtime statistics. Nothing appears while there are none.
+//! Compacted topics in the metrics, the health checks and the runtime statistics. Nothing appears while there are none.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use raptormq_metrics::{Metric, Snapshot};
+use raptormq_metrics::{Health, Metric, Snapshot, Status};
 
 use crate::broker::Broker;
 use crate::cluster::compacted_ends::unknown_queues;
@@ -79,6 +79,19 @@ pub(super) fn collect(broker: &Broker, out: &mut Snapshot) {
     }
     out.add(AWAITED, &[], broker.core.store.queues_awaiting_compaction().len() as f64);
     out.add(ERRORS, &[], broker.compaction.error_count.load(Ordering::Relaxed) as f64);
+}
+
+pub(super) fn check(broker: &Broker, health: &mut Health) {
+    let set_aside = broker.core.store.compacted_logs_set_aside();
+    // The broker serves its present queues correctly, so this must not stop a rolling restart.
+    if let Some(first) = set_aside.first() {
+        let (count, first) = (set_aside.len(), first.display());
+        let detail = format!(
+            "compacted logs that are kept but not served: {count}; read each with mqadmin dumpCompactionLog, send what is \
+             still needed again, and delete it, beginning with {first}"
+        );
+        health.note("leftovers", Status::Ok, detail);
+    }
 }
 
 /// The lines of `mqadmin brokerStatus`.

@@ -28,6 +28,7 @@ pub(super) fn check(broker: &Broker, health: &mut Health) {
     ] {
         health.note(name, status, detail);
     }
+    super::compaction::check(broker, health);
     super::tier::check(broker, health);
 }
 

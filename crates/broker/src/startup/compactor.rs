@@ -8,7 +8,7 @@ use crate::broker::Broker;
 use crate::cluster::compacted_copy::Copier;
 use crate::compaction::schedule::Schedule;
 
-/// Runs until the compaction is stopped. It sleeps while there is no compacted topic.
+/// Runs until the compaction is stopped.
 pub(super) fn run(broker: &Broker, client: Client) {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -22,7 +22,7 @@ pub(super) fn run(broker: &Broker, client: Client) {
     // Both steps block on the disk. That delays nothing else, because the runtime has no other work.
     let working = async {
         loop {
-            compaction.needed().await;
+            broker.core.store.check_compacted_logs_set_aside();
             copier.step().await;
             tokio::time::sleep(schedule.step(compaction)).await;
         }

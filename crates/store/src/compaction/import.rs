@@ -132,6 +132,10 @@ impl CompactedImport {
         let segments = added.iter().map(|segment| segment.info).collect();
         let manifest =
             Manifest { end, has_gap, dirty_since_ms: shared.clock.now_ms(), segments, ..Manifest::default() };
+        if has_gap && self.log.manifest().first_offset() < manifest.first_offset() {
+            let reason = "it was replaced by an incomplete copy that begins later";
+            shared.keep_aside(&queue.topic, queue.queue_id, &self.log, reason)?;
+        }
         self.log.commit(shared, queue, self.restarts, Change { base: None, manifest, added })?;
         shared.compaction.mark(&queue.topic, true);
         Ok(())

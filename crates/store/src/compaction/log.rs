@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -147,6 +147,23 @@ impl CompactedLog {
         if self.is_current(queue, restarts) {
             publish(&self.manifest(), queue, restarts);
         }
+    }
+
+    /// Durably makes the log's files appear in a new directory too. Returns false if it has no records.
+    pub(super) fn link_into(&self, disk: &dyn Disk, directory: &Path) -> io::Result<bool> {
+        let _changing = self.changing.lock();
+        let manifest = self.manifest();
+        if manifest.segments.is_empty() {
+            return Ok(false);
+        } else if !disk.list(directory)?.is_empty() {
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, format!("{} exists", directory.display())));
+        }
+        disk.create_folder(directory)?;
+        let mut names = manifest.segments.iter().map(|it| file_name(it.number)).chain([manifest::FILE.to_owned()]);
+        let linked = names.try_for_each(|name| disk.link(&self.directory.join(&name), &directory.join(&name)));
+        // The log itself is unchanged, and repeated attempts must not fill the disk. The first error is the one to report.
+        linked.and_then(|()| disk.sync_folder(directory)).inspect_err(|_| drop(disk.remove_folder(directory)))?;
+        Ok(true)
     }
 
     /// Durably deletes the log. It cannot be changed afterwards.

@@ -3,7 +3,8 @@
 //! Each queue has a compacted [`log`]: immutable [`segment`] files and a [`manifest`] that lists them. A compaction
 //! first [copies](copy) confirmed records from the commit log, and then [removes](clean) those that a later record with
 //! the same key has replaced. Retention waits for the copy. Offsets before the end of the compacted log are
-//! [read](reader) from there. [`import`] fills it from another source, and [`table`] ties it to its queue.
+//! [read](reader) from there. [`import`] fills it from another source, and [`table`] ties it to its queue. One
+//! that contradicts its queue is set [`aside`].
 
 use std::io;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use crate::consume_queue::Queue;
 use crate::startup::preflight::Preflight;
 use crate::store::{Shared, Store};
 
+mod aside;
 mod clean;
 mod copy;
 mod encoding;

@@ -34,6 +34,8 @@ pub(crate) struct Compaction {
     pub(super) segments: SegmentCache,
     /// The files that no manifest listed when the store was opened.
     unlisted: Vec<PathBuf>,
+    /// The directories of the logs that were set [aside](super::aside).
+    pub(super) set_aside: Mutex<BTreeSet<PathBuf>>,
 }
 
 /// The topic, the queue id and the directory of each compacted log under a store's root.
@@ -150,17 +152,19 @@ impl Store {
             self.continue_queue_at(&topic, queue_id, queue_type, log.manifest().end.offset)?;
             match self.queue(&topic, queue_id).filter(|queue| queue.max_offset() > 0) {
                 Some(queue) => drop(shared.verify_compacted(&queue)?),
-                // The commit log is complete, so the topic was deleted, for example by RocketMQ.
-                None => shared.delete_compacted(&topic, Some(queue_id))?,
+                // RocketMQ may have deleted the topic, or the commit log may have been lost.
+                None => {
+                    shared.set_aside(&topic, queue_id, &log, "its queue is empty and no commit log file has expired")?
+                }
             }
         }
-        Ok(())
+        shared.load_set_aside()
     }
 }
 
 impl Shared {
-    /// Lets a queue's readers see its compacted log, or deletes that if it holds another queue's messages: the topic was
-    /// recreated at the master, or the commit log was replaced by one that has diverged. Returns the queue's count of
+    /// Lets a queue's readers see its compacted log, or sets that aside if the queue contradicts it: the master has
+    /// restarted the queue, or the commit log was replaced by one that has diverged. Returns the queue's count of
     /// restarts for which the result holds.
     pub(crate) fn verify_compacted(&self, queue: &Queue) -> io::Result<u32> {
         // Only a queue with bounds counts its restarts.
@@ -171,8 +175,7 @@ impl Shared {
             log.attach(queue, restarts);
             return Ok(restarts);
         }
-        tracing::warn!(?queue, "deleting a compacted log whose messages do not belong to the present queue");
-        self.delete_compacted(&queue.topic, Some(queue.queue_id))?;
+        self.set_aside(&queue.topic, queue.queue_id, &log, "its queue has other messages at the same offsets")?;
         Ok(queue.bounds().restarts)
     }
 
@@ -220,11 +223,12 @@ impl Shared {
         self.remove_compacted_directory(topic)
     }
 
-    /// Removes the directory of a topic, unless that has a compacted log.
+    /// Removes the directory of a deleted topic, except for the compacted logs of a new topic with that name.
     pub(crate) fn remove_compacted_directory(&self, topic: &str) -> io::Result<()> {
         if !is_directory_name(topic) {
             return Ok(());
         }
+        self.delete_set_aside(topic)?;
         let _creating = self.compaction.creating.lock();
         let has_log = self.compaction.logs.read().range((topic.into(), 0)..=(topic.into(), i32::MAX)).next().is_some();
         if has_log { Ok(()) } else { self.disk.remove_folder(&self.compaction.directory.join(topic)) }
@@ -235,13 +239,15 @@ impl Shared {
         let names = (SmolStr::from(topic), queue_id.unwrap_or(0))..=(topic.into(), queue_id.unwrap_or(i32::MAX));
         let doomed: Vec<_> =
             self.compaction.logs.read().range(names).map(|(name, log)| (name.clone(), log.clone())).collect();
-        for (name, log) in doomed {
-            // It stays in the table meanwhile, so that no other log uses its directory.
-            log.delete(self, self.queues.get(topic, name.1).as_deref())?;
-            let mut logs = self.compaction.logs.write();
-            if logs.get(&name).is_some_and(|known| Arc::ptr_eq(known, &log)) {
-                logs.remove(&name);
-            }
+        doomed.iter().try_for_each(|((_, queue_id), log)| self.delete_log(topic, *queue_id, log))
+    }
+
+    pub(super) fn delete_log(&self, topic: &str, queue_id: i32, log: &CompactedLog) -> io::Result<()> {
+        // It stays in the table meanwhile, so that no other log uses its directory.
+        log.delete(self, self.queues.get(topic, queue_id).as_deref())?;
+        let (name, mut logs) = ((SmolStr::from(topic), queue_id), self.compaction.logs.write());
+        if logs.get(&name).is_some_and(|known| std::ptr::eq(&**known, log)) {
+            logs.remove(&name);
         }
         Ok(())
     }

@@ -103,6 +103,10 @@ impl Disk for FusedDisk {
         self.disk.list(directory)
     }
 
+    fn link(&self, path: &Path, new_path: &Path) -> io::Result<()> {
+        self.disk.link(path, new_path)
+    }
+
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.disk.remove(path)
     }

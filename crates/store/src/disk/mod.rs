@@ -62,6 +62,12 @@ pub trait Disk: Send + Sync + 'static {
     /// Lists a directory, sorted by name. A missing directory is empty.
     fn list(&self, directory: &Path) -> io::Result<Vec<Entry>>;
 
+    /// Gives a synced file that no longer changes a second name, which is durable once its directory is synced. The
+    /// default copies the file.
+    fn link(&self, path: &Path, new_path: &Path) -> io::Result<()> {
+        self.replace(new_path, &self.read(path, u32::MAX.into())?)
+    }
+
     /// Removes a file. Handles and views of it stay valid.
     fn remove(&self, path: &Path) -> io::Result<()>;
 

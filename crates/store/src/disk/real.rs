@@ -134,6 +134,11 @@ impl Disk for RealDisk {
         Ok(found)
     }
 
+    fn link(&self, path: &Path, new_path: &Path) -> io::Result<()> {
+        // Some file systems have no hard links.
+        fs::hard_link(path, new_path).or_else(|_| self.replace(new_path, &fs::read(path)?))
+    }
+
     fn remove(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path)
     }

@@ -51,7 +51,7 @@ pub(super) fn prepare(store: &Preflight<'_>, disk: &dyn Disk, root: &Path, topic
     }
     // The queues are tested too, so that nothing is discarded if only the topic table is missing.
     let is_deleted = |topic: &str| !topics.iter().any(|name| name == topic) && store.queues_of(topic).is_empty();
-    store.delete_compacted_if(is_deleted)?;
+    store.set_aside_compacted_if(is_deleted)?;
     for topic in disk.list(&root.join(LOG_DIRECTORY))?.iter().filter(|entry| entry.is_folder && is_deleted(&entry.name))
     {
         let marker = root.join(LOG_DIRECTORY).join(&topic.name).join(DELETED_MARKER);

@@ -58,24 +58,34 @@ fn a_new_slave_imports_what_its_log_lacks() {
 }
 
 #[test]
-fn a_slave_drops_its_compacted_log_when_the_topic_is_recreated_in_the_log() {
+fn a_slave_sets_its_compacted_log_aside_when_the_queue_restarts_in_the_log() {
     for restarts in [false, true] {
         let (mut master, disk) = (Rig::on(&MemoryDisk::default()), MemoryDisk::default());
         let mut slave = Rig::on(&disk);
         master.send(["old", "older", "old"]);
         replicate(&mut slave, &master, 0);
         slave.compact();
+        let old = disk.files()[&segment_files(&disk)[0]].clone();
         master.store.delete_topic(TOPIC).unwrap();
         master.sent.clear();
         master.send(["a", "b", "c", "c"]);
         let log_end = slave.store.log_max_offset();
         replicate(&mut slave, &master, log_end);
+        let disk = if restarts { disk.after_kill() } else { disk };
         if restarts {
-            slave = slave.reopen(&disk.after_kill());
+            slave = slave.reopen(&disk);
         }
         assert_eq!(slave.offsets(), [0, 1, 2, 3]);
         slave.expire();
         assert_eq!(slave.offsets(), [0, 1, 3]);
+
+        let disk = disk.after_kill();
+        let slave = slave.reopen(&disk);
+        let [directory] = &slave.store.compacted_logs_set_aside()[..] else { panic!("expected one directory") };
+        assert!(disk.files().iter().any(|(path, bytes)| path.starts_with(directory) && *bytes == old));
+        assert!(findings(&disk.after_kill()).is_empty());
+        slave.store.delete_topic(TOPIC).unwrap();
+        assert!(slave.store.compacted_logs_set_aside().is_empty() && segment_files(&disk).is_empty());
     }
 }
 
