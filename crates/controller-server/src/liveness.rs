@@ -57,6 +57,8 @@ pub(crate) struct Heartbeat {
     /// Lower values are preferred.
     pub priority: i32,
     pub timeout: Duration,
+    /// It has yet to copy compacted messages that are older than its log.
+    pub lacks_compacted: bool,
     /// `None` from a RocketMQ broker.
     pub report: Option<ReplicaReport>,
 }

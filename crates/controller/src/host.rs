@@ -52,6 +52,11 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
+    /// Whether it has yet to copy compacted messages that are older than its log.
+    fn lacks_compacted(&self) -> bool {
+        false
+    }
+
     /// Whether its disk has space for the log from this offset on, and its retention would keep what it lacks.
     fn can_refill(&self, _from: i64) -> bool {
         false

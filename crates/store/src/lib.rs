@@ -40,6 +40,7 @@ pub use archive::error::is_archive_error;
 pub use archive::{Archive, ArchivedRecords, Wait};
 pub use clock::{Clock, SystemClock};
 pub use commit_log::ReadError;
+pub use compaction::awaited::{AwaitedTopics, Lack};
 pub use compaction::import::CompactedImport;
 pub use compaction::{CompactionOptions, CompactionStatus, TOMBSTONE_PROPERTY};
 pub use consume_queue::entry::{BATCH_ENTRY_BYTES, BatchQueueEntry, ENTRY_BYTES, QueueEntry};

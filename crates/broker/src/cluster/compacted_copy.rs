@@ -3,17 +3,20 @@
 //! A new slave replicates only the log that its master still has. It fetches the rest of each compacted queue from
 //! the master, or from another member if the master lacks it too. A slave that is promoted before that is done continues
 //! with its own slaves. RocketMQ is read with ordinary pulls, as its own slaves do.
+//!
+//! The store [awaits](raptormq_store::AwaitedTopics) a topic until each queue is complete, or has what the master serves.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raptormq_config::TERMINAL;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::PullMessageRequestHeader;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::{Client, Request, Response};
-use raptormq_store::Queue;
+use raptormq_store::{Lack, Queue, Store};
 
 use super::compacted_ends::{self, QueueKey};
 use super::static_topics::LOGICAL_FIELD;
@@ -26,11 +29,15 @@ use crate::takeover::compaction::append_detached;
 /// The field of GET_COMPACTED_RECORDS that a pull lacks: whether the responding broker has the whole queue.
 pub(crate) const COMPLETE_FIELD: &str = "complete";
 
+/// What an operator can do about an awaited topic.
+pub(crate) const REMEDY: &str = "start a broker of this group that has them; if none will return, delete \
+                                 raptormq.incomplete in this broker's store and restart it, which gives up their older messages";
+
 /// The timeout of a request, which may wait for the other broker's disk.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A step starts no further queue after this time, so that compactions are not delayed.
 const STEP_MAX: Duration = Duration::from_secs(1);
-/// The pause before a queue is attempted again. It doubles each time.
+/// The pause before a queue is attempted again. It doubles each time, unless consumers wait for the queue.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A group that every RocketMQ broker has.
@@ -49,14 +56,16 @@ pub(crate) struct Copier {
     /// The queues to attempt next.
     due: VecDeque<QueueKey>,
     last_logged: String,
+    /// Whether the operator was told that this master awaits topics.
+    is_master_waiting: bool,
 }
 
 /// What was attempted for a queue.
 struct Attempts {
     next: Instant,
     pause: Duration,
-    /// An incomplete queue was copied. That is done only once.
-    has_partial_copy: bool,
+    /// The master's incomplete queue was copied. That is done only once, unless the log skips again.
+    was_partly_copied: bool,
 }
 
 /// Another broker of the group.
@@ -86,22 +95,54 @@ impl Copier {
             attempts: HashMap::new(),
             due: VecDeque::new(),
             last_logged: String::new(),
+            is_master_waiting: false,
         }
     }
 
     /// Copies queues for about a second, or until the current one is done. Blocks its thread while it writes.
     pub(crate) async fn step(&mut self) {
+        if self.cluster.core.store.awaited_topics().is_open {
+            // The log has skipped, so earlier copies no longer count.
+            self.attempts.clear();
+        }
         if self.due.is_empty() {
             self.plan().await;
         }
-        if self.due.is_empty() {
-            return;
+        if !self.due.is_empty() {
+            self.copy_due().await;
         }
+        if let Err(error) = self.release_copied() {
+            self.warn("the compacted topics".to_owned(), error.to_string());
+        }
+    }
+
+    /// Stops awaiting the topics that are copied.
+    fn release_copied(&mut self) -> std::io::Result<()> {
+        let store = &self.cluster.core.store;
+        let mut awaited = store.awaited_topics();
+        let is_copied = |queue: &Arc<Queue>| {
+            let attempts = self.attempts.get(&(queue.topic.to_string(), queue.queue_id));
+            queue.lack().is_none() || attempts.is_some_and(|it| it.has_partial_copy(store, queue))
+        };
+        if !awaited.is_open {
+            awaited.topics.retain(|topic, lack| *lack == Lack::End || !store.queues_of(topic).iter().all(is_copied));
+        }
+        let is_master_waiting = !self.cluster.core.is_slave() && !awaited.topics.is_empty();
+        if !std::mem::replace(&mut self.is_master_waiting, is_master_waiting) && is_master_waiting {
+            let topics: Vec<_> = awaited.topics.keys().collect();
+            tracing::warn!(target: TERMINAL, "this master has not copied the compacted topics {topics:?} yet; {REMEDY}");
+        }
+        store.set_awaited_topics(awaited)
+    }
+
+    async fn copy_due(&mut self) {
         let (mut sources, start) = (self.sources().await, Instant::now());
         while let Some(key) = self.due.pop_front() {
             let copied = self.complete(&key, &mut sources).await;
             if let Some(attempts) = self.attempts.get_mut(&key) {
-                (attempts.next, attempts.pause) = (Instant::now() + attempts.pause, PAUSE_MAX.min(attempts.pause * 2));
+                let is_awaited = self.cluster.core.store.lack_of(&key.0, key.1).is_some();
+                let pause_max = if is_awaited { PAUSE_MIN } else { PAUSE_MAX };
+                (attempts.next, attempts.pause) = (Instant::now() + attempts.pause, pause_max.min(attempts.pause * 2));
             }
             if let Err(reason) = copied {
                 self.warn(format!("queue {} of topic {}", key.1, key.0), reason);
@@ -131,14 +172,16 @@ impl Copier {
             {
                 self.warn(format!("the ends of the compacted queues from {master}"), reason);
             }
+        } else if !core.is_slave()
+            && let Err(reason) = compacted_ends::follow_group(&self.cluster, &self.name_server_client).await
+        {
+            self.warn("the ends of the compacted queues".to_owned(), reason);
         }
         let mut earlier = std::mem::take(&mut self.attempts);
         if master != self.master {
             (self.master, earlier) = (master, HashMap::new());
         }
-        for queue in
-            core.store.compacted_queues().iter().filter(|queue| !core.store.compaction_status(queue).is_complete)
-        {
+        for queue in core.store.compacted_queues().iter().filter(|queue| is_incomplete(&core.store, queue)) {
             let key = (queue.topic.to_string(), queue.queue_id);
             let attempts = earlier.remove(&key).unwrap_or_else(Attempts::new);
             if attempts.next <= Instant::now() {
@@ -167,7 +210,7 @@ impl Copier {
     async fn complete(&mut self, key: &QueueKey, sources: &mut [Source]) -> Result<(), String> {
         let core = Arc::clone(&self.cluster.core);
         let queue = core.store.queue(&key.0, key.1).filter(|_| core.store.is_compacted(&key.0));
-        let Some(queue) = queue.filter(|queue| !core.store.compaction_status(queue).is_complete) else { return Ok(()) };
+        let Some(queue) = queue.filter(|queue| is_incomplete(&core.store, queue)) else { return Ok(()) };
         let (mut outcome, mut partial) = (Ok(()), None);
         for (index, source) in sources.iter_mut().enumerate() {
             let end = queue.local_min_offset();
@@ -176,7 +219,9 @@ impl Copier {
                     return self.copy(source, &queue, first, end).await;
                 }
                 Ok(Some(first))
-                    if first.max_offset >= end && source.is_master && first.min_offset < queue.min_offset() =>
+                    if first.max_offset >= end
+                        && source.is_master
+                        && (queue.lack().is_some() || first.min_offset < queue.min_offset()) =>
                 {
                     partial = Some((index, first, end));
                 }
@@ -184,10 +229,12 @@ impl Copier {
                 Err(reason) => outcome = outcome.and(Err(format!("{}: {reason}", source.address))),
             }
         }
-        match partial.filter(|_| self.attempts.get(key).is_some_and(|attempts| !attempts.has_partial_copy)) {
+        match partial
+            .filter(|_| self.attempts.get(key).is_some_and(|attempts| !attempts.has_partial_copy(&core.store, &queue)))
+        {
             Some((index, first, end)) => {
                 self.copy(&mut sources[index], &queue, first, end).await?;
-                self.attempts.entry(key.clone()).and_modify(|attempts| attempts.has_partial_copy = true);
+                self.attempts.entry(key.clone()).and_modify(|attempts| attempts.was_partly_copied = true);
                 Ok(())
             }
             None => outcome,
@@ -254,7 +301,11 @@ impl Copier {
 
 impl Attempts {
     fn new() -> Attempts {
-        Attempts { next: Instant::now(), pause: PAUSE_MIN, has_partial_copy: false }
+        Attempts { next: Instant::now(), pause: PAUSE_MIN, was_partly_copied: false }
+    }
+
+    fn has_partial_copy(&self, store: &Store, queue: &Queue) -> bool {
+        self.was_partly_copied && queue.local_min_offset() <= store.compaction_status(queue).end_offset
     }
 }
 
@@ -284,6 +335,10 @@ impl Page {
         }
         Ok(Page { records: records.into(), ..Page::of(response)? })
     }
+}
+
+fn is_incomplete(store: &Store, queue: &Queue) -> bool {
+    queue.lack() == Some(Lack::Messages) || !store.compaction_status(queue).is_complete
 }
 
 fn number(response: &Response, field: &str) -> Result<i64, String> {

@@ -1,8 +1,8 @@
 //! Learns where a compacted queue ends if it has no message in this broker's commit log.
 //!
 //! A replica whose log does not begin at 0 cannot tell such a queue from an empty one. As master it would reuse the
-//! queue's offsets, and the other replicas would take that for a recreated topic and delete their compacted logs. So a
-//! slave [asks its master](follow_master), and one that is promoted before that [asks its group](adopt_from_group).
+//! queue's offsets, so the store rejects appends while it [awaits](raptormq_store::AwaitedTopics) the topic's ends. A
+//! slave [asks its master](follow_master), and one that becomes master before that [asks its group](ask_group).
 //! Once a queue continues at the right offset, it is incomplete, and its messages are [copied](super::compacted_copy).
 
 use std::collections::{BTreeSet, HashMap};
@@ -10,10 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::header::{GetMaxOffsetRequestHeader, OffsetResponseHeader};
+use raptormq_protocol::body::{KVTable, TopicConfigAndMappingSerializeWrapper};
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::header::{GetAllTopicConfigRequestHeader, GetMaxOffsetRequestHeader, OffsetResponseHeader};
 use raptormq_remoting::{Client, Request};
-use raptormq_store::{Queue, QueueType};
+use raptormq_store::{AwaitedTopics, Lack, Queue, QueueType};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -26,11 +27,14 @@ use crate::metadata::topics::is_compacted;
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a promotion waits for each further broker once one has responded.
 const FURTHER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The size of a page of the master's topic table, and the most pages that are read.
+const PAGE_TOPICS: i32 = 2000;
+const PAGES_MAX: i32 = 1000;
 
 /// A topic and a queue id.
 pub(super) type QueueKey = (String, i32);
 
-/// The queues whose ends a master has confirmed.
+/// The queues whose ends another broker has confirmed.
 #[derive(Default)]
 pub(crate) struct KnownEnds(Mutex<HashMap<QueueKey, KnownEnd>>);
 
@@ -76,36 +80,83 @@ pub(super) async fn follow_master(
 ) -> Result<(), String> {
     let core = &*cluster.core;
     cluster.compacted_ends.0.lock().retain(|(topic, _), _| topics.binary_search(topic).is_ok());
+    let awaited = core.store.awaited_topics();
+    // This broker's own table may be older than the log that it has skipped.
+    if awaited.is_open || awaited.topics.keys().any(|topic| topics.binary_search(topic).is_err()) {
+        let mut all = topics_at(client, master).await?;
+        all.extend(topics.iter().cloned());
+        await_only(core, awaited, &all)?;
+    }
     let (keys, log_end) = (unknown_keys(cluster, topics), core.settled_log_end());
-    let ends = ends_at(client, master, &keys).await?;
+    let ends = ends_at(client, master, keys).await?;
     // The missing messages may still arrive with the log.
-    let is_behind = keys.iter().zip(&ends).any(|(key, end)| *end > max_offset(core, key));
+    let is_behind = ends.iter().any(|(key, end)| *end > max_offset(core, key));
     if is_behind && !timer_sync::has_log_of(core, client, master).await {
         return Ok(());
     }
-    for (key, end) in keys.into_iter().zip(ends) {
-        continue_at(core, &key, end)?;
-        let max_offset = max_offset(core, &key);
-        if max_offset >= end {
-            cluster.compacted_ends.0.lock().insert(key, KnownEnd { max_offset, log_end });
-        }
-    }
-    Ok(())
+    adopt(cluster, ends, log_end)
 }
 
-/// Before a promotion: continues the unknown queues at the highest end that another broker of the group reports.
+/// Before a promotion: continues the unknown queues, so that the new master need not reject sends to them.
 pub(super) async fn adopt_from_group(cluster: &Arc<Cluster>, client: &Client) {
+    let adopted = async { ask_group(cluster, client, &list_own_topics(cluster)?).await };
+    if let Err(reason) = adopted.await {
+        tracing::warn!(reason, "cannot learn the ends of the compacted queues that have no message in the commit log");
+    }
+}
+
+/// At a master: continues the unknown queues of the awaited topics.
+pub(super) async fn follow_group(cluster: &Arc<Cluster>, client: &Client) -> Result<(), String> {
+    if cluster.core.store.awaited_topics().is_open {
+        list_own_topics(cluster)?;
+    }
+    let awaited = cluster.core.store.awaited_topics();
+    let existing = awaited
+        .topics
+        .keys()
+        .filter(|topic| cluster.core.topics.get(topic).is_some_and(|it| is_compacted(&it.config)))
+        .cloned()
+        .collect();
+    let without_ends = awaited.topics.iter().filter(|(_, lack)| **lack == Lack::End);
+    let topics: Vec<_> = without_ends.map(|(topic, _)| topic.clone()).collect();
+    // It may have been demoted, and have skipped more of the log.
+    if !cluster.core.is_slave() && !awaited.is_open {
+        await_only(&cluster.core, awaited, &existing)?;
+    }
+    ask_group(cluster, client, &topics).await
+}
+
+/// At a master, whose table is the group's: the compacted topics that may be older than the log. No others are awaited
+/// from now on.
+fn list_own_topics(cluster: &Cluster) -> Result<Vec<String>, String> {
     let core = &*cluster.core;
+    let awaited = core.store.awaited_topics();
     // The log has the whole history of a topic that was deleted within it, but a lagging broker has the old queues.
     let deleted = cluster.deletions().map(|deletions| deletions.completed()).unwrap_or_default();
     let is_recreated =
         |name: &String| deleted.iter().any(|(topic, at)| topic == name && *at > core.store.log_min_offset());
     let listing = core.topics.list();
     let compacted = listing.entries.iter().map(|topic| &topic.config).filter(|config| is_compacted(config));
-    let topics: Vec<_> = compacted.map(|config| config.topic_name.clone()).filter(|name| !is_recreated(name)).collect();
-    let keys = unknown_keys(cluster, &topics);
+    let topics = compacted.map(|config| config.topic_name.clone()).filter(|name| !is_recreated(name)).collect();
+    await_only(core, awaited, &topics)?;
+    Ok(topics.into_iter().collect())
+}
+
+/// Limits the awaited topics to `all` that the group has.
+fn await_only(core: &Core, mut awaited: AwaitedTopics, all: &BTreeSet<String>) -> Result<(), String> {
+    if std::mem::take(&mut awaited.is_open) {
+        awaited.topics = all.iter().map(|topic| (topic.clone(), Lack::End)).collect();
+    }
+    awaited.topics.retain(|topic, _| all.contains(topic));
+    core.store.set_awaited_topics(awaited).map_err(|error| error.to_string())
+}
+
+/// Continues the unknown queues of these topics at the highest end that another broker of the group reports.
+async fn ask_group(cluster: &Arc<Cluster>, client: &Client, topics: &[String]) -> Result<(), String> {
+    let (keys, log_start) = (unknown_keys(cluster, topics), cluster.core.store.log_min_offset());
+    let log_end = cluster.core.settled_log_end().max(log_start);
     if keys.is_empty() {
-        return;
+        return adopt(cluster, Vec::new(), log_end);
     }
     let members = timeout(TIMEOUT, membership::members_of(cluster, client)).await;
     let members = members.ok().and_then(Result::ok).unwrap_or_default();
@@ -114,40 +165,89 @@ pub(super) async fn adopt_from_group(cluster: &Arc<Cluster>, client: &Client) {
     let client = ha_tls::master_client(cluster, client);
     let ask = |address: String| {
         let (client, keys) = (client.clone(), keys.clone());
-        async move { ends_at(&client, &address, &keys).await }
+        async move {
+            // A broker whose log ends before this one's begins has not seen all messages either.
+            let info: KVTable = slave::fetch(&client, &address, RequestCode::GET_BROKER_RUNTIME_INFO).await.ok()?;
+            info.table.get("commitLogMaxOffset")?.parse().ok().filter(|end: &i64| *end >= log_start)?;
+            ends_at(&client, &address, keys).await.ok()
+        }
     };
     let (mut requests, mut responses) = (others.into_iter().map(ask).collect::<JoinSet<_>>(), Vec::new());
     while responses.is_empty()
         && let Some(response) = requests.join_next().await
     {
-        responses.extend(response.ok().and_then(Result::ok));
+        responses.extend(response.ok().flatten().unwrap_or_default());
     }
     while let Ok(Some(response)) = timeout(FURTHER_TIMEOUT, requests.join_next()).await {
-        responses.extend(response.ok().and_then(Result::ok));
+        responses.extend(response.ok().flatten().unwrap_or_default());
     }
     if responses.is_empty() {
-        return tracing::warn!(
-            count = keys.len(),
-            "no other broker has reported the ends of the compacted queues that have no message in the commit log; \
-             they continue at the offsets that this broker has"
-        );
+        return Err("no other broker of the group has reported them".to_owned());
     }
-    for (key, end) in responses.into_iter().flat_map(|ends| keys.iter().zip(ends)) {
-        if let Err(reason) = continue_at(core, key, end) {
-            tracing::warn!("{reason}");
-        }
-    }
+    adopt(cluster, responses, log_end)
 }
 
-/// The maximum offsets of these queues at another broker.
-async fn ends_at(client: &Client, address: &str, keys: &[QueueKey]) -> Result<Vec<i64>, String> {
+/// Continues queues at the ends that were requested when the log ended at `log_end`, and tells the store which awaited
+/// topics have all their ends now.
+fn adopt(cluster: &Cluster, ends: Vec<(QueueKey, i64)>, log_end: i64) -> Result<(), String> {
+    let core = &*cluster.core;
+    for (key, end) in ends {
+        continue_at(core, &key, end)?;
+        let max_offset = max_offset(core, &key);
+        if max_offset >= end {
+            cluster.compacted_ends.0.lock().insert(key, KnownEnd { max_offset, log_end });
+        }
+    }
+    let mut awaited = core.store.awaited_topics();
+    for (topic, lack) in &mut awaited.topics {
+        if core.topics.get(topic).is_some_and(|it| is_compacted(&it.config))
+            && unknown_queues(cluster, topic).is_empty()
+        {
+            *lack = Lack::Messages;
+        }
+    }
+    core.store.set_awaited_topics(awaited).map_err(|error| error.to_string())
+}
+
+/// The names of another broker's compacted topics.
+async fn topics_at(client: &Client, address: &str) -> Result<BTreeSet<String>, String> {
+    let (mut compacted, mut count, mut version) = (BTreeSet::new(), 0, None);
+    for _ in 0..PAGES_MAX {
+        let text = version.as_ref().map(serde_json::to_string).transpose().map_err(|error| error.to_string())?;
+        let header = GetAllTopicConfigRequestHeader {
+            topic_seq: Some(i32::try_from(count).unwrap_or(i32::MAX)),
+            data_version: text.as_deref(),
+            max_topic_num: Some(PAGE_TOPICS),
+        };
+        let request = Request::new(RequestCode::GET_ALL_TOPIC_CONFIG).header(&header);
+        let response = client.call(address, request, TIMEOUT).await.map_err(|error| error.to_string())?;
+        let page: TopicConfigAndMappingSerializeWrapper = slave::body_of(&response)?;
+        // The pages begin again when the table changes.
+        if version.replace(page.data_version) != Some(page.data_version) {
+            count = 0;
+        }
+        let topics = page.topic_config_table;
+        count += topics.len();
+        compacted.extend(topics.iter().filter(|(_, config)| is_compacted(config)).map(|(name, _)| name.clone()));
+        let total = response.fields.get("totalTopicNum").and_then(|total| total.parse().ok());
+        if topics.is_empty() || total.is_none_or(|total: usize| count >= total) {
+            return Ok(compacted);
+        }
+    }
+    Err("the topic table has too many pages".to_owned())
+}
+
+/// The maximum offsets of these queues at another broker, except for those that it does not know either.
+async fn ends_at(client: &Client, address: &str, keys: Vec<QueueKey>) -> Result<Vec<(QueueKey, i64)>, String> {
     let mut ends = Vec::with_capacity(keys.len());
-    for (topic, queue_id) in keys {
-        let header = GetMaxOffsetRequestHeader { topic, queue_id: *queue_id, committed: true };
+    for key in keys {
+        let header = GetMaxOffsetRequestHeader { topic: &key.0, queue_id: key.1, committed: true };
         let request = Request::new(RequestCode::GET_MAX_OFFSET).header(&header).field(LOGICAL_FIELD, "false");
         let response = client.call(address, request, TIMEOUT).await.map_err(|error| error.to_string())?;
-        slave::check_success(&response)?;
-        ends.push(response.header::<OffsetResponseHeader>().map_err(|error| error.to_string())?.offset);
+        if response.code != ResponseCode::SYSTEM_ERROR {
+            slave::check_success(&response)?;
+            ends.push((key, response.header::<OffsetResponseHeader>().map_err(|error| error.to_string())?.offset));
+        }
     }
     Ok(ends)
 }

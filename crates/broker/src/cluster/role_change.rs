@@ -12,7 +12,7 @@ pub(super) fn promote(cluster: &Cluster) {
     // First, because it continues the queues that exist only in the bucket.
     cluster.tiering.promote(|| cluster.deletions().map(Deletions::completed));
     // New messages will reuse the offsets after the ends of the queues.
-    core.offsets.clamp_to(|topic, id| core.store.queue(topic, id).map_or(0, |queue| queue.max_offset()));
+    core.offsets.clamp_to(|topic, id| core.store.max_possible_offset(topic, id));
     start_log::restore(core);
     cluster.deferred.schedule.clamp_to_queues();
     cluster.deferred.transactions.forget(&core.offsets);

@@ -30,6 +30,7 @@ pub(crate) struct Compaction {
 
 impl Compaction {
     pub(crate) fn new(core: Arc<Core>) -> Compaction {
+        core.store.await_topics_after_skips();
         Compaction {
             marks: Mutex::new(Marks::new(&core)),
             core,

@@ -1,9 +1,10 @@
-//! Serves a compacted queue to another broker of the group, which [copies](crate::cluster::compacted_copy) it.
+//! Serves a compacted queue to another broker of the group, which [copies](crate::cluster::compacted_copy) it, and
+//! rejects requests for what this broker has not copied itself.
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::PullMessageRequestHeader;
 use raptormq_remoting::{Output, Response};
-use raptormq_store::{GetLimits, GetResult, GetStatus};
+use raptormq_store::{GetLimits, GetResult, GetStatus, Lack};
 
 use super::call::{Call, Reply};
 use crate::base::failure::Failure;
@@ -34,8 +35,23 @@ pub(crate) fn records(
     }))
 }
 
+/// Fails while this broker has yet to copy a part of a compacted queue.
+pub(crate) fn require_whole(core: &Core, topic: &str, queue_id: i32) -> Result<(), Failure> {
+    core.store.lack_of(topic, queue_id).map_or(Ok(()), |lack| Err(Failure::system(lack.to_string())))
+}
+
+/// Fails while this broker does not know where a compacted queue ends. A new replica may not even have the topic yet.
+pub(crate) fn require_end(core: &Core, topic: &str, queue_id: i32) -> Result<(), Failure> {
+    let store = &core.store;
+    let may_be_compacted = || core.topics.get(topic).is_none_or(|topic| topic.requires_keys);
+    let is_unknown = store.lack_of(topic, queue_id) == Some(Lack::End)
+        || store.queue(topic, queue_id).is_none() && store.awaited_topics().is_open && may_be_compacted();
+    if is_unknown { Err(Failure::system(Lack::End.to_string())) } else { Ok(()) }
+}
+
 fn page(core: &Core, topic: &str, queue_id: i32, from: i64, mut count: usize) -> Result<Response, Failure> {
     let (store, mut body) = (&core.store, Vec::new());
+    require_whole(core, topic, queue_id)?;
     let (mut last, mut is_complete) = (GetResult::no_queue(), true);
     if let Some(queue) = store.queue(topic, queue_id) {
         is_complete = store.compaction_status(&queue).is_complete;

@@ -190,6 +190,7 @@ pub(crate) fn max_offset(
     if let Some(queue) = static_topic::queue_of(broker, call, header.topic, header.queue_id)? {
         return queue_offsets::max(broker, call, queue);
     }
+    super::compaction::require_end(&broker.core, header.topic, header.queue_id)?;
     let offset =
         find_queue(&broker.core, header.topic, header.queue_id).map_or(Ok(0), |queue| end_of(&broker.core, &queue))?;
     Ok(call.success_with(&OffsetResponseHeader { offset }))
@@ -204,6 +205,7 @@ pub(crate) fn min_offset(
     if let Some(queue) = static_topic::queue_of(broker, call, header.topic, header.queue_id)? {
         return queue_offsets::min(broker, call, queue);
     }
+    super::compaction::require_whole(&broker.core, header.topic, header.queue_id)?;
     let offset = find_queue(&broker.core, header.topic, header.queue_id).map_or(0, |queue| queue.min_offset());
     Ok(call.success_with(&OffsetResponseHeader { offset }))
 }
@@ -252,6 +254,9 @@ pub(crate) fn record_at(core: &Core, log_offset: i64) -> Result<Option<Bytes>, F
 
 /// Converts a read error into a response, and logs it unless it is the archive's, which reports its own state.
 pub(crate) fn disk_failure(error: io::Error) -> Failure {
+    if error.get_ref().is_some_and(|inner| inner.is::<raptormq_store::Lack>()) {
+        return Failure::system(error.to_string());
+    }
     if is_archive_error(&error) {
         return Failure::archive(error);
     }

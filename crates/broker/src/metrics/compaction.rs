@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use raptormq_metrics::{Health, Metric, Snapshot, Status};
+use raptormq_store::Lack;
 
 use crate::broker::Broker;
+use crate::cluster::compacted_copy::REMEDY;
 use crate::cluster::compacted_ends::unknown_queues;
 
 const SIZE: Metric = Metric::gauge("raptormq_compaction_size", "Size of a topic's compacted logs.").unit("bytes");
@@ -41,8 +43,10 @@ struct Totals {
 impl Totals {
     fn of(broker: &Broker, topics: &[String]) -> Totals {
         let (store, mut totals) = (&broker.core.store, Totals::default());
+        let awaited = store.awaited_topics().topics;
         for topic in topics {
-            let unknown = if broker.core.is_slave() { unknown_queues(&broker.cluster, topic) } else { Vec::new() };
+            let may_lack_ends = broker.core.is_slave() || awaited.get(topic) == Some(&Lack::End);
+            let unknown = if may_lack_ends { unknown_queues(&broker.cluster, topic) } else { Vec::new() };
             totals.incomplete_queues += unknown.len() as u64;
             for queue in store.queues_of(topic) {
                 let status = store.compaction_status(&queue);
@@ -82,6 +86,11 @@ pub(super) fn collect(broker: &Broker, out: &mut Snapshot) {
 }
 
 pub(super) fn check(broker: &Broker, health: &mut Health) {
+    let awaited = broker.core.store.awaited_topics().topics;
+    if let Some(first) = awaited.keys().next() {
+        let detail = format!("compacted topics that are not copied yet: {}, such as {first}; {REMEDY}", awaited.len());
+        health.note("compaction", Status::NotReady, detail);
+    }
     let set_aside = broker.core.store.compacted_logs_set_aside();
     // The broker serves its present queues correctly, so this must not stop a rolling restart.
     if let Some(first) = set_aside.first() {

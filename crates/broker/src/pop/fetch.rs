@@ -371,6 +371,7 @@ impl<'a> Pass<'a> {
         };
         match result {
             Some(ref found) if found.status != GetStatus::OffsetFoundNull || found.next_offset != from => Ok(result),
+            Some(_) if let Some(lack) = queue.lack() => Err(io::Error::other(lack)),
             _ if !is_local() => Ok(None),
             Some(_) => {
                 Err(io::Error::other(format!("offset {from} of queue {}; see the broker's log", queue.queue_id)))

@@ -96,9 +96,7 @@ impl Broker {
         let fingerprint = history_files::fingerprint(&offsets);
         let consumer_offsets = Offsets::new(offsets, settings.broker.consumer_offset_update_version_step, now_ms);
         history_files::load(&persister, &consumer_offsets.histories, fingerprint, now_ms);
-        if !store.recovered().was_clean
-            && consumer_offsets.clamp_to(|topic, id| store.queue(topic, id).map_or(0, |queue| queue.max_offset()))
-        {
+        if !store.recovered().was_clean && consumer_offsets.clamp_to(|topic, id| store.max_possible_offset(topic, id)) {
             // New messages may soon have these offsets, so the file must no longer contain them.
             persister.persist_offsets_now(consumer_offsets.snapshot());
         }

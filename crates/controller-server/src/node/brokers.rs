@@ -47,6 +47,7 @@ impl Controller {
             confirm_offset: fields.confirm_offset.unwrap_or(0),
             priority: fields.election_priority.unwrap_or(i32::MAX),
             timeout: fields.heartbeat_timeout_mills.map_or(DEFAULT_TIMEOUT, timeout),
+            lacks_compacted: request.fields.get(ReplicaReport::LACKS_COMPACTED_FIELD) == Some("true"),
             report: report(request)?,
         };
         let set_epoch = heartbeat.mastership().map_or(0, |mastership| mastership.sync_state_set_epoch);

@@ -213,15 +213,15 @@ fn is_willing(heartbeat: &Heartbeat) -> bool {
     !heartbeat.reports(|report| report.is_leaving || !report.is_writable)
 }
 
-/// RocketMQ's order, after three of ours: a replica that can serve, one that has not deleted records that another still
-/// has, and one other than the master that has just failed.
+/// RocketMQ's order, after four of ours: a replica that can serve, one that has not deleted records that another still
+/// has, one that has its compacted topics, and one other than the master that has just failed.
 fn best<'a>(group: &Group, candidates: impl Iterator<Item = (BrokerId, &'a Heartbeat)>) -> Option<BrokerId> {
     let candidates: Vec<_> = candidates.collect();
     let coverage = |heartbeat: &Heartbeat| heartbeat.report.as_ref()?.coverage;
     let rank = |&&(id, heartbeat): &&(BrokerId, &Heartbeat)| {
         let mut others = candidates.iter().filter_map(|(_, other)| coverage(other));
         let is_complete = coverage(heartbeat).is_none_or(|own| !others.any(|other| own.lacks_records_of(&other)));
-        let ours = (is_willing(heartbeat), is_complete, Some(id) != group.master);
+        let ours = (is_willing(heartbeat), is_complete, !heartbeat.lacks_compacted, Some(id) != group.master);
         (ours, heartbeat.position(), Reverse((heartbeat.priority, id)))
     };
     candidates.iter().max_by_key(rank).map(|(id, _)| *id)

@@ -194,6 +194,16 @@ fn a_member_that_has_deleted_unexpired_records_loses_to_one_that_has_them() {
 }
 
 #[test]
+fn a_member_that_lacks_compacted_messages_is_elected_last() {
+    let mut leader = Leader::running(&[1, 2, 3]);
+    leader.hear(2, Heartbeat { lacks_compacted: true, max_offset: 200, ..ours(|_| {}) });
+    leader.kill(1);
+    assert_eq!(leader.roles(), (Some(3), 6, vec![2, 3]));
+    leader.kill(3);
+    assert_eq!(leader.roles(), (Some(2), 7, vec![2]));
+}
+
+#[test]
 fn nobody_outside_the_set_is_elected_unless_the_setting_allows_it() {
     let mut leader = Leader::running(&[1]);
     leader.kill(1);

@@ -33,6 +33,11 @@ pub struct ReplicaReport {
     pub coverage: Option<Coverage>,
 }
 
+impl ReplicaReport {
+    /// The header field that a heartbeat has while its broker [lacks compacted messages](crate::Host::lacks_compacted).
+    pub const LACKS_COMPACTED_FIELD: &'static str = "raptormqLacksCompacted";
+}
+
 /// What a running master knows of its group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

@@ -291,7 +291,12 @@ pub(super) fn heartbeat(node: &Node) -> (Request, ReplicaReport) {
         election_priority: Some(options.election_priority),
     };
     let body = body(&ReplicaReport { coverage, ..report.clone() });
-    (Request::new(RequestCode::BROKER_HEARTBEAT).header(&header).body(body), report)
+    let mut request = Request::new(RequestCode::BROKER_HEARTBEAT).header(&header).body(body);
+    // Read last, because it is set before the host stops filling.
+    if node.host.lacks_compacted() {
+        request = request.field(ReplicaReport::LACKS_COMPACTED_FIELD, "true");
+    }
+    (request, report)
 }
 
 /// Whether the broker at `address` has taken the master role: only a master tells its replication address.

@@ -56,7 +56,10 @@ pub(crate) struct Status {
     /// `None` from an earlier release.
     #[serde(default)]
     pub coverage: Option<Coverage>,
-    /// Whether a member that could be master has unexpired records that this one lacks.
+    /// See [`Host::lacks_compacted`](crate::Host::lacks_compacted).
+    #[serde(default)]
+    pub lacks_compacted: bool,
+    /// Whether it [is less complete](Status::is_less_complete_than) than a member that could be master.
     #[serde(default)]
     pub is_incomplete: bool,
     /// Whether it is about to drop its log and copy the master's.
@@ -79,6 +82,13 @@ impl Status {
     /// Whether the other member has unexpired records that this one lacks.
     pub(crate) fn lacks_records_of(&self, other: &Status) -> bool {
         self.coverage.zip(other.coverage).is_some_and(|(own, other)| own.lacks_records_of(&other))
+    }
+
+    /// Whether the other member has records or compacted messages that this one lacks. Never true in both directions: the
+    /// log counts first, because a master can copy compacted messages from its slaves.
+    pub(crate) fn is_less_complete_than(&self, other: &Status) -> bool {
+        let has_compacted = !other.lacks_compacted && !other.is_filling;
+        self.lacks_records_of(other) || self.lacks_compacted && has_compacted && !other.lacks_records_of(self)
     }
 
     pub(crate) fn space(&self) -> Option<Space> {
@@ -251,9 +261,9 @@ impl View {
         self.role = role;
     }
 
-    /// The members that could be master and have unexpired records that this one lacks.
+    /// The members that could be master and have something that this one lacks.
     pub(crate) fn more_complete(&self) -> impl Iterator<Item = &Status> {
-        self.voters().filter(|status| status.can_lead() && self.me.lacks_records_of(status))
+        self.voters().filter(|status| status.can_lead() && self.me.is_less_complete_than(status))
     }
 
     /// This member, and those with which it exchanges heartbeats in both directions.

@@ -172,6 +172,10 @@ impl<H: MemberHost, M: Mode<H>> raptormq_controller::Host for Log<H, M> {
         Some(Coverage { start: own.start, intact_from: own.intact_from, unexpired_from: own.unexpired_from, space })
     }
 
+    fn lacks_compacted(&self) -> bool {
+        self.host.store().awaits_topics()
+    }
+
     fn can_refill(&self, from: i64) -> bool {
         let store = self.host.store();
         store

@@ -7,9 +7,10 @@ use std::io;
 #[error("{0}")]
 struct ArchiveError(String);
 
-/// Whether a read failed in the archive, so that it should be retried later and need not be logged.
+/// Whether a read failed in the archive or with a [`Lack`](crate::Lack), so that it should be retried later and need
+/// not be logged.
 pub fn is_archive_error(error: &io::Error) -> bool {
-    error.get_ref().is_some_and(|inner| inner.is::<ArchiveError>())
+    error.get_ref().is_some_and(|inner| inner.is::<ArchiveError>() || inner.is::<crate::Lack>())
 }
 
 /// Marks an error as the archive's, and keeps its kind.

@@ -42,16 +42,18 @@ impl CommitLog {
                 staging.settle(position);
             }
             let put = &staging.puts[position];
-            let is_deleted = put.queue.is_deleted();
-            if is_deleted || !tail.has_space(pending + put.bytes.len() as i64) {
+            let is_rejected = put.queue.rejects_appends();
+            if is_rejected || !tail.has_space(pending + put.bytes.len() as i64) {
                 self.write_run(&mut tail, staging, run);
                 (run, pending) = (position..position, 0);
                 if tail.unwiped > 0 {
                     set_status(&mut staging.puts[position..], PutStatus::ServiceNotAvailable);
                     break;
                 }
-                if is_deleted {
-                    set_status(&mut staging.puts[position..=position], PutStatus::QueueDeleted);
+                if is_rejected {
+                    if !reject(staging, position) {
+                        break;
+                    }
                     run = position + 1..position + 1;
                     continue;
                 }
@@ -279,6 +281,19 @@ fn release_queue_offsets(staging: &mut Staging, position: usize) {
 
 fn set_status(puts: &mut [StagedPut], status: PutStatus) {
     puts.iter_mut().for_each(|put| put.placed.status = status);
+}
+
+/// Fails a put whose queue rejects appends. Returns whether the append continues with the next one.
+#[cold]
+#[inline(never)]
+fn reject(staging: &mut Staging, position: usize) -> bool {
+    let is_deleted = staging.puts[position].queue.is_deleted();
+    // Delayed messages are retried from the first that failed, so those after it would be duplicated at each attempt.
+    let continues = is_deleted || !staging.is_for_stored;
+    let end = if continues { position + 1 } else { staging.puts.len() };
+    let status = if is_deleted { PutStatus::QueueDeleted } else { PutStatus::ServiceNotAvailable };
+    set_status(&mut staging.puts[position..end], status);
+    continues
 }
 
 #[cfg(test)]

@@ -211,7 +211,11 @@ fn publish(manifest: &Manifest, queue: &Queue, restarts: u32) {
     }
     queue.change_bounds(|bounds| {
         if bounds.restarts == restarts {
-            bounds.compacted = Some(CompactedRange { first: manifest.first_offset(), end: manifest.end.offset });
+            bounds.compacted = Some(CompactedRange {
+                first: manifest.first_offset(),
+                end: manifest.end.offset,
+                has_gap: manifest.has_gap,
+            });
         }
     });
 }

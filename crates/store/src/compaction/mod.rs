@@ -4,7 +4,7 @@
 //! first [copies](copy) confirmed records from the commit log, and then [removes](clean) those that a later record with
 //! the same key has replaced. Retention waits for the copy. Offsets before the end of the compacted log are
 //! [read](reader) from there. [`import`] fills it from another source, and [`table`] ties it to its queue. One
-//! that contradicts its queue is set [`aside`].
+//! that contradicts its queue is set [`aside`], and one that a replica has yet to copy is [`awaited`].
 
 use std::io;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use crate::startup::preflight::Preflight;
 use crate::store::{Shared, Store};
 
 mod aside;
+pub(crate) mod awaited;
 mod clean;
 mod copy;
 mod encoding;
@@ -130,6 +131,9 @@ impl Store {
     /// An existing compacted log stays readable either way, until its queue is deleted.
     pub fn set_compacted(&self, topic: &str, is_compacted: bool) {
         self.shared.compaction.mark(topic, is_compacted);
+        if is_compacted {
+            self.shared.await_if_open(topic);
+        }
     }
 
     /// Whether a topic is compacted.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use smol_str::SmolStr;
@@ -36,6 +36,9 @@ pub(crate) struct Compaction {
     unlisted: Vec<PathBuf>,
     /// The directories of the logs that were set [aside](super::aside).
     pub(super) set_aside: Mutex<BTreeSet<PathBuf>>,
+    /// Held while the [awaited](super::awaited) topics are saved or the log skips. Taken before `maintenance`.
+    pub(super) awaiting: Mutex<()>,
+    pub(super) awaits_after_skips: AtomicBool,
 }
 
 /// The topic, the queue id and the directory of each compacted log under a store's root.
@@ -158,6 +161,7 @@ impl Store {
                 }
             }
         }
+        shared.load_awaited()?;
         shared.load_set_aside()
     }
 }
@@ -217,6 +221,7 @@ impl Shared {
         if !is_directory_name(topic) {
             return Ok(());
         }
+        self.stop_awaiting(topic)?;
         for directory in ROCKETMQ_DIRECTORIES {
             self.disk.remove_folder(&self.options.root.join(directory).join(topic))?;
         }

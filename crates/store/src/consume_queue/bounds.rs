@@ -5,7 +5,8 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Queue, Tail};
+use super::{AWAITED, Queue, Tail};
+use crate::compaction::awaited::Lack;
 
 /// The inputs of a queue's minimum offset. Other queues, and all LMQs, do without: they begin where their files do.
 #[derive(Clone, Copy, Debug)]
@@ -19,6 +20,8 @@ pub(crate) struct Bounds {
     pub(crate) reserved_ms: Option<i64>,
     pub(crate) expired: Expired,
     pub(crate) compacted: Option<CompactedRange>,
+    /// What the queues of its topic may lack.
+    awaited: Option<Lack>,
     /// Counts how often the compacted log stopped being this queue's, so that a compaction that overlaps is discarded.
     pub(crate) restarts: u32,
 }
@@ -28,6 +31,7 @@ pub(crate) struct Bounds {
 pub(crate) struct CompactedRange {
     pub(crate) first: i64,
     pub(crate) end: i64,
+    pub(crate) has_gap: bool,
 }
 
 /// The messages that are known to have expired.
@@ -51,6 +55,7 @@ impl Bounds {
             reserved_ms: None,
             expired,
             compacted: None,
+            awaited: None,
             restarts: 0,
         }
     }
@@ -72,7 +77,16 @@ impl Bounds {
         self.expired = Expired { until: 0, next_stored_ms: i64::MIN, generation };
     }
 
+    fn lacks_messages(&self) -> bool {
+        self.awaited.is_some()
+            && self.local_from
+                > self.compacted.filter(|compacted| !compacted.has_gap).map_or(0, |compacted| compacted.end)
+    }
+
     fn min_offset(&self) -> i64 {
+        if self.lacks_messages() {
+            return 0;
+        }
         let archived_from = if self.is_uncertain { 0 } else { self.archived_from.unwrap_or(i64::MAX) };
         let first = self.compacted.map_or(self.local_from.min(archived_from), |compacted| compacted.first);
         first.max(self.expired.until)
@@ -109,6 +123,28 @@ impl Queue {
 
     pub(crate) fn compacted(&self) -> Option<CompactedRange> {
         self.has_bounds().then(|| self.bounds().compacted).flatten()
+    }
+
+    /// What this replica has yet to get of a compacted queue from its group. Reads of that part fail, and so do appends
+    /// while the end is unknown.
+    #[inline]
+    pub fn lack(&self) -> Option<Lack> {
+        if self.restrictions.load(Ordering::Acquire) & AWAITED == 0 {
+            return None;
+        }
+        let bounds = self.bounds();
+        match bounds.awaited? {
+            Lack::End if bounds.local_from >= self.max_offset() => Some(Lack::End),
+            _ => bounds.lacks_messages().then_some(Lack::Messages),
+        }
+    }
+
+    pub(super) fn set_awaited(&self, awaited: Option<Lack>) {
+        self.change_bounds(|bounds| bounds.awaited = awaited);
+        match awaited {
+            Some(_) => self.restrictions.fetch_or(AWAITED, Ordering::AcqRel),
+            None => self.restrictions.fetch_and(!AWAITED, Ordering::AcqRel),
+        };
     }
 
     /// The offset from which pulls read the local files.

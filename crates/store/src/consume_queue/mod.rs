@@ -10,7 +10,7 @@
 //! their offsets.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use smol_str::SmolStr;
@@ -46,6 +46,11 @@ const UNFLUSHED_MAX: usize = 1 << 18;
 const ENTRIES_PER_WRITE: usize = 4096;
 /// Capacity in entries that a queue retains after its tail was written.
 const RETAINED_ENTRIES: usize = 64;
+
+/// The queue was deleted.
+const DELETED: u8 = 1;
+/// The queue's topic is [awaited](crate::compaction::awaited).
+const AWAITED: u8 = 2;
 
 /// The format of a topic's queues, from its `queue.type` attribute (Java: `common/attribute/CQType.java`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -112,7 +117,8 @@ pub struct Queue {
     /// Whether the queue is in the list of queues with new messages. Changes only under the dispatch lock. For a lite
     /// topic, whether it was listed as newly created.
     pub(crate) is_filled: AtomicBool,
-    is_deleted: AtomicBool,
+    /// [`DELETED`] and [`AWAITED`], in one byte so that an append tests both at once.
+    restrictions: AtomicU8,
     /// Whether the tail has [`Bounds`]. Never cleared.
     has_bounds: AtomicBool,
     /// Messages up to here are in the queue.
@@ -250,7 +256,18 @@ impl Queue {
 
     /// Whether the queue was deleted. Messages added afterwards cannot be found.
     pub fn is_deleted(&self) -> bool {
-        self.is_deleted.load(Ordering::Acquire)
+        self.restrictions.load(Ordering::Acquire) & DELETED != 0
+    }
+
+    /// Whether the queue was deleted, or does not know its next offset.
+    #[inline(always)]
+    pub(crate) fn rejects_appends(&self) -> bool {
+        #[cold]
+        #[inline(never)]
+        fn rejects(queue: &Queue) -> bool {
+            queue.is_deleted() || queue.lack() == Some(crate::Lack::End)
+        }
+        self.restrictions.load(Ordering::Acquire) != 0 && rejects(self)
     }
 
     /// Records that all of the queue's messages are at or after this log offset.
@@ -261,7 +278,7 @@ impl Queue {
     /// Marks the queue as deleted. Nothing is written to its files after this returns.
     pub(crate) fn mark_deleted(&self) {
         let _tail = self.tail.lock();
-        self.is_deleted.store(true, Ordering::Release);
+        self.restrictions.fetch_or(DELETED, Ordering::AcqRel);
     }
 
     /// Position of the first entry in the local files.

@@ -1,4 +1,5 @@
-//! The archive and the reserve times, from which the [`QueueTable`] sets the [bounds](super::bounds) of its queues.
+//! The archive, the reserve times and the awaited topics, from which the [`QueueTable`] sets the
+//! [bounds](super::bounds) of its queues.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,6 +12,7 @@ use smol_str::SmolStr;
 use super::Queue;
 use super::table::QueueTable;
 use crate::archive::Archive;
+use crate::compaction::awaited::{AwaitedTopics, Lack};
 
 /// What applies to present and future queues. It changes only while no queue can be created.
 #[derive(Default)]
@@ -21,6 +23,7 @@ pub(crate) struct Policy {
     unclaimed: Mutex<BTreeMap<(SmolStr, i32), i64>>,
     reserve_times_ms: RwLock<HashMap<SmolStr, i64>>,
     has_reserve_times: AtomicBool,
+    pub(crate) awaited: RwLock<AwaitedTopics>,
 }
 
 impl Policy {
@@ -52,12 +55,18 @@ impl Policy {
         self.reserve_times_ms.read().keys().cloned().collect()
     }
 
+    pub(crate) fn awaited(&self, topic: &str) -> Option<Lack> {
+        self.awaited.read().topics.get(topic).copied().filter(|_| !is_internal(topic))
+    }
+
     /// Gives a queue the bounds that apply to it, if any do.
     pub(super) fn apply(&self, queue: &Queue) {
         let (is_kept, reserved_ms) = (self.archive_of(&queue.topic).is_some(), self.reserved_ms(&queue.topic));
-        if !is_kept && reserved_ms.is_none() && !queue.has_bounds() {
+        let awaited = self.awaited(&queue.topic);
+        if !is_kept && reserved_ms.is_none() && awaited.is_none() && !queue.has_bounds() {
             return;
         }
+        queue.set_awaited(awaited);
         let unclaimed = self.unclaimed.lock().remove(&(queue.topic.clone(), queue.queue_id));
         queue.change_bounds(|bounds| {
             bounds.archived_from = bounds.archived_from.or(unclaimed);
@@ -79,6 +88,17 @@ impl QueueTable {
         if self.policy.is_uncertain.swap(is_uncertain, Ordering::AcqRel) != is_uncertain {
             self.for_each(|queue| self.policy.apply(queue));
         }
+    }
+
+    pub(crate) fn change_awaited(&self, change: impl FnOnce(&mut AwaitedTopics)) {
+        let _changing = self.changing.lock();
+        let mut awaited = self.policy.awaited.write();
+        let before = awaited.topics.clone();
+        change(&mut awaited);
+        let all = before.keys().chain(awaited.topics.keys());
+        let changed: Vec<_> = all.filter(|topic| before.get(*topic) != awaited.topics.get(*topic)).cloned().collect();
+        drop(awaited);
+        changed.iter().flat_map(|topic| self.of_topic(topic)).for_each(|queue| self.policy.apply(&queue));
     }
 
     pub(crate) fn set_archived_from(&self, topic: &str, queue_id: i32, offset: Option<i64>) {

@@ -287,7 +287,7 @@ pub(super) fn new_queue(topic: &SmolStr, queue_type: QueueType, queue_id: i32, s
         next_offset: AtomicI64::new(0),
         is_dirty: AtomicBool::new(false),
         is_filled: AtomicBool::new(false),
-        is_deleted: AtomicBool::new(false),
+        restrictions: 0.into(),
         has_bounds: AtomicBool::new(false),
         max_offset: AtomicI64::new(0),
         min_offset: AtomicI64::new(0),

@@ -43,6 +43,10 @@ impl Store {
         limits: &'a GetLimits,
         mode: ReadMode,
     ) -> Read<'a> {
+        if queue.check_copied(requested).is_err() {
+            let result = GetResult::empty(GetStatus::OffsetFoundNull, requested, 0, queue.max_offset());
+            return Read { end: requested, mode, ..Read::new(self, queue, limits, result) };
+        }
         let min = queue.min_offset();
         if !(0..min).contains(&requested) || self.not_before_ms(queue).is_none() && queue.compacted().is_none() {
             return self.begin(queue, requested, limits, mode);
@@ -105,6 +109,9 @@ impl Read<'_> {
         let (shared, queue, from) = (&*self.store.shared, self.queue, self.result.next_offset);
         // Later messages may be local though the archive lacks them, so a gap ends here.
         let local_min = queue.local_min_offset();
+        if let Err(error) = queue.check_copied(from) {
+            return self.stop_at(&error);
+        }
         let archived = shared.archived(queue);
         let compacted_end = archived.as_ref().and_then(ArchivedQueue::compacted_end);
         let gone_until = local_min.max(compacted_end.unwrap_or(from + 1)).min(self.end);

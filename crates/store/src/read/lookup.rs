@@ -21,6 +21,7 @@ impl Store {
         if !self.is_bounded(queue) {
             return self.local_entries(queue, from, count);
         }
+        queue.check_copied(from)?;
         let (mut entries, mut next) = (Vec::new(), from);
         if from < queue.min_offset()
             || self.not_before_ms(queue).is_some() && self.log_offset_of(queue, from)?.is_none()
@@ -79,6 +80,7 @@ impl Store {
     /// The record that holds the message at an offset; `None` if that is gone, damaged or past the end. May block on
     /// the disk, and on the archive if `wait` allows it.
     pub fn record_of(&self, queue: &Arc<Queue>, offset: i64, wait: Wait) -> io::Result<Option<Bytes>> {
+        queue.check_copied(offset)?;
         if offset < queue.min_offset() || offset >= queue.max_offset() {
             return Ok(None);
         }

@@ -107,7 +107,7 @@ pub struct GetResult {
 }
 
 impl GetResult {
-    fn empty(status: GetStatus, next_offset: i64, min_offset: i64, max_offset: i64) -> GetResult {
+    pub(super) fn empty(status: GetStatus, next_offset: i64, min_offset: i64, max_offset: i64) -> GetResult {
         GetResult {
             status,
             next_offset,

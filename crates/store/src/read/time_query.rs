@@ -31,6 +31,7 @@ impl Store {
             let found = self.batch_offset_by_time(queue, timestamp_ms, boundary)?;
             return Ok(found.min(self.visible_end(queue)?));
         }
+        queue.check_copied(queue.max_offset())?;
         let (min, max) = (queue.min_offset(), self.visible_end(queue)?);
         if min >= max {
             return Ok(max);
@@ -104,6 +105,9 @@ impl Store {
                 break found?;
             }
         };
+        if queue.lack().is_some() && self.shared.may_precede_log(timestamp_ms) {
+            queue.check_copied(0)?;
+        }
         // Tested after the search, which passes over the messages of a log file that is deleted meanwhile.
         if let Some(archived) = self.shared.archived(queue)
             && found > queue.min_offset()

@@ -204,8 +204,9 @@ impl Shared {
     }
 
     /// Starts the empty log at `log_offset`.
+    #[cold]
     fn begin(&self, log_offset: i64) -> Result<(), CopyError> {
-        if !self.log.begin_at(log_offset)? {
+        if !self.skip_log_to(log_offset, || self.log.begin_at(log_offset))? {
             return Err(CopyError::NoFileStart(log_offset));
         }
         self.dispatched.advance(log_offset);

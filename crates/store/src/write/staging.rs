@@ -110,7 +110,7 @@ pub enum PutStatus {
     PutOk,
     /// The next log file could not be created.
     CreateMappedFileFailed,
-    /// The store is closed, or its disk failed.
+    /// The store is closed, its disk failed, or the queue [lacks](Queue::lack) its end.
     ServiceNotAvailable,
     /// The write failed; nothing of it is in the log.
     UnknownError,
@@ -165,7 +165,7 @@ pub struct Staging {
     pub(crate) has_offset_property: bool,
     pub(crate) term: Option<Arc<Term>>,
     /// See [`Staging::for_stored`].
-    is_for_stored: bool,
+    pub(crate) is_for_stored: bool,
 }
 
 /// A message or batch, which is appended atomically.

@@ -3,9 +3,20 @@
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::message::batch;
 use raptormq_protocol::message::properties::{Properties, name};
-use raptormq_store::TOMBSTONE_PROPERTY;
+use raptormq_store::{Lack, TOMBSTONE_PROPERTY};
 
+use super::Target;
 use crate::base::failure::Failure;
+use crate::core::Core;
+
+/// The store would reject the append too, but without saying why.
+#[cold]
+pub(super) fn require_end(core: &Core, target: &Target) -> Result<(), Failure> {
+    match target.topic.queue(&core.store, target.queue_id).and_then(|queue| queue.lack()) {
+        Some(Lack::End) => Err(Failure::system(Lack::End.to_string())),
+        _ => Ok(()),
+    }
+}
 
 /// Requires a key, as RocketMQ does, and rejects a tombstone that would silently be stored as a value.
 #[cold]

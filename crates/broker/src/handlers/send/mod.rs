@@ -170,6 +170,7 @@ fn admit(broker: &Broker, call: &Call<'_, '_>, message: Message<'_>, target: &Ta
             validation::batch(send)?;
             if target.topic.requires_keys {
                 compacted::check_batch(body)?;
+                compacted::require_end(&broker.core, target)?;
             }
             DeliveryMode::Plain
         }
@@ -202,6 +203,7 @@ impl DeliveryMode {
     fn of(core: &Core, send: &Send<'_>, parsed: &SendProperties<'_>, target: &Target) -> Result<DeliveryMode, Failure> {
         if target.topic.requires_keys {
             compacted::check(send.properties)?;
+            compacted::require_end(core, target)?;
         }
         // Old consumers send transactional messages back as delayed messages, with all their properties.
         let is_half = parsed.is_transactional && !(send.reconsume_times > 0 && parsed.delay_level > 0);

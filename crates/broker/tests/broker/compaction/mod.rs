@@ -1,6 +1,7 @@
 //! Compacted topics, as clients see them.
 
 mod consuming;
+mod incomplete;
 mod operating;
 mod replicas;
 mod rocketmq_files;

@@ -7,7 +7,7 @@ use super::*;
 use crate::group::{Group, Mode};
 
 /// A cluster without a broker.
-async fn name_server() -> Cluster {
+pub(super) async fn name_server() -> Cluster {
     let mut cluster = Cluster::start().await.unwrap();
     cluster.stop_broker().await;
     cluster
@@ -86,20 +86,21 @@ async fn a_new_slave_joins_the_copy_with_its_log() {
     wait_for(&slave.peer(), "6:d=1 7:b=4 8:a=3 9:c=2").await;
 }
 
-fn in_cluster(settings: &mut BrokerSettings, cluster: &Cluster) {
+pub(super) fn in_cluster(settings: &mut BrokerSettings, cluster: &Cluster) {
     settings.broker.namesrv_addr = cluster.namesrv_addr().to_owned();
 }
 
 /// The bodies in the first queue of T, which may have got other offsets if sends were retried.
-async fn values(peer: &Peer) -> String {
+pub(super) async fn values(peer: &Peer) -> String {
     content(peer).await.split(' ').filter_map(|entry| entry.split(':').nth(1)).collect::<Vec<_>>().join(" ")
 }
 
 /// A group whose members have deleted the log with [`HISTORY`].
-async fn group_with_history(mode: Mode, names: &Cluster, preferred_leader: &str) -> Group {
+pub(super) async fn group_with_history(mode: Mode, names: &Cluster, preferred_leader: &str) -> Group {
     let group = Group::in_mode(mode, 3, |settings| {
         configure(settings);
         in_cluster(settings, names);
+        crate::metrics::serve(settings);
         settings.store.preferred_leader_id = preferred_leader.to_owned();
         settings.broker.slave_read_enable = true;
     });

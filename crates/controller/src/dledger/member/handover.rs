@@ -111,7 +111,7 @@ fn better(group: &Group, view: &View, incomplete_for: Duration) -> Option<(Vec<M
     let me = &view.me;
     let has_space = |other: &Status| other.space() == Some(Space::Enough);
     let has_more =
-        |other: &Status| me.lacks_records_of(other) && (has_space(other) || incomplete_for >= LOW_SPACE_DELAY);
+        |other: &Status| me.is_less_complete_than(other) && (has_space(other) || incomplete_for >= LOW_SPACE_DELAY);
     let keeps_more = |other: &Status| me.space() == Some(Space::Exhausted) && has_space(other) && !other.is_incomplete;
     // Members whose files disagree would pass the role back and forth.
     let is_preferred = |other: &Status| {

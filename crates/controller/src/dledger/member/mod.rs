@@ -254,11 +254,14 @@ impl Node {
         // new copy never looks complete.
         let coverage = self.host.coverage();
         let (replica, failure) = (self.host.replica(), self.shared.persister.failure());
+        // Read last, because it is set before the host stops filling.
+        let lacks_compacted = self.host.lacks_compacted();
         let raft = self.shared.persister.with(|saved| saved.raft.end());
         self.shared.change(|view| {
             view.me.raft = raft;
             view.me.fence = view.me.fence.max(replica.fence);
             view.me.coverage = coverage;
+            view.me.lacks_compacted = lacks_compacted;
             view.me.is_filling = replica.is_filling;
             view.me.is_writable = replica.is_writable && failure.is_none();
             change(view);

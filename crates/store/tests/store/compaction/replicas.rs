@@ -1,5 +1,7 @@
 //! Compaction at slaves and under changing masters, and imports.
 
+use raptormq_store::{Lack, PutStatus, QueueType};
+
 use super::*;
 
 /// Copies the master's log from an offset on.
@@ -55,6 +57,44 @@ fn a_new_slave_imports_what_its_log_lacks() {
         assert!(slave.status().is_complete);
         assert_eq!(slave.offsets(), master.offsets());
     }
+}
+
+#[test]
+fn a_replica_that_has_skipped_a_part_of_the_log_withholds_what_it_lacks() {
+    let (mut master, disk) = (Rig::on(&MemoryDisk::default()), MemoryDisk::default());
+    master.send(["a", "b"]);
+    master.expire();
+    let mut slave = Rig::on(&disk);
+    slave.store.await_topics_after_skips();
+    let before_skip = slave.store.awaited_topics();
+    replicate(&mut slave, &master, master.store.log_min_offset());
+    slave.store.set_awaited_topics(before_skip).unwrap();
+    let mut slave = slave.reopen(&disk.after_kill());
+    assert_eq!(slave.store.lack_of(TOPIC, 0), Some(Lack::End));
+
+    // A delayed message that is rejected holds back those after it, which are retried with it.
+    let queues = [slave.queue(), slave.store.queue_or_create("Other", 0).unwrap()];
+    let rejected = PutStatus::ServiceNotAvailable;
+    for (mut staging, next) in
+        [(slave.store.staging(), PutStatus::PutOk), (slave.store.staging().for_stored(), rejected)]
+    {
+        let slots = queues.each_ref().map(|queue| staging.put(queue, &message(b"x", &[])).unwrap());
+        slave.store.append(&mut staging);
+        assert_eq!(slots.map(|slot| staging.placed(slot).status), [rejected, next]);
+    }
+
+    slave.store.continue_queue_at(TOPIC, 0, QueueType::Simple, 2).unwrap();
+    let mut awaited = slave.store.awaited_topics();
+    awaited.topics.insert(TOPIC.to_owned(), Lack::Messages);
+    slave.store.set_awaited_topics(awaited).unwrap();
+    slave.send(["c"]);
+    slave.compact();
+    let missing = get(&slave.store, TOPIC, 0, 1);
+    assert_eq!((missing.status, missing.next_offset, slave.queue().min_offset()), (GetStatus::OffsetFoundNull, 1, 0));
+    assert!(slave.store.record_of(&slave.queue(), 1, Wait::Yes).is_err());
+    assert_eq!(slave.consume(2, 1).len(), 1);
+    import(&slave, &master).finish(2).unwrap();
+    assert_eq!(slave.offsets(), [0, 1, 2]);
 }
 
 #[test]

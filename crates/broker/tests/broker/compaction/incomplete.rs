@@ -1,0 +1,141 @@
+//! A replica that becomes master before it has copied a compacted topic.
+
+use std::fs;
+
+use raptormq_config::BrokerRole;
+use raptormq_testkit::Cluster;
+
+use super::replicas::{group_with_history, in_cluster, name_server, values};
+use super::*;
+use crate::group::{Group, Mode};
+use crate::metrics::{probe, serve};
+use crate::pop::{names, pop, wanted};
+
+fn in_store(rig: &Rig, name: &str) -> PathBuf {
+    rig.directory.path().join("store").join(name)
+}
+
+async fn assert_retryable(peer: &Peer, request: Request) {
+    let response = peer.call(request).await;
+    let says_why = response.remark.as_ref().is_some_and(|remark| remark.contains("from its group yet"));
+    assert!(response.code == ResponseCode::SYSTEM_ERROR && says_why, "{response:?}");
+}
+
+/// Wipes a member, which then cannot store its copy of T, because a file has the name of the directory.
+async fn wipe_and_obstruct(group: &mut Group, member: usize) {
+    group.rigs[member].stop().await;
+    group.settled().await;
+    let rig = &mut group.rigs[member];
+    fs::remove_dir_all(in_store(rig, "")).unwrap();
+    fs::create_dir_all(in_store(rig, "compacted")).unwrap();
+    fs::write(in_store(rig, "compacted/T"), "").unwrap();
+    rig.settings.broker.broker_election_priority = 0;
+    rig.start();
+    let file = in_store(rig, "raptormq.incomplete");
+    until("it knows the ends", async || fs::read_to_string(&file).is_ok_and(|text| text == "T messages\n")).await;
+    probe(rig, "/readyz", 503, "not copied yet: 1, such as T").await;
+}
+
+/// Member 0 would win by its preference or priority.
+async fn group_after_a_failover(mode: Mode, cluster: &Cluster) -> (Group, usize) {
+    let mut group = group_with_history(mode, cluster, "n0").await;
+    wipe_and_obstruct(&mut group, 0).await;
+    let first = group.settled().await;
+    assert_ne!(first, 0);
+    group.rigs[first].kill();
+    until("the complete member is the master", async || group.settled().await == 3 - first).await;
+    assert_eq!(values(&group.master().await).await, "a=2 c=1 d=1 b=4");
+    (group, 3 - first)
+}
+
+#[tokio::test]
+async fn a_preferred_dledger_member_is_not_elected_before_its_copy() {
+    let cluster = name_server().await;
+    let (group, _) = group_after_a_failover(Mode::Dledger, &cluster).await;
+    fs::remove_file(in_store(&group.rigs[0], "compacted/T")).unwrap();
+    until("the preferred member is the master", async || group.settled().await == 0).await;
+    assert_eq!(values(&group.master().await).await, "a=2 c=1 d=1 b=4");
+}
+
+#[tokio::test]
+async fn a_replica_that_is_elected_before_its_copy_moves_no_consumer_past_the_old_keys() {
+    let cluster = name_server().await;
+    let (mut group, complete) = group_after_a_failover(Mode::Controller, &cluster).await;
+    group.rigs[complete].kill();
+    let sent = group.ok(put("e=1")).await.fields.get("queueOffset").unwrap().parse().unwrap();
+    let peer = group.master().await;
+    assert_eq!(bodies(&ok(&peer, Pull::new("T", sent).request()).await), ["e=1"]);
+    let from_start = || PopMessageRequestHeader { init_mode: 0, ..wanted(32) };
+    for request in [
+        Pull::new("T", 0).request(),
+        Pull::new("T", sent - 1).request(),
+        Request::new(RequestCode::POP_MESSAGE).header(&from_start()),
+        about(RequestCode::GET_MIN_OFFSET, "T"),
+        about(RequestCode::SEARCH_OFFSET_BY_TIMESTAMP, "T").field("timestamp", "0"),
+    ] {
+        assert_retryable(&peer, request).await;
+    }
+
+    fs::remove_file(in_store(&group.rigs[0], "compacted/T")).unwrap();
+    group.rigs[complete].start();
+    probe(&group.rigs[0], "/readyz", 200, "").await;
+    let mut popped = pop(&peer, from_start()).await;
+    popped.extend(pop(&peer, from_start()).await);
+    assert_eq!(names(&popped), "a=2 b=4 c=1 d=1 e=1");
+}
+
+/// A stopped master, and its new slave, which was restarted as master when it had only the topics and the commit log.
+async fn promoted_too_early(cluster: &Cluster) -> (Compacted, Rig) {
+    let mut old = Compacted::with_history(|settings| in_cluster(settings, cluster)).await;
+    let mut new = Rig::with_clock(old.clock.clone(), |settings| {
+        configure(settings);
+        serve(settings);
+        (settings.store.broker_role, settings.broker.broker_id) = (BrokerRole::Slave, 1);
+        // Without a name server it does not find the master's client port.
+        settings.store.ha_master_address = format!("127.0.0.1:{}", old.rig.settings.store.ha_listen_port);
+    });
+    let log_end = async |peer: &Peer| peer.runtime().await["commitLogMaxOffset"].clone();
+    until("the slave has the log", async || log_end(&new.peer()).await == log_end(&old.peer).await).await;
+    old.rig.stop().await;
+    new.stop().await;
+    fs::copy(old.path("config/topics.json"), in_store(&new, "config/topics.json")).unwrap();
+    (new.settings.store.broker_role, new.settings.broker.broker_id) = (BrokerRole::AsyncMaster, 0);
+    (old.rig.settings.store.broker_role, old.rig.settings.broker.broker_id) = (BrokerRole::Slave, 1);
+    in_cluster(&mut new.settings, cluster);
+    new.start();
+    (old, new)
+}
+
+#[tokio::test]
+async fn a_new_slave_that_is_restarted_as_master_reuses_no_offset() {
+    let cluster = name_server().await;
+    let (mut old, new) = promoted_too_early(&cluster).await;
+    let peer = new.peer();
+    for request in [about(RequestCode::GET_MAX_OFFSET, "T"), put("a=3"), Pull::new("T", 8).request()] {
+        assert_retryable(&peer, request).await;
+    }
+    ok(&peer, filler()).await;
+    probe(&new, "/readyz", 503, "delete raptormq.incomplete").await;
+
+    old.start();
+    probe(&new, "/readyz", 200, "").await;
+    ok(&peer, put("a=3")).await;
+    wait_for(&peer, "3:c=1 6:d=1 7:b=4 8:a=3").await;
+    assert!(!in_store(&new, "raptormq.incomplete").exists());
+}
+
+#[tokio::test]
+async fn an_operator_can_give_up_the_old_keys_and_a_copy_that_returns_is_kept() {
+    let cluster = name_server().await;
+    let (mut old, mut new) = promoted_too_early(&cluster).await;
+    new.stop().await;
+    fs::remove_file(in_store(&new, "raptormq.incomplete")).unwrap();
+    new.start();
+    ok(&new.peer(), put("a=3")).await;
+    assert_eq!(content(&new.peer()).await, "0:a=3");
+    probe(&new, "/readyz", 200, "").await;
+
+    serve(&mut old.rig.settings);
+    old.start();
+    probe(&old.rig, "/readyz", 200, "compacted/T/0.aside-").await;
+}

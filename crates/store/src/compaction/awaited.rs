@@ -1,0 +1,196 @@
+//! The compacted topics that a replica has yet to copy from its group.
+//!
+//! A replica that skips a part of its master's commit log lacks the compacted messages from that part, and cannot tell
+//! a queue without later messages from an empty one. It records that in [`FILE`] before it skips, so a store without the
+//! file never waits. Until the broker reports a topic as copied, reads of what it [lacks](Queue::lack) fail, and so do
+//! appends to a queue whose end is unknown.
+//!
+//! The file has a line `TOPIC ends` or `TOPIC messages` for each topic. Any other line stands for all other topics.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::Ordering;
+
+use crate::consume_queue::Queue;
+use crate::consume_queue::policy::is_internal;
+use crate::store::{Shared, Store};
+
+const FILE: &str = "raptormq.incomplete";
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// What a replica has yet to get of a compacted queue or topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Lack {
+    /// The offset of the next message, and any messages before it.
+    #[error(
+        "this broker has not learned from its group yet where the compacted queue ends; retry later, and see /readyz"
+    )]
+    End,
+    /// Messages from before the commit log.
+    #[error(
+        "this broker has not copied the older messages of the compacted queue from its group yet; retry later, and see \
+         /readyz"
+    )]
+    Messages,
+}
+
+/// The compacted topics that a replica waits for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AwaitedTopics {
+    /// What the queues of each topic may lack.
+    pub topics: BTreeMap<String, Lack>,
+    /// Whether the group may have further compacted topics. Each is added when it is marked as compacted.
+    pub is_open: bool,
+    revision: u64,
+}
+
+impl Store {
+    /// From now on, the compacted topics are awaited whenever replication skips a part of the log. The caller must copy
+    /// them, and report that with [`Store::set_awaited_topics`].
+    pub fn await_topics_after_skips(&self) {
+        self.shared.compaction.awaits_after_skips.store(true, Ordering::Release);
+    }
+
+    /// Whether any compacted topic is or may be awaited. Does not block.
+    pub fn awaits_topics(&self) -> bool {
+        !self.shared.queues.policy.awaited.read().is_empty()
+    }
+
+    /// The compacted topics that are awaited. Does not block.
+    pub fn awaited_topics(&self) -> AwaitedTopics {
+        self.shared.queues.policy.awaited.read().clone()
+    }
+
+    /// Durably stores a changed result of [`Store::awaited_topics`]. Does nothing if another change came first, such as
+    /// a further skip.
+    pub fn set_awaited_topics(&self, awaited: AwaitedTopics) -> io::Result<()> {
+        let _awaiting = self.shared.compaction.awaiting.lock();
+        let current = self.awaited_topics();
+        if current.revision != awaited.revision || current == awaited {
+            return Ok(());
+        }
+        // The ends that were learned must survive a crash too.
+        self.sync_queues()?;
+        self.shared.save_awaited(awaited)
+    }
+
+    /// The highest offset that a consumer of a queue can have: the queue's end, or `i64::MAX` while that is unknown.
+    pub fn max_possible_offset(&self, topic: &str, queue_id: i32) -> i64 {
+        match self.lack_of(topic, queue_id) {
+            Some(Lack::End) => i64::MAX,
+            _ => self.queue(topic, queue_id).map_or(0, |queue| queue.max_offset()),
+        }
+    }
+
+    /// Like [`Queue::lack`], also for a queue that does not exist yet.
+    pub fn lack_of(&self, topic: &str, queue_id: i32) -> Option<Lack> {
+        let of_topic = self.shared.queues.policy.awaited(topic)?;
+        self.queue(topic, queue_id).map_or((of_topic == Lack::End).then_some(Lack::End), |queue| queue.lack())
+    }
+}
+
+impl Shared {
+    pub(super) fn load_awaited(&self) -> io::Result<()> {
+        match self.disk.read(&self.options.root.join(FILE), FILE_BYTES_MAX) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            read => self.install_awaited(AwaitedTopics::decode(&read.map_err(in_file)?)),
+        }
+        Ok(())
+    }
+
+    /// Runs `skip`, which makes the log of a replica begin at `log_offset`.
+    pub(crate) fn skip_log_to<T>(&self, log_offset: i64, skip: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        if log_offset == 0 || !self.compaction.awaits_after_skips.load(Ordering::Acquire) {
+            return skip();
+        }
+        let _awaiting = self.compaction.awaiting.lock();
+        self.save_awaited(AwaitedTopics { is_open: true, ..AwaitedTopics::default() })?;
+        let skipped = skip();
+        // Whatever was concluded from the queues meanwhile is out of date.
+        self.queues.policy.awaited.write().revision += 1;
+        skipped
+    }
+
+    /// Called when a topic has been marked as compacted. Does not wait for the disk.
+    pub(super) fn await_if_open(&self, topic: &str) {
+        if self.queues.policy.awaited.read().is_open {
+            self.queues.change_awaited(|awaited| awaited.add_if_open(topic));
+        }
+    }
+
+    /// Called when a topic has been deleted, because a new one with its name has nothing before the log.
+    pub(crate) fn stop_awaiting(&self, topic: &str) -> io::Result<()> {
+        let _awaiting = self.compaction.awaiting.lock();
+        let mut awaited = self.queues.policy.awaited.read().clone();
+        if awaited.topics.remove(topic).is_some() { self.save_awaited(awaited) } else { Ok(()) }
+    }
+
+    /// The caller holds `awaiting`.
+    fn save_awaited(&self, awaited: AwaitedTopics) -> io::Result<()> {
+        let path = self.options.root.join(FILE);
+        if awaited.is_empty() {
+            match self.disk.remove(&path) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(in_file(error)),
+                _ => self.disk.sync_folder(&self.options.root)?,
+            }
+        } else {
+            self.disk.replace(&path, awaited.encode().as_bytes()).map_err(in_file)?;
+        }
+        self.install_awaited(awaited);
+        Ok(())
+    }
+
+    fn install_awaited(&self, new: AwaitedTopics) {
+        self.queues.change_awaited(|awaited| {
+            *awaited = AwaitedTopics { revision: awaited.revision + 1, ..new };
+            self.compaction.marked_topics().iter().for_each(|topic| awaited.add_if_open(topic));
+        });
+    }
+}
+
+impl Queue {
+    /// Fails if the message at an offset may exist at another replica only.
+    pub(crate) fn check_copied(&self, offset: i64) -> io::Result<()> {
+        match self.lack().filter(|lack| *lack == Lack::End || offset < self.local_min_offset()) {
+            Some(lack) => Err(io::Error::other(lack)),
+            None => Ok(()),
+        }
+    }
+}
+
+impl AwaitedTopics {
+    fn is_empty(&self) -> bool {
+        !self.is_open && self.topics.is_empty()
+    }
+
+    fn add_if_open(&mut self, topic: &str) {
+        if self.is_open && !is_internal(topic) {
+            self.topics.entry(topic.to_owned()).or_insert(Lack::End);
+        }
+    }
+
+    fn encode(&self) -> String {
+        let lines = self.topics.iter().map(|(topic, lack)| match lack {
+            Lack::End => format!("{topic} ends\n"),
+            Lack::Messages => format!("{topic} messages\n"),
+        });
+        lines.chain(self.is_open.then(|| "*\n".to_owned())).collect()
+    }
+
+    fn decode(bytes: &[u8]) -> AwaitedTopics {
+        let mut awaited = AwaitedTopics::default();
+        for line in String::from_utf8_lossy(bytes).lines().map(str::trim).filter(|line| !line.is_empty()) {
+            match line.split_once(' ') {
+                Some((topic, "ends")) => _ = awaited.topics.insert(topic.to_owned(), Lack::End),
+                Some((topic, "messages")) => _ = awaited.topics.insert(topic.to_owned(), Lack::Messages),
+                _ => awaited.is_open = true,
+            }
+        }
+        awaited
+    }
+}
+
+fn in_file(error: io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{FILE}: {error}"))
+}
