@@ -21,6 +21,7 @@
 //! | `metrics` * | metrics, health checks, runtime statistics |
 //! | `broker` | the struct that ties the layers together |
 //! | `cluster` | name servers, replication, elections, changes of role |
+//! | `mastership` | builds and drops the state that only a master has |
 //! | `message_state` | finds the copies of a message, and their state in each group |
 //! | `group_state` | lag, reset and deletion across all state of a consumer group |
 //! | `lite` | subscriptions to lite topics, and their delivery |
@@ -55,6 +56,7 @@ mod flow_control;
 mod group_state;
 mod handlers;
 mod lite;
+mod mastership;
 mod message_state;
 mod metadata;
 mod metrics;

@@ -18,7 +18,8 @@ use tokio::time::timeout;
 use super::elected::Candidacy;
 use super::elected::journal::handover;
 use super::log_comparison::compare_logs;
-use super::{Cluster, compacted_ends, elected, escape, ha_tls, role_change, slave, timer_sync, user_sync};
+use super::role_change::{NextRole, transition};
+use super::{Cluster, compacted_ends, elected, escape, ha_tls, slave, timer_sync, user_sync};
 use crate::consume::long_polling;
 use crate::core::role;
 use crate::error::StartError;
@@ -169,7 +170,8 @@ async fn follow_configured_role(replica: Arc<Replica>) {
     let Replica { cluster, client, master_client } = &*replica;
     loop {
         let mut following = JoinSet::new();
-        if cluster.core.is_slave() {
+        let is_slave = cluster.core.is_slave();
+        if is_slave {
             following.spawn(replication::follow(Arc::clone(&replica)));
             following.spawn(slave::run(Arc::clone(cluster), master_client.clone(), slave::INTERVAL));
             following.spawn(timer_sync::run(Arc::clone(cluster), master_client.clone()));
@@ -184,17 +186,17 @@ async fn follow_configured_role(replica: Arc<Replica>) {
         let settings = cluster.core.settings();
         match settings.store.broker_role {
             BrokerRole::Slave => {
-                if let Err(error) = leave_to_slaves(cluster).await {
+                if !is_slave && let Err(error) = leave_to_slaves(cluster).await {
                     tracing::warn!(%error, "cannot append the last consumer offsets; the next master may repeat messages");
                 }
-                role_change::demote(cluster, settings.broker.broker_id);
+                transition(cluster, NextRole::Slave(settings.broker.broker_id));
             }
-            _ if cluster.core.is_slave() => {
+            _ if is_slave => {
                 if let Err(error) = handover::take(cluster) {
                     tracing::warn!(%error, "cannot read the last master's consumer offsets; messages may be repeated");
                 }
                 compacted_ends::adopt_from_group(cluster, client).await;
-                role_change::promote(cluster);
+                transition(cluster, NextRole::Master(None));
             }
             _ => {}
         }
@@ -207,14 +209,11 @@ async fn leave_to_slaves(cluster: &Cluster) -> std::io::Result<()> {
     let core = &*cluster.core;
     let caught_up = || timeout(CATCH_UP_MAX, core.slaves.caught_up(core.store.log_max_offset()));
     let has_slaves = || !core.slaves.status(0).is_empty();
-    if core.is_slave() {
-        return Ok(());
-    }
-    role_change::pause(cluster);
+    cluster.terms.pause();
     if caught_up().await.is_err() || !has_slaves() {
         return Ok(());
     }
-    role_change::drain(cluster);
+    cluster.terms.drain();
     handover::write(cluster)?;
     Ok(caught_up().await?)
 }

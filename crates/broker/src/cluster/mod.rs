@@ -48,6 +48,7 @@ use crate::deferred::Deferred;
 use crate::error::StartError;
 use crate::group_state::queue_deletions::Deletions;
 use crate::lite::Lite;
+use crate::mastership::Terms;
 use crate::pop::Pops;
 use crate::stats::Stats;
 use crate::tiering::Tiering;
@@ -61,6 +62,7 @@ pub(crate) struct Cluster {
     pub(crate) deferred: Arc<Deferred>,
     pub(crate) pops: Arc<Pops>,
     pub(crate) lite: Arc<Lite>,
+    pub(crate) terms: Terms,
     pub(crate) registrar: Registrar,
     pub(crate) routes: Routes,
     pub(crate) static_peers: Peers,
@@ -90,6 +92,7 @@ impl Cluster {
             consumers: Arc::clone(&pops.consumers),
             deferred: Arc::clone(&pops.deferred),
             following: ha::following(&pops.core.settings()),
+            terms: Terms::new(&lite),
             pops,
             lite,
             tiering,

@@ -12,10 +12,11 @@ pub(crate) mod quorum;
 pub(crate) mod replicas;
 pub(crate) mod role;
 pub(crate) mod settings_change;
+pub(crate) mod term;
 
 use std::sync::Arc;
 
-use arc_swap::{ArcSwap, ArcSwapOption, Guard};
+use arc_swap::{ArcSwap, Guard};
 use parking_lot::Mutex;
 use raptormq_config::BrokerSettings;
 use raptormq_protocol::body::{DataVersion, SubscriptionGroupConfig, TopicConfig};
@@ -30,6 +31,7 @@ use self::members::Members;
 use self::quorum::Quorum;
 use self::role::Role;
 use self::settings_change::SettingsChange;
+use self::term::TermSlot;
 use crate::base::failure::Failure;
 use crate::base::limits::RequestLimits;
 use crate::metadata::deleted_topics::DeletedTopics;
@@ -61,8 +63,8 @@ pub(crate) struct Core {
     pub(crate) role: Role,
     pub(crate) members: Members,
     pub(crate) slaves: Slaves,
-    /// The quorum of this broker's latest term as elected master; `None` if it has not had one.
-    pub(crate) quorum: ArcSwapOption<Quorum>,
+    /// Empty unless this broker is an elected master.
+    pub(crate) quorum: TermSlot<Quorum>,
 }
 
 /// The current settings and their version.

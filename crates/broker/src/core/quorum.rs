@@ -76,7 +76,7 @@ pub(crate) fn on_confirmation(core: &Core, scope: Scope, next: impl FnOnce(Resul
         return next(Ok(()));
     }
     let log_end = core.store.log_max_offset();
-    let quorum = core.quorum.load_full().filter(|quorum| !quorum.term.is_over());
+    let quorum = core.quorum.get().filter(|quorum| !quorum.term.is_over());
     let Some(quorum) = quorum else { return next(Err(unconfirmed())) };
     let rules = if scope == Scope::Log { core.persister.rules() } else { u64::MAX };
     let deadline = Instant::now() + Duration::from_millis(core.settings().store.slave_timeout);
@@ -85,17 +85,16 @@ pub(crate) fn on_confirmation(core: &Core, scope: Scope, next: impl FnOnce(Resul
 
 /// Waits until a quorum has a message that was appended in `term`, and its topic, which existed at version `rules`.
 pub(crate) async fn has_message(
-    core: &Core,
+    quorum: Option<&Quorum>,
     term: &Term,
     log_end: i64,
     rules: u64,
     deadline: Instant,
 ) -> Result<(), Failure> {
     // One report confirms many sends, so most of them need not set up a wait.
-    if is_confirmed(core, term, log_end, rules) {
+    if is_confirmed(quorum, term, log_end, rules) {
         return Ok(());
     }
-    let quorum = core.quorum.load_full();
     let quorum = quorum.filter(|quorum| quorum.term.epoch == term.epoch).ok_or_else(unconfirmed)?;
     quorum.has(log_end, rules, deadline).await
 }
@@ -103,15 +102,14 @@ pub(crate) async fn has_message(
 /// Whether a send that was just appended in `term` can be acknowledged without [waiting](has_message).
 #[inline(never)]
 pub(crate) fn has_message_now(core: &Core, term: &Term, log_end: i64) -> bool {
-    is_confirmed(core, term, log_end, core.persister.rules())
+    is_confirmed(core.quorum.load().as_deref(), term, log_end, core.persister.rules())
         && replicas::check_sync_state_size(core, replicas::sync_state_size_min(&core.settings())).is_ok()
 }
 
 /// Whether the quorum of `term` has its log up to `log_end`, and the topics and groups of version `rules`.
-fn is_confirmed(core: &Core, term: &Term, log_end: i64, rules: u64) -> bool {
-    let has_topic =
-        |quorum: &Arc<Quorum>| quorum.term.epoch == term.epoch && quorum.rules.load(Ordering::Acquire) >= rules;
-    term.confirmed().value() >= log_end && core.quorum.load().as_ref().is_some_and(has_topic)
+fn is_confirmed(quorum: Option<&Quorum>, term: &Term, log_end: i64, rules: u64) -> bool {
+    let has_topic = |quorum: &Quorum| quorum.term.epoch == term.epoch && quorum.rules.load(Ordering::Acquire) >= rules;
+    term.confirmed().value() >= log_end && quorum.is_some_and(has_topic)
 }
 
 /// The error for a request that was executed, but may be undone by a failover.

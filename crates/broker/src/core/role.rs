@@ -1,17 +1,17 @@
 //! Whether the broker is the master. The role changes at run time, by an election or through `brokerRole`.
 //!
-//! Each period as master is a *term*. A master rebuilds its in-memory state about the log for each term, because the
-//! log may have been truncated and extended in between. The cluster layer carries out the transitions.
+//! Each period as master is a [term](super::term). The cluster layer carries out the transitions.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use raptormq_config::{BrokerRole, BrokerSettings};
 use tokio::sync::{Notify, watch};
 
 use super::members::MASTER_ID;
+use super::term::{MasterTerm, TermSlot};
 use super::{Core, replicas};
 
 /// How long a settings change waits for the new role.
@@ -29,8 +29,9 @@ pub(crate) struct Role {
     is_sync: AtomicBool,
     broker_id: AtomicI64,
     term: watch::Sender<Option<u64>>,
-    /// The last term. Each step of a master's work holds the read lock, so a role change waits for those.
-    last_term: RwLock<u64>,
+    last_term: Mutex<u64>,
+    /// Empty at a slave, even if it acts as master.
+    pub(crate) master: TermSlot<MasterTerm>,
     /// Set when the settings name another role. The sender is dropped once the broker has that role.
     configured: Mutex<Option<mpsc::Sender<()>>>,
     is_configured: Notify,
@@ -43,11 +44,12 @@ impl Role {
             is_elected: settings.elects_master(),
             sends_await_quorum: replicas::sends_await_quorum(settings),
             is_slave: is_slave.into(),
-            is_writable: (!is_slave).into(),
+            is_writable: false.into(),
             is_sync: is_sync(settings).into(),
             broker_id: settings.broker.broker_id.into(),
-            term: watch::Sender::new((!is_slave).then_some(1)),
-            last_term: RwLock::new(1),
+            term: watch::Sender::new(None),
+            last_term: Mutex::new(0),
+            master: TermSlot::default(),
             configured: Mutex::default(),
             is_configured: Notify::new(),
         }
@@ -92,33 +94,22 @@ impl Role {
 
     /// Runs a short step of a master's work with its term; `None` at a slave and during a pause. Must not be nested.
     pub(crate) fn as_master<T>(&self, step: impl FnOnce(u64) -> T) -> Option<T> {
-        let term = self.last_term.read();
-        self.is_writable().then(|| step(*term))
+        self.master.get()?.step(|| self.term().map(step))?
     }
 
-    /// Pauses or resumes a master within its term.
+    /// Sets the flag that sends check in place of the term.
     pub(crate) fn set_writable(&self, is_writable: bool) {
         self.is_writable.store(is_writable, Ordering::Release);
     }
 
-    /// Waits for the running [`Role::as_master`] steps to finish.
-    pub(crate) fn wait_for_steps(&self) {
-        drop(self.last_term.write());
-    }
-
-    /// Switches to the role of `broker_id`. `reset` runs while no master step does, before a new master accepts writes.
-    pub(crate) fn change(&self, broker_id: i64, reset: impl FnOnce()) {
-        let is_master = broker_id == MASTER_ID;
-        let term = {
-            let mut last_term = self.last_term.write();
-            *last_term += u64::from(is_master);
-            self.is_slave.store(!is_master, Ordering::Release);
-            reset();
-            self.set_writable(is_master);
-            is_master.then_some(*last_term)
-        };
+    /// Switches to the role of `broker_id`, between two terms.
+    pub(crate) fn set_broker_id(&self, broker_id: i64) {
+        assert!(!self.is_writable() && self.master.get().is_none(), "the role cannot change during a term");
+        self.is_slave.store(broker_id != MASTER_ID, Ordering::Release);
         self.broker_id.store(broker_id, Ordering::Relaxed);
-        self.term.send_replace(term);
+        let mut last_term = self.last_term.lock();
+        *last_term += 1;
+        self.term.send_replace((broker_id == MASTER_ID).then_some(*last_term));
     }
 
     /// Waits until the settings name another role. The thread that changed them waits until the result is dropped.

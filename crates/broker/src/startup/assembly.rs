@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwap;
 use raptormq_config::BrokerSettings;
 use raptormq_controller::PeerPort;
 use raptormq_protocol::body::DelayOffsetSerializeWrapper;
@@ -16,14 +16,15 @@ use crate::base::limits::RequestLimits;
 use crate::broker::Broker;
 use crate::cluster::elected::{Candidacy, Opening, controlled, dledger};
 use crate::cluster::registration::Registrar;
+use crate::cluster::role_change::{NextRole, transition};
 use crate::cluster::{Cluster, ha};
 use crate::compaction::Compaction;
+use crate::consume::Consumers;
 use crate::consume::filter::registry::ConsumerFilters;
-use crate::consume::{Consumers, start_log};
 use crate::core::members::Members;
 use crate::core::role::Role;
+use crate::core::term::TermSlot;
 use crate::core::{Core, SharedSettings};
-use crate::dedup::Dedup;
 use crate::deferred::Deferred;
 use crate::deferred::alarm::Alarm;
 use crate::deferred::schedule::Schedule;
@@ -139,7 +140,7 @@ impl Broker {
             role: Role::new(&settings),
             members: Members::new(&settings),
             slaves: Slaves::new(ha::options(&settings)),
-            quorum: ArcSwapOption::empty(),
+            quorum: TermSlot::default(),
             settings: SharedSettings::new(settings),
         });
         let tiering = Tiering::open(&core, bucket, disk, registrar.broker_addr()).map_err(LaunchError::already_checked);
@@ -160,7 +161,7 @@ impl Broker {
         let cluster =
             Arc::new(cluster.map_err(LaunchError::already_checked).inspect_err(|_| drop(core.store.close()))?);
         if !core.is_slave() {
-            start_log::restore(&core);
+            transition(&cluster, NextRole::Master(None));
         }
         let broker = Arc::new_cyclic(|this| Broker {
             compaction: Arc::new(Compaction::new(Arc::clone(&core))),
@@ -168,7 +169,7 @@ impl Broker {
             tiering,
             stats,
             consumers,
-            dedup: Arc::new(Dedup::new(Arc::clone(&deferred))),
+            dedup: Arc::clone(&cluster.terms.dedup),
             deferred,
             pops,
             lite,

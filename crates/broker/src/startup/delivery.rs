@@ -1,15 +1,12 @@
 //! The delivery thread. It delivers delayed messages when they are due ([`schedule`](crate::deferred::schedule)),
 //! checks open transactions ([`checker`](crate::deferred::transaction::checker)), and runs the rounds of
-//! [`pop::worker`].
+//! [`pop::worker`](crate::pop::worker).
 //!
 //! Each step does a bounded amount of due work and returns when to run next. There is no timer per message.
 
 use std::time::Duration;
 
 use crate::broker::Broker;
-use crate::deferred::schedule::Deliverer;
-use crate::deferred::transaction::checker::Checker;
-use crate::pop;
 
 /// The longest sleep, because the clock may jump forward.
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -27,47 +24,17 @@ pub(crate) fn run(broker: &Broker) {
         }
         broker.deferred.alarm.wait(core.now_ms(), OFFLINE_WAIT);
     }
-    let mut workers: Option<Workers> = None;
+    let delivery = &broker.cluster.terms.delivery;
     while broker.deferred.alarm.begin() {
         // A slave receives due messages from its master.
-        let next_ms = core.role.as_master(|term| {
-            workers.take_if(|workers| workers.term != term);
-            workers.get_or_insert_with(|| Workers::new(broker, term)).step(broker)
-        });
-        let next_ms = next_ms.unwrap_or(i64::MAX);
+        let next_ms = delivery.get().and_then(|delivery| delivery.step(&broker.deferred)).unwrap_or(i64::MAX);
         let wait_ms = next_ms.saturating_sub(core.now_ms());
         if wait_ms > 0 {
             // The cast is safe: `wait_ms` is positive.
             broker.deferred.alarm.wait(next_ms, Duration::from_millis(wait_ms as u64).min(WAIT_MAX));
         }
     }
-    if let Some(mut workers) = workers.filter(|workers| Some(workers.term) == core.role.term()) {
-        workers.checker.end(&broker.deferred);
-    }
-}
-
-/// The state of one term as master.
-struct Workers {
-    term: u64,
-    deliverer: Deliverer,
-    checker: Checker,
-}
-
-impl Workers {
-    fn new(broker: &Broker, term: u64) -> Workers {
-        Workers {
-            term,
-            deliverer: Deliverer::new(&broker.core),
-            checker: Checker::new(&broker.deferred, broker.core.now_ms()),
-        }
-    }
-
-    /// Does some of the due work and returns the time of the next step.
-    fn step(&mut self, broker: &Broker) -> i64 {
-        let now_ms = broker.core.now_ms();
-        self.deliverer
-            .step(&broker.deferred, now_ms)
-            .min(self.checker.step(&broker.deferred, now_ms))
-            .min(pop::worker::step(&broker.pops))
+    if let Some(delivery) = delivery.get() {
+        delivery.shut_down(&broker.deferred);
     }
 }

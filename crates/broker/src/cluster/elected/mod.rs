@@ -33,7 +33,7 @@ use self::forwarding::Forwarder;
 use self::journal::Journal;
 use self::journal::floor::Floor;
 use super::ha::Replica;
-use super::{Cluster, registration, role_change};
+use super::{Cluster, registration};
 use crate::core::quorum::Destination;
 use crate::error::StartError;
 use crate::group_state::queue_deletions::Deletions;
@@ -141,12 +141,11 @@ impl Context {
 
 impl MemberHost for Replica {
     async fn drain(&self) {
-        if !self.cluster.core.is_slave()
-            && let Some(elected) = &self.cluster.elected
-            && let Some(quorum) = self.cluster.core.quorum.load_full()
+        if let Some(elected) = &self.cluster.elected
+            && let Some(quorum) = self.cluster.core.quorum.get()
         {
             elected.forwarder.hold();
-            role_change::drain(&self.cluster);
+            self.cluster.terms.drain();
             quorum.has_metadata().await;
         }
     }

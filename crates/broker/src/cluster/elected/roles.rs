@@ -10,7 +10,8 @@ use raptormq_store::{Store, Term};
 use tokio::time::sleep;
 
 use super::{Context, metadata_writer, rocketmq_master};
-use crate::cluster::{compacted_ends, role_change};
+use crate::cluster::compacted_ends;
+use crate::cluster::role_change::{NextRole, transition};
 use crate::core::quorum::{Destination, Quorum};
 use crate::metadata::names;
 
@@ -58,13 +59,13 @@ impl Context {
     /// Stops storing messages, and holds requests for the next master.
     fn pause(&self) {
         self.elected.forwarder.hold();
-        role_change::pause(&self.cluster);
+        self.cluster.terms.pause();
     }
 
     fn demote(&self) {
         // A broker gets its id before its first role.
         if let Some(id) = self.elected.elector.slave_id() {
-            role_change::demote(&self.cluster, id);
+            transition(&self.cluster, NextRole::Slave(id));
         }
     }
 
@@ -118,10 +119,9 @@ async fn serve(context: &Context, client: &Client, term: &Arc<Term>) -> io::Resu
     term.confirmed().reached(term.start).await.map_err(io::Error::other)?;
     elected.deletions.repeat(&cluster.core)?;
     compacted_ends::adopt_from_group(cluster, client).await;
-    cluster.core.quorum.store(Some(Arc::clone(&quorum)));
     // No name server may see the id 0 with an earlier epoch.
     cluster.core.topics.set_state_version(epoch.into());
-    role_change::promote(cluster);
+    transition(cluster, NextRole::Master(Some(Arc::clone(&quorum))));
     context.register(epoch);
     tracing::info!(epoch, "this broker is the master");
     elected.elector.ready(epoch);
@@ -137,12 +137,12 @@ async fn accept_while_allowed(context: &Context) {
         let role = roles.borrow_and_update().clone();
         match role {
             Role::Master { is_accepting: true, .. } => {
-                role_change::resume(cluster);
+                cluster.terms.resume();
                 elected.forwarder.aim(Destination::Master(cluster.registrar.broker_addr()));
             }
             Role::Master { is_handing_over: false, .. } => {
                 elected.forwarder.aim(Destination::Nowhere);
-                role_change::pause(cluster);
+                cluster.terms.pause();
             }
             _ => context.pause(),
         }

@@ -21,6 +21,7 @@ use super::response::{SendKind, is_usual, push_message_id, write_sent};
 use crate::base::limits::Permit;
 use crate::base::responses::reject_pending;
 use crate::broker::Broker;
+use crate::core::quorum::Quorum;
 use crate::core::replicas::{self, SyncRule};
 use crate::core::{Core, quorum};
 use crate::handlers::recall;
@@ -92,6 +93,8 @@ struct Deadlines {
     replicated: Instant,
     /// The metadata version to wait for. Later topic changes are not awaited.
     rules: u64,
+    /// Held, so that the sends that were confirmed before a handover are still acknowledged after it.
+    quorum: Option<Arc<Quorum>>,
     sync_state_size_min: usize,
 }
 
@@ -103,6 +106,7 @@ impl Deadlines {
             flushed: now + Duration::from_millis(store.sync_flush_timeout),
             replicated: now + Duration::from_millis(store.slave_timeout),
             rules: core.persister.rules(),
+            quorum: core.quorum.get(),
             sync_state_size_min: replicas::sync_state_size_min(&settings),
         }
     }
@@ -127,8 +131,14 @@ impl PendingSend {
     async fn respond(mut self, broker: &Broker, deadlines: &Deadlines) {
         let core = &*broker.core;
         if let Some(term) = self.term.as_ref().filter(|_| core.role.sends_await_quorum()) {
-            if let Err(failure) =
-                quorum::has_message(core, term, self.log_end, deadlines.rules, deadlines.replicated).await
+            if let Err(failure) = quorum::has_message(
+                deadlines.quorum.as_deref(),
+                term,
+                self.log_end,
+                deadlines.rules,
+                deadlines.replicated,
+            )
+            .await
             {
                 broker.stats.counters.count_unconfirmed(Unconfirmed::NoMajority);
                 return reject_pending(self.responder, &failure);

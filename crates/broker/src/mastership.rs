@@ -1,0 +1,138 @@
+//! The [`Mastership`]: all state that exists only during a [term](crate::core::term). A promotion builds it, and a
+//! demotion drops it. Each layer finds its part in a slot, which is empty at a slave.
+//!
+//! Layer: above `lite`. `cluster::role_change` decides when a term begins and ends.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::core::Core;
+use crate::core::quorum::Quorum;
+use crate::core::term::{MasterTerm, Published, TermSlot};
+use crate::dedup::Dedup;
+use crate::deferred::Deferred;
+use crate::deferred::schedule::Deliverer;
+use crate::deferred::transaction::checker::Checker;
+use crate::lite::Lite;
+use crate::pop::{self, Pops};
+
+/// Holds the current term, and the layers that have a part in it.
+pub(crate) struct Terms {
+    lite: Arc<Lite>,
+    pub(crate) dedup: Arc<Dedup>,
+    pub(crate) delivery: TermSlot<Delivery>,
+    /// Only the start and the thread `broker-ha` use it.
+    current: Mutex<Option<Mastership>>,
+}
+
+/// The state of one term.
+struct Mastership {
+    term: Arc<MasterTerm>,
+    core: Arc<Core>,
+    writers: Option<Writers>,
+}
+
+/// The parts that append to the log.
+struct Writers {
+    _term: Published<MasterTerm>,
+    _quorum: Option<Published<Quorum>>,
+    _delivery: Published<Delivery>,
+}
+
+/// The work of the thread `broker-deliver`.
+pub(crate) struct Delivery {
+    term: Arc<MasterTerm>,
+    pub(crate) pops: Arc<Pops>,
+    deliverer: Mutex<Deliverer>,
+    checker: Mutex<Checker>,
+}
+
+impl Terms {
+    pub(crate) fn new(lite: &Arc<Lite>) -> Terms {
+        let dedup = Arc::new(Dedup::new(Arc::clone(&lite.pops.deferred)));
+        Terms { lite: Arc::clone(lite), dedup, delivery: TermSlot::default(), current: Mutex::default() }
+    }
+
+    /// Begins a term as master.
+    pub(crate) fn begin(&self, quorum: Option<Arc<Quorum>>) {
+        let Pops { core, deferred, .. } = &*self.lite.pops;
+        assert_eq!(quorum.is_some(), core.role.is_elected(), "a master has a quorum if and only if it was elected");
+        let mut mastership = Mastership { term: Arc::default(), core: Arc::clone(core), writers: None };
+        let term = || Arc::clone(&mastership.term);
+        let delivery = Delivery {
+            term: term(),
+            pops: Arc::clone(&self.lite.pops),
+            deliverer: Mutex::new(Deliverer::new(core)),
+            checker: Mutex::new(Checker::new(deferred, core.now_ms())),
+        };
+        mastership.writers = Some(Writers {
+            _term: core.role.master.publish(term()),
+            _quorum: quorum.map(|quorum| core.quorum.publish(quorum)),
+            _delivery: self.delivery.publish(Arc::new(delivery)),
+        });
+        *self.current.lock() = Some(mastership);
+        self.resume();
+    }
+
+    /// Ends the term, if there is one.
+    pub(crate) fn end(&self) {
+        *self.current.lock() = None;
+    }
+
+    /// Stops storing messages and serving pops until [`Terms::resume`]. The term continues.
+    pub(crate) fn pause(&self) {
+        self.current.lock().iter().for_each(Mastership::pause);
+        pop::paused(&self.lite.pops);
+        self.lite.paused();
+    }
+
+    /// Pauses a master and appends the state that exists only in memory, before a planned change of role.
+    pub(crate) fn drain(&self) {
+        let delivery = self.delivery.get().expect("only a master can be drained");
+        self.pause();
+        delivery.term.wait_for_steps();
+        pop::worker::write_all(&delivery.pops);
+        pop::worker::commit(&delivery.pops, i64::MAX);
+    }
+
+    /// Ends a pause.
+    pub(crate) fn resume(&self) {
+        let current = self.current.lock();
+        let mastership = current.as_ref().expect("only a term can be resumed");
+        mastership.term.set_serving(true);
+        mastership.core.role.set_writable(mastership.writers.is_some());
+        self.lite.pops.deferred.alarm.ring(i64::MIN);
+    }
+}
+
+impl Mastership {
+    fn pause(&self) {
+        self.core.role.set_writable(false);
+        self.term.set_serving(false);
+    }
+}
+
+impl Drop for Mastership {
+    fn drop(&mut self) {
+        self.pause();
+        self.term.end();
+    }
+}
+
+impl Delivery {
+    /// Does some of the due work and returns the time of the next step; `None` unless the term is serving.
+    pub(crate) fn step(&self, deferred: &Deferred) -> Option<i64> {
+        self.term.step(|| {
+            let now_ms = deferred.core.now_ms();
+            let delivery_ms = self.deliverer.lock().step(deferred, now_ms);
+            let check_ms = self.checker.lock().step(deferred, now_ms);
+            delivery_ms.min(check_ms).min(pop::worker::step(&self.pops))
+        })
+    }
+
+    /// Stores the progress at shutdown.
+    pub(crate) fn shut_down(&self, deferred: &Deferred) {
+        self.checker.lock().end(deferred);
+    }
+}
