@@ -13,6 +13,7 @@ use crate::core::term::{MasterTerm, Published, TermSlot};
 use crate::dedup::Dedup;
 use crate::deferred::Deferred;
 use crate::deferred::schedule::Deliverer;
+use crate::deferred::transaction::TransactionTerm;
 use crate::deferred::transaction::checker::Checker;
 use crate::lite::Lite;
 use crate::pop::{self, Pops};
@@ -37,6 +38,7 @@ struct Mastership {
 struct Writers {
     _term: Published<MasterTerm>,
     _quorum: Option<Published<Quorum>>,
+    _transactions: Published<TransactionTerm>,
     _delivery: Published<Delivery>,
 }
 
@@ -60,15 +62,17 @@ impl Terms {
         assert_eq!(quorum.is_some(), core.role.is_elected(), "a master has a quorum if and only if it was elected");
         let mut mastership = Mastership { term: Arc::default(), core: Arc::clone(core), writers: None };
         let term = || Arc::clone(&mastership.term);
+        let transactions = Arc::new(TransactionTerm::new(deferred, term()));
         let delivery = Delivery {
             term: term(),
             pops: Arc::clone(&self.lite.pops),
             deliverer: Mutex::new(Deliverer::new(core)),
-            checker: Mutex::new(Checker::new(deferred, core.now_ms())),
+            checker: Mutex::new(Checker::new(deferred, Arc::clone(&transactions), core.now_ms())),
         };
         mastership.writers = Some(Writers {
             _term: core.role.master.publish(term()),
             _quorum: quorum.map(|quorum| core.quorum.publish(quorum)),
+            _transactions: deferred.transactions.current.publish(transactions),
             _delivery: self.delivery.publish(Arc::new(delivery)),
         });
         *self.current.lock() = Some(mastership);

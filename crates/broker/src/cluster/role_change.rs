@@ -58,5 +58,4 @@ fn take_over(cluster: &Cluster) {
     // New messages will reuse the offsets after the ends of the queues.
     core.offsets.clamp_to(|topic, id| core.store.max_possible_offset(topic, id));
     cluster.deferred.schedule.clamp_to_queues();
-    cluster.deferred.transactions.forget(&core.offsets);
 }

@@ -83,7 +83,7 @@ fn install(dedup: &Dedup, term: u64, topics: &[Arc<Topic>], is_cancelled: &Atomi
     }
     let Load { topics: loaded, count, has_half_messages, .. } = load;
     if has_half_messages {
-        dedup.deferred.transactions.wait_until_recovered();
+        dedup.deferred.transactions.current.get().inspect(|all| all.wait_until_recovered());
     }
     let table = |(topic, recent): (&str, Recent)| {
         (recent.window.generation, TopicTable { topic: topic.to_owned(), table: Table::new(recent.entries) })

@@ -207,7 +207,7 @@ fn first_send(
         // The rollback of the first attempt, which may be the response to a check, would also end the new one.
         let Dedup { core, deferred, .. } = dedup;
         if first.kind == RecordKind::Half
-            && !deferred.transactions.awaits_first_check(&core.offsets, first.queue_offset)
+            && !deferred.transactions.current.get()?.awaits_first_check(&core.offsets, first.queue_offset)
         {
             return None;
         }

@@ -17,14 +17,14 @@ use raptormq_store::{NewMessage, PutError, PutStatus, Queue, Slot, Staging};
 use super::call::{Call, Reply};
 use super::turn::StagedResponse;
 use crate::access::sender::Sender;
-use crate::base::failure::Failure;
+use crate::base::failure::{Failure, not_master};
 use crate::base::responses::{self, reject_pending};
 use crate::broker::Broker;
 use crate::core::Core;
 use crate::core::quorum::{self, Scope};
 use crate::deferred::redelivery;
-use crate::deferred::transaction::End;
 use crate::deferred::transaction::checker::immunity_ms;
+use crate::deferred::transaction::{End, TransactionTerm, record_ends};
 use crate::metadata::names;
 
 /// A staged commit or rollback.
@@ -49,6 +49,7 @@ pub(crate) fn end_transaction(
         _ => return Err(Failure::system("commitOrRollback field wrong")),
     };
     let request = EndRequest {
+        transactions: broker.deferred.transactions.current.get().ok_or_else(not_master)?,
         sender: Sender::of(&broker.core, call.incoming())?,
         log_offset: header.commit_log_offset,
         half_offset: header.tran_state_table_offset,
@@ -56,7 +57,7 @@ pub(crate) fn end_transaction(
         from_transaction_check: header.from_transaction_check,
         is_commit,
     };
-    let cached = match broker.deferred.transactions.is_known() {
+    let cached = match request.transactions.is_known() {
         true => broker.core.store.local_record_cached(request.log_offset),
         false => Ok(None),
     };
@@ -89,30 +90,24 @@ pub(crate) fn end_transaction(
 
 /// The slow path, on a thread that may wait for the disk.
 fn read_and_end(broker: &Broker, request: &EndRequest<'_>, responder: Responder) {
-    broker.deferred.transactions.wait_until_recovered();
+    request.transactions.wait_until_recovered();
     let mut staging = broker.core.store.staging();
     let record = broker.core.store.local_record(request.log_offset).map_err(|_| missing());
-    let ending =
-        record.and_then(|record| request.carry_out(broker, &record, |queue, message| staging.put(queue, message)));
-    let slot = match ending {
-        Ok(Some(Ending { end, due_ms })) => {
-            let slot = end.slot;
-            redelivery::append(&broker.deferred, &mut staging);
-            if let Some(due_ms) = due_ms {
-                broker.deferred.alarm.ring(due_ms);
-            }
-            broker.deferred.transactions.record_ends(
-                &broker.deferred,
-                vec![end],
-                &staging,
-                &mut broker.core.store.staging(),
-            );
-            slot
+    let ended = request.transactions.term.step(|| {
+        let ending = request.carry_out(broker, &record?, |queue, message| staging.put(queue, message))?;
+        let Some(Ending { end, due_ms }) = ending else { return Ok(None) };
+        let slot = end.slot;
+        redelivery::append(&broker.deferred, &mut staging);
+        if let Some(due_ms) = due_ms {
+            broker.deferred.alarm.ring(due_ms);
         }
-        Ok(None) => None,
-        Err(failure) => return reject_pending(responder, &failure),
-    };
-    finish(broker, responder, slot, &staging);
+        record_ends(&broker.deferred, vec![end], &staging, &mut broker.core.store.staging());
+        Ok(slot)
+    });
+    match ended.unwrap_or_else(|| Err(not_master())) {
+        Ok(slot) => finish(broker, responder, slot, &staging),
+        Err(failure) => reject_pending(responder, &failure),
+    }
 }
 
 fn missing() -> Failure {
@@ -120,8 +115,8 @@ fn missing() -> Failure {
 }
 
 /// A producer's decision about a half message.
-#[derive(Debug)]
 struct EndRequest<'a> {
+    transactions: Arc<TransactionTerm>,
     sender: Sender,
     /// The half message's position in the commit log, and in its queue.
     log_offset: i64,
@@ -154,23 +149,24 @@ impl EndRequest<'_> {
         let text = half.properties();
         self.sender.may_end_transaction(&broker.core, &half)?;
         check(&broker.core, &half, Properties(&text), self)?;
-        let Some(half_offsets) = broker.deferred.transactions.claim(half.queue_offset) else { return Ok(None) };
+        let Some(half_offsets) = self.transactions.claim(half.queue_offset) else { return Ok(None) };
+        let end = |half_offsets, slot| End { transactions: Arc::clone(&self.transactions), half_offsets, slot };
         if !self.is_commit {
             broker.stats.events.rolled_back(Properties(&text));
-            return Ok(Some(Ending { end: End { half_offsets, slot: None }, due_ms: None }));
+            return Ok(Some(Ending { end: end(half_offsets, None), due_ms: None }));
         }
         match stage(broker, &half, &text, put) {
-            Ok((slot, due_ms)) => Ok(Some(Ending { end: End { half_offsets, slot: Some(slot) }, due_ms })),
+            Ok((slot, due_ms)) => Ok(Some(Ending { end: end(half_offsets, Some(slot)), due_ms })),
             // The topic was deleted, so the message is dropped.
             Err(_)
                 if Properties(&text)
                     .get(name::REAL_TOPIC)
                     .is_some_and(|topic| redelivery::is_deleted(&broker.core, topic)) =>
             {
-                Ok(Some(Ending { end: End { half_offsets, slot: None }, due_ms: None }))
+                Ok(Some(Ending { end: end(half_offsets, None), due_ms: None }))
             }
             Err(failure) => {
-                broker.deferred.transactions.release(&half_offsets);
+                self.transactions.release(&half_offsets);
                 Err(failure)
             }
         }

@@ -145,8 +145,9 @@ impl<'a> Search<'a> {
                 let extension = core.store.extension(&queue, &entry)?;
                 copy.due_ms = Some(extension.map_or(entry.tags_code, |extension| extension.tags_code));
             }
-            TRANS_HALF_TOPIC if !core.is_slave() => {
-                copy.is_open = deferred.transactions.is_open(&core.offsets, view.queue_offset);
+            TRANS_HALF_TOPIC => {
+                let transactions = deferred.transactions.current.get();
+                copy.is_open = transactions.and_then(|all| all.is_open(&core.offsets, view.queue_offset));
             }
             _ => {}
         }

@@ -61,7 +61,8 @@ const READ_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub(super) fn half_messages(broker: &Broker, out: &mut Snapshot) {
     let (deadline, mut unread) = (Instant::now() + READ_TIME_MAX, 0_u64);
-    for offset in broker.deferred.transactions.open(&broker.core.offsets) {
+    let Some(transactions) = broker.deferred.transactions.current.get() else { return };
+    for offset in transactions.open(&broker.core.offsets) {
         match (Instant::now() < deadline).then(|| topic_of_half(broker, offset)).flatten() {
             Some(topic) => out.add(HALF_MESSAGES, &[("topic", &topic)], 1.0),
             None => unread += 1,

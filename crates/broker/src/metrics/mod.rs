@@ -139,7 +139,7 @@ impl Source for Monitor {
             (true, flow_control::collect),
             (true, dedup::collect),
             (config.enable_message_store_metrics && is_master, deferred::timer),
-            (config.enable_transaction_metrics && is_master, deferred::half_messages),
+            (config.enable_transaction_metrics, deferred::half_messages),
             (config.enable_pop_metrics && is_master, deferred::pops),
             (config.enable_request_metrics && is_master, traffic::incoming),
             (config.enable_request_metrics, traffic::outgoing),

@@ -13,6 +13,7 @@ use super::held::HeldSends;
 use crate::broker::Broker;
 use crate::cluster::elected::forwarding;
 use crate::consume::{long_polling, rebalance};
+use crate::deferred::transaction;
 use crate::handlers::call::{Call, Reply};
 use crate::handlers::send::idempotent;
 use crate::handlers::send::response::{self, AppendedSend};
@@ -64,12 +65,7 @@ impl BrokerService {
     fn record_ends(&self, staging: &Staging) {
         let ends = std::mem::take(&mut *self.turn.ends.borrow_mut());
         if !ends.is_empty() {
-            self.broker.deferred.transactions.record_ends(
-                &self.broker.deferred,
-                ends,
-                staging,
-                &mut self.turn.ops.borrow_mut(),
-            );
+            transaction::record_ends(&self.broker.deferred, ends, staging, &mut self.turn.ops.borrow_mut());
         }
     }
 }

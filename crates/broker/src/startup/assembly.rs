@@ -105,7 +105,7 @@ impl Broker {
             persister.persist_delays_now(&schedule.snapshot(store.watermarks().flushed.value()));
         }
         revive::clamp_offsets(&settings.broker, &store, &consumer_offsets, now_ms);
-        let transactions = Transactions::new(&store, &consumer_offsets)?;
+        let transactions = Transactions::new(&store)?;
         let topic_changes = watch::Sender::new(0);
         let registrar = Registrar::new(&settings, topic_changes.clone());
         let opening = Opening {

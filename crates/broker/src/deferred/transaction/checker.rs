@@ -18,7 +18,7 @@ use raptormq_protocol::message::record::{self, Placement, RecordParts, RecordVie
 use raptormq_remoting::Request;
 use raptormq_store::{NewMessage, PutResult, PutStatus, Queue, ReadError, Slot, Staging};
 
-use super::{COPIES_MAX, GROUP, done, parse_op_body};
+use super::{COPIES_MAX, GROUP, TransactionTerm, done, parse_op_body};
 use crate::consume::clients::Member;
 use crate::consume::long_polling;
 use crate::core::Core;
@@ -38,8 +38,9 @@ const RETRY_MS: i64 = 1_000;
 /// How many producers of a group are tried for one check.
 const PRODUCERS_TRIED: usize = 3;
 
-/// Runs the rounds. A broker has one.
+/// Runs the rounds. A term has one.
 pub(crate) struct Checker {
+    transactions: Arc<TransactionTerm>,
     staging: Staging,
     /// The next op message to read for recovery; `None` once all are read.
     ops_from: Option<i64>,
@@ -97,10 +98,11 @@ struct Staged {
 }
 
 impl Checker {
-    pub(crate) fn new(deferred: &Deferred, now_ms: i64) -> Checker {
+    pub(crate) fn new(deferred: &Deferred, transactions: Arc<TransactionTerm>, now_ms: i64) -> Checker {
         let core = &*deferred.core;
         let op_done = done(&core.offsets, &deferred.transactions.op);
         Checker {
+            transactions,
             staging: core.store.staging().for_stored(),
             ops_from: Some(op_done),
             search: Some(CopySearch {
@@ -123,7 +125,7 @@ impl Checker {
             return self.read_ops(deferred, from, now_ms);
         }
         if let Some(search) = &mut self.search {
-            match search.step(deferred) {
+            match search.step(deferred, &self.transactions) {
                 Ok(true) => return now_ms,
                 Ok(false) => self.search = None,
                 Err(error) => {
@@ -191,11 +193,11 @@ impl Checker {
                     Vec::new()
                 }
             };
-            deferred.transactions.note(offset, &offsets);
+            self.transactions.note(offset, &offsets);
         }
         self.ops_from = (!entries.is_empty()).then_some(from + entries.len() as i64);
         if self.ops_from.is_none() {
-            deferred.transactions.note_known();
+            self.transactions.note_known();
         }
         now_ms
     }
@@ -207,19 +209,19 @@ impl Checker {
         if now_ms - round.started_ms > ROUND_MAX.as_millis() as i64 {
             return false;
         }
-        round.position = skip_ended(deferred, round.position);
+        round.position = skip_ended(&self.transactions, round.position);
         let mut position = round.position;
         let round_end = round.end;
         self.staging.clear();
         let mut staged: Vec<Staged> = Vec::new();
         let mut continues = true;
         for _ in 0..STEP_COUNT_MAX {
-            if position >= half.max_offset() || deferred.transactions.is_pending(position) {
+            if position >= half.max_offset() || self.transactions.is_pending(position) {
                 continues = false;
                 break;
             }
             // A half message that an earlier run appended again is inspected at its copy instead.
-            if !(deferred.transactions.is_ended(position) || deferred.transactions.is_copied(position)) {
+            if !(self.transactions.is_ended(position) || self.transactions.is_copied(position)) {
                 match self.inspect(deferred, position, round_end) {
                     Inspection::Skipped => {}
                     Inspection::Staged(one) => staged.push(*one),
@@ -247,7 +249,7 @@ impl Checker {
         let Some(first) = staged.first() else { return Ok(()) };
         {
             // No half message may be ended while its copy is being appended, or the copy would be checked.
-            let mut state = deferred.transactions.state.lock();
+            let mut state = self.transactions.state.lock();
             let is_taken = |one: &Staged| state.ended.contains(one.position) || state.pending.contains(&one.position);
             if staged.iter().any(is_taken) {
                 return Err(AppendError::Ended(first.position));
@@ -297,7 +299,7 @@ impl Checker {
         let text = view.properties();
         // A copy from an earlier run may have been ended under its first offset.
         let first = Properties(&text).get(name::TRAN_PREPARED_QUEUE_OFFSET).and_then(|text| text.parse().ok());
-        if first.is_some_and(|first| deferred.transactions.is_ended(first)) {
+        if first.is_some_and(|first| self.transactions.is_ended(first)) {
             return Inspection::Skipped;
         }
         let verdict = decide(&deferred.core.settings(), &view, Properties(&text), round_end, deferred.core.now_ms());
@@ -379,7 +381,7 @@ impl Checker {
         self.next_round_ms = now_ms + interval_ms(&deferred.core.settings());
         let Some(round) = self.round.take() else { return };
         let op = self.op_done;
-        self.op_done = deferred.transactions.state.lock().advance(round.position, op);
+        self.op_done = self.transactions.state.lock().advance(round.position, op);
         let is_other = (self.half_done, self.op_done) != (round.position, op);
         self.half_done = round.position;
         if is_other && self.pending_offsets.is_none() {
@@ -412,15 +414,15 @@ struct CopySearch {
 
 impl CopySearch {
     /// Reads a batch of half messages; `false` if there are no more.
-    fn step(&mut self, deferred: &Deferred) -> io::Result<bool> {
+    fn step(&mut self, deferred: &Deferred, transactions: &TransactionTerm) -> io::Result<bool> {
         for _ in 0..STEP_COUNT_MAX {
-            self.position = skip_ended(deferred, self.position).min(self.end);
+            self.position = skip_ended(transactions, self.position).min(self.end);
             if self.position >= self.end {
                 return Ok(false);
             }
             let offset = self.position;
             match read(&deferred.core, &deferred.transactions.half, offset) {
-                Ok(record) => self.note(deferred, offset, &record),
+                Ok(record) => self.note(transactions, offset, &record),
                 Err(ReadError::Io(error)) => return Err(error),
                 Err(error) => tracing::error!(offset, %error, "half message is no longer in the commit log"),
             }
@@ -429,14 +431,14 @@ impl CopySearch {
         Ok(true)
     }
 
-    fn note(&mut self, deferred: &Deferred, offset: i64, record: &[u8]) {
+    fn note(&mut self, transactions: &TransactionTerm, offset: i64, record: &[u8]) {
         let Ok(view) = RecordView::parse(record) else { return };
         let text = view.properties();
         let properties = Properties(&text);
         let Some(key) = properties.get(name::UNIQ_KEY).filter(|_| self.last.len() < COPIES_MAX) else { return };
         let is_copy = properties.get(name::TRANSACTION_CHECK_TIMES).is_some();
         if let Some(first) = self.last.insert(key.into(), offset).filter(|_| is_copy) {
-            deferred.transactions.state.lock().copied(first, offset);
+            transactions.state.lock().copied(first, offset);
         }
     }
 }
@@ -457,9 +459,9 @@ enum Inspection {
 }
 
 /// The first half message from `position` on that is not ended, skipping at most [`SKIPPED_MAX`].
-fn skip_ended(deferred: &Deferred, position: i64) -> i64 {
-    let state = deferred.transactions.state.lock();
-    let end = deferred.transactions.half.max_offset().min(position + SKIPPED_MAX as i64);
+fn skip_ended(transactions: &TransactionTerm, position: i64) -> i64 {
+    let state = transactions.state.lock();
+    let end = transactions.half.max_offset().min(position + SKIPPED_MAX as i64);
     (position..end).find(|offset| !state.ended.contains(*offset)).unwrap_or(end.max(position))
 }
 

@@ -23,6 +23,7 @@ use raptormq_store::{NewMessage, PutStatus, Queue, QueueNameError, Slot, Staging
 use self::ended_set::Ended;
 use super::{Deferred, redelivery};
 use crate::core::Core;
+use crate::core::term::{MasterTerm, TermSlot};
 use crate::metadata::names;
 use crate::metadata::offsets::Offsets;
 
@@ -40,9 +41,17 @@ const DONE_RETAINED_COUNT: i64 = 1 << 20;
 /// Maximum wait for the recovery of the op messages.
 const KNOWN_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// The half and op queues, and the state derived from them.
+/// The half and op queues.
 pub(crate) struct Transactions {
     pub(crate) half: Arc<Queue>,
+    op: Arc<Queue>,
+    pub(crate) current: TermSlot<TransactionTerm>,
+}
+
+/// The state that a master derives from the two queues.
+pub(crate) struct TransactionTerm {
+    pub(crate) term: Arc<MasterTerm>,
+    half: Arc<Queue>,
     op: Arc<Queue>,
     state: Mutex<State>,
     /// Signalled when the op messages of earlier runs have been read.
@@ -65,24 +74,19 @@ struct State {
 }
 
 /// A half message that a turn ends: the offsets of all its copies and, for a commit, the staged message.
-#[derive(Clone, Debug)]
 pub(crate) struct End {
+    /// Where the half message was claimed.
+    pub(crate) transactions: Arc<TransactionTerm>,
     pub(crate) half_offsets: Vec<i64>,
     pub(crate) slot: Option<Slot>,
 }
 
 impl Transactions {
     /// Opens both queues.
-    pub(crate) fn new(store: &Store, offsets: &Offsets) -> Result<Transactions, QueueNameError> {
+    pub(crate) fn new(store: &Store) -> Result<Transactions, QueueNameError> {
         let half = store.queue_or_create(names::TRANS_HALF_TOPIC, 0)?;
         let op = store.queue_or_create(names::TRANS_OP_HALF_TOPIC, 0)?;
-        let state = Mutex::new(State::new(done(offsets, &half)));
-        Ok(Transactions { half, op, state, known: Condvar::new() })
-    }
-
-    /// Clears the state, so that it is recovered from the queues again: another master has written to them.
-    pub(crate) fn forget(&self, offsets: &Offsets) {
-        *self.state.lock() = State::new(done(offsets, &self.half));
+        Ok(Transactions { half, op, current: TermSlot::default() })
     }
 
     /// The properties of a half message that name its destination.
@@ -94,6 +98,15 @@ impl Transactions {
         properties::append(&mut text, name::REAL_TOPIC, topic);
         properties::append(&mut text, name::REAL_QID, &queue_id.to_string());
         text
+    }
+}
+
+impl TransactionTerm {
+    /// The [`checker`] recovers the state from the queues.
+    pub(crate) fn new(deferred: &Deferred, term: Arc<MasterTerm>) -> TransactionTerm {
+        let Transactions { half, op, .. } = &deferred.transactions;
+        let state = Mutex::new(State::new(done(&deferred.core.offsets, half)));
+        TransactionTerm { term, half: Arc::clone(half), op: Arc::clone(op), state, known: Condvar::new() }
     }
 
     /// Whether recovery is complete. Before that, a repeated end would be mistaken for the first.
@@ -180,21 +193,8 @@ impl Transactions {
         }
     }
 
-    /// Records the ended half messages, after the committed messages in `staging` were appended: an op message without
-    /// its message would lose it. Those whose message could not be stored stay open.
-    pub(crate) fn record_ends(&self, deferred: &Deferred, mut ends: Vec<End>, staging: &Staging, ops: &mut Staging) {
-        ends.retain(|end| {
-            let is_stored = end.slot.is_none_or(|slot| staging.placed(slot).status == PutStatus::PutOk);
-            if !is_stored {
-                self.release(&end.half_offsets);
-            }
-            is_stored
-        });
-        self.write_ops(deferred, ops, &ends);
-    }
-
     /// Appends op messages for the ended half messages.
-    pub(crate) fn write_ops(&self, deferred: &Deferred, ops: &mut Staging, ends: &[End]) {
+    fn write_ops(&self, deferred: &Deferred, ops: &mut Staging, ends: &[End]) {
         ops.clear();
         let max_bytes = deferred.core.settings().broker.transaction_op_msg_max_size as usize;
         let mut written: Vec<(Slot, Vec<i64>)> = Vec::new();
@@ -245,6 +245,22 @@ impl Transactions {
                 state.ended.insert(*offset);
             }
         }
+    }
+}
+
+/// Records the ended half messages, after the committed messages in `staging` were appended: an op message without
+/// its message would lose it. Those whose message could not be stored stay open.
+pub(crate) fn record_ends(deferred: &Deferred, mut ends: Vec<End>, staging: &Staging, ops: &mut Staging) {
+    ends.retain(|end| {
+        let is_stored = end.slot.is_none_or(|slot| staging.placed(slot).status == PutStatus::PutOk);
+        if !is_stored {
+            end.transactions.release(&end.half_offsets);
+        }
+        // After its term, the offset may be that of another half message.
+        is_stored && !end.transactions.term.is_over()
+    });
+    if let Some(first) = ends.first() {
+        first.transactions.write_ops(deferred, ops, &ends);
     }
 }
 
