@@ -13,6 +13,7 @@ use crate::core::term::{MasterTerm, Published, TermSlot};
 use crate::dedup::Dedup;
 use crate::deferred::Deferred;
 use crate::deferred::schedule::Deliverer;
+use crate::deferred::timer::TimerTerm;
 use crate::deferred::transaction::TransactionTerm;
 use crate::deferred::transaction::checker::Checker;
 use crate::lite::Lite;
@@ -39,6 +40,7 @@ struct Writers {
     _term: Published<MasterTerm>,
     _quorum: Option<Published<Quorum>>,
     _transactions: Published<TransactionTerm>,
+    _timer: Published<TimerTerm>,
     _delivery: Published<Delivery>,
 }
 
@@ -73,6 +75,7 @@ impl Terms {
             _term: core.role.master.publish(term()),
             _quorum: quorum.map(|quorum| core.quorum.publish(quorum)),
             _transactions: deferred.transactions.current.publish(transactions),
+            _timer: deferred.timer.current.publish(Arc::new(TimerTerm::new(term()))),
             _delivery: self.delivery.publish(Arc::new(delivery)),
         });
         *self.current.lock() = Some(mastership);

@@ -4,7 +4,7 @@
 mod thread;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
@@ -17,6 +17,7 @@ pub(crate) use self::thread::run;
 use super::Deferred;
 use super::alarm::Alarm;
 use crate::core::Core;
+use crate::core::term::{MasterTerm, TermSlot};
 use crate::metadata::names::TIMER_TOPIC;
 
 /// The state that handlers share with the timer thread.
@@ -25,17 +26,41 @@ pub(crate) struct Timer {
     pub(crate) alarm: Alarm,
     /// `None` until the store has had a timer message.
     pub(crate) wheel: ArcSwapOption<Wheel>,
-    /// The last term in which the wheel was the master's. A wheel from an earlier term may count deliveries that were
-    /// truncated.
-    term: AtomicU64,
+    pub(crate) current: TermSlot<TimerTerm>,
     /// The progress that a master last reported.
     of_master: Mutex<Progress>,
-    /// A term as master, and the furthest progress of its withdrawn wheels. A pause withdraws the wheel, and a hand-over
-    /// reports the progress during that pause.
-    of_withdrawn: Mutex<(u64, Progress)>,
     delivered_until_ms: AtomicI64,
     /// Messages per second into and out of the wheel.
     rates: Mutex<[f32; 2]>,
+}
+
+/// A master's deliveries. A wheel from an earlier term may count deliveries that were truncated.
+pub(crate) struct TimerTerm {
+    term: Arc<MasterTerm>,
+    /// The wheel that delivers in this term.
+    wheel: ArcSwapOption<Wheel>,
+    /// The furthest progress of the term's earlier wheels. A pause withdraws the wheel, and a hand-over reports the
+    /// progress during that pause.
+    of_withdrawn: Mutex<Progress>,
+}
+
+impl TimerTerm {
+    pub(crate) fn new(term: Arc<MasterTerm>) -> TimerTerm {
+        TimerTerm { term, wheel: ArcSwapOption::empty(), of_withdrawn: Mutex::default() }
+    }
+
+    fn withdraw(&self, wheel: &Wheel) {
+        if !wheel.is_stale() {
+            let progress = self.progress();
+            *self.of_withdrawn.lock() = progress;
+        }
+        self.wheel.store(None);
+    }
+
+    fn progress(&self) -> Progress {
+        let of_wheel = self.wheel.load_full().map(|wheel| wheel.checkpoint().progress);
+        of_wheel.unwrap_or_default().max(*self.of_withdrawn.lock())
+    }
 }
 
 impl Timer {
@@ -45,9 +70,8 @@ impl Timer {
             options: TimerOptions::new(config.timer_precision_ms, config.timer_roll_window_slot, file_bytes),
             alarm: Alarm::default(),
             wheel: ArcSwapOption::empty(),
-            term: AtomicU64::new(0),
+            current: TermSlot::default(),
             of_master: Mutex::default(),
-            of_withdrawn: Mutex::default(),
             delivered_until_ms: AtomicI64::new(i64::MIN),
             rates: Mutex::default(),
         }
@@ -56,16 +80,6 @@ impl Timer {
     /// Every message that was due up to this time is in its real queue; `i64::MIN` at a slave and until that is known.
     pub(crate) fn delivered_until_ms(&self) -> i64 {
         self.delivered_until_ms.load(Ordering::Acquire)
-    }
-
-    /// Withdraws the wheel, which was the master's in `term`, if any.
-    fn withdraw(&self, wheel: &Wheel, term: Option<u64>) {
-        if let Some(term) = term.filter(|_| !wheel.is_stale()) {
-            let mut withdrawn = self.of_withdrawn.lock();
-            *withdrawn = (*withdrawn).max((term, wheel.checkpoint().progress));
-        }
-        self.wheel.store(None);
-        self.delivered_until_ms.store(i64::MIN, Ordering::Release);
     }
 
     /// The lines of `mqadmin brokerStatus`.
@@ -132,11 +146,8 @@ pub(crate) fn stage(
 /// A master's progress for its slaves: an offset of the timer topic and the read time. Every delivery that it covers is
 /// already in the commit log.
 pub(crate) fn progress(deferred: &Deferred) -> (i64, i64) {
-    let (timer, term) = (&deferred.timer, deferred.core.role.term());
-    let is_of_term = term == Some(timer.term.load(Ordering::Acquire));
-    let own = timer.wheel.load_full().filter(|_| is_of_term).map(|wheel| wheel.checkpoint().progress);
-    let (withdrawn_term, withdrawn) = *timer.of_withdrawn.lock();
-    let own = own.max((term == Some(withdrawn_term)).then_some(withdrawn)).unwrap_or_default();
+    let timer = &deferred.timer;
+    let own = timer.current.get().map(|master| master.progress()).unwrap_or_default();
     let Progress { queue_offset, read_ms } = own.max(*timer.of_master.lock());
     (queue_offset, read_ms)
 }

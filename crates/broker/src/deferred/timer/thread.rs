@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use raptormq_store::timer::{Dequeue, Destination, TimerStatistics};
 use raptormq_store::{Queue, Staging, Term};
 
-use super::Wheel;
+use super::{TimerTerm, Wheel};
 use crate::deferred::alarm::Alarm;
 use crate::deferred::{Deferred, redelivery};
 use crate::metadata::names;
@@ -66,9 +66,9 @@ fn serve(deferred: &Deferred, wheel: Arc<Wheel>) -> io::Result<()> {
 /// The state that the two threads share.
 struct Shared<'a> {
     deferred: &'a Deferred,
-    wheel: &'a Wheel,
+    wheel: &'a Arc<Wheel>,
     /// Set before the first step as master: the broker's term and, with elections, the store's.
-    term: OnceLock<(u64, Option<Arc<Term>>)>,
+    term: OnceLock<(Arc<TimerTerm>, Option<Arc<Term>>)>,
     flusher: Alarm,
 }
 
@@ -77,7 +77,12 @@ struct StopGuard<'a>(&'a Shared<'a>);
 
 impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
-        self.0.deferred.timer.withdraw(self.0.wheel, self.0.term.get().map(|(term, _)| *term));
+        if let Some((master, _)) = self.0.term.get() {
+            master.withdraw(self.0.wheel);
+        }
+        let timer = &self.0.deferred.timer;
+        timer.wheel.store(None);
+        timer.delivered_until_ms.store(i64::MIN, Ordering::Release);
         self.0.flusher.stop();
     }
 }
@@ -120,29 +125,28 @@ impl Shared<'_> {
             let of_master = *deferred.timer.of_master.lock();
             wheel.follow(of_master, now_ms);
         };
-        let as_master = deferred.core.role.as_master(|term| {
+        let mut deliver = |master: &Arc<TimerTerm>| {
             // While the store is paused for a hand-over it has no term.
             let store_term = deferred.core.store.term();
             if !deferred.core.members.is_online() || store_term.is_none() && deferred.core.store.confirmed().is_some() {
                 // The slot cannot be finished now, so a shutdown must not wait for it.
                 return deferred.timer.alarm.begin().then_some(Ok(false));
             }
-            let (first_term, _) = self.term.get_or_init(|| {
+            self.term.get_or_init(|| {
                 follow();
-                deferred.timer.term.store(term, Ordering::Release);
-                (term, store_term)
+                master.wheel.store(Some(Arc::clone(wheel)));
+                (Arc::clone(master), store_term)
             });
-            (*first_term == term).then(|| {
-                let config = &deferred.core.settings().store;
-                // RocketMQ stops its wheel in favor of its RocksDB engine, but here the wheel is the only one.
-                dequeue.stops_enqueue = config.timer_stop_enqueue && !config.timer_rocksdb_enable;
-                dequeue.stops_dequeue = config.timer_stop_dequeue;
-                let stepped = dequeue.step(self, now_ms);
-                deferred.timer.delivered_until_ms.store(dequeue.delivered_until_ms(), Ordering::Release);
-                stepped
-            })
-        });
-        as_master.unwrap_or_else(|| {
+            let config = &deferred.core.settings().store;
+            // RocketMQ stops its wheel in favor of its RocksDB engine, but here the wheel is the only one.
+            dequeue.stops_enqueue = config.timer_stop_enqueue && !config.timer_rocksdb_enable;
+            dequeue.stops_dequeue = config.timer_stop_dequeue;
+            let stepped = dequeue.step(self, now_ms);
+            deferred.timer.delivered_until_ms.store(dequeue.delivered_until_ms(), Ordering::Release);
+            Some(stepped)
+        };
+        let master = self.term.get().map(|(master, _)| Arc::clone(master)).or_else(|| deferred.timer.current.get());
+        master.and_then(|master| master.term.step(|| deliver(&master))).unwrap_or_else(|| {
             self.term.get().is_none().then(|| {
                 follow();
                 wheel.catch_up(&deferred.core.store, now_ms)
