@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use crate::core::Core;
 use crate::core::quorum::Quorum;
 use crate::core::term::{MasterTerm, Published, TermSlot};
-use crate::dedup::Dedup;
+use crate::dedup::{Dedup, DedupTerm};
 use crate::deferred::Deferred;
 use crate::deferred::schedule::Deliverer;
 use crate::deferred::timer::TimerTerm;
@@ -41,6 +41,7 @@ struct Writers {
     _quorum: Option<Published<Quorum>>,
     _transactions: Published<TransactionTerm>,
     _timer: Published<TimerTerm>,
+    _dedup: Published<DedupTerm>,
     _delivery: Published<Delivery>,
 }
 
@@ -54,8 +55,12 @@ pub(crate) struct Delivery {
 
 impl Terms {
     pub(crate) fn new(lite: &Arc<Lite>) -> Terms {
-        let dedup = Arc::new(Dedup::new(Arc::clone(&lite.pops.deferred)));
-        Terms { lite: Arc::clone(lite), dedup, delivery: TermSlot::default(), current: Mutex::default() }
+        Terms {
+            lite: Arc::clone(lite),
+            dedup: Arc::default(),
+            delivery: TermSlot::default(),
+            current: Mutex::default(),
+        }
     }
 
     /// Begins a term as master.
@@ -65,6 +70,7 @@ impl Terms {
         let mut mastership = Mastership { term: Arc::default(), core: Arc::clone(core), writers: None };
         let term = || Arc::clone(&mastership.term);
         let transactions = Arc::new(TransactionTerm::new(deferred, term()));
+        let dedup = DedupTerm::new(core, &self.dedup, &transactions, quorum.as_deref());
         let delivery = Delivery {
             term: term(),
             pops: Arc::clone(&self.lite.pops),
@@ -76,6 +82,7 @@ impl Terms {
             _quorum: quorum.map(|quorum| core.quorum.publish(quorum)),
             _transactions: deferred.transactions.current.publish(transactions),
             _timer: deferred.timer.current.publish(Arc::new(TimerTerm::new(term()))),
+            _dedup: self.dedup.current.publish(Arc::new(dedup)),
             _delivery: self.delivery.publish(Arc::new(delivery)),
         });
         *self.current.lock() = Some(mastership);

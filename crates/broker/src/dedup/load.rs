@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 
 use super::identity::Key;
 use super::table::{Entry, Table};
-use super::{Dedup, Placement, RecordKind, TopicTable};
+use super::{DedupTerm, Placement, RecordKind, State, TopicTable};
 use crate::metadata::names::{SCHEDULE_TOPIC, TIMER_TOPIC, TRANS_HALF_TOPIC};
 use crate::metadata::topics::{DedupWindow, Topic};
 
@@ -44,13 +44,13 @@ impl Drop for Loader {
     }
 }
 
-/// Loads the tables for `term`, on a thread that may wait for the disk.
-pub(super) async fn run(dedup: &Arc<Dedup>, term: u64) {
+/// Loads the tables on a thread that may wait for the disk.
+pub(super) async fn run(dedup: &Arc<DedupTerm>) {
     let (topics, is_cancelled) = (dedup.core.topics.deduplicated(), Arc::<AtomicBool>::default());
     if !topics.is_empty() {
         let (shared, flag, (done, has_ended)) = (Arc::clone(dedup), Arc::clone(&is_cancelled), oneshot::channel());
         let thread = std::thread::Builder::new().name("broker-dedup".to_owned()).spawn(move || {
-            install(&shared, term, &topics, &flag);
+            install(&shared, &topics, &flag);
             // The broker may be stopping.
             let _ = done.send(());
         });
@@ -62,38 +62,29 @@ pub(super) async fn run(dedup: &Arc<Dedup>, term: u64) {
             "the thread broker-dedup has failed, so a retry of an earlier message is stored again; see ulimit -u"
         );
     }
-    install(dedup, term, &[], &AtomicBool::new(false));
+    install(dedup, &[], &AtomicBool::new(false));
 }
 
-fn install(dedup: &Dedup, term: u64, topics: &[Arc<Topic>], is_cancelled: &AtomicBool) {
+fn install(dedup: &DedupTerm, topics: &[Arc<Topic>], is_cancelled: &AtomicBool) {
     let (core, began) = (&*dedup.core, Instant::now());
     let entries_max = core.settings().broker.dedup_max_entries as usize;
-    // The lock waits for the last turn of an earlier term. The old tables are freed before the new ones are built.
-    let tick = {
-        let mut state = dedup.state.lock();
-        (state.term, state.entry_count) = (None, 0);
-        state.tables.clear();
-        state.tick
-    };
-    let mut load = Load::new(dedup, topics, tick);
-    let is_over = || is_cancelled.load(Ordering::Relaxed) || core.role.term() != Some(term);
+    let mut load = Load::new(dedup, topics);
+    let is_over = || is_cancelled.load(Ordering::Relaxed) || dedup.term.is_over();
     let ending = load.read(entries_max, || is_over() || began.elapsed() > TIME_MAX);
     if is_over() {
         return;
     }
     let Load { topics: loaded, count, has_half_messages, .. } = load;
     if has_half_messages {
-        dedup.deferred.transactions.current.get().inspect(|all| all.wait_until_recovered());
+        dedup.transactions.wait_until_recovered();
     }
     let table = |(topic, recent): (&str, Recent)| {
         (recent.window.generation, TopicTable { topic: topic.to_owned(), table: Table::new(recent.entries) })
     };
     let tables = loaded.into_iter().map(table).collect();
-    let mut state = dedup.state.lock();
-    (state.term, state.tables, state.entry_count, state.entries_max) = (Some(term), tables, count, entries_max);
+    let mut state = State { tables, entry_count: count, entries_max, ..State::default() };
     dedup.enforce_limit(&mut state);
-    drop(state);
-    dedup.loaded_term.send_replace(term);
+    assert!(dedup.state.set(state.into()).is_ok(), "the tables are loaded once in a term");
     if topics.is_empty() {
         return;
     }
@@ -113,9 +104,8 @@ fn install(dedup: &Dedup, term: u64, topics: &[Arc<Topic>], is_cancelled: &Atomi
 }
 
 struct Load<'a> {
-    dedup: &'a Dedup,
+    dedup: &'a DedupTerm,
     topics: HashMap<&'a str, Recent>,
-    tick: u32,
     count: usize,
     has_half_messages: bool,
 }
@@ -145,13 +135,13 @@ struct Cursor {
 }
 
 impl<'a> Load<'a> {
-    fn new(dedup: &'a Dedup, topics: &'a [Arc<Topic>], tick: u32) -> Load<'a> {
+    fn new(dedup: &'a DedupTerm, topics: &'a [Arc<Topic>]) -> Load<'a> {
         let recent = |topic: &'a Arc<Topic>| {
             let name = topic.config.topic_name.as_str();
             let deleted_ms = dedup.core.deleted_topics.deleted_at_ms(name).unwrap_or(i64::MIN);
             Some((name, Recent { window: topic.dedup?, newest_ms: None, deleted_ms, entries: VecDeque::new() }))
         };
-        Load { dedup, topics: topics.iter().filter_map(recent).collect(), tick, count: 0, has_half_messages: false }
+        Load { dedup, topics: topics.iter().filter_map(recent).collect(), count: 0, has_half_messages: false }
     }
 
     /// Returns whether all windows were read to their starts.
@@ -230,7 +220,7 @@ impl<'a> Load<'a> {
             status: PutStatus::PutOk,
         };
         let key = Key::new(&self.dedup.hasher, id?);
-        recent.entries.push_front(Entry::new(key, placement, self.tick.wrapping_sub(age)));
+        recent.entries.push_front(Entry::new(key, placement, 0_u32.wrapping_sub(age)));
         self.count += 1;
         self.has_half_messages |= kind == RecordKind::Half;
         Some(())

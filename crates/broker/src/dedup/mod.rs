@@ -22,12 +22,15 @@ use std::time::{Duration, Instant};
 use foldhash::HashMap;
 use foldhash::quality::RandomState;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use raptormq_store::Term;
+use tokio::sync::SetOnce;
 
 use self::table::Table;
 pub(crate) use self::table::{Placement, RecordKind};
 use crate::core::Core;
-use crate::deferred::Deferred;
+use crate::core::quorum::Quorum;
+use crate::core::term::{MasterTerm, TermSlot};
+use crate::deferred::transaction::TransactionTerm;
 use crate::metadata::topics::Topic;
 
 const TICK: Duration = Duration::from_secs(1);
@@ -37,16 +40,25 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// At the limit, this fraction of it is evicted at once, so that the largest table is rarely searched for.
 const EVICTED_PART: usize = 256;
 
-/// The recent sends of all topics with a window.
+/// What outlasts a term.
+#[derive(Default)]
 pub(crate) struct Dedup {
-    core: Arc<Core>,
-    deferred: Arc<Deferred>,
     hasher: RandomState,
-    /// Locked before the commit log and the transactions.
-    state: Mutex<State>,
-    /// The term for which the tables are loaded; 0 before the first.
-    loaded_term: watch::Sender<u64>,
-    pub(crate) counters: Counters,
+    pub(crate) counters: Arc<Counters>,
+    pub(crate) current: TermSlot<DedupTerm>,
+}
+
+/// The recent sends of all topics with a window.
+pub(crate) struct DedupTerm {
+    core: Arc<Core>,
+    transactions: Arc<TransactionTerm>,
+    term: Arc<MasterTerm>,
+    /// The store's term, with elections.
+    store_term: Option<Arc<Term>>,
+    hasher: RandomState,
+    /// Set once the tables are loaded. Locked before the commit log and the transactions.
+    state: SetOnce<Mutex<State>>,
+    counters: Arc<Counters>,
 }
 
 /// What the metrics report.
@@ -61,8 +73,6 @@ pub(crate) struct Counters {
 
 #[derive(Default)]
 struct State {
-    /// The term whose log the tables describe.
-    term: Option<u64>,
     /// By [`DedupWindow::generation`](crate::metadata::topics::DedupWindow).
     tables: HashMap<u64, TopicTable>,
     entry_count: usize,
@@ -78,54 +88,62 @@ struct TopicTable {
 }
 
 impl Dedup {
-    pub(crate) fn new(deferred: Arc<Deferred>) -> Dedup {
-        Dedup {
-            core: Arc::clone(&deferred.core),
-            deferred,
-            hasher: RandomState::default(),
-            state: Mutex::default(),
-            loaded_term: watch::Sender::new(0),
-            counters: Counters::default(),
-        }
-    }
-
     /// Whether this is a master whose tables are not loaded yet.
     pub(crate) fn is_loading(&self) -> bool {
-        self.core.role.as_master(|term| term).is_some_and(|term| term != *self.loaded_term.borrow())
+        self.current.load().as_ref().is_some_and(|tables| !tables.state.initialized())
     }
 
-    /// Waits until the tables are loaded, or the broker is no longer a master.
+    /// Waits until the tables are loaded, or their term has ended.
     pub(crate) async fn loaded(&self) {
-        let (mut loaded, mut roles) = (self.loaded_term.subscribe(), self.core.role.changes());
-        while self.is_loading() {
-            tokio::select! {
-                _ = loaded.changed() => {}
-                _ = roles.changed() => {}
-            }
+        if let Some(tables) = self.current.get() {
+            tables.term.until_over(async { _ = tables.state.wait().await }).await;
         }
     }
 
-    /// Loads the tables in each term, and expires their entries. Never returns.
+    /// Maintains the tables of each term. Never returns.
     pub(crate) async fn run(self: Arc<Dedup>) {
-        let (mut roles, mut warned_at) = (self.core.role.changes(), None);
-        loop {
-            let term = *roles.borrow_and_update();
-            if let Some(term) = term.filter(|term| *term != *self.loaded_term.borrow()) {
-                load::run(&self, term).await;
-            }
-            tokio::select! {
-                _ = roles.changed() => {}
-                () = tokio::time::sleep(TICK) => self.tick(&mut warned_at),
-            }
+        self.current.in_each_term(DedupTerm::run).await;
+    }
+}
+
+impl DedupTerm {
+    pub(crate) fn new(
+        core: &Arc<Core>,
+        dedup: &Dedup,
+        transactions: &Arc<TransactionTerm>,
+        quorum: Option<&Quorum>,
+    ) -> DedupTerm {
+        DedupTerm {
+            core: Arc::clone(core),
+            transactions: Arc::clone(transactions),
+            term: Arc::clone(&transactions.term),
+            store_term: quorum.map(|quorum| Arc::clone(&quorum.term)),
+            hasher: dedup.hasher.clone(),
+            state: SetOnce::new(),
+            counters: Arc::clone(&dedup.counters),
         }
+    }
+
+    /// Loads the tables, and expires their entries until the term ends.
+    async fn run(self: Arc<DedupTerm>) {
+        load::run(&self).await;
+        let mut warned_at = None;
+        let expiring = async {
+            loop {
+                tokio::time::sleep(TICK).await;
+                self.tick(&mut warned_at);
+            }
+        };
+        self.term.until_over(expiring).await;
+        self.counters.entries.store(0, Ordering::Relaxed);
     }
 
     fn tick(&self, warned_at: &mut Option<Instant>) {
-        let Some(mut state) = self.state.try_lock_for(LOCK_WAIT_MAX) else { return };
-        let (tick, is_current) = (state.tick.wrapping_add(1), state.term == self.core.role.term());
+        let Some(mut state) = self.state.get().and_then(|state| state.try_lock_for(LOCK_WAIT_MAX)) else { return };
+        let tick = state.tick.wrapping_add(1);
         state.tables.retain(|generation, TopicTable { topic, table }| {
             let window = self.core.topics.get(topic).and_then(|topic| topic.dedup);
-            let Some(window) = window.filter(|window| is_current && window.generation == *generation) else {
+            let Some(window) = window.filter(|window| window.generation == *generation) else {
                 return false;
             };
             table.expire(tick, window.seconds);

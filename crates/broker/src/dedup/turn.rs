@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 use super::identity::{self, Key};
 use super::table::{Entry, Table};
-use super::{Dedup, Placement, RecordKind};
+use super::{Dedup, DedupTerm, Placement, RecordKind, State};
 use crate::metadata::topics::Topic;
 
 /// A staged send to a topic with a window.
@@ -112,26 +112,39 @@ impl Candidates {
 
     /// Withdraws the duplicates from `staging`, calls `append`, and remembers the sends that it has stored.
     #[inline(never)]
-    pub(crate) fn append(&mut self, dedup: &Dedup, staging: &mut Staging, append: impl FnOnce(&mut Staging)) {
+    pub(crate) fn append(&mut self, dedup: &Dedup, staging: &mut Staging, append: impl Fn(&mut Staging)) {
         // An append without a record would move the checkpoint's timestamp past that of the last message.
         let append = |staging: &mut Staging| {
             if !staging.is_all_withdrawn() {
                 append(staging);
             }
         };
+        // As a step, so that the next term finds these sends in the log.
+        if let Some(tables) = &*dedup.current.load()
+            && let Some(state) = tables.state.get()
+            && tables.term.step(|| self.append_checked(tables, &mut state.lock(), staging, append)).is_some()
+        {
+            return;
+        }
+        for Checked { candidate, .. } in self.sends.drain(..) {
+            staging.withdraw(candidate.slot);
+            self.withdrawn.insert(candidate.slot, Withdrawn::Unchecked);
+        }
+        self.runs.clear();
+        self.keys.clear();
+        append(staging);
+    }
+
+    #[inline]
+    fn append_checked(
+        &mut self,
+        dedup: &DedupTerm,
+        state: &mut State,
+        staging: &mut Staging,
+        append: impl Fn(&mut Staging),
+    ) {
         // Taken first, so that a panic leaves nothing behind for the next turn.
         let (mut runs, mut sends) = (std::mem::take(&mut self.runs), std::mem::take(&mut self.sends));
-        let term = dedup.core.role.as_master(|term| term);
-        let mut state = dedup.state.lock();
-        if term.is_none() || term != state.term {
-            drop(state);
-            for Checked { candidate, .. } in sends {
-                staging.withdraw(candidate.slot);
-                self.withdrawn.insert(candidate.slot, Withdrawn::Unchecked);
-            }
-            self.keys.clear();
-            return append(staging);
-        }
         let (mut matches, tick) = (Vec::new(), state.tick);
         for (topic, run) in &runs {
             let table = state.table(topic, &dedup.counters);
@@ -167,11 +180,8 @@ impl Candidates {
         for Match { slot, topic, numbers } in matches {
             let table = state.table(&topic, &dedup.counters);
             let placements = numbers.iter().map(|number| *table.placement(*number)).collect();
-            // The store's term is read first. If the role is unchanged after that, it is the tables' term.
-            let duplicate = Duplicate { topic, placements, term: dedup.core.store.term() };
-            let is_current = dedup.core.role.term() == term && duplicate.term.is_some() == dedup.core.role.is_elected();
-            self.withdrawn
-                .insert(slot, if is_current { Withdrawn::Duplicate(duplicate) } else { Withdrawn::Unchecked });
+            let duplicate = Duplicate { topic, placements, term: dedup.store_term.clone() };
+            self.withdrawn.insert(slot, Withdrawn::Duplicate(duplicate));
             dedup.counters.duplicates.fetch_add(numbers.len() as u64, Ordering::Relaxed);
         }
         for (topic, _) in runs.iter().filter(|_| has_failed) {
@@ -179,8 +189,7 @@ impl Candidates {
             added -= table.remove_failed();
         }
         state.entry_count += added;
-        dedup.enforce_limit(&mut state);
-        drop(state);
+        dedup.enforce_limit(state);
         runs.clear();
         sends.clear();
         self.keys.clear();
@@ -191,7 +200,7 @@ impl Candidates {
 /// The numbers of the earlier entries for the send in `slot`, if all its messages are duplicates.
 #[cold]
 fn first_send(
-    dedup: &Dedup,
+    dedup: &DedupTerm,
     table: &mut Table,
     staging: &Staging,
     sends: &[Checked],
@@ -205,10 +214,8 @@ fn first_send(
             return identity::is_same(staging.record(staged, first.queue_offset as usize), record).then_some(number);
         }
         // The rollback of the first attempt, which may be the response to a check, would also end the new one.
-        let Dedup { core, deferred, .. } = dedup;
-        if first.kind == RecordKind::Half
-            && !deferred.transactions.current.get()?.awaits_first_check(&core.offsets, first.queue_offset)
-        {
+        let DedupTerm { core, transactions, .. } = dedup;
+        if first.kind == RecordKind::Half && !transactions.awaits_first_check(&core.offsets, first.queue_offset) {
             return None;
         }
         // This thread must not wait for the disk, and storing a message twice is better than dropping another one.
