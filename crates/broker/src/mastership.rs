@@ -16,7 +16,7 @@ use crate::deferred::schedule::Deliverer;
 use crate::deferred::timer::TimerTerm;
 use crate::deferred::transaction::TransactionTerm;
 use crate::deferred::transaction::checker::Checker;
-use crate::lite::Lite;
+use crate::lite::{Lite, LiteTerm};
 use crate::pop::{self, Pops};
 
 /// Holds the current term, and the layers that have a part in it.
@@ -32,6 +32,8 @@ pub(crate) struct Terms {
 struct Mastership {
     term: Arc<MasterTerm>,
     core: Arc<Core>,
+    lite: Published<LiteTerm>,
+    /// `None` at an acting master, whose log must stay a copy of its master's.
     writers: Option<Writers>,
 }
 
@@ -67,7 +69,7 @@ impl Terms {
     pub(crate) fn begin(&self, quorum: Option<Arc<Quorum>>) {
         let Pops { core, deferred, .. } = &*self.lite.pops;
         assert_eq!(quorum.is_some(), core.role.is_elected(), "a master has a quorum if and only if it was elected");
-        let mut mastership = Mastership { term: Arc::default(), core: Arc::clone(core), writers: None };
+        let mut mastership = Mastership::new(&self.lite, &self.lite.pops);
         let term = || Arc::clone(&mastership.term);
         let transactions = Arc::new(TransactionTerm::new(deferred, term()));
         let dedup = DedupTerm::new(core, &self.dedup, &transactions, quorum.as_deref());
@@ -89,6 +91,12 @@ impl Terms {
         self.resume();
     }
 
+    /// Begins a term as [acting master](pop::acting_master), which only serves pops.
+    pub(crate) fn begin_acting(&self) {
+        *self.current.lock() = Some(Mastership::new(&self.lite, &self.lite.pops));
+        self.resume();
+    }
+
     /// Ends the term, if there is one.
     pub(crate) fn end(&self) {
         *self.current.lock() = None;
@@ -98,7 +106,6 @@ impl Terms {
     pub(crate) fn pause(&self) {
         self.current.lock().iter().for_each(Mastership::pause);
         pop::paused(&self.lite.pops);
-        self.lite.paused();
     }
 
     /// Pauses a master and appends the state that exists only in memory, before a planned change of role.
@@ -121,9 +128,20 @@ impl Terms {
 }
 
 impl Mastership {
+    fn new(lite: &Lite, pops: &Arc<Pops>) -> Mastership {
+        let term = Arc::default();
+        Mastership {
+            lite: lite.current.publish(Arc::new(LiteTerm::new(Arc::clone(pops), Arc::clone(&term)))),
+            term,
+            core: Arc::clone(&lite.core),
+            writers: None,
+        }
+    }
+
     fn pause(&self) {
         self.core.role.set_writable(false);
         self.term.set_serving(false);
+        self.lite.state.paused();
     }
 }
 
@@ -131,6 +149,7 @@ impl Drop for Mastership {
     fn drop(&mut self) {
         self.pause();
         self.term.end();
+        self.lite.state.close();
     }
 }
 

@@ -18,13 +18,12 @@ use tokio::time::timeout;
 use super::elected::Candidacy;
 use super::elected::journal::handover;
 use super::log_comparison::compare_logs;
-use super::role_change::{NextRole, transition};
+use super::role_change::{NextRole, act_for_master, transition};
 use super::{Cluster, compacted_ends, elected, escape, ha_tls, slave, timer_sync, user_sync};
 use crate::consume::long_polling;
 use crate::core::role;
 use crate::error::StartError;
 use crate::options::parse_address;
-use crate::pop::acting_master;
 
 /// How long a master that is being demoted waits for its slaves to catch up, before and after its last records.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
@@ -176,7 +175,7 @@ async fn follow_configured_role(replica: Arc<Replica>) {
             following.spawn(slave::run(Arc::clone(cluster), master_client.clone(), slave::INTERVAL));
             following.spawn(timer_sync::run(Arc::clone(cluster), master_client.clone()));
             following.spawn(user_sync::run(Arc::clone(cluster), master_client.clone()));
-            following.spawn(acting_master::run(Arc::clone(&cluster.pops)));
+            following.spawn(act_for_master(Arc::clone(cluster)));
             following.spawn(escape::run(Arc::clone(cluster), client.clone()));
         } else {
             handover::end(&cluster.core);
@@ -192,6 +191,8 @@ async fn follow_configured_role(replica: Arc<Replica>) {
                 transition(cluster, NextRole::Slave(settings.broker.broker_id));
             }
             _ if is_slave => {
+                // An acting master's term ends before the tables are replaced.
+                transition(cluster, NextRole::Slave(cluster.core.role.broker_id()));
                 if let Err(error) = handover::take(cluster) {
                     tracing::warn!(%error, "cannot read the last master's consumer offsets; messages may be repeated");
                 }

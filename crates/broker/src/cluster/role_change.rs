@@ -7,11 +7,14 @@ use crate::consume::start_log;
 use crate::core::members::MASTER_ID;
 use crate::core::quorum::Quorum;
 use crate::group_state::queue_deletions::Deletions;
+use crate::pop::acting_master;
 
 /// The role that a broker takes.
 pub(crate) enum NextRole {
     /// With a quorum if it was elected.
     Master(Option<Arc<Quorum>>),
+    /// A slave that serves pops in place of its master.
+    ActingMaster,
     /// With its broker id.
     Slave(i64),
 }
@@ -23,29 +26,46 @@ pub(crate) fn transition(cluster: &Cluster, next: NextRole) {
     match next {
         NextRole::Master(quorum) => {
             assert!(core.role.master.get().is_none(), "a master must be demoted before its next term");
-            terms.end();
             if was_slave {
                 take_over(cluster);
             }
             start_log::restore(core);
             core.role.set_broker_id(MASTER_ID);
             crate::pop::role_changed(&cluster.pops);
-            cluster.lite.role_changed();
             terms.begin(quorum);
+        }
+        NextRole::ActingMaster => {
+            assert!(was_slave, "only a slave can act as master");
+            start_log::restore(core);
+            terms.begin_acting();
+            cluster.pops.set_acting(true);
         }
         NextRole::Slave(broker_id) => {
             assert_ne!(broker_id, MASTER_ID, "a slave cannot have the master's id");
             terms.end();
             core.role.set_broker_id(broker_id);
             crate::pop::role_changed(&cluster.pops);
-            cluster.lite.role_changed();
-            if let Some(tier) = cluster.tiering.tier() {
+            if let Some(tier) = cluster.tiering.tier().filter(|_| !was_slave) {
                 tier.demote();
             }
         }
     }
     if core.role.broker_id() != old_id {
         cluster.registrar.topics_changed();
+    }
+}
+
+/// Makes a slave the acting master whenever its group has no better one, until the future is dropped.
+pub(super) async fn act_for_master(cluster: Arc<Cluster>) {
+    let core = &*cluster.core;
+    while core.settings().broker.enable_slave_acting_master {
+        let pops = cluster.lite.current.get().map(|lite| Arc::clone(&lite.pops));
+        match (pops.inspect(|pops| acting_master::store_offsets(pops)), core.members.is_acting_master()) {
+            (None, true) => transition(&cluster, NextRole::ActingMaster),
+            (Some(_), false) => transition(&cluster, NextRole::Slave(core.role.broker_id())),
+            _ => {}
+        }
+        tokio::time::sleep(acting_master::STEP_INTERVAL).await;
     }
 }
 

@@ -6,16 +6,22 @@ use std::sync::Arc;
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_store::{Boundary, Queue};
 
-use crate::lite::{Lite, lag};
+use crate::lite::{Lite, LiteTerm, lag};
 use crate::metadata::persister::Table;
 
 /// Moves the group to a time in all lite topics that it reads; a negative time means their ends. Returns the sum of
 /// the new offsets. May wait for the disk.
-pub(crate) fn reset_all(lite: &Lite, group: &str, settings: &LiteGroup<'_>, timestamp_ms: i64) -> io::Result<i64> {
+pub(crate) fn reset_all(
+    lite: &Lite,
+    master: &LiteTerm,
+    group: &str,
+    settings: &LiteGroup<'_>,
+    timestamp_ms: i64,
+) -> io::Result<i64> {
     let mut sum = 0;
     let reset = lag::for_each_read(lite, group, settings, |queue, _| {
         let offset = offset_by_time(lite, queue, timestamp_ms)?;
-        lite.reset(group, queue, offset);
+        master.reset(group, queue, offset);
         sum += offset;
         Ok(())
     });
@@ -24,8 +30,8 @@ pub(crate) fn reset_all(lite: &Lite, group: &str, settings: &LiteGroup<'_>, time
 }
 
 /// Moves the group in one lite topic.
-pub(crate) fn reset(lite: &Lite, group: &str, queue: &Arc<Queue>, offset: i64) {
-    lite.reset(group, queue, offset);
+pub(crate) fn reset(lite: &Lite, master: &LiteTerm, group: &str, queue: &Arc<Queue>, offset: i64) {
+    master.reset(group, queue, offset);
     changed(lite, group);
 }
 
@@ -39,11 +45,11 @@ pub(crate) fn offset_by_time(lite: &Lite, queue: &Arc<Queue>, timestamp_ms: i64)
 }
 
 /// Gives the group `to` the offsets that `from` has in the parent's lite topics. Visits all of them.
-pub(crate) fn clone(lite: &Lite, parent: &str, from: &str, to: &str) {
+pub(crate) fn clone(lite: &Lite, master: &LiteTerm, parent: &str, from: &str, to: &str) {
     let Some(offsets) = lite.core.lite_offsets.existing_group(from) else { return };
     for (queue, offset) in offsets.iter(&lite.core.store) {
         if queue.lite_topic().is_some_and(|(own, _)| own == parent) {
-            lite.reset(to, &queue, offset);
+            master.reset(to, &queue, offset);
         }
     }
     changed(lite, to);

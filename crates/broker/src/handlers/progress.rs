@@ -18,11 +18,11 @@ use raptormq_protocol::header::{
 
 use super::call::{Call, Reply};
 use super::offset;
-use crate::base::failure::Failure;
+use crate::base::failure::{Failure, not_master};
 use crate::base::responses;
 use crate::broker::Broker;
 use crate::cluster::static_topics::NO_OFFSET;
-use crate::core::{Core, quorum};
+use crate::core::Core;
 use crate::group_state::lag::{self, QueueLag};
 use crate::group_state::{self, is_consumed};
 use crate::lite;
@@ -353,6 +353,7 @@ pub(crate) fn clone_offsets(
 ) -> Result<Reply, Failure> {
     let core = &*broker.core;
     core.require_master("clone offsets")?;
+    let master = broker.lite.current.get().ok_or_else(not_master)?;
     let (from, to) = (header.src_group, header.dest_group);
     names::check_group(to)?;
     let topics = match header.topic.filter(|topic| !topic.trim().is_empty()) {
@@ -369,8 +370,8 @@ pub(crate) fn clone_offsets(
     let Some(parent) = parent else { return Ok(call.success_when_replicated(core)) };
     let (from, to) = (from.to_owned(), to.to_owned());
     Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
-        group_state::lite_group::clone(&broker.lite, &parent, &from, &to);
-        quorum::wait_until_replicated(&broker.core)?;
+        group_state::lite_group::clone(&broker.lite, &master, &parent, &from, &to);
+        master.wait_until_replicated()?;
         Ok(responses::write_success)
     }))
 }

@@ -22,7 +22,7 @@ use super::offset;
 use super::progress::ALL_LITE_TOPICS;
 use super::static_topic::queue_offsets::rewinds;
 use super::static_topic::{self, Task};
-use crate::base::failure::Failure;
+use crate::base::failure::{Failure, not_master};
 use crate::broker::Broker;
 use crate::consume::clients::Member;
 use crate::consume::recreated_topics;
@@ -84,6 +84,7 @@ fn in_lite_topics(
     let (core, lite) = (&*broker.core, &*broker.lite);
     core.require_master("reset offset")?;
     let (name, group) = (header.topic, header.group);
+    let master = lite.current.get().ok_or_else(not_master)?;
     find_topic(core, settings.parent, group)?;
     let requested = header.offset.filter(|offset| *offset != -1);
     let (queue_id, offset) = if name == settings.parent {
@@ -93,7 +94,10 @@ fn in_lite_topics(
                  name one lite topic as %LMQ%${name}$NAME"
             )));
         }
-        (ALL_LITE_TOPICS, lite_group::reset_all(lite, group, settings, header.timestamp).map_err(offset::disk_failure)?)
+        (
+            ALL_LITE_TOPICS,
+            lite_group::reset_all(lite, &master, group, settings, header.timestamp).map_err(offset::disk_failure)?,
+        )
     } else {
         let missing = || Failure::new(ResponseCode::TOPIC_NOT_EXIST, format!("Topic {name} does not exist"));
         let queue = core.store.queue(name, 0).ok_or_else(missing)?;
@@ -102,10 +106,10 @@ fn in_lite_topics(
                 .min(offset::end_of(core, &queue)?),
             None => lite_group::offset_by_time(lite, &queue, header.timestamp).map_err(offset::disk_failure)?,
         };
-        lite_group::reset(lite, group, &queue, offset);
+        lite_group::reset(lite, &master, group, &queue, offset);
         (0, offset)
     };
-    quorum::wait_until_replicated(core)?;
+    master.wait_until_replicated()?;
     Ok([(names::message_queue(name, &core.settings().broker.broker_name, queue_id), offset)].into())
 }
 

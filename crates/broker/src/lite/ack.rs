@@ -8,14 +8,14 @@ use raptormq_protocol::header::AckMessageRequestHeader;
 use raptormq_store::Queue;
 
 use super::group::State;
-use super::{Lite, validation};
+use super::{LiteTerm, validation};
 use crate::base::failure::Failure;
 use crate::pop::order::OrderInfo;
 use crate::pop::record::{ORDER_QUEUE_ID, Receipt};
 
 /// A delivered message of a lite topic.
 pub(crate) struct Delivery<'a> {
-    lite: &'a Lite,
+    lite: &'a LiteTerm,
     group: &'a str,
     /// `None` if the lite topic has expired.
     queue: Option<Arc<Queue>>,
@@ -26,7 +26,7 @@ pub(crate) struct Delivery<'a> {
 impl<'a> Delivery<'a> {
     /// Validates a request for a message of the lite topic `name`.
     pub(crate) fn new(
-        lite: &'a Lite,
+        lite: &'a LiteTerm,
         header: &AckMessageRequestHeader<'a>,
         name: &str,
     ) -> Result<Delivery<'a>, Failure> {

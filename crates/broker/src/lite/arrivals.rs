@@ -12,7 +12,7 @@ use raptormq_store::Queue;
 use tokio::sync::Notify;
 
 use super::group::STEP_MAX;
-use super::{Lite, address_of};
+use super::{LiteTerm, address_of};
 use crate::consume::long_polling::readable;
 
 /// The lite topics whose last messages are not flushed or confirmed yet.
@@ -31,12 +31,6 @@ struct Table {
 }
 
 impl Unconfirmed {
-    /// Drops all entries, because their messages may have been truncated.
-    pub(super) fn clear(&self) {
-        *self.table.lock() = Table::default();
-        self.changed.notify_one();
-    }
-
     fn first_offset(&self) -> Option<i64> {
         self.table.lock().waiting.front().map(|(log_offset, _)| *log_offset)
     }
@@ -50,7 +44,7 @@ impl Unconfirmed {
 }
 
 /// Offers lite topics to which messages were appended.
-pub(crate) fn offer_appended<'a>(lite: &Lite, queues: impl Iterator<Item = &'a Arc<Queue>>) {
+pub(crate) fn offer_appended<'a>(lite: &LiteTerm, queues: impl Iterator<Item = &'a Arc<Queue>>) {
     // A later subscriber finds the backlog itself.
     if lite.groups.read().by_name.is_empty() {
         return;
@@ -64,7 +58,7 @@ pub(crate) fn offer_appended<'a>(lite: &Lite, queues: impl Iterator<Item = &'a A
 
 /// Offers a lite topic once everything that is appended now can be read. If it is already waiting, the pop that reads
 /// its earlier messages finds the later ones, and calls this again.
-pub(super) fn offer_when_readable(lite: &Lite, queue: &Arc<Queue>) {
+pub(super) fn offer_when_readable(lite: &LiteTerm, queue: &Arc<Queue>) {
     let mut table = lite.unconfirmed.table.lock();
     if !table.addresses.insert(address_of(queue)) {
         return;
@@ -78,7 +72,7 @@ pub(super) fn offer_when_readable(lite: &Lite, queue: &Arc<Queue>) {
 }
 
 /// Offers some of the lite topics whose messages have become readable.
-pub(super) fn offer_readable(lite: &Lite) {
+pub(super) fn offer_readable(lite: &LiteTerm) {
     if lite.core.identity.reads_flushed {
         let log_end = readable(&lite.core.store).value();
         let queues = std::iter::from_fn(|| lite.unconfirmed.take_before(log_end));
@@ -86,7 +80,7 @@ pub(super) fn offer_readable(lite: &Lite) {
     }
 }
 
-fn offer(lite: &Lite, queue: &Arc<Queue>) {
+fn offer(lite: &LiteTerm, queue: &Arc<Queue>) {
     let Some((parent, _)) = queue.lite_topic() else { return };
     for group in lite.groups_of(parent) {
         group.with(|state| state.offer(queue));
@@ -95,7 +89,7 @@ fn offer(lite: &Lite, queue: &Arc<Queue>) {
 
 /// Offers lite topics that other threads append to, and those that become readable as the log is flushed or confirmed.
 /// After a failed sync nothing more becomes readable.
-pub(crate) async fn run(lite: Arc<Lite>) {
+pub(super) async fn run(lite: &LiteTerm) {
     loop {
         let first = lite.unconfirmed.first_offset();
         tokio::select! {
@@ -103,10 +97,10 @@ pub(crate) async fn run(lite: Arc<Lite>) {
                 if reached.is_err() {
                     return;
                 }
-                offer_readable(&lite);
+                offer_readable(lite);
                 tokio::task::yield_now().await;
             }
-            queues = lite.pops.consumers.lite_arrivals.take() => offer_appended(&lite, queues.iter()),
+            queues = lite.pops.consumers.lite_arrivals.take() => offer_appended(lite, queues.iter()),
             () = lite.unconfirmed.changed.notified() => {}
         }
     }

@@ -16,7 +16,7 @@ use raptormq_store::{Boundary, Queue};
 
 use super::group::State;
 use super::subscriptions::{ClientId, Subscription};
-use super::{Lite, validation};
+use super::{LiteTerm, validation};
 use crate::base::failure::Failure;
 
 /// The values of an offset option of type POLICY.
@@ -26,7 +26,7 @@ const POLICY_MAX: i64 = 2;
 
 /// One change while it is applied.
 struct Change<'a> {
-    lite: &'a Lite,
+    lite: &'a LiteTerm,
     group: &'a str,
     parent: &'a str,
     client_id: &'a str,
@@ -39,11 +39,16 @@ struct Change<'a> {
 
 /// Applies a change that arrived on `connection`, and returns whether it has moved an offset. May wait for the disk if
 /// the change [has an offset option](moves_offsets).
-pub(crate) fn apply(lite: &Lite, request: &LiteSubscriptionChange, connection: &Connection) -> Result<bool, Failure> {
+pub(crate) fn apply(
+    lite: &LiteTerm,
+    request: &LiteSubscriptionChange,
+    connection: &Connection,
+) -> Result<bool, Failure> {
     let LiteSubscriptionChange { client_id, group, topic, lite_topic_set, .. } = request;
     if [client_id, group, topic].iter().any(|field| field.trim().is_empty()) {
         return Ok(false);
     }
+    crate::pop::require_master_to_ack(&lite.pops)?;
     validation::check_id("clientId", client_id)?;
     let action = request.action.ok_or_else(|| {
         Failure::invalid("action is missing; expected PARTIAL_ADD, PARTIAL_REMOVE, COMPLETE_ADD or COMPLETE_REMOVE")
@@ -273,7 +278,7 @@ struct Start {
 }
 
 impl Start {
-    fn of(lite: &Lite, queue: Arc<Queue>, OffsetOption { kind, value }: OffsetOption) -> io::Result<Start> {
+    fn of(lite: &LiteTerm, queue: Arc<Queue>, OffsetOption { kind, value }: OffsetOption) -> io::Result<Start> {
         let store = &lite.core.store;
         let end = store.visible_end(&queue)?;
         let offset = match kind {

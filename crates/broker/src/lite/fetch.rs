@@ -12,7 +12,7 @@ use raptormq_store::{GetLimits, GetResult, GetStatus, Queue};
 
 use super::group::{Group, STEP_MAX, State};
 use super::ready::Signal;
-use super::{Lite, arrivals, validation};
+use super::{LiteTerm, arrivals, validation};
 use crate::base::budget::Exhausted;
 use crate::base::failure::Failure;
 use crate::consume::pop_polling::Kind;
@@ -66,7 +66,7 @@ pub(crate) enum Outcome {
 }
 
 struct Pass<'a> {
-    lite: &'a Lite,
+    lite: &'a LiteTerm,
     request: &'a Request,
     group: Arc<Group>,
     may_wait: bool,
@@ -78,16 +78,16 @@ struct Pass<'a> {
 
 impl Request {
     /// Validates the request and pops messages that are in memory.
-    pub(crate) fn take_cached(&self, lite: &Lite) -> Result<Popped, Failure> {
+    pub(crate) fn take_cached(&self, lite: &LiteTerm) -> Result<Popped, Failure> {
         self.run(lite, false)
     }
 
     /// Validates the request and pops messages, waiting for the disk or a scan if necessary.
-    pub(crate) fn take(&self, lite: &Lite) -> Result<Popped, Failure> {
+    pub(crate) fn take(&self, lite: &LiteTerm) -> Result<Popped, Failure> {
         self.run(lite, true)
     }
 
-    fn run(&self, lite: &Lite, may_wait: bool) -> Result<Popped, Failure> {
+    fn run(&self, lite: &LiteTerm, may_wait: bool) -> Result<Popped, Failure> {
         let config = self.validate(lite)?;
         let settings = validation::binding(&config, &self.parent)?;
         arrivals::offer_readable(lite);
@@ -126,7 +126,7 @@ impl Request {
     }
 
     /// RocketMQ's checks, in its order.
-    fn validate(&self, lite: &Lite) -> Result<Arc<SubscriptionGroupConfig>, Failure> {
+    fn validate(&self, lite: &LiteTerm) -> Result<Arc<SubscriptionGroupConfig>, Failure> {
         let (core, Request { parent, group, .. }) = (&*lite.core, self);
         crate::pop::require_master(&lite.pops)?;
         let broker = &core.settings().broker;
@@ -153,7 +153,7 @@ impl Request {
     }
 
     /// Brings the client's list up to date, and returns its signal.
-    fn begin(&self, lite: &Lite, state: &mut State, now_ms: i64) -> Result<Arc<Signal>, Failure> {
+    fn begin(&self, lite: &LiteTerm, state: &mut State, now_ms: i64) -> Result<Arc<Signal>, Failure> {
         let Request { client_id, group, attempt_id, .. } = self;
         if self.requires_subscription && !state.clients.get(client_id.as_str()).is_some_and(|client| client.is_synced) {
             let remark = format!("this broker does not know the lite topics of client {client_id} in group {group}");
@@ -322,10 +322,10 @@ impl Pass<'_> {
 
 /// Offers all of the group's lite topics that have a backlog. Runs on a read pool, and holds the group's lock only for
 /// short steps.
-fn scan(lite: &Lite, group: &Group) {
+fn scan(lite: &LiteTerm, group: &Group) {
     let queues = match group.is_wildcard {
         true => lite.core.store.lite_topics(&group.parent),
-        false => lite.subscribed(&group.name).iter().filter_map(|name| lite.queue(&group.parent, name)).collect(),
+        false => group.subscribed().iter().filter_map(|name| lite.queue(&group.parent, name)).collect(),
     };
     for step in queues.chunks(STEP_MAX) {
         let behind: Vec<_> = step.iter().filter(|queue| lite.has_backlog(&group.name, queue)).collect();

@@ -75,6 +75,12 @@ impl Group {
         result
     }
 
+    /// The lite topics that clients subscribe to by name.
+    pub(super) fn subscribed(&self) -> Vec<String> {
+        let names: Vec<_> = self.with(|state| state.subscribers.keys().cloned().collect());
+        names.into_iter().map(String::from).collect()
+    }
+
     /// Drops the state, and makes the waiting requests validate themselves again.
     pub(super) fn close(&self) {
         drop(self.with(|state| {

@@ -68,14 +68,13 @@ impl Lite {
 
     /// The lite topics that clients of the group subscribe to by name.
     pub(crate) fn subscribed(&self, group: &str) -> Vec<String> {
-        let Some(group) = self.group(group) else { return Vec::new() };
-        let names: Vec<_> = group.with(|state| state.subscribers.keys().cloned().collect());
-        names.into_iter().map(String::from).collect()
+        self.group(group).map(|group| group.subscribed()).unwrap_or_default()
     }
 
     pub(crate) fn counts(&self) -> Counts {
-        let mut counts = Counts { subscriptions: self.subscription_count.load(Ordering::Relaxed), ..Counts::default() };
-        for group in self.all_groups() {
+        let Some(lite) = self.current.get() else { return Counts::default() };
+        let mut counts = Counts { subscriptions: lite.subscription_count.load(Ordering::Relaxed), ..Counts::default() };
+        for group in lite.all_groups() {
             group.with(|state| {
                 counts.clients += state.clients.len();
                 counts.batches += state.batches.len();
@@ -91,10 +90,11 @@ impl Lite {
 
     /// The unacknowledged messages of the batch that blocks a lite topic.
     pub(crate) fn in_flight(&self, group: &str, queue: &Queue) -> usize {
-        let Some(group) = self.group(group) else { return 0 };
+        let Some(lite) = self.current.get() else { return 0 };
+        let Some(group) = lite.group(group) else { return 0 };
         group.with(|state| {
             let batch = state.batches.get(queue).filter(|_| state.batches.is_blocked(queue));
-            batch.map_or(0, |batch| batch.open(self.committed(&group.name, queue)).count())
+            batch.map_or(0, |batch| batch.open(lite.committed(&group.name, queue)).count())
         })
     }
 }

@@ -11,7 +11,8 @@
 //!
 //! [`expiry`] deletes old lite topics, and [`inspect`] and [`lag`] serve tools and metrics.
 //!
-//! Layer: above `pop`. Its state is [`Lite`]. Requests are decoded in `handlers::lite`.
+//! Layer: above `pop`. Its state is [`Lite`], and a master's [`LiteTerm`].
+//! Requests are decoded in `handlers::lite`.
 
 pub(crate) mod ack;
 pub(crate) mod arrivals;
@@ -25,7 +26,7 @@ pub(crate) mod lag;
 pub(crate) mod polling;
 mod ready;
 mod subscriptions;
-pub(crate) mod upkeep;
+mod upkeep;
 pub(crate) mod validation;
 
 use std::sync::Arc;
@@ -42,14 +43,24 @@ use self::arrivals::Unconfirmed;
 use self::group::{Group, State};
 use self::upkeep::Alarm;
 use crate::base::budget::Budget;
-use crate::core::Core;
+use crate::base::failure::Failure;
+use crate::core::term::{MasterTerm, TermSlot};
+use crate::core::{Core, quorum};
 use crate::pop::Pops;
 
-/// The master's state for the groups that consume lite topics.
+/// What tools, metrics and deletions use in every role.
 pub(crate) struct Lite {
     pub(crate) core: Arc<Core>,
     pub(crate) pops: Arc<Pops>,
     pub(crate) lag_totals: lag::TotalsCache,
+    pub(crate) current: TermSlot<LiteTerm>,
+}
+
+/// The subscriptions, lists and batches of one term.
+pub(crate) struct LiteTerm {
+    core: Arc<Core>,
+    pub(crate) pops: Arc<Pops>,
+    term: Arc<MasterTerm>,
     /// Taken before the lock of a group.
     groups: RwLock<Groups>,
     /// Pairs of client and lite topic, in all groups.
@@ -71,19 +82,16 @@ impl Lite {
             core: Arc::clone(&pops.core),
             pops,
             lag_totals: lag::TotalsCache::default(),
-            groups: RwLock::default(),
-            subscription_count: Arc::default(),
-            unconfirmed: Unconfirmed::default(),
-            alarm: Alarm::default(),
+            current: TermSlot::default(),
         }
     }
 
-    /// Makes the group continue at `offset`, and abandons its batch in flight.
-    pub(crate) fn reset(&self, group: &str, queue: &Arc<Queue>, offset: i64) {
-        match self.group(group) {
-            Some(group) => group.with(|state| self.reset_in(&group.name, state, queue, offset)),
-            None => self.commit(group, queue, offset),
-        }
+    /// Runs the tasks of each term. Never returns.
+    pub(crate) async fn run(self: Arc<Lite>) {
+        let tasks = |lite: Arc<LiteTerm>| async move {
+            tokio::join!(lite.term.until_over(arrivals::run(&lite)), lite.term.until_over(upkeep::run(&lite)));
+        };
+        self.current.in_each_term(tasks).await;
     }
 
     /// Makes the group's next pop look at all its lite topics again.
@@ -104,13 +112,52 @@ impl Lite {
 
     /// Forgets a group's clients and batches. No earlier pop commits an offset after this.
     pub(crate) fn forget_group(&self, name: &str) {
-        self.forget(|group| group.name == name);
+        if let Some(lite) = self.current.get() {
+            lite.remove_groups(|group| group.name == name);
+        }
     }
 
-    /// Called after a role change. Clients may have changed their subscriptions at another master in the meantime.
-    pub(crate) fn role_changed(&self) {
-        self.forget(|_| true);
-        self.unconfirmed.clear();
+    fn group(&self, name: &str) -> Option<Arc<Group>> {
+        self.current.load().as_ref()?.group(name)
+    }
+
+    fn groups_of(&self, parent: &str) -> SmallVec<[Arc<Group>; 4]> {
+        self.current.load().as_ref().map(|lite| lite.groups_of(parent)).unwrap_or_default()
+    }
+}
+
+impl LiteTerm {
+    pub(crate) fn new(pops: Arc<Pops>, term: Arc<MasterTerm>) -> LiteTerm {
+        LiteTerm {
+            core: Arc::clone(&pops.core),
+            pops,
+            term,
+            groups: RwLock::default(),
+            subscription_count: Arc::default(),
+            unconfirmed: Unconfirmed::default(),
+            alarm: Alarm::default(),
+        }
+    }
+
+    /// Makes the group continue at `offset`, and abandons its batch in flight. Does nothing after the term.
+    pub(crate) fn reset(&self, group: &str, queue: &Arc<Queue>, offset: i64) {
+        if self.term.is_over() {
+            return;
+        }
+        match self.group(group) {
+            Some(group) => group.with(|state| self.reset_in(&group.name, state, queue, offset)),
+            None => self.commit(group, queue, offset),
+        }
+    }
+
+    /// Waits until the resets of this term would survive a failover.
+    pub(crate) fn wait_until_replicated(&self) -> Result<(), Failure> {
+        if self.term.is_over() { Err(quorum::unconfirmed()) } else { quorum::wait_until_replicated(&self.core) }
+    }
+
+    /// Ends the term. No earlier pop commits an offset after this.
+    pub(crate) fn close(&self) {
+        self.remove_groups(|_| true);
     }
 
     /// Called when the master stops accepting writes. Suspended pops are rejected, so that their clients find the next
@@ -121,7 +168,7 @@ impl Lite {
         }
     }
 
-    fn forget(&self, chosen: impl Fn(&Group) -> bool) {
+    fn remove_groups(&self, chosen: impl Fn(&Group) -> bool) {
         let mut groups = self.groups.write();
         let removed: Vec<_> = groups.by_name.extract_if(|_, group| chosen(group)).map(|(_, group)| group).collect();
         groups.by_parent.retain(|_, of_parent| {
@@ -155,7 +202,7 @@ impl Lite {
         loop {
             let group = self.group(name).unwrap_or_else(|| self.add_group(name, settings));
             if !group.has_binding(settings) {
-                self.forget(|other| std::ptr::eq(other, &*group));
+                self.remove_groups(|other| std::ptr::eq(other, &*group));
                 continue;
             }
             let changed = group.with(|state| {

@@ -7,7 +7,7 @@ use raptormq_protocol::lite::queue_name;
 use tokio::sync::futures::OwnedNotified;
 use tokio::time::Instant;
 
-use super::Lite;
+use super::LiteTerm;
 use super::fetch::{Popped, Request};
 use super::ready::Signal;
 use crate::base::budget::Reservation;
@@ -17,7 +17,7 @@ use crate::pop::polling::POLL_BYTES;
 
 /// Registers a request as suspended until it is dropped.
 pub(crate) struct Poll<'a> {
-    lite: &'a Lite,
+    lite: &'a LiteTerm,
     target: Target,
     kind: Kind,
     pub(crate) deadline: Instant,
@@ -26,7 +26,7 @@ pub(crate) struct Poll<'a> {
 
 impl<'a> Poll<'a> {
     /// Suspends a request for at most `timeout`; `None` if too many are suspended.
-    pub(crate) fn new(lite: &'a Lite, request: &Request, timeout: Duration) -> Option<Poll<'a>> {
+    pub(crate) fn new(lite: &'a LiteTerm, request: &Request, timeout: Duration) -> Option<Poll<'a>> {
         // `popPollingSize` applies to each client.
         let topic = queue_name(&request.parent, &request.client_id);
         let id_bytes = 2 * topic.len() + request.attempt_id.as_ref().map_or(0, String::len);

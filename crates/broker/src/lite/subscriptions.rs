@@ -9,7 +9,7 @@ use raptormq_store::Queue;
 use smallvec::SmallVec;
 use smol_str::SmolStr;
 
-use super::Lite;
+use super::LiteTerm;
 use super::group::State;
 use super::ready::ReadyList;
 use crate::base::budget::{Budget, Exhausted, Reservation};
@@ -59,7 +59,7 @@ pub(super) struct Subscribers {
 }
 
 impl Subscription {
-    pub(super) fn new(lite: &Lite) -> Result<Subscription, Exhausted> {
+    pub(super) fn new(lite: &LiteTerm) -> Result<Subscription, Exhausted> {
         let reservation = lite.budget().take(SUBSCRIPTION_BYTES)?;
         lite.subscription_count.fetch_add(1, Ordering::Relaxed);
         Ok(Subscription { _counted: Counted(Arc::clone(&lite.subscription_count)), reservation })

@@ -8,7 +8,7 @@ use raptormq_protocol::attributes::{self, LiteGroup};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::Lite;
+use super::LiteTerm;
 use super::group::{Group, State};
 
 /// The longest sleep, because the clock may jump forward, and the interval between checks of the groups' settings.
@@ -31,15 +31,15 @@ impl Alarm {
     }
 }
 
-/// Runs for as long as the broker does.
-pub(crate) async fn run(lite: Arc<Lite>) {
+/// Runs for as long as the term does.
+pub(super) async fn run(lite: &LiteTerm) {
     let (mut checked, mut expired) = (Instant::now(), Instant::now());
     let mut log_end = 0;
     loop {
         let interval = Duration::from_millis(lite.core.settings().broker.lite_subscription_check_interval);
         if checked.elapsed() >= WAIT_MAX {
             checked = Instant::now();
-            forget_invalid(&lite);
+            remove_invalid(lite);
             // Messages that an acting master still copies from its master do not pass through `arrivals`.
             let before = std::mem::replace(&mut log_end, lite.core.store.log_max_offset());
             if log_end != before && lite.core.is_slave() {
@@ -48,7 +48,7 @@ pub(crate) async fn run(lite: Arc<Lite>) {
         }
         if expired.elapsed() >= interval {
             expired = Instant::now();
-            expire_clients(&lite);
+            expire_clients(lite);
         }
 
         lite.alarm.armed_ms.store(i64::MAX, Ordering::SeqCst);
@@ -73,24 +73,21 @@ pub(crate) async fn run(lite: Arc<Lite>) {
     }
 }
 
-/// Forgets the groups that were deleted or rebound, or whose parent is gone, and all groups of a slave that no longer
-/// acts as master.
-fn forget_invalid(lite: &Lite) {
+/// Forgets the groups that were deleted or rebound, or whose parent is gone.
+fn remove_invalid(lite: &LiteTerm) {
     let core = &*lite.core;
-    let is_serving = !core.is_slave() || crate::pop::is_served(&lite.pops);
     let is_valid = |group: &Group| {
         let config = core.groups.get(&group.name);
-        is_serving
-            && config.as_deref().and_then(LiteGroup::of).is_some_and(|settings| group.has_binding(&settings))
+        config.as_deref().and_then(LiteGroup::of).is_some_and(|settings| group.has_binding(&settings))
             && core.topics.get(&group.parent).is_some_and(|topic| attributes::is_lite_parent(&topic.config))
     };
     for invalid in lite.all_groups().iter().filter(|group| !is_valid(group)) {
-        lite.forget(|group| std::ptr::eq(group, &**invalid));
+        lite.remove_groups(|group| std::ptr::eq(group, &**invalid));
     }
 }
 
 /// Removes the clients that have neither subscribed nor popped for `liteSubscriptionCheckTimeoutMills`.
-fn expire_clients(lite: &Lite) {
+fn expire_clients(lite: &LiteTerm) {
     let timeout_ms = lite.core.settings().broker.lite_subscription_check_timeout_mills;
     let oldest_ms = lite.core.now_ms().saturating_sub_unsigned(timeout_ms);
     for group in lite.all_groups() {
@@ -106,7 +103,7 @@ fn expire_clients(lite: &Lite) {
         }
     }
     // Closed in the same step as it is found unused, so that no subscription gets in between.
-    lite.forget(|group| {
+    lite.remove_groups(|group| {
         group.with(|state| {
             state.is_closed = state.clients.is_empty() && state.batches.len() == 0;
             state.is_closed

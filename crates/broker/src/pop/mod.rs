@@ -131,7 +131,7 @@ impl Pops {
     }
 
     /// Called when a slave starts or stops acting as master.
-    fn set_acting(&self, is_acting: bool) {
+    pub(crate) fn set_acting(&self, is_acting: bool) {
         self.is_acting.store(is_acting, Ordering::Release);
         if !is_acting {
             self.forget_evicted();
@@ -319,17 +319,19 @@ pub(crate) fn require_master(pops: &Pops) -> Result<(), Failure> {
 /// Like [`require_master`], for acks. The other members of a group with elections forward those to the master, as they
 /// do sends.
 pub(crate) fn require_master_to_ack(pops: &Pops) -> Result<(), Failure> {
-    if is_served(pops) {
-        Ok(())
-    } else if pops.core.role.is_elected() {
-        Err(failure::not_master())
-    } else {
-        Err(not_master(&pops.core))
-    }
+    if is_served(pops) { Ok(()) } else { Err(not_master_to_ack(&pops.core)) }
 }
 
+/// Like [`not_master`], for acks. The other members of a group with elections forward those to the master, as they do
+/// sends.
 #[cold]
-fn not_master(core: &Core) -> Failure {
+pub(crate) fn not_master_to_ack(core: &Core) -> Failure {
+    if core.role.is_elected() { failure::not_master() } else { not_master(core) }
+}
+
+/// The error for a pop at a broker that has no term, or has paused it.
+#[cold]
+pub(crate) fn not_master(core: &Core) -> Failure {
     let role = if core.is_slave() { "is a slave" } else { "has lost its quorum or is handing its role over" };
     let remark = format!("this broker {role}; pop and ack at the master of {}", core.settings().broker.broker_name);
     Failure::new(ResponseCode::SLAVE_NOT_AVAILABLE, remark)

@@ -117,8 +117,10 @@ impl Service for BrokerService {
         self.turn.is_over.set(true);
         self.record_ends(&staging);
         self.turn.is_flushed_late.set(may_flush && self.flush(appended_at));
-        if staging.has_lite_topics() {
-            crate::lite::arrivals::offer_appended(&self.broker.lite, staging.lite_topics());
+        if staging.has_lite_topics()
+            && let Some(lite) = &*self.broker.lite.current.load()
+        {
+            crate::lite::arrivals::offer_appended(lite, staging.lite_topics());
         }
         long_polling::wake_after_turn(&self.broker.consumers, &staging);
         let due_ms = self.turn.delayed_until_ms.replace(i64::MAX);

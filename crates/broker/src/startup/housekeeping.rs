@@ -41,9 +41,8 @@ pub(super) fn run_housekeeping(broker: Arc<Broker>, client: Client, stop: onesho
         tokio::spawn(long_polling::run(Arc::clone(&broker.consumers)));
         tokio::spawn(long_polling::run_flushed(Arc::clone(&broker.consumers)));
         tokio::spawn(Arc::clone(&broker.dedup).run());
-        tokio::spawn(lite::arrivals::run(Arc::clone(&broker.lite)));
+        tokio::spawn(Arc::clone(&broker.lite).run());
         tokio::spawn(lite::expiry::run(Arc::clone(&broker.lite)));
-        tokio::spawn(lite::upkeep::run(Arc::clone(&broker.lite)));
         tokio::spawn(every(SAMPLE_INTERVAL, Arc::clone(&broker), |broker| broker.stats.sample(&broker.core)));
         let timeout = Duration::from_millis(broker.core.settings().broker.channel_expired_timeout);
         let interval = (timeout / 4).clamp(EXPIRE_INTERVAL_MIN, EXPIRE_INTERVAL);

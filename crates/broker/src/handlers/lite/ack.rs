@@ -6,7 +6,9 @@ use crate::access::sender::Sender;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::handlers::call::{Call, Reply};
+use crate::lite::LiteTerm;
 use crate::lite::ack::Delivery;
+use crate::pop::not_master_to_ack;
 
 /// ACK_MESSAGE (200051) with `liteTopic`.
 pub(crate) fn ack(
@@ -15,7 +17,7 @@ pub(crate) fn ack(
     header: &AckMessageRequestHeader<'_>,
     name: &str,
 ) -> Result<Reply, Failure> {
-    delivery(broker, call, header, name)?.ack()?;
+    delivery(broker, broker.lite.current.load().as_deref(), call, header, name)?.ack()?;
     Ok(call.success())
 }
 
@@ -26,7 +28,8 @@ pub(crate) fn change(
     header: &AckMessageRequestHeader<'_>,
     name: &str,
 ) -> Result<Reply, Failure> {
-    let delivery = delivery(broker, call, header, name)?;
+    let current = broker.lite.current.load();
+    let delivery = delivery(broker, current.as_deref(), call, header, name)?;
     let missing = || Failure::system("invisibleTime is missing or not a number; expected milliseconds");
     let invisible_ms = header.invisible_time.ok_or_else(missing)?;
     let receipt = match call.request.header()? {
@@ -41,11 +44,12 @@ pub(crate) fn change(
 }
 
 fn delivery<'a>(
-    broker: &'a Broker,
+    broker: &Broker,
+    lite: Option<&'a LiteTerm>,
     call: &Call<'_, '_>,
     header: &AckMessageRequestHeader<'a>,
     name: &str,
 ) -> Result<Delivery<'a>, Failure> {
     Sender::of(&broker.core, call.incoming())?.may_consume(&broker.core, header.topic, header.consumer_group)?;
-    Delivery::new(&broker.lite, header, name)
+    Delivery::new(lite.ok_or_else(|| not_master_to_ack(&broker.core))?, header, name)
 }

@@ -1,5 +1,6 @@
 //! Pops (200070) and notifications (200054) of lite consumers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
@@ -19,8 +20,10 @@ use crate::consume::pop_polling::Kind;
 use crate::flow_control::quota::Quota;
 use crate::handlers::call::{Call, Reply};
 use crate::handlers::pop::{Waiter, closed, left_ms, poll_key, poll_timeout, require_timely};
+use crate::lite::LiteTerm;
 use crate::lite::fetch::{Outcome, Popped, Request};
 use crate::lite::polling::{Listener, Poll};
+use crate::pop::not_master;
 
 /// POP_LITE_MESSAGE (200070).
 pub(crate) fn pop(
@@ -87,8 +90,10 @@ fn run(
     request: Request,
     timeout: Option<Duration>,
 ) -> Result<Reply, Failure> {
+    let current = broker.lite.current.load();
+    let lite = current.as_ref().ok_or_else(|| not_master(&broker.core))?;
     let must_wait = request.kind == Kind::Pop && request.quota.as_ref().is_some_and(|quota| quota.must_wait());
-    let listener = match (!must_wait).then(|| request.take_cached(&broker.lite)).transpose()? {
+    let listener = match (!must_wait).then(|| request.take_cached(lite)).transpose()? {
         Some(first) if first.outcome == Outcome::Found || (first.outcome == Outcome::Empty && timeout.is_none()) => {
             PopResponse { kind: request.kind, popped: first, is_full: false }.write(call.exchange(), call.out);
             return Ok(Reply::Done);
@@ -99,8 +104,9 @@ fn run(
     let broker = broker.this.upgrade().ok_or_else(|| Failure::system("the broker is shutting down"))?;
     let (responder, key) = (call.responder(), poll_key(call));
     let withdrawn = key.map(|key| broker.pops.withdrawals.watch(key)).unwrap_or_default();
+    let lite = Arc::clone(lite);
     tokio::task::spawn_local(async move {
-        respond_later(&broker, SuspendedPop { request, listener, sender }, responder, timeout, &withdrawn).await;
+        respond_later(&broker, SuspendedPop { lite, request, listener, sender }, responder, timeout, &withdrawn).await;
         if let Some(key) = key {
             broker.pops.withdrawals.end(key);
         }
@@ -110,6 +116,7 @@ fn run(
 
 /// A request that has to wait, and its sender if access control is on.
 struct SuspendedPop {
+    lite: Arc<LiteTerm>,
     request: Request,
     listener: Listener,
     sender: Option<Sender>,
@@ -118,12 +125,12 @@ struct SuspendedPop {
 /// Serves a request that has to wait for the disk or for messages. Pops nothing once the client has disconnected.
 async fn respond_later(
     broker: &Broker,
-    SuspendedPop { mut request, mut listener, sender }: SuspendedPop,
+    SuspendedPop { lite, mut request, mut listener, sender }: SuspendedPop,
     mut responder: Responder,
     timeout: Option<Duration>,
     withdrawn: &Notify,
 ) {
-    let poll = timeout.and_then(|timeout| Poll::new(&broker.lite, &request, timeout));
+    let poll = timeout.and_then(|timeout| Poll::new(&lite, &request, timeout));
     let is_full = timeout.is_some() && poll.is_none();
     let deadline = poll.as_ref().map_or_else(Instant::now, |poll| poll.deadline);
     if let Some(quota) = request.quota.as_deref().filter(|_| request.kind == Kind::Pop) {
@@ -135,13 +142,13 @@ async fn respond_later(
     }
     while !responder.connection().is_closed() {
         let changed = listener.changed();
-        let mut popped = match request.take_cached(&broker.lite) {
+        let mut popped = match request.take_cached(&lite) {
             Ok(popped) => popped,
             Err(failure) => return reject_pending(responder, &failure),
         };
         let mut has_switched = listener.follow(&popped);
         if popped.outcome == Outcome::NeedsDisk {
-            let Some(back) = from_disk(broker, request, responder).await else { return };
+            let Some(back) = from_disk(broker, Arc::clone(&lite), request, responder).await else { return };
             (request, responder, popped) = back;
             has_switched |= listener.follow(&popped);
         }
@@ -170,10 +177,15 @@ async fn respond_later(
 }
 
 /// Pops on a read pool, which may wait for the disk. Returns `None` if the request was rejected.
-async fn from_disk(broker: &Broker, request: Request, responder: Responder) -> Option<(Request, Responder, Popped)> {
+async fn from_disk(
+    broker: &Broker,
+    lite: Arc<LiteTerm>,
+    request: Request,
+    responder: Responder,
+) -> Option<(Request, Responder, Popped)> {
     let (done, waiting) = oneshot::channel();
-    broker.consumers.read_pools.pulls.run(&broker.this, responder, move |broker, responder| {
-        match request.take(&broker.lite) {
+    broker.consumers.read_pools.pulls.run(&broker.this, responder, move |_, responder| {
+        match request.take(&lite) {
             // If the receiver is gone, the messages are redelivered after their invisible time.
             Ok(popped) => drop(done.send((request, responder, popped))),
             Err(failure) => reject_pending(responder, &failure),

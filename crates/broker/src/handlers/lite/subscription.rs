@@ -12,7 +12,8 @@ use crate::base::responses::{reject_pending, write_success};
 use crate::broker::Broker;
 use crate::core::quorum::{self, Scope};
 use crate::handlers::call::{Call, Reply};
-use crate::lite::changes;
+use crate::lite::{LiteTerm, changes};
+use crate::pop::not_master_to_ack;
 
 /// A request with more entries and names than this is applied on a read pool.
 const INLINE_NAMES_MAX: usize = 4096;
@@ -27,20 +28,21 @@ pub(crate) fn subscribe(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Repl
     if entries.is_empty() {
         return Err(Failure::new(ResponseCode::ILLEGAL_OPERATION, "LiteSubscriptionCtlRequestBody is empty."));
     }
-    crate::pop::require_master_to_ack(&broker.pops)?;
+    let lite = broker.lite.current.get().ok_or_else(|| not_master_to_ack(&broker.core))?;
+    crate::pop::require_master_to_ack(&lite.pops)?;
     let size: usize = entries.iter().map(|entry| 1 + entry.lite_topic_set.len()).sum();
     if size > INLINE_NAMES_MAX || entries.iter().any(changes::moves_offsets) {
-        let work = move |broker: &Broker, responder| apply(broker, &entries, responder);
+        let work = move |broker: &Broker, responder| apply(broker, &lite, &entries, responder);
         broker.consumers.read_pools.pulls.run(&broker.this, call.responder(), work);
     } else {
-        apply(broker, &entries, call.responder());
+        apply(broker, &lite, &entries, call.responder());
     }
     Ok(Reply::Done)
 }
 
 /// Applies the entries up to the first that is rejected.
-fn apply(broker: &Broker, entries: &[LiteSubscriptionChange], responder: Responder) {
-    let apply_one = |has_reset, entry| Ok(changes::apply(&broker.lite, entry, responder.connection())? || has_reset);
+fn apply(broker: &Broker, lite: &LiteTerm, entries: &[LiteSubscriptionChange], responder: Responder) {
+    let apply_one = |has_reset, entry| Ok(changes::apply(lite, entry, responder.connection())? || has_reset);
     match entries.iter().try_fold(false, apply_one) {
         // A group that was moved back must not continue at its old offset after a failover.
         Ok(true) => quorum::respond_when_confirmed(&broker.core, Scope::Metadata, responder, write_success),
