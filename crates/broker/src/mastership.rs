@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::core::Core;
 use crate::core::quorum::Quorum;
 use crate::core::term::{MasterTerm, Published, TermSlot};
 use crate::dedup::{Dedup, DedupTerm};
@@ -17,7 +16,7 @@ use crate::deferred::timer::TimerTerm;
 use crate::deferred::transaction::TransactionTerm;
 use crate::deferred::transaction::checker::Checker;
 use crate::lite::{Lite, LiteTerm};
-use crate::pop::{self, Pops};
+use crate::pop::{self, PopTerm, Pops};
 
 /// Holds the current term, and the layers that have a part in it.
 pub(crate) struct Terms {
@@ -31,7 +30,9 @@ pub(crate) struct Terms {
 /// The state of one term.
 struct Mastership {
     term: Arc<MasterTerm>,
-    core: Arc<Core>,
+    /// Receives the FIFO locks when the term ends.
+    pop_layer: Arc<Pops>,
+    pops: Published<PopTerm>,
     lite: Published<LiteTerm>,
     /// `None` at an acting master, whose log must stay a copy of its master's.
     writers: Option<Writers>,
@@ -50,7 +51,7 @@ struct Writers {
 /// The work of the thread `broker-deliver`.
 pub(crate) struct Delivery {
     term: Arc<MasterTerm>,
-    pub(crate) pops: Arc<Pops>,
+    pub(crate) pops: Arc<PopTerm>,
     deliverer: Mutex<Deliverer>,
     checker: Mutex<Checker>,
 }
@@ -69,13 +70,13 @@ impl Terms {
     pub(crate) fn begin(&self, quorum: Option<Arc<Quorum>>) {
         let Pops { core, deferred, .. } = &*self.lite.pops;
         assert_eq!(quorum.is_some(), core.role.is_elected(), "a master has a quorum if and only if it was elected");
-        let mut mastership = Mastership::new(&self.lite, &self.lite.pops);
+        let mut mastership = Mastership::new(&self.lite);
         let term = || Arc::clone(&mastership.term);
         let transactions = Arc::new(TransactionTerm::new(deferred, term()));
         let dedup = DedupTerm::new(core, &self.dedup, &transactions, quorum.as_deref());
         let delivery = Delivery {
             term: term(),
-            pops: Arc::clone(&self.lite.pops),
+            pops: Arc::clone(&mastership.pops.state),
             deliverer: Mutex::new(Deliverer::new(core)),
             checker: Mutex::new(Checker::new(deferred, Arc::clone(&transactions), core.now_ms())),
         };
@@ -93,7 +94,7 @@ impl Terms {
 
     /// Begins a term as [acting master](pop::acting_master), which only serves pops.
     pub(crate) fn begin_acting(&self) {
-        *self.current.lock() = Some(Mastership::new(&self.lite, &self.lite.pops));
+        *self.current.lock() = Some(Mastership::new(&self.lite));
         self.resume();
     }
 
@@ -105,7 +106,6 @@ impl Terms {
     /// Stops storing messages and serving pops until [`Terms::resume`]. The term continues.
     pub(crate) fn pause(&self) {
         self.current.lock().iter().for_each(Mastership::pause);
-        pop::paused(&self.lite.pops);
     }
 
     /// Pauses a master and appends the state that exists only in memory, before a planned change of role.
@@ -122,25 +122,29 @@ impl Terms {
         let current = self.current.lock();
         let mastership = current.as_ref().expect("only a term can be resumed");
         mastership.term.set_serving(true);
-        mastership.core.role.set_writable(mastership.writers.is_some());
+        self.lite.core.role.set_writable(mastership.writers.is_some());
         self.lite.pops.deferred.alarm.ring(i64::MIN);
     }
 }
 
 impl Mastership {
-    fn new(lite: &Lite, pops: &Arc<Pops>) -> Mastership {
+    fn new(lite: &Lite) -> Mastership {
         let term = Arc::default();
+        let pops = Arc::new(PopTerm::new(&lite.pops, Arc::clone(&term)));
         Mastership {
-            lite: lite.current.publish(Arc::new(LiteTerm::new(Arc::clone(pops), Arc::clone(&term)))),
             term,
-            core: Arc::clone(&lite.core),
+            pop_layer: Arc::clone(&lite.pops),
+            pops: lite.pops.current.publish(Arc::clone(&pops)),
+            lite: lite.current.publish(Arc::new(LiteTerm::new(pops))),
             writers: None,
         }
     }
 
+    /// Suspended pops are woken and rejected, so that their clients find the next master.
     fn pause(&self) {
-        self.core.role.set_writable(false);
+        self.pop_layer.core.role.set_writable(false);
         self.term.set_serving(false);
+        self.pop_layer.consumers.pop_polls.wake_all();
         self.lite.state.paused();
     }
 }
@@ -149,6 +153,7 @@ impl Drop for Mastership {
     fn drop(&mut self) {
         self.pause();
         self.term.end();
+        self.pop_layer.close(&self.pops.state);
         self.lite.state.close();
     }
 }

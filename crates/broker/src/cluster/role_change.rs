@@ -7,7 +7,7 @@ use crate::consume::start_log;
 use crate::core::members::MASTER_ID;
 use crate::core::quorum::Quorum;
 use crate::group_state::queue_deletions::Deletions;
-use crate::pop::acting_master;
+use crate::pop::{acting_master, revive};
 
 /// The role that a broker takes.
 pub(crate) enum NextRole {
@@ -31,20 +31,17 @@ pub(crate) fn transition(cluster: &Cluster, next: NextRole) {
             }
             start_log::restore(core);
             core.role.set_broker_id(MASTER_ID);
-            crate::pop::role_changed(&cluster.pops);
             terms.begin(quorum);
         }
         NextRole::ActingMaster => {
             assert!(was_slave, "only a slave can act as master");
             start_log::restore(core);
             terms.begin_acting();
-            cluster.pops.set_acting(true);
         }
         NextRole::Slave(broker_id) => {
             assert_ne!(broker_id, MASTER_ID, "a slave cannot have the master's id");
             terms.end();
             core.role.set_broker_id(broker_id);
-            crate::pop::role_changed(&cluster.pops);
             if let Some(tier) = cluster.tiering.tier().filter(|_| !was_slave) {
                 tier.demote();
             }
@@ -59,7 +56,7 @@ pub(crate) fn transition(cluster: &Cluster, next: NextRole) {
 pub(super) async fn act_for_master(cluster: Arc<Cluster>) {
     let core = &*cluster.core;
     while core.settings().broker.enable_slave_acting_master {
-        let pops = cluster.lite.current.get().map(|lite| Arc::clone(&lite.pops));
+        let pops = cluster.pops.current.get();
         match (pops.inspect(|pops| acting_master::store_offsets(pops)), core.members.is_acting_master()) {
             (None, true) => transition(&cluster, NextRole::ActingMaster),
             (Some(_), false) => transition(&cluster, NextRole::Slave(core.role.broker_id())),
@@ -78,4 +75,7 @@ fn take_over(cluster: &Cluster) {
     // New messages will reuse the offsets after the ends of the queues.
     core.offsets.clamp_to(|topic, id| core.store.max_possible_offset(topic, id));
     cluster.deferred.schedule.clamp_to_queues();
+    revive::clamp_offsets(&core.settings().broker, &core.store, &core.offsets, core.now_ms());
+    // The queues that pops have registered with may have been replaced.
+    core.persister.rules_changed();
 }

@@ -15,6 +15,7 @@ use crate::broker::Broker;
 use crate::metadata::retry_topics;
 use crate::pop::ack::{Acker, Change};
 use crate::pop::record::Receipt;
+use crate::pop::{PopTerm, not_master_to_ack};
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -58,7 +59,7 @@ pub(crate) fn ack(
     if let Some(name) = super::lite::named_in(call) {
         return super::lite::ack(broker, call, &header, name);
     }
-    acker(broker, call, &header)?.ack(header.extra_info, header.offset)?;
+    acker(broker, broker.pops.current.load().as_deref(), call, &header)?.ack(header.extra_info, header.offset)?;
     Ok(call.success())
 }
 
@@ -71,7 +72,8 @@ pub(crate) fn change(
     if let Some(name) = super::lite::named_in(call) {
         return super::lite::change(broker, call, &header, name);
     }
-    let acker = acker(broker, call, &header)?;
+    let current = broker.pops.current.load();
+    let acker = acker(broker, current.as_deref(), call, &header)?;
     let missing = || Failure::system("invisibleTime is missing or not a number; expected milliseconds");
     let change = match call.request.header()? {
         SuspendHeader { suspend: true } => Change::Suspension,
@@ -87,7 +89,8 @@ pub(crate) fn change(
 }
 
 fn acker<'a>(
-    broker: &'a Broker,
+    broker: &Broker,
+    pops: Option<&'a PopTerm>,
     call: &Call<'_, '_>,
     header: &AckMessageRequestHeader<'a>,
 ) -> Result<Acker<'a>, Failure> {
@@ -97,7 +100,8 @@ fn acker<'a>(
         retry_topics::origin(header.topic, group),
         group,
     )?;
-    Acker::new(&broker.pops, group, header.topic, header.queue_id, call.peer.peer_addr())
+    let pops = pops.ok_or_else(|| not_master_to_ack(&broker.core))?;
+    Acker::new(pops, group, header.topic, header.queue_id, call.peer.peer_addr())
 }
 
 /// BATCH_ACK_MESSAGE (200151). Queues that do not exist are skipped.
@@ -112,17 +116,18 @@ pub(crate) fn batch(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, F
     let sender = Sender::of(&broker.core, call.incoming())?;
     body.acks.iter().try_for_each(|acks| sender.may_consume(&broker.core, &acks.topic, &acks.consumer_group))?;
     let broker_name = body.broker_name.unwrap_or_else(|| broker.core.settings().broker.broker_name.clone());
+    let pops = broker.pops.current.get().ok_or_else(|| not_master_to_ack(&broker.core))?;
     let mut result = Ok(());
     for acks in &body.acks {
         let group = &acks.consumer_group;
         let topic = retry_topics::topic(acks.retry.parse().unwrap_or(0), group, &acks.topic);
-        if let Ok(acker) = Acker::new(&broker.pops, group, &topic, acks.queue_id, call.peer.peer_addr()) {
+        if let Ok(acker) = Acker::new(&pops, group, &topic, acks.queue_id, call.peer.peer_addr()) {
             result =
                 acks.offsets().and_then(|offsets| acker.ack_all(acks.receipt(), &broker_name, offsets)).and(result);
         }
     }
     // Checked last, because the broker may lose the master role between any two queues.
-    crate::pop::require_master_to_ack(&broker.pops)?;
+    pops.require_serving_acks()?;
     result.map(|()| call.success())
 }
 

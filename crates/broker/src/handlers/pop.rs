@@ -1,5 +1,6 @@
 //! Pops (200050), peeks (200052), notifications (200054), and the number of waiting pops (200055).
 
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use raptormq_protocol::code::ResponseCode;
@@ -26,7 +27,7 @@ use crate::metadata::retry_topics;
 use crate::pop::fetch::{Batch, Popped};
 use crate::pop::polling::Poll;
 use crate::pop::request::{Pop, Request};
-use crate::pop::withdrawal;
+use crate::pop::{PopTerm, not_master, withdrawal};
 
 /// A pop that is overdue by more than this is rejected, because its client has timed out. Java:
 /// `PopMessageRequestHeader`.
@@ -54,11 +55,12 @@ pub(crate) fn pop(
     require_timely(&broker.core, left_ms)?;
     let request = request(Kind::Pop, call, &header)?;
     let (kind, expression) = (header.exp_type.unwrap_or_default(), header.exp.unwrap_or_default());
-    let pop = Pop::new(&broker.pops, request, kind, expression)?;
+    let pops = current(broker)?;
+    let pop = Pop::new(&pops, request, kind, expression)?;
     if pop.is_unlike_last(expression) {
         history::note_pop(&broker.pops, &pop.request, kind, expression);
     }
-    run(broker, call, pop, left_ms)
+    run(broker, pops, call, pop, left_ms)
 }
 
 /// PEEK_MESSAGE (200052).
@@ -67,8 +69,9 @@ pub(crate) fn peek(
     call: &mut Call<'_, '_>,
     header: PopMessageRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
-    let pop = Pop::new(&broker.pops, request(Kind::Peek, call, &header)?, "", "")?;
-    run(broker, call, pop, 0)
+    let pops = current(broker)?;
+    let pop = Pop::new(&pops, request(Kind::Peek, call, &header)?, "", "")?;
+    run(broker, pops, call, pop, 0)
 }
 
 /// NOTIFICATION (200054).
@@ -82,8 +85,9 @@ pub(crate) fn notification(
     }
     let request = Request { count: 0, ..request(Kind::Notification, call, &header)? };
     let expression = header.exp.filter(|_| broker.core.settings().broker.use_message_filter_for_notification);
-    let pop = Pop::new(&broker.pops, request, header.exp_type.unwrap_or_default(), expression.unwrap_or_default())?;
-    run(broker, call, pop, left_ms(&broker.core, header.born_time, header.poll_time))
+    let pops = current(broker)?;
+    let pop = Pop::new(&pops, request, header.exp_type.unwrap_or_default(), expression.unwrap_or_default())?;
+    run(broker, pops, call, pop, left_ms(&broker.core, header.born_time, header.poll_time))
 }
 
 /// POLLING_INFO (200055). With `pollId`, it also withdraws the pop with that id.
@@ -95,9 +99,14 @@ pub(crate) fn polling_info(
     if let Some(key) = poll_key(call) {
         broker.pops.withdrawals.end(key);
     }
-    let allowed = Pop::new(&broker.pops, request(Kind::Peek, call, &header)?, "", "")?;
+    let pops = current(broker)?;
+    let allowed = Pop::new(&pops, request(Kind::Peek, call, &header)?, "", "")?;
     let count = broker.consumers.pop_polls.count_of(&allowed.request.target);
     Ok(call.success_with(&PollingInfoResponseHeader { polling_num: i32::try_from(count).unwrap_or(i32::MAX) }))
+}
+
+fn current(broker: &Broker) -> Result<Arc<PopTerm>, Failure> {
+    broker.pops.current.get().ok_or_else(|| not_master(&broker.core))
 }
 
 fn request(kind: Kind, call: &Call<'_, '_>, header: &PopMessageRequestHeader<'_>) -> Result<Request, Failure> {
@@ -155,7 +164,13 @@ fn remainder(time: Duration, step: Duration) -> Duration {
     Duration::from_nanos((time.as_nanos() % step.as_nanos()) as u64)
 }
 
-fn run(broker: &Broker, call: &mut Call<'_, '_>, mut pop: Pop, left_ms: i64) -> Result<Reply, Failure> {
+fn run(
+    broker: &Broker,
+    pops: Arc<PopTerm>,
+    call: &mut Call<'_, '_>,
+    mut pop: Pop,
+    left_ms: i64,
+) -> Result<Reply, Failure> {
     let timeout = poll_timeout(left_ms);
     let mut must_wait = false;
     if broker.consumers.flow.limits_reads() {
@@ -164,7 +179,7 @@ fn run(broker: &Broker, call: &mut Call<'_, '_>, mut pop: Pop, left_ms: i64) -> 
         // A notification delivers nothing. The pop that follows it waits instead.
         must_wait = pop.request.kind != Kind::Notification && pop.quota.as_ref().is_some_and(|quota| quota.must_wait());
     }
-    let first = if must_wait { None } else { pop.take_cached(&broker.pops)? };
+    let first = if must_wait { None } else { pop.take_cached(&pops)? };
     if let Some(quota) = &pop.quota
         && first.as_ref().is_some_and(|popped| popped.is_cold_blocked && popped.batches.is_empty())
     {
@@ -191,7 +206,7 @@ fn run(broker: &Broker, call: &mut Call<'_, '_>, mut pop: Pop, left_ms: i64) -> 
             let (responder, key) = (call.responder(), poll_key(call));
             let withdrawn = key.map(|key| broker.pops.withdrawals.watch(key)).unwrap_or_default();
             tokio::task::spawn_local(async move {
-                respond_later(&broker, SuspendedPop { pop, sender }, responder, timeout, &withdrawn).await;
+                respond_later(&broker, SuspendedPop { pops, pop, sender }, responder, timeout, &withdrawn).await;
                 if let Some(key) = key {
                     broker.pops.withdrawals.end(key);
                 }
@@ -203,6 +218,7 @@ fn run(broker: &Broker, call: &mut Call<'_, '_>, mut pop: Pop, left_ms: i64) -> 
 
 /// A pop that has to wait, and its sender if access control is on.
 struct SuspendedPop {
+    pops: Arc<PopTerm>,
     pop: Pop,
     sender: Option<Sender>,
 }
@@ -210,12 +226,12 @@ struct SuspendedPop {
 /// Serves a request that has to wait for the disk, the archive or messages. Pops nothing once the client has disconnected.
 async fn respond_later(
     broker: &Broker,
-    SuspendedPop { mut pop, sender }: SuspendedPop,
+    SuspendedPop { pops, mut pop, sender }: SuspendedPop,
     mut responder: Responder,
     timeout: Option<Duration>,
     withdrawn: &Notify,
 ) {
-    let mut poll = timeout.and_then(|timeout| Poll::new(&broker.pops, &pop, timeout));
+    let mut poll = timeout.and_then(|timeout| Poll::new(&pops, &pop, timeout));
     let is_full = timeout.is_some() && poll.is_none();
     if let Some(quota) = pop.quota.as_deref().filter(|_| pop.request.kind != Kind::Notification) {
         let Target { topic, group, .. } = &pop.request.target;
@@ -229,9 +245,9 @@ async fn respond_later(
     while !responder.connection().is_closed() {
         let watched = poll.as_ref().map_or(Ok(()), |poll| poll.watch(&mut pop));
         let popped;
-        match watched.and_then(|()| pop.take_cached(&broker.pops)) {
+        match watched.and_then(|()| pop.take_cached(&pops)) {
             Ok(Some(cached)) => popped = cached,
-            Ok(None) => match from_disk(broker, pop, responder).await {
+            Ok(None) => match from_disk(broker, Arc::clone(&pops), pop, responder).await {
                 Some(back) => (pop, responder, popped) = back,
                 None => return,
             },
@@ -300,10 +316,15 @@ impl Waiter<'_> {
 }
 
 /// Pops on a read pool, which may wait for the disk. Returns `None` if the request was rejected.
-async fn from_disk(broker: &Broker, pop: Pop, responder: Responder) -> Option<(Pop, Responder, Popped)> {
+async fn from_disk(
+    broker: &Broker,
+    pops: Arc<PopTerm>,
+    pop: Pop,
+    responder: Responder,
+) -> Option<(Pop, Responder, Popped)> {
     let (done, waiting) = oneshot::channel();
-    broker.consumers.read_pools.pulls.run(&broker.this, responder, move |broker, responder| {
-        match pop.take(&broker.pops) {
+    broker.consumers.read_pools.pulls.run(&broker.this, responder, move |_, responder| {
+        match pop.take(&pops) {
             // If the receiver is gone, the messages are redelivered after their invisible time.
             Ok(popped) => drop(done.send((pop, responder, popped))),
             Err(failure) => reject_pending(responder, &failure),

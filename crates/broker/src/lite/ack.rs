@@ -31,7 +31,7 @@ impl<'a> Delivery<'a> {
         name: &str,
     ) -> Result<Delivery<'a>, Failure> {
         let AckMessageRequestHeader { consumer_group: group, topic, offset, .. } = *header;
-        crate::pop::require_master_to_ack(&lite.pops)?;
+        lite.pops.require_serving_acks()?;
         lite.core.topics.get(topic).ok_or_else(|| Failure::no_topic_to_pull(topic))?;
         if lite.core.groups.get(group).is_none_or(|config| validation::binding(&config, topic).is_err()) {
             return Err(Failure::invalid("group type or bind topic not match."));
@@ -82,10 +82,10 @@ impl<'a> Delivery<'a> {
         let lite = self.lite;
         let (Some(group), Some(queue)) = (lite.group(self.group), &self.queue) else {
             // The group's state may be gone because the role has just changed.
-            return crate::pop::require_master_to_ack(&lite.pops);
+            return lite.pops.require_serving_acks();
         };
         let blocked_until_ms = group.with(|state| {
-            crate::pop::require_master_to_ack(&lite.pops)?;
+            lite.pops.require_serving_acks()?;
             let from = lite.committed(self.group, queue);
             let is_current = |batch: &&mut OrderInfo| batch.pop_time_ms == self.receipt.pop_time_ms;
             let Some(batch) = state.batches.get_mut(queue).filter(is_current).filter(|_| self.offset >= from) else {

@@ -48,7 +48,7 @@ pub(crate) fn apply(
     if [client_id, group, topic].iter().any(|field| field.trim().is_empty()) {
         return Ok(false);
     }
-    crate::pop::require_master_to_ack(&lite.pops)?;
+    lite.pops.require_serving_acks()?;
     validation::check_id("clientId", client_id)?;
     let action = request.action.ok_or_else(|| {
         Failure::invalid("action is missing; expected PARTIAL_ADD, PARTIAL_REMOVE, COMPLETE_ADD or COMPLETE_REMOVE")

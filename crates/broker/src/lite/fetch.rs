@@ -128,7 +128,7 @@ impl Request {
     /// RocketMQ's checks, in its order.
     fn validate(&self, lite: &LiteTerm) -> Result<Arc<SubscriptionGroupConfig>, Failure> {
         let (core, Request { parent, group, .. }) = (&*lite.core, self);
-        crate::pop::require_master(&lite.pops)?;
+        lite.pops.require_serving()?;
         let broker = &core.settings().broker;
         let ip = &broker.broker_ip1;
         if broker.broker_permission & PERM_READ as u32 == 0 {

@@ -44,9 +44,9 @@ use self::group::{Group, State};
 use self::upkeep::Alarm;
 use crate::base::budget::Budget;
 use crate::base::failure::Failure;
-use crate::core::term::{MasterTerm, TermSlot};
+use crate::core::term::TermSlot;
 use crate::core::{Core, quorum};
-use crate::pop::Pops;
+use crate::pop::{PopTerm, Pops};
 
 /// What tools, metrics and deletions use in every role.
 pub(crate) struct Lite {
@@ -59,8 +59,7 @@ pub(crate) struct Lite {
 /// The subscriptions, lists and batches of one term.
 pub(crate) struct LiteTerm {
     core: Arc<Core>,
-    pub(crate) pops: Arc<Pops>,
-    term: Arc<MasterTerm>,
+    pub(crate) pops: Arc<PopTerm>,
     /// Taken before the lock of a group.
     groups: RwLock<Groups>,
     /// Pairs of client and lite topic, in all groups.
@@ -89,7 +88,8 @@ impl Lite {
     /// Runs the tasks of each term. Never returns.
     pub(crate) async fn run(self: Arc<Lite>) {
         let tasks = |lite: Arc<LiteTerm>| async move {
-            tokio::join!(lite.term.until_over(arrivals::run(&lite)), lite.term.until_over(upkeep::run(&lite)));
+            let term = &lite.pops.term;
+            tokio::join!(term.until_over(arrivals::run(&lite)), term.until_over(upkeep::run(&lite)));
         };
         self.current.in_each_term(tasks).await;
     }
@@ -127,11 +127,10 @@ impl Lite {
 }
 
 impl LiteTerm {
-    pub(crate) fn new(pops: Arc<Pops>, term: Arc<MasterTerm>) -> LiteTerm {
+    pub(crate) fn new(pops: Arc<PopTerm>) -> LiteTerm {
         LiteTerm {
             core: Arc::clone(&pops.core),
             pops,
-            term,
             groups: RwLock::default(),
             subscription_count: Arc::default(),
             unconfirmed: Unconfirmed::default(),
@@ -141,7 +140,7 @@ impl LiteTerm {
 
     /// Makes the group continue at `offset`, and abandons its batch in flight. Does nothing after the term.
     pub(crate) fn reset(&self, group: &str, queue: &Arc<Queue>, offset: i64) {
-        if self.term.is_over() {
+        if self.pops.term.is_over() {
             return;
         }
         match self.group(group) {
@@ -152,7 +151,7 @@ impl LiteTerm {
 
     /// Waits until the resets of this term would survive a failover.
     pub(crate) fn wait_until_replicated(&self) -> Result<(), Failure> {
-        if self.term.is_over() { Err(quorum::unconfirmed()) } else { quorum::wait_until_replicated(&self.core) }
+        if self.pops.term.is_over() { Err(quorum::unconfirmed()) } else { quorum::wait_until_replicated(&self.core) }
     }
 
     /// Ends the term. No earlier pop commits an offset after this.

@@ -88,8 +88,9 @@ const REVIVE_AGE: Metric =
     Metric::age("rocketmq_pop_revive_latency", "Age of a revive queue's oldest unsettled record.");
 
 pub(super) fn pops(broker: &Broker, out: &mut Snapshot) {
-    out.add(CHECKPOINTS, &[], broker.pops.buffered_count() as f64);
-    out.add(UNSTORED, &[], broker.pops.unstored_offset_count() as f64);
+    let Some(pops) = broker.pops.current.get() else { return };
+    out.add(CHECKPOINTS, &[], pops.buffered_count() as f64);
+    out.add(UNSTORED, &[], pops.unstored_offset_count() as f64);
     for queue in broker.core.store.queues_of(&revive::topic(&broker.core.settings().broker)) {
         let next = broker
             .core

@@ -9,7 +9,7 @@ use raptormq_store::Queue;
 
 use super::cursor::{ACKS_MAX, Cursor, State};
 use super::record::{ORDER_QUEUE_ID, Receipt};
-use super::{Pops, request};
+use super::{PopTerm, request};
 use crate::base::failure::Failure;
 use crate::core::Core;
 
@@ -29,7 +29,7 @@ pub(crate) enum Change {
 
 /// A group and the queue whose messages it acknowledges.
 pub(crate) struct Acker<'a> {
-    pops: &'a Pops,
+    pops: &'a PopTerm,
     group: &'a str,
     queue: Arc<Queue>,
     peer: SocketAddr,
@@ -37,13 +37,13 @@ pub(crate) struct Acker<'a> {
 
 impl<'a> Acker<'a> {
     pub(crate) fn new(
-        pops: &'a Pops,
+        pops: &'a PopTerm,
         group: &'a str,
         name: &str,
         queue_id: i32,
         peer: SocketAddr,
     ) -> Result<Acker<'a>, Failure> {
-        super::require_master_to_ack(pops)?;
+        pops.require_serving_acks()?;
         let topic = pops.core.topics.get(name).ok_or_else(|| Failure::no_topic_to_pull(name))?;
         let queue = topic.queue(&pops.core.store, queue_id).filter(|_| queue_id < topic.config.read_queue_nums);
         // Messages that were popped before their queue was removed can still be acknowledged.
@@ -86,7 +86,7 @@ impl<'a> Acker<'a> {
             return outcome;
         }
         cursor.with(|state| {
-            super::require_master_to_ack(self.pops)?;
+            self.pops.require_serving_acks()?;
             if !state.checkpoints.contains_key(&receipt.key()) {
                 super::require_capacity(self.pops)?;
             }
@@ -98,7 +98,7 @@ impl<'a> Acker<'a> {
     }
 
     fn ack_in_order(&self, state: &mut State, receipt: Receipt, offset: i64) -> Result<(), Failure> {
-        super::require_master_to_ack(self.pops)?;
+        self.pops.require_serving_acks()?;
         let from = state.next.unwrap_or(0);
         let of_pop = state.order.as_mut().filter(|info| info.pop_time_ms == receipt.pop_time_ms && offset >= from);
         let Some(info) = of_pop else { return Ok(()) };
@@ -138,7 +138,7 @@ impl<'a> Acker<'a> {
             new.pop_time_ms = old.pop_time_ms + 1;
         }
         cursor.with(|state| {
-            super::require_master_to_ack(pops)?;
+            pops.require_serving_acks()?;
             if state.has_ended(old, offset) {
                 return Ok(new);
             }
@@ -163,7 +163,7 @@ impl<'a> Acker<'a> {
         visible_ms: i64,
     ) -> Result<Receipt, Failure> {
         let is_acked = cursor.with(|state| {
-            super::require_master_to_ack(self.pops)?;
+            self.pops.require_serving_acks()?;
             if let Some(info) = state.order.as_mut().filter(|info| info.pop_time_ms == old.pop_time_ms) {
                 info.set_visible(offset, visible_ms);
             }
@@ -187,7 +187,7 @@ impl<'a> Acker<'a> {
         let is_own = broker_name == settings.broker.broker_name
             && settings.store.timer_wheel_enable
             && (0..=ORDER_QUEUE_ID).contains(&receipt.revive_queue_id)
-            && (1..=super::latest_visible_ms(&pops.core)).contains(&receipt.due_ms())
+            && (1..=super::latest_visible_ms(&pops.core, &settings.store)).contains(&receipt.due_ms())
             // A group that was deleted without its offsets may be recreated.
             && (pops.core.groups.get(self.group).is_some() || pops.core.offsets.has_any(self.group, &self.queue.topic));
         is_own.then(|| pops.cursor(&pops.core.offsets, self.group, &self.queue.topic, self.queue.queue_id))

@@ -6,14 +6,14 @@
 
 use std::time::Duration;
 
-use super::Pops;
+use super::PopTerm;
 use super::cursor::State;
 
 /// The interval between steps, and so the lag of the stored offsets behind the acks.
 pub(crate) const STEP_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Advances the stored offsets to the first messages without an ack.
-pub(crate) fn store_offsets(pops: &Pops) {
+pub(crate) fn store_offsets(pops: &PopTerm) {
     for cursor in pops.active.take() {
         if let Some(settled) = cursor.with(State::settle_in_memory) {
             cursor.commit(&pops.core.offsets, settled, pops.core.now_ms());

@@ -4,7 +4,6 @@
 //! from memory is popped again.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -14,7 +13,7 @@ use super::order::OrderInfo;
 use super::pull_retries::Search;
 use super::record::{PopId, Receipt, Record};
 use super::written_checkpoints::WrittenCheckpoints;
-use super::{PopPosition, Pops};
+use super::{PopPosition, PopTerm};
 use crate::metadata::offsets::{GroupQueue, Offsets, Progress};
 
 /// Maximum number of offsets that are acknowledged with one receipt. A pop has 32, but a batch may also name those
@@ -129,10 +128,9 @@ pub(super) struct Settled {
 }
 
 impl Cursor {
-    pub(super) fn new(pops: &Pops, queue: GroupQueue<'_>, progress: Arc<Progress>) -> Cursor {
+    pub(super) fn new(pops: &PopTerm, queue: GroupQueue<'_>, progress: Arc<Progress>) -> Cursor {
         let (group, topic) = pops.core.offsets.names(queue.group, queue.topic);
-        let since_ms = pops.since_ms.load(Ordering::Relaxed);
-        let written = WrittenCheckpoints::new(progress.closed_from().map(|offset| (since_ms, offset)));
+        let written = WrittenCheckpoints::new(progress.closed_from().map(|offset| (pops.since_ms, offset)));
         let state = Mutex::new(State { written, ..State::default() });
         Cursor { group, topic, queue_id: queue.queue_id, progress, state, active: pops.active.clone() }
     }

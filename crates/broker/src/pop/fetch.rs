@@ -21,7 +21,7 @@ use raptormq_store::{Filter, GetLimits, GetResult, GetStatus, Queue, QueueType};
 use super::cursor::{Cursor, State};
 use super::record::{ORDER_QUEUE_ID, Receipt};
 use super::request::{Pop, Selector};
-use super::{Pops, retry};
+use super::{PopTerm, retry};
 use crate::base::failure::Failure;
 use crate::consume::filter::TagFilter;
 use crate::consume::pop_polling::Kind;
@@ -78,7 +78,7 @@ struct Source<'a> {
 }
 
 struct Pass<'a> {
-    pops: &'a Pops,
+    pops: &'a PopTerm,
     pop: &'a Pop,
     may_wait: bool,
     /// The remaining capacity of the response.
@@ -89,7 +89,7 @@ struct Pass<'a> {
 impl Pop {
     /// Pops messages that are in memory. Returns `None` if the request needs [`Pop::take`], which may wait for the
     /// disk.
-    pub(crate) fn take_cached(&self, pops: &Pops) -> Result<Option<Popped>, Failure> {
+    pub(crate) fn take_cached(&self, pops: &PopTerm) -> Result<Option<Popped>, Failure> {
         if matches!(&self.selector, Selector::Sql(expression) if expression.is_heavy()) {
             return Ok(None);
         }
@@ -97,7 +97,7 @@ impl Pop {
     }
 
     /// Pops messages, waiting for the disk if necessary.
-    pub(crate) fn take(&self, pops: &Pops) -> Result<Popped, Failure> {
+    pub(crate) fn take(&self, pops: &PopTerm) -> Result<Popped, Failure> {
         Pass { may_wait: true, ..Pass::new(pops, self) }.run().map(Option::unwrap_or_default)
     }
 
@@ -112,7 +112,7 @@ impl Pop {
 }
 
 impl<'a> Pass<'a> {
-    fn new(pops: &'a Pops, pop: &'a Pop) -> Pass<'a> {
+    fn new(pops: &'a PopTerm, pop: &'a Pop) -> Pass<'a> {
         let remaining = GetLimits { count: pop.request.count, bytes: BYTES_MAX };
         let remaining = pop.quota.as_ref().map_or(remaining, |quota| quota.clamp(remaining));
         Pass { pops, pop, may_wait: false, remaining, popped: Popped::default() }
@@ -120,7 +120,7 @@ impl<'a> Pass<'a> {
 
     fn run(mut self) -> Result<Option<Popped>, Failure> {
         let (pops, Pop { request, .. }) = (self.pops, self.pop);
-        super::require_master(pops)?;
+        pops.require_serving()?;
         let number = pops.count.fetch_add(1, Ordering::Relaxed);
         if request.kind == Kind::Pop {
             super::require_capacity(pops)?;
@@ -176,7 +176,7 @@ impl<'a> Pass<'a> {
             if source.cursor.progress.note_popped() {
                 self.note_first_pop(queue, source.cursor.with(|state| state.next));
             }
-            if self.pops.is_acting() && self.repeat(source)? {
+            if self.pops.is_acting && self.repeat(source)? {
                 return Ok(());
             }
         }
@@ -307,7 +307,7 @@ impl<'a> Pass<'a> {
     /// Whether messages may be popped from the queue now.
     fn is_open(&mut self, state: &State) -> bool {
         let (pops, request) = (self.pops, &self.pop.request);
-        if !super::is_served(pops) {
+        if !pops.term.is_serving() {
             return false;
         }
         if !request.is_order {
@@ -320,7 +320,7 @@ impl<'a> Pass<'a> {
         let of_other = state.order.as_ref().filter(|info| !info.is_attempt(request.attempt_id.as_deref()));
         let Some(visible_ms) = of_other.and_then(|info| info.visible_ms(state.next.unwrap_or(0))) else { return true };
         let left_ms = visible_ms.saturating_sub(pops.core.now_ms());
-        if left_ms <= 0 || visible_ms > super::latest_visible_ms(&pops.core) {
+        if left_ms <= 0 || visible_ms > super::latest_visible_ms(&pops.core, &pops.core.settings().store) {
             return true;
         }
         self.poll_again(left_ms);
@@ -443,7 +443,7 @@ impl Batch {
 
 /// Whether an offset is read from the compacted log, which is on the local disk.
 #[cold]
-fn is_compacted(pops: &Pops, queue: &Queue, offset: i64) -> bool {
+fn is_compacted(pops: &PopTerm, queue: &Queue, offset: i64) -> bool {
     offset < pops.core.store.compaction_status(queue).end_offset
 }
 

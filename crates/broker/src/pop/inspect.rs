@@ -58,9 +58,10 @@ impl Popped {
 impl Pops {
     /// Looks for the open pop of a message.
     pub(crate) fn popped(&self, progress: &Progress, offset: i64) -> Popped {
+        let Some(pops) = self.current.get() else { return Popped::Unknown };
         // While the worker rests, a message that it has revived is in its retry topic.
-        let worker = self.worker.lock();
-        let popped = match self.cursors.get(progress) {
+        let worker = pops.worker.lock();
+        let popped = match pops.cursors.get(progress) {
             Some(cursor) => cursor.with(|state| state.popped(offset)),
             None => Popped::without_open_pop(offset, progress.closed_from()),
         };
@@ -72,7 +73,7 @@ impl Pops {
 
     /// Whether the group's last read of the queue was an ordered pop that is open or recent.
     pub(crate) fn is_ordered(&self, progress: &Progress) -> bool {
-        self.cursors.get(progress).is_some_and(|cursor| cursor.with(|state| state.order.is_some()))
+        self.cursor(progress).is_some_and(|cursor| cursor.with(|state| state.order.is_some()))
     }
 }
 
@@ -157,7 +158,7 @@ impl PopLog {
         let own = self.checkpoints.iter().filter(|(key, _)| is_own(key));
         let (key @ (id, offset), unacked) = own.max_by_key(|(_, unacked)| unacked.pop_time_ms)?;
         let progress = pops.core.offsets.progress(group, message.topic, message.queue_id);
-        let cursor = progress.and_then(|progress| pops.cursors.get(&progress));
+        let cursor = progress.and_then(|progress| pops.cursor(&progress));
         let is_buffered = cursor.is_some_and(|cursor| cursor.with(|state| state.has_buffered_ack(id, *offset)));
         (!is_buffered && !self.acks.contains(key)).then_some(*unacked)
     }

@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::inspect::{Popped, Unacked};
 use super::record::{MESSAGES_MAX, Receipt};
+use crate::metadata::offsets::GroupQueue;
 
 /// The content of `config/consumerOrderInfo.json`.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct OrderTable {
     /// By `topic@group` and queue id.
@@ -18,6 +19,24 @@ pub(crate) struct OrderTable {
 }
 
 impl OrderTable {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (GroupQueue<'_>, &OrderInfo)> {
+        let named = self.table.iter().filter_map(|(key, queues)| Some((key.split_once('@')?, queues)));
+        named.flat_map(|((topic, group), queues)| {
+            queues.iter().map(move |(&queue_id, info)| (GroupQueue { group, topic, queue_id }, info))
+        })
+    }
+
+    /// Returns whether an entry was removed.
+    pub(super) fn retain(&mut self, is_kept: impl Fn(GroupQueue<'_>) -> bool) -> bool {
+        let before = self.iter().count();
+        self.table.retain(|key, queues| {
+            let Some((topic, group)) = key.split_once('@') else { return false };
+            queues.retain(|&queue_id, _| is_kept(GroupQueue { group, topic, queue_id }));
+            !queues.is_empty()
+        });
+        self.iter().count() < before
+    }
+
     /// Flattens the table into rows keyed by `topic@group@queueId`, so that a pop changes only one small row.
     pub(crate) fn into_rows(self) -> impl Iterator<Item = (String, OrderInfo)> {
         let rows = |(key, queues): (String, BTreeMap<i32, OrderInfo>)| {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::Pops;
+use super::PopTerm;
 use super::fetch::Popped;
 use super::request::Pop;
 use crate::base::budget::Reservation;
@@ -25,7 +25,7 @@ const PAUSE_MS_MAX: i64 = 128;
 
 /// Registers a request as suspended until it is dropped.
 pub(crate) struct Poll<'a> {
-    pops: &'a Pops,
+    pops: &'a PopTerm,
     target: Target,
     kind: Kind,
     signal: Arc<Signal>,
@@ -37,7 +37,7 @@ pub(crate) struct Poll<'a> {
 
 impl<'a> Poll<'a> {
     /// Suspends a request for at most `timeout`; `None` if too many are suspended.
-    pub(crate) fn new(pops: &'a Pops, pop: &Pop, timeout: Duration) -> Option<Poll<'a>> {
+    pub(crate) fn new(pops: &'a PopTerm, pop: &Pop, timeout: Duration) -> Option<Poll<'a>> {
         let (polls, config) = (&pops.consumers.pop_polls, &pops.core.settings().broker);
         let (target, kind) = (pop.request.target.clone(), pop.request.kind);
         let reservation = polls.budget.take(POLL_BYTES + pop.bytes()).ok()?;

@@ -19,7 +19,7 @@ use raptormq_protocol::message::record::RecordView;
 use raptormq_store::{NewMessage, Queue, Slot, Staging, Wait, is_archive_error};
 
 use super::record::PopId;
-use super::{Pops, retry, worker};
+use super::{PopTerm, retry, worker};
 use crate::consume::long_polling::SUSPEND_MAX;
 use crate::core::Core;
 use crate::metadata::{names, retry_topics};
@@ -54,7 +54,7 @@ impl Poppers {
 
 /// Runs one round. `log_end` is advanced to the offset up to which the log must be durable before the new offsets are
 /// stored. A queue that fails does not hold up the others.
-pub(super) fn move_all(pops: &Pops, log_end: &mut i64) -> Result<(), String> {
+pub(super) fn move_all(pops: &PopTerm, log_end: &mut i64) -> Result<(), String> {
     let mut outcome = Ok(());
     for group in pops.poppers.take(pops.core.now_ms()) {
         let name = names::retry_topic(&group);
@@ -73,7 +73,7 @@ pub(super) fn move_all(pops: &Pops, log_end: &mut i64) -> Result<(), String> {
     outcome
 }
 
-fn move_queue(pops: &Pops, group: &str, queue: &Arc<Queue>, log_end: &mut i64) -> Result<(), String> {
+fn move_queue(pops: &PopTerm, group: &str, queue: &Arc<Queue>, log_end: &mut i64) -> Result<(), String> {
     let core = &*pops.core;
     let stored = core.offsets.get(group, &queue.topic, queue.queue_id).unwrap_or(0);
     if stored.max(queue.min_offset()) >= queue.max_offset() {
@@ -116,7 +116,7 @@ pub(super) struct Search {
 
 impl Search {
     /// Continues the search for one round, and returns the offset up to which retries must be moved.
-    fn advance(&mut self, pops: &Pops, group: &str, queue: &Arc<Queue>, first: i64) -> Result<i64, String> {
+    fn advance(&mut self, pops: &PopTerm, group: &str, queue: &Arc<Queue>, first: i64) -> Result<i64, String> {
         if self
             .pulled_topics
             .iter()
@@ -150,7 +150,7 @@ enum Destination {
 
 impl Destination {
     /// The original topic of a message with these properties, and where it goes. `None` if it is not the group's.
-    fn of<'a>(pops: &Pops, group: &str, text: &'a str) -> Option<(&'a str, Destination)> {
+    fn of<'a>(pops: &PopTerm, group: &str, text: &'a str) -> Option<(&'a str, Destination)> {
         let topic = Properties(text).get(name::RETRY_TOPIC);
         if topic.is_none() && Properties(text).get(name::FIRST_POP_TIME).is_some() {
             // This is another group's message: the pull retry topic of group `a_b` is also the pop retry topic of group
@@ -201,7 +201,7 @@ fn read(core: &Core, queue: &Arc<Queue>, range: Range<i64>) -> Result<Vec<Option
 
 /// Stages a message of the queue `source` for its [`Destination`].
 fn stage(
-    pops: &Pops,
+    pops: &PopTerm,
     staging: &mut Staging,
     group: &str,
     source: &Arc<Queue>,

@@ -8,7 +8,7 @@ use raptormq_store::timer::REFERENCE_PROPERTY;
 use raptormq_store::{PutError, Queue, Slot, Staging};
 use serde::{Deserialize, Serialize};
 
-use super::{Pops, revive};
+use super::{PopTerm, revive};
 use crate::core::Core;
 use crate::deferred::timer;
 use crate::metadata::retry_topics;
@@ -193,7 +193,7 @@ impl Record {
 
     /// Stages the record as a timer message for its revive queue. A checkpoint prevents the deletion of the commit log
     /// files that contain its messages.
-    pub(super) fn stage(&self, pops: &Pops, staging: &mut Staging) -> Result<Slot, PutError> {
+    pub(super) fn stage(&self, pops: &PopTerm, staging: &mut Staging) -> Result<Slot, PutError> {
         let config = &pops.core.settings().broker;
         let Encoded { tags, unique_key, body, deliver_ms } = self.encode(&config.broker_name);
         let mut text = properties::encode([(name::TAGS, tags), (name::UNIQ_KEY, unique_key.as_str())]);

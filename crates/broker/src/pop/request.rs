@@ -12,7 +12,7 @@ use raptormq_protocol::heartbeat::{EXPRESSION_SQL92, EXPRESSION_TAG};
 use raptormq_store::Queue;
 
 use super::record::MESSAGES_MAX;
-use super::{Pops, retry};
+use super::{PopTerm, retry};
 use crate::base::failure::Failure;
 use crate::consume::filter::TagFilter;
 use crate::consume::filter::sql::Expression;
@@ -67,7 +67,12 @@ pub(super) struct Allowed {
 }
 
 impl Pop {
-    pub(crate) fn new(pops: &Pops, request: Request, expression_type: &str, expression: &str) -> Result<Pop, Failure> {
+    pub(crate) fn new(
+        pops: &PopTerm,
+        request: Request,
+        expression_type: &str,
+        expression: &str,
+    ) -> Result<Pop, Failure> {
         let allowed = allow(pops, &request)?;
         let selector = match expression_type {
             _ if expression.is_empty() => Some(Selector::Tags(TagFilter::All)),
@@ -87,7 +92,7 @@ impl Pop {
     }
 
     /// Revalidates a suspended request if topics, groups or settings have changed.
-    pub(super) fn renew(&mut self, pops: &Pops) -> Result<(), Failure> {
+    pub(super) fn renew(&mut self, pops: &PopTerm) -> Result<(), Failure> {
         if self.allowed.rules != pops.core.persister.rules() {
             self.allowed = allow(pops, &self.request)?;
         } else {
@@ -108,7 +113,7 @@ impl Pop {
     }
 }
 
-fn allow(pops: &Pops, request: &Request) -> Result<Allowed, Failure> {
+fn allow(pops: &PopTerm, request: &Request) -> Result<Allowed, Failure> {
     let core = &*pops.core;
     let rules = core.persister.rules();
     let Target { topic: name, group: group_name, queue_id } = &request.target;
@@ -150,8 +155,8 @@ fn allow(pops: &Pops, request: &Request) -> Result<Allowed, Failure> {
     Ok(allowed)
 }
 
-fn check_broker(pops: &Pops, request: &Request) -> Result<(), Failure> {
-    super::require_master(pops)?;
+fn check_broker(pops: &PopTerm, request: &Request) -> Result<(), Failure> {
+    pops.require_serving()?;
     let settings = pops.core.settings();
     let (ip, is_pop) = (&settings.broker.broker_ip1, request.kind == Kind::Pop);
     if settings.broker.broker_permission & PERM_READ as u32 == 0 {

@@ -10,7 +10,7 @@ use raptormq_protocol::message::record::{self, Placement, RecordParts, RecordVie
 use raptormq_protocol::message::sys_flag;
 use raptormq_store::{NewMessage, Queue, Slot, Staging};
 
-use super::Pops;
+use super::PopTerm;
 use super::record::PopId;
 use crate::metadata::retry_topics::{V1, V2, kind_of, topic};
 use crate::metadata::topics::{QUEUES_MAX, Topic};
@@ -20,7 +20,7 @@ const SPENT: [&str; 5] =
     [name::DELAY, name::ORIGIN_GROUP, name::INNER_MULTI_DISPATCH, name::INNER_MULTI_QUEUE_OFFSET, name::INNER_NUM];
 
 /// The existing retry queues of a group for a topic.
-pub(super) fn queues(pops: &Pops, group: &str, origin: &str) -> Vec<Arc<Queue>> {
+pub(super) fn queues(pops: &PopTerm, group: &str, origin: &str) -> Vec<Arc<Queue>> {
     let core = &*pops.core;
     let config = &core.settings().broker;
     let reads_v1 = !config.enable_retry_topic_v2 || config.retrieve_message_from_pop_retry_topic_v1;
@@ -41,7 +41,7 @@ pub(super) fn queues(pops: &Pops, group: &str, origin: &str) -> Vec<Arc<Queue>> 
 }
 
 /// Returns the retry topic, after creating it or adding queues to it if it lacks this one.
-fn topic_with_queue(pops: &Pops, group: &str, name: &str, queue_id: i32) -> Option<Arc<Topic>> {
+fn topic_with_queue(pops: &PopTerm, group: &str, name: &str, queue_id: i32) -> Option<Arc<Topic>> {
     let core = &*pops.core;
     let known = core.topics.get(name);
     let known_count = known.as_ref().map_or(0, |topic| topic.config.read_queue_nums.max(1));
@@ -61,7 +61,7 @@ fn topic_with_queue(pops: &Pops, group: &str, name: &str, queue_id: i32) -> Opti
 /// Stages a copy of the message `view` for the retry topic of the group and topic in `id`. `is_failure` increments its
 /// reconsume count.
 pub(super) fn stage(
-    pops: &Pops,
+    pops: &PopTerm,
     staging: &mut Staging,
     id: &PopId,
     view: &RecordView<'_>,

@@ -23,7 +23,7 @@ use raptormq_store::{Queue, QueueEntry, ReadError, Slot, Staging, Store, Wait, i
 use self::acks::Acked;
 use self::archived::ArchiveWait;
 use super::record::{CHECKPOINT_LEAD_MS, CHECKPOINT_TAG, LOG_END_PROPERTY, PopId, Record};
-use super::{Pops, retry, worker};
+use super::{PopTerm, retry, worker};
 use crate::core::Core;
 use crate::metadata::names::METADATA_TOPIC;
 use crate::metadata::offsets::{Offsets, QueueOffset};
@@ -95,7 +95,7 @@ impl Reviver {
 
     /// Settles a batch of the records that were due by `until_ms`, whose acks are all in the queue. If there is more to
     /// do, returns the pause before the next step in milliseconds.
-    pub(super) fn step(&mut self, pops: &Pops, until_ms: i64) -> Result<Option<u64>, String> {
+    pub(super) fn step(&mut self, pops: &PopTerm, until_ms: i64) -> Result<Option<u64>, String> {
         if self.acked.len() < ACKED_MAX && self.scan(&pops.core).map_err(|error| error.to_string())? == STEP_COUNT_MAX {
             return Ok(Some(0));
         }
@@ -139,7 +139,7 @@ impl Reviver {
     }
 
     /// Reads the next records to settle, as far as the queue is scanned.
-    fn load(&mut self, pops: &Pops) -> io::Result<()> {
+    fn load(&mut self, pops: &PopTerm) -> io::Result<()> {
         let (from, min_offset) = (self.next, self.queue.min_offset());
         if from < min_offset {
             tracing::warn!(queue = ?self.queue, from, min_offset, "revive queue records were deleted before they were read");
@@ -163,7 +163,7 @@ impl Reviver {
     }
 
     /// Returns the number of records settled.
-    fn settle(&mut self, pops: &Pops, until_ms: i64) -> Result<usize, String> {
+    fn settle(&mut self, pops: &PopTerm, until_ms: i64) -> Result<usize, String> {
         let (mut staging, mut slots, mut count) = (pops.core.store.staging().for_stored(), Vec::new(), 0);
         for entry in &self.loaded {
             if self.due_ms(entry) > until_ms || staging.bytes() >= STEP_BYTES_MAX {
@@ -206,7 +206,7 @@ fn is_of_deleted_topic(core: &Core, checkpoint: &Record, log_offset_max: Option<
 
 /// Stages a checkpoint's message for its retry topic. If that fails, stages a new checkpoint so that it is attempted
 /// again later.
-fn revive(pops: &Pops, staging: &mut Staging, checkpoint: &Record, offset: i64) -> Result<Option<Slot>, String> {
+fn revive(pops: &PopTerm, staging: &mut Staging, checkpoint: &Record, offset: i64) -> Result<Option<Slot>, String> {
     let id = &checkpoint.id;
     stage_retry(pops, staging, checkpoint, offset).or_else(|reason| {
         // The archive reports its own failures.
@@ -223,7 +223,7 @@ fn revive(pops: &Pops, staging: &mut Staging, checkpoint: &Record, offset: i64) 
 /// deleted, or a reset has skipped it.
 ///
 /// A group that was reset to before the message gets it twice: the reset may be undone before it pops that far.
-fn stage_retry(pops: &Pops, staging: &mut Staging, checkpoint: &Record, offset: i64) -> io::Result<Option<Slot>> {
+fn stage_retry(pops: &PopTerm, staging: &mut Staging, checkpoint: &Record, offset: i64) -> io::Result<Option<Slot>> {
     let (core, id) = (&*pops.core, &checkpoint.id);
     // A group that was deleted without its offsets continues after this message when it is recreated.
     let is_wanted =

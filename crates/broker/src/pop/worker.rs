@@ -15,7 +15,7 @@ use raptormq_store::{PutStatus, Slot, Staging};
 use super::cursor::{Buffer, Cursor, Settled};
 use super::record::Record;
 use super::revive::{self, Reviver};
-use super::{Pops, pull_retries};
+use super::{PopTerm, Pops, pull_retries};
 use crate::consume::start_log;
 use crate::core::Core;
 use crate::deferred::redelivery;
@@ -67,7 +67,7 @@ struct Commit {
 }
 
 /// Does a bounded amount of due work, and returns when to call again.
-pub(crate) fn step(pops: &Pops) -> i64 {
+pub(crate) fn step(pops: &PopTerm) -> i64 {
     let core = &*pops.core;
     let mut worker = pops.worker.lock();
     let interval = Duration::from_millis(core.settings().broker.revive_interval.max(1));
@@ -101,11 +101,8 @@ pub(crate) fn step(pops: &Pops) -> i64 {
 }
 
 /// Writes all checkpoints and acks to the log, before the broker stops or hands its role over.
-pub(crate) fn write_all(pops: &Pops) {
-    // An acting master must not write its log.
-    if pops.core.is_slave() {
-        return;
-    }
+pub(crate) fn write_all(pops: &PopTerm) {
+    assert!(!pops.is_acting, "an acting master must not write to its log");
     start_log::note_covered(&pops.consumers, start_log::count(&pops.core));
     let mut worker = pops.worker.lock();
     let written = worker.write(pops, 0);
@@ -114,12 +111,13 @@ pub(crate) fn write_all(pops: &Pops) {
 
 /// Runs `work` while nothing is written or revived.
 pub(crate) fn while_paused<T>(pops: &Pops, work: impl FnOnce() -> T) -> T {
-    let _paused = pops.worker.lock();
+    let current = pops.current.get();
+    let _paused = current.as_ref().map(|pops| pops.worker.lock());
     work()
 }
 
 /// Stores the offsets that only depend on the log up to `log_end`.
-pub(crate) fn commit(pops: &Pops, log_end: i64) {
+pub(crate) fn commit(pops: &PopTerm, log_end: i64) {
     pops.worker.lock().commit(&pops.core, log_end);
 }
 
@@ -130,7 +128,7 @@ pub(crate) fn safe_end(core: &Core) -> i64 {
 }
 
 impl Worker {
-    fn begin_round(&mut self, pops: &Pops) -> Result<(), String> {
+    fn begin_round(&mut self, pops: &PopTerm) -> Result<(), String> {
         let config = &pops.core.settings().broker;
         self.revives_until_ms = None;
         if self.commits.len() >= COMMITS_MAX {
@@ -153,7 +151,7 @@ impl Worker {
 
     /// Writes all acks, and the checkpoints that were in memory for `stay_ms`. A checkpoint that the log rejects holds
     /// back the offset of its own queue only.
-    fn write(&mut self, pops: &Pops, stay_ms: i64) -> Result<(), String> {
+    fn write(&mut self, pops: &PopTerm, stay_ms: i64) -> Result<(), String> {
         let earlier = self.write_drained(pops);
         let (mut records, mut free, begun, now_ms) = (Vec::new(), Vec::new(), Instant::now(), pops.core.now_ms());
         for cursor in pops.active.take() {
@@ -185,7 +183,7 @@ impl Worker {
         }
     }
 
-    fn write_drained(&mut self, pops: &Pops) -> Result<(), String> {
+    fn write_drained(&mut self, pops: &PopTerm) -> Result<(), String> {
         // Acks are appended separately: the ack for a changed invisible time must never be in the log without its new
         // checkpoint.
         while let Some(is_ack) = self.unwritten.front().map(|record| record.is_ack) {
@@ -206,7 +204,7 @@ impl Worker {
 
     /// Runs one step for each revive queue, and lowers `pause_ms` if one has more to do. A queue that fails does not
     /// hold up the others.
-    fn revive(&mut self, pops: &Pops, until_ms: i64, pause_ms: &mut u64) -> Result<(), String> {
+    fn revive(&mut self, pops: &PopTerm, until_ms: i64, pause_ms: &mut u64) -> Result<(), String> {
         let (mut revived, mut outcome) = (Vec::new(), Ok(()));
         for (queue_id, reviver) in &mut self.revivers {
             let before = reviver.settled();
@@ -237,7 +235,6 @@ impl Worker {
     /// Logs the first of a run of failures.
     fn report(&mut self, core: &Core, outcome: Result<(), String>) {
         if let Err(reason) = outcome
-            && !core.is_slave()
             && !core.is_fenced()
             && !std::mem::replace(&mut self.is_failing, true)
         {
@@ -247,7 +244,7 @@ impl Worker {
 }
 
 /// Appends what is staged. After an error some of it may be stored.
-pub(super) fn append(pops: &Pops, staging: &mut Staging, slots: &[Slot]) -> Result<(), String> {
+pub(super) fn append(pops: &PopTerm, staging: &mut Staging, slots: &[Slot]) -> Result<(), String> {
     redelivery::append(&pops.deferred, staging);
     let rejected = slots.iter().map(|slot| staging.placed(*slot).status).find(|status| *status != PutStatus::PutOk);
     rejected.map_or(Ok(()), |status| Err(status.name().to_owned()))

@@ -232,7 +232,10 @@ impl RunningBroker {
         self.broker.deferred.timer.alarm.stop();
         self.timer.end().await;
         self.broker.consumers.read_pools.stop();
-        pop::worker::write_all(&self.broker.pops);
+        let delivery = &self.broker.cluster.terms.delivery;
+        if let Some(delivery) = delivery.get() {
+            pop::worker::write_all(&delivery.pops);
+        }
         // Let the slaves receive all acknowledged messages, unless they are far behind.
         let caught_up = self.broker.core.slaves.caught_up(self.broker.core.store.log_max_offset());
         let _ = tokio::time::timeout(CATCH_UP_MAX, caught_up).await;
@@ -241,7 +244,9 @@ impl RunningBroker {
         self.compactor.end().await;
         // Close the store first, so that every delivery that the delay offsets cover is on disk.
         close_store(&self.broker);
-        pop::worker::commit(&self.broker.pops, pop::worker::safe_end(&self.broker.core));
+        if let Some(delivery) = delivery.get() {
+            pop::worker::commit(&delivery.pops, pop::worker::safe_end(&self.broker.core));
+        }
         self.broker.core.persister.stop();
         self.persister.end().await;
         if let Some(tier) = self.broker.tiering.tier() {

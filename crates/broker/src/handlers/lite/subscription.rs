@@ -29,7 +29,7 @@ pub(crate) fn subscribe(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Repl
         return Err(Failure::new(ResponseCode::ILLEGAL_OPERATION, "LiteSubscriptionCtlRequestBody is empty."));
     }
     let lite = broker.lite.current.get().ok_or_else(|| not_master_to_ack(&broker.core))?;
-    crate::pop::require_master_to_ack(&lite.pops)?;
+    lite.pops.require_serving_acks()?;
     let size: usize = entries.iter().map(|entry| 1 + entry.lite_topic_set.len()).sum();
     if size > INLINE_NAMES_MAX || entries.iter().any(changes::moves_offsets) {
         let work = move |broker: &Broker, responder| apply(broker, &lite, &entries, responder);

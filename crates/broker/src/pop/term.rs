@@ -1,0 +1,142 @@
+//! The state of pops during one term as master or acting master.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
+use parking_lot::Mutex;
+
+use super::Pops;
+use super::cursor::{Active, Buffer, Cursor};
+use super::cursors::Cursors;
+use super::order::OrderTable;
+use super::pull_retries::Poppers;
+use super::worker::Worker;
+use crate::base::failure::Failure;
+use crate::consume::Consumers;
+use crate::core::Core;
+use crate::core::term::MasterTerm;
+use crate::deferred::Deferred;
+use crate::metadata::offsets::{GroupQueue, Offsets, Progress};
+use crate::stats::Stats;
+
+/// The cursors and checkpoints of one term.
+pub(crate) struct PopTerm {
+    pub(crate) core: Arc<Core>,
+    pub(crate) stats: Arc<Stats>,
+    pub(crate) consumers: Arc<Consumers>,
+    pub(super) deferred: Arc<Deferred>,
+    pub(crate) term: Arc<MasterTerm>,
+    pub(super) cursors: Cursors,
+    /// Since when this broker has served all pops.
+    pub(super) since_ms: i64,
+    pub(super) active: Active,
+    pub(super) poppers: Poppers,
+    pub(super) buffer: Buffer,
+    /// The buffer is half full, and the worker was notified.
+    pub(super) is_crowded: AtomicBool,
+    /// Pops in this term.
+    pub(super) count: AtomicU32,
+    pub(super) is_order_dirty: AtomicBool,
+    /// Whether this slave serves pops in place of its master. See [`acting_master`](super::acting_master).
+    pub(super) is_acting: bool,
+    pub(super) worker: Mutex<Worker>,
+}
+
+impl PopTerm {
+    pub(crate) fn new(layer: &Pops, term: Arc<MasterTerm>) -> PopTerm {
+        let pops = PopTerm {
+            core: Arc::clone(&layer.core),
+            stats: Arc::clone(&layer.stats),
+            consumers: Arc::clone(&layer.consumers),
+            deferred: Arc::clone(&layer.deferred),
+            term,
+            cursors: Cursors::default(),
+            since_ms: layer.core.now_ms(),
+            active: Active::default(),
+            poppers: Poppers::default(),
+            buffer: Buffer::default(),
+            is_crowded: AtomicBool::new(false),
+            count: AtomicU32::new(0),
+            is_order_dirty: AtomicBool::new(false),
+            is_acting: layer.core.is_slave(),
+            worker: Mutex::default(),
+        };
+        for (GroupQueue { group, topic, queue_id }, info) in layer.order.lock().iter() {
+            pops.cursor(&pops.core.offsets, group, topic, queue_id).with(|state| state.order = Some(info.clone()));
+        }
+        pops
+    }
+
+    /// Rejects a pop if the term is paused or over. Code that changes a cursor checks this under the cursor's lock, so
+    /// that no change follows the final write of that cursor during a handover.
+    pub(crate) fn require_serving(&self) -> Result<(), Failure> {
+        if self.term.is_serving() { Ok(()) } else { Err(super::not_master(&self.core)) }
+    }
+
+    /// Like [`PopTerm::require_serving`], for acks.
+    pub(crate) fn require_serving_acks(&self) -> Result<(), Failure> {
+        if self.term.is_serving() { Ok(()) } else { Err(super::not_master_to_ack(&self.core)) }
+    }
+
+    /// Checkpoints and acks in memory.
+    pub(crate) fn buffered_count(&self) -> usize {
+        self.buffer.len()
+    }
+
+    /// Queues in which a group has popped beyond its stored offset.
+    pub(crate) fn unstored_offset_count(&self) -> usize {
+        self.cursors.all().filter(|cursor| cursor.with(|state| state.next) > cursor.progress.consumed()).count()
+    }
+
+    pub(super) fn cursor(&self, offsets: &Offsets, group: &str, topic: &str, queue_id: i32) -> Arc<Cursor> {
+        self.cursor_of(GroupQueue { group, topic, queue_id }, &offsets.progress_or_new(group, topic, queue_id))
+    }
+
+    /// The cursor for the group's shared progress in the queue, created if necessary.
+    pub(super) fn cursor_of(&self, queue: GroupQueue<'_>, progress: &Arc<Progress>) -> Arc<Cursor> {
+        self.cursors.get_or_insert(progress, || Cursor::new(self, queue, progress.clone()))
+    }
+
+    /// Drops the cursors that are not in use, and packs their offsets.
+    pub(super) fn evict(&self) {
+        let now_ms = self.core.now_ms();
+        self.cursors.evict(|cursor| {
+            let had_order = cursor.evict(now_ms);
+            if had_order == Some(true) {
+                self.order_changed();
+            }
+            had_order.is_some()
+        });
+        self.core.offsets.pack();
+    }
+
+    /// Removes the cursors whose offsets were deleted.
+    pub(super) fn remove_deleted(&self, offsets: &Offsets) {
+        for cursor in self.cursors.all() {
+            let current = offsets.view(&cursor.group, &cursor.topic, cursor.queue_id);
+            if current.is_some_and(|current| Arc::ptr_eq(&current, &cursor.progress)) {
+                continue;
+            }
+            self.cursors.remove(&cursor);
+            // A request may keep the cursor alive, but retiring it releases its buffer capacity now.
+            if cursor.retire() {
+                self.order_changed();
+            }
+        }
+    }
+
+    pub(super) fn order_changed(&self) {
+        self.is_order_dirty.store(true, Ordering::Release);
+    }
+
+    pub(super) fn order_table(&self) -> OrderTable {
+        let mut all = OrderTable::default();
+        for cursor in self.cursors.all() {
+            if let Some(info) = cursor.with(|state| state.order.clone()) {
+                let key = format!("{}@{}", cursor.topic, cursor.group);
+                all.table.entry(key).or_default().insert(cursor.queue_id, info);
+            }
+        }
+        all
+    }
+}
