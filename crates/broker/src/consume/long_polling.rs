@@ -326,7 +326,7 @@ pub(crate) fn readable(store: &Store) -> &Watermark {
 /// Resumes pulls as the log is flushed. After a failed sync nothing more becomes readable, and pulls run into their
 /// timeouts.
 pub(crate) async fn run_flushed(consumers: Arc<Consumers>) {
-    let (flushed, mut terms) = (readable(&consumers.core.store), consumers.core.role.changes());
+    let (flushed, mut terms) = (readable(&consumers.core.store), consumers.core.role.master.changes());
     loop {
         let first = consumers.suspended_pulls.first_flush_offset();
         let log_end = tokio::select! {

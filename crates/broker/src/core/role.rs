@@ -4,11 +4,11 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::mpsc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raptormq_config::{BrokerRole, BrokerSettings};
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 use super::members::MASTER_ID;
 use super::term::{MasterTerm, TermSlot};
@@ -28,8 +28,7 @@ pub(crate) struct Role {
     /// Sends may have to wait for slaves.
     is_sync: AtomicBool,
     broker_id: AtomicI64,
-    term: watch::Sender<Option<u64>>,
-    last_term: Mutex<u64>,
+    changed_at: Mutex<Instant>,
     /// Empty at a slave, even if it acts as master.
     pub(crate) master: TermSlot<MasterTerm>,
     /// Set when the settings name another role. The sender is dropped once the broker has that role.
@@ -47,8 +46,7 @@ impl Role {
             is_writable: false.into(),
             is_sync: is_sync(settings).into(),
             broker_id: settings.broker.broker_id.into(),
-            term: watch::Sender::new(None),
-            last_term: Mutex::new(0),
+            changed_at: Mutex::new(Instant::now()),
             master: TermSlot::default(),
             configured: Mutex::default(),
             is_configured: Notify::new(),
@@ -82,19 +80,14 @@ impl Role {
         self.broker_id.load(Ordering::Relaxed)
     }
 
-    /// The term; `None` at a slave.
-    pub(crate) fn term(&self) -> Option<u64> {
-        *self.term.borrow()
+    /// How long the broker has been a master, or a slave.
+    pub(crate) fn age(&self) -> Duration {
+        self.changed_at.lock().elapsed()
     }
 
-    /// Subscribes to the start and end of terms.
-    pub(crate) fn changes(&self) -> watch::Receiver<Option<u64>> {
-        self.term.subscribe()
-    }
-
-    /// Runs a short step of a master's work with its term; `None` at a slave and during a pause. Must not be nested.
-    pub(crate) fn as_master<T>(&self, step: impl FnOnce(u64) -> T) -> Option<T> {
-        self.master.get()?.step(|| self.term().map(step))?
+    /// Runs a [step](MasterTerm::step) of the current term; `None` at a slave and during a pause.
+    pub(crate) fn as_master<T>(&self, step: impl FnOnce() -> T) -> Option<T> {
+        self.master.get()?.step(step)
     }
 
     /// Sets the flag that sends check in place of the term.
@@ -105,11 +98,11 @@ impl Role {
     /// Switches to the role of `broker_id`, between two terms.
     pub(crate) fn set_broker_id(&self, broker_id: i64) {
         assert!(!self.is_writable() && self.master.get().is_none(), "the role cannot change during a term");
-        self.is_slave.store(broker_id != MASTER_ID, Ordering::Release);
+        let is_slave = broker_id != MASTER_ID;
+        if self.is_slave.swap(is_slave, Ordering::AcqRel) != is_slave {
+            *self.changed_at.lock() = Instant::now();
+        }
         self.broker_id.store(broker_id, Ordering::Relaxed);
-        let mut last_term = self.last_term.lock();
-        *last_term += 1;
-        self.term.send_replace((broker_id == MASTER_ID).then_some(*last_term));
     }
 
     /// Waits until the settings name another role. The thread that changed them waits until the result is dropped.

@@ -201,7 +201,7 @@ fn change(
         match broker.cluster.elected {
             None => carry_out()?,
             Some(_) => {
-                let shared = broker.core.role.as_master(|_| {
+                let shared = broker.core.role.as_master(|| {
                     carry_out()
                         .inspect(|()| broker.core.persister.rules_changed())
                         .map(|()| quorum::metadata_replicated(&broker.core))

@@ -30,14 +30,12 @@ const MINUTE_MS: i64 = 60_000;
 pub(crate) async fn run(lite: Arc<Lite>) {
     let core = &*lite.core;
     let mut jumps = ClockJumps::new(core.now_ms(), Instant::now());
-    let (mut role, mut role_began, mut last_check) = (core.role.term(), Instant::now(), Instant::now());
+    let mut last_check = Instant::now();
     let mut applied = BTreeMap::new();
     loop {
         let interval = Duration::from_millis(core.settings().broker.lite_ttl_check_interval);
         tokio::time::sleep(interval.min(TICK)).await;
-        if role != core.role.term() {
-            (role, role_began) = (core.role.term(), Instant::now());
-        }
+        let term = core.role.master.get();
         let mut horizons = core.lite_offsets.horizons();
         let log_end = core.store.watermarks().dispatched.value();
         horizons.retain(|parent, horizon| horizon.log_end <= log_end && applied.get(parent) != Some(horizon));
@@ -46,10 +44,10 @@ pub(crate) async fn run(lite: Arc<Lite>) {
             continue;
         }
         last_check = Instant::now();
-        let is_settled = role_began.elapsed() >= Duration::from_millis(core.settings().broker.min_lite_ttl);
+        let is_settled = core.role.age() >= Duration::from_millis(core.settings().broker.min_lite_ttl);
         let cutoffs = if is_settled { cutoffs(core, now_ms, &jumps) } else { BTreeMap::new() };
         let expired = sweep(&lite, &horizons, &cutoffs).await;
-        if core.role.is_writable() && role == core.role.term() {
+        if term.is_some_and(|term| term.is_serving()) {
             if !horizons.is_empty() {
                 remove_obsolete_offsets(core).await;
             }

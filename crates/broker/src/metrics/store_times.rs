@@ -10,11 +10,12 @@ use foldhash::HashMap;
 use raptormq_store::Queue;
 
 use crate::core::Core;
+use crate::core::term::MasterTerm;
 
 #[derive(Default)]
 pub(super) struct StoreTimes {
     /// The term in which the times were read. As a slave, the broker may have truncated its log since.
-    term: Option<u64>,
+    term: Option<Arc<MasterTerm>>,
     /// By the address of the queue and the offset.
     times: HashMap<(usize, i64), StoreTime>,
 }
@@ -29,8 +30,8 @@ struct StoreTime {
 impl StoreTimes {
     /// Forgets the times that the previous scrape did not use.
     pub(super) fn begin_scrape(&mut self, core: &Core) {
-        let term = core.role.term();
-        let is_same_term = std::mem::replace(&mut self.term, term) == term;
+        let is_same_term =
+            std::mem::replace(&mut self.term, core.role.master.get()).is_some_and(|term| !term.is_over());
         self.times.retain(|_, time| is_same_term && std::mem::take(&mut time.is_used));
         self.times.shrink_to(2 * self.times.len());
     }

@@ -39,8 +39,7 @@ async fn write(quorum: &Quorum, context: &Context) -> io::Result<()> {
         let term = Arc::clone(&quorum.term);
         let deleting = context.blocking(move |Context { cluster, elected }, _| {
             let delete = |topic: &String| elected.deletions.carry_out(&cluster.pops, topic);
-            let deleted =
-                cluster.core.role.as_master(|_| (!term.is_over()).then(|| doomed.iter().try_for_each(delete)));
+            let deleted = cluster.core.role.as_master(|| (!term.is_over()).then(|| doomed.iter().try_for_each(delete)));
             deleted.flatten().unwrap_or_else(|| Err(io::Error::other("the master term has ended")))
         });
         deleting.await?;
