@@ -7,14 +7,18 @@ use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_remoting::{Exchange, Output, Responder};
-use raptormq_store::{Term, Watermark};
+use raptormq_store::{PutStatus, Term, Watermark};
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Mutex, Notify, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::{Core, replicas};
 use crate::base::failure::Failure;
 use crate::base::responses::reject_pending;
+use crate::metadata::names::METADATA_TOPIC;
+
+/// The queue of the metadata topic for the records of [`Quorum::confirm_term`]. Nothing reads them.
+const PROBE_QUEUE_ID: i32 = 3;
 
 /// What a quorum must have before the response is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +34,8 @@ pub(crate) struct Quorum {
     pub(crate) term: Arc<Term>,
     destination: watch::Sender<Destination>,
     runtime: Handle,
+    /// Completes the calls of [`Quorum::confirm_term`] in their order.
+    probe_order: Mutex<()>,
     /// Count the requests to replicate the metadata immediately, and those that a quorum has confirmed.
     pub(crate) metadata_request_count: AtomicI64,
     pub(crate) metadata_confirmed: Watermark,
@@ -127,11 +133,27 @@ impl Quorum {
             term,
             destination,
             runtime: Handle::current(),
+            probe_order: Mutex::default(),
             metadata_request_count: AtomicI64::new(0),
             metadata_confirmed: Watermark::new(0),
             metadata_requested: Notify::new(),
             rules: AtomicU64::new(0),
         }
+    }
+
+    /// Appends a record, and returns a future that waits until the quorum has it. That proves that no other master had
+    /// been elected at the time of this call.
+    pub(crate) fn confirm_term(
+        self: Arc<Quorum>,
+        core: &Core,
+    ) -> Result<impl Future<Output = Result<(), Failure>> + use<>, Failure> {
+        let log_end =
+            append_probe(core).map_err(|error| unchanged(&format!("cannot append to the commit log: {error}")))?;
+        let deadline = Instant::now() + Duration::from_millis(core.settings().store.slave_timeout);
+        Ok(async move {
+            let _first = self.probe_order.lock().await;
+            self.has(log_end, 0, deadline).await.map_err(|_| unchanged("too few replicas have responded"))
+        })
     }
 
     async fn has(&self, log_end: i64, rules: u64, deadline: Instant) -> Result<(), Failure> {
@@ -164,6 +186,25 @@ impl Quorum {
         self.metadata_requested.notify_one();
         self.metadata_confirmed.reached(request_number).await.is_ok()
     }
+}
+
+/// Returns the log offset after the record.
+fn append_probe(core: &Core) -> Result<i64, Box<dyn std::error::Error>> {
+    let (queue, mut staging) = (core.store.queue_or_create(METADATA_TOPIC, PROBE_QUEUE_ID)?, core.store.staging());
+    let slot = staging.put(&queue, &core.system_message(b"{}", &[]))?;
+    core.store.append_to_reserve(&mut staging);
+    let placed = staging.placed(slot);
+    if placed.status == PutStatus::PutOk { Ok(placed.log_end) } else { Err(placed.status.name().into()) }
+}
+
+/// The error for a request that was not executed.
+fn unchanged(reason: &str) -> Failure {
+    // Proxies look for "DLedger group".
+    let remark = format!(
+        "this broker cannot confirm that it is still the master of its DLedger group or sync state set ({reason}); \
+         nothing was changed, so retry the request"
+    );
+    Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark)
 }
 
 /// Where requests for the master go.

@@ -34,7 +34,6 @@ pub(crate) fn query(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, F
 /// SET_MESSAGE_REQUEST_MODE (401).
 pub(crate) fn set_mode(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let core = &*broker.core;
-    core.require_master("set the consume mode")?;
     let mode: SetMessageRequestModeRequestBody = json::from_slice(call.request.body).map_err(Failure::body)?;
     let topic = &mode.topic;
     if names::group_of_retry_topic(topic).is_some() {

@@ -10,6 +10,7 @@ use super::{group, topic};
 use crate::base::failure::Failure;
 use crate::base::responses::reject_pending;
 use crate::broker::Broker;
+use crate::cluster::elected::forwarding;
 use crate::metadata::persister::Table;
 
 /// The maximum number of names in a request.
@@ -60,7 +61,7 @@ fn delete_each(
     tokio::task::spawn_local(async move {
         let _permit = permit;
         for name in &names {
-            if let Err(failure) = delete(&broker, name, by) {
+            if let Err(failure) = forwarding::require_elected(&broker.core).and_then(|()| delete(&broker, name, by)) {
                 return reject_pending(responder, &failure);
             }
             tokio::task::yield_now().await;

@@ -48,7 +48,7 @@ impl<'c, 'r> Call<'c, 'r> {
 
     /// Returns a handle for responding later.
     pub(crate) fn responder(&self) -> Responder {
-        self.peer.responder(self.request)
+        self.turn.responder.take().map_or_else(|| self.peer.responder(self.request), |responder| *responder)
     }
 
     /// Responds with SUCCESS.

@@ -283,7 +283,7 @@ fn restore_half_message(broker: &Broker, sender: &Sender, log_offset: i64) -> Re
     let mut staging = broker.core.store.staging();
     let put = staging.put(&broker.deferred.transactions.half, &NewMessage::again(&view, &[&text]));
     let slot = put.map_err(|_| not_resumed())?;
-    redelivery::append(&broker.deferred, &mut staging);
+    broker.core.role.as_master(|| redelivery::append(&broker.deferred, &mut staging)).ok_or_else(not_master)?;
     match staging.placed(slot).status {
         PutStatus::PutOk => Ok(()),
         _ => Err(Failure::system("Put message back to RMQ_SYS_TRANS_HALF_TOPIC failed.")),

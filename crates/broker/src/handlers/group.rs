@@ -13,11 +13,10 @@ use raptormq_protocol::header::{
 use raptormq_protocol::json;
 
 use super::call::{Call, Reply};
-use super::offset;
 use super::topic::Page;
+use super::{change, offset};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
-use crate::cluster::elected::forwarding;
 use crate::core::Core;
 use crate::group_state::{deletion, lite_group};
 use crate::metadata::persister::Table;
@@ -33,7 +32,6 @@ pub(crate) fn create(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
 
 /// Validates `config` and merges its attribute changes with the existing group's attributes.
 fn validated(core: &Core, mut config: SubscriptionGroupConfig) -> Result<SubscriptionGroupConfig, Failure> {
-    core.require_master("create or update a subscription group")?;
     names::check_group(&config.group_name)?;
     let known = core.groups.get(&config.group_name);
     let current = known.as_ref().map(|group| &group.attributes);
@@ -64,9 +62,16 @@ pub(crate) fn forbidden(
     call: &mut Call<'_, '_>,
     header: UpdateGroupForbiddenRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
+    match header.readable {
+        Some(_) => change::at_master(broker, call, "change a group's read permission", update_forbidden),
+        None => update_forbidden(broker, call),
+    }
+}
+
+fn update_forbidden(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+    let header: UpdateGroupForbiddenRequestHeader<'_> = call.request.header()?;
     let (group, topic) = (header.group, header.topic);
     if let Some(readable) = header.readable {
-        broker.core.require_master("change a group's read permission")?;
         names::check_group(group)?;
         names::check_topic(topic)?;
         tracing::info!(group, topic, readable, by = %call.peer.peer_addr(), "read permission of a group changed");
@@ -106,7 +111,6 @@ pub(crate) fn delete(
 /// Returns whether retry topics were deleted with the group.
 pub(super) fn delete_one(broker: &Broker, name: &str, with_offsets: bool, by: SocketAddr) -> Result<bool, Failure> {
     let core = &*broker.core;
-    forwarding::require_elected(core)?;
     tracing::info!(group = name, %by, "deleting subscription group");
     let was_bound = core.groups.get(name).is_some_and(|config| LiteGroup::of(&config).is_some());
     core.groups.remove(name, core.now_ms());

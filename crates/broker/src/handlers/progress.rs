@@ -352,7 +352,6 @@ pub(crate) fn clone_offsets(
     header: CloneGroupOffsetRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     let core = &*broker.core;
-    core.require_master("clone offsets")?;
     let master = broker.lite.current.get().ok_or_else(not_master)?;
     let (from, to) = (header.src_group, header.dest_group);
     names::check_group(to)?;

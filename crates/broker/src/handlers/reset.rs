@@ -18,6 +18,7 @@ use raptormq_remoting::{Request, Response};
 use raptormq_store::Boundary;
 
 use super::call::{Call, Reply};
+use super::change;
 use super::offset;
 use super::progress::ALL_LITE_TOPICS;
 use super::static_topic::queue_offsets::rewinds;
@@ -41,7 +42,15 @@ pub(crate) fn reset(
     call: &mut Call<'_, '_>,
     header: ResetOffsetRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
-    let ResetOffsetRequestHeader { topic, group, queue_id, offset, timestamp, is_force } = header;
+    let core = &*broker.core;
+    let is_on_broker = core.settings().broker.use_server_side_reset_offset
+        || core.topics.mappings.get(header.topic).is_some()
+        || core.groups.get(header.group).is_some_and(|config| LiteGroup::of(&config).is_some());
+    if is_on_broker { change::at_master(broker, call, "reset offset", begin_reset) } else { begin_reset(broker, call) }
+}
+
+fn begin_reset(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+    let ResetOffsetRequestHeader { topic, group, queue_id, offset, timestamp, is_force } = call.request.header()?;
     let by = call.peer.peer_addr();
     tracing::info!(topic, group, queue_id, offset, timestamp, is_force, %by, "resetting consumer offsets");
     let (topic, group) = (topic.to_owned(), group.to_owned());
@@ -49,7 +58,6 @@ pub(crate) fn reset(
     let language = call.request.language;
     if let Some(mapping) = static_topic::mapping_of(broker, call, &topic) {
         return Task::spawn(broker, call, async move |task| {
-            task.broker.core.require_master("reset offset")?;
             let is_by_time = queue_id < 0 && timestamp >= 0;
             let rewinds = if is_by_time { rewinds(task, &mapping, timestamp).await? } else { BTreeMap::new() };
             let reset = move |broker: &Broker| {
@@ -82,7 +90,6 @@ fn in_lite_topics(
     settings: &LiteGroup<'_>,
 ) -> Result<BTreeMap<MessageQueue, i64>, Failure> {
     let (core, lite) = (&*broker.core, &*broker.lite);
-    core.require_master("reset offset")?;
     let (name, group) = (header.topic, header.group);
     let master = lite.current.get().ok_or_else(not_master)?;
     find_topic(core, settings.parent, group)?;
@@ -120,7 +127,6 @@ fn on_broker(
     rewinds: BTreeMap<i32, i64>,
 ) -> Result<BTreeMap<MessageQueue, i64>, Failure> {
     let core = &*broker.core;
-    core.require_master("reset offset")?;
     let (name, group) = (header.topic, header.group);
     let topic = find_topic(core, name, group)?;
     let mut offsets = BTreeMap::new();
@@ -148,6 +154,8 @@ fn on_broker(
         return Err(Failure::system("No queues to reset."));
     }
     let time_ms = requested.is_none().then_some(if header.timestamp < 0 { i64::MAX } else { header.timestamp });
+    // The search by time may have outlasted the term.
+    core.require_master("reset offset")?;
     Reset { group, topic: name, offsets: &offsets, time_ms }.apply(&broker.pops).map_err(offset::disk_failure)?;
     if let Some(mapping) = &topic.mapping {
         // Only the leader of a logical queue redirects its consumers.

@@ -20,7 +20,6 @@ use super::call::{Call, Reply};
 use super::offset;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
-use crate::cluster::elected::forwarding;
 use crate::cluster::static_topics::LOGICAL_FIELD;
 use crate::core::Core;
 use crate::group_state::{deletion, queue_count};
@@ -78,7 +77,6 @@ pub(crate) fn create_list(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Re
 
 /// Validates `config` and merges `changes` with the existing topic's attributes.
 fn validated(core: &Core, config: TopicConfig, changes: &Changes) -> Result<TopicConfig, Failure> {
-    core.require_master("create or update a topic")?;
     check_own(core, &config.topic_name)?;
     if let Some(known) = core.topics.get(&config.topic_name).filter(|known| known.mapping.is_some()) {
         let TopicConfig { topic_name, read_queue_nums: read, write_queue_nums: write, .. } = &known.config;
@@ -211,7 +209,6 @@ pub(crate) fn delete(
 }
 
 pub(super) fn delete_one(broker: &Broker, name: &str, by: SocketAddr) -> Result<(), Failure> {
-    forwarding::require_elected(&broker.core)?;
     tracing::info!(topic = name, %by, "deleting topic");
     deletion::topic(&broker.pops, broker.cluster.deletions(), name).map_err(offset::disk_failure)
 }

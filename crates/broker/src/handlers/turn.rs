@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Cache};
+use raptormq_remoting::Responder;
 use raptormq_store::Staging;
 
 use super::end_transaction::StagedEnd;
@@ -50,6 +51,8 @@ pub(crate) struct Turn {
     pub(crate) ends: RefCell<Vec<End>>,
     /// Staging for the op messages of those transactions.
     pub(crate) ops: RefCell<Staging>,
+    /// For a handler that runs after its request has waited: the responder that measures the latency.
+    pub(super) responder: Cell<Option<Box<Responder>>>,
     random: RefCell<fastrand::Rng>,
     /// When the first of the turn's delayed messages is due.
     pub(crate) delayed_until_ms: Cell<i64>,
@@ -89,6 +92,7 @@ impl Turn {
             holds_sends: Rc::default(),
             ends: RefCell::default(),
             ops: RefCell::new(core.store.staging()),
+            responder: Cell::new(None),
             random: RefCell::new(fastrand::Rng::with_seed(seed as u64)),
             delayed_until_ms: Cell::new(i64::MAX),
         }

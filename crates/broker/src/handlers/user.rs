@@ -13,7 +13,6 @@ use crate::access::sender::Sender;
 use crate::base::failure::{self, Failure};
 use crate::base::responses::{write_body, write_success};
 use crate::broker::Broker;
-use crate::cluster::elected::forwarding;
 use crate::core::{Core, quorum};
 
 const ONLY_SUPER_CREATES: &str = "The super user can only be create by super user";
@@ -180,7 +179,6 @@ fn change(
     change: impl FnOnce(&mut Users) -> Result<(), ChangeError> + Send + 'static,
 ) -> Result<Reply, Failure> {
     users(&broker.core, call)?;
-    forwarding::require_elected(&broker.core)?;
     let (request, sender, from) =
         (RequestCode(call.request.code), Sender::of(&broker.core, call.incoming())?, call.peer.peer_addr());
     Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {

@@ -18,6 +18,7 @@ use super::group::State;
 use super::subscriptions::{ClientId, Subscription};
 use super::{LiteTerm, validation};
 use crate::base::failure::Failure;
+use crate::core::Core;
 
 /// The values of an offset option of type POLICY.
 const POLICY_LAST: i64 = 0;
@@ -79,6 +80,16 @@ pub(crate) fn apply(
 /// Whether the change has an offset option other than "continue where the group is".
 pub(crate) fn moves_offsets(change: &LiteSubscriptionChange) -> bool {
     change.offset_option.is_some_and(|option| option != OffsetOption::default())
+}
+
+/// Whether the change may set an offset, through its own option or an attribute of its group.
+pub(crate) fn may_reset(core: &Core, change: &LiteSubscriptionChange) -> bool {
+    let config = core.groups.get(&change.group);
+    config.as_deref().and_then(LiteGroup::of).is_some_and(|settings| match change.action {
+        Some(LiteSubscriptionAction::PartialAdd) => settings.resets_on_takeover || moves_offsets(change),
+        Some(LiteSubscriptionAction::PartialRemove) => settings.resets_on_unsubscribe,
+        _ => false,
+    })
 }
 
 impl<'a> Change<'a> {

@@ -10,6 +10,7 @@ use crate::base::failure::{self, Failure};
 use crate::broker::Broker;
 use crate::cluster::elected::forwarding;
 use crate::handlers::call::{Call, Reply};
+use crate::handlers::change;
 use crate::handlers::send::response;
 use crate::options::VIP_LISTENER;
 
@@ -33,10 +34,11 @@ pub(crate) enum RequestClass {
 }
 
 /// Declares the table: request code, header type (if the handler needs one), handler, request class, and the permission
-/// required under access control 1.0.
+/// required under access control 1.0. A request that always changes replicated metadata also names its function in
+/// [`change`].
 macro_rules! requests {
     ($($code:ident $(($header:ident))? => $($handler:ident)::+, $class:ident,
-        $requirement:ident $(($($field:literal),*))?;)*) => {
+        $requirement:ident $(($($field:literal),*))? $(, $gate:ident $(($change:literal))?)?;)*) => {
         /// Codes that have a handler.
         #[cfg(test)]
         const HANDLED: &[RequestCode] = &[$(RequestCode::$code),*];
@@ -46,7 +48,7 @@ macro_rules! requests {
             match RequestCode(call.request.code) {
                 $(RequestCode::$code => {
                     admit(broker, call, RequestClass::$class, Requirement::$requirement $(($($field),*))?)?;
-                    requests!(@run $($handler)::+(broker, call) $($header)?)
+                    requests!(@gate [$($gate $($change)?)?] $($handler)::+(broker, call) $($header)?)
                 })*
                 code => {
                     authorize(broker, call, Requirement::Account)?;
@@ -54,6 +56,14 @@ macro_rules! requests {
                 }
             }
         }
+    };
+    (@gate [] $($rest:tt)*) => {
+        requests!(@run $($rest)*)
+    };
+    (@gate [$gate:ident $($change:literal)?] $($handler:ident)::+($broker:ident, $call:ident) $($header:ident)?) => {
+        change::$gate($broker, $call, $($change,)? |broker, call| {
+            requests!(@run $($handler)::+(broker, call) $($header)?)
+        })
     };
     (@run $($handler:ident)::+($broker:ident, $call:ident)) => {
         crate::handlers::$($handler)::+($broker, $call)
@@ -72,7 +82,7 @@ requests! {
     SEND_REPLY_MESSAGE(SendMessageRequestHeader) => reply::reply, Reply, Reply("topic");
     SEND_REPLY_MESSAGE_V2(SendMessageRequestHeaderV2) => reply::reply_v2, Reply, Reply("b");
     END_TRANSACTION(EndTransactionRequestHeader) => end_transaction::end_transaction, End, Account;
-    RESUME_CHECK_HALF_MESSAGE(ResumeCheckHalfMessageRequestHeader) => end_transaction::resume, Admin, Admin;
+    RESUME_CHECK_HALF_MESSAGE(ResumeCheckHalfMessageRequestHeader) => end_transaction::resume, Admin, Admin, at_master("resume a half message");
     PULL_MESSAGE(PullMessageRequestHeader) => pull::pull, Pull, Subscribe("topic", "consumerGroup");
     LITE_PULL_MESSAGE(PullMessageRequestHeader) => pull::lite_pull, Pull, Subscribe("topic", "consumerGroup");
     POP_MESSAGE(PopMessageRequestHeader) => pop::pop, Pop, Subscribe("topic", "consumerGroup");
@@ -98,7 +108,7 @@ requests! {
     FIND_MESSAGES => state::find, Admin, Account;
     QUERY_MESSAGE_STATE(MessageStateRequestHeader) => state::of_message, Admin, Subscribe("topic", "group");
     QUERY_GROUP_STATE(GroupStateRequestHeader) => state::of_group, Admin, Group("group");
-    SKIP_MESSAGE(SkipMessageRequestHeader) => state::skip, Admin, Subscribe("topic", "group");
+    SKIP_MESSAGE(SkipMessageRequestHeader) => state::skip, Admin, Subscribe("topic", "group"), at_master("skip a message");
     QUERY_CONSUMER_OFFSET(QueryConsumerOffsetRequestHeader) => offset::query_consumer_offset, Client, Account;
     UPDATE_CONSUMER_OFFSET(UpdateConsumerOffsetRequestHeader) => offset::update_consumer_offset, Client, Subscribe("topic", "consumerGroup");
     SEARCH_OFFSET_BY_TIMESTAMP(SearchOffsetRequestHeader) => offset::search_offset, Client, Account;
@@ -115,7 +125,7 @@ requests! {
     QUERY_SUBSCRIPTION_BY_CONSUMER(QuerySubscriptionByConsumerRequestHeader) => progress::subscription, Admin, Account;
     QUERY_CONSUME_TIME_SPAN(QueryConsumeTimeSpanRequestHeader) => progress::time_span, Admin, Account;
     QUERY_CORRECTION_OFFSET(QueryCorrectionOffsetHeader) => progress::correction, Admin, Account;
-    CLONE_GROUP_OFFSET(CloneGroupOffsetRequestHeader) => progress::clone_offsets, Admin, Subscribe("topic", "destGroup");
+    CLONE_GROUP_OFFSET(CloneGroupOffsetRequestHeader) => progress::clone_offsets, Admin, Subscribe("topic", "destGroup"), at_master("clone offsets");
     GET_ALL_DELAY_OFFSET => offset::all_delay_offsets, Admin, Account;
     GET_TIMER_CHECK_POINT => timer::checkpoint, Admin, Account;
     GET_TIMER_METRICS => timer::metrics, Admin, Account;
@@ -131,24 +141,24 @@ requests! {
     GET_CONSUMER_RUNNING_INFO(GetConsumerRunningInfoRequestHeader) => relay::running_info, Admin, Account;
     CONSUME_MESSAGE_DIRECTLY(ConsumeMessageDirectlyResultRequestHeader) => relay::consume_directly, Admin, Group("consumerGroup");
     QUERY_ASSIGNMENT => assignment::query, Client, Account;
-    SET_MESSAGE_REQUEST_MODE => assignment::set_mode, Admin, Admin;
+    SET_MESSAGE_REQUEST_MODE => assignment::set_mode, Admin, Admin, at_master("set the consume mode");
     GET_ALL_MESSAGE_REQUEST_MODE => assignment::all_modes, Admin, Account;
     LOCK_BATCH_MQ => lock::lock, Client, Locks;
     UNLOCK_BATCH_MQ => lock::unlock, Client, Locks;
-    UPDATE_AND_CREATE_TOPIC(CreateTopicRequestHeader) => topic::create, Admin, Admin;
-    UPDATE_AND_CREATE_STATIC_TOPIC(CreateTopicRequestHeader) => static_topic::update, Admin, Admin;
-    UPDATE_AND_CREATE_TOPIC_LIST => topic::create_list, Admin, Admin;
-    DELETE_TOPIC_IN_BROKER(DeleteTopicRequestHeader) => topic::delete, Admin, Admin;
-    DELETE_TOPIC_IN_BROKER_LIST => batch_deletion::topics, Admin, Admin;
+    UPDATE_AND_CREATE_TOPIC(CreateTopicRequestHeader) => topic::create, Admin, Admin, at_master("create or update a topic");
+    UPDATE_AND_CREATE_STATIC_TOPIC(CreateTopicRequestHeader) => static_topic::update, Admin, Admin, at_master("create or update a topic");
+    UPDATE_AND_CREATE_TOPIC_LIST => topic::create_list, Admin, Admin, at_master("create or update a topic");
+    DELETE_TOPIC_IN_BROKER(DeleteTopicRequestHeader) => topic::delete, Admin, Admin, at_any_member;
+    DELETE_TOPIC_IN_BROKER_LIST => batch_deletion::topics, Admin, Admin, at_any_member;
     GET_ALL_TOPIC_CONFIG(GetAllTopicConfigRequestHeader) => topic::all, Admin, Account;
     GET_TOPIC_CONFIG(GetTopicConfigRequestHeader) => topic::get, Admin, Account;
     GET_TOPIC_STATS_INFO(GetTopicStatsInfoRequestHeader) => topic::stats, Admin, Account;
     GET_SYSTEM_TOPIC_LIST_FROM_BROKER => topic::system_topics, Admin, Account;
-    UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => group::create, Admin, Admin;
-    UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => group::create_list, Admin, Admin;
+    UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => group::create, Admin, Admin, at_master("create or update a subscription group");
+    UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => group::create_list, Admin, Admin, at_master("create or update a subscription group");
     UPDATE_AND_GET_GROUP_FORBIDDEN(UpdateGroupForbiddenRequestHeader) => group::forbidden, Admin, Admin;
-    DELETE_SUBSCRIPTIONGROUP(DeleteSubscriptionGroupRequestHeader) => group::delete, Admin, Admin;
-    DELETE_SUBSCRIPTION_GROUP_LIST => batch_deletion::groups, Admin, Admin;
+    DELETE_SUBSCRIPTIONGROUP(DeleteSubscriptionGroupRequestHeader) => group::delete, Admin, Admin, at_any_member;
+    DELETE_SUBSCRIPTION_GROUP_LIST => batch_deletion::groups, Admin, Admin, at_any_member;
     GET_ALL_SUBSCRIPTIONGROUP_CONFIG(GetAllSubscriptionGroupRequestHeader) => group::all, Admin, Account;
     GET_SUBSCRIPTIONGROUP_CONFIG(GetSubscriptionGroupConfigRequestHeader) => group::get, Admin, Account;
     CLEAN_EXPIRED_CONSUMEQUEUE => cleanup::expired_queues, Admin, Admin;
@@ -173,14 +183,14 @@ requests! {
     GET_BROKER_CLUSTER_ACL_INFO => acl::versions, Admin, Account;
     UPDATE_GLOBAL_WHITE_ADDRS_CONFIG(UpdateGlobalWhiteAddrsConfigRequestHeader) => acl::set_global_addresses, Admin, Admin;
     GET_BROKER_CLUSTER_ACL_CONFIG => acl::all, Admin, Admin;
-    AUTH_CREATE_USER => user::create, Admin, Admin;
-    AUTH_UPDATE_USER => user::update, Admin, Admin;
-    AUTH_DELETE_USER => user::delete, Admin, Admin;
+    AUTH_CREATE_USER => user::create, Admin, Admin, at_any_member;
+    AUTH_UPDATE_USER => user::update, Admin, Admin, at_any_member;
+    AUTH_DELETE_USER => user::delete, Admin, Admin, at_any_member;
     AUTH_GET_USER => user::get, Admin, Admin;
     AUTH_LIST_USER => user::list, Admin, Admin;
-    AUTH_CREATE_ACL => user::put_acl, Admin, Admin;
-    AUTH_UPDATE_ACL => user::put_acl, Admin, Admin;
-    AUTH_DELETE_ACL => user::delete_acl, Admin, Admin;
+    AUTH_CREATE_ACL => user::put_acl, Admin, Admin, at_any_member;
+    AUTH_UPDATE_ACL => user::put_acl, Admin, Admin, at_any_member;
+    AUTH_DELETE_ACL => user::delete_acl, Admin, Admin, at_any_member;
     AUTH_GET_ACL => user::get_acl, Admin, Admin;
     AUTH_LIST_ACL => user::list_acls, Admin, Admin;
 }

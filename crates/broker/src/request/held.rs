@@ -6,13 +6,13 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::command::{Command, Language, Version};
-use raptormq_protocol::frame::{self, Serialization};
-use raptormq_remoting::{Connection, Outcome, Output, Request, Response, Service};
+use raptormq_protocol::command::Command;
+use raptormq_protocol::frame::Serialization;
+use raptormq_remoting::{Connection, Outcome, Output, Service};
 
 use crate::base::limits::Permit;
 use crate::broker::Broker;
+use crate::handlers::stored_request::{StoredRequest, relay};
 
 /// How many bytes of requests an I/O thread holds. Further sends are rejected.
 const BYTES_MAX: usize = 64 << 20;
@@ -20,17 +20,8 @@ const BYTES_MAX: usize = 64 << 20;
 /// The sends that one I/O thread holds, in their order of arrival.
 #[derive(Default)]
 pub(super) struct HeldSends {
-    sends: Rc<RefCell<Vec<(HeldSend, Permit)>>>,
+    sends: Rc<RefCell<Vec<(StoredRequest, Permit)>>>,
     bytes: Cell<usize>,
-}
-
-struct HeldSend {
-    peer: Connection,
-    request: Request,
-    flag: i32,
-    opaque: i32,
-    language: Language,
-    version: Version,
 }
 
 impl HeldSends {
@@ -54,30 +45,23 @@ impl HeldSends {
                 release(&service, &sends);
             });
         }
-        let fields = || command.fields.iter();
-        let bytes = self.bytes.get() + command.body.len() + fields().map(|(_, value)| value.len()).sum::<usize>();
+        let fields = command.fields.iter();
+        let bytes = self.bytes.get() + command.body.len() + fields.map(|(_, value)| value.len()).sum::<usize>();
         if bytes > BYTES_MAX {
             return false;
         }
         self.bytes.set(bytes);
-        let request = Request::new(RequestCode(command.code)).body(command.body.to_vec());
-        let request = fields().fold(request, |request, (key, value)| request.field(key, value));
-        let &Command { flag, opaque, language, version, .. } = command;
-        let send = HeldSend { peer: peer.clone(), request, flag, opaque, language, version };
+        let send = StoredRequest::new(peer, command);
         self.sends.borrow_mut().push((send, broker.core.limits.sends.acquire()));
         true
     }
 }
 
 /// Runs the sends as one turn of `service`.
-fn release<S: Service>(service: &S, sends: &[HeldSend]) {
+fn release<S: Service>(service: &S, sends: &[StoredRequest]) {
     let mut staged = Vec::new();
     for send in sends {
-        let &HeldSend { flag, opaque, language, version, .. } = send;
-        let (code, body) = (send.request.code.0, &send.request.body[..]);
-        let mut command = Command { code, flag, opaque, language, version, body, ..Command::empty() };
-        // The fields come from a command, so they fit into one.
-        send.request.fields.iter().for_each(|(key, value)| drop(command.fields.push(key, value)));
+        let command = send.command();
         let mut out = Output::new(Serialization::Json);
         match service.handle(&send.peer, &command, &mut out) {
             Outcome::Done => relay(&send.peer, &command, &mut out),
@@ -90,14 +74,4 @@ fn release<S: Service>(service: &S, sends: &[HeldSend]) {
         service.finish(peer, ticket, &mut out);
         relay(peer, &command, &mut out);
     }
-}
-
-/// Sends the response in `out`, if there is one, in the form that the connection uses.
-fn relay(peer: &Connection, request: &Command<'_>, out: &mut Output) {
-    let (bytes, mut scratch) = (out.buffer(), Vec::new());
-    let Ok(Some(frame)) = frame::split(bytes, usize::MAX) else { return };
-    let Ok(written) = Command::decode(bytes, &frame, &mut scratch) else { return };
-    let response = Response { remark: written.remark.map(str::to_owned), ..Response::new(ResponseCode(written.code)) };
-    let response = written.fields.iter().fold(response, |response, (key, value)| response.field(key, value));
-    peer.responder(request).respond_with(&response);
 }

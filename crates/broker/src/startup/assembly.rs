@@ -157,7 +157,7 @@ impl Broker {
         });
         let pops = Arc::new(Pops::new(Arc::clone(&deferred), order));
         let lite = Arc::new(Lite::new(Arc::clone(&pops)));
-        let cluster = Cluster::new(Arc::clone(&lite), Arc::clone(&tiering), registrar, elected, ha_tls);
+        let cluster = Cluster::new(lite, Arc::clone(&tiering), registrar, elected, ha_tls);
         let cluster =
             Arc::new(cluster.map_err(LaunchError::already_checked).inspect_err(|_| drop(core.store.close()))?);
         if !core.is_slave() {
@@ -172,7 +172,7 @@ impl Broker {
             dedup: Arc::clone(&cluster.terms.dedup),
             deferred,
             pops,
-            lite,
+            lite: Arc::clone(&cluster.lite),
             cluster,
             watchdog_sample: ArcSwap::default(),
             this: this.clone(),

@@ -12,6 +12,7 @@ use crate::base::responses::{reject_pending, write_success};
 use crate::broker::Broker;
 use crate::core::quorum::{self, Scope};
 use crate::handlers::call::{Call, Reply};
+use crate::handlers::change;
 use crate::lite::{LiteTerm, changes};
 use crate::pop::not_master_to_ack;
 
@@ -20,6 +21,17 @@ const INLINE_NAMES_MAX: usize = 4096;
 
 /// LITE_SUBSCRIPTION_CTL (200071).
 pub(crate) fn subscribe(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+    let entries = parse(call)?;
+    if !entries.iter().any(|entry| changes::may_reset(&broker.core, entry)) {
+        return begin(broker, call, entries);
+    }
+    if broker.core.limits.admin.is_full() {
+        return Err(Failure::overload());
+    }
+    change::at_any_member(broker, call, |broker, call| begin(broker, call, parse(call)?))
+}
+
+fn parse(call: &Call<'_, '_>) -> Result<Vec<LiteSubscriptionChange>, Failure> {
     if call.request.body.is_empty() {
         return Err(Failure::new(ResponseCode::ILLEGAL_OPERATION, "Request body is null."));
     }
@@ -28,6 +40,10 @@ pub(crate) fn subscribe(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Repl
     if entries.is_empty() {
         return Err(Failure::new(ResponseCode::ILLEGAL_OPERATION, "LiteSubscriptionCtlRequestBody is empty."));
     }
+    Ok(entries)
+}
+
+fn begin(broker: &Broker, call: &Call<'_, '_>, entries: Vec<LiteSubscriptionChange>) -> Result<Reply, Failure> {
     let lite = broker.lite.current.get().ok_or_else(|| not_master_to_ack(&broker.core))?;
     lite.pops.require_serving_acks()?;
     let size: usize = entries.iter().map(|entry| 1 + entry.lite_topic_set.len()).sum();

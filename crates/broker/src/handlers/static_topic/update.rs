@@ -38,7 +38,6 @@ pub(crate) fn update(
     header: CreateTopicRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     let core = &*broker.core;
-    core.require_master("create or update a topic")?;
     topic::check_own(core, header.topic)?;
     let detail: TopicQueueMappingDetail = json::from_slice(call.request.body).map_err(Failure::body)?;
     let (topic, epoch) = (header.topic, detail.epoch);

@@ -51,6 +51,61 @@ async fn the_next_controlled_master_continues() {
     the_next_master_continues(Mode::Controller).await;
 }
 
+/// A deposed master once rejected the deletion of a group, and still removed its offsets in lite topics.
+#[tokio::test]
+async fn requests_that_an_isolated_master_rejects_change_nothing() {
+    let mut group = Group::in_mode(Mode::Controller, 2, |settings| settings.store.slave_timeout = 500);
+    let more = [bound_group("h", false), move_to("a", 2), Message::new("T").request("x"), crate::group::commit(1)];
+    for request in setup().chain(more) {
+        group.ok(request).await;
+    }
+    let master = group.settled().await;
+    let peer = group.rigs[master].peer();
+    let state = async || {
+        let mut all = vec![format!("{:?}", position(&peer, "a").await)];
+        for request in [
+            Request::new(RequestCode::GET_ALL_TOPIC_CONFIG),
+            Request::new(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG),
+            Request::new(RequestCode::GET_ALL_MESSAGE_REQUEST_MODE),
+            group_info("h", Some("a")),
+        ] {
+            all.push(String::from_utf8_lossy(&ok(&peer, request).await.body).into_owned());
+        }
+        (all, offset(&ok(&peer, about(RequestCode::QUERY_CONSUMER_OFFSET, "T")).await))
+    };
+    let before = state().await;
+
+    // The master cannot tell this from a partition in which the slave is elected.
+    group.controllers.as_mut().unwrap().stop(0).await;
+    group.rigs[1 - master].kill();
+    let subscription = r#"{"subscriptionSet":[{"action":"PARTIAL_ADD","clientId":"c","group":"h","topic":"P",
+        "liteTopicSet":["a"],"offsetOption":{"type":"OFFSET","value":1}}]}"#;
+    for request in [
+        delete_group(),
+        move_to("a", 0),
+        reset("g", "T", None, 0),
+        create("New"),
+        bound_group("new", true),
+        about(RequestCode::DELETE_TOPIC_IN_BROKER, "T"),
+        about(RequestCode::CLONE_GROUP_OFFSET, "P").field("srcGroup", "g").field("destGroup", "h"),
+        about(RequestCode::UPDATE_AND_GET_GROUP_FORBIDDEN, "T").field("group", "g").field("readable", "false"),
+        Request::new(RequestCode::DELETE_SUBSCRIPTION_GROUP_LIST).body(r#"{"groupNameList":["g"]}"#),
+        Request::new(RequestCode::DELETE_TOPIC_IN_BROKER_LIST).body(r#"{"topicList":["P"]}"#),
+        Request::new(RequestCode::SET_MESSAGE_REQUEST_MODE).body(r#"{"topic":"T","consumerGroup":"g","mode":"POP"}"#),
+        Request::new(RequestCode::LITE_SUBSCRIPTION_CTL).body(subscription),
+    ] {
+        let (code, response) = (request.code, peer.call(request).await);
+        assert_eq!(response.code, ResponseCode::SERVICE_NOT_AVAILABLE, "{code}: {:?}", response.remark);
+        assert!(response.remark.unwrap().contains("nothing was changed"), "{code}");
+        assert_eq!(state().await, before, "{code}");
+    }
+
+    group.controllers.as_mut().unwrap().restart(0).await.unwrap();
+    group.ok(create("Later")).await;
+    group.ok(about(RequestCode::GET_TOPIC_CONFIG, "T")).await;
+    assert_eq!(position(&peer, "a").await, Some((2, 3)));
+}
+
 fn peer_at(address: &str) -> Peer {
     Peer::new(address.rsplit(':').next().unwrap().parse().unwrap())
 }
