@@ -5,7 +5,8 @@
 //! [`oracle`] compares the two, and [`states`] compares the ledger with what the brokers say about messages. Beside the
 //! workload, a [`witness`] stays connected to each replica, and the epochs of [`elections`] and [`controllers`] are
 //! watched, and a [`bucket`] may fail at any time. A [`sequence`] of sends tests a [`compacted`] topic, and another one
-//! the [`remapping`] of a static topic. The [`runner`] runs schedules in parallel, each in its own namespaces.
+//! the [`remapping`] of a static topic. Topics of every kind are [`recreated`], and compared with a model.
+//! The [`runner`] runs schedules in parallel, each in its own namespaces.
 
 mod bucket;
 mod compacted;
@@ -16,6 +17,7 @@ mod ledger;
 mod net;
 mod node;
 mod oracle;
+mod recreated;
 mod remapping;
 mod replicas;
 mod runner;

@@ -178,13 +178,16 @@ impl Node {
         Ok(self.clock.write_all_at(&seconds.to_ne_bytes(), 0)?)
     }
 
-    /// Another program's file fills the disk up to this level, as `df` shows it.
+    /// Another program's file fills the disk up to this level, as `df` shows it. Another call extends the file.
     pub(super) fn fill_disk(&self, percent: u64) -> anyhow::Result<()> {
         let space = rustix::fs::statvfs(self.disk())?;
         let used = space.f_blocks - space.f_bfree;
-        let blocks = if percent < 100 { (used + space.f_bavail) * percent / 100 - used } else { space.f_blocks };
-        let ballast = File::create(self.disk().join("ballast"))?;
-        let allocated = rustix::fs::fallocate(ballast, rustix::fs::FallocateFlags::empty(), 0, blocks * space.f_frsize);
+        let goal = if percent < 100 { (used + space.f_bavail) * percent / 100 } else { used + space.f_blocks };
+        let Some(blocks) = goal.checked_sub(used).filter(|blocks| *blocks > 0) else { return Ok(()) };
+        let ballast = File::options().create(true).append(true).open(self.disk().join("ballast"))?;
+        let end = ballast.metadata()?.len();
+        let allocated =
+            rustix::fs::fallocate(ballast, rustix::fs::FallocateFlags::empty(), end, blocks * space.f_frsize);
         // ext4 keeps what it allocated before it ran out of space.
         if percent < 100 { Ok(allocated?) } else { Ok(()) }
     }

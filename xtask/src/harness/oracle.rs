@@ -32,6 +32,8 @@ pub(super) enum Kind {
     Overtaken,
     /// A delivered message was rolled back, was never sent, or has another body or id.
     Corrupt,
+    /// A topic has a record, an offset or a message id of a deleted topic with the same name.
+    Resurrected,
     /// Replicas, or two reads of one replica, disagree; or two masters acknowledged sends.
     Diverged,
     /// The brokers report a state of a message that contradicts what its consumer did.
@@ -238,7 +240,13 @@ impl<'a> Judge<'a> {
                     || self.is_after_takeover(message.destination, delivery)
             }
             (Position { is_retry: false, queue, .. }, None) if self.topic.kind == MessageKind::Priority => {
-                !queue_counts.clone().any(|count| queue == destination.min(count - 1))
+                // A send to a deleted topic creates it automatically, without priorities.
+                let was_deleted = self
+                    .allowances
+                    .iter()
+                    .filter(|it| it.clears_offsets && it.topic.is_some())
+                    .any(|it| message.sent <= it.end() && message.acknowledged.is_none_or(|time| it.from <= time));
+                !was_deleted && !queue_counts.clone().any(|count| queue == destination.min(count - 1))
             }
             _ => false,
         })

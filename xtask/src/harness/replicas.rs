@@ -5,10 +5,11 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use raptormq_protocol::body::HARuntimeInfo;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::json;
+use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::route::ClusterInfo;
 use raptormq_remoting::{Request, Response};
 use serde_json::Value;
@@ -22,6 +23,7 @@ use super::topology::{LOG_FILE_BYTES, Shape, broker_name};
 use super::until;
 use super::witness::{self, Witness};
 use super::workload::Load;
+use super::workload::remoting::decode;
 use crate::process::check_store;
 
 /// This many consecutive acknowledged sends show that a master is serving.
@@ -55,14 +57,47 @@ impl Replicas {
         self.runtime.block_on(self.witness.client.call(&self.members[member].address(), request))
     }
 
+    /// The current master's response, whatever its code.
+    pub(super) fn call_master(&mut self, request: Request) -> Option<Response> {
+        if self.shape.elects() {
+            self.master = self.find_master().unwrap_or(self.master);
+        }
+        self.call(self.master, request)
+    }
+
+    /// `mqadmin updateBrokerConfig`. The change lasts until the member is restarted.
+    pub(super) fn configure(&self, member: usize, keys: &str) -> Result<()> {
+        let request = Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(keys.to_owned());
+        until(&format!("member {member} accepts {keys:?}"), || {
+            Ok(self.call(member, request.clone()).filter(Response::is_success).map(drop))
+        })
+    }
+
+    /// The messages that a member delivers from queue 0 of a topic, from its start to its end.
+    pub(super) fn read(&self, member: usize, topic: &str) -> Result<Vec<MessageExt>> {
+        let (mut messages, mut offset, mut last) = (Vec::new(), 0, None);
+        let read = until(&format!("{topic} is read to its end at member {member}"), || {
+            while let Some(response) = self.call(member, witness::pull(topic, offset, 0)) {
+                messages.extend(decode(&response).context("the response has no valid records")?);
+                last = Some((offset, response.code, response.remark.clone()));
+                let may_start_later = member != self.master && !response.is_success();
+                let start =
+                    may_start_later.then(|| self.runtime.block_on(self.witness.first_offset(member, topic))).flatten();
+                match witness::next_offset(&response).max(start) {
+                    Some(next) if next > offset => offset = next,
+                    _ => return Ok((response.code == ResponseCode::PULL_NOT_FOUND).then_some(())),
+                }
+            }
+            Ok(None)
+        });
+        read.map(|()| messages).with_context(|| format!("last offset and response: {last:?}"))
+    }
+
     /// Repeats an operator's request until the master accepts it.
     pub(super) fn command(&mut self, request: &Request) -> Result<Response> {
         let mut remark = None;
         let accepted = until(&format!("{} accepts request {}", broker_name(self.broker), request.code), || {
-            if self.shape.elects() {
-                self.master = self.find_master().unwrap_or(self.master);
-            }
-            let response = self.call(self.master, request.clone());
+            let response = self.call_master(request.clone());
             remark = response.as_ref().and_then(|response| response.remark.clone());
             // An earlier attempt may have succeeded without a response.
             let is_repeated = request.code == RequestCode::AUTH_CREATE_USER
@@ -77,6 +112,10 @@ impl Replicas {
         let status: Value =
             json::from_slice(&self.call(member, Request::new(RequestCode::GET_BROKER_RUNTIME_INFO))?.body).ok()?;
         status["table"][name].as_str()?.parse().ok()
+    }
+
+    pub(super) fn log_start(&self, member: usize) -> Result<u64> {
+        until("a broker reports its status", || Ok(self.statistic(member, "commitLogMinOffset")))
     }
 
     pub(super) fn log_end(&self, member: usize) -> Result<u64> {
@@ -297,7 +336,7 @@ impl Replicas {
                     let seen = self.witness.record.lock().see(next, &response);
                     next = seen.map_err(|problem| Violation::new(Kind::Diverged, format!("{problem:#}")))?;
                 } else {
-                    let start = self.runtime.block_on(self.witness.first_offset(member));
+                    let start = self.runtime.block_on(self.witness.first_offset(member, witness::TOPIC));
                     let Some(start) = start.filter(|start| *start > next) else { return Ok(None) };
                     (first, next) = (start, start);
                 }
@@ -355,9 +394,8 @@ impl Replicas {
         // Deletion ends as soon as the disk has some space again.
         let goal = (newest as u64 / LOG_FILE_BYTES).min(8) * LOG_FILE_BYTES;
         self.witness.record.lock().has_gaps = true;
-        let request = Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("cleanFileForciblyEnable=true");
         for (number, member) in self.members.iter().enumerate() {
-            until("a broker deletes forcibly", || Ok(self.call(number, request.clone()).filter(Response::is_success)))?;
+            self.configure(number, "cleanFileForciblyEnable=true")?;
             member.fill_disk(DELETING)?;
         }
         let has_deleted = |member| self.statistic(member, "commitLogMinOffset") >= Some(goal);

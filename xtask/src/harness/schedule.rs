@@ -6,9 +6,12 @@ use std::time::Duration;
 use raptormq_testkit::Random;
 
 use super::Draw as _;
-use super::event::{CONVERT, EVENTS, Event, MIGRATE, UPGRADE};
+use super::event::{ABSENCES, CONVERT, EVENTS, Event, MIGRATE, UPGRADE};
 use super::topology::{Shape, Topology, broker_name};
 use super::workload::Workload;
+
+/// About this many other events take as long as one of [`ABSENCES`].
+const EVENTS_PER_ABSENCE: usize = 3;
 
 /// A restriction of the schedules that can be drawn. Each is a command of xtask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,11 +52,11 @@ impl Preset {
     /// none, because it needs a build of the last release.
     pub(super) fn fixed_seeds(self) -> &'static [u64] {
         match self {
-            Preset::Any => &[30, 1629, 2632, 4370, 5858],
-            Preset::Failover => &[138, 1654, 2652, 4780, 6203, 7064, 7976],
-            Preset::Controller => &[1224, 1470, 2928, 4087, 4177, 4391, 4901],
-            Preset::Pair => &[7037, 7511],
-            Preset::Cluster => &[1831],
+            Preset::Any => &[2422, 2632, 2718, 4370, 5858],
+            Preset::Failover => &[138, 1654, 2652, 6203, 7064, 7976],
+            Preset::Controller => &[1470, 2060, 2928, 4087, 4177, 4391, 4901],
+            Preset::Pair => &[7418, 7511],
+            Preset::Cluster => &[6685],
             Preset::Upgrade => &[],
         }
     }
@@ -75,7 +78,11 @@ impl Preset {
             }
             Preset::Pair => vec![Pair],
             Preset::Cluster => vec![Pair, Pair],
-            Preset::Upgrade => vec![random.pick(&[Group, Group, Group, Pair])],
+            Preset::Upgrade => {
+                // Consecutive seeds take the modes in turn.
+                let second = random.one_in(3).then(|| random.pick(&[Single, Single, Group]));
+                [[Group, Controlled, Pair][seed as usize % 3]].into_iter().chain(second).collect()
+            }
         }
     }
 }
@@ -104,7 +111,7 @@ impl Schedule {
         let mut workload = Workload::draw(random);
         let mut events = Vec::new();
         if preset == Preset::Upgrade {
-            workload.restrict_to_old_binary(&topology);
+            topology.control.iter_mut().for_each(|control| control.converted_from = None);
             events.push((&UPGRADE, 0));
         } else if topology.shapes[0] == Shape::Group && random.one_in(6) {
             topology.is_migrated = true;
@@ -112,7 +119,7 @@ impl Schedule {
         } else if topology.first_shape(0) != topology.shapes[0] {
             events.push((&CONVERT, 0));
         }
-        let count = if preset == Preset::Upgrade { 1 } else { 3 + random.below(3) };
+        let count = if preset == Preset::Upgrade { EVENTS_PER_ABSENCE + 1 } else { 3 + random.below(3) };
         // Consecutive seeds take the events in turn, so that a short campaign has every one.
         let in_turn = random.below(count);
         for number in 0..count {
@@ -132,16 +139,30 @@ impl Schedule {
         let steps = events.into_iter().map(step).collect();
         topology.has_acting_master = topology.shapes.iter().all(|shape| *shape == Shape::Pair) && random.one_in(3);
         // New variations are drawn last, so that a seed keeps its workload and its events.
-        topology.draw_tls_modes(preset == Preset::Upgrade, random);
-        if preset != Preset::Upgrade {
-            workload.draw_priority_and_lite(random);
-        }
+        topology.draw_tls_modes(random);
+        workload.draw_priority_and_lite(random);
         workload.spread_over(&topology);
         topology.has_large_tables = topology.shapes.iter().any(|shape| !shape.elects()) && random.one_in(2);
-        if preset != Preset::Upgrade {
-            topology.draw_new_features(random);
+        topology.draw_features(random);
+        let mut schedule = Schedule { topology, workload, steps };
+        if preset == Preset::Upgrade || random.one_in(4) {
+            schedule.draw_absence(random);
         }
-        Schedule { topology, workload, steps }
+        schedule
+    }
+
+    /// Replaces consecutive events with one of [`ABSENCES`], if the first broker name has replicas.
+    fn draw_absence(&mut self, random: &mut Random) {
+        let event = &ABSENCES[random.below(ABSENCES.len())];
+        if !event.shapes.contains(&self.topology.shapes[0]) {
+            return;
+        }
+        // A migration, conversion or upgrade stays the first event.
+        let first = usize::from(self.steps[0].event.weight == 0);
+        let at = first + random.below(self.steps.len() - first - EVENTS_PER_ABSENCE + 1);
+        self.steps.drain(at + 1..at + EVENTS_PER_ABSENCE);
+        self.steps[at] = Step { event, broker: 0, ..self.steps[at] };
+        self.topology.has_compacted_topic = true;
     }
 }
 
@@ -223,6 +244,10 @@ mod tests {
                 format!("moves to gRPC {}", consumer.moves_to_grpc),
             ]);
         }
+        for step in steps.iter().filter(|step| ABSENCES.iter().any(|event| event.name == step.event.name)) {
+            features.insert(format!("{:?}: {}", topology.shapes[step.broker], step.event.name));
+            features.insert(format!("tiered storage {}: {}", topology.is_tiered, step.event.name));
+        }
         features.extend(steps.iter().map(|step| step.event.name.to_owned()));
         features
     }
@@ -233,7 +258,7 @@ mod tests {
         let draw = |preset: Preset| preset.fixed_seeds().iter().map(move |seed| Schedule::draw(preset, *seed));
         let covered: BTreeSet<_> = Preset::ALL.into_iter().flat_map(draw).flat_map(|it| features(&it)).collect();
         let possible: BTreeSet<_> = (0..1000).flat_map(|seed| features(&Schedule::draw(Preset::Any, seed))).collect();
-        assert!(EVENTS.iter().chain([&MIGRATE, &CONVERT]).all(|event| possible.contains(event.name)));
+        assert!(EVENTS.iter().chain(&ABSENCES).chain([&MIGRATE, &CONVERT]).all(|event| possible.contains(event.name)));
         assert_eq!(&possible - &covered, BTreeSet::new(), "not covered by the fixed seeds");
     }
 
@@ -247,7 +272,9 @@ mod tests {
     #[test]
     fn every_event_is_drawn_for_every_shape_that_it_supports() {
         let schedules: Vec<_> = (0..1000).map(|seed| Schedule::draw(Preset::Any, seed)).collect();
-        for (event, shape) in EVENTS.iter().flat_map(|event| event.shapes.iter().map(move |shape| (event, shape))) {
+        for (event, shape) in
+            EVENTS.iter().chain(&ABSENCES).flat_map(|event| event.shapes.iter().map(move |shape| (event, shape)))
+        {
             let has_it = |schedule: &Schedule| {
                 let mut steps = schedule.steps.iter();
                 steps.any(|step| step.event.name == event.name && schedule.topology.shapes[step.broker] == *shape)

@@ -4,15 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use parking_lot::Mutex;
-use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::SendMessageRequestHeaderV2;
 use raptormq_remoting::Request;
 use raptormq_testkit::peer::send_header;
 
 use super::replicas::Replicas;
-use super::workload::remoting::decode;
 use super::{until, witness};
 
 const PAUSE: Duration = Duration::from_millis(200);
@@ -61,19 +60,6 @@ impl Sequence {
 
     /// The numbers that a member delivers, from the start of the queue to its end.
     pub(super) fn read(&self, replicas: &Replicas, member: usize) -> Result<Vec<u64>> {
-        let (mut numbers, mut offset) = (Vec::new(), 0);
-        until(&format!("{} is read to its end", self.topic), || {
-            while let Some(response) = replicas.call(member, witness::pull(self.topic, offset, 0)) {
-                for message in decode(&response).context("the response has no valid records")? {
-                    numbers.push(std::str::from_utf8(&message.body)?.parse()?);
-                }
-                match witness::next_offset(&response) {
-                    Some(next) if next > offset => offset = next,
-                    _ => return Ok((response.code == ResponseCode::PULL_NOT_FOUND).then_some(())),
-                }
-            }
-            Ok(None)
-        })?;
-        Ok(numbers)
+        replicas.read(member, self.topic)?.iter().map(|message| Ok(str::from_utf8(&message.body)?.parse()?)).collect()
     }
 }

@@ -22,6 +22,7 @@ use super::ledger::{Allowance, Ledger, Time};
 use super::net::{Host, create_bridge};
 use super::node::{Node, Program, build_clock};
 use super::oracle::{self, Kind, Violation};
+use super::recreated::RecreatedTopics;
 use super::remapping::{self, Moves, Remapping};
 use super::replicas::Replicas;
 use super::schedule::{Schedule, Step};
@@ -45,6 +46,8 @@ pub(super) struct Stage {
     pub(super) name_servers: Vec<Node>,
     pub(super) proxy: Option<Node>,
     pub(super) brokers: Vec<Replicas>,
+    /// For each broker name.
+    pub(super) recreated: Vec<RecreatedTopics>,
     pub(super) controllers: Option<Arc<Controllers>>,
     /// Empty if the controllers run inside the name servers.
     pub(super) standalone_controllers: Vec<Node>,
@@ -53,7 +56,6 @@ pub(super) struct Stage {
     pub(super) queues: Vec<i32>,
     /// The binary under test. In an upgrade the servers start with another one.
     pub(super) binary: PathBuf,
-    pub(super) is_upgrade: bool,
     /// The lowest and the highest skew that any clock has had.
     pub(super) skews_s: (i64, i64),
     /// The end of the last event, once all clients have worked after it.
@@ -159,18 +161,18 @@ impl Stage {
         }
         let queues = workload.topics.iter().map(|topic| topic.kind.queue_count()).collect();
         let (topology, runtime) = (topology.clone(), runtime.clone());
-        let is_upgrade = first_binary != binary;
+        let recreated = (0..brokers.len()).map(|broker| RecreatedTopics::new(broker, topology.is_tiered)).collect();
         Ok(Stage {
             topology,
             name_servers,
             proxy,
             brokers,
+            recreated,
             controllers,
             standalone_controllers,
             load,
             queues,
             binary,
-            is_upgrade,
             skews_s: (0, 0),
             calm: None,
             runtime,
@@ -371,11 +373,23 @@ impl Stage {
             replicas.elections.plan(&self.load, 0);
         }
         self.brokers[step.broker].check_against(&baseline)?;
+        self.check_recreated(step.broker)?;
         self.log("recovered");
         let ledger = &mut *self.load.ledger.lock();
         let now = ledger.now();
         ledger.allowances.iter_mut().for_each(|allowance| allowance.to = allowance.to.or(Some(now)));
         Ok(())
+    }
+
+    /// Checks the recreated topics at each member that serves reads.
+    pub(super) fn check_recreated(&mut self, broker: usize) -> Result<()> {
+        let (topics, replicas) = (&self.recreated[broker], &mut self.brokers[broker]);
+        if !topics.exist() {
+            return Ok(());
+        }
+        replicas.settle()?;
+        let is_reader = |member: &usize| self.topology.slaves_serve_reads || *member == replicas.master;
+        (0..replicas.members.len()).filter(is_reader).try_for_each(|member| topics.check_records(replicas, member))
     }
 
     fn finish(&mut self) -> Result<()> {
@@ -406,6 +420,7 @@ impl Stage {
         states::check(self);
         if self.topology.is_tiered {
             self.brokers.iter_mut().try_for_each(|replicas| replicas.check_bucket(slaves_serve_reads))?;
+            (0..self.brokers.len()).try_for_each(|broker| self.check_recreated(broker))?;
         }
         self.calm = Some(resumed);
         self.nodes().try_for_each(Node::check_alive)
@@ -501,7 +516,7 @@ fn create_unused_topics_and_groups() -> [Request; 2] {
     ]
 }
 
-fn create_group(name: &str, is_ordered: bool, retries_max: i32, attributes: &serde_json::Value) -> Request {
+pub(super) fn create_group(name: &str, is_ordered: bool, retries_max: i32, attributes: &serde_json::Value) -> Request {
     let config = json!({
         "groupName": name, "consumeEnable": true, "consumeMessageOrderly": is_ordered, "retryQueueNums": 1,
         "retryMaxTimes": retries_max, "attributes": attributes,

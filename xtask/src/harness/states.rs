@@ -15,10 +15,6 @@ const SAMPLE_COUNT: usize = 48;
 
 pub(super) fn check(stage: &Stage) {
     let load = &stage.load;
-    // The older binary has served most of such a schedule, and reports no states.
-    if stage.is_upgrade {
-        return;
-    }
     let numbers: Vec<usize> = {
         let ledger = load.ledger.lock();
         let losses =

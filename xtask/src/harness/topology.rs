@@ -147,15 +147,14 @@ impl Topology {
         self.control.filter(|control| control.is_in_name_server).map_or(2, |control| control.controller_count.max(2))
     }
 
-    /// Draws modes that can talk to each other, and to a binary without TLS if `has_old_binary`.
-    pub(super) fn draw_tls_modes(&mut self, has_old_binary: bool, random: &mut Random) {
-        let other = if has_old_binary { "disabled" } else { random.pick(&["disabled", "enforcing", "enforcing"]) };
+    /// Draws modes that can talk to each other.
+    pub(super) fn draw_tls_modes(&mut self, random: &mut Random) {
+        let other = random.pick(&["disabled", "enforcing", "enforcing"]);
         let modes = [(); 3].map(|()| random.pick(&["permissive", other]));
         self.tls_modes = random.one_in(2).then_some(modes);
     }
 
-    /// Draws the features that a binary of the last release does not have.
-    pub(super) fn draw_new_features(&mut self, random: &mut Random) {
+    pub(super) fn draw_features(&mut self, random: &mut Random) {
         self.is_tiered = random.one_in(2);
         self.deduplicates = random.one_in(2);
         self.has_compacted_topic = random.one_in(2);

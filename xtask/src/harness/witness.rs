@@ -165,15 +165,15 @@ impl Witness {
 
     /// The first offset that a member still has. A slave does not report it in response to a pull from an earlier
     /// offset.
-    pub(super) async fn first_offset(&self, member: usize) -> Option<i64> {
-        let request = Request::new(RequestCode::GET_MIN_OFFSET).field("topic", TOPIC).field("queueId", "0");
+    pub(super) async fn first_offset(&self, member: usize, topic: &str) -> Option<i64> {
+        let request = Request::new(RequestCode::GET_MIN_OFFSET).field("topic", topic).field("queueId", "0");
         self.client.success(&self.addresses[member], request).await?.fields.get("offset")?.parse().ok()
     }
 
     async fn read(&self, member: usize) -> anyhow::Result<()> {
         let mut from = self.record.lock().read.get(&member).copied().unwrap_or(0);
         if self.record.lock().has_gaps {
-            from = from.max(self.first_offset(member).await.unwrap_or(0));
+            from = from.max(self.first_offset(member, TOPIC).await.unwrap_or(0));
         }
         let Some(response) = self.client.call(&self.addresses[member], pull(TOPIC, from, 1000)).await else {
             return Ok(());

@@ -259,7 +259,7 @@ fn switch_to(scene: &mut Scene<'_>, member: usize) -> Result<()> {
 }
 
 /// `mqadmin electMaster`.
-fn elect(scene: &mut Scene<'_>, member: usize) -> Result<()> {
+pub(super) fn elect(scene: &mut Scene<'_>, member: usize) -> Result<()> {
     scene.log(&format!("electMaster {member}"));
     let header = ElectMasterRequestHeader {
         cluster_name: CLUSTER,

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Result, bail, ensure};
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::{Request, Response};
+use raptormq_testkit::peer::send_header;
 
 use super::Scene;
 use super::process::{restart, stop_together};
@@ -13,7 +14,7 @@ use crate::harness::ledger::{Allowance, Loses, Repeats};
 use crate::harness::node::{DELETING, Node, REJECTING};
 use crate::harness::oracle::{Kind, Violation};
 use crate::harness::topology::{LOG_FILE_BYTES, Shape};
-use crate::harness::{Draw as _, until, within};
+use crate::harness::{Draw as _, until, within, witness};
 use crate::process::Flush;
 
 /// Allows the loss of what is only in the log files.
@@ -101,12 +102,8 @@ pub(super) fn expire_files(scene: &mut Scene<'_>) -> Result<()> {
     allow_deletion(scene, Loses::Due);
     let replicas = scene.replicas();
     replicas.witness.record.lock().has_gaps = true;
-    let (end, long_ago) = (replicas.settle()?, SystemTime::now() - Duration::from_secs(100 * 3600));
-    for member in &replicas.members {
-        let files =
-            (0..end / LOG_FILE_BYTES).filter_map(|file| File::open(member.log_file(file * LOG_FILE_BYTES)).ok());
-        files.into_iter().try_for_each(|file| file.set_modified(long_ago))?;
-    }
+    let end = replicas.settle()?;
+    replicas.members.iter().try_for_each(|member| age_log(member, end))?;
     for number in 0..replicas.members.len() {
         let request = Request::new(RequestCode::DELETE_EXPIRED_COMMITLOG);
         until("a broker deletes expired files", || {
@@ -115,6 +112,45 @@ pub(super) fn expire_files(scene: &mut Scene<'_>) -> Result<()> {
     }
     scene.wait(1_500..3_000);
     wait_for_refill(scene)
+}
+
+/// Makes the complete log files before an offset older than `fileReservedTime`.
+fn age_log(node: &Node, end: u64) -> Result<()> {
+    let long_ago = SystemTime::now() - Duration::from_secs(100 * 3600);
+    let mut files = (0..end / LOG_FILE_BYTES).filter_map(|file| File::open(node.log_file(file * LOG_FILE_BYTES)).ok());
+    Ok(files.try_for_each(|file| file.set_modified(long_ago))?)
+}
+
+/// The other members delete all that is in their logs now. Expiry alone would spare the files that pop checkpoints refer
+/// to for ten minutes, so their disks fill up too.
+pub(super) fn outlast_log(scene: &mut Scene<'_>, absent: usize) -> Result<()> {
+    const FILLER: &str = "filler";
+    allow_deletion(scene, Loses::Everything);
+    scene.allow(Allowance { loses_index: true, ..Allowance::default() });
+    let (others, deletes_forcibly) = (scene.others(absent), scene.stage.topology.deletes_forcibly);
+    let replicas = scene.replicas();
+    replicas.witness.record.lock().has_gaps = true;
+    replicas.command(&witness::create_topic(FILLER, 1))?;
+    let filler = Request::new(RequestCode::SEND_MESSAGE_V2).header(&send_header(witness::GROUP, FILLER));
+    let filler = filler.body(vec![0; LOG_FILE_BYTES as usize / 4]);
+    others.iter().try_for_each(|member| replicas.configure(*member, "cleanFileForciblyEnable=true"))?;
+    // The second round deletes the snapshots of the metadata that were written during the first.
+    for _ in 0..2 {
+        let goal = (replicas.log_end(replicas.master)? + 1).next_multiple_of(LOG_FILE_BYTES);
+        until("the members delete their log files", || {
+            if replicas.log_end(replicas.master)? <= goal {
+                replicas.call_master(filler.clone());
+            }
+            replicas.members.iter().try_for_each(|member| age_log(member, goal))?;
+            others.iter().try_for_each(|member| replicas.members[*member].fill_disk(DELETING))?;
+            let has_deleted = |member: &usize| replicas.statistic(*member, "commitLogMinOffset") >= Some(goal);
+            Ok(others.iter().all(has_deleted).then_some(()))
+        })?;
+    }
+    others.into_iter().try_for_each(|member| {
+        replicas.members[member].free_disk()?;
+        replicas.configure(member, &format!("cleanFileForciblyEnable={deletes_forcibly}"))
+    })
 }
 
 /// In a group, two members acknowledge what the third lacks, and one of the two loses it. That one must not help the
@@ -179,7 +215,7 @@ fn lose_log(node: &Node, from: Option<u64>) -> Result<()> {
     Ok(files.take_while(|file| file.exists()).try_for_each(fs::remove_file)?)
 }
 
-fn empty_slave(scene: &mut Scene<'_>, slave: usize) -> Result<()> {
+pub(super) fn empty_slave(scene: &mut Scene<'_>, slave: usize) -> Result<()> {
     scene.replicas().witness.record.lock().has_gaps = true;
     fs::remove_dir_all(scene.member(slave).store())?;
     // An empty slave may begin with the master's last file, and has no record of earlier deliveries.

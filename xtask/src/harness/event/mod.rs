@@ -1,16 +1,18 @@
 //! The events: faults of [`process`]es, the [`network`], [`disk`]s, [`clock`]s and [`controller`]s, and an [`operator`]'s
-//! commands.
+//! commands, also in a member's [`absence`], and the [`upgrade`].
 //!
 //! An event starts when every server runs and every slave has caught up. It first declares what the documentation
 //! allows to happen because of it, and never destroys more copies than the topology can lose. It repairs the network
 //! and the disks before it returns. Servers that it leaves down are started afterwards.
 
+mod absence;
 mod clock;
 mod controller;
 mod disk;
 mod network;
 mod operator;
 mod process;
+mod upgrade;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +25,7 @@ use super::ledger::Allowance;
 use super::net::Host;
 use super::node::Node;
 use super::oracle::Kind;
+use super::recreated::RecreatedTopics;
 use super::replicas::Replicas;
 use super::stage::Stage;
 use super::topology::Shape::{self, Controlled, Group, Pair, Single};
@@ -92,10 +95,21 @@ pub(super) static EVENTS: [Event; 45] = [
     event("a replica is removed and another one added", CONTROLLED, 3, controller::replace_replica),
 ];
 
+/// Each of these takes as long as several others, and replaces them in a schedule.
+pub(super) static ABSENCES: [Event; 2] = [
+    event("a member misses the recreation of topics, and is promoted", REPLICATED, 0, absence::miss_deletions),
+    event(
+        "a member misses the recreation of topics and the whole log, and is promoted",
+        REPLICATED,
+        0,
+        absence::outlast_retention,
+    ),
+];
+
 /// These can only be a schedule's first event.
 pub(super) static MIGRATE: Event = event("a single broker becomes a group", &[Group], 0, operator::migrate);
 pub(super) static CONVERT: Event = event("the brokers move to controller mode", CONTROLLED, 0, controller::convert);
-pub(super) static UPGRADE: Event = event("the servers are upgraded one at a time", ANY, 0, operator::upgrade);
+pub(super) static UPGRADE: Event = event("the servers are upgraded one at a time", ANY, 0, upgrade::upgrade);
 
 const fn event(
     name: &'static str,
@@ -143,6 +157,10 @@ impl Scene<'_> {
 
     fn replicas(&mut self) -> &mut Replicas {
         &mut self.stage.brokers[self.broker]
+    }
+
+    fn with_recreated(&mut self, work: impl FnOnce(&mut RecreatedTopics, &mut Replicas) -> Result<()>) -> Result<()> {
+        work(&mut self.stage.recreated[self.broker], &mut self.stage.brokers[self.broker])
     }
 
     fn shape(&self) -> Shape {

@@ -9,7 +9,6 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::{Request, Response};
 
 use super::Scene;
-use super::process::restart;
 use crate::harness::ledger::{Allowance, Loses};
 use crate::harness::node::Node;
 use crate::harness::topology::{LOG_FILE_BYTES, pair_keys};
@@ -17,8 +16,13 @@ use crate::harness::workload::{group_name, topic_name};
 use crate::harness::{Draw as _, until};
 use crate::process::tool;
 
-/// The master is killed, stopped or demoted, the slave takes its role, and the former master continues as a slave.
 pub(super) fn promote(scene: &mut Scene<'_>) -> Result<()> {
+    swap_roles(scene)?;
+    scene.replicas().share_metadata()
+}
+
+/// The master is killed, stopped or demoted, the slave takes its role, and the former master continues as a slave.
+pub(super) fn swap_roles(scene: &mut Scene<'_>) -> Result<()> {
     scene.allow_crash();
     let (master, slave) = (scene.master, scene.slave());
     for _ in 0..4 {
@@ -40,8 +44,7 @@ pub(super) fn promote(scene: &mut Scene<'_>) -> Result<()> {
         set_role(scene, slave, slave)?;
         scene.member(master).role_keys = pair_keys(master, slave).to_owned();
         scene.wait(3_000..6_000);
-        scene.replicas().settle()?;
-        return scene.replicas().share_metadata();
+        return scene.replicas().settle().map(drop);
     }
     Ok(())
 }
@@ -51,10 +54,7 @@ fn set_role(scene: &mut Scene<'_>, member: usize, master: usize) -> Result<()> {
     let keys = pair_keys(member, master);
     scene.log(&format!("member {member}: {keys:?}"));
     scene.member(member).role_keys = keys.to_owned();
-    let request = Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(keys);
-    let replicas = scene.replicas();
-    until("a broker changes its role", || Ok(replicas.call(member, request.clone()).filter(Response::is_success)))
-        .map(drop)
+    scene.replicas().configure(member, keys)
 }
 
 fn has_record_at(node: &Node, offset: u64) -> Result<bool> {
@@ -78,31 +78,6 @@ pub(super) fn migrate(scene: &mut Scene<'_>) -> Result<()> {
     [new, older].iter().try_for_each(|store| tool(Command::new("cp").arg("-a").arg(former.join("config")).arg(store)))
 }
 
-/// Replaces the name servers, the slaves, the master and the proxy, in this order.
-pub(super) fn upgrade(scene: &mut Scene<'_>) -> Result<()> {
-    // The old binary frees FIFO queues at a hand-over.
-    scene.allow_crash();
-    let binary = scene.stage.binary.clone();
-    let replace = |node: &mut Node| {
-        node.binary = binary.clone();
-        node.start()
-    };
-    for name_server in 0..2 {
-        scene.stage.name_servers[name_server].stop()?;
-        replace(&mut scene.stage.name_servers[name_server])?;
-        scene.replicas().settle()?;
-    }
-    // Sometimes the master goes earlier, so that each binary leads the other.
-    let mut order = scene.others(scene.master);
-    order.insert(if scene.random.one_in(2) { order.len() } else { scene.random.below(order.len() + 1) }, scene.master);
-    for member in order {
-        scene.log(&format!("member {member}"));
-        restart(scene, member, replace)?;
-        scene.wait(2_000..8_000);
-    }
-    scene.stage.proxy.iter_mut().try_for_each(|proxy| proxy.stop().and_then(|()| replace(proxy)))
-}
-
 /// Sends requests to the master of each broker name that has the topic.
 fn command(scene: &mut Scene<'_>, topic: usize, requests: &[Request]) -> Result<()> {
     let count = scene.stage.load.workload.topics[topic].broker_count;
@@ -111,7 +86,7 @@ fn command(scene: &mut Scene<'_>, topic: usize, requests: &[Request]) -> Result<
 }
 
 /// A slave that is promoted before it has copied a change would undo it.
-fn share_metadata(scene: &mut Scene<'_>) -> Result<()> {
+pub(super) fn share_metadata(scene: &mut Scene<'_>) -> Result<()> {
     scene.stage.brokers.iter_mut().try_for_each(|replicas| replicas.share_metadata())
 }
 
@@ -129,10 +104,11 @@ fn set_queues(scene: &mut Scene<'_>, topic: usize, count: i32) -> Result<()> {
 pub(super) fn recreate_topic(scene: &mut Scene<'_>) -> Result<()> {
     let topic = scene.random.below(scene.stage.queues.len());
     let parent = scene.stage.load.workload.lite_parent().filter(|parent| *parent != topic);
-    parent.into_iter().chain([topic]).try_for_each(|topic| recreate_one_topic(scene, topic))
+    parent.into_iter().chain([topic]).try_for_each(|topic| recreate_at_masters(scene, topic))?;
+    share_metadata(scene)
 }
 
-fn recreate_one_topic(scene: &mut Scene<'_>, topic: usize) -> Result<()> {
+pub(super) fn recreate_at_masters(scene: &mut Scene<'_>, topic: usize) -> Result<()> {
     let name = topic_name(topic);
     scene.log(&name);
     scene.allow(Allowance {
@@ -149,8 +125,7 @@ fn recreate_one_topic(scene: &mut Scene<'_>, topic: usize) -> Result<()> {
         until("a name server deletes the topic", || Ok(delete().filter(Response::is_success)))?;
     }
     scene.wait(2_000..6_000);
-    set_queues(scene, topic, scene.stage.load.workload.topics[topic].kind.queue_count())?;
-    share_metadata(scene)
+    set_queues(scene, topic, scene.stage.load.workload.topics[topic].kind.queue_count())
 }
 
 /// Also recreates a lite group, whose offsets are in another table.

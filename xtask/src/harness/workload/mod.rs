@@ -7,6 +7,7 @@ mod consumer;
 mod grpc;
 mod lite;
 mod producer;
+pub(super) mod reader;
 pub(super) mod remoting;
 
 use std::fmt;
@@ -219,19 +220,6 @@ impl Workload {
             let consumers = self.consumers.iter().filter(|consumer| consumer.topic == number);
             let mut paths = consumers.map(|consumer| consumer.path).chain([topic.path]);
             topic.broker_count = if paths.any(|path| path == Path::Port8080Legacy) { 1 } else { topology.shapes.len() };
-        }
-    }
-
-    /// Leaves out what the old binary of an upgrade gets wrong even without a fault.
-    pub(super) fn restrict_to_old_binary(&mut self, topology: &Topology) {
-        let consumers = self.consumers.iter_mut().map(|consumer| &mut consumer.path);
-        let paths = consumers.chain(self.topics.iter_mut().map(|topic| &mut topic.path));
-        paths.filter(|path| **path == Path::Port8080Legacy).for_each(|path| *path = Path::Port8080);
-        for topic in &mut self.topics {
-            let is_checked = topic.kind == MessageKind::Transaction && topology.has_access_control;
-            if is_checked || topic.kind == MessageKind::Batch {
-                topic.kind = MessageKind::Plain;
-            }
         }
     }
 

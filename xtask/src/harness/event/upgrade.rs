@@ -1,0 +1,90 @@
+//! The rolling upgrade from the last release, as docs/operating/upgrading.md describes it.
+
+use std::path::Path;
+
+use anyhow::Result;
+use raptormq_protocol::code::RequestCode;
+use raptormq_remoting::{Request, Response};
+
+use super::Scene;
+use super::process::restart;
+use crate::harness::node::Node;
+use crate::harness::recreated::RecreatedTopics;
+use crate::harness::topology::{Shape, broker_name};
+use crate::harness::{Draw as _, until};
+
+/// Replaces the name servers, the controllers, the brokers and the proxy, in this order.
+pub(super) fn upgrade(scene: &mut Scene<'_>) -> Result<()> {
+    let binary = scene.stage.binary.clone();
+    for number in 0..scene.stage.name_servers.len() {
+        replace(&mut scene.stage.name_servers[number], &binary)?;
+        settle(scene)?;
+    }
+    for number in 0..scene.stage.standalone_controllers.len() {
+        replace(&mut scene.stage.standalone_controllers[number], &binary)?;
+        settle(scene)?;
+    }
+    for broker in 0..scene.stage.brokers.len() {
+        (scene.broker, scene.master) = (broker, scene.stage.brokers[broker].serves()?);
+        upgrade_members(scene, &binary)?;
+    }
+    (0..scene.stage.brokers.len()).for_each(|broker| scene.allow(scene.crash(broker)));
+    scene.stage.proxy.iter_mut().try_for_each(|proxy| replace(proxy, &binary))
+}
+
+fn replace(node: &mut Node, binary: &Path) -> Result<()> {
+    node.stop()?;
+    node.binary = binary.to_owned();
+    node.start()
+}
+
+fn settle(scene: &mut Scene<'_>) -> Result<()> {
+    scene.stage.controllers.iter().try_for_each(|controllers| controllers.settle())?;
+    scene.stage.brokers.iter_mut().try_for_each(|replicas| replicas.settle().map(drop))
+}
+
+/// Every kind of topic is recreated while the members have different versions, afterwards, and sometimes before.
+fn upgrade_members(scene: &mut Scene<'_>, binary: &Path) -> Result<()> {
+    // Sometimes the master goes earlier, so that each binary leads the other.
+    let mut order = scene.others(scene.master);
+    order.insert(if scene.random.one_in(2) { order.len() } else { scene.random.below(order.len() + 1) }, scene.master);
+    let mixed_at = 1 + scene.random.below((order.len() - 1).max(1));
+    scene.with_recreated(RecreatedTopics::fill)?;
+    for (at, member) in order.into_iter().enumerate() {
+        let recreates = at == mixed_at || scene.random.one_in(2);
+        if recreates {
+            recreate_topics(scene)?;
+        }
+        scene.log(&format!("member {member} of {}", broker_name(scene.broker)));
+        restart(scene, member, |node| {
+            node.binary = binary.to_owned();
+            Ok(())
+        })?;
+        scene.stage.check_recreated(scene.broker)?;
+        if recreates {
+            scene.with_recreated(RecreatedTopics::check_clients)?;
+            scene.with_recreated(RecreatedTopics::fill)?;
+        }
+        scene.wait(2_000..8_000);
+    }
+    recreate_topics(scene)?;
+    scene.with_recreated(RecreatedTopics::check_clients)
+}
+
+fn recreate_topics(scene: &mut Scene<'_>) -> Result<()> {
+    scene.log("the topics are recreated");
+    let binary = scene.stage.binary.clone();
+    scene.with_recreated(|topics, replicas| {
+        topics.delete(replicas)?;
+        // The last release documents this step for a configured slave.
+        if replicas.shape == Shape::Pair && replicas.members.iter().any(|member| member.binary != binary) {
+            replicas.share_metadata()?;
+            let clean = || replicas.call(1 - replicas.master, Request::new(RequestCode::CLEAN_UNUSED_TOPIC));
+            until("the slave deletes unused queues", || Ok(clean().filter(Response::is_success)))?;
+        }
+        topics.create(replicas)?;
+        topics.send(replicas, 3)?;
+        replicas.share_metadata()?;
+        replicas.settle().map(drop)
+    })
+}
