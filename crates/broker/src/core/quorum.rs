@@ -42,7 +42,11 @@ pub(crate) struct Quorum {
     pub(crate) metadata_requested: Notify,
     /// The value of [`Persister::rules`](crate::metadata::persister::Persister::rules) that a quorum has confirmed.
     pub(crate) rules: AtomicU64,
+    /// See [`after_confirmation`]. There is at most one for each deleted group.
+    pub(crate) follow_ups: parking_lot::Mutex<Vec<FollowUp>>,
 }
+
+type FollowUp = Box<dyn FnOnce(&Core) + Send>;
 
 /// Responds once the request would survive a failover, or with code 14 if that is uncertain. Responds at once
 /// without elections.
@@ -87,6 +91,14 @@ pub(crate) fn on_confirmation(core: &Core, scope: Scope, next: impl FnOnce(Resul
     let rules = if scope == Scope::Log { core.persister.rules() } else { u64::MAX };
     let deadline = Instant::now() + Duration::from_millis(core.settings().store.slave_timeout);
     quorum.runtime.clone().spawn(async move { next(quorum.has(log_end, rules, deadline).await) });
+}
+
+/// Makes a change that a failover would not undo once the quorum has the earlier changes, and never if the term ends
+/// first. A later wait for [`Scope::Metadata`] includes it. Makes it at once unless this is an elected master.
+pub(crate) fn after_confirmation(core: &Core, change: impl FnOnce(&Core) + Send + 'static) {
+    let Some(quorum) = core.quorum.get() else { return change(core) };
+    core.persister.rules_changed();
+    quorum.follow_ups.lock().push(Box::new(change));
 }
 
 /// Waits until a quorum has a message that was appended in `term`, and its topic, which existed at version `rules`.
@@ -138,6 +150,7 @@ impl Quorum {
             metadata_confirmed: Watermark::new(0),
             metadata_requested: Notify::new(),
             rules: AtomicU64::new(0),
+            follow_ups: parking_lot::Mutex::default(),
         }
     }
 

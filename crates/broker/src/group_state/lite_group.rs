@@ -6,6 +6,7 @@ use std::sync::Arc;
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_store::{Boundary, Queue};
 
+use crate::core::quorum;
 use crate::lite::{Lite, LiteTerm, lag};
 use crate::metadata::persister::Table;
 
@@ -61,8 +62,13 @@ pub(crate) fn delete(lite: &Lite, group: &str, was_bound: bool) {
     let core = &*lite.core;
     lite.forget_group(group);
     if was_bound || core.lite_offsets.existing_group(group).is_some() {
-        core.lite_offsets.remove_group(&core.store, group);
-        changed(lite, group);
+        lite.lag_totals.forget(group);
+        let group = group.to_owned();
+        // A failover would restore the group, but not these offsets.
+        quorum::after_confirmation(core, move |core| {
+            core.lite_offsets.remove_group(&core.store, &group);
+            core.persister.changed(Table::Offsets);
+        });
     }
 }
 

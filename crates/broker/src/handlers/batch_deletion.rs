@@ -10,7 +10,7 @@ use super::{group, topic};
 use crate::base::failure::Failure;
 use crate::base::responses::reject_pending;
 use crate::broker::Broker;
-use crate::cluster::elected::forwarding;
+use crate::core::quorum;
 use crate::metadata::persister::Table;
 
 /// The maximum number of names in a request.
@@ -57,11 +57,18 @@ fn delete_each(
 ) -> Result<Reply, Failure> {
     let broker = broker.this.upgrade().ok_or_else(|| Failure::system("the broker is shutting down"))?;
     let (responder, by) = (call.responder(), call.peer.peer_addr());
+    // A configured slave has none, and deletes from its own tables.
+    let term = broker.core.role.master.get();
     let permit = broker.core.limits.admin.acquire();
     tokio::task::spawn_local(async move {
         let _permit = permit;
         for name in &names {
-            if let Err(failure) = forwarding::require_elected(&broker.core).and_then(|()| delete(&broker, name, by)) {
+            let delete = || delete(&broker, name, by);
+            let deleted = match &term {
+                Some(term) => term.step(delete).unwrap_or_else(|| Err(quorum::unconfirmed())),
+                None => delete(),
+            };
+            if let Err(failure) = deleted {
                 return reject_pending(responder, &failure);
             }
             tokio::task::yield_now().await;

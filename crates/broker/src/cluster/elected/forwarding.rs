@@ -13,7 +13,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::access::{self, Incoming};
-use crate::base::failure::{Failure, NOT_MASTER, not_master};
+use crate::base::failure::{Failure, NOT_MASTER};
 use crate::cluster::{Cluster, membership};
 use crate::core::Core;
 use crate::core::quorum::Destination;
@@ -39,12 +39,6 @@ pub(super) struct Forwarder {
     last_request: Mutex<Instant>,
 }
 
-/// Fails with [`not_master`] at a member of a group with elections that cannot write. Tools send some changes to every
-/// member of a group, and such a member forwards them to the master.
-pub(crate) fn require_elected(core: &Core) -> Result<(), Failure> {
-    if core.role.is_elected() && !core.role.is_writable() { Err(not_master()) } else { Ok(()) }
-}
-
 /// Whether a request other than a send must go to the master, because a slave's state lags and gets overwritten.
 pub(crate) fn is_for_master(core: &Core, code: i32) -> bool {
     core.role.is_elected()
@@ -58,7 +52,7 @@ pub(crate) fn is_for_master(core: &Core, code: i32) -> bool {
         )
 }
 
-/// Forwards a request that failed with [`not_master`]. Returns `false` for any other failure.
+/// Forwards a request that failed with [`not_master`](crate::base::failure::not_master). Returns `false` for any other failure.
 #[cold]
 pub(crate) fn try_forward(cluster: &Cluster, call: Incoming<'_, '_>, failure: &Failure) -> bool {
     let Some(elected) = cluster.elected.clone().filter(|_| failure.is_for_master) else { return false };

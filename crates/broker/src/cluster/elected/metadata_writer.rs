@@ -33,6 +33,7 @@ pub(super) async fn run(quorum: &Quorum, context: &Context) {
 /// Writes the changes, carries out pending topic deletions, and releases the requests that waited for them.
 async fn write(quorum: &Quorum, context: &Context) -> io::Result<()> {
     let metadata_request_count = quorum.metadata_request_count.load(Ordering::Acquire);
+    let follow_up_count = quorum.follow_ups.lock().len();
     let doomed = context.elected.deletions.pending();
     write_changes(quorum, context).await?;
     if !doomed.is_empty() {
@@ -43,6 +44,11 @@ async fn write(quorum: &Quorum, context: &Context) -> io::Result<()> {
             deleted.flatten().unwrap_or_else(|| Err(io::Error::other("the master term has ended")))
         });
         deleting.await?;
+        write_changes(quorum, context).await?;
+    }
+    if follow_up_count > 0 {
+        let follow_ups: Vec<_> = quorum.follow_ups.lock().drain(..follow_up_count).collect();
+        follow_ups.into_iter().for_each(|change| change(&context.cluster.core));
         write_changes(quorum, context).await?;
     }
     quorum.metadata_confirmed.advance(metadata_request_count);
