@@ -115,7 +115,7 @@ fn needs(code: Code) -> &'static [Need] {
         Code::GET_ALL_SUBSCRIPTIONGROUP_CONFIG | Code::GET_COLD_DATA_FLOW_CTR_INFO => &[All(Group, &[List])],
         Code::GET_ALL_MESSAGE_REQUEST_MODE => &[All(Topic, &[List]), All(Group, &[List])],
         Code::GET_BROKER_CONFIG | Code::GET_BROKER_RUNTIME_INFO | Code::GET_ALL_CONSUMER_OFFSET | Code::GET_ALL_DELAY_OFFSET
-        | Code::GET_TIMER_CHECK_POINT | Code::GET_BROKER_HA_STATUS | Code::GET_BROKER_EPOCH_CACHE
+        | Code::GET_TIMER_CHECK_POINT | Code::GET_BROKER_HA_STATUS | Code::GET_BROKER_EPOCH_CACHE | Code::GET_TABLE_ROWS
         | Code::GET_PRODUCER_CONNECTION_LIST | Code::GET_ALL_PRODUCER_INFO | Code::VIEW_BROKER_STATS_DATA
         | Code::GET_BROKER_CONSUME_STATS | Code::AUTH_GET_USER | Code::AUTH_LIST_USER | Code::AUTH_GET_ACL
         | Code::AUTH_LIST_ACL => &[Cluster(&[Get])],

@@ -22,6 +22,7 @@
 //! | `broker` | the struct that ties the layers together |
 //! | `cluster` | name servers, replication, elections, changes of role |
 //! | `mastership` | builds and drops the state that only a master has |
+//! | `tables` | declares how each table is saved, replicated and deleted |
 //! | `message_state` | finds the copies of a message, and their state in each group |
 //! | `group_state` | lag, reset and deletion across all state of a consumer group |
 //! | `lite` | subscriptions to lite topics, and their delivery |
@@ -67,6 +68,7 @@ mod reconfiguration;
 mod request;
 mod startup;
 mod stats;
+mod tables;
 mod takeover;
 mod tiering;
 

@@ -12,20 +12,24 @@ use raptormq_protocol::code::ResponseCode;
 use raptormq_store::StoreOptions;
 
 use crate::base::failure::Failure;
-use crate::base::responses::reject_pending;
 use crate::broker::Broker;
 use crate::cluster::elected::controlled;
 use crate::cluster::ha;
 use crate::core::role;
-use crate::core::settings_change::SettingsChange;
+use crate::core::settings_change::{self, SettingsChange};
 use crate::options::{self, intervals};
+use crate::tables::cold_reads;
 
 /// Carries out a change and responds to its request.
 pub(crate) fn run(broker: &Broker, change: SettingsChange) {
-    let changes = (change.changes)(&broker.core.settings());
-    match changes.and_then(|changes| update(broker, &changes)) {
-        Ok(remark) => change.responder.respond(ResponseCode::SUCCESS, change.remark.or(remark).as_deref()),
-        Err(failure) => reject_pending(change.responder, &failure),
+    let old = Arc::clone(&broker.core.settings());
+    match ((change.changes)(&old).and_then(|changes| update(broker, &changes)), change.responder) {
+        (Ok(remark), Some(responder)) => {
+            cold_reads::record(broker.cluster.tables(), &old, &broker.core.settings());
+            responder.respond(ResponseCode::SUCCESS, change.remark.or(remark).as_deref());
+        }
+        (Ok(_), None) => {}
+        (Err(failure), responder) => settings_change::report(responder, &failure),
     }
 }
 

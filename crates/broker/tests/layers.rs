@@ -24,6 +24,7 @@ const LAYERS: &[&str] = &[
     "lite",
     "group_state",
     "message_state",
+    "tables",
     "mastership",
     "cluster",
     "broker",

@@ -250,6 +250,8 @@ impl RequestCode {
     pub const CONTROLLER_PEER_CALL: RequestCode = RequestCode(29008);
     /// Reads a queue of a compacted topic, for another broker of the same group.
     pub const GET_COMPACTED_RECORDS: RequestCode = RequestCode(29020);
+    /// Reads a table that RocketMQ has no request for, for a slave.
+    pub const GET_TABLE_ROWS: RequestCode = RequestCode(29030);
 }
 
 codes! {

@@ -2,6 +2,9 @@
 //!
 //! It has a magic number and a version, then each file as name and content, then a CRC-32 of all that. A name is
 //! preceded by its length in one byte, a content by its length in four. Numbers are big-endian.
+//!
+//! Version 0.3.0 rejects names other than [`Metadata::FILES`], but of two entries with one name it takes the later. So
+//! any other file is nested in an entry `topics.json` before the real one, marked by a zero byte.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +14,20 @@ use crate::{Error, ErrorKind, Result};
 
 const MAGIC: &[u8; 4] = b"RMQM";
 const VERSION: u8 = 1;
+/// The name of the entries that contain another entry, and their first byte, with which no JSON text begins.
+const CARRIER: &str = Metadata::FILES[0];
+const NESTED: u8 = 0;
 
 /// Files of the store's directory `config`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Metadata {
-    /// The contents by name. Only those in [`Metadata::FILES`] are encoded.
+    /// The contents by name. Only JSON files without credentials are encoded, and without `topics.json` only
+    /// [`Metadata::FILES`].
     pub files: BTreeMap<String, Bytes>,
 }
 
 impl Metadata {
-    /// The files that an object may have. None of them has credentials.
+    /// The files that every release restores. None of them has credentials.
     pub const FILES: [&str; 5] = [
         "topics.json",
         "subscriptionGroup.json",
@@ -34,11 +41,14 @@ impl Metadata {
     /// The bytes of the object.
     pub fn encode(&self) -> Vec<Bytes> {
         let mut parts = vec![Bytes::from([&MAGIC[..], &[VERSION]].concat())];
-        for (name, content) in self.files.iter().filter(|(name, _)| Self::FILES.contains(&name.as_str())) {
-            let mut header = vec![name.len() as u8];
-            header.put_slice(name.as_bytes());
-            header.put_u32(u32::try_from(content.len()).unwrap_or(u32::MAX));
-            parts.extend([header.into(), content.clone()]);
+        let tables = self.files.iter().filter(|(name, _)| is_table(name));
+        let (plain, nested): (Vec<_>, Vec<_>) = tables.partition(|(name, _)| Self::FILES.contains(&name.as_str()));
+        for (name, content) in nested.into_iter().filter(|_| self.files.contains_key(CARRIER)) {
+            let inner = [&[NESTED], &header(name, content.len())[..]].concat();
+            parts.extend([header(CARRIER, inner.len() + content.len()), inner.into(), content.clone()]);
+        }
+        for (name, content) in plain {
+            parts.extend([header(name, content.len()), content.clone()]);
         }
         let mut crc = crc32fast::Hasher::new();
         parts.iter().for_each(|part| crc.update(part));
@@ -58,17 +68,38 @@ impl Metadata {
         let mut files = BTreeMap::new();
         while !rest.is_empty() {
             let (name, content) = take_file(&mut rest).ok_or_else(|| corrupt("has an invalid entry"))?;
-            files.insert(name.to_owned(), content);
+            files.insert(name, content);
         }
         Ok(Metadata { files })
     }
 }
 
-fn take_file(rest: &mut Bytes) -> Option<(&'static str, Bytes)> {
+/// Whether an object may have this file. The name stays inside `config`, and is not that of a file with users.
+pub(crate) fn is_table(name: &str) -> bool {
+    let stem = name.strip_suffix(".json").filter(|stem| stem.bytes().all(|byte| byte.is_ascii_alphanumeric()));
+    let is_reserved = |stem: &str| ["", "auth", "users"].iter().any(|other| stem.eq_ignore_ascii_case(other));
+    name.len() <= u8::MAX.into() && stem.is_some_and(|stem| !is_reserved(stem))
+}
+
+fn header(name: &str, content_len: usize) -> Bytes {
+    let mut header = vec![name.len() as u8];
+    header.put_slice(name.as_bytes());
+    header.put_u32(u32::try_from(content_len).unwrap_or(u32::MAX));
+    header.into()
+}
+
+fn take_file(rest: &mut Bytes) -> Option<(String, Bytes)> {
+    match take_entry(rest)? {
+        (name, content) if name == CARRIER && content.first() == Some(&NESTED) => take_entry(&mut content.slice(1..)),
+        file => Some(file),
+    }
+}
+
+fn take_entry(rest: &mut Bytes) -> Option<(String, Bytes)> {
     let take = |rest: &mut Bytes, len: usize| (len <= rest.len()).then(|| rest.split_to(len));
     let name_len = rest.try_get_u8().ok()?;
     let name = take(rest, name_len.into())?;
-    let name = Metadata::FILES.into_iter().find(|known| known.as_bytes() == name)?;
+    let name = String::from_utf8(name.to_vec()).ok().filter(|name| is_table(name))?;
     let len = rest.try_get_u32().ok()?;
     Some((name, take(rest, len as usize)?))
 }
@@ -92,6 +123,15 @@ mod tests {
             assert_eq!(Metadata::decode("m", damaged.into()).unwrap_err().kind, ErrorKind::Corrupt);
             assert!(Metadata::decode("m", bytes[..at].to_vec().into()).is_err());
         }
+    }
+
+    #[test]
+    fn further_files_are_invisible_to_a_reader_that_does_not_know_nesting() {
+        let bytes = Bytes::from(metadata(&["topics.json", "zones.json", "auth.json"]).encode().concat());
+        assert_eq!(Metadata::decode("m", bytes.clone()).unwrap(), metadata(&["topics.json", "zones.json"]));
+        let mut entries = bytes.slice(MAGIC.len() + 1..bytes.len() - 4);
+        let files = std::iter::from_fn(|| take_entry(&mut entries)).collect();
+        assert_eq!(Metadata { files }, metadata(&["topics.json"]));
     }
 
     #[test]

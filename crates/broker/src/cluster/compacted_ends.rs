@@ -10,26 +10,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raptormq_protocol::body::{KVTable, TopicConfigAndMappingSerializeWrapper};
+use raptormq_protocol::body::KVTable;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::header::{GetAllTopicConfigRequestHeader, GetMaxOffsetRequestHeader, OffsetResponseHeader};
+use raptormq_protocol::header::{GetMaxOffsetRequestHeader, OffsetResponseHeader};
 use raptormq_remoting::{Client, Request};
 use raptormq_store::{AwaitedTopics, Lack, Queue, QueueType};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::static_topics::LOGICAL_FIELD;
-use super::{Cluster, ha_tls, membership, slave, timer_sync};
+use super::{Cluster, ha_tls, membership, slave};
 use crate::core::Core;
 use crate::metadata::topics::is_compacted;
+use crate::tables;
 
 /// The timeout of a request. A promotion is delayed by this much if the whole group is silent.
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a promotion waits for each further broker once one has responded.
 const FURTHER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The size of a page of the master's topic table, and the most pages that are read.
-const PAGE_TOPICS: i32 = 2000;
-const PAGES_MAX: i32 = 1000;
 
 /// A topic and a queue id.
 pub(super) type QueueKey = (String, i32);
@@ -91,7 +89,7 @@ pub(super) async fn follow_master(
     let ends = ends_at(client, master, keys).await?;
     // The missing messages may still arrive with the log.
     let is_behind = ends.iter().any(|(key, end)| *end > max_offset(core, key));
-    if is_behind && !timer_sync::has_log_of(core, client, master).await {
+    if is_behind && !slave::has_log_of(core, client, master).await {
         return Ok(());
     }
     adopt(cluster, ends, log_end)
@@ -211,30 +209,8 @@ fn adopt(cluster: &Cluster, ends: Vec<(QueueKey, i64)>, log_end: i64) -> Result<
 
 /// The names of another broker's compacted topics.
 async fn topics_at(client: &Client, address: &str) -> Result<BTreeSet<String>, String> {
-    let (mut compacted, mut count, mut version) = (BTreeSet::new(), 0, None);
-    for _ in 0..PAGES_MAX {
-        let text = version.as_ref().map(serde_json::to_string).transpose().map_err(|error| error.to_string())?;
-        let header = GetAllTopicConfigRequestHeader {
-            topic_seq: Some(i32::try_from(count).unwrap_or(i32::MAX)),
-            data_version: text.as_deref(),
-            max_topic_num: Some(PAGE_TOPICS),
-        };
-        let request = Request::new(RequestCode::GET_ALL_TOPIC_CONFIG).header(&header);
-        let response = client.call(address, request, TIMEOUT).await.map_err(|error| error.to_string())?;
-        let page: TopicConfigAndMappingSerializeWrapper = slave::body_of(&response)?;
-        // The pages begin again when the table changes.
-        if version.replace(page.data_version) != Some(page.data_version) {
-            count = 0;
-        }
-        let topics = page.topic_config_table;
-        count += topics.len();
-        compacted.extend(topics.iter().filter(|(_, config)| is_compacted(config)).map(|(name, _)| name.clone()));
-        let total = response.fields.get("totalTopicNum").and_then(|total| total.parse().ok());
-        if topics.is_empty() || total.is_none_or(|total: usize| count >= total) {
-            return Ok(compacted);
-        }
-    }
-    Err("the topic table has too many pages".to_owned())
+    let (all, _) = tables::topics::fetch(client, address, |_| true).await?.unwrap_or_default();
+    Ok(all.into_iter().filter(|(_, config)| is_compacted(config)).map(|(name, _)| name).collect())
 }
 
 /// The maximum offsets of these queues at another broker, except for those that it does not know either.

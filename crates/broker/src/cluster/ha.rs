@@ -19,7 +19,7 @@ use super::elected::Candidacy;
 use super::elected::journal::handover;
 use super::log_comparison::compare_logs;
 use super::role_change::{NextRole, act_for_master, transition};
-use super::{Cluster, compacted_ends, elected, escape, ha_tls, slave, timer_sync, user_sync};
+use super::{Cluster, compacted_ends, elected, escape, ha_tls, slave};
 use crate::consume::long_polling;
 use crate::core::role;
 use crate::error::StartError;
@@ -173,8 +173,6 @@ async fn follow_configured_role(replica: Arc<Replica>) {
         if is_slave {
             following.spawn(replication::follow(Arc::clone(&replica)));
             following.spawn(slave::run(Arc::clone(cluster), master_client.clone(), slave::INTERVAL));
-            following.spawn(timer_sync::run(Arc::clone(cluster), master_client.clone()));
-            following.spawn(user_sync::run(Arc::clone(cluster), master_client.clone()));
             following.spawn(act_for_master(Arc::clone(cluster)));
             following.spawn(escape::run(Arc::clone(cluster), client.clone()));
         } else {

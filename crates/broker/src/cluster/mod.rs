@@ -1,5 +1,5 @@
 //! Communication with other servers: name servers ([`registration`], [`routes`], [`address_server`], [`dns`]), its
-//! master or its slaves ([`role_change`], [`ha`], [`ha_tls`], [`slave`], [`offset_sync`], [`slave_lag`],
+//! master or its slaves ([`role_change`], [`ha`], [`ha_tls`], [`slave`], [`slave_lag`],
 //! [`copy_status`], [`membership`]), a group that elects its master ([`elected`]), and brokers with other names
 //! ([`escape`], [`static_topics`]).
 //!
@@ -15,18 +15,14 @@ pub(crate) mod elected;
 pub(crate) mod escape;
 pub(crate) mod ha;
 pub(crate) mod ha_tls;
-pub(crate) mod lite_sync;
 pub(crate) mod log_comparison;
 pub(crate) mod membership;
-mod offset_sync;
 pub(crate) mod registration;
 pub(crate) mod role_change;
 pub(crate) mod routes;
 pub(crate) mod slave;
 pub(crate) mod slave_lag;
 pub(crate) mod static_topics;
-pub(crate) mod timer_sync;
-mod user_sync;
 
 use std::sync::Arc;
 
@@ -51,6 +47,7 @@ use crate::lite::Lite;
 use crate::mastership::Terms;
 use crate::pop::Pops;
 use crate::stats::Stats;
+use crate::tables::State;
 use crate::tiering::Tiering;
 
 /// The broker's relations with name servers and other brokers.
@@ -105,6 +102,11 @@ impl Cluster {
             table_copies: TableCopies::default(),
             compacted_ends: KnownEnds::default(),
         })
+    }
+
+    /// The layers that contain the tables.
+    pub(crate) fn tables(&self) -> State<'_> {
+        State::new(&self.lite, self.deletions())
     }
 
     /// The broker's link to its controllers; `None` outside controller mode.

@@ -14,12 +14,21 @@ pub(crate) struct SettingsChange {
     pub(crate) changes: Changes,
     /// The remark of the success response.
     pub(crate) remark: Option<String>,
-    pub(crate) responder: Responder,
+    /// `None` for a change that follows the master, and that no client has requested here.
+    pub(crate) responder: Option<Responder>,
 }
 
 impl SettingsChange {
     /// Responds that the change was not made.
     pub(crate) fn reject(self, failure: &Failure) {
-        reject_pending(self.responder, failure);
+        report(self.responder, failure);
+    }
+}
+
+/// Reports a failed change to its client, or else to the log.
+pub(crate) fn report(responder: Option<Responder>, failure: &Failure) {
+    match responder {
+        Some(responder) => reject_pending(responder, failure),
+        None => tracing::warn!(?failure, "cannot adopt a setting of the master; change it at this broker too"),
     }
 }

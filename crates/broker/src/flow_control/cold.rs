@@ -3,8 +3,10 @@
 //! RocketMQ's thresholds are bytes per five seconds. Here each is the size of a bucket that drains in that time.
 //! Java: `coldctr/ColdDataCgCtrService.java`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use raptormq_config::BrokerSettings;
 use raptormq_store::{GetLimits, GetResult, Queue, in_memory_bytes};
 use smol_str::SmolStr;
@@ -23,11 +25,13 @@ const READER_MS: i64 = 60_000;
 pub(crate) struct ColdReads {
     pub(super) groups: Meters,
     total: Meter,
+    /// The thresholds that were changed at a master, by group; `None` until the table `coldReadThresholds` is loaded.
+    pub(crate) edits: Mutex<Option<BTreeMap<String, u64>>>,
 }
 
 impl ColdReads {
     pub(super) fn new(now_ms: i64) -> ColdReads {
-        ColdReads { groups: Meters::new(), total: Meter::new(now_ms) }
+        ColdReads { groups: Meters::new(), total: Meter::new(now_ms), edits: Mutex::default() }
     }
 
     /// Whether the group must not read this offset now. Never waits for the disk.

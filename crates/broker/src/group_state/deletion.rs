@@ -11,7 +11,6 @@ use super::queue_deletions::Deletions;
 use crate::consume::recreated_topics;
 use crate::core::Core;
 use crate::metadata::offsets::QueueOffset;
-use crate::metadata::persister::Table;
 use crate::metadata::{names, retry_topics};
 use crate::pop::Pops;
 
@@ -28,9 +27,9 @@ pub(crate) fn topic(pops: &Pops, deletions: Option<&Deletions>, name: &str) -> i
     delete_or_announce(pops, deletions, name)
 }
 
-/// Deletes a group's offsets, checkpoints and FIFO locks, and the retry topics that its pops read: a later group of
-/// that name would get all their messages again. Returns whether there were such topics.
-pub(crate) fn group(pops: &Pops, deletions: Option<&Deletions>, group: &str) -> io::Result<bool> {
+/// Deletes the retry topics that a group's pops read: a later group of that name would get all their messages again.
+/// Returns whether there were such topics.
+pub(crate) fn retry_topics_of(pops: &Pops, deletions: Option<&Deletions>, group: &str) -> io::Result<bool> {
     let core = &*pops.core;
     let topics = core.offsets.topics_of(group);
     let origins: BTreeSet<&str> = topics.iter().map(|topic| retry_topics::origin(topic, group)).collect();
@@ -41,12 +40,6 @@ pub(crate) fn group(pops: &Pops, deletions: Option<&Deletions>, group: &str) -> 
         retries.extend(Some(names::retry_topic(group)).filter(is_deletable));
     }
     retries.iter().try_for_each(|name| delete_or_announce(pops, deletions, name))?;
-    core.offsets.remove_group(group);
-    pops.forget_deleted(&core.offsets);
-    core.persister.changed(Table::Offsets);
-    if core.deleted_topics.forget_group(group) {
-        core.persister.changed(Table::DeletedTopics);
-    }
     Ok(!retries.is_empty())
 }
 

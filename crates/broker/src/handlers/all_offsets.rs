@@ -1,4 +1,4 @@
-//! All consumer offsets (43), for slaves and tools. Java: `processor/AdminBrokerProcessor.java`.
+//! All consumer offsets (43), for slaves and tools, and the other tables that slaves copy (29030). Java: `processor/AdminBrokerProcessor.java`.
 
 use std::collections::BTreeMap;
 
@@ -13,34 +13,42 @@ use super::call::{Call, Reply};
 use crate::base::failure::Failure;
 use crate::base::responses::write_body;
 use crate::broker::Broker;
-use crate::cluster::lite_sync;
 use crate::core::Core;
 use crate::metadata::history::{self, HistoryTable};
+use crate::tables::{lite_offsets, polling};
 
 /// A slave must get its offsets in one frame of 16 MiB, so anything else that would come close to that is left out.
 const BODY_BYTES_MAX: usize = 15 << 20;
 /// No offset of a lite topic takes less in that frame.
 const LITE_ROW_BYTES_MIN: usize = 20;
 
-/// GET_ALL_CONSUMER_OFFSET (43). RaptorMQ brokers get the offsets of lite topics separately; see [`lite_sync`].
+/// GET_ALL_CONSUMER_OFFSET (43). RaptorMQ brokers get the offsets of lite topics separately; see [`lite_offsets`].
 pub(crate) fn all_consumer_offsets(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let core = &*broker.core;
-    if let Some(cursor) = call.request.fields.get(lite_sync::CURSOR_FIELD) {
+    if let Some(cursor) = call.request.fields.get(lite_offsets::CURSOR_FIELD) {
         let cursor = cursor.to_owned();
-        return Ok(body_later(broker, call, move |core| lite_sync::page(core, &cursor).map_err(Failure::encoding)));
+        return Ok(body_later(broker, call, move |broker| {
+            lite_offsets::page(&broker.core, &cursor).map_err(Failure::encoding)
+        }));
     }
     let body = match call.request.fields.get(history::VERSION_FIELD) {
         Some(known) => with_history(core, known)?,
-        None if call.request.fields.get(lite_sync::SEPARATE_FIELD).is_none() && core.lite_offsets.count() > 0 => {
-            return Ok(body_later(broker, call, with_lite_topics));
+        None if call.request.fields.get(lite_offsets::SEPARATE_FIELD).is_none() && core.lite_offsets.count() > 0 => {
+            return Ok(body_later(broker, call, |broker| with_lite_topics(&broker.core)));
         }
         None => json::to_vec(&core.offsets.snapshot()).map_err(Failure::encoding)?,
     };
-    let state = call.request.fields.get(lite_sync::SEPARATE_FIELD).map(|_| lite_sync::state(core));
+    let state = call.request.fields.get(lite_offsets::SEPARATE_FIELD).map(|_| lite_offsets::state(core));
     let fields = |field: &mut dyn FnMut(&str, FieldValue<'_>)| {
-        state.into_iter().for_each(|state| field(lite_sync::SEPARATE_FIELD, FieldValue::Text(state)));
+        state.into_iter().for_each(|state| field(lite_offsets::SEPARATE_FIELD, FieldValue::Text(state)));
     };
     Ok(call.success_fields_body(fields, body))
+}
+
+/// GET_TABLE_ROWS (29030): a page of a table that RocketMQ has no request for.
+pub(crate) fn table_rows(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+    let query: polling::Query = serde_json::from_slice(call.request.body).map_err(Failure::body)?;
+    Ok(body_later(broker, call, move |broker| query.respond(broker.cluster.tables()).map_err(Failure::encoding)))
 }
 
 /// For a RaptorMQ slave, which also gets the consumer history unless it has the current version.
@@ -88,10 +96,10 @@ fn with_lite_topics(core: &Core) -> Result<Vec<u8>, Failure> {
 fn body_later(
     broker: &Broker,
     call: &Call<'_, '_>,
-    encode: impl FnOnce(&Core) -> Result<Vec<u8>, Failure> + Send + 'static,
+    encode: impl FnOnce(&Broker) -> Result<Vec<u8>, Failure> + Send + 'static,
 ) -> Reply {
     call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
-        let body = Bytes::from(encode(&broker.core)?);
+        let body = Bytes::from(encode(broker)?);
         Ok(move |to, out: &mut Output| write_body(body, to, out))
     })
 }

@@ -1,11 +1,12 @@
 //! The thresholds and the state of the flow control of cold reads (2001 to 2003).
 //!
 //! The thresholds are the setting `coldReadGroupThresholds`, so they survive a restart, unlike RocketMQ's.
+//! The table [`cold_reads`] passes a master's changes on to its slaves.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use raptormq_config::{BrokerSettings, GroupThresholds, Properties, Value as _};
+use raptormq_config::{GroupThresholds, Properties};
 use serde::Serialize;
 
 use super::call::{Call, Reply};
@@ -13,6 +14,7 @@ use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::core::settings_change::SettingsChange;
 use crate::metadata::names;
+use crate::tables::cold_reads;
 
 /// UPDATE_COLD_DATA_FLOW_CTR_CONFIG (2001): the body has `group=bytes` lines. All are applied, or none.
 pub(crate) fn update(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
@@ -41,13 +43,8 @@ pub(crate) fn remove(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
 }
 
 fn edit(broker: &Broker, call: &Call<'_, '_>, change: impl FnOnce(&mut GroupThresholds) + Send + 'static) -> Reply {
-    let changes = Box::new(|settings: &BrokerSettings| {
-        let mut thresholds = settings.broker.cold_read_group_thresholds.clone();
-        change(&mut thresholds);
-        let text = format!("coldReadGroupThresholds={}\n", thresholds.print());
-        Properties::parse(Path::new("the request"), text.as_bytes()).map_err(Failure::body)
-    });
-    let change = SettingsChange { changes, remark: None, responder: call.responder() };
+    let change =
+        SettingsChange { changes: cold_reads::edit_setting(change), remark: None, responder: Some(call.responder()) };
     broker.core.persister.configure(change, SettingsChange::reject);
     Reply::Done
 }

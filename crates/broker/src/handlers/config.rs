@@ -67,7 +67,7 @@ pub(crate) fn update(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
     let by = call.peer.peer_addr();
     tracing::info!(keys = changes.entries.len(), %by, "settings change requested");
     broker.core.persister.configure(
-        SettingsChange { changes: Box::new(|_| Ok(changes)), remark: None, responder: call.responder() },
+        SettingsChange { changes: Box::new(|_| Ok(changes)), remark: None, responder: Some(call.responder()) },
         SettingsChange::reject,
     );
     Ok(Reply::Done)
@@ -89,7 +89,7 @@ pub(crate) fn set_read_mode(broker: &Broker, call: &mut Call<'_, '_>) -> Result<
     let changes = Properties::parse(Path::new("the request"), text.as_bytes()).map_err(Failure::body)?;
     let remark = Some(format!("set commitlog readahead mode success, mode: {}", u8::from(!reads_ahead)));
     broker.core.persister.configure(
-        SettingsChange { changes: Box::new(|_| Ok(changes)), remark, responder: call.responder() },
+        SettingsChange { changes: Box::new(|_| Ok(changes)), remark, responder: Some(call.responder()) },
         SettingsChange::reject,
     );
     Ok(Reply::Done)

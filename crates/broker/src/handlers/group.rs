@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 
-use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{
@@ -18,10 +17,10 @@ use super::{change, offset};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::core::Core;
-use crate::group_state::{deletion, lite_group};
 use crate::metadata::persister::Table;
 use crate::metadata::{attributes, names};
 use crate::stats::events::Timing;
+use crate::tables;
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP (200).
 pub(crate) fn create(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
@@ -98,7 +97,7 @@ pub(crate) fn delete(
 ) -> Result<Reply, Failure> {
     let core = &*broker.core;
     if delete_one(broker, header.group_name, header.clean_offset, call.peer.peer_addr())? {
-        // Tables are written in the order of `Table`, so the topics are on disk once the groups are.
+        // Tables are written in the order of their list, so the topics are on disk once the groups are.
         return Ok(call.success_when_persisted_and(
             core,
             core.persister.persist(Table::Groups),
@@ -110,12 +109,8 @@ pub(crate) fn delete(
 
 /// Returns whether retry topics were deleted with the group.
 pub(super) fn delete_one(broker: &Broker, name: &str, with_offsets: bool, by: SocketAddr) -> Result<bool, Failure> {
-    let core = &*broker.core;
     tracing::info!(group = name, %by, "deleting subscription group");
-    let was_bound = core.groups.get(name).is_some_and(|config| LiteGroup::of(&config).is_some());
-    core.groups.remove(name, core.now_ms());
-    lite_group::delete(&broker.lite, name, was_bound);
-    Ok(with_offsets && deletion::group(&broker.pops, broker.cluster.deletions(), name).map_err(offset::disk_failure)?)
+    tables::delete_group(broker.cluster.tables(), name, with_offsets).map_err(offset::disk_failure)
 }
 
 /// GET_ALL_SUBSCRIPTIONGROUP_CONFIG (201): all groups or, for 5.x clients, one page.

@@ -7,8 +7,8 @@ use raptormq_store::timer::TimerCheckpoint;
 use super::call::{Call, Reply};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
-use crate::cluster::timer_sync::LOG_END_FIELD;
 use crate::deferred::timer;
+use crate::tables::peer::LOG_END_FIELD;
 
 /// GET_TIMER_CHECK_POINT (60).
 pub(crate) fn checkpoint(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {

@@ -12,6 +12,9 @@ use super::history::{Histories, HistoryTable};
 use super::offsets::Offsets;
 use super::persister::{Persister, Table};
 
+pub(crate) const HISTORY: Table = Table::Named("consumerHistory.json");
+const SEAL: Table = Table::Named("consumerHistorySeal.json");
+
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct HistoryFile {
@@ -30,7 +33,7 @@ struct Seal {
 
 /// Loads the history, if it explains the persisted offsets with this fingerprint.
 pub(crate) fn load<C>(persister: &Persister<C>, histories: &Histories, offsets: i64, now_ms: i64) {
-    let HistoryFile { version, mut table } = persister.load(Table::History).unwrap_or_else(|error| {
+    let HistoryFile { version, mut table } = persister.load(HISTORY).unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot load the consumer history; the state of consumed messages is unknown");
         HistoryFile::default()
     });
@@ -39,7 +42,7 @@ pub(crate) fn load<C>(persister: &Persister<C>, histories: &Histories, offsets: 
     histories.written.version.store(if table.is_empty() { new_version } else { version }, Relaxed);
     histories.written.offsets.store(offsets, Relaxed);
     let is_valid = |seal: Seal| seal.history_version <= version && seal.offsets.contains(&offsets);
-    if !table.is_empty() && !persister.load(Table::HistorySeal).is_ok_and(is_valid) {
+    if !table.is_empty() && !persister.load(SEAL).is_ok_and(is_valid) {
         tracing::warn!(
             "the consumer offsets have changed without the consumer history, for example under RocketMQ; \
              the state of consumed messages is unknown"
@@ -65,22 +68,27 @@ pub(crate) fn write<C>(persister: &Persister<C>, offsets: &Offsets) -> Result<()
 fn seal<C>(persister: &Persister<C>, histories: &Histories, offsets: i64) -> Result<(), String> {
     let (version, written) = (histories.version(), &histories.written);
     if version != written.version.load(Relaxed) {
-        persister.replace(Table::History, &HistoryFile { version, table: histories.snapshot() })?;
+        persister.replace(HISTORY, &HistoryFile { version, table: histories.snapshot() })?;
     } else if histories.is_empty() {
         return Ok(());
     }
     let seal = Seal { history_version: version, offsets: vec![written.offsets.load(Relaxed), offsets] };
-    persister.replace(Table::HistorySeal, &seal)?;
+    persister.replace(SEAL, &seal)?;
     written.version.store(version, Relaxed);
     Ok(())
 }
 
-/// A hash of the offsets. It is stored, so it is FNV-1a rather than a hash that may change with the compiler.
+/// A hash of the offsets.
 pub(crate) fn fingerprint(offsets: &ConsumerOffsetSerializeWrapper) -> i64 {
-    let add = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     let rows = offsets.offset_table.iter().flat_map(|(key, queues)| {
         let numbers = queues.iter().flat_map(|(queue_id, offset)| [i64::from(*queue_id), *offset]);
         key.bytes().chain(numbers.flat_map(i64::to_le_bytes))
     });
-    (rows.fold(0xcbf2_9ce4_8422_2325, add) >> 1) as i64
+    stable_hash(rows)
+}
+
+/// FNV-1a, for hashes that are stored or sent and so must not change with the compiler.
+pub(crate) fn stable_hash(bytes: impl Iterator<Item = u8>) -> i64 {
+    let add = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    (bytes.fold(0xcbf2_9ce4_8422_2325, add) >> 1) as i64
 }

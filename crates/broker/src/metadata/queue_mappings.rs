@@ -17,6 +17,9 @@ use serde::{Deserialize, Serialize};
 use super::topics::QUEUES_MAX;
 use crate::base::failure::Failure;
 
+/// The request field that is `false` if the queue id and the offsets are physical, as in a forwarded request.
+pub(crate) const LOGICAL_FIELD: &str = "lo";
+
 /// The maximum number of items in a logical queue, which bounds the requests that one query causes.
 const ITEMS_MAX: usize = 1024;
 /// The largest offset in an item, so that sums of offsets cannot overflow.

@@ -36,7 +36,7 @@ use crate::metadata::queue_mappings::MappingFile;
 use crate::metadata::topics::is_batch;
 use crate::options;
 use crate::pop::order::OrderTable;
-use crate::tiering;
+use crate::{tables, tiering};
 
 /// The result of all checks that need no lock and no port.
 pub(crate) struct Preflight {
@@ -124,7 +124,8 @@ impl LoadedState {
         let queue_mappings = persister.load(Table::QueueMappings)?;
         let request_modes = persister.load(Table::RequestModes)?;
         let deleted_topics = DeletedTopics::new(persister.load(Table::DeletedTopics)?);
-        // These three are read again once the store is locked.
+        // These are read again once the store is locked.
+        tables::files::check(&persister)?;
         persister.load_offsets()?;
         persister.load::<DelayOffsetSerializeWrapper>(Table::DelayOffsets)?;
         persister.load::<OrderTable>(Table::OrderInfo)?;

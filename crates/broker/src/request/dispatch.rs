@@ -126,6 +126,7 @@ requests! {
     QUERY_CONSUME_TIME_SPAN(QueryConsumeTimeSpanRequestHeader) => progress::time_span, Admin, Account;
     QUERY_CORRECTION_OFFSET(QueryCorrectionOffsetHeader) => progress::correction, Admin, Account;
     CLONE_GROUP_OFFSET(CloneGroupOffsetRequestHeader) => progress::clone_offsets, Admin, Subscribe("topic", "destGroup"), at_master("clone offsets");
+    GET_TABLE_ROWS => all_offsets::table_rows, Admin, Account;
     GET_ALL_DELAY_OFFSET => offset::all_delay_offsets, Admin, Account;
     GET_TIMER_CHECK_POINT => timer::checkpoint, Admin, Account;
     GET_TIMER_METRICS => timer::metrics, Admin, Account;

@@ -42,6 +42,7 @@ use crate::metadata::topics::Topics;
 use crate::pop::{Pops, revive};
 use crate::preflight::{self, LaunchError, LoadedState};
 use crate::stats::Stats;
+use crate::tables::{self, State};
 use crate::takeover;
 use crate::tiering::Tiering;
 
@@ -143,8 +144,6 @@ impl Broker {
             quorum: TermSlot::default(),
             settings: SharedSettings::new(settings),
         });
-        let tiering = Tiering::open(&core, bucket, disk, registrar.broker_addr()).map_err(LaunchError::already_checked);
-        let tiering = Arc::new(tiering.inspect_err(|_| drop(core.store.close()))?);
         let consumers = Consumers::new(Arc::clone(&core), Arc::clone(&stats), filters, budget);
         let deferred = Arc::new(Deferred {
             core: Arc::clone(&core),
@@ -157,6 +156,11 @@ impl Broker {
         });
         let pops = Arc::new(Pops::new(Arc::clone(&deferred), order));
         let lite = Arc::new(Lite::new(Arc::clone(&pops)));
+        tables::files::load(State::new(&lite, None)).inspect_err(|_| drop(core.store.close()))?;
+        let uploaded = tables::bucket::source(Arc::clone(&lite));
+        let tiering =
+            Tiering::open(&core, bucket, disk, registrar.broker_addr(), uploaded).map_err(LaunchError::already_checked);
+        let tiering = Arc::new(tiering.inspect_err(|_| drop(core.store.close()))?);
         let cluster = Cluster::new(lite, Arc::clone(&tiering), registrar, elected, ha_tls);
         let cluster =
             Arc::new(cluster.map_err(LaunchError::already_checked).inspect_err(|_| drop(core.store.close()))?);

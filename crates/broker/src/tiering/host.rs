@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
-use raptormq_protocol::json;
 use raptormq_store::Store;
 use raptormq_tier::metadata::Metadata;
-use raptormq_tier::{Error, ErrorKind, Host, ReserveTime};
+use raptormq_tier::{Error, Host, ReserveTime};
 
 use super::reserve_times::reserved_ms;
 use crate::core::Core;
-use crate::metadata::change_feed::Tracked;
-use crate::metadata::persister::Table;
+
+/// Returns the current files of the tables that are uploaded.
+pub(crate) type MetadataSource = Box<dyn Fn() -> Result<Metadata, Error> + Send + Sync>;
 
 pub(super) struct BrokerHost {
     pub(super) core: Arc<Core>,
     pub(super) address: String,
+    pub(super) metadata: MetadataSource,
 }
 
 impl Host for BrokerHost {
@@ -51,23 +52,6 @@ impl Host for BrokerHost {
     }
 
     fn metadata(&self) -> Result<Metadata, Error> {
-        let core = &*self.core;
-        let mut offsets = core.offsets.snapshot();
-        // Idle consumers advance the version by committing the same offsets.
-        offsets.data_version = None;
-        let tables = [
-            (Table::Offsets, json::to_pretty(&offsets)),
-            (Table::Topics, json::to_pretty(&core.topics.content().0)),
-            (Table::Groups, json::to_pretty(&core.groups.content().0)),
-            (Table::RequestModes, json::to_pretty(&core.request_modes.snapshot())),
-        ];
-        let mut metadata = Metadata::default();
-        let mappings = core.topics.mappings.has_any().then(|| json::to_pretty(&core.topics.mappings.snapshot()));
-        for (table, text) in tables.into_iter().chain(mappings.map(|text| (Table::QueueMappings, text))) {
-            let name = table.file_name();
-            let text = text.map_err(|error| Error::new(ErrorKind::Local, format!("cannot encode {name}: {error}")))?;
-            metadata.files.insert(name.to_owned(), text.into());
-        }
-        Ok(metadata)
+        (self.metadata)()
     }
 }

@@ -18,6 +18,7 @@ use raptormq_tier::catalog::{Deletion, Owner};
 use raptormq_tier::{Election, Host, Location, Tier, state};
 
 use self::host::BrokerHost;
+pub(crate) use self::host::MetadataSource;
 use self::reserve_times::ReserveTimes;
 use crate::core::Core;
 use crate::error::StartError;
@@ -37,8 +38,9 @@ impl Tiering {
         bucket: Option<Bucket>,
         disk: Arc<dyn Disk>,
         address: String,
+        metadata: MetadataSource,
     ) -> Result<Tiering, StartError> {
-        let (settings, host) = (core.settings(), Arc::new(BrokerHost { core: Arc::clone(core), address }));
+        let (settings, host) = (core.settings(), Arc::new(BrokerHost { core: Arc::clone(core), address, metadata }));
         let root = Path::new(&settings.store.store_path_root_dir);
         let failed = |error| options::start_error(&settings, error);
         if bucket.is_none() {

@@ -43,6 +43,7 @@ mod static_topics;
 #[path = "../support/mod.rs"]
 mod support;
 mod sync_flush;
+mod tables;
 mod takeover;
 mod tiered;
 mod timer;

@@ -9,7 +9,7 @@ use raptormq_controller::Epoch;
 use raptormq_remoting::Client;
 
 use super::Context;
-use crate::cluster::{slave, timer_sync, user_sync};
+use crate::cluster::slave;
 
 /// The interval between copies. Changes of this last period are missing when the slave takes over.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -37,10 +37,5 @@ pub(super) async fn located(context: &Context, epoch: Epoch) {
 
 /// Copies the master's tables until the future is dropped.
 pub(super) async fn copy_tables(context: &Context, client: &Client) {
-    let cluster = &context.cluster;
-    tokio::join!(
-        slave::run(Arc::clone(cluster), client.clone(), INTERVAL),
-        timer_sync::run(Arc::clone(cluster), client.clone()),
-        user_sync::run(Arc::clone(cluster), client.clone()),
-    );
+    slave::run(Arc::clone(&context.cluster), client.clone(), INTERVAL).await;
 }

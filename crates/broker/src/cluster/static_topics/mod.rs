@@ -19,10 +19,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::{Cluster, routes};
 use crate::base::failure::Failure;
 use crate::metadata::offsets::QueueOffset;
+pub(crate) use crate::metadata::queue_mappings::LOGICAL_FIELD;
 use crate::metadata::queue_mappings::Mapping;
 
-/// The request field that is `false` if the queue id and the offsets are physical, as in a forwarded request.
-pub(crate) const LOGICAL_FIELD: &str = "lo";
 /// The field of a forwarded offset query that also asks for a negative offset, which a reset into an earlier item leaves.
 /// A RocketMQ leader could not convert one.
 pub(crate) const REWOUND_FIELD: &str = "rewound";

@@ -192,7 +192,7 @@ mod tests {
     use raptormq_store::disk::faulty::{FaultKind, FaultPlan, FaultyDisk};
     use raptormq_store::disk::memory::MemoryDisk;
 
-    use super::super::{Intervals, Owner, run};
+    use super::super::{Intervals, Owner, Schedule, run};
     use super::*;
     use crate::metadata::groups::Groups;
     use crate::metadata::topics::Topics;
@@ -229,8 +229,12 @@ mod tests {
     impl Owner for Broker {
         type Change = ();
 
+        fn schedules(&self) -> Vec<Schedule> {
+            vec![Schedule { table: Table::Topics, interval: None, is_written_at_stop: true }]
+        }
+
         fn write(&self, table: Table) -> Result<(), String> {
-            if table == Table::Topics { self.persister.write_logged(table, &self.topics) } else { Ok(()) }
+            self.persister.write_logged(table, &self.topics)
         }
 
         fn take_dirty(&self, _: Table) -> bool {

@@ -169,6 +169,17 @@ impl Files {
         Ok(())
     }
 
+    /// Whether the file has this content. One that has never existed counts as an empty JSON object.
+    pub(super) fn has(&self, name: &'static str, text: &[u8]) -> bool {
+        match self.disk.read(&self.directory.join(name), FILE_BYTES_MAX) {
+            Ok(old) => old == text,
+            // A file that was loaded from its backup has a state.
+            Err(error) => {
+                error.kind() == io::ErrorKind::NotFound && text == b"{}" && !self.states.lock().contains_key(name)
+            }
+        }
+    }
+
     /// Replaces the file. The old content becomes the backup, at most once per [`BACKUP_INTERVAL`].
     pub(super) fn replace(&self, name: &'static str, text: &[u8]) -> Result<(), String> {
         let path = self.directory.join(name);

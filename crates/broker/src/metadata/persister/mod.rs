@@ -35,48 +35,35 @@ const INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Maximum number of queued settings changes. Each takes a few milliseconds of disk time.
 const CHANGES_MAX: usize = 1024;
 
-/// A table that is persisted in a file.
+/// The file of a table, by which the layers below `tables` load it and report its changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Table {
-    /// Tables are written in this order. This one is first, so that a topic's readers are recorded before it is
-    /// removed.
     DeletedTopics,
-    /// Only written together with the topics, and before them.
     QueueMappings,
     Topics,
     Groups,
-    /// These two are only written together with the offsets, and before them.
-    History,
-    HistorySeal,
     Offsets,
     DelayOffsets,
     RequestModes,
     Filters,
     OrderInfo,
+    /// Any other file in `config/`.
+    Named(&'static str),
 }
 
 impl Table {
-    /// The tables that are written at shutdown, changed or not.
-    const AT_STOP: [Table; 6] =
-        [Table::Topics, Table::Groups, Table::Offsets, Table::DelayOffsets, Table::RequestModes, Table::Filters];
-
-    /// The tables that change continuously, and are therefore written periodically.
-    const PERIODIC: [Table; 5] =
-        [Table::DeletedTopics, Table::Offsets, Table::DelayOffsets, Table::Filters, Table::OrderInfo];
-
-    pub(crate) fn file_name(self) -> &'static str {
+    pub(crate) const fn file_name(self) -> &'static str {
         match self {
             Table::DeletedTopics => "deletedTopics.json",
             Table::QueueMappings => "topicQueueMapping.json",
             Table::Topics => "topics.json",
             Table::Groups => "subscriptionGroup.json",
-            Table::History => "consumerHistory.json",
-            Table::HistorySeal => "consumerHistorySeal.json",
             Table::Offsets => "consumerOffset.json",
             Table::DelayOffsets => "delayOffset.json",
             Table::RequestModes => "messageRequestMode.json",
             Table::Filters => "consumerFilter.json",
             Table::OrderInfo => "consumerOrderInfo.json",
+            Table::Named(name) => name,
         }
     }
 }
@@ -89,8 +76,18 @@ pub(crate) struct Intervals {
     pub(crate) filters: Duration,
 }
 
+/// When a file is written, apart from the changes that are reported.
+pub(crate) struct Schedule {
+    pub(crate) table: Table,
+    /// For a table that changes continuously, and is therefore written periodically.
+    pub(crate) interval: Option<fn(&Intervals) -> Duration>,
+    /// Whether it is written at shutdown, changed or not.
+    pub(crate) is_written_at_stop: bool,
+}
+
 /// When a periodic table is written next.
 struct NextWrite {
+    interval: fn(&Intervals) -> Duration,
     table: Table,
     due: Instant,
 }
@@ -99,6 +96,9 @@ struct NextWrite {
 pub(crate) trait Owner {
     /// A settings change with its pending response.
     type Change;
+
+    /// All files, in the order in which they are written.
+    fn schedules(&self) -> Vec<Schedule>;
 
     /// Passes the current content of a table to [`Persister::replace`] or [`Persister::write_logged`].
     fn write(&self, table: Table) -> Result<(), String>;
@@ -182,14 +182,8 @@ impl<C> Persister<C> {
     }
 
     /// When a periodic table is written next.
-    fn due(&self, table: Table) -> Instant {
-        let intervals = *self.intervals.lock();
-        let interval = match table {
-            Table::DelayOffsets => intervals.delay_offsets,
-            Table::Filters => intervals.filters,
-            _ => intervals.offsets,
-        };
-        Instant::now() + interval.min(INTERVAL_MAX)
+    fn due(&self, interval: fn(&Intervals) -> Duration) -> Instant {
+        Instant::now() + interval(&self.intervals.lock()).min(INTERVAL_MAX)
     }
 
     /// Queues a settings change, or passes it to `reject`.
@@ -313,6 +307,16 @@ impl<C> Persister<C> {
         }
     }
 
+    /// Writes a JSON object unless the file already has it. An empty one creates no file.
+    pub(crate) fn replace_if_changed(&self, table: Table, text: &[u8]) -> Result<(), String> {
+        if self.files.has(table.file_name(), text) { Ok(()) } else { self.files.replace(table.file_name(), text) }
+    }
+
+    /// The error for a file that is valid JSON, but not this table.
+    pub(crate) fn damaged(&self, table: Table, error: &serde_json::Error) -> KeptError {
+        KeptError::Damaged { path: self.files.directory.join(table.file_name()), reason: error.to_string() }
+    }
+
     /// Writes a table.
     pub(crate) fn replace(&self, table: Table, value: &impl Serialize) -> Result<(), String> {
         let text = json::to_pretty(value).map_err(|error| error.to_string())?;
@@ -355,33 +359,37 @@ impl<C> Pending<C> {
 /// The persister thread: writes changed tables until the broker stops, and then everything once more. Failed writes are
 /// retried with the next periodic write.
 pub(crate) fn run<O: Owner>(persister: &Persister<O::Change>, owner: &O) {
-    let mut next_writes = Table::PERIODIC.map(|table| NextWrite { table, due: persister.due(table) });
+    let schedules = owner.schedules();
+    let periodic = schedules.iter().filter_map(|file| Some((file.table, file.interval?)));
+    let mut next_writes =
+        Vec::from_iter(periodic.map(|(table, interval)| NextWrite { table, interval, due: persister.due(interval) }));
     let mut failures = Failures::new();
     loop {
         let rewrites = persister.rewrites();
         let times = next_writes.iter().map(|next_write| next_write.due).chain(rewrites.iter().map(|(_, due)| *due));
-        let mut work = persister.next(times.min().unwrap_or_else(Instant::now));
+        let mut work = persister.next(times.min().unwrap_or_else(|| Instant::now() + INTERVAL_MAX));
         for change in std::mem::take(&mut work.changes) {
             owner.change(change);
             next_writes
                 .iter_mut()
-                .for_each(|next_write| next_write.due = next_write.due.min(persister.due(next_write.table)));
+                .for_each(|next_write| next_write.due = next_write.due.min(persister.due(next_write.interval)));
         }
         if work.is_stopped {
-            work.dirty.extend(failures.iter().map(|(table, _)| *table).chain(Table::AT_STOP));
-            work.dirty.extend(Table::PERIODIC.into_iter().filter(|table| owner.take_dirty(*table)));
+            work.dirty.extend(failures.iter().map(|(table, _)| *table));
+            work.dirty.extend(schedules.iter().filter(|file| file.is_written_at_stop).map(|file| file.table));
+            work.dirty.extend(next_writes.iter().map(|next| next.table).filter(|table| owner.take_dirty(*table)));
         } else {
             let now = Instant::now();
             work.dirty.extend(rewrites.iter().filter(|(_, due)| now >= *due).map(|(table, _)| *table));
             for next_write in next_writes.iter_mut().filter(|next_write| now >= next_write.due) {
-                next_write.due = persister.due(next_write.table);
+                next_write.due = persister.due(next_write.interval);
                 work.dirty.extend(failures.iter().map(|(table, _)| *table));
                 if owner.take_dirty(next_write.table) {
                     work.dirty.push(next_write.table);
                 }
             }
         }
-        work.dirty.sort_unstable();
+        work.dirty.sort_unstable_by_key(|table| schedules.iter().position(|file| file.table == *table));
         work.dirty.dedup();
         failures.retain(|(table, _)| !work.dirty.contains(table));
         for table in &work.dirty {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use raptormq_store::StoreOptions;
 use raptormq_store::disk::Disk;
 
-use crate::metadata::Metadata;
+use crate::metadata::is_table;
 use crate::state;
 
 /// The file in the store's root that marks a restore as unfinished.
@@ -76,7 +76,9 @@ pub(super) fn begin(disk: &dyn Disk, options: &StoreOptions) -> io::Result<Box<d
             if entry.is_folder { disk.remove_folder(&path) } else { disk.remove(&path) }?;
         }
     }
-    let tables = Metadata::FILES.map(|name| root.join("config").join(name));
+    let config = root.join("config");
+    let tables = disk.list(&config)?.into_iter().filter(|entry| is_table(&entry.name));
+    let tables = Vec::from_iter(tables.map(|entry| config.join(entry.name)));
     for path in FILES.map(|name| root.join(name)).iter().chain(&tables) {
         match disk.remove(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

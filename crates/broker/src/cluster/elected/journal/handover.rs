@@ -10,26 +10,25 @@ use raptormq_protocol::change_log::Delta;
 use raptormq_store::Queue;
 
 use super::entry::{self, Entry, Kind};
-use super::tables::{Rows, TABLES, Table};
 use super::{changes, lite_offsets, queue};
 use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::metadata::names;
+use crate::tables;
+use crate::tables::rows::{RowAccess, Rows};
 
-/// The tables that change constantly, so that a slave's periodic copy is never current.
-fn tables() -> impl Iterator<Item = &'static Table> {
-    let names = ["offsets", "history", "resets", "popOrder", "delayOffsets", "locks"];
-    TABLES.iter().filter(move |table| names.contains(&table.name))
+fn handed_over() -> impl Iterator<Item = (&'static str, &'static RowAccess)> {
+    tables::journaled().filter(|(_, table)| table.is_handed_over)
 }
 
 /// Appends the snapshot. The master must have stopped accepting writes.
 pub(crate) fn write(cluster: &Cluster) -> io::Result<()> {
     lite_offsets::Writer::default().write(&cluster.core)?;
     let mut entry = Entry::new();
-    for table in tables() {
+    for (name, table) in handed_over() {
         entry.insert(
-            table.name.to_owned(),
-            changes(&Rows::new(), Delta { changed: (table.read)(cluster)?, removed: Vec::new() }),
+            name.to_owned(),
+            changes(&Rows::new(), Delta { changed: (table.read)(cluster.tables())?, removed: Vec::new() }),
         );
     }
     entry::append(&cluster.core, &queue(&cluster.core)?, Kind::Snapshot, &entry).map(drop)
@@ -42,9 +41,12 @@ pub(crate) fn take(cluster: &Cluster) -> io::Result<()> {
         return Ok(());
     }
     lite_offsets::catch_up(&cluster.core)?;
-    for table in tables() {
-        if let Some(rows) = entry.remove(table.name) {
-            (table.take)(cluster, &rows.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())?;
+    for (name, table) in handed_over() {
+        if let Some(rows) = entry.remove(name) {
+            (table.apply)(
+                cluster.tables(),
+                &rows.into_iter().filter_map(|(key, value)| Some((key, value?))).collect(),
+            )?;
         }
     }
     Ok(())

@@ -8,9 +8,7 @@
 mod entry;
 pub(super) mod floor;
 pub(crate) mod handover;
-mod large_tables;
 mod lite_offsets;
-mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -24,12 +22,16 @@ use raptormq_store::{Queue, Term};
 use serde_json::value::RawValue;
 
 use self::entry::{Entry, Kind};
-use self::tables::{HISTORY, OFFSETS, Rows, TABLES, UNKNOWN_TO_ROCKETMQ};
 use super::Context;
 use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::metadata::change_feed::Revision;
 use crate::metadata::names;
+use crate::tables::rows::Rows;
+use crate::tables::{self, State, offsets};
+
+const OFFSETS: &str = offsets::OFFSETS.name;
+const HISTORY: &str = offsets::HISTORY.name;
 
 /// The number of entries between two snapshots, which bounds what a start has to read. Between these bounds, a snapshot
 /// is due once the entries have as many rows as the tables, so that large tables do not multiply the cost of a change.
@@ -40,9 +42,9 @@ const CHANGES_MAX: usize = 16_384;
 #[derive(Default)]
 pub(super) struct Journal {
     tables: BTreeMap<String, Rows>,
-    /// Tables that were read but not yet applied to the broker, with the changed keys of the [`large_tables`].
+    /// Tables that were read but not yet applied to the broker, with the changed keys of those that have a feed.
     untaken: BTreeMap<String, BTreeSet<String>>,
-    /// The revision at which each large table last equaled its rows here. A table without one is compared in full.
+    /// The revision at which each table with a feed last equaled its rows here. Other tables are compared in full.
     revisions: BTreeMap<&'static str, Revision>,
     /// Queue offset of the first record that was not read.
     next: i64,
@@ -51,11 +53,8 @@ pub(super) struct Journal {
     /// The entries since that snapshot, and their rows.
     changes_count: usize,
     changed_row_count: usize,
-    /// The value of [`Persister::rules`](crate::metadata::persister::Persister::rules) when the tables were last
-    /// written.
-    rules: Option<u64>,
-    /// The version of the consumer history that was last written.
-    history_version: Option<i64>,
+    /// The version of each table that has one, when it was last written.
+    versions: BTreeMap<&'static str, u64>,
     /// The tables were written as master, and may contain changes that no quorum has confirmed.
     is_of_master: bool,
     /// The connections of the slaves when the tables were last written, in controller mode.
@@ -74,7 +73,7 @@ impl Journal {
         lite_offsets::catch_up(&cluster.core)?;
         let queue = queue(&cluster.core)?;
         self.read(context, &queue, cluster.core.store.visible_end(&queue)?)?;
-        self.take(cluster)
+        self.take(cluster.tables())
     }
 
     /// Applies the whole journal at a newly elected master, replacing any local changes that it made as a slave.
@@ -93,7 +92,7 @@ impl Journal {
         }
         self.untaken = self.tables.keys().map(|name| (name.clone(), BTreeSet::new())).collect();
         self.revisions.clear();
-        self.take(cluster)?;
+        self.take(cluster.tables())?;
         // The journal may lack built-in topics of this broker.
         self.revisions.clear();
         // The journal's users have replaced those that this broker created at its start.
@@ -108,33 +107,31 @@ impl Journal {
             return Ok(());
         }
         *self = Journal::default();
-        let mut lost = TABLES.iter().filter(|table| UNKNOWN_TO_ROCKETMQ.contains(&table.name));
-        Ok(lost.try_for_each(|table| (table.take)(&context.cluster, &Rows::new()))?)
+        let mut lost = tables::journaled().filter(|(_, table)| table.is_perishable);
+        Ok(lost.try_for_each(|(_, table)| (table.apply)(context.cluster.tables(), &Rows::new()))?)
     }
 
     /// Appends what has changed at the master, if anything has or a slave has connected.
     pub(super) fn write(&mut self, cluster: &Cluster, term: &Term) -> io::Result<()> {
         let kind = if self.needs_snapshot(&cluster.core) { Kind::Snapshot } else { Kind::Changes };
-        let rules = Some(cluster.core.persister.rules());
-        let (mut entry, mut history_version, mut revisions) = (Entry::new(), None, Vec::new());
-        for table in TABLES.iter().filter(|table| kind == Kind::Snapshot || !table.is_rule || self.rules != rules) {
-            if table.name == HISTORY {
-                history_version = Some(cluster.core.offsets.histories.version());
-                if kind == Kind::Changes && history_version == self.history_version {
+        let (mut entry, mut versions, mut revisions) = (Entry::new(), BTreeMap::new(), Vec::new());
+        for (name, table) in tables::journaled() {
+            let before = self.tables.get(name).filter(|_| kind == Kind::Changes);
+            if let Some(version) = table.version.map(|version| version(&cluster.core)) {
+                versions.insert(name, version);
+                if before.is_some() && self.versions.get(name) == Some(&version) {
                     continue;
                 }
             }
-            let before = self.tables.get(table.name).filter(|_| kind == Kind::Changes);
-            let large = large_tables::find(table.name);
-            revisions.extend(large.map(|large| (table.name, (large.revision)(&cluster.core))));
-            let since = large.zip(self.revisions.get(table.name)).filter(|_| before.is_some());
-            let delta = match since.and_then(|(large, old)| (large.read)(&cluster.core, *old)) {
+            revisions.extend(table.feed.as_ref().map(|feed| (name, (feed.revision)(&cluster.core))));
+            let since = table.feed.as_ref().zip(self.revisions.get(name)).filter(|_| before.is_some());
+            let delta = match since.and_then(|(feed, old)| (feed.read)(&cluster.core, *old)) {
                 Some(delta) => delta?,
-                None => replacement(before.unwrap_or(&Rows::new()), (table.read)(cluster)?),
+                None => replacement(before.unwrap_or(&Rows::new()), (table.read)(cluster.tables())?),
             };
             let changes = changes(before.unwrap_or(&Rows::new()), delta);
             if before.is_none() || !changes.is_empty() {
-                entry.insert(table.name.to_owned(), changes);
+                entry.insert(name.to_owned(), changes);
             }
         }
         if entry.contains_key(OFFSETS) {
@@ -150,7 +147,7 @@ impl Journal {
             let log_offset = entry::append(&cluster.core, &queue(&cluster.core)?, kind, &entry)?;
             self.apply(kind, entry, log_offset);
         }
-        (self.rules, self.history_version, self.slaves) = (rules, history_version, slaves);
+        (self.versions, self.slaves) = (versions, slaves);
         self.revisions.extend(revisions);
         self.lite_offsets.write(&cluster.core)
     }
@@ -229,17 +226,17 @@ impl Journal {
         }
     }
 
-    fn take(&mut self, cluster: &Cluster) -> io::Result<bool> {
-        let core = &*cluster.core;
-        for table in TABLES {
-            let Some((keys, rows)) = self.untaken.get(table.name).zip(self.tables.get(table.name)) else { continue };
-            let (large, old) = (large_tables::find(table.name), self.revisions.remove(table.name));
+    fn take(&mut self, state: State<'_>) -> io::Result<bool> {
+        let core = state.core;
+        for (name, table) in tables::journaled() {
+            let Some((keys, rows)) = self.untaken.get(name).zip(self.tables.get(name)) else { continue };
+            let (feed, old) = (table.feed.as_ref(), self.revisions.remove(name));
             // Replacing the whole table also undoes any changes that this slave has made itself.
-            match large.filter(|large| old == Some((large.revision)(core))) {
-                Some(large) => (large.take)(core, rows, keys)?,
-                None => (table.take)(cluster, rows)?,
+            match feed.filter(|feed| old == Some((feed.revision)(core))) {
+                Some(feed) => (feed.apply)(core, rows, keys)?,
+                None => (table.apply)(state, rows)?,
             }
-            self.revisions.extend(large.map(|large| (table.name, (large.revision)(core))));
+            self.revisions.extend(feed.map(|feed| (name, (feed.revision)(core))));
         }
         Ok(!std::mem::take(&mut self.untaken).is_empty())
     }

@@ -7,23 +7,67 @@
 
 use std::collections::BTreeMap;
 
-use raptormq_protocol::body::ConsumerOffsetSerializeWrapper;
+use raptormq_protocol::body::{ConsumerOffsetSerializeWrapper, DelayOffsetSerializeWrapper};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{GetSubscriptionGroupConfigRequestHeader, UpdateConsumerOffsetRequestHeader};
-use raptormq_remoting::{Client, Request};
+use raptormq_remoting::{Client, Request, Response};
 
-use super::lite_sync::LiteSync;
-use super::static_topics::LOGICAL_FIELD;
-use super::{Cluster, log_comparison, slave, timer_sync};
+use super::State;
+use super::lite_offsets::{self, LiteSync, MasterOffsets};
+use super::peer::{self, Master, TIMEOUT, body_of, has_log_of};
+use super::polling::Session;
 use crate::core::Core;
 use crate::deferred::transaction;
-use crate::group_state::deletion;
-use crate::metadata::history::HistoryUpdate;
+use crate::group_state::deletion::{self, QueueEnds};
+use crate::metadata::history::{self, HistoryUpdate};
+use crate::metadata::lite_offsets::rocketmq;
 use crate::metadata::offsets::split_key;
+use crate::metadata::queue_mappings::LOGICAL_FIELD;
 use crate::pop::revive;
 
 /// `topic@group` to queue id to queue offset.
 type OffsetTable = BTreeMap<String, BTreeMap<i32, i64>>;
+
+/// Copies the offsets and their history once.
+pub(super) async fn copy(master: Master<'_>, session: &mut Session) -> Result<(), String> {
+    let core = master.state.core;
+    let queue_ends = QueueEnds::now(core);
+    let (request, log_end) = (lite_offsets::ordinary_offsets_request(), core.settled_log_end());
+    let request = request.field(history::VERSION_FIELD, &session.offsets.history_version.to_string());
+    let (mut theirs, response): (ConsumerOffsetSerializeWrapper, _) =
+        peer::call(master.client, master.address, request).await?;
+    session.offsets.take_history(core, body_of(&response).unwrap_or_default());
+    session.lite.listed =
+        Some(MasterOffsets { response, rows: rocketmq::take_rows(&mut theirs.offset_table), log_end });
+    session.offsets.exchange(master, theirs).await?;
+    session.queue_ends = queue_ends;
+    Ok(())
+}
+
+/// The other broker's offsets without those of lite topics, and its response.
+async fn ordinary_offsets(
+    client: &Client,
+    address: &str,
+) -> Result<(ConsumerOffsetSerializeWrapper, Response), String> {
+    let request = lite_offsets::ordinary_offsets_request();
+    let (mut offsets, response): (ConsumerOffsetSerializeWrapper, _) = peer::call(client, address, request).await?;
+    rocketmq::take_rows(&mut offsets.offset_table);
+    Ok((offsets, response))
+}
+
+/// At a returning master: adopts a slave's consumer offsets and delay offsets where they are newer. Java:
+/// `BrokerPreOnlineService.syncMetadataReverse`.
+pub(crate) async fn merge_from_slave(state: State<'_>, client: &Client, slave: &str) -> Result<(), String> {
+    let (offsets, response) = ordinary_offsets(client, slave).await?;
+    let delays: DelayOffsetSerializeWrapper = peer::fetch(client, slave, RequestCode::GET_ALL_DELAY_OFFSET).await?;
+    let count = state.core.offsets.merge_from_slave(offsets);
+    state.deferred.schedule.merge_from_slave(&delays);
+    if lite_offsets::has_pages(&response) {
+        LiteSync::default().copy_pages(state.core, client, slave).await?;
+    }
+    tracing::info!(slave, count, "merged offsets that were committed at a slave");
+    Ok(())
+}
 
 /// The state that a slave keeps between two copies of the master's offsets.
 pub(super) struct OffsetSync {
@@ -33,14 +77,13 @@ pub(super) struct OffsetSync {
     /// The master has been unreachable since the last copy.
     was_away: bool,
     /// The master's version of the consumer history that was last copied, or -1.
-    pub(super) history_version: i64,
-    pub(super) lite: LiteSync,
+    history_version: i64,
 }
 
 impl OffsetSync {
     pub(super) fn new(core: &Core) -> OffsetSync {
         let last = core.offsets.snapshot().offset_table;
-        OffsetSync { before_last: last.clone(), last, was_away: true, history_version: -1, lite: LiteSync::default() }
+        OffsetSync { before_last: last.clone(), last, was_away: true, history_version: -1 }
     }
 
     pub(super) fn master_is_away(&mut self) {
@@ -48,7 +91,7 @@ impl OffsetSync {
     }
 
     /// Adopts the master's consumer history. If it keeps none, the local one no longer explains the offsets.
-    pub(super) fn take_history(&mut self, core: &Core, update: HistoryUpdate) {
+    fn take_history(&mut self, core: &Core, update: HistoryUpdate) {
         if update.history.is_some() || update.history_version.is_none() {
             core.offsets.histories.replace(update.history.unwrap_or_default());
         }
@@ -56,31 +99,29 @@ impl OffsetSync {
     }
 
     /// Sends local commits to the master, then adopts its offsets. On error, the slave's offsets are unchanged.
-    pub(super) async fn exchange(
+    async fn exchange(
         &mut self,
-        cluster: &Cluster,
-        client: &Client,
-        master: &str,
+        Master { link, state, client, address: master }: Master<'_>,
         mut theirs: ConsumerOffsetSerializeWrapper,
     ) -> Result<(), String> {
-        let core = &*cluster.core;
+        let core = state.core;
         let mut own = core.offsets.snapshot().offset_table;
         let end_of = |topic: &str, id| core.store.queue(topic, id).map_or(0, |queue| queue.max_offset());
         let commits = self.commits(&own, &theirs.offset_table, end_of);
         // Compare the logs first: a master that has lost messages has different ones at those offsets.
-        if !commits.is_empty() && log_comparison::compare_logs(cluster, client).await == Ok(true) {
+        if !commits.is_empty() && link.has_same_log().await {
             for header in &commits {
                 commit(client, master, header).await?;
             }
             tracing::info!(master, count = commits.len(), "sent locally committed offsets to the master");
-            theirs = slave::ordinary_offsets(client, master).await?.0;
+            theirs = ordinary_offsets(client, master).await?.0;
         }
         let mut deleted = self.deleted(&theirs.offset_table);
         deleted.retain(|(_, topic, _)| deletion::follows_master(core, topic));
         // Compare the logs first: a master that has lost its store has not deleted these offsets, and this slave may
         // have to replace it.
-        if !deleted.is_empty() && log_comparison::compare_logs(cluster, client).await == Ok(true) {
-            deletion::remove_offsets_deleted_at_master(&cluster.pops, &deleted);
+        if !deleted.is_empty() && link.has_same_log().await {
+            deletion::remove_offsets_deleted_at_master(state.pops, &deleted);
             for (group, topic, queue_id) in deleted {
                 own.entry(format!("{topic}@{group}")).or_default().remove(&queue_id);
             }
@@ -94,7 +135,7 @@ impl OffsetSync {
         };
         let has_moved =
             theirs.offset_table.iter().any(|(key, queues)| is_of_broker(key) && own.get(key) != Some(queues));
-        if has_moved && !timer_sync::has_log_of(core, client, master).await {
+        if has_moved && !has_log_of(core, client, master).await {
             theirs.offset_table.retain(|key, _| !is_of_broker(key));
         }
         // Set only what differs, so that a concurrent commit is kept for the next round.
@@ -155,8 +196,7 @@ impl OffsetSync {
 
 /// Commits at the master. Returns an error if a retry may help; a final rejection is only logged.
 async fn commit(client: &Client, master: &str, header: &UpdateConsumerOffsetRequestHeader<'_>) -> Result<(), String> {
-    let call =
-        |request| async move { client.call(master, request, slave::TIMEOUT).await.map_err(|error| error.to_string()) };
+    let call = |request| async move { client.call(master, request, TIMEOUT).await.map_err(|error| error.to_string()) };
     let (group, topic) = (header.consumer_group, header.topic);
     let update = Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).header(header).field(LOGICAL_FIELD, "false");
     let mut response = call(update.clone()).await?;
@@ -199,13 +239,7 @@ mod tests {
             ("consumers have not gone back yet", false, 50, 10, Some(50)),
             ("reset while both run", false, 50, 8, None),
         ] {
-            let sync = OffsetSync {
-                last: table(10),
-                before_last: table(5),
-                was_away,
-                history_version: -1,
-                lite: LiteSync::default(),
-            };
+            let sync = OffsetSync { last: table(10), before_last: table(5), was_away, history_version: -1 };
             let own = table(own);
             let commits = sync.commits(&own, &table(theirs), |_, _| 100);
             assert_eq!(commits.first().and_then(|header| header.commit_offset), told, "{case}");

@@ -1,14 +1,39 @@
-//! A slave copies the users and policies of its master. RocketMQ leaves that to `mqadmin copyUser`.
-
-use std::sync::Arc;
+//! The users and policies of access control 2.0. A slave copies those of its master, which RocketMQ leaves to
+//! `mqadmin copyUser`.
 
 use raptormq_auth::Users;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{Client, Request};
 
-use super::Cluster;
-use super::slave::{INTERVAL, INTERVAL_SHORT, TIMEOUT};
+use super::declaration::{Bucket, Declaration, File, Journal, OnDeletion, Polling};
+use super::peer::{INTERVAL, INTERVAL_SHORT, Link, TIMEOUT};
+use super::rows::{RowAccess, decode, encode, rules};
 use crate::core::access_control::Access;
+
+/// A single row, so that a master without user management does not delete the other members' users.
+pub(super) const USERS: Declaration = Declaration {
+    name: "users",
+    file: File::Own("auth.json"),
+    journal: Journal::Rows(RowAccess {
+        read: |state| encode(state.core.access.control.users().as_deref().map(|users| ("all".to_owned(), users))),
+        apply: |state, rows| {
+            let access = &state.core.access;
+            for all in decode(rows)?.into_values() {
+                access.file.follow(&access.control, |users| *users = all);
+                access.file.note_initial(&access.control);
+            }
+            Ok(())
+        },
+        version: Some(rules),
+        feed: None,
+        is_handed_over: false,
+        is_perishable: false,
+    }),
+    polling: Polling::Task(RequestCode::AUTH_LIST_USER, |link| Box::pin(run(link))),
+    bucket: Bucket::No("it has passwords"),
+    topic_deleted: OnDeletion::Keep("policies apply to names"),
+    group_deleted: OnDeletion::Keep("policies apply to names"),
+};
 
 /// Why the master's users were not copied.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,14 +45,14 @@ enum CopyError {
 }
 
 /// Copies periodically until the future is dropped.
-pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
-    let (access, mut last_logged) = (&cluster.core.access, None);
+async fn run(link: &dyn Link) {
+    let (access, mut last_logged) = (&link.state().core.access, None);
     while let Some(before) = access.control.users() {
-        let Some(master) = cluster.registrar.master_addr().filter(|master| !master.is_empty()) else {
+        let Some(master) = link.master_address() else {
             tokio::time::sleep(INTERVAL_SHORT).await;
             continue;
         };
-        let copied = fetch(access, &client, &master).await.map(|of_master| {
+        let copied = fetch(access, link.client(), &master).await.map(|of_master| {
             access.file.follow(&access.control, |users| {
                 // `mqadmin -c` changes slaves too, and may have done so since the master responded.
                 if *users == *before {
@@ -46,7 +71,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
         // A master without users is not a failed copy: a rolling restart that enables authentication at the slaves
         // first must be able to proceed to the master.
         let missed = copied.as_ref().err().filter(|reason| **reason != CopyError::NoUsers);
-        cluster.table_copies.users.record(&missed.map_or(Ok(()), Err));
+        link.users_copied(missed.map_or(Ok(()), |reason| Err(reason.to_string())));
         last_logged = copied.err();
         tokio::time::sleep(INTERVAL).await;
     }

@@ -1,4 +1,4 @@
-//! Copies the offsets of lite topics from a master to its slave, and from a slave to a returning master.
+//! The offsets of lite topics. They are copied from a master to its slave, and from a slave to a returning master.
 //!
 //! Between RaptorMQ brokers, GET_ALL_CONSUMER_OFFSET (43) returns them in pages: a snapshot first, and from then on only
 //! changes. RocketMQ sends them all, among the other offsets.
@@ -9,11 +9,34 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::{Client, Request, Response};
 use serde::{Deserialize, Serialize};
 
-use super::{Cluster, log_comparison, slave, timer_sync};
+use super::State;
+use super::declaration::{Bucket, Declaration, File, Journal, OnDeletion, Polling};
+use super::offsets::OFFSETS;
+use super::peer::{Master, TIMEOUT, check_success, wait_for_log};
 use crate::core::Core;
+use crate::group_state::lite_group;
 use crate::metadata::lite_offsets::encoding;
 use crate::metadata::lite_offsets::feed::Cursor;
 use crate::metadata::lite_offsets::rocketmq::OffsetTable;
+
+pub(super) const LITE_OFFSETS: Declaration = Declaration {
+    name: "liteOffsets",
+    file: File::With("liteOffsets/", OFFSETS.name),
+    journal: Journal::LiteQueue,
+    polling: Polling::Request(RequestCode::GET_ALL_CONSUMER_OFFSET, |master, session| {
+        Box::pin(session.lite.copy_from_master(master))
+    }),
+    bucket: Bucket::No("the queues of lite topics are not uploaded"),
+    topic_deleted: OnDeletion::Change("removed", |State { core, .. }, topic| {
+        if core.store.lite_topic_count(Some(topic)) > 0 {
+            // This makes the replicas delete them too, and the expiry check free their offsets.
+            core.lite_offsets.advance_horizon(&core.store, topic, core.now_ms().saturating_add(1));
+        }
+    }),
+    group_deleted: OnDeletion::Change("removed", |state, group| {
+        lite_group::delete(state.lite, &group.name, group.was_bound)
+    }),
+};
 
 /// In a request: leave out the offsets of lite topics. In the response: whether there are any.
 pub(crate) const SEPARATE_FIELD: &str = "liteOffsets";
@@ -38,6 +61,8 @@ struct PageHeader {
 /// The state that a slave keeps between two copies.
 #[derive(Default)]
 pub(super) struct LiteSync {
+    /// From this round's copy of the other offsets.
+    pub(super) listed: Option<MasterOffsets>,
     cursor: Option<Cursor>,
     /// Some offsets were ahead of the local log and were moved back, so all are copied again once it has caught up.
     is_incomplete: bool,
@@ -67,8 +92,8 @@ pub(crate) fn page(core: &Core, cursor: &str) -> serde_json::Result<Vec<u8>> {
 }
 
 /// What a master's response to an [`ordinary_offsets_request`] says about lite topics.
-pub(super) struct MasterOffsets<'a> {
-    pub(super) response: &'a Response,
+pub(super) struct MasterOffsets {
+    pub(super) response: Response,
     /// The rows of lite topics in its table.
     pub(super) rows: OffsetTable,
     /// The end of the local log before the request.
@@ -76,23 +101,21 @@ pub(super) struct MasterOffsets<'a> {
 }
 
 impl LiteSync {
-    pub(super) async fn copy_from_master(
+    async fn copy_from_master(
         &mut self,
-        cluster: &Cluster,
-        client: &Client,
-        master: &str,
-        MasterOffsets { response, rows, log_end }: MasterOffsets<'_>,
+        Master { link, state, client, address: master }: Master<'_>,
     ) -> Result<(), String> {
-        let Core { lite_offsets, store, .. } = &*cluster.core;
+        let MasterOffsets { response, rows, log_end } = self.listed.take().expect("the offsets are copied first");
+        let Core { lite_offsets, store, .. } = state.core;
         let is_rocketmq = response.fields.get(SEPARATE_FIELD).is_none();
         lite_offsets.follows_rocketmq.store(is_rocketmq, Ordering::Relaxed);
         if !is_rocketmq {
-            return if has_pages(response) { self.copy_pages(&cluster.core, client, master).await } else { Ok(()) };
+            return if has_pages(&response) { self.copy_pages(state.core, client, master).await } else { Ok(()) };
         }
         lite_offsets.copy_from_rocketmq(store, &rows, log_end);
         let deleted = lite_offsets.groups_not_in(&rows);
         // Compare the logs first: a master that has lost its store has not deleted these groups.
-        if !deleted.is_empty() && log_comparison::compare_logs(cluster, client).await == Ok(true) {
+        if !deleted.is_empty() && link.has_same_log().await {
             deleted.iter().for_each(|group| lite_offsets.remove_group(store, group));
         }
         Ok(())
@@ -104,14 +127,14 @@ impl LiteSync {
         for _ in 0..PAGES_MAX {
             let cursor = serde_json::to_string(&self.cursor).map_err(|error| error.to_string())?;
             let request = Request::new(RequestCode::GET_ALL_CONSUMER_OFFSET).field(CURSOR_FIELD, &cursor);
-            let response = client.call(address, request, slave::TIMEOUT).await.map_err(|error| error.to_string())?;
-            slave::check_success(&response)?;
+            let response = client.call(address, request, TIMEOUT).await.map_err(|error| error.to_string())?;
+            check_success(&response)?;
             let unreadable = |error: std::io::Error| format!("cannot parse the offsets of lite topics: {error}");
             let mut frames = &response.body[..];
             let header = encoding::take_frame(&mut frames).map_err(unreadable)?;
             let header: PageHeader = serde_json::from_slice(header).map_err(|error| unreadable(error.into()))?;
             if has_log && core.is_slave() {
-                timer_sync::wait_for_log(core, header.log_end).await;
+                wait_for_log(core, header.log_end).await;
             }
             has_log &= core.settled_log_end() >= header.log_end;
             while !frames.is_empty() {

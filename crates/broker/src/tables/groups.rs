@@ -1,0 +1,110 @@
+//! The subscription groups, and the topics that each may not read.
+
+use raptormq_protocol::body::{DataVersion, SubscriptionGroupWrapper};
+use raptormq_protocol::change_log::Delta;
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::header::GetAllSubscriptionGroupRequestHeader;
+use raptormq_protocol::json;
+use raptormq_remoting::Request;
+
+use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Polling};
+use super::peer::{Master, PAGE, PAGES_MAX, call, text_of, total_of};
+use super::rows::{Feed, RowAccess, decode, decode_keys, encode, rules};
+use crate::metadata::change_feed::Tracked;
+use crate::metadata::persister::Table;
+
+pub(super) const GROUPS: Declaration = Declaration {
+    name: "groups",
+    file: File::Custom(CustomFile {
+        id: Table::Groups,
+        write: |state| state.core.persister.write_logged(Table::Groups, &state.core.groups),
+        periodic: None,
+        is_written_at_stop: true,
+    }),
+    journal: Journal::Rows(RowAccess {
+        read: |state| encode(state.core.groups.content().0.subscription_group_table),
+        apply: |state, rows| {
+            state.core.groups.replace(decode(rows)?, state.core.now_ms());
+            state.core.persister.changed(Table::Groups);
+            Ok(())
+        },
+        version: Some(rules),
+        feed: Some(Feed {
+            revision: |core| core.groups.revision(),
+            read: |core, old| {
+                let (Delta { changed, removed }, _) = core.groups.changes_since(old)?;
+                Some(encode(changed.subscription_group_table).map(|changed| Delta { changed, removed }))
+            },
+            apply: |core, rows, keys| {
+                core.groups.apply(decode_keys(rows, keys)?, core.now_ms());
+                core.persister.changed(Table::Groups);
+                Ok(())
+            },
+        }),
+        is_handed_over: false,
+        is_perishable: false,
+    }),
+    polling: Polling::Request(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, |master, _| Box::pin(copy(master))),
+    bucket: Bucket::File(|state| json::to_pretty(&state.core.groups.content().0)),
+    topic_deleted: OnDeletion::Unrelated,
+    group_deleted: OnDeletion::Change("removed", |state, group| {
+        state.core.groups.remove(&group.name, state.core.now_ms());
+    }),
+};
+
+pub(super) const FORBIDDEN: Declaration = Declaration {
+    name: "forbidden",
+    file: File::With(Table::Groups.file_name(), GROUPS.name),
+    journal: Journal::Rows(RowAccess {
+        read: |state| encode(state.core.groups.forbidden().unwrap_or_default()),
+        apply: |state, rows| {
+            state.core.groups.replace_forbidden(decode(rows)?, state.core.now_ms());
+            state.core.persister.changed(Table::Groups);
+            Ok(())
+        },
+        version: Some(rules),
+        feed: None,
+        is_handed_over: false,
+        is_perishable: false,
+    }),
+    polling: Polling::With(GROUPS.name),
+    bucket: Bucket::With(GROUPS.name),
+    topic_deleted: OnDeletion::Keep("recreating a topic must not grant access"),
+    group_deleted: OnDeletion::With(GROUPS.name),
+};
+
+async fn copy(Master { state, client, address: master, .. }: Master<'_>) -> Result<(), String> {
+    let core = state.core;
+    let known = core.groups.revision().version;
+    let mut all = SubscriptionGroupWrapper::default();
+    let mut version: Option<DataVersion> = None;
+    for _ in 0..PAGES_MAX {
+        let text = version.map(text_of).transpose()?;
+        let header = GetAllSubscriptionGroupRequestHeader {
+            group_seq: Some(i32::try_from(all.subscription_group_table.len()).unwrap_or(i32::MAX)),
+            data_version: text.as_deref(),
+            max_group_num: Some(PAGE),
+        };
+        let request = Request::new(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG).header(&header);
+        let (page, response): (SubscriptionGroupWrapper, _) = call(client, master, request).await?;
+        if version.is_none() && page.data_version == known {
+            return Ok(());
+        }
+        if version.is_some_and(|version| version != page.data_version) {
+            all.subscription_group_table.clear();
+        }
+        version = Some(page.data_version);
+        let is_empty = page.subscription_group_table.is_empty();
+        all.subscription_group_table.extend(page.subscription_group_table);
+        all.data_version = page.data_version;
+        all.forbidden_table = page.forbidden_table;
+        let total = total_of(&response, "totalGroupNum");
+        if is_empty || total.is_none_or(|total| all.subscription_group_table.len() >= total) {
+            tracing::info!(master, count = all.subscription_group_table.len(), "copied groups from the master");
+            core.groups.copy_from_master(all);
+            core.persister.changed(Table::Groups);
+            return Ok(());
+        }
+    }
+    Err("the master's group table has too many pages".to_owned())
+}

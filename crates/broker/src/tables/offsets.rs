@@ -1,0 +1,91 @@
+//! The consumer offsets, with their history and their pending resets.
+
+use raptormq_protocol::body::ConsumerOffsetSerializeWrapper;
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::json;
+
+use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Periodic, Polling};
+use super::rows::{RowAccess, decode, encode};
+use super::{files, offset_sync};
+use crate::metadata::history_files;
+use crate::metadata::persister::Table;
+
+const RESETS_FILE: Table = Table::Named("pendingResets.json");
+
+pub(crate) const OFFSETS: Declaration = Declaration {
+    name: "offsets",
+    file: File::Custom(CustomFile {
+        id: Table::Offsets,
+        write: |state| {
+            let core = state.core;
+            history_files::write(&core.persister, &core.offsets)
+                .and(files::write(state, RESETS_FILE))
+                .and(core.lite_offsets.persist(&core.store))
+        },
+        periodic: Some(Periodic {
+            interval: |all| all.offsets,
+            take_dirty: |state| {
+                let core = state.core;
+                core.offsets.take_dirty() || core.offsets.histories.is_dirty() || core.lite_offsets.is_unsaved()
+            },
+        }),
+        is_written_at_stop: true,
+    }),
+    journal: Journal::Rows(RowAccess {
+        read: |state| encode(state.core.offsets.snapshot().offset_table),
+        apply: |state, rows| decode(rows).map(|table| state.core.offsets.replace(table)),
+        version: None,
+        feed: None,
+        is_handed_over: true,
+        is_perishable: false,
+    }),
+    polling: Polling::Request(RequestCode::GET_ALL_CONSUMER_OFFSET, |master, session| {
+        Box::pin(offset_sync::copy(master, session))
+    }),
+    bucket: Bucket::File(|state| {
+        // Idle consumers advance the version by committing the same offsets.
+        json::to_pretty(&ConsumerOffsetSerializeWrapper { data_version: None, ..state.core.offsets.snapshot() })
+    }),
+    topic_deleted: OnDeletion::Change("removed", |state, topic| state.core.offsets.remove_topic(topic)),
+    group_deleted: OnDeletion::Change("removed with `cleanOffset`", |state, group| {
+        if group.with_offsets {
+            state.core.offsets.remove_group(&group.name);
+            state.core.persister.changed(Table::Offsets);
+        }
+    }),
+};
+
+pub(crate) const HISTORY: Declaration = Declaration {
+    name: "history",
+    file: File::With(history_files::HISTORY.file_name(), OFFSETS.name),
+    journal: Journal::Rows(RowAccess {
+        read: |state| encode(state.core.offsets.histories.snapshot()),
+        apply: |state, rows| decode(rows).map(|table| state.core.offsets.histories.replace(table)),
+        version: Some(|core| core.offsets.histories.version().cast_unsigned()),
+        feed: None,
+        is_handed_over: true,
+        is_perishable: false,
+    }),
+    polling: Polling::With(OFFSETS.name),
+    bucket: Bucket::No("it would not explain offsets that a restore moves back"),
+    topic_deleted: OnDeletion::With(OFFSETS.name),
+    group_deleted: OnDeletion::With(OFFSETS.name),
+};
+
+/// The resets that running consumers have not been told of. Without them, their next commit would undo the reset.
+pub(super) const RESETS: Declaration = Declaration {
+    name: "resets",
+    file: File::Rows(RESETS_FILE),
+    journal: Journal::Rows(RowAccess {
+        read: |state| encode(state.core.offsets.resets()),
+        apply: |state, rows| decode(rows).map(|table| state.core.offsets.replace_resets(&table)),
+        version: None,
+        feed: None,
+        is_handed_over: true,
+        is_perishable: true,
+    }),
+    polling: Polling::Rows,
+    bucket: Bucket::Rows,
+    topic_deleted: OnDeletion::With(OFFSETS.name),
+    group_deleted: OnDeletion::With(OFFSETS.name),
+};

@@ -1,0 +1,122 @@
+//! Requests for the tables of another broker of the group, usually the master.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use raptormq_protocol::body::{DataVersion, EpochEntryCache, KVTable};
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::json;
+use raptormq_remoting::{Client, Request, Response};
+use serde::de::DeserializeOwned;
+
+use super::State;
+use crate::core::Core;
+
+/// The interval between copies at a slave whose role is configured.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(10);
+/// The interval after the start and after a failed copy.
+pub(crate) const INTERVAL_SHORT: Duration = Duration::from_secs(1);
+/// The timeout for the master's response. Java: `getAllTopicConfig`.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
+/// The number of entries per request. Java: `splitMetadataSize`.
+pub(super) const PAGE: i32 = 2000;
+/// The maximum number of pages, so that a misbehaving master cannot cause an endless loop.
+pub(super) const PAGES_MAX: usize = 4096;
+
+/// A response field that only RaptorMQ sends: all deliveries that the checkpoint covers are before this log offset.
+pub(crate) const LOG_END_FIELD: &str = "commitLogMaxOffset";
+
+/// How long a slave waits for its commit log to cover the master's offsets, and how often it checks.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(10);
+
+pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// A slave's link to its master, whichever broker that is.
+pub(crate) trait Link: Sync {
+    fn state(&self) -> State<'_>;
+
+    fn client(&self) -> &Client;
+
+    /// `None` while no master is known.
+    fn master_address(&self) -> Option<String>;
+
+    /// Whether the local log is proven to be a part of the master's.
+    fn has_same_log(&self) -> BoxFuture<'_, bool>;
+
+    /// Reports an attempt to copy the users to the health check.
+    fn users_copied(&self, result: Result<(), String>);
+}
+
+/// The master during one round of copies.
+#[derive(Clone, Copy)]
+pub(crate) struct Master<'a> {
+    pub(super) link: &'a dyn Link,
+    /// The slave's own tables.
+    pub(super) state: State<'a>,
+    pub(super) client: &'a Client,
+    pub(super) address: &'a str,
+}
+
+/// Formats a version for a request header.
+pub(super) fn text_of(version: DataVersion) -> Result<String, String> {
+    let text = json::to_vec(&version).map_err(|error| error.to_string())?;
+    String::from_utf8(text).map_err(|error| error.to_string())
+}
+
+pub(super) fn total_of(response: &Response, field: &str) -> Option<usize> {
+    response.fields.get(field).and_then(|total| total.parse().ok())
+}
+
+pub(crate) async fn fetch<T: DeserializeOwned>(client: &Client, master: &str, code: RequestCode) -> Result<T, String> {
+    call(client, master, Request::new(code)).await.map(|(body, _)| body)
+}
+
+pub(super) async fn call<T: DeserializeOwned>(
+    client: &Client,
+    master: &str,
+    request: Request,
+) -> Result<(T, Response), String> {
+    let response = client.call(master, request, TIMEOUT).await.map_err(|error| error.to_string())?;
+    Ok((body_of(&response)?, response))
+}
+
+pub(crate) fn check_success(response: &Response) -> Result<(), String> {
+    if response.is_success() {
+        return Ok(());
+    }
+    Err(format!("the request was rejected with {}: {}", response.code, response.remark.as_deref().unwrap_or_default()))
+}
+
+pub(crate) fn body_of<T: DeserializeOwned>(response: &Response) -> Result<T, String> {
+    check_success(response)?;
+    // An empty body means an empty table, for example from a broker that never had a delayed message.
+    let body = if response.body.is_empty() { b"{}" as &[u8] } else { &response.body };
+    json::from_slice(body).map_err(|error| format!("cannot parse the response: {error}"))
+}
+
+/// Whether the local commit log reaches the master's current end offset within [`CATCH_UP_TIMEOUT`].
+pub(crate) async fn has_log_of(core: &Core, client: &Client, master: &str) -> bool {
+    let Ok(log_end) = log_end_of(core, client, master).await else { return false };
+    wait_for_log(core, log_end).await;
+    core.settled_log_end() >= log_end
+}
+
+pub(super) async fn wait_for_log(core: &Core, log_end: i64) {
+    let deadline = tokio::time::Instant::now() + CATCH_UP_TIMEOUT;
+    while core.settled_log_end() < log_end && tokio::time::Instant::now() < deadline {
+        tokio::time::sleep(CATCH_UP_INTERVAL).await;
+    }
+}
+
+/// Queries the end offset of the master's commit log. All deliveries that the master has reported precede it.
+pub(super) async fn log_end_of(core: &Core, client: &Client, master: &str) -> Result<i64, String> {
+    // RocketMQ reads its whole timer wheel for the runtime information, but outside controller mode it has no epochs.
+    if core.role.is_elected() {
+        let epochs: EpochEntryCache = fetch(client, master, RequestCode::GET_BROKER_EPOCH_CACHE).await?;
+        return Ok(epochs.max_offset);
+    }
+    let info: KVTable = fetch(client, master, RequestCode::GET_BROKER_RUNTIME_INFO).await?;
+    let log_end = info.table.get(LOG_END_FIELD).and_then(|text| text.parse().ok());
+    log_end.ok_or_else(|| format!("the master's runtime information has no {LOG_END_FIELD}"))
+}

@@ -1,0 +1,173 @@
+//! Copies the tables from a master that writes no journal, and serves GET_TABLE_ROWS (29030) for the tables that
+//! RocketMQ has no request for.
+
+use std::ops::Bound;
+use std::task::Poll;
+
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_remoting::Request;
+use serde::{Deserialize, Serialize};
+
+use super::declaration::{Declaration, Polling};
+use super::lite_offsets::LiteSync;
+use super::offset_sync::OffsetSync;
+use super::peer::{self, Link, Master, PAGES_MAX, TIMEOUT};
+use super::rows::{self, Rows};
+use super::{State, TABLES};
+use crate::core::Core;
+use crate::group_state::deletion::QueueEnds;
+
+/// A page ends with the row that takes it to this size, which is far below the size of a frame.
+const PAGE_BYTES: usize = 4 << 20;
+
+/// The state that a slave keeps between two rounds of copies.
+pub(crate) struct Session {
+    pub(super) offsets: OffsetSync,
+    pub(super) lite: LiteSync,
+    /// As of the last copy of the offsets.
+    pub(crate) queue_ends: QueueEnds,
+    /// The master that has rejected GET_TABLE_ROWS. It is not asked again while it stays reachable.
+    master_without_rows: Option<String>,
+}
+
+impl Session {
+    pub(crate) fn new(core: &Core) -> Session {
+        let (offsets, queue_ends) = (OffsetSync::new(core), QueueEnds::now(core));
+        Session { offsets, lite: LiteSync::default(), queue_ends, master_without_rows: None }
+    }
+
+    pub(crate) fn master_is_away(&mut self) {
+        self.offsets.master_is_away();
+        self.master_without_rows = None;
+    }
+
+    /// Copies each table once, except those that have a [task](run_tasks).
+    pub(crate) async fn copy(&mut self, link: &dyn Link, address: &str) -> Result<(), String> {
+        let master = Master { link, state: link.state(), client: link.client(), address };
+        for table in TABLES {
+            match table.polling {
+                Polling::Rows => self.copy_rows(master, table).await?,
+                Polling::Request(_, copy) => copy(master, self).await?,
+                Polling::Task(..) | Polling::With(_) | Polling::No(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn copy_rows(&mut self, master: Master<'_>, table: &Declaration) -> Result<(), String> {
+        let (access, invalid) = (table.rows(), |error| format!("cannot copy the table {}: {error}", table.name));
+        let own = (access.read)(master.state).map_err(invalid)?;
+        let mut query = Query { table: table.name.to_owned(), fingerprint: Some(rows::fingerprint(&own)), after: None };
+        let mut all = Rows::new();
+        for _ in 0..PAGES_MAX {
+            match self.fetch(master, &query).await? {
+                Page::Unknown if access.is_perishable && !own.is_empty() => all.clear(),
+                Page::Unknown | Page::Unchanged => return Ok(()),
+                Page::Last(rows) => all.extend(rows),
+                Page::Part(rows) => {
+                    all.extend(rows);
+                    (query.fingerprint, query.after) = (None, all.keys().next_back().cloned());
+                    continue;
+                }
+            }
+            // Such rows refer to messages. If this slave were promoted without them, new ones would get their offsets.
+            if access.is_perishable
+                && !all.is_empty()
+                && !peer::has_log_of(master.state.core, master.client, master.address).await
+            {
+                all.clear();
+            }
+            return (access.apply)(master.state, &all).map_err(invalid);
+        }
+        Err(format!("the master's table {} has too many pages", table.name))
+    }
+
+    async fn fetch(&mut self, master: Master<'_>, query: &Query) -> Result<Page, String> {
+        if self.master_without_rows.as_deref() == Some(master.address) {
+            return Ok(Page::Unknown);
+        }
+        let body = serde_json::to_vec(query).map_err(|error| error.to_string())?;
+        let response =
+            master.client.call(master.address, Request::new(RequestCode::GET_TABLE_ROWS).body(body), TIMEOUT);
+        let response = response.await.map_err(|error| error.to_string())?;
+        // A master may require more permissions for a code that it does not know. If this broker lacks those for the
+        // rows themselves, its request for the offsets fails too, and is reported.
+        if [ResponseCode::REQUEST_CODE_NOT_SUPPORTED, ResponseCode::NO_PERMISSION].contains(&response.code) {
+            self.master_without_rows = Some(master.address.to_owned());
+            return Ok(Page::Unknown);
+        }
+        peer::check_success(&response)?;
+        serde_json::from_slice(&response.body)
+            .map_err(|error| format!("cannot parse the table {}: {error}", query.table))
+    }
+}
+
+/// Copies the tables that have their own interval, until the future is dropped.
+pub(crate) async fn run_tasks(link: &dyn Link) {
+    let task = |table: &Declaration| if let Polling::Task(_, run) = table.polling { Some(run(link)) } else { None };
+    let mut tasks = Vec::from_iter(TABLES.iter().filter_map(task));
+    std::future::poll_fn(|context| {
+        tasks.retain_mut(|task| task.as_mut().poll(context).is_pending());
+        if tasks.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+}
+
+/// The body of GET_TABLE_ROWS.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Query {
+    table: String,
+    /// Of the rows that the slave has.
+    fingerprint: Option<i64>,
+    /// The last key of the previous page.
+    after: Option<String>,
+}
+
+/// The body of its response.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Page {
+    /// The master does not offer this table.
+    Unknown,
+    Unchanged,
+    Part(Rows),
+    Last(Rows),
+}
+
+impl Query {
+    pub(crate) fn respond(&self, state: State<'_>) -> serde_json::Result<Vec<u8>> {
+        let table = TABLES.iter().find(|table| table.name == self.table && matches!(table.polling, Polling::Rows));
+        let rows = table.map(|table| (table.rows().read)(state)).transpose()?;
+        serde_json::to_vec(&rows.map_or(Page::Unknown, |rows| self.page_of(&rows)))
+    }
+
+    fn page_of(&self, rows: &Rows) -> Page {
+        if self.fingerprint.is_some_and(|fingerprint| fingerprint == rows::fingerprint(rows)) {
+            return Page::Unchanged;
+        }
+        let (mut page, mut bytes) = (Rows::new(), 0);
+        let start = self.after.clone().map_or(Bound::Unbounded, Bound::Excluded);
+        for (key, value) in rows.range((start, Bound::Unbounded)) {
+            if bytes >= PAGE_BYTES {
+                return Page::Part(page);
+            }
+            bytes += key.len() + value.get().len();
+            page.insert(key.clone(), value.clone());
+        }
+        Page::Last(page)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_table_is_sent_in_pages_unless_the_slave_has_it() {
+        let rows = rows::encode([("a".to_owned(), "x".repeat(PAGE_BYTES)), ("b".to_owned(), String::new())]).unwrap();
+        let page = |fingerprint, after| Query { table: String::new(), fingerprint, after }.page_of(&rows);
+        assert!(matches!(page(Some(0), None), Page::Part(rows) if rows.keys().eq(["a"])));
+        assert!(matches!(page(None, Some("a".to_owned())), Page::Last(rows) if rows.keys().eq(["b"])));
+        assert!(matches!(page(Some(rows::fingerprint(&rows)), None), Page::Unchanged));
+    }
+}

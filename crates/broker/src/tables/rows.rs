@@ -1,0 +1,75 @@
+//! A table as rows of JSON. The journal has all tables in this form, and it gives a table a file, a slave request and a
+//! copy in the bucket without further code.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raptormq_protocol::change_log::Delta;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Result;
+use serde_json::value::{RawValue, to_raw_value};
+
+use super::State;
+use crate::core::Core;
+use crate::metadata::change_feed::Revision;
+
+/// The values of a table as JSON, by key.
+pub(crate) type Rows = BTreeMap<String, Box<RawValue>>;
+
+pub(crate) struct RowAccess {
+    pub(crate) read: fn(State<'_>) -> Result<Rows>,
+    /// Replaces the whole table.
+    pub(crate) apply: fn(State<'_>, &Rows) -> Result<()>,
+    /// A number that changes whenever the table does. Without one, the rows are compared for each journal entry.
+    pub(crate) version: Option<fn(&Core) -> u64>,
+    /// For a table with too many rows to compare after each change.
+    pub(crate) feed: Option<Feed>,
+    /// Whether a master that an operator demotes leaves the table in the log, because polled copies lag.
+    pub(crate) is_handed_over: bool,
+    /// Whether a slave empties the table when its master cannot supply it or its own log lags, because rows that do not
+    /// match the log would do harm.
+    pub(crate) is_perishable: bool,
+}
+
+/// Access to single rows, through a [change feed](crate::metadata::change_feed).
+pub(crate) struct Feed {
+    pub(crate) revision: fn(&Core) -> Revision,
+    /// The rows that may have changed after a revision; `None` if they are no longer known.
+    pub(crate) read: fn(&Core, Revision) -> Option<Result<Delta<Rows>>>,
+    /// Applies the rows with these keys.
+    pub(crate) apply: fn(&Core, &Rows, &BTreeSet<String>) -> Result<()>,
+}
+
+/// The [`RowAccess::version`] of the tables against which requests are validated.
+pub(super) fn rules(core: &Core) -> u64 {
+    core.persister.rules()
+}
+
+pub(super) fn encode<T: Serialize>(table: impl IntoIterator<Item = (String, T)>) -> Result<Rows> {
+    table.into_iter().map(|(key, value)| Ok((key, to_raw_value(&value)?))).collect()
+}
+
+pub(super) fn decode<T: DeserializeOwned>(rows: &Rows) -> Result<BTreeMap<String, T>> {
+    rows.iter().map(|(key, value)| Ok((key.clone(), serde_json::from_str(value.get())?))).collect()
+}
+
+/// The rows with these keys. A key without a row counts as removed.
+pub(super) fn decode_keys<T: DeserializeOwned>(
+    rows: &Rows,
+    keys: &BTreeSet<String>,
+) -> Result<Delta<BTreeMap<String, T>>> {
+    let (mut changed, mut removed) = (BTreeMap::new(), Vec::new());
+    for key in keys {
+        match rows.get(key) {
+            Some(value) => drop(changed.insert(key.clone(), serde_json::from_str(value.get())?)),
+            None => removed.push(key.clone()),
+        }
+    }
+    Ok(Delta { changed, removed })
+}
+
+/// Equal for equal rows, in every release.
+pub(super) fn fingerprint(rows: &Rows) -> i64 {
+    let texts = rows.iter().flat_map(|(key, value)| [key, "\0", value.get(), "\0"]);
+    crate::metadata::history_files::stable_hash(texts.flat_map(str::bytes))
+}

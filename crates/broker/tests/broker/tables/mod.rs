@@ -1,0 +1,178 @@
+//! Fills every table, and compares what is left after each event with the matrix in `docs/internals/formats.md`. A unit
+//! test keeps that matrix equal to the declarations, so a new table fails here until it has its [`probes`].
+
+mod probes;
+
+use std::sync::Arc;
+
+use raptormq_config::{BrokerRole, BrokerSettings};
+use raptormq_remoting::Request;
+use raptormq_store::clock::ManualClock;
+use raptormq_store::disk::real::RealDisk;
+use raptormq_testkit::Cluster;
+
+use self::probes::{has_row, request};
+use crate::group::{Group, Mode};
+use crate::support::*;
+
+const MANUAL: &str = include_str!("../../../../../docs/internals/formats.md");
+
+#[derive(Clone, Copy, Debug)]
+enum Column {
+    File = 1,
+    Journal,
+    SlaveRequest,
+    Bucket,
+    TopicDeleted,
+    GroupDeleted,
+}
+
+/// The cells of each row. The first is the table's name.
+fn matrix() -> Vec<Vec<&'static str>> {
+    let lines = MANUAL.split_once("| Table | File |").unwrap().1.lines().skip(2).take_while(|line| !line.is_empty());
+    lines.map(|line| line.split('|').skip(1).map(|cell| cell.trim().trim_matches('`')).collect()).collect()
+}
+
+/// Whether the table declares that its rows survive.
+fn survives(table: &str, column: Column) -> bool {
+    let cell = matrix().iter().find(|row| row[0] == table).unwrap()[column as usize];
+    match cell.strip_prefix("with `") {
+        Some(other) => survives(other, column),
+        None => !cell.starts_with("no:") && !cell.starts_with("removed"),
+    }
+}
+
+fn tables() -> impl Iterator<Item = &'static str> {
+    matrix().into_iter().map(|row| row[0])
+}
+
+fn configure(settings: &mut BrokerSettings) {
+    settings.auth.authentication_metadata_provider = "local".into();
+    settings.broker.enable_property_filter = true;
+    (settings.store.mapped_file_size_commit_log, settings.store.max_message_size) = (1 << 20, 4096);
+    settings.store.flush_interval_commit_log = 50;
+}
+
+async fn ok(peer: &Peer, request: Request) {
+    let response = peer.call(request.clone()).await;
+    assert!(response.is_success(), "{request:?}: {response:?}");
+}
+
+async fn fill(clock: &ManualClock, call: impl AsyncFn(Request), master: impl AsyncFn() -> Peer) {
+    for request in probes::setup().chain(tables().flat_map(|table| probes::fill(table, clock))) {
+        call(request).await;
+    }
+    clock.advance(2 * probes::DUE_MS);
+    let peer = master().await;
+    until("both messages are due", async || delivered_count(&peer).await >= 2).await;
+    for table in tables() {
+        until(&format!("{table} is filled"), async || has_row(&peer, table).await).await;
+    }
+}
+
+async fn filled(clock: &Arc<ManualClock>, change: impl FnOnce(&mut BrokerSettings)) -> Rig {
+    let rig = Rig::with_clock(clock.clone(), |settings| {
+        configure(settings);
+        change(settings);
+    });
+    let peer = rig.peer();
+    fill(clock, async |request| ok(&peer, request).await, async || rig.peer()).await;
+    rig
+}
+
+async fn delivered_count(peer: &Peer) -> i64 {
+    offset(&peer.call(request("30 topic=Due queueId=0")).await)
+}
+
+async fn wait_for_survivors(peer: &Peer, column: Column) {
+    for table in tables().filter(|table| survives(table, column)) {
+        until(&format!("{table} has its row ({column:?})"), async || has_row(peer, table).await).await;
+    }
+}
+
+async fn check(peer: &Peer, column: Column) {
+    wait_for_survivors(peer, column).await;
+    for table in tables().filter(|table| !survives(table, column) && !probes::is_indirect(table)) {
+        assert!(!has_row(peer, table).await, "{table} has its row, contrary to the column {column:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_restart_keeps_the_tables_with_a_file() {
+    let mut rig = filled(&still_clock(), |_| ()).await;
+    rig.restart().await;
+    check(&rig.peer(), Column::File).await;
+    assert_eq!(delivered_count(&rig.peer()).await, 2);
+}
+
+#[tokio::test]
+async fn an_election_keeps_the_tables_in_the_journal() {
+    for mode in [Mode::Dledger, Mode::Controller] {
+        let mut group = Group::in_mode(mode, 3, configure);
+        fill(&group.clock, async |request| drop(group.ok(request).await), async || group.master().await).await;
+        // Its response waits for an entry with all earlier changes.
+        group.ok(crate::group::create("Last")).await;
+        let master = group.settled().await;
+        group.rigs[master].kill();
+        check(&group.master().await, Column::Journal).await;
+    }
+}
+
+#[tokio::test]
+async fn a_manual_promotion_keeps_the_tables_that_slaves_request() {
+    let (mut names, clock) = (Cluster::start().await.unwrap(), still_clock());
+    names.stop_broker().await;
+    let register = |settings: &mut BrokerSettings| {
+        settings.broker.namesrv_addr = names.namesrv_addr().into();
+        (settings.broker.broker_ip1, settings.broker.broker_ip2) = ("127.0.0.1".into(), "127.0.0.1".into());
+    };
+    let mut master = filled(&clock, register).await;
+    let slave = Rig::with_clock(clock.clone(), |settings| {
+        configure(settings);
+        register(settings);
+        (settings.store.broker_role, settings.broker.broker_id) = (BrokerRole::Slave, 1);
+    });
+    wait_for_survivors(&slave.peer(), Column::SlaveRequest).await;
+    master.kill();
+    check(&promote(&slave).await, Column::SlaveRequest).await;
+    names.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_restore_keeps_the_tables_in_the_bucket() {
+    let (bucket, clock) = (tempfile::tempdir().unwrap(), still_clock());
+    let url = format!("file://{}", bucket.path().display());
+    filled(&clock, |settings| settings.tier.url.clone_from(&url)).await.stop().await;
+    let restored = Rig::with_clock(clock, |settings| {
+        configure(settings);
+        settings.tier.url = url;
+        let restore = || raptormq_broker::restore_store(settings, Arc::new(RealDisk));
+        std::thread::scope(|scope| scope.spawn(restore).join()).unwrap().unwrap();
+    });
+    check(&restored.peer(), Column::Bucket).await;
+}
+
+#[tokio::test]
+async fn a_deletion_removes_the_declared_rows() {
+    let topics = probes::TOPICS.map(|topic| format!("215 topic={topic}"));
+    let groups = probes::GROUPS.map(|group| format!("207 groupName={group} cleanOffset=true"));
+    for (deletions, column) in [(&topics[..], Column::TopicDeleted), (&groups[..], Column::GroupDeleted)] {
+        let rig = filled(&still_clock(), |_| ()).await;
+        for deletion in deletions {
+            ok(&rig.peer(), request(deletion)).await;
+        }
+        check(&rig.peer(), column).await;
+    }
+}
+
+#[tokio::test]
+async fn rows_need_the_permission_for_offsets_and_never_include_users() {
+    use crate::users::{APP, ROOT, allow, ok, rejected, rig};
+
+    let (_rig, peer) = rig(&[("Topic:*", "All"), ("Group:*", "All")]).await;
+    let resets = r#"29030 body={"table":"resets"}"#;
+    rejected(&peer, APP, resets, "Cluster").await;
+    ok(&peer, ROOT, &allow("Cluster:*", "Get", "127.0.0.0/8")).await;
+    assert_eq!(ok(&peer, APP, resets).await, r#"{"last":{}}"#);
+    assert_eq!(ok(&peer, ROOT, r#"29030 body={"table":"users"}"#).await, r#""unknown""#);
+}

@@ -1,0 +1,126 @@
+//! For each table: the requests that put a row into it, and how a client sees that row.
+
+use raptormq_remoting::{Request, Response};
+use raptormq_store::Clock;
+use raptormq_store::timer::TimerCheckpoint;
+
+use crate::group::create;
+use crate::support::*;
+
+/// The topics and groups that the rows are about.
+pub(super) const TOPICS: [&str; 3] = ["T", "Static", "Parent"];
+pub(super) const GROUPS: [&str; 2] = ["g", "lite"];
+
+/// The timer message is due at this time after the start of the test.
+pub(super) const DUE_MS: i64 = 2000;
+
+/// Parses `CODE field=value … body=text`.
+pub(super) fn request(text: &str) -> Request {
+    crate::acl::request(&format!("- - {text}"))
+}
+
+/// What the other requests need: T with two messages in each queue.
+pub(super) fn setup() -> impl Iterator<Item = Request> {
+    let sends = [0, 0, 1, 1, 2, 2].map(|queue_id| Message::new("T").queue(queue_id).request("x"));
+    [create("T"), create("Due"), request("352 group=g")].into_iter().chain(sends)
+}
+
+pub(super) fn fill(table: &str, clock: &dyn Clock) -> Vec<Request> {
+    let all = |texts: &[&str]| Vec::from_iter(texts.iter().copied().map(request));
+    let one = |text: &str| all(&[text]);
+    match table {
+        "deletedTopics" => vec![
+            create("Gone"),
+            Message::new("Gone").request("x"),
+            request("15 topic=Gone consumerGroup=g queueId=0 commitOffset=1"),
+            request("215 topic=Gone"),
+        ],
+        "queueMappings" => one(concat!(
+            "513 topic=Static defaultTopic=TBW102 readQueueNums=1 writeQueueNums=1 perm=6 topicFilterType=SINGLE_TAG ",
+            r#"order=false body={"bname":"broker-a","topic":"Static","epoch":4711,"totalQueues":1,"hostedQueues":"#,
+            r#"{"0":[{"bname":"broker-a","gen":0,"queueId":0,"logicOffset":0,"startOffset":0,"endOffset":-1}]}}"#
+        )),
+        "topics" => vec![create("T").field("attributes", "+reserve.time=4711")],
+        "groups" => one(r#"200 body={"groupName":"g","retryMaxTimes":4711}"#),
+        "forbidden" => one("353 group=g topic=Static readable=false"),
+        "users" => one(crate::users::CREATE_APP),
+        "requestModes" => one(r#"401 body={"topic":"T","consumerGroup":"g","mode":"POP"}"#),
+        "coldReadThresholds" => one("2001 body=g=4711"),
+        "offsets" => one("15 topic=T consumerGroup=g queueId=0 commitOffset=1"),
+        "history" => one("222 topic=T group=g queueId=1 offset=2 timestamp=0 isForce=true"),
+        "resets" => one("222 topic=T group=g queueId=1 offset=1 timestamp=0 isForce=true"),
+        "popOrder" => one(&format!(
+            "200050 topic=T consumerGroup=g queueId=2 maxMsgNums=1 invisibleTime=600000 pollTime=0 bornTime={} initMode=0 order=true",
+            clock.now_ms()
+        )),
+        "delayOffsets" => vec![Message::new("Due").property("DELAY", "1").request("delayed")],
+        "timer" => vec![Message::new("Due").property("TIMER_DELAY_MS", &DUE_MS.to_string()).request("timed")],
+        "liteOffsets" => vec![
+            create("Parent").field("attributes", "+message.type=LITE"),
+            request(r#"200 body={"groupName":"lite","attributes":{"+lite.bind.topic":"Parent"}}"#),
+            Message::new("Parent").property("__LITE_TOPIC", "a").request("x"),
+            request("222 topic=%LMQ%$Parent$a group=lite queueId=-1 offset=1 timestamp=0 isForce=true"),
+        ],
+        "locks" => one(&lock("holder")),
+        "filters" => one(&subscription("a>1")),
+        "deletedQueues" => vec![create("Old"), Message::new("Old").request("x"), request("215 topic=Old")],
+        _ => panic!("no request fills the table {table}; add one here, and a check to `has_row`"),
+    }
+}
+
+/// Whether the broker has what [`fill`] has put into the table.
+pub(super) async fn has_row(peer: &Peer, table: &str) -> bool {
+    let call = async |text: &str| peer.call(request(text)).await;
+    let shows = async |text: &str, expected: &str| body(&call(text).await).contains(expected);
+    let has_key = async |key: &str| shows(&format!(r#"29030 body={{"table":"{table}"}}"#), key).await;
+    match table {
+        "deletedTopics" => has_key(r#""g":{"0":{"clientIds":[],"maxOffset":1}"#).await,
+        "queueMappings" => shows("21", r#""epoch":4711"#).await,
+        "topics" => shows("351 topic=T", "4711").await,
+        "groups" => shows("201", r#""retryMaxTimes":4711"#).await,
+        "forbidden" => shows("353 group=g topic=Static", "false").await,
+        "users" => shows("3005", r#""app""#).await,
+        "requestModes" => shows("402", "POP").await,
+        "coldReadThresholds" => shows("2003", r#""g":4711"#).await,
+        "offsets" => shows("43", r#""T@g":{0:1"#).await,
+        "history" => {
+            let all = body(&call("43 historyVersion=-1").await);
+            all.split("historyVersion").next().unwrap().contains("T@g")
+        }
+        "resets" => has_key(r#""T@g":[1]"#).await,
+        "popOrder" => has_key("T@g@2").await,
+        "delayOffsets" => shows("45", "{1:1").await,
+        "timer" => TimerCheckpoint::decode(&call("60").await.body).is_some_and(|at| at.progress.queue_offset > 0),
+        "liteOffsets" => shows("43", r#""%LMQ%$Parent$a@lite":{0:1"#).await,
+        "locks" => shows(&lock("other"), "[]").await,
+        "filters" => {
+            // An invalid expression is ignored if the broker has a filter of the same version.
+            call(&subscription("(")).await;
+            call("11 topic=Due consumerGroup=g queueId=1 queueOffset=0 maxMsgNums=1 sysFlag=0 commitOffset=0 suspendTimeoutMillis=0 subVersion=0")
+                .await
+                .code
+                == raptormq_protocol::code::ResponseCode::PULL_NOT_FOUND
+        }
+        "deletedQueues" => offset(&call("30 topic=Old queueId=0").await) == 0,
+        _ => panic!("no request reads the table {table}; add one here"),
+    }
+}
+
+/// Whether [`has_row`] sees an effect of the row, which can remain without it.
+pub(super) fn is_indirect(table: &str) -> bool {
+    table == "deletedQueues"
+}
+
+fn body(response: &Response) -> String {
+    String::from_utf8_lossy(&response.body).into_owned()
+}
+
+fn lock(client: &str) -> String {
+    let queue = r#"{"topic":"T","brokerName":"broker-a","queueId":0}"#;
+    format!(r#"41 body={{"consumerGroup":"g","clientId":"{client}","mqSet":[{queue}]}}"#)
+}
+
+fn subscription(expression: &str) -> String {
+    let data = format!(r#"{{"topic":"Due","subString":"{expression}","expressionType":"SQL92","subVersion":7}}"#);
+    format!(r#"34 body={{"clientID":"c","consumerDataSet":[{{"groupName":"g","subscriptionDataSet":[{data}]}}]}}"#)
+}
