@@ -23,6 +23,7 @@ fn handed_over() -> impl Iterator<Item = (&'static str, &'static RowAccess)> {
 
 /// Appends the snapshot. The master must have stopped accepting writes.
 pub(crate) fn write(cluster: &Cluster) -> io::Result<()> {
+    assert!(!cluster.core.role.is_writable(), "a master hands its tables over only once they are final");
     lite_offsets::Writer::default().write(&cluster.core)?;
     let mut entry = Entry::new();
     for (name, table) in handed_over() {
@@ -36,6 +37,7 @@ pub(crate) fn write(cluster: &Cluster) -> io::Result<()> {
 
 /// Loads the snapshot if it is the last record in the log. Otherwise another master has run since.
 pub(crate) fn take(cluster: &Cluster) -> io::Result<()> {
+    assert!(!cluster.core.role.is_writable(), "a master takes the tables over before it accepts changes");
     let Some((log_offset, mut entry)) = last_snapshot(&cluster.core)? else { return Ok(()) };
     if cluster.core.store.last_record_offset() != Some(log_offset) {
         return Ok(());

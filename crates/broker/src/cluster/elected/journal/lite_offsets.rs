@@ -86,6 +86,7 @@ fn merge(core: &Core, queue: &Arc<Queue>, end: i64) -> io::Result<()> {
             }
         }
         next += entries.len() as i64;
+        assert!(next <= end, "no record after queue offset {end} is merged, because it may still be truncated");
         lite_offsets.set_journal_position(JournalPosition { next, ..lite_offsets.journal_position() });
     }
     Ok(())

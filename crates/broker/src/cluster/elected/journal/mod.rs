@@ -82,6 +82,7 @@ impl Journal {
         if term.is_over() {
             return Ok(());
         }
+        assert!(!cluster.core.role.is_writable(), "a master loads the journal before it accepts changes");
         let queue = queue(&cluster.core)?;
         let read = self.read(context, &queue, queue.max_offset());
         self.is_of_master = true;
@@ -140,6 +141,9 @@ impl Journal {
         if term.is_over() {
             return Err(io::Error::other("the master term has ended"));
         }
+        assert!(self.untaken.is_empty(), "a master has applied all that it read, or this entry would undo it");
+        let is_complete = || tables::journaled().all(|(name, _)| entry.contains_key(name));
+        assert!(kind == Kind::Changes || is_complete(), "a snapshot has every table, because readers start from it");
         // A slave whose store comes from RocketMQ ignores the journal until there is an entry above its floor.
         let slaves = if cluster.controlled().is_some() { cluster.core.slaves.status(0) } else { Vec::new() };
         let slaves: Vec<_> = slaves.iter().map(|slave| slave.address).collect();
@@ -209,6 +213,7 @@ impl Journal {
     }
 
     fn apply(&mut self, kind: Kind, entry: Entry, log_offset: i64) {
+        assert!(kind == Kind::Snapshot || self.snapshot.is_some(), "the changes at {log_offset} follow a snapshot");
         self.changes_count += 1;
         self.changed_row_count += entry.values().map(BTreeMap::len).sum::<usize>();
         if kind == Kind::Snapshot {
@@ -228,6 +233,7 @@ impl Journal {
 
     fn take(&mut self, state: State<'_>) -> io::Result<bool> {
         let core = state.core;
+        assert!(self.untaken.is_empty() || self.snapshot.is_some(), "only tables built from a snapshot are applied");
         for (name, table) in tables::journaled() {
             let Some((keys, rows)) = self.untaken.get(name).zip(self.tables.get(name)) else { continue };
             let (feed, old) = (table.feed.as_ref(), self.revisions.remove(name));
