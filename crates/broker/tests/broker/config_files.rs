@@ -2,8 +2,10 @@
 
 use std::fs;
 
+use raptormq_protocol::code::RequestCode;
 use raptormq_store::Clock;
 
+use crate::group::{about, commit};
 use crate::support::*;
 
 const MISTYPED: &str = "{\n\t\"topicConfigTable\":{\n\t\t\"Edited\" {}\n\t}\n}";
@@ -66,4 +68,26 @@ async fn a_compacted_topic_of_an_earlier_version_still_takes_messages_with_keys(
     let peer = rig.peer();
     assert_eq!(peer.send("T", "x").await.remark.as_deref(), Some("Required message key is missing"));
     assert!(peer.call(Message::new("T").property("KEYS", "k").request("x")).await.is_success());
+}
+
+#[tokio::test]
+async fn offsets_survive_switching_lmqs_on_and_off() {
+    let mut rig = Rig::with_clock(still_clock(), |_| ());
+    rig.peer().send_together("T", 5).await;
+    rig.peer().pull(Pull::new("T", 0)).await;
+    let plain = rig.directory.path().join("store/config/consumerOffset.json");
+    for (committed, enable_lmq) in [(1, true), (2, false), (3, true), (4, false)] {
+        let before = rig.persisted("consumerOffset.json");
+        assert!(rig.peer().call(commit(committed)).await.is_success());
+        rig.stop().await;
+        assert!(rig.persisted("consumerOffset.json").contains(&format!("\"T@g\":{{0:{committed}")));
+        if committed == 4 {
+            // Version 0.3.0 leaves this file alone while LMQs are on.
+            fs::write(&plain, before).unwrap();
+            fs::File::options().write(true).open(&plain).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        }
+        rig.settings.store.enable_lmq = enable_lmq;
+        rig.start();
+        assert_eq!(offset(&rig.peer().call(about(RequestCode::QUERY_CONSUMER_OFFSET, "T")).await), committed);
+    }
 }

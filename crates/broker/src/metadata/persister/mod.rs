@@ -482,7 +482,7 @@ mod tests {
         let light = Persister { is_lmq_enabled: true, ..persister(directory.path()) };
         assert_eq!(light.load_offsets().unwrap(), offsets(1), "it has none of its own yet");
         light.replace_offsets(offsets(7)).unwrap();
-        assert_eq!((light.load_offsets().unwrap(), plain.load_offsets().unwrap()), (offsets(7), offsets(1)));
+        assert_eq!((light.load_offsets().unwrap(), plain.load_offsets().unwrap()), (offsets(7), offsets(7)));
         let text = std::fs::read_to_string(directory.path().join("config/lmqConsumerOffset.json")).unwrap();
         let form = "{\n\t\"lmqOffsetTable\":{\n\t\t\"%LMQ%a@%LMQ%a\":7\n\t},\n\t\"offsetTable\":{\n\t\t\"T@g\":{0:3";
         assert!(text.starts_with(form), "{text}");

@@ -1,6 +1,7 @@
 //! The two files of consumer offsets. RocketMQ uses `lmqConsumerOffset.json` with `enableLmq`, which its lite topics
 //! need and ours do not, and `consumerOffset.json` without. So a store can change between them whenever it changes
-//! hands, and the broker loads the newer one.
+//! hands. The broker loads the newer one, and from then on writes both: a version does not advance with each commit, so
+//! it cannot always tell them apart.
 
 use std::io;
 use std::path::Path;
@@ -31,25 +32,25 @@ impl<C> Persister<C> {
             }
             other => other?,
         };
-        // RocketMQ would otherwise go back to old offsets, and rows of lite topics would be taken over again.
-        let is_written = |other: &ConsumerOffsetSerializeWrapper| match self.is_lmq_enabled {
-            true => other.offset_table.keys().any(|key| rocketmq::is_lite_key(key)),
-            false => *other != ConsumerOffsetSerializeWrapper::default(),
-        };
-        self.writes_both_offset_files.store(other.as_ref().is_some_and(is_written), Ordering::Relaxed);
-        Ok(newer(own, other))
+        let is_in_use = other.as_ref().is_some_and(|other| *other != ConsumerOffsetSerializeWrapper::default());
+        self.writes_both_offset_files.store(is_in_use, Ordering::Relaxed);
+        // With `enableLmq`, earlier releases wrote only that file, possibly without advancing its version.
+        let modified_ms = |name| self.files.disk.modified_ms(&self.files.directory.join(name)).ok();
+        let was_lmq_last = is_in_use && modified_ms(LMQ_OFFSETS) > modified_ms(Table::Offsets.file_name());
+        Ok(if was_lmq_last && !self.is_lmq_enabled { newer(other, own) } else { newer(own, other) })
     }
 
     /// Writes the offsets to the file that `enableLmq` selects, and to the other one if that is in use.
     pub(crate) fn replace_offsets(&self, offsets: ConsumerOffsetSerializeWrapper) -> Result<(), String> {
         let writes_both = self.writes_both_offset_files.load(Ordering::Relaxed);
-        if !self.is_lmq_enabled || writes_both {
-            self.replace(Table::Offsets, &offsets)?;
+        if self.is_lmq_enabled && !writes_both {
+            return replace_lmq(&self.files, offsets);
         }
-        if self.is_lmq_enabled || writes_both {
-            replace_lmq(&self.files, offsets)?;
+        if writes_both {
+            // First, so that it is the later file only if the other lacks something.
+            replace_lmq(&self.files, offsets.clone())?;
         }
-        Ok(())
+        self.replace(Table::Offsets, &offsets)
     }
 }
 
