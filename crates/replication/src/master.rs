@@ -268,6 +268,7 @@ async fn read_part<H: Host>(fetcher: &Fetcher<H>, from: i64) -> Result<Option<By
     }
     let Some(part) = store.log_part(from, len_max)? else { return Ok(None) };
     let len = part.len();
+    assert!(len <= len_max, "a slave would get a part of the log that the master may still lose");
     if !store.is_log_cached(from, len)? {
         fetcher.fetch(from, len).await?;
     }

@@ -243,6 +243,10 @@ impl Copier {
 
     /// Replaces the queue's compacted log with the source's messages before `end`.
     async fn copy(&self, source: &mut Source, queue: &Queue, mut page: Page, end: i64) -> Result<(), String> {
+        assert!(
+            page.is_complete || source.is_master,
+            "only the master's queue may be copied although it is incomplete"
+        );
         let (core, address) = (&*self.cluster.core, source.address.clone());
         let failed = |error: std::io::Error| format!("cannot store the messages of {address}: {error}");
         let options = compaction_options(&core.settings().store);

@@ -77,6 +77,7 @@ pub(super) async fn follow_master(
     topics: &[String],
 ) -> Result<(), String> {
     let core = &*cluster.core;
+    assert!(topics.is_sorted(), "the compacted topics are not sorted, so a search would miss some");
     cluster.compacted_ends.0.lock().retain(|(topic, _), _| topics.binary_search(topic).is_ok());
     let awaited = core.store.awaited_topics();
     // This broker's own table may be older than the log that it has skipped.

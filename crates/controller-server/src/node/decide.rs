@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raptormq_protocol::body::{ElectionRecord, SyncStateSet};
+use raptormq_protocol::body::{ElectionCause, ElectionRecord, SyncStateSet};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::ElectedMasterHeader;
 use raptormq_protocol::json;
@@ -84,6 +84,7 @@ impl Controller {
             if decision == Decision::Keep {
                 return Ok(Decided { group: before, is_changed: false });
             }
+            assert_transition(&before, &decision);
             self.check_limits(&before, &decision)?;
             let election = self.record_of(&before, &decision);
             let group = decision.group().cloned().map(Arc::new);
@@ -194,6 +195,30 @@ impl Controller {
         if (election.is_some() || is_set_changed) && self.notifies_brokers.load(Ordering::Relaxed) {
             self.notify(after);
         }
+    }
+}
+
+/// What brokers rely on, whichever policy has decided. It compares the two states only, so that a state which another
+/// controller has written cannot fail it.
+fn assert_transition(before: &Group, decision: &Decision) {
+    let Some(after) = decision.group() else { return };
+    let name = &before.name;
+    assert_eq!(after.name, *name, "a decision would store one broker group under the name of another");
+    assert!(after.master_epoch >= before.master_epoch, "the epoch of {name} would go back, and be used twice");
+    match decision {
+        // An adopted master keeps the epoch that earlier controllers gave it.
+        Decision::Elect { cause: ElectionCause::Adopted, .. } => {}
+        Decision::Elect { .. } => {
+            assert!(after.master_epoch > before.master_epoch, "an election in {name} would not fence the old master");
+            assert!(
+                after.master.is_none_or(|id| after.sync_state_set.contains(&id)),
+                "the new master of {name} would be outside its sync state set"
+            );
+        }
+        _ => assert!(
+            after.master.is_none() || after.master == before.master,
+            "the master of {name} would change without an election"
+        ),
     }
 }
 

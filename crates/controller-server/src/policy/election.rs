@@ -228,6 +228,11 @@ fn best<'a>(group: &Group, candidates: impl Iterator<Item = (BrokerId, &'a Heart
 }
 
 fn elect(group: &Group, view: &View<'_>, winner: BrokerId, cause: ElectionCause) -> Decision {
+    assert!(
+        group.master_epoch == 0 || candidates(group, view).any(|(id, _)| id == winner),
+        "broker {winner} of {} would win a clean election although it may lack confirmed records",
+        group.name
+    );
     let mut set = BTreeSet::from([winner]);
     // RaptorMQ's brokers reconnect at once, so they stay in the set, and there is no moment with a single copy.
     if view.alive(winner).is_some_and(|heartbeat| heartbeat.report.is_some()) {
@@ -238,6 +243,7 @@ fn elect(group: &Group, view: &View<'_>, winner: BrokerId, cause: ElectionCause)
 }
 
 fn next_epoch(group: &Group, view: &View<'_>, master: BrokerId, sync_state_set: BTreeSet<BrokerId>) -> Group {
+    assert!(view.alive(master).is_some(), "broker {master} of {} would be elected without a heartbeat", group.name);
     let reported = view.replicas.values().filter_map(|seen| seen.heartbeat).map(Heartbeat::highest_epoch);
     let mut group = group.clone();
     group.replicas.entry(master).and_modify(|replica| replica.has_moved = false);

@@ -56,6 +56,7 @@ pub(super) struct Attachment {
 
 impl<H: Host> SetMaster<H> {
     pub(super) fn new(host: Arc<H>, term: Arc<Term>, id: MemberId, committed: SyncState, lag_max: Duration) -> Self {
+        assert_eq!(committed.master_epoch, term.epoch, "a master would confirm with the set of another epoch");
         host.slaves().reset();
         // Sends wait for a member that has not connected, so it gets no more time than one that is silent.
         let limits = Limits { lag_max, connect_max: lag_max.min(INTERVALS.timeout) };
@@ -75,6 +76,10 @@ impl<H: Host> SetMaster<H> {
             self.commit(&sync_states.borrow_and_update());
             let is_alone = self.review();
             if let Some((current, members)) = self.propose() {
+                assert!(
+                    in_flight.is_none(),
+                    "a second change of the sync state set would hide the result of the first"
+                );
                 in_flight = Some(controllers.alter_sync_state(current, members));
             }
             let confirming = async {

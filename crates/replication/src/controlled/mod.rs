@@ -185,7 +185,8 @@ struct Published<'a, T>(&'a watch::Sender<Option<T>>);
 
 impl<T> Published<'_, T> {
     fn new(sender: &watch::Sender<Option<T>>, master: T) -> Published<'_, T> {
-        sender.send_replace(Some(master));
+        let earlier = sender.send_replace(Some(master));
+        assert!(earlier.is_none(), "a term begins while slaves are still admitted to the previous one");
         Published(sender)
     }
 }

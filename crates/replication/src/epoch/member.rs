@@ -246,6 +246,7 @@ async fn run_roles<H: MemberHost>(host: &Arc<H>, mode: &impl Mode<H>, mut inbox:
 async fn lead<H: MemberHost>(host: &Arc<H>, mode: &impl Mode<H>, epoch: Epoch, inbox: &mut Inbox) {
     match host.store().begin_epoch(epoch).map(EndOnDrop) {
         Ok(EndOnDrop(ref term)) => {
+            assert_eq!(term.epoch, epoch, "the store has begun another epoch than this broker was elected for");
             host.following().forget_master();
             tokio::select! {
                 biased;

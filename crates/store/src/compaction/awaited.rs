@@ -126,8 +126,8 @@ impl Shared {
         if awaited.topics.remove(topic).is_some() { self.save_awaited(awaited) } else { Ok(()) }
     }
 
-    /// The caller holds `awaiting`.
     fn save_awaited(&self, awaited: AwaitedTopics) -> io::Result<()> {
+        assert!(self.compaction.awaiting.is_locked(), "the awaited topics are saved while the log could skip");
         let path = self.options.root.join(FILE);
         if awaited.is_empty() {
             match self.disk.remove(&path) {

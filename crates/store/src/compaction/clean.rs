@@ -45,6 +45,7 @@ impl Run<'_> {
     fn pass(&mut self, tombstones_before: i64) -> io::Result<()> {
         let (map, mapped_end) = self.map_keys()?;
         let before = self.manifest.clone();
+        assert!(mapped_end >= before.clean_offset, "a cleaning pass would move the clean offset back");
         let mut group = Group::default();
         for info in before.segments.iter().take_while(|segment| segment.span.first < mapped_end) {
             let next = self.filter(info, &map, tombstones_before)?;
@@ -130,6 +131,7 @@ impl Run<'_> {
         let added = self.log.write_segment(&self.store.shared, kept)?;
         let mut manifest = Manifest::clone(&self.manifest);
         let at = manifest.segments.partition_point(|segment| segment.span.first < first.span.first);
+        assert!(manifest.segments[at..].starts_with(&sources), "a rewrite would replace segments that it has not read");
         manifest.segments.splice(at..at + sources.len(), added.as_ref().map(|segment| segment.info));
         self.commit(manifest, added)?;
         self.log.removed_records.fetch_add(removed_records, Ordering::Relaxed);

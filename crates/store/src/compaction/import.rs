@@ -129,6 +129,10 @@ impl CompactedImport {
             return Ok(());
         }
         let added = std::mem::take(&mut self.written);
+        assert!(
+            added.iter().all(|segment| segment.info.span.end <= end_offset),
+            "an import of {queue:?} has records from offset {end_offset} on, which are read from the commit log"
+        );
         let segments = added.iter().map(|segment| segment.info).collect();
         let manifest =
             Manifest { end, has_gap, dirty_since_ms: shared.clock.now_ms(), segments, ..Manifest::default() };

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
+use super::encoding::corrupt;
 use super::manifest::{self, Manifest, SegmentInfo};
 use super::segment::{Segment, SegmentBuilder, file_name};
 use crate::consume_queue::Queue;
@@ -113,6 +114,17 @@ impl CompactedLog {
         if !self.is_current(queue, restarts) || base.is_some_and(|base| !Arc::ptr_eq(base, &old)) {
             return Err(overtaken());
         }
+        // The offsets come from files and from the archive. The next start would reject such a manifest.
+        if !manifest.is_ordered() {
+            return Err(corrupt(&self.directory, "the offsets of the new records are out of order"));
+        }
+        let listed: HashSet<u64> = manifest.segments.iter().map(|segment| segment.number).collect();
+        let synced = old.segments.iter().chain(added.iter().map(|segment| &segment.info)).map(|info| info.number);
+        assert!(listed.is_subset(&synced.collect()), "the manifest of {queue:?} lists a segment that is not on disk");
+        assert!(
+            added.iter().all(|segment| listed.contains(&segment.info.number)),
+            "the manifest of {queue:?} omits a new segment, whose records would be lost"
+        );
         self.create_directory(shared)?;
         if !added.is_empty() {
             shared.disk.sync_folder(&self.directory)?;
@@ -129,7 +141,6 @@ impl CompactedLog {
         let manifest = Arc::new(manifest);
         *self.manifest.write() = manifest.clone();
         publish(&manifest, queue, restarts);
-        let listed: HashSet<u64> = manifest.segments.iter().map(|segment| segment.number).collect();
         let known = unlisted.drain(..).chain(old.segments.iter().map(|segment| segment.number));
         for number in known.filter(|number| !listed.contains(number)) {
             let path = self.directory.join(file_name(number));

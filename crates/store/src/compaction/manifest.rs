@@ -59,10 +59,13 @@ impl Manifest {
     pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Manifest> {
         let bytes = disk.read(path, BYTES_MAX)?;
         let manifest = Manifest::decode(unseal(MAGIC, &bytes, path)?).map_err(|error| corrupt(path, error))?;
-        let last_end = manifest.segments.last().map_or(0, |segment| segment.span.end);
-        let is_ordered = Span::are_ascending(manifest.segments.iter().map(|segment| segment.span))
-            && last_end.max(manifest.clean_offset) <= manifest.end.offset;
-        if is_ordered { Ok(manifest) } else { Err(corrupt(path, "the offsets are out of order")) }
+        if manifest.is_ordered() { Ok(manifest) } else { Err(corrupt(path, "the offsets are out of order")) }
+    }
+
+    pub(super) fn is_ordered(&self) -> bool {
+        let last_end = self.segments.last().map_or(0, |segment| segment.span.end);
+        Span::are_ascending(self.segments.iter().map(|segment| segment.span))
+            && last_end.max(self.clean_offset) <= self.end.offset
     }
 
     fn decode(mut bytes: &[u8]) -> Result<Manifest, TryGetError> {

@@ -208,6 +208,7 @@ impl SegmentBuilder {
                 out.put_u32(crc32fast::hash(&self.records[at..at + len]));
                 at += len;
             }
+            assert_eq!(at, self.records.len(), "a segment has records that no block of its index covers");
         });
         let bytes = (header.len() + self.records.len()) as u64;
         let info = SegmentInfo { number, bytes, records: self.record_count, tombstones: self.tombstones, span };

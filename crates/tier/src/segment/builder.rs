@@ -141,6 +141,13 @@ impl Builder {
     pub fn finish(mut self, id: ObjectId, log: Range<i64>, last_record: Option<Fingerprint>) -> Option<Built> {
         let last_ms = self.directory.runs.iter().map(|(run, _)| run.last_ms).max()?;
         seal(self.directory.blocks.last_mut(), &self.records);
+        let Directory { runs, blocks } = &self.directory;
+        let covered = blocks.iter().try_fold(0, |end, block| (block.range.start == end).then_some(block.range.end));
+        assert_eq!(covered, Some(self.records.len() as u64), "the blocks of a segment do not cover its records");
+        assert!(
+            runs.is_sorted_by(|(one, _), (next, _)| one.queue() < next.queue()),
+            "the runs of a segment are not sorted by queue, so readers would not find them"
+        );
         let table = self.table.finish(self.directory.blocks.len());
         let mut directory = self.directory.encode(self.first_ms);
         let table_at = self.records.len() as u64;
@@ -148,6 +155,7 @@ impl Builder {
         let bytes = directory_at + (directory.len() + FOOTER_BYTES) as u64;
         let segment = Segment { id, log, first_ms: self.first_ms, last_ms, bytes, table_at, directory_at, last_record };
         footer::append(&mut directory, &segment);
+        assert_eq!(directory_at + directory.len() as u64, bytes, "the catalog would have a wrong length of a segment");
         let runs = self.directory.runs.into_iter().map(|(run, _)| run).collect();
         Some(Built { segment, runs, parts: vec![self.records.into(), table.into(), directory.into()] })
     }

@@ -50,6 +50,7 @@ pub(crate) fn upload(store: &Store, log: &mut Log, bucket: &Bucket, options: &Up
     // Records are compared with their queues.
     let end = options.log_end.min(store.watermarks().dispatched.value());
     let scan = Scan::read(store, start..end, options)?;
+    assert!(scan.end <= end.max(start), "an upload would include records after {end}, which may still be truncated");
     let mut uploaded = Uploaded {
         log: previous.log_offset..scan.end,
         bytes: 0,

@@ -254,6 +254,10 @@ impl SyncSet {
                 may_join && self.in_flight.is_none() && matches!(slave.standing, Standing::Outside | Standing::Joining);
         }
         self.slaves.retain(|slave| slave.is_connected || slave.standing != Standing::Outside);
+        assert!(
+            self.committed.members.iter().all(|id| self.counts(*id)),
+            "a member of the sync state set could be elected without the records that are confirmed next: {self:?}"
+        );
     }
 
     /// The next request to the controllers: the set to replace, and its new members. `confirmed` is the store's confirm
@@ -288,13 +292,15 @@ impl SyncSet {
                 slave.standing == Standing::Member && !is_unfit(slave) && !self.removes_all
             }
         };
-        let members = self.slaves.iter().filter(is_kept).map(|slave| slave.id).chain([self.me]).collect();
+        let members: BTreeSet<_> = self.slaves.iter().filter(is_kept).map(|slave| slave.id).chain([self.me]).collect();
         if let Change::Add(id) = change {
             let newcomer = self.slave_or_new(id, now);
+            assert!(newcomer.acked >= confirmed, "slave {id} would join the sync state set without confirmed records");
             if newcomer.standing == Standing::Joining {
                 newcomer.standing = Standing::Proposed;
             }
         }
+        assert!(members.iter().all(|id| self.counts(*id)), "a slave is proposed before sends wait for it: {self:?}");
         self.in_flight = Some(Proposal { set_epoch: self.committed.epoch, change });
         Some((self.committed.clone(), members))
     }
@@ -320,6 +326,11 @@ impl SyncSet {
             }
         }
         Ok(())
+    }
+
+    /// Whether nothing is confirmed without this replica.
+    fn counts(&self, id: MemberId) -> bool {
+        id == self.me || self.slaves.iter().any(|slave| slave.id == id && slave.standing != Standing::Outside)
     }
 
     fn add_members(&mut self, now: Instant) {

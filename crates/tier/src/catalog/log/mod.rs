@@ -114,7 +114,7 @@ impl Log {
     /// which settles it for good.
     pub fn commit(&mut self, changes: Vec<Change>) -> Result<()> {
         let is_takeover = !changes.is_empty() && changes.iter().all(|change| matches!(change, Change::TakeOver { .. }));
-        if self.pending.is_some() || !self.is_verified() {
+        if !self.is_settled() || !self.is_verified() {
             self.settle()?;
         }
         for _ in 0..if is_takeover { TAKEOVER_ATTEMPTS } else { 1 } {
@@ -132,12 +132,18 @@ impl Log {
         id
     }
 
+    /// Whether the outcome of every commit is known.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.pending.is_none()
+    }
+
     fn version(&self) -> u64 {
         self.history.position.version
     }
 
     /// Tries the next number, and returns whether the entry got it.
     fn append(&mut self, changes: &[Change]) -> Result<bool> {
+        assert!(self.is_settled(), "a catalog entry is written while the outcome of the previous one is unknown");
         self.expect_empty()?;
         if self.version() == 0 {
             self.expect_no_segments()?;

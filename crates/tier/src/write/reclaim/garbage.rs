@@ -85,8 +85,9 @@ fn delete_some(bucket: &Bucket, names: &mut Vec<String>) -> Result<Vec<String>> 
     deleted.map(|()| names.split_off(start))
 }
 
-/// Lists the objects that no entry of the catalog names, or ever will. No commit's outcome may be unknown.
+/// Lists the objects that no entry of the catalog names, or ever will.
 fn find_orphans(log: &mut Log, bucket: &Bucket) -> Result<Vec<String>> {
+    assert!(log.is_settled(), "the objects of a commit that may still take effect would be deleted as orphans");
     let (next_id, used) = (log.next_id(), used_ids(&log.catalog().read()));
     let mut orphans = Vec::new();
     let mut visit = |Object { name, .. }| {
