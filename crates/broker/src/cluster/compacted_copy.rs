@@ -50,7 +50,7 @@ pub(crate) struct Copier {
     compaction: Arc<Compaction>,
     name_server_client: Client,
     broker_client: Client,
-    /// The master, for which `attempts` holds; `None` at a master.
+    /// The master, for which `broker_client` and `attempts` hold; `None` at a master.
     master: Option<String>,
     attempts: HashMap<QueueKey, Attempts>,
     /// The queues to attempt next.
@@ -87,7 +87,7 @@ struct Page {
 impl Copier {
     pub(crate) fn new(cluster: Arc<Cluster>, compaction: Arc<Compaction>, client: Client) -> Copier {
         Copier {
-            broker_client: ha_tls::master_client(&cluster, &client),
+            broker_client: ha_tls::group_client(&cluster, &client, false),
             name_server_client: client,
             cluster,
             compaction,
@@ -165,6 +165,10 @@ impl Copier {
     async fn plan(&mut self) {
         let core = Arc::clone(&self.cluster.core);
         let master = self.cluster.registrar.master_addr().filter(|master| core.is_slave() && !master.is_empty());
+        if master != self.master {
+            self.broker_client = ha_tls::group_client(&self.cluster, &self.name_server_client, master.is_some());
+            (self.master, self.attempts) = (master.clone(), HashMap::new());
+        }
         if let Some(master) = &master {
             let topics = self.compaction.topics();
             if let Err(reason) =
@@ -178,9 +182,6 @@ impl Copier {
             self.warn("the ends of the compacted queues".to_owned(), reason);
         }
         let mut earlier = std::mem::take(&mut self.attempts);
-        if master != self.master {
-            (self.master, earlier) = (master, HashMap::new());
-        }
         for queue in core.store.compacted_queues().iter().filter(|queue| is_incomplete(&core.store, queue)) {
             let key = (queue.topic.to_string(), queue.queue_id);
             let attempts = earlier.remove(&key).unwrap_or_else(Attempts::new);

@@ -161,7 +161,7 @@ async fn ask_group(cluster: &Arc<Cluster>, client: &Client, topics: &[String]) -
     let members = members.ok().and_then(Result::ok).unwrap_or_default();
     let mut others: BTreeSet<_> = members.broker_addrs.into_values().chain(cluster.registrar.master_addr()).collect();
     others.remove(&cluster.registrar.broker_addr());
-    let client = ha_tls::master_client(cluster, client);
+    let client = ha_tls::group_client(cluster, client, false);
     let ask = |address: String| {
         let (client, keys) = (client.clone(), keys.clone());
         async move {

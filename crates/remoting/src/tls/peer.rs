@@ -135,6 +135,11 @@ impl PeerTls {
         client.or_with_tls(ClientTls { probe: Some(Arc::new(probe)), ..self.connector.tls.clone() })
     }
 
+    /// A client like `client` that always uses TLS, for brokers whose `haListenPort` is closed or unknown.
+    pub fn client(&self, client: &Client) -> Client {
+        client.or_with_tls(self.connector.tls.clone())
+    }
+
     async fn handshake(&self, mut stream: TcpStream) -> io::Result<PeerStream> {
         let mut offer = [0; OFFER.len()];
         stream.read_exact(&mut offer).await?;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use raptormq_config::BrokerRole;
+use raptormq_config::{BrokerRole, TlsMode};
 use raptormq_testkit::Cluster;
 
 use super::replicas::{group_with_history, in_cluster, name_server, values};
@@ -36,9 +36,13 @@ async fn wipe_and_obstruct(group: &mut Group, member: usize) {
     probe(rig, "/readyz", 503, "not copied yet: 1, such as T").await;
 }
 
-/// Member 0 would win by its preference or priority.
+/// Member 0 would win by its preference or priority. The members copy from each other over TLS.
 async fn group_after_a_failover(mode: Mode, cluster: &Cluster) -> (Group, usize) {
-    let mut group = group_with_history(mode, cluster, "n0").await;
+    let mut group = group_with_history(mode, cluster, |settings| {
+        serve(settings);
+        (settings.store.preferred_leader_id, settings.store.ha_tls_mode) = ("n0".into(), TlsMode::Enforcing);
+    })
+    .await;
     wipe_and_obstruct(&mut group, 0).await;
     let first = group.settled().await;
     assert_ne!(first, 0);

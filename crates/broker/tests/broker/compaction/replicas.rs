@@ -96,12 +96,11 @@ pub(super) async fn values(peer: &Peer) -> String {
 }
 
 /// A group whose members have deleted the log with [`HISTORY`].
-pub(super) async fn group_with_history(mode: Mode, names: &Cluster, preferred_leader: &str) -> Group {
+pub(super) async fn group_with_history(mode: Mode, names: &Cluster, change: fn(&mut BrokerSettings)) -> Group {
     let group = Group::in_mode(mode, 3, |settings| {
         configure(settings);
         in_cluster(settings, names);
-        crate::metrics::serve(settings);
-        settings.store.preferred_leader_id = preferred_leader.to_owned();
+        change(settings);
         settings.broker.slave_read_enable = true;
     });
     group.clock.advance(HOUR_MS);
@@ -127,7 +126,7 @@ pub(super) async fn group_with_history(mode: Mode, names: &Cluster, preferred_le
 /// Each member in turn loses its store, so that in the end all have only copies.
 async fn wiped_members_recover(mode: Mode) {
     let names = name_server().await;
-    let mut group = group_with_history(mode, &names, "").await;
+    let mut group = group_with_history(mode, &names, |_| ()).await;
     for member in 0..3 {
         group.rigs[member].stop().await;
         group.settled().await;
@@ -148,7 +147,8 @@ async fn wiped_dledger_members_recover() {
 #[tokio::test]
 async fn a_wiped_member_that_is_elected_at_once_loses_no_key() {
     let names = name_server().await;
-    let mut group = group_with_history(Mode::Dledger, &names, "n0").await;
+    let mut group =
+        group_with_history(Mode::Dledger, &names, |settings| settings.store.preferred_leader_id = "n0".into()).await;
     group.rigs[0].stop().await;
     group.settled().await;
     std::fs::remove_dir_all(group.rigs[0].directory.path().join("store")).unwrap();
