@@ -4,7 +4,7 @@ use raptormq_grpc::unstable as pb;
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
-use raptormq_testkit::peer::topic_request;
+use raptormq_testkit::peer::{Peer, topic_request};
 
 use crate::receiving::{receive, receive_request};
 use crate::support::*;
@@ -48,4 +48,27 @@ async fn a_consumer_receives_the_last_message_or_the_tombstone_of_each_key() {
     let bodies: Vec<_> = received.iter().map(|message| str::from_utf8(&message.body).unwrap()).collect();
     assert_eq!(bodies, ["b=1", "c=2", "a=deleted"]);
     assert_eq!(received[2].user_properties["TOMBSTONE"], "true");
+}
+
+#[tokio::test]
+async fn a_queue_that_is_not_copied_yet_fails_with_a_retryable_code() {
+    let mut fixture =
+        Fixture::with(Mode::Cluster, &[], &[("grpcClientConsumerMinLongPollingTimeoutMillis", "0")]).await;
+    let config = TopicConfig { topic_name: "C".into(), read_queue_nums: 1, write_queue_nums: 1, ..Default::default() };
+    fixture.broker.ok(topic_request(&config).field("attributes", "+cleanup.policy=COMPACTION")).await;
+    fixture.topic("C", "NORMAL", Queues { read: 1, write: 1, perm: 6 }).await;
+    fixture.cluster.stop_broker().await;
+    // What a new replica has: the group's offset, but nothing of the queue.
+    let store = fixture.cluster.store_directory();
+    std::fs::write(store.join("raptormq.incomplete"), "C ends\n").unwrap();
+    std::fs::write(store.join("config/consumerOffset.json"), r#"{"offsetTable":{"C@G":{0:5}}}"#).unwrap();
+    fixture.cluster.restart_broker().await.unwrap();
+
+    let client = fixture.client("c");
+    let rejected = client.send([keyed("a=1")]).await.status.unwrap();
+    assert!(rejected.code == 50001 && rejected.message.contains("where the compacted queue ends"), "{rejected:?}");
+    assert_eq!(client.receive("G", "C").await.0, 50001);
+    let query = Request::new(RequestCode::QUERY_CONSUMER_OFFSET).field("consumerGroup", "G");
+    let broker = Peer::new(fixture.cluster.broker_addr());
+    assert_eq!(broker.offset(query.field("topic", "C").field("queueId", "0")).await, Some(5));
 }
