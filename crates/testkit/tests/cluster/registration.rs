@@ -127,16 +127,36 @@ async fn topics_that_exceed_one_frame_are_registered_and_updated_in_parts() {
     }
 }
 
+async fn permission(names: &Peer, topic: &str) -> Option<i32> {
+    let route = names.call(Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).field("topic", topic)).await;
+    Some(json::from_slice::<TopicRouteData>(&route.body).ok()?.queue_datas.first()?.perm)
+}
+
+#[tokio::test]
+async fn a_promoted_slave_makes_the_topics_of_every_part_writable() {
+    let keys =
+        [("enableSlaveActingMaster", "true"), ("enableSplitRegistration", "true"), ("splitRegistrationSize", "3")];
+    let builder = keys.iter().fold(Cluster::builder(), |builder, (key, value)| builder.set(key, value));
+    let mut cluster = builder.set_namesrv("supportActingMaster", "true").start().await.unwrap();
+    let names = Peer::new(cluster.namesrv_addr());
+    Peer::new(cluster.broker_addr()).create_topic("zLast", 1).await;
+    let slave = cluster.slave(1, &keys).await.unwrap();
+    let peer = Peer::new(slave.addr());
+    let config = Request::new(RequestCode::GET_TOPIC_CONFIG).field("topic", "zLast");
+    until("the slave has the topic", async || peer.call(config.clone()).await.is_success()).await;
+    cluster.stop_broker().await;
+    until("the group is read-only", async || permission(&names, "zLast").await == Some(4)).await;
+    peer.ok(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("brokerId=0\nbrokerRole=ASYNC_MASTER")).await;
+    until("the last part is writable", async || permission(&names, "zLast").await == Some(6)).await;
+}
+
 #[tokio::test]
 async fn a_wiped_topic_stays_read_only_until_it_is_changed_itself() {
     for is_split in ["false", "true"] {
         let builder = Cluster::builder().set("enableSplitRegistration", is_split).set("splitRegistrationSize", "3");
         let cluster = builder.set_namesrv("deleteTopicWithBrokerRegistration", "true").start().await.unwrap();
         let (names, broker) = (Peer::new(cluster.namesrv_addr()), Peer::new(cluster.broker_addr()));
-        let permission = async |topic: &str| {
-            let route = names.call(Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).field("topic", topic)).await;
-            Some(json::from_slice::<TopicRouteData>(&route.body).ok()?.queue_datas.first()?.perm)
-        };
+        let permission = async |topic: &str| permission(&names, topic).await;
         for topic in ["Wiped", "Changed", "Deleted"] {
             broker.create_topic(topic, 1).await;
             until(topic, async || permission(topic).await == Some(6)).await;

@@ -1,9 +1,9 @@
 //! Keeps one name server's copy of the topics current: with the changed topics if it is certain to have all others, and
 //! otherwise with the whole table.
 //!
-//! A name server overwrites every topic of a registration whose version is new to it, which undoes `wipeWritePerm`, and
-//! may ignore the topics of one whose version it has. So it must have the table's version exactly when it has all of
-//! the table's topics.
+//! A name server overwrites every topic of a registration whose version is new to it, which undoes `wipeWritePerm` at
+//! RocketMQ's, and may ignore the topics of one whose version it has. So it must have the table's version exactly when it
+//! has all of the table's topics.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -98,7 +98,9 @@ impl Registered {
                 server.connection()
             }
             None => {
-                let is_changed = server.needs_register(revision.version).await?;
+                // The name server derives permissions from the role, but notices a new role only in the first part.
+                let is_new = self.accepted.as_ref().is_none_or(|(_, accepted)| *accepted != identity);
+                let is_changed = server.needs_register(revision.version).await? || is_new;
                 self.send_parts(server, topics::configs(&table.listing.entries), revision.version, is_changed).await?
             }
         };
