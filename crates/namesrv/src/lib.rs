@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod drain_file;
 mod file;
 mod handlers;
 mod kv_config;

@@ -8,6 +8,7 @@ use raptormq_config::NamesrvSettings;
 use tokio::sync::mpsc;
 
 use crate::access::WriteAccess;
+use crate::drain_file;
 use crate::kv_config::{KvConfig, KvConfigError};
 use crate::networks::Networks;
 use crate::routes::{ConnectionId, MinBrokerIdChanged, Routes};
@@ -47,8 +48,8 @@ impl NameServer {
             started_ms: clock(),
             clock,
             write_access: WriteAccess::new(&settings),
+            routes: RwLock::new(Routes::with_drains(drain_file::load(&settings))),
             settings: RwLock::new(Arc::new(settings)),
-            routes: RwLock::default(),
             networks: RwLock::default(),
             kv_config: RwLock::new(kv_config),
             notices,

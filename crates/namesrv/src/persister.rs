@@ -1,8 +1,8 @@
-//! The thread that persists changes to the KV configuration and the name server's settings.
+//! The thread that persists changes to the KV configuration, the drains and the name server's settings.
 //!
-//! A change is written before it takes effect, so an acknowledged change survives a crash. Only settings also take
-//! effect when their file cannot be written. One thread applies the changes in order; requests wait for it in a bounded
-//! queue, so no I/O thread blocks.
+//! A change is written before it takes effect, so an acknowledged change survives a crash. Only settings and drains
+//! also take effect when their file cannot be written. One thread applies the changes in order; requests wait for it in
+//! a bounded queue, so no I/O thread blocks.
 
 use std::io;
 use std::path::Path;
@@ -13,12 +13,12 @@ use std::thread::JoinHandle;
 use raptormq_config::Properties;
 use raptormq_config::file::persist_changes;
 use raptormq_protocol::code::ResponseCode;
-use raptormq_remoting::Responder;
+use raptormq_remoting::{Responder, Response};
 
-use crate::file;
 use crate::handlers::Failure;
 use crate::kv_config::KvConfig;
 use crate::name_server::NameServer;
+use crate::{drain_file, file};
 
 /// Maximum queued changes. Each takes a few milliseconds of disk I/O.
 const CHANGES_MAX: usize = 1024;
@@ -32,6 +32,8 @@ pub(crate) enum Change {
     DeleteKv { namespace: String, key: String },
     /// Set keys of the name server's configuration.
     Settings(Properties),
+    /// Save the drains, which have already changed, and then send this response.
+    Drains(Response),
 }
 
 /// The handle of the persister thread.
@@ -84,20 +86,24 @@ impl Queue {
 
 fn run(namesrv: &NameServer, changes: &Receiver<(Change, Responder)>) {
     while let Ok((change, responder)) = changes.recv() {
-        match apply(namesrv, change) {
-            Ok(remark) => responder.respond(ResponseCode::SUCCESS, remark.as_deref()),
-            Err(failure) => responder.respond_with(&failure.into_response()),
-        }
+        responder.respond_with(&apply(namesrv, change).unwrap_or_else(Failure::into_response));
     }
 }
 
-/// Writes a change and applies it. Returns a remark for the sender, if there is one.
-pub(crate) fn apply(namesrv: &NameServer, change: Change) -> Result<Option<String>, Failure> {
+/// Writes a change and applies it. Returns the response for the sender.
+pub(crate) fn apply(namesrv: &NameServer, change: Change) -> Result<Response, Failure> {
+    let mut response = Response::new(ResponseCode::SUCCESS);
     match change {
-        Change::PutKv { namespace, key, value } => put_kv(namesrv, &namespace, &key, &value).map(|()| None),
-        Change::DeleteKv { namespace, key } => delete_kv(namesrv, &namespace, &key).map(|()| None),
-        Change::Settings(changes) => change_settings(namesrv, &changes),
+        Change::PutKv { namespace, key, value } => put_kv(namesrv, &namespace, &key, &value)?,
+        Change::DeleteKv { namespace, key } => delete_kv(namesrv, &namespace, &key)?,
+        Change::Settings(changes) => response.remark = change_settings(namesrv, &changes)?,
+        Change::Drains(prepared) => {
+            let text = serde_json::to_vec(&namesrv.routes.read().drains);
+            drain_file::save(&namesrv.settings(), text);
+            response = prepared;
+        }
     }
+    Ok(response)
 }
 
 fn put_kv(namesrv: &NameServer, namespace: &str, key: &str, value: &str) -> Result<(), Failure> {

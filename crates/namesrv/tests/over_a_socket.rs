@@ -89,6 +89,10 @@ impl Peer {
 
 /// Broker `broker-a` of cluster C with the topics A and B.
 fn registration(id: i64, addr: &str) -> Request {
+    registration_in_epoch(id, addr, 0)
+}
+
+fn registration_in_epoch(id: i64, addr: &str, epoch: i64) -> Request {
     let header = RegisterBrokerRequestHeader {
         broker_name: "broker-a",
         broker_addr: addr,
@@ -99,6 +103,7 @@ fn registration(id: i64, addr: &str) -> Request {
         ..Default::default()
     };
     let mut body = RegisterBrokerBody::default();
+    body.topic_config_serialize_wrapper.data_version.state_version = epoch;
     for name in ["A", "B"] {
         let topic = TopicConfig { topic_name: name.to_owned(), ..Default::default() };
         body.topic_config_serialize_wrapper.topic_config_table.insert(name.to_owned(), topic);
@@ -379,5 +384,52 @@ async fn invalid_credentials_are_an_error_and_allow_nobody() {
         assert!(error.contains("namesrvWriteCredentials") && !error.contains("s3cret"), "{error}");
         let response = Peer::new(&run(settings)).send(registration(0, "127.0.0.1:1")).await;
         assert_eq!(response.code, ResponseCode::NO_PERMISSION);
+    }
+}
+
+fn about_master(code: RequestCode, addr: &str) -> Request {
+    Request { code, ..registration(0, addr) }.body(Vec::new())
+}
+
+async fn permission(peer: &Peer) -> i32 {
+    peer.route("A").await.unwrap().queue_datas[0].perm
+}
+
+#[tokio::test]
+async fn a_drain_outlasts_lost_registrations_and_restarts_of_the_name_server() {
+    let (directory, addr) = (tempfile::tempdir().unwrap(), "127.0.0.1:1");
+    let (wipe, add) = (RequestCode::WIPE_WRITE_PERM_OF_BROKER, RequestCode::ADD_WRITE_PERM_OF_BROKER);
+    for (before, code, after) in [(6, wipe, 4), (4, add, 6), (6, add, 6)] {
+        let (mut settings, now_ms) = (settings(directory.path()), Arc::new(AtomicI64::new(0)));
+        settings.namesrv.scan_not_active_broker_interval = 10;
+        let clock = Arc::clone(&now_ms);
+        let namesrv = start(settings, Arc::new(move || clock.load(Ordering::Relaxed))).unwrap();
+        let (broker, peer) = (Peer::new(&namesrv), Peer::new(&namesrv));
+        broker.register(0, addr).await;
+        assert_eq!(permission(&peer).await, before);
+        peer.ok(about_master(code, addr)).await;
+        now_ms.store(2000, Ordering::Relaxed);
+        until("the registration times out", async || peer.route("A").await.is_none()).await;
+        peer.register(0, addr).await;
+        assert_eq!(permission(&peer).await, after);
+        namesrv.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn a_drain_outlasts_a_change_of_master_but_not_the_restart_of_a_configured_one() {
+    let (master, slave) = ("127.0.0.1:1", "127.0.0.1:2");
+    for (epoch, next, expected) in [(0, master, 6), (0, "127.0.0.1:3", 6), (0, slave, 4), (1, master, 4), (1, slave, 4)]
+    {
+        let directory = tempfile::tempdir().unwrap();
+        let namesrv = run(settings(directory.path()));
+        let peer = Peer::new(&namesrv);
+        peer.ok(registration_in_epoch(0, master, epoch)).await;
+        peer.register(1, slave).await;
+        peer.ok(about_master(RequestCode::WIPE_WRITE_PERM_OF_BROKER, master)).await;
+        peer.ok(about_master(RequestCode::UNREGISTER_BROKER, master)).await;
+        assert_eq!(permission(&peer).await, 4);
+        peer.ok(registration_in_epoch(0, next, 2 * epoch)).await;
+        assert_eq!(permission(&peer).await, expected, "epoch {epoch}, then {next}");
     }
 }

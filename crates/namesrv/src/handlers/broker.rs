@@ -19,6 +19,7 @@ use super::route::ZONE_NAME;
 use super::{Call, Failure, Reply, success, success_with};
 use crate::kv_config::ORDER_TOPIC_CONFIG;
 use crate::name_server::NameServer;
+use crate::persister::Change;
 use crate::routes::{BrokerKey, Departure, RegisterError, Registration};
 
 /// The field with which RaptorMQ brokers mark a registration that contains only some of their topics.
@@ -78,10 +79,16 @@ pub(super) fn register(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Repl
         true => namesrv.kv_config.read().namespace(ORDER_TOPIC_CONFIG),
         false => None,
     };
-    Ok(Reply::Now(match order_topics {
+    let response = match order_topics {
         Some(table) => response.body(json::to_vec(&table)?),
         None => response,
-    }))
+    };
+    Ok(reply(response, registered.has_changed_drain))
+}
+
+/// Responds once a changed drain is saved.
+fn reply(response: Response, has_changed_drain: bool) -> Reply {
+    if has_changed_drain { Reply::Persist(Change::Drains(response)) } else { Reply::Now(response) }
 }
 
 /// Logs a rejected registration and builds its response. A second master receives the address of the first.
@@ -105,9 +112,12 @@ pub(super) fn unregister(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Re
         broker_name: header.broker_name.to_owned(),
     };
     let settings = namesrv.settings();
-    let notices = namesrv.routes.write().unregister(&[departure], &settings.namesrv);
+    let mut routes = namesrv.routes.write();
+    let has_changed_drain = routes.note_clean_stop(&departure);
+    let notices = routes.unregister(&[departure], &settings.namesrv);
+    drop(routes);
     namesrv.notify(notices);
-    success()
+    Ok(reply(Response::new(ResponseCode::SUCCESS), has_changed_drain))
 }
 
 /// BROKER_HEARTBEAT (904).
@@ -149,23 +159,26 @@ pub(super) fn member_group(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<
 
 /// WIPE_WRITE_PERM_OF_BROKER (205).
 pub(super) fn wipe_write_permission(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Reply, Failure> {
-    let wipe_topic_count = change_permission(namesrv, call, |perm| perm & !PERM_WRITE)?;
+    let broker = call.request.header::<WritePermOfBrokerRequestHeader<'_>>()?.broker_name;
+    let settings = namesrv.settings();
+    let mut routes = namesrv.routes.write();
+    let wipe_topic_count = routes.drain(broker, &settings.namesrv).ok_or_else(|| {
+        Failure::system("too many brokers are drained; run addWritePerm for removed ones, or raise brokersMax")
+    })?;
+    tracing::info!(broker, topics = wipe_topic_count, "write permission wiped");
     let header = WipeWritePermOfBrokerResponseHeader { wipe_topic_count };
-    Ok(Reply::Now(Response::new(ResponseCode::SUCCESS).with_header(&header)))
+    Ok(reply(Response::new(ResponseCode::SUCCESS).with_header(&header), routes.drains.contains_key(broker)))
 }
 
 /// ADD_WRITE_PERM_OF_BROKER (327).
 pub(super) fn add_write_permission(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Reply, Failure> {
-    let add_topic_count = change_permission(namesrv, call, |_| PERM_READ | PERM_WRITE)?;
+    let broker = call.request.header::<WritePermOfBrokerRequestHeader<'_>>()?.broker_name;
+    let mut routes = namesrv.routes.write();
+    let was_drained = routes.drains.remove(broker).is_some();
+    let add_topic_count = routes.change_write_permission(broker, |_| PERM_READ | PERM_WRITE);
+    tracing::info!(broker, topics = add_topic_count, "write permission added");
     let header = AddWritePermOfBrokerResponseHeader { add_topic_count };
-    Ok(Reply::Now(Response::new(ResponseCode::SUCCESS).with_header(&header)))
-}
-
-fn change_permission(namesrv: &NameServer, call: &Call<'_, '_>, change: fn(i32) -> i32) -> Result<i32, Failure> {
-    let header: WritePermOfBrokerRequestHeader<'_> = call.request.header()?;
-    let count = namesrv.routes.write().change_write_permission(header.broker_name, change);
-    tracing::info!(broker = header.broker_name, topics = count, code = call.request.code, "write permission changed");
-    Ok(count)
+    Ok(reply(Response::new(ResponseCode::SUCCESS).with_header(&header), was_drained))
 }
 
 #[cfg(test)]

@@ -183,7 +183,7 @@ mod testing {
         match dispatch(namesrv, &Call { request: &request, connection: 1, from: (LOOPBACK, LOOPBACK), endpoints }) {
             Reply::Now(response) => response,
             Reply::Persist(change) => match crate::persister::apply(namesrv, change) {
-                Ok(_) => Response::new(ResponseCode::SUCCESS),
+                Ok(response) => response,
                 Err(failure) => failure.into_response(),
             },
         }

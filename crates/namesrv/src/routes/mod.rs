@@ -2,11 +2,12 @@
 //!
 //! This is pure data, without clocks, sockets or locks. The caller supplies the time and the connection, and carries
 //! out the returned actions (closing connections, notifying brokers). Updates are in [`registration`] and [`removal`],
-//! queries in [`query`] and [`lists`]. [`duplicates`] rejects a second master.
+//! queries in [`query`] and [`lists`]. [`duplicates`] rejects a second master, and [`drains`] keeps a group read-only.
 //!
 //! Java: `namesrv/…/namesrv/routeinfo/RouteInfoManager.java`.
 
 mod by_topic;
+mod drains;
 mod duplicates;
 mod lists;
 mod query;
@@ -19,6 +20,7 @@ use raptormq_protocol::body::DataVersion;
 use raptormq_protocol::route::{BrokerData, QueueData, TopicQueueMappingInfo};
 
 use self::by_topic::ByTopic;
+pub(crate) use self::drains::Drains;
 use self::duplicates::Duplicate;
 pub(crate) use self::lists::UnitTopics;
 pub(crate) use self::query::filter_by_zone;
@@ -47,6 +49,8 @@ pub(crate) struct Routes {
     live: HashMap<BrokerKey, LiveBroker>,
     /// Masters that were rejected because their group has one; at most `brokersMax`.
     duplicates: BTreeMap<BrokerKey, Duplicate>,
+    /// The only table that is persisted, because no registration restores it.
+    pub(crate) drains: Drains,
 }
 
 /// Identifies one broker process.

@@ -15,6 +15,9 @@ impl Routes {
     pub(crate) fn route(&self, topic: &str, shows_acting_master: bool) -> Option<TopicRouteData> {
         let brokers = self.topics.get(topic)?;
         let mut queue_datas: Vec<QueueData> = brokers.values().cloned().collect();
+        for queues in queue_datas.iter_mut().filter(|queues| self.drains.contains_key(&queues.broker_name)) {
+            queues.perm &= !PERM_WRITE;
+        }
         // Tools query the first broker of a route, so the order affects their output.
         sort_as_java_map(&mut queue_datas, |queues| &queues.broker_name);
         let groups = queue_datas.iter().filter_map(|queues| self.groups.get(&queues.broker_name));

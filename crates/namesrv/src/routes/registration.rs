@@ -50,6 +50,8 @@ pub(crate) struct Registered {
     pub(crate) replaced: Option<String>,
     /// The number of topics and filter servers that were skipped because their names are too long.
     pub(crate) skipped: usize,
+    /// Whether the drains must be saved.
+    pub(crate) has_changed_drain: bool,
 }
 
 /// Why a registration was rejected. The messages start with the remark that Java sends.
@@ -136,7 +138,15 @@ impl Routes {
         self.live.insert(key, live_broker(&registration));
         let master = master_addr.as_ref().and_then(|addr| self.live.get(&BrokerKey::new(header.cluster_name, addr)));
         let ha_server_addr = master.map(|master| master.ha_server_addr.clone());
-        Ok(Registered { ha_server_addr, master_addr: master.and(master_addr), notice, replaced, skipped })
+        let master_addr = master.and(master_addr);
+        let has_changed_drain = self.note_registration(header);
+        if is_first && header.broker_id == MASTER_ID && self.drains.contains_key(header.broker_name) {
+            tracing::warn!(
+                broker = header.broker_name,
+                "the broker stays read-only after wipeWritePerm; run addWritePerm to end that"
+            );
+        }
+        Ok(Registered { ha_server_addr, master_addr, notice, replaced, skipped, has_changed_drain })
     }
 
     /// Removes a broker of another name that had this address, and whose connection has not closed. It would never
@@ -207,7 +217,7 @@ impl Routes {
     }
 
     /// Applies the registered topics to the group. If the topic table has not changed since the last registration,
-    /// existing entries are left alone, so that a write permission that was wiped here stays wiped.
+    /// existing entries are left alone, so that a permission that was set here stays.
     fn update_topics(
         &mut self,
         registration: &Registration<'_>,

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
 use raptormq_protocol::json;
 use raptormq_protocol::route::{BrokerData, ClusterInfo, TopicRouteData};
 use raptormq_remoting::{Connection, Listen, Outcome, Output, Request, Response, Server, ServerOptions, Service};
+use raptormq_testkit::peer::topic_request;
 use raptormq_testkit::{Cluster, Peer, TIMEOUT, free_broker_port};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
@@ -150,30 +152,35 @@ async fn a_promoted_slave_makes_the_topics_of_every_part_writable() {
     until("the last part is writable", async || permission(&names, "zLast").await == Some(6)).await;
 }
 
+/// This is what keeps `wipeWritePerm` in effect at RocketMQ's name servers.
 #[tokio::test]
-async fn a_wiped_topic_stays_read_only_until_it_is_changed_itself() {
+async fn a_permission_set_at_the_name_server_stays_until_its_topic_changes() {
     for is_split in ["false", "true"] {
         let builder = Cluster::builder().set("enableSplitRegistration", is_split).set("splitRegistrationSize", "3");
         let cluster = builder.set_namesrv("deleteTopicWithBrokerRegistration", "true").start().await.unwrap();
         let (names, broker) = (Peer::new(cluster.namesrv_addr()), Peer::new(cluster.broker_addr()));
         let permission = async |topic: &str| permission(&names, topic).await;
-        for topic in ["Wiped", "Changed", "Deleted"] {
+        let read_only =
+            |topic: &str| topic_request(&TopicConfig { topic_name: topic.into(), perm: 4, ..TopicConfig::default() });
+        broker.ok(read_only("Kept")).await;
+        for topic in ["Changed", "Deleted"] {
             broker.create_topic(topic, 1).await;
             until(topic, async || permission(topic).await == Some(6)).await;
         }
-        names.ok(Request::new(RequestCode::WIPE_WRITE_PERM_OF_BROKER).field("brokerName", "broker-a")).await;
+        names.ok(Request::new(RequestCode::ADD_WRITE_PERM_OF_BROKER).field("brokerName", "broker-a")).await;
 
         broker.ok(Request::new(RequestCode::DELETE_TOPIC_IN_BROKER).field("topic", "Deleted")).await;
-        broker.join("client", "G", "Wiped", "*").await;
-        broker.create_topic("Changed", 2).await;
+        broker.join("client", "G", "Kept", "*").await;
+        broker.ok(read_only("Changed")).await;
+        until("the change is registered", async || permission("Changed").await == Some(4)).await;
         broker.create_topic("New", 1).await;
-        for topic in ["%RETRY%G", "Changed", "New"] {
+        for topic in ["%RETRY%G", "New"] {
             until(topic, async || permission(topic).await == Some(6)).await;
         }
         if is_split == "false" {
             until("the deleted topic has no route", async || permission("Deleted").await.is_none()).await;
         }
-        assert_eq!(permission("Wiped").await, Some(4), "enableSplitRegistration={is_split}");
+        assert_eq!(permission("Kept").await, Some(6), "enableSplitRegistration={is_split}");
     }
 }
 
