@@ -1,4 +1,4 @@
-//! One topic of every kind, which events delete and create again, and the model of what each must contain.
+//! Topics of every kind, which events delete and create again, and the model of what each must contain.
 //!
 //! Only the event's own thread uses them, so no request overlaps a deletion and the model is exact: a record that was
 //! not sent since the last creation belongs to a deleted topic. With tiered storage, all of them are uploaded.
@@ -25,6 +25,8 @@ use super::{until, within, witness};
 
 /// How long a pop group may take to receive its messages. A response that is lost costs one invisible time.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(45);
+/// A new queue is empty, or ends before or after the deleted one.
+const LENGTHS: [usize; 3] = [0, 3, 10];
 const TOMBSTONE: &str = "TOMBSTONE";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,11 +74,13 @@ impl RecreatedTopics {
     /// The topics do not exist yet.
     pub(super) fn new(broker: usize, is_tiered: bool) -> RecreatedTopics {
         use TopicKind::{Compacted, Deduplicated, Fifo, Lite, Ordinary, Priority, Static};
-        let topic = |kind| {
-            let name = format!("recreated-{kind:?}-{}", broker_name(broker));
+        let topic = |(number, kind)| {
+            let name = format!("recreated{number}-{kind:?}-{}", broker_name(broker));
             Topic { kind, name, is_tiered, generation: 0, messages: Vec::new(), attempt_count: 0 }
         };
-        RecreatedTopics { topics: [Ordinary, Fifo, Priority, Lite, Compacted, Static, Deduplicated].map(topic).into() }
+        // Compacted logs outlive the commit log, so there is one for each of the lengths.
+        let kinds = [Ordinary, Fifo, Priority, Lite, Compacted, Compacted, Compacted, Static, Deduplicated];
+        RecreatedTopics { topics: kinds.into_iter().enumerate().map(topic).collect() }
     }
 
     pub(super) fn exist(&self) -> bool {
@@ -95,6 +99,15 @@ impl RecreatedTopics {
     /// Sends this many messages to each topic.
     pub(super) fn send(&mut self, replicas: &mut Replicas, count: usize) -> Result<()> {
         (0..count).try_for_each(|_| self.topics.iter_mut().try_for_each(|topic| topic.send_next(replicas)))
+    }
+
+    /// Gives the topics the [`LENGTHS`] in turn. `rotation` decides which gets which.
+    pub(super) fn send_unevenly(&mut self, replicas: &mut Replicas, rotation: usize) -> Result<()> {
+        for round in 0..LENGTHS[LENGTHS.len() - 1] {
+            let topics = self.topics.iter_mut().zip(LENGTHS.into_iter().cycle().skip(rotation % LENGTHS.len()));
+            topics.filter(|(_, length)| round < *length).try_for_each(|(topic, _)| topic.send_next(replicas))?;
+        }
+        Ok(())
     }
 
     /// Leaves what the next topics must not inherit: messages, offsets, messages in flight, blocked queues and ids.

@@ -48,13 +48,11 @@ fn recreate_without_a_member(
     if scene.shape().elects() {
         scene.replicas().serves_without(absent)?;
     }
-    // The new queues are empty, or end before or after the old ones.
-    let count = scene.random.pick(&[0, 3, 3, 10]);
-    scene.log(&format!("the topics are recreated with {count} messages"));
+    let rotation = scene.random.below(usize::MAX);
     scene.with_recreated(|topics, replicas| {
         topics.delete(replicas)?;
         topics.create(replicas)?;
-        topics.send(replicas, count)
+        topics.send_unevenly(replicas, rotation)
     })?;
     meanwhile(scene, absent)?;
 
