@@ -40,7 +40,7 @@ pub struct Store {
 
 /// The state that the store shares with its background threads.
 ///
-/// Lock order: `maintenance`, then `lite`, then the log's tail, then `dispatch`, then a queue's tail or the index. A
+/// Lock order: `copying`, `maintenance`, `lite`, the log's tail, `dispatch`, then a queue's tail or the index. A
 /// compacted log's lock comes between `maintenance` and a queue's tail.
 pub(crate) struct Shared {
     pub(crate) options: Arc<StoreOptions>,
@@ -65,6 +65,8 @@ pub(crate) struct Shared {
     pub(crate) is_closed: AtomicBool,
     pub(crate) signals: background::Signals,
     pub(crate) schedule: Mutex<background::Schedule>,
+    /// Held while a slave appends, and while a topic is deleted.
+    pub(crate) copying: Mutex<()>,
     /// Held during a maintenance step and during a truncation.
     pub(crate) maintenance: Mutex<()>,
     /// Set in a store whose master can change.

@@ -70,9 +70,10 @@ impl Shared {
         Ok(())
     }
 
-    /// Deletes what was set aside of a deleted topic.
-    pub(crate) fn delete_set_aside(&self, topic: &str) -> io::Result<()> {
-        for directory in self.set_aside_in(&self.options.root.join(DIRECTORY).join(topic))? {
+    /// Deletes those directories that were set aside of a topic for which `is_old` returns true.
+    pub(super) fn delete_set_aside(&self, topic: &str, is_old: impl Fn(&Path) -> bool) -> io::Result<()> {
+        let directories = self.set_aside_in(&self.options.root.join(DIRECTORY).join(topic))?;
+        for directory in directories.into_iter().filter(|directory| is_old(directory)) {
             self.disk.remove_folder(&directory)?;
             self.compaction.set_aside.lock().remove(&directory);
         }

@@ -126,6 +126,14 @@ impl Shared {
         if awaited.topics.remove(topic).is_some() { self.save_awaited(awaited) } else { Ok(()) }
     }
 
+    /// Called when a compacted log turns out to be that of an earlier topic, so that the present one may not be copied.
+    pub(super) fn await_again(&self, topic: &str) -> io::Result<()> {
+        let _awaiting = self.compaction.awaiting.lock();
+        let mut awaited = self.queues.policy.awaited.read().clone();
+        awaited.topics.insert(topic.to_owned(), Lack::End);
+        if self.compaction.awaits_after_skips.load(Ordering::Acquire) { self.save_awaited(awaited) } else { Ok(()) }
+    }
+
     fn save_awaited(&self, awaited: AwaitedTopics) -> io::Result<()> {
         assert!(self.compaction.awaiting.is_locked(), "the awaited topics are saved while the log could skip");
         let path = self.options.root.join(FILE);

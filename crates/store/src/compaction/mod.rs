@@ -18,6 +18,7 @@ mod aside;
 pub(crate) mod awaited;
 mod clean;
 mod copy;
+mod deletion;
 mod encoding;
 pub(crate) mod import;
 mod key_map;

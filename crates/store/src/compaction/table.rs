@@ -129,6 +129,12 @@ impl Compaction {
         self.logs.read().iter().map(|(name, log)| (name.clone(), log.clone())).collect()
     }
 
+    /// The logs of a topic, with their queue ids.
+    pub(super) fn logs_of(&self, topic: &str) -> Vec<(i32, Arc<CompactedLog>)> {
+        let names = (SmolStr::from(topic), 0)..=(topic.into(), i32::MAX);
+        self.logs.read().range(names).map(|((_, queue_id), log)| (*queue_id, log.clone())).collect()
+    }
+
     pub(super) fn next_number(&self) -> u64 {
         self.last_number.fetch_add(1, Ordering::Relaxed).wrapping_add(1)
     }
@@ -195,7 +201,7 @@ impl Shared {
     }
 
     /// The local entry of the message at an offset.
-    pub(super) fn entry_at(&self, queue: &Queue, offset: i64) -> io::Result<Option<QueueEntry>> {
+    pub(crate) fn entry_at(&self, queue: &Queue, offset: i64) -> io::Result<Option<QueueEntry>> {
         let entry = queue.position_of(&self.files, offset).and_then(|position| queue.entry(&self.files, position));
         // Tested afterwards, because the queue may be trimmed at any moment.
         if !(queue.local_min_offset()..queue.max_offset()).contains(&offset) {
@@ -233,18 +239,17 @@ impl Shared {
         if !is_directory_name(topic) {
             return Ok(());
         }
-        self.delete_set_aside(topic)?;
+        self.delete_set_aside(topic, |_| true)?;
         let _creating = self.compaction.creating.lock();
-        let has_log = self.compaction.logs.read().range((topic.into(), 0)..=(topic.into(), i32::MAX)).next().is_some();
+        let has_log = !self.compaction.logs_of(topic).is_empty();
         if has_log { Ok(()) } else { self.disk.remove_folder(&self.compaction.directory.join(topic)) }
     }
 
     /// Durably deletes the compacted logs of one or all queues of a topic.
     pub(crate) fn delete_compacted(&self, topic: &str, queue_id: Option<i32>) -> io::Result<()> {
-        let names = (SmolStr::from(topic), queue_id.unwrap_or(0))..=(topic.into(), queue_id.unwrap_or(i32::MAX));
-        let doomed: Vec<_> =
-            self.compaction.logs.read().range(names).map(|(name, log)| (name.clone(), log.clone())).collect();
-        doomed.iter().try_for_each(|((_, queue_id), log)| self.delete_log(topic, *queue_id, log))
+        let mut doomed =
+            self.compaction.logs_of(topic).into_iter().filter(|(id, _)| queue_id.is_none_or(|only| only == *id));
+        doomed.try_for_each(|(queue_id, log)| self.delete_log(topic, queue_id, &log))
     }
 
     pub(super) fn delete_log(&self, topic: &str, queue_id: i32, log: &CompactedLog) -> io::Result<()> {

@@ -19,6 +19,11 @@ impl Queue {
         self.first() == self.end() && self.next_offset.load(Ordering::Acquire) < end && !self.is_lmq
     }
 
+    /// Whether the queue ends with a placeholder.
+    pub(crate) fn is_continued(&self) -> bool {
+        self.cached_last_entry() == Some(PLACEHOLDER)
+    }
+
     /// Replaces the files by one that ends at an offset. The caller excludes appends and retention.
     pub(crate) fn continue_at(&self, files: &QueueFiles, end: i64) -> io::Result<()> {
         files.remove(self)?;

@@ -210,17 +210,6 @@ impl QueueTable {
         self.lmq_count.store(0, Ordering::Relaxed);
     }
 
-    /// Removes a topic and returns its queues, marked as deleted.
-    pub(crate) fn remove(&self, topic: &str) -> Vec<Arc<Queue>> {
-        let _changing = self.changing.lock();
-        let Some(topic) = self.topics.pin().remove(topic).cloned() else { return Vec::new() };
-        let queues = topic.queues.write().all();
-        queues.iter().for_each(|queue| queue.mark_deleted());
-        let lmq = queues.iter().filter(|queue| queue.is_lmq).count();
-        self.lmq_count.fetch_sub(lmq, Ordering::Relaxed);
-        queues
-    }
-
     /// Removes a queue and marks it as deleted, unless another queue has replaced it. Returns whether it was removed.
     /// The topic is removed with its last queue.
     pub(crate) fn remove_queue(&self, queue: &Arc<Queue>) -> bool {
@@ -236,6 +225,7 @@ impl QueueTable {
             topics.remove(&queue.topic);
         }
         queue.mark_deleted();
+        self.lmq_count.fetch_sub(usize::from(queue.is_lmq), Ordering::Relaxed);
         true
     }
 
@@ -326,7 +316,7 @@ mod tests {
         assert!(table.get("T", 0).is_none());
         let queue = table.get_or_create("T", 0).unwrap();
         assert!(Arc::ptr_eq(&queue, &table.get_or_create("T", 0).unwrap()));
-        assert_eq!(table.remove("T").len(), 1);
+        assert_eq!(table.of_topic("T").iter().filter(|queue| table.remove_queue(queue)).count(), 1);
         assert!(queue.is_deleted() && table.get("T", 0).is_none());
         assert_ne!(table.get_or_create("T", 0).unwrap().serial, queue.serial);
     }

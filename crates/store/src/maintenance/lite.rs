@@ -66,8 +66,8 @@ impl Shared {
     }
 
     /// Durably deletes the lite topics of a deleted topic, or the lite topic that has this name.
-    pub(crate) fn delete_lite_topics_of(&self, topic: &str) -> io::Result<()> {
-        let log_end = self.log.end().offset;
+    pub(crate) fn delete_lite_topics_of(&self, topic: &str, log_end_max: i64) -> io::Result<()> {
+        let log_end = self.log.end().offset.min(log_end_max);
         let mut queues = self.queues.lite.of_parent(topic);
         queues.extend(self.queues.lite.get(topic));
         // A later message belongs to a recreated topic.

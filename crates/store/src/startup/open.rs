@@ -194,6 +194,7 @@ impl Shared {
             is_closed: AtomicBool::new(false),
             signals: background::Signals::default(),
             schedule: Mutex::default(),
+            copying: Mutex::default(),
             maintenance: Mutex::default(),
             epochs: OnceLock::new(),
             damaged_until: AtomicI64::new(0),

@@ -1,5 +1,6 @@
 //! Appending staged messages to the log, the queues and the index.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -70,6 +71,11 @@ impl Store {
             Some(Err(_)) => {}
             None => self.shared.signals.flusher.wake(),
         }
+    }
+
+    /// Makes everything appended so far durable, and blocks until then.
+    pub fn sync_log(&self) -> io::Result<()> {
+        self.shared.log.flush().map(|end| self.shared.note_flushed(end))
     }
 }
 

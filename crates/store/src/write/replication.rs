@@ -330,6 +330,7 @@ impl Shared {
             store_timestamp_ms: last.map_or(0, |record| record.store_timestamp_ms),
             ends_file: run.ends_file,
         };
+        let copying = self.copying.lock();
         let mut dispatch = self.log.append_copy(&copied, || self.dispatch.lock())?;
         let mut places = Vec::with_capacity(run.records.len());
         let mut recent = RecentQueues::default();
@@ -338,7 +339,7 @@ impl Shared {
                 places.push(Copied { queue, queue_offset, tags_code, record: number });
             });
         }
-        drop(dispatch);
+        drop((dispatch, copying));
         self.dispatched.advance(self.log.appended.value());
         self.appended_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         self.appended_count.fetch_add(run.records.len() as u64, Ordering::Relaxed);

@@ -23,6 +23,7 @@ mod archive;
 mod compaction;
 mod policy;
 mod queues;
+mod topics;
 
 use archive::DeletionLimit;
 use compaction::AwaitedCompaction;

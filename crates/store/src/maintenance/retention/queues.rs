@@ -1,4 +1,4 @@
-//! Deleting whole queues: those of deleted topics, and unused ones.
+//! Deleting unused queues.
 
 use std::io;
 use std::sync::Arc;
@@ -19,23 +19,6 @@ impl Store {
         queues.retain(|queue| is_doomed(queue));
         DoomedQueues { shared: self.shared.clone(), queues }
     }
-
-    /// Removes a topic's queues, their files, its compacted logs and its lite topics, and hides its archived messages.
-    /// The others stay in the log until it expires. A recreated topic starts at offset 0.
-    pub fn delete_topic(&self, topic: &str) -> io::Result<()> {
-        self.shared.forget_archived(topic, None, &self.queues_of(topic))?;
-        // First so that a failure changes nothing else, and again for a compaction that began in between.
-        self.shared.delete_compacted(topic, None)?;
-        let queues = self.shared.queues.remove(topic);
-        self.shared.delete_compacted(topic, None)?;
-        self.shared.tails.forget()?;
-        for queue in queues {
-            self.shared.files.remove(&queue)?;
-        }
-        self.shared.files.remove_topic(topic)?;
-        self.shared.remove_compacted_topic(topic)?;
-        self.shared.delete_lite_topics_of(topic)
-    }
 }
 
 impl DoomedQueues {
@@ -50,7 +33,12 @@ impl DoomedQueues {
                 if queue.is_deleted() {
                     continue;
                 }
-                self.shared.forget_archived(&queue.topic, Some(queue.queue_id), std::slice::from_ref(queue))?;
+                self.shared.forget_archived(
+                    &queue.topic,
+                    Some(queue.queue_id),
+                    std::slice::from_ref(queue),
+                    i64::MAX,
+                )?;
                 self.shared.delete_compacted(&queue.topic, Some(queue.queue_id))?;
                 if queues.remove_queue(queue) {
                     self.shared.delete_compacted(&queue.topic, Some(queue.queue_id))?;
@@ -64,7 +52,7 @@ impl DoomedQueues {
             if queues.of_topic(topic).is_empty() {
                 files.remove_topic(topic)?;
                 self.shared.remove_compacted_directory(topic)?;
-                self.shared.delete_lite_topics_of(topic)?;
+                self.shared.delete_lite_topics_of(topic, i64::MAX)?;
             }
         }
         Ok(count)
@@ -72,14 +60,21 @@ impl DoomedQueues {
 }
 
 impl Shared {
-    /// Tells the archive that `queues`, which are one or all of a topic's, are about to be deleted.
-    fn forget_archived(&self, topic: &str, queue_id: Option<i32>, queues: &[Arc<Queue>]) -> io::Result<()> {
+    /// Tells the archive that `queues`, which are one or all of a topic's, are about to be deleted. Records from
+    /// `log_end_max` on belong to a later topic.
+    pub(super) fn forget_archived(
+        &self,
+        topic: &str,
+        queue_id: Option<i32>,
+        queues: &[Arc<Queue>],
+        log_end_max: i64,
+    ) -> io::Result<()> {
         let Some(archive) = self.queues.policy.archive_of(topic) else { return Ok(()) };
         // As low as possible: unconfirmed records may be replaced by those of a recreated topic.
         let mut log_end = self.epochs.get().map_or(&self.log.appended, |epochs| &epochs.confirmed).value();
         for queue in queues {
             log_end = log_end.max(queue.last_entry(&self.files)?.map_or(0, |last| last.log_end()));
         }
-        archive.forget(topic, queue_id, log_end.max(self.log.min_offset()))
+        archive.forget(topic, queue_id, log_end.max(self.log.min_offset()).min(log_end_max))
     }
 }

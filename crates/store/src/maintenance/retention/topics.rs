@@ -1,0 +1,90 @@
+//! Deleting a topic's data by its position in the log, so that a later topic with the same name is never affected.
+
+use std::io;
+use std::sync::Arc;
+
+use crate::consume_queue::Queue;
+use crate::store::{Shared, Store};
+
+impl Store {
+    /// Removes a topic's queues, their files, its compacted logs and its lite topics, and hides its archived messages.
+    /// The others stay in the log until it expires. A recreated topic starts at offset 0.
+    pub fn delete_topic(&self, topic: &str) -> io::Result<()> {
+        self.delete_topic_before(topic, i64::MAX).map(drop)
+    }
+
+    /// Like [`Store::delete_topic`], for a topic that was deleted when the log ended at `log_end`. What a later topic
+    /// with that name has stored is kept, so this can be repeated at any time, and at any replica.
+    ///
+    /// Returns `false`, and keeps the queues, if one of them has messages on both sides of that offset.
+    pub fn delete_topic_before(&self, topic: &str, log_end: i64) -> io::Result<bool> {
+        let shared = &*self.shared;
+        // A copied record could create a queue whose files are still being removed.
+        let _copying = shared.copying.lock();
+        let mut old = Vec::new();
+        for queue in self.queues_of(topic).into_iter().filter(|queue| !queue.is_lite()) {
+            if self.ends_before(&queue, log_end)? {
+                old.push(queue);
+            } else if shared.has_message_before(&queue, log_end)? {
+                return Ok(false);
+            }
+        }
+        shared.forget_archived(topic, None, &old, log_end)?;
+        // First so that a failure changes nothing else, and again for a compaction that began in between.
+        shared.delete_compacted_before(topic, log_end)?;
+        if !shared.unlist(&old, log_end) {
+            return Ok(false);
+        }
+        shared.delete_compacted_before(topic, log_end)?;
+        if !old.is_empty() {
+            shared.tails.forget()?;
+        }
+        old.iter().try_for_each(|queue| shared.files.remove(queue))?;
+        if self.queues_of(topic).is_empty() {
+            shared.files.remove_topic(topic)?;
+            // Otherwise a later topic may have messages that are older than the log.
+            if log_end >= self.log_min_offset() {
+                shared.remove_compacted_topic(topic)?;
+            }
+        }
+        shared.delete_lite_topics_of(topic, log_end).map(|()| true)
+    }
+
+    /// The log offset of a queue's last message, if it is known. Rarely reads the disk.
+    pub fn last_log_offset_of(&self, queue: &Queue) -> io::Result<Option<i64>> {
+        Ok(queue.last_entry(&self.shared.files)?.filter(|_| !queue.is_continued()).map(|last| last.log_offset))
+    }
+
+    /// Whether a queue is known to have had no message from a log offset on. Rarely reads the disk.
+    pub fn ends_before(&self, queue: &Queue, log_end: i64) -> io::Result<bool> {
+        Ok(match self.last_log_offset_of(queue)? {
+            Some(last) => last < log_end,
+            // Only its end is known. That may come from a master, and so be the end of a later queue.
+            None => {
+                queue.max_offset() == 0
+                    || self.log_min_offset() <= log_end
+                    || self.shared.is_compacted_before(queue, log_end)
+            }
+        })
+    }
+}
+
+impl Shared {
+    fn has_message_before(&self, queue: &Queue, log_end: i64) -> io::Result<bool> {
+        let first = self.entry_at(queue, queue.local_min_offset())?;
+        Ok(first.is_some_and(|first| first.log_offset < log_end))
+    }
+
+    /// Removes the queues from the table, unless one has got a message from `log_end` on meanwhile.
+    fn unlist(&self, queues: &[Arc<Queue>], log_end: i64) -> bool {
+        self.log.between_appends(|_| {
+            let _dispatch = self.dispatch.lock();
+            let are_old =
+                queues.iter().all(|queue| queue.cached_last_entry().is_none_or(|last| last.log_offset < log_end));
+            if are_old {
+                queues.iter().for_each(|queue| _ = self.queues.remove_queue(queue));
+            }
+            are_old
+        })
+    }
+}
