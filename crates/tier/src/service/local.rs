@@ -88,7 +88,13 @@ impl Local {
         self.save_or_postpone(&mut inner);
     }
 
-    pub(super) fn promote(&self, log_end: i64, known_generation: u64, election: Option<Election>) {
+    pub(super) fn promote(
+        &self,
+        log_end: i64,
+        known_generation: u64,
+        election: Option<Election>,
+        deletions: Vec<Deletion>,
+    ) {
         let mut inner = self.inner.lock();
         inner.term_count += 1;
         let epoch = election.as_ref().map_or(0, |election| election.epoch);
@@ -98,8 +104,22 @@ impl Local {
         if let Some(election) = election {
             inner.state.set_deletions(election.deletions);
         }
-        self.hidden.write().replace(&inner.state.deletions());
+        self.add(&mut inner, deletions);
         self.save_or_postpone(&mut inner);
+    }
+
+    /// Adds deletions to those that wait to be committed.
+    pub(super) fn add_deletions(&self, deletions: Vec<Deletion>) {
+        self.add(&mut self.inner.lock(), deletions);
+    }
+
+    fn add(&self, inner: &mut Inner, mut deletions: Vec<Deletion>) {
+        let (waiting, mut hidden) = (inner.state.deletions(), self.hidden.write());
+        hidden.replace(&waiting);
+        deletions
+            .retain(|new| hidden.topics.get(&new.topic).and_then(|ends| ends.get(&new.queue_id)) < Some(&new.log_end));
+        deletions.iter().for_each(|deletion| hidden.insert(deletion));
+        inner.state.set_deletions(waiting.into_iter().chain(deletions));
     }
 
     pub(super) fn demote(&self) {

@@ -40,7 +40,9 @@ impl Master {
     pub(super) fn step(&mut self, session: &mut Session) -> Result<bool> {
         let has_backlog = self.upload_log(session, None)?;
         self.commit_reserve_times(session)?;
-        self.upload_metadata(session, false)?;
+        if self.is_metadata_due(session) {
+            self.commit_with_metadata(session, Vec::new())?;
+        }
         let has_reclaimed = self.reclaim(session)?;
         session.log.compact()?;
         Ok(has_backlog || has_reclaimed)
@@ -50,7 +52,7 @@ impl Master {
     pub(super) fn finish(&mut self, session: &mut Session, log_end: i64) -> Result<()> {
         while self.upload_log(session, Some(log_end))? {}
         self.commit_reserve_times(session)?;
-        self.upload_metadata(session, true)
+        self.commit_with_metadata(session, Vec::new())
     }
 
     /// Returns whether the segment ended before the log did.
@@ -62,7 +64,7 @@ impl Master {
         let durable = confirmed.min(watermarks.flushed.value()).min(watermarks.dispatched.value());
         let log_end = durable.min(final_end.unwrap_or_else(|| self.replicated(session.host.replicated_to(), durable)));
         // Read after the log's end, so that no segment with a recreated topic precedes the deletion of the old one.
-        commit_deletions(session)?;
+        self.commit_deletions(session)?;
 
         let (store, progress) = (session.host.store(), session.shared.catalog.read().progress());
         let start = progress.log_offset.max(store.log_min_offset());
@@ -143,14 +145,26 @@ impl Master {
         Ok(())
     }
 
-    fn upload_metadata(&mut self, session: &mut Session, is_final: bool) -> Result<()> {
-        let (interval, topics_version) = (session.shared.options.load().upload_interval, session.host.topics_version());
-        let is_due = |(checked, version): (Instant, u64)| {
-            checked.elapsed() >= if version == topics_version { interval } else { interval.min(TOPICS_DELAY) }
-        };
-        if !is_final && !self.metadata_checked.is_none_or(is_due) {
-            return Ok(());
+    /// The metadata goes with the deletions, so that a restore gives no recreated topic the offsets of the deleted one.
+    fn commit_deletions(&mut self, session: &mut Session) -> Result<()> {
+        let deletions = session.shared.local.state().deletions();
+        if !deletions.is_empty() {
+            self.commit_with_metadata(session, deletions.iter().cloned().map(Change::Delete).collect())?;
+            session.shared.local.committed(&deletions);
         }
+        Ok(())
+    }
+
+    fn is_metadata_due(&self, session: &Session) -> bool {
+        let (interval, topics_version) = (session.shared.options.load().upload_interval, session.host.topics_version());
+        self.metadata_checked.is_none_or(|(checked, version)| {
+            checked.elapsed() >= if version == topics_version { interval } else { interval.min(TOPICS_DELAY) }
+        })
+    }
+
+    /// Uploads the metadata if it has changed, and commits it in one entry with `changes`.
+    fn commit_with_metadata(&mut self, session: &mut Session, mut changes: Vec<Change>) -> Result<()> {
+        let topics_version = session.host.topics_version();
         let (now_ms, parts) = (session.host.now_ms(), session.host.metadata()?.encode());
         let crc = parts.last().cloned();
         if crc != self.metadata_crc {
@@ -162,7 +176,10 @@ impl Master {
             }
             let (id, bucket) = (session.log.next_id(), &session.shared.bucket);
             bucket.block_on(bucket.put(&metadata_name(id), parts))?;
-            session.commit(vec![Change::Metadata(id, now_ms)])?;
+            changes.push(Change::Metadata(id, now_ms));
+        }
+        if !changes.is_empty() {
+            session.commit(changes)?;
         }
         (self.metadata_crc, self.metadata_checked) = (crc, Some((Instant::now(), topics_version)));
         Ok(())
@@ -187,15 +204,6 @@ impl Master {
             result => result,
         }
     }
-}
-
-fn commit_deletions(session: &mut Session) -> Result<()> {
-    let deletions = session.shared.local.state().deletions();
-    if !deletions.is_empty() {
-        session.commit(deletions.iter().cloned().map(Change::Delete).collect())?;
-        session.shared.local.committed(&deletions);
-    }
-    Ok(())
 }
 
 /// The share of the memory limit for building a segment.

@@ -84,6 +84,10 @@ pub trait Host: Send + Sync {
     fn reserve_time(&self, topic: &str) -> ReserveTime;
     /// The current topics, groups, offsets and request modes.
     fn metadata(&self) -> Result<Metadata>;
+    /// The last deletion of each topic. A new master commits those that the catalog may lack.
+    fn deletions(&self) -> Vec<Deletion> {
+        Vec::new()
+    }
 }
 
 /// What a new master knows from its election.
@@ -133,6 +137,9 @@ impl Tier {
         store.set_archive(Arc::new(VerifiedArchive { reader: Arc::clone(&reader), shared: Arc::clone(&shared) }));
         store.set_archived_to(0);
         shared.follower.lock().durable_version = log.catalog().read().version();
+        if is_master {
+            shared.local.add_deletions(uncommitted_deletions(&shared, &*host));
+        }
         follower::update_or_warn(&shared, &*host);
         let (alive, running) = watch::channel(());
         let worker = Mutex::new(Some(Worker::new(Arc::clone(&host), Arc::clone(&shared), log, alive)));
@@ -161,7 +168,12 @@ impl Tier {
             shared.wait_for_refresh(PROMOTION_WAIT_MAX);
         }
         let known_generation = shared.catalog.read().generation();
-        shared.local.promote(store.log_max_offset(), known_generation, election);
+        shared.local.promote(
+            store.log_max_offset(),
+            known_generation,
+            election,
+            uncommitted_deletions(shared, &*self.host),
+        );
         follower::update_or_warn(shared, &*self.host);
         shared.wake();
     }
@@ -228,4 +240,10 @@ impl Drop for Tier {
     fn drop(&mut self) {
         self.stop();
     }
+}
+
+/// The host's deletions that the catalog may lack. A master commits a deletion before it uploads the log after it.
+fn uncommitted_deletions(shared: &Shared, host: &dyn Host) -> Vec<Deletion> {
+    let committed_to = shared.local.state().verified.log_offset.max(host.store().log_min_offset());
+    host.deletions().into_iter().filter(|deletion| deletion.log_end >= committed_to).collect()
 }
