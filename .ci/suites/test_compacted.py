@@ -13,7 +13,7 @@ from runner.remoting import PULL, SEND, Connection, RejectedError, call
 from runner.result import Failure
 
 pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
-TOPIC, FILE_BYTES, GET_RUNTIME_INFO = "Prices", 1 << 20, 28
+TOPIC, FILE_BYTES, GET_RUNTIME_INFO, DELETE_TOPIC = "Prices", 1 << 20, 28, 215
 # RocketMQ's compaction logs get nine messages per file.
 SETTINGS = {
     "mappedFileSizeCommitLog": FILE_BYTES,
@@ -84,7 +84,7 @@ def test_compacted_takeover(job):
         job.succeeds(broker)
 
 
-@pytest.mark.job(cores=0.5, minutes=1, on_request=True)
+@pytest.mark.job(cores=0.5, minutes=1)
 def test_compacted_java_master(job):
     store, table = job.directory / "store", Table(job)
     with Cluster(job) as cluster:
@@ -96,6 +96,13 @@ def test_compacted_java_master(job):
         job.check(int(first_file) > 0, Failure("the slave has the whole commit log, so it needed no copy"))
         table.put(range(3))
         table.wait_for(PORT_SLAVE, "at our slave, after more sends", is_compacted=True)
+
+        # RocketMQ reports no deletions, so our slave has to infer this one.
+        call(job, PORT_A, DELETE_TOPIC, topic=TOPIC)
+        slave_store = cluster.home("slave") / "store"
+        directories = [slave_store / parent / TOPIC for parent in ("compacted", "consumequeue")]
+        until("our slave has deleted the topic's files", lambda: not any(path.exists() for path in directories))
+        job.result.passed += 1
 
 
 @pytest.mark.job(cores=0.5, minutes=1, on_request=True)

@@ -19,11 +19,11 @@ use raptormq_remoting::{Client, Request, Response};
 use raptormq_store::{Lack, Queue, Store};
 
 use super::compacted_ends::{self, QueueKey};
-use super::static_topics::LOGICAL_FIELD;
 use super::{Cluster, ha_tls, membership, slave};
 use crate::compaction::Compaction;
 use crate::consume::pull::validation::pull_flag;
 use crate::options::compaction_options;
+use crate::tables::peer;
 use crate::takeover::compaction::append_detached;
 
 /// The field of GET_COMPACTED_RECORDS that a pull lacks: whether the responding broker has the whole queue.
@@ -286,7 +286,7 @@ impl Copier {
             ..PullMessageRequestHeader::default()
         };
         let call = async |code| {
-            let request = Request::new(code).header(&header).field(LOGICAL_FIELD, "false");
+            let request = peer::for_own_topic(&self.cluster.core, &queue.topic, Request::new(code).header(&header));
             let response = self.broker_client.call(&source.address, request, TIMEOUT).await;
             response.map_err(|error| error.to_string())
         };

@@ -11,20 +11,19 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_protocol::body::KVTable;
-use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::header::{GetMaxOffsetRequestHeader, OffsetResponseHeader};
-use raptormq_remoting::{Client, Request};
+use raptormq_protocol::code::RequestCode;
+use raptormq_remoting::Client;
 use raptormq_store::{AwaitedTopics, Lack, Queue, QueueType};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::static_topics::LOGICAL_FIELD;
 use super::{Cluster, ha_tls, membership, slave};
 use crate::core::Core;
 use crate::metadata::topics::is_compacted;
 use crate::tables;
+use crate::tables::peer;
 
-/// The timeout of a request. A promotion is delayed by this much if the whole group is silent.
+/// How long a promotion waits for the name servers.
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a promotion waits for each further broker once one has responded.
 const FURTHER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -87,7 +86,7 @@ pub(super) async fn follow_master(
         await_only(core, awaited, &all)?;
     }
     let (keys, log_end) = (unknown_keys(cluster, topics), core.settled_log_end());
-    let ends = ends_at(client, master, keys).await?;
+    let ends = ends_at(core, client, master, keys).await?;
     // The missing messages may still arrive with the log.
     let is_behind = ends.iter().any(|(key, end)| *end > max_offset(core, key));
     if is_behind && !slave::has_log_of(core, client, master).await {
@@ -131,9 +130,7 @@ fn list_own_topics(cluster: &Cluster) -> Result<Vec<String>, String> {
     let core = &*cluster.core;
     let awaited = core.store.awaited_topics();
     // The log has the whole history of a topic that was deleted within it, but a lagging broker has the old queues.
-    let deleted = cluster.deletions().map(|deletions| deletions.completed()).unwrap_or_default();
-    let is_recreated =
-        |name: &String| deleted.iter().any(|(topic, at)| topic == name && *at > core.store.log_min_offset());
+    let is_recreated = |name: &String| core.deletions.identity(name) > core.store.log_min_offset();
     let listing = core.topics.list();
     let compacted = listing.entries.iter().map(|topic| &topic.config).filter(|config| is_compacted(config));
     let topics = compacted.map(|config| config.topic_name.clone()).filter(|name| !is_recreated(name)).collect();
@@ -163,12 +160,12 @@ async fn ask_group(cluster: &Arc<Cluster>, client: &Client, topics: &[String]) -
     others.remove(&cluster.registrar.broker_addr());
     let client = ha_tls::group_client(cluster, client, false);
     let ask = |address: String| {
-        let (client, keys) = (client.clone(), keys.clone());
+        let (core, client, keys) = (Arc::clone(&cluster.core), client.clone(), keys.clone());
         async move {
             // A broker whose log ends before this one's begins has not seen all messages either.
             let info: KVTable = slave::fetch(&client, &address, RequestCode::GET_BROKER_RUNTIME_INFO).await.ok()?;
             info.table.get("commitLogMaxOffset")?.parse().ok().filter(|end: &i64| *end >= log_start)?;
-            ends_at(&client, &address, keys).await.ok()
+            ends_at(&core, &client, &address, keys).await.ok()
         }
     };
     let (mut requests, mut responses) = (others.into_iter().map(ask).collect::<JoinSet<_>>(), Vec::new());
@@ -215,16 +212,15 @@ async fn topics_at(client: &Client, address: &str) -> Result<BTreeSet<String>, S
 }
 
 /// The maximum offsets of these queues at another broker, except for those that it does not know either.
-async fn ends_at(client: &Client, address: &str, keys: Vec<QueueKey>) -> Result<Vec<(QueueKey, i64)>, String> {
+async fn ends_at(
+    core: &Core,
+    client: &Client,
+    address: &str,
+    keys: Vec<QueueKey>,
+) -> Result<Vec<(QueueKey, i64)>, String> {
     let mut ends = Vec::with_capacity(keys.len());
     for key in keys {
-        let header = GetMaxOffsetRequestHeader { topic: &key.0, queue_id: key.1, committed: true };
-        let request = Request::new(RequestCode::GET_MAX_OFFSET).header(&header).field(LOGICAL_FIELD, "false");
-        let response = client.call(address, request, TIMEOUT).await.map_err(|error| error.to_string())?;
-        if response.code != ResponseCode::SYSTEM_ERROR {
-            slave::check_success(&response)?;
-            ends.push((key, response.header::<OffsetResponseHeader>().map_err(|error| error.to_string())?.offset));
-        }
+        ends.extend(peer::queue_end(core, client, address, (&key.0, key.1)).await?.map(|end| (key, end)));
     }
     Ok(ends)
 }

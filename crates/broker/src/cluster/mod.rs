@@ -42,7 +42,6 @@ use crate::consume::Consumers;
 use crate::core::Core;
 use crate::deferred::Deferred;
 use crate::error::StartError;
-use crate::group_state::queue_deletions::Deletions;
 use crate::lite::Lite;
 use crate::mastership::Terms;
 use crate::pop::Pops;
@@ -106,16 +105,11 @@ impl Cluster {
 
     /// The layers that contain the tables.
     pub(crate) fn tables(&self) -> State<'_> {
-        State::new(&self.lite, self.deletions())
+        State::new(&self.lite)
     }
 
     /// The broker's link to its controllers; `None` outside controller mode.
     pub(crate) fn controlled(&self) -> Option<&Controlled> {
         self.elected.as_ref()?.controlled.as_ref()
-    }
-
-    /// The topic deletions that go through the quorum; `None` without elections.
-    pub(crate) fn deletions(&self) -> Option<&Deletions> {
-        self.elected.as_ref().map(|elected| &elected.deletions)
     }
 }

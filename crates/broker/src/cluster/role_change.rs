@@ -6,7 +6,6 @@ use super::Cluster;
 use crate::consume::start_log;
 use crate::core::members::MASTER_ID;
 use crate::core::quorum::Quorum;
-use crate::group_state::queue_deletions::Deletions;
 use crate::pop::{acting_master, revive};
 
 /// The role that a broker takes.
@@ -71,7 +70,7 @@ fn take_over(cluster: &Cluster) {
     let core = &*cluster.core;
     cluster.stats.events.promoted(core);
     // First, because it continues the queues that exist only in the bucket.
-    cluster.tiering.promote(|| cluster.deletions().map(Deletions::completed));
+    cluster.tiering.promote();
     // New messages will reuse the offsets after the ends of the queues.
     core.offsets.clamp_to(|topic, id| core.store.max_possible_offset(topic, id));
     cluster.deferred.schedule.clamp_to_queues();

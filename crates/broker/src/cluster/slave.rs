@@ -10,7 +10,6 @@ use raptormq_remoting::{Client, Connection};
 use tokio::time::Instant;
 
 use super::{Cluster, log_comparison};
-use crate::core::Core;
 use crate::tables::peer::{BoxFuture, INTERVAL_SHORT, Link};
 pub(crate) use crate::tables::peer::{INTERVAL, TIMEOUT, body_of, check_success, fetch, has_log_of};
 use crate::tables::polling::{self, Session};
@@ -43,15 +42,23 @@ impl Link for Slave {
     }
 }
 
-/// When copying ends, at a promotion or a stop, rewinds the offsets of queues that were recreated since the last copy.
+/// When copying ends, at a promotion or a stop, applies the deletions that have arrived since the last copy.
 struct LastCopy<'a> {
-    core: &'a Core,
+    state: State<'a>,
     session: Session,
+}
+
+impl LastCopy<'_> {
+    async fn pause(&mut self) {
+        tokio::time::sleep(INTERVAL_SHORT).await;
+        // The next copy repeats this, and reports the error.
+        let _ = self.session.deletions.follow_log(self.state);
+    }
 }
 
 impl Drop for LastCopy<'_> {
     fn drop(&mut self) {
-        self.session.queue_ends.rewind_recreated(self.core);
+        self.session.deletions.settle(self.state);
     }
 }
 
@@ -64,7 +71,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client, interval: Duratio
 async fn copy_periodically(slave: &Slave, interval: Duration) {
     let Slave { cluster, client } = slave;
     let mut last_logged = String::new();
-    let mut last = LastCopy { core: &cluster.core, session: Session::new(&cluster.core) };
+    let mut last = LastCopy { state: cluster.tables(), session: Session::new(cluster.tables()) };
     loop {
         let master = cluster.registrar.master_addr().unwrap_or_default();
         let copied = match master.is_empty() {
@@ -75,7 +82,7 @@ async fn copy_periodically(slave: &Slave, interval: Duration) {
         match copied {
             Ok(()) => {
                 last_logged.clear();
-                if closes_within(interval, client.connection(&master)).await {
+                if closes_within(&mut last, interval, client.connection(&master)).await {
                     last.session.master_is_away();
                 }
             }
@@ -86,17 +93,17 @@ async fn copy_periodically(slave: &Slave, interval: Duration) {
                     last_logged = reason;
                 }
                 last.session.master_is_away();
-                tokio::time::sleep(INTERVAL_SHORT).await;
+                last.pause().await;
             }
         }
     }
 }
 
 /// Waits until the next copy is due or the connection closes. Returns whether it closed.
-async fn closes_within(interval: Duration, connection: Option<Connection>) -> bool {
+async fn closes_within(last: &mut LastCopy<'_>, interval: Duration, connection: Option<Connection>) -> bool {
     let due = Instant::now() + interval;
     while Instant::now() < due {
-        tokio::time::sleep(INTERVAL_SHORT).await;
+        last.pause().await;
         if connection.as_ref().is_none_or(Connection::is_closed) {
             return true;
         }

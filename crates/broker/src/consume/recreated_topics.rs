@@ -16,21 +16,20 @@ use crate::metadata::persister::Table;
 /// Records the readers of a topic whose queues and offsets are about to be deleted.
 pub(crate) fn note_readers(consumers: &Consumers, topic: &str) {
     let core = &*consumers.core;
-    // Only the master redirects groups to the start of a queue, and a slave would not learn when it has done so.
-    if core.is_slave() {
-        return;
-    }
     // Record the topic even if it has no readers: its timer and delayed messages must not recreate its queues.
-    core.deleted_topics.note_topic(topic, core.now_ms());
+    if !core.is_slave() {
+        core.deleted_topics.note_topic(topic, core.now_ms());
+    }
     let mut readers = Vec::new();
-    core.offsets.for_each(|group, read, queue_id, _| {
+    core.offsets.for_each(|group, read, queue_id, progress| {
         // Tools pull from explicitly chosen offsets.
         if read == topic && !names::is_system_group(group) {
-            readers.push((group.to_owned(), queue_id));
+            readers.push((group.to_owned(), queue_id, progress.consumed().unwrap_or(0)));
         }
     });
-    for (group, queue_id) in readers {
-        let max_offset = core.store.queue(topic, queue_id).map_or(0, |queue| queue.max_offset());
+    for (group, queue_id, offset) in readers {
+        // At a slave, the queue may have restarted already.
+        let max_offset = core.store.queue(topic, queue_id).map_or(0, |queue| queue.max_offset().max(offset));
         if max_offset > 0 {
             let old = OldQueue { client_ids: broadcast_members(consumers, &group), max_offset };
             core.deleted_topics.note(Reader { topic, group: &group, queue_id }, old, core.now_ms());
@@ -39,7 +38,8 @@ pub(crate) fn note_readers(consumers: &Consumers, topic: &str) {
     core.persister.changed(Table::DeletedTopics);
 }
 
-/// Records at a slave that a group was reading a deleted topic. This only affects [`was_read_by`].
+/// Records at a slave that a group was reading a deleted topic. This only affects [`was_read_by`], because the
+/// slave does not learn when its master has redirected the group.
 pub(crate) fn note_at_slave(core: &Core, topic: &str, group: &str, queue_id: i32) {
     core.deleted_topics.note(Reader { topic, group, queue_id }, OldQueue::default(), core.now_ms());
     core.persister.changed(Table::DeletedTopics);

@@ -201,7 +201,8 @@ fn restore_one(core: &Core, entry: &QueueEntry) -> io::Result<()> {
             Some(_) => true,
             None => false,
         };
-        let offset = if is_older { offset.max(0) } else { 0 };
+        let offset =
+            if is_older && !core.deletions.is_of_earlier_topic(topic, entry.log_offset) { offset.max(0) } else { 0 };
         core.offsets.commit(group, topic, QueueOffset::new(queue_id, offset), core.now_ms());
     }
     Ok(())

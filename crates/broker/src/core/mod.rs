@@ -41,6 +41,7 @@ use crate::metadata::names;
 use crate::metadata::offsets::Offsets;
 use crate::metadata::persister::{Persister, Table};
 use crate::metadata::request_modes::RequestModes;
+use crate::metadata::topic_deletions::TopicDeletions;
 use crate::metadata::topics::{QUEUES_MAX, Topic, Topics};
 
 /// The settings, clock, store, metadata and role of one broker.
@@ -52,6 +53,7 @@ pub(crate) struct Core {
     pub(crate) limits: RequestLimits,
     pub(crate) store: Store,
     pub(crate) topics: Topics,
+    pub(crate) deletions: TopicDeletions,
     pub(crate) deleted_topics: DeletedTopics,
     pub(crate) groups: Groups,
     pub(crate) offsets: Offsets,

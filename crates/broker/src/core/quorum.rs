@@ -15,10 +15,7 @@ use tokio::time::{Instant, sleep_until};
 use super::{Core, replicas};
 use crate::base::failure::Failure;
 use crate::base::responses::reject_pending;
-use crate::metadata::names::METADATA_TOPIC;
-
-/// The queue of the metadata topic for the records of [`Quorum::confirm_term`]. Nothing reads them.
-const PROBE_QUEUE_ID: i32 = 3;
+use crate::metadata::names::{METADATA_TOPIC, PROBE_QUEUE_ID};
 
 /// What a quorum must have before the response is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -115,8 +115,8 @@ struct Recent {
     window: DedupWindow,
     /// When the topic's last message was stored.
     newest_ms: Option<i64>,
-    /// Messages in system queues outlive their topic. Those up to this time belong to an earlier one of this name.
-    deleted_ms: i64,
+    /// Messages in system queues outlive their topic. Those before this log offset belong to an earlier one.
+    identity: i64,
     entries: VecDeque<Entry>,
 }
 
@@ -138,8 +138,8 @@ impl<'a> Load<'a> {
     fn new(dedup: &'a DedupTerm, topics: &'a [Arc<Topic>]) -> Load<'a> {
         let recent = |topic: &'a Arc<Topic>| {
             let name = topic.config.topic_name.as_str();
-            let deleted_ms = dedup.core.deleted_topics.deleted_at_ms(name).unwrap_or(i64::MIN);
-            Some((name, Recent { window: topic.dedup?, newest_ms: None, deleted_ms, entries: VecDeque::new() }))
+            let identity = dedup.core.deletions.identity(name);
+            Some((name, Recent { window: topic.dedup?, newest_ms: None, identity, entries: VecDeque::new() }))
         };
         Load { dedup, topics: topics.iter().filter_map(recent).collect(), count: 0, has_half_messages: false }
     }
@@ -204,7 +204,7 @@ impl<'a> Load<'a> {
             topic => ((topic, view.queue_id), RecordKind::Plain),
         };
         let (recent, stored_ms) = (self.topics.get_mut(topic)?, view.store_timestamp_ms);
-        if real_topic.is_some() && stored_ms <= recent.deleted_ms {
+        if view.log_offset < recent.identity {
             return None;
         }
         let age = u32::try_from((*recent.newest_ms.get_or_insert(stored_ms) - stored_ms).max(0) / 1000).ok()?;

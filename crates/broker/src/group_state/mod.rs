@@ -14,7 +14,7 @@
 //! through [`lag`]. Only a consumer's own pulls, pops and acks bypass them. When in doubt, a message is delivered twice
 //! rather than never.
 //!
-//! Layer: above `lite`. Its only state is the table of [`queue_deletions`], which the cluster layer owns.
+//! Layer: above `lite`. It has no state of its own.
 //!
 //! [`pull_retries`]: crate::pop::pull_retries
 
@@ -24,7 +24,6 @@ pub(crate) mod history;
 pub(crate) mod lag;
 pub(crate) mod lite_group;
 pub(crate) mod queue_count;
-pub(crate) mod queue_deletions;
 pub(crate) mod reset;
 pub(crate) mod subscription;
 

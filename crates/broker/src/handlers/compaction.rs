@@ -11,6 +11,7 @@ use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::cluster::compacted_copy::COMPLETE_FIELD;
 use crate::core::Core;
+use crate::tables::peer::IDENTITY_FIELD;
 
 /// A response is full once it has this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
@@ -28,11 +29,24 @@ pub(crate) fn records(
             format!("{topic} is not a compacted topic of this broker"),
         ));
     }
+    require_same_topic(&broker.core, call, topic, queue_id)?;
     let topic = topic.to_owned();
     Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
         let response = page(&broker.core, &topic, queue_id, queue_offset, max_msg_nums.max(1) as usize)?;
         Ok(move |to, out: &mut Output| out.respond_with(to, &response))
     }))
+}
+
+/// Fails if the requesting replica knows of a deletion that this broker has missed, and the queue is older than that.
+pub(crate) fn require_same_topic(core: &Core, call: &Call<'_, '_>, topic: &str, queue_id: i32) -> Result<(), Failure> {
+    if let Some(identity) = call.request.fields.get(IDENTITY_FIELD).and_then(|text| text.parse().ok())
+        && identity > core.deletions.identity(topic)
+        && let Some(queue) = core.store.queue(topic, queue_id).filter(|queue| queue.max_offset() > 0)
+        && core.store.ends_before(&queue, identity).unwrap_or(true)
+    {
+        return Err(Failure::system(format!("this broker has only the queues of a deleted topic named {topic}")));
+    }
+    Ok(())
 }
 
 /// Fails while this broker has yet to copy a part of a compacted queue.

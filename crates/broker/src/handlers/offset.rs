@@ -190,6 +190,7 @@ pub(crate) fn max_offset(
     if let Some(queue) = static_topic::queue_of(broker, call, header.topic, header.queue_id)? {
         return queue_offsets::max(broker, call, queue);
     }
+    super::compaction::require_same_topic(&broker.core, call, header.topic, header.queue_id)?;
     super::compaction::require_end(&broker.core, header.topic, header.queue_id)?;
     let offset =
         find_queue(&broker.core, header.topic, header.queue_id).map_or(Ok(0), |queue| end_of(&broker.core, &queue))?;

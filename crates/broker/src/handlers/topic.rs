@@ -22,13 +22,14 @@ use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::cluster::static_topics::LOGICAL_FIELD;
 use crate::core::Core;
-use crate::group_state::{deletion, queue_count};
+use crate::group_state::queue_count;
 use crate::metadata::attributes::{self, Changes, MESSAGE_TYPE};
 use crate::metadata::listings::Listing;
 use crate::metadata::names;
 use crate::metadata::persister::Table;
 use crate::metadata::topics::{self, QUEUES_MAX, Topic, is_batch, is_compacted};
 use crate::stats::events::Timing;
+use crate::tables;
 
 /// UPDATE_AND_CREATE_TOPIC (17).
 pub(crate) fn create(
@@ -210,7 +211,7 @@ pub(crate) fn delete(
 
 pub(super) fn delete_one(broker: &Broker, name: &str, by: SocketAddr) -> Result<(), Failure> {
     tracing::info!(topic = name, %by, "deleting topic");
-    deletion::topic(&broker.pops, broker.cluster.deletions(), name).map_err(offset::disk_failure)
+    tables::delete_topic(broker.cluster.tables(), name).map_err(offset::disk_failure)
 }
 
 /// GET_ALL_TOPIC_CONFIG (21): all topics or, for 5.x clients, one page.

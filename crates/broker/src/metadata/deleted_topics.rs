@@ -15,15 +15,15 @@ const RETENTION_MS: i64 = 72 * 3_600_000;
 const TOPICS_MAX: usize = 4096;
 
 /// The file's content, by topic.
-pub(crate) type Deletions = BTreeMap<String, Deletion>;
+pub(crate) type ReaderTable = BTreeMap<String, OldReaders>;
 
 /// The consumers that have not returned to the start since a topic was deleted.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct Deletion {
+pub(crate) struct OldReaders {
     timestamp: i64,
     /// A master deleted the topic. A slave may have missed that it was recreated.
-    is_certain: bool,
+    pub(crate) is_certain: bool,
     /// By group and queue id.
     groups: BTreeMap<String, BTreeMap<i32, OldQueue>>,
 }
@@ -34,7 +34,7 @@ pub(crate) struct Deletion {
 pub(crate) struct OldQueue {
     /// The members of a broadcasting group, which have individual offsets; empty for other groups.
     pub(crate) client_ids: BTreeSet<String>,
-    /// The end of the queue; 0 if recorded by a slave, which does not know it.
+    /// The end of the queue; 0 if a slave has only inferred the deletion.
     pub(crate) max_offset: i64,
 }
 
@@ -46,13 +46,13 @@ pub(crate) struct Reader<'a> {
     pub(crate) queue_id: i32,
 }
 
-/// All remembered deletions.
+/// The readers of all topics that were deleted recently.
 #[derive(Debug)]
-pub(crate) struct DeletedTopics(Mutex<Deletions>);
+pub(crate) struct DeletedTopics(Mutex<ReaderTable>);
 
 impl DeletedTopics {
     /// Restores the persisted table.
-    pub(crate) fn new(persisted: Deletions) -> DeletedTopics {
+    pub(crate) fn new(persisted: ReaderTable) -> DeletedTopics {
         DeletedTopics(Mutex::new(persisted))
     }
 
@@ -64,11 +64,6 @@ impl DeletedTopics {
     /// Whether a master is known to have deleted the topic. It may have been created again.
     pub(crate) fn contains(&self, topic: &str) -> bool {
         self.0.lock().get(topic).is_some_and(|deletion| deletion.is_certain)
-    }
-
-    /// When a master deleted the topic, if that is known.
-    pub(crate) fn deleted_at_ms(&self, topic: &str) -> Option<i64> {
-        self.0.lock().get(topic).filter(|deletion| deletion.is_certain).map(|deletion| deletion.timestamp)
     }
 
     /// Records that the reader's queue is being deleted, possibly not for the first time.
@@ -128,19 +123,19 @@ impl DeletedTopics {
     }
 
     /// Replaces the table; returns whether it may have changed.
-    pub(crate) fn replace(&self, all: Deletions) -> bool {
+    pub(crate) fn replace(&self, all: ReaderTable) -> bool {
         let is_any = !all.is_empty();
         !std::mem::replace(&mut *self.0.lock(), all).is_empty() || is_any
     }
 
     /// The whole table.
-    pub(crate) fn snapshot(&self) -> Deletions {
+    pub(crate) fn snapshot(&self) -> ReaderTable {
         self.0.lock().clone()
     }
 }
 
 /// Returns the entry for a topic that is being deleted, creating it if necessary.
-fn entry<'a>(topics: &'a mut Deletions, topic: &str, now_ms: i64) -> &'a mut Deletion {
+fn entry<'a>(topics: &'a mut ReaderTable, topic: &str, now_ms: i64) -> &'a mut OldReaders {
     if topics.len() >= TOPICS_MAX
         && !topics.contains_key(topic)
         && let Some(oldest) = topics.iter().min_by_key(|(_, deletion)| deletion.timestamp).map(|(name, _)| name.clone())
@@ -158,7 +153,7 @@ mod tests {
 
     #[test]
     fn deletions_are_bounded_in_number_and_age() {
-        let deleted = DeletedTopics::new(Deletions::new());
+        let deleted = DeletedTopics::new(ReaderTable::new());
         for number in 0..=TOPICS_MAX as i64 {
             deleted.note(Reader { topic: &number.to_string(), group: "g", queue_id: 0 }, OldQueue::default(), number);
         }

@@ -20,5 +20,6 @@ pub(crate) mod persister;
 pub(crate) mod queue_mappings;
 pub(crate) mod request_modes;
 pub(crate) mod retry_topics;
+pub(crate) mod topic_deletions;
 pub(crate) mod topics;
 pub(crate) mod users;

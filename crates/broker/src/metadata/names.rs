@@ -14,6 +14,10 @@ use crate::base::failure::Failure;
 pub(crate) const JOURNAL_QUEUE_ID: i32 = 0;
 /// The queue of that topic with the offsets of lite topics.
 pub(crate) const LITE_JOURNAL_QUEUE_ID: i32 = 2;
+/// The queue of that topic with the records by which an elected master confirms its term. Nothing reads them.
+pub(crate) const PROBE_QUEUE_ID: i32 = 3;
+/// The queue of that topic with the topic deletions of a group without elections.
+pub(crate) const DELETIONS_QUEUE_ID: i32 = 4;
 
 /// The built-in groups. Java: `SubscriptionGroupManager.init`.
 pub(crate) const PRESET_GROUPS: [&str; 8] = [

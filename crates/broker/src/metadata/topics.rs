@@ -531,6 +531,15 @@ impl Topics {
         }
     }
 
+    /// Makes a topic look up its queues again, after those of an earlier topic with its name were deleted.
+    pub(crate) fn reopen_queues(&self, name: &str) {
+        // Tested without the lock, which is held while a removed topic's data is deleted.
+        if self.table.pin().contains_key(name) {
+            let _feed = self.feed.lock();
+            self.table.pin().get(name).map(|topic| self.insert_entry(topic.config.clone()));
+        }
+    }
+
     /// Sets the epoch that is reported to the name servers.
     pub(crate) fn set_state_version(&self, epoch: i64) {
         self.feed.lock().version.state_version = epoch;

@@ -198,10 +198,12 @@ impl Reviver {
     }
 }
 
-/// Whether the checkpoint's topic was deleted and recreated, so that its first queue offset now holds a different
-/// message.
+/// Whether the checkpoint's topic was deleted. If that was not recorded, its first offset may hold a later message now.
 fn is_of_deleted_topic(core: &Core, checkpoint: &Record, log_offset_max: Option<i64>) -> bool {
-    log_offset_max.is_some_and(|max| checkpoint.first_log_offset(core).is_some_and(|now| now > max))
+    log_offset_max.is_some_and(|max| {
+        core.deletions.is_of_earlier_topic(&checkpoint.id.topic, max)
+            || checkpoint.first_log_offset(core).is_some_and(|now| now > max)
+    })
 }
 
 /// Stages a checkpoint's message for its retry topic. If that fails, stages a new checkpoint so that it is attempted

@@ -33,6 +33,7 @@ use crate::error::StartError;
 use crate::metadata::deleted_topics::DeletedTopics;
 use crate::metadata::persister::{KeptError, Persister, Table};
 use crate::metadata::queue_mappings::MappingFile;
+use crate::metadata::topic_deletions::{self, TopicDeletions};
 use crate::metadata::topics::is_batch;
 use crate::options;
 use crate::pop::order::OrderTable;
@@ -72,6 +73,7 @@ pub(crate) struct LoadedState {
     pub(crate) groups: SubscriptionGroupWrapper,
     pub(crate) queue_mappings: MappingFile,
     pub(crate) request_modes: MessageRequestModeSerializeWrapper,
+    pub(crate) deletions: TopicDeletions,
     pub(crate) deleted_topics: DeletedTopics,
 }
 
@@ -123,6 +125,7 @@ impl LoadedState {
         let groups = persister.load_logged(Table::Groups)?;
         let queue_mappings = persister.load(Table::QueueMappings)?;
         let request_modes = persister.load(Table::RequestModes)?;
+        let deletions = TopicDeletions::new(persister.load(topic_deletions::FILE)?);
         let deleted_topics = DeletedTopics::new(persister.load(Table::DeletedTopics)?);
         // These are read again once the store is locked.
         tables::files::check(&persister)?;
@@ -142,6 +145,7 @@ impl LoadedState {
             groups,
             queue_mappings,
             request_modes,
+            deletions,
             deleted_topics,
         })
     }

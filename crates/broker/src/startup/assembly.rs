@@ -78,6 +78,7 @@ impl Broker {
             groups,
             queue_mappings,
             request_modes,
+            deletions,
             deleted_topics,
         } = state;
         let early_port = group.as_ref().and_then(PeerPort::try_open);
@@ -131,6 +132,7 @@ impl Broker {
             limits: RequestLimits::new(&settings.broker),
             store,
             topics: Topics::new(&settings, topics, now_ms).with_mappings(queue_mappings),
+            deletions,
             deleted_topics,
             groups: Groups::new(&settings, groups, now_ms),
             offsets: consumer_offsets,
@@ -156,7 +158,10 @@ impl Broker {
         });
         let pops = Arc::new(Pops::new(Arc::clone(&deferred), order));
         let lite = Arc::new(Lite::new(Arc::clone(&pops)));
-        tables::files::load(State::new(&lite, None)).inspect_err(|_| drop(core.store.close()))?;
+        tables::files::load(State::new(&lite)).inspect_err(|_| drop(core.store.close()))?;
+        if let Err(error) = tables::deletions::recover(State::new(&lite)) {
+            tracing::error!(%error, "cannot remove the files of a deleted topic; its messages may be delivered again");
+        }
         let uploaded = tables::bucket::source(Arc::clone(&lite));
         let tiering =
             Tiering::open(&core, bucket, disk, registrar.broker_addr(), uploaded).map_err(LaunchError::already_checked);

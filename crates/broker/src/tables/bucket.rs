@@ -11,7 +11,7 @@ use crate::lite::Lite;
 use crate::tiering::MetadataSource;
 
 pub(crate) fn source(lite: Arc<Lite>) -> MetadataSource {
-    Box::new(move || metadata(State::new(&lite, None)))
+    Box::new(move || metadata(State::new(&lite)))
 }
 
 fn metadata(state: State<'_>) -> Result<Metadata, Error> {

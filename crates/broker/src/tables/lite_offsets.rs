@@ -28,8 +28,9 @@ pub(super) const LITE_OFFSETS: Declaration = Declaration {
     }),
     bucket: Bucket::No("the queues of lite topics are not uploaded"),
     topic_deleted: OnDeletion::Change("removed", |State { core, .. }, topic| {
-        if core.store.lite_topic_count(Some(topic)) > 0 {
-            // This makes the replicas delete them too, and the expiry check free their offsets.
+        // Offsets belong to one generation of a lite topic, so this only frees them, and tells replicas before 0.4.0.
+        // A horizon set later than the deletion would cover the lite topics of the new topic.
+        if core.role.master.get().is_some() && core.store.lite_topic_count(Some(topic)) > 0 {
             core.lite_offsets.advance_horizon(&core.store, topic, core.now_ms().saturating_add(1));
         }
     }),

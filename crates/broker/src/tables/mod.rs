@@ -19,7 +19,7 @@ mod state;
 pub(crate) mod cold_reads;
 mod consumers;
 mod deferred;
-mod deletions;
+pub(crate) mod deletions;
 mod groups;
 pub(crate) mod lite_offsets;
 pub(crate) mod offset_sync;
@@ -38,8 +38,10 @@ use crate::group_state::deletion;
 
 /// All tables, in the order in which they are written, copied and applied.
 pub(crate) static TABLES: &[Declaration] = &[
+    // First, because applying a deletion removes the topic's name from the others, which may have the new topic's rows.
+    deletions::DELETIONS,
     // Before the topics, so that a topic's readers are recorded before it is removed.
-    deletions::READERS,
+    deletions::readers::READERS,
     // Before the topics, so that a static topic never appears as an ordinary one.
     topics::QUEUE_MAPPINGS,
     topics::TOPICS,
@@ -59,7 +61,6 @@ pub(crate) static TABLES: &[Declaration] = &[
     lite_offsets::LITE_OFFSETS,
     consumers::LOCKS,
     consumers::FILTERS,
-    deletions::QUEUES,
 ];
 
 /// The tables that the journal has as rows, with their names.
@@ -67,18 +68,24 @@ pub(crate) fn journaled() -> impl Iterator<Item = (&'static str, &'static RowAcc
     TABLES.iter().filter(|table| matches!(table.journal, Journal::Rows(_))).map(|table| (table.name, table.rows()))
 }
 
-/// Removes a topic from all tables. The caller has removed its configuration, and deletes its queues afterwards.
-#[expect(dead_code, reason = "`group_state::deletion` still removes a topic from each table itself")]
-pub(crate) fn topic_deleted(state: State<'_>, topic: &str) {
-    TABLES.iter().for_each(|table| table.topic_deleted.run(state, topic));
+/// Deletes a topic with its messages, its rows in all tables and its pop retry topics.
+pub(crate) fn delete_topic(state: State<'_>, name: &str) -> io::Result<()> {
+    // First, because they can only be found through the topic's offsets.
+    if state.core.settings().broker.clear_retry_topic_when_delete_topic {
+        deletion::retry_topics_of_topic(state.core, name)
+            .iter()
+            .try_for_each(|topic| deletions::request(state, topic))?;
+    }
+    deletions::request(state, name)
 }
 
 /// Removes a group from all tables. Returns whether retry topics were deleted with it.
 pub(crate) fn delete_group(state: State<'_>, name: &str, with_offsets: bool) -> io::Result<bool> {
     let was_bound = state.core.groups.get(name).is_some_and(|config| LiteGroup::of(&config).is_some());
     // First, because they can only be found through the group's offsets.
-    let had_retries = with_offsets && deletion::retry_topics_of(state.pops, state.deletions, name)?;
+    let retries = if with_offsets { deletion::retry_topics_of_group(state.core, name) } else { Vec::new() };
+    retries.iter().try_for_each(|topic| deletions::request(state, topic))?;
     let group = DeletedGroup { name: name.to_owned(), with_offsets, was_bound };
     TABLES.iter().for_each(|table| table.group_deleted.run(state, &group));
-    Ok(had_retries)
+    Ok(!retries.is_empty())
 }

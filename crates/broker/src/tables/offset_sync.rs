@@ -18,7 +18,7 @@ use super::peer::{self, Master, TIMEOUT, body_of, has_log_of};
 use super::polling::Session;
 use crate::core::Core;
 use crate::deferred::transaction;
-use crate::group_state::deletion::{self, QueueEnds};
+use crate::group_state::deletion;
 use crate::metadata::history::{self, HistoryUpdate};
 use crate::metadata::lite_offsets::rocketmq;
 use crate::metadata::offsets::split_key;
@@ -31,7 +31,6 @@ type OffsetTable = BTreeMap<String, BTreeMap<i32, i64>>;
 /// Copies the offsets and their history once.
 pub(super) async fn copy(master: Master<'_>, session: &mut Session) -> Result<(), String> {
     let core = master.state.core;
-    let queue_ends = QueueEnds::now(core);
     let (request, log_end) = (lite_offsets::ordinary_offsets_request(), core.settled_log_end());
     let request = request.field(history::VERSION_FIELD, &session.offsets.history_version.to_string());
     let (mut theirs, response): (ConsumerOffsetSerializeWrapper, _) =
@@ -40,7 +39,6 @@ pub(super) async fn copy(master: Master<'_>, session: &mut Session) -> Result<()
     session.lite.listed =
         Some(MasterOffsets { response, rows: rocketmq::take_rows(&mut theirs.offset_table), log_end });
     session.offsets.exchange(master, theirs).await?;
-    session.queue_ends = queue_ends;
     Ok(())
 }
 

@@ -4,13 +4,15 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use raptormq_protocol::body::{DataVersion, EpochEntryCache, KVTable};
-use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::header::{GetMaxOffsetRequestHeader, OffsetResponseHeader};
 use raptormq_protocol::json;
 use raptormq_remoting::{Client, Request, Response};
 use serde::de::DeserializeOwned;
 
 use super::State;
 use crate::core::Core;
+use crate::metadata::queue_mappings::LOGICAL_FIELD;
 
 /// The interval between copies at a slave whose role is configured.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(10);
@@ -25,6 +27,10 @@ pub(super) const PAGES_MAX: usize = 4096;
 
 /// A response field that only RaptorMQ sends: all deliveries that the checkpoint covers are before this log offset.
 pub(crate) const LOG_END_FIELD: &str = "commitLogMaxOffset";
+/// A request field that only RaptorMQ sends: the topic's identity at the requesting replica.
+pub(crate) const IDENTITY_FIELD: &str = "topicIdentity";
+/// The timeout for the end of a queue. A promotion is delayed by this much if the whole group is silent.
+pub(crate) const QUEUE_END_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How long a slave waits for its commit log to cover the master's offsets, and how often it checks.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -93,6 +99,28 @@ pub(crate) fn body_of<T: DeserializeOwned>(response: &Response) -> Result<T, Str
     // An empty body means an empty table, for example from a broker that never had a delayed message.
     let body = if response.body.is_empty() { b"{}" as &[u8] } else { &response.body };
     json::from_slice(body).map_err(|error| format!("cannot parse the response: {error}"))
+}
+
+/// Addresses a request to the physical queues of the topic that has this name here.
+pub(crate) fn for_own_topic(core: &Core, topic: &str, request: Request) -> Request {
+    request.field(LOGICAL_FIELD, "false").field(IDENTITY_FIELD, &core.deletions.identity(topic).to_string())
+}
+
+/// Where a queue ends at another broker; `None` if that does not know.
+pub(crate) async fn queue_end(
+    core: &Core,
+    client: &Client,
+    address: &str,
+    (topic, queue_id): (&str, i32),
+) -> Result<Option<i64>, String> {
+    let header = GetMaxOffsetRequestHeader { topic, queue_id, committed: true };
+    let request = for_own_topic(core, topic, Request::new(RequestCode::GET_MAX_OFFSET).header(&header));
+    let response = client.call(address, request, QUEUE_END_TIMEOUT).await.map_err(|error| error.to_string())?;
+    if response.code == ResponseCode::SYSTEM_ERROR {
+        return Ok(None);
+    }
+    check_success(&response)?;
+    Ok(Some(response.header::<OffsetResponseHeader>().map_err(|error| error.to_string())?.offset))
 }
 
 /// Whether the local commit log reaches the master's current end offset within [`CATCH_UP_TIMEOUT`].

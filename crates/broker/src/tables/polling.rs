@@ -9,13 +9,12 @@ use raptormq_remoting::Request;
 use serde::{Deserialize, Serialize};
 
 use super::declaration::{Declaration, Polling};
+use super::deletions::follower::Follower;
 use super::lite_offsets::LiteSync;
 use super::offset_sync::OffsetSync;
 use super::peer::{self, Link, Master, PAGES_MAX, TIMEOUT};
 use super::rows::{self, Rows};
 use super::{State, TABLES};
-use crate::core::Core;
-use crate::group_state::deletion::QueueEnds;
 
 /// A page ends with the row that takes it to this size, which is far below the size of a frame.
 const PAGE_BYTES: usize = 4 << 20;
@@ -24,16 +23,23 @@ const PAGE_BYTES: usize = 4 << 20;
 pub(crate) struct Session {
     pub(super) offsets: OffsetSync,
     pub(super) lite: LiteSync,
-    /// As of the last copy of the offsets.
-    pub(crate) queue_ends: QueueEnds,
+    pub(crate) deletions: Follower,
     /// The master that has rejected GET_TABLE_ROWS. It is not asked again while it stays reachable.
     master_without_rows: Option<String>,
 }
 
+/// A table of the master.
+pub(super) enum Fetched {
+    /// The master does not offer it.
+    Unknown,
+    Unchanged,
+    Rows(Rows),
+}
+
 impl Session {
-    pub(crate) fn new(core: &Core) -> Session {
-        let (offsets, queue_ends) = (OffsetSync::new(core), QueueEnds::now(core));
-        Session { offsets, lite: LiteSync::default(), queue_ends, master_without_rows: None }
+    pub(crate) fn new(state: State<'_>) -> Session {
+        let (deletions, offsets) = (Follower::new(state), OffsetSync::new(state.core));
+        Session { offsets, lite: LiteSync::default(), deletions, master_without_rows: None }
     }
 
     pub(crate) fn master_is_away(&mut self) {
@@ -57,29 +63,37 @@ impl Session {
     async fn copy_rows(&mut self, master: Master<'_>, table: &Declaration) -> Result<(), String> {
         let (access, invalid) = (table.rows(), |error| format!("cannot copy the table {}: {error}", table.name));
         let own = (access.read)(master.state).map_err(invalid)?;
-        let mut query = Query { table: table.name.to_owned(), fingerprint: Some(rows::fingerprint(&own)), after: None };
+        let mut all = match self.fetch_rows(master, table.name, &own).await? {
+            Fetched::Unknown if access.is_perishable && !own.is_empty() => Rows::new(),
+            Fetched::Unknown | Fetched::Unchanged => return Ok(()),
+            Fetched::Rows(rows) => rows,
+        };
+        // Such rows refer to messages. If this slave were promoted without them, new ones would get their offsets.
+        if access.is_perishable
+            && !all.is_empty()
+            && !peer::has_log_of(master.state.core, master.client, master.address).await
+        {
+            all.clear();
+        }
+        (access.apply)(master.state, &all).map_err(invalid)
+    }
+
+    pub(super) async fn fetch_rows(&mut self, master: Master<'_>, name: &str, own: &Rows) -> Result<Fetched, String> {
+        let mut query = Query { table: name.to_owned(), fingerprint: Some(rows::fingerprint(own)), after: None };
         let mut all = Rows::new();
         for _ in 0..PAGES_MAX {
             match self.fetch(master, &query).await? {
-                Page::Unknown if access.is_perishable && !own.is_empty() => all.clear(),
-                Page::Unknown | Page::Unchanged => return Ok(()),
-                Page::Last(rows) => all.extend(rows),
-                Page::Part(rows) => {
+                Page::Unknown => return Ok(Fetched::Unknown),
+                Page::Unchanged => return Ok(Fetched::Unchanged),
+                Page::Part(rows) => all.extend(rows),
+                Page::Last(rows) => {
                     all.extend(rows);
-                    (query.fingerprint, query.after) = (None, all.keys().next_back().cloned());
-                    continue;
+                    return Ok(Fetched::Rows(all));
                 }
             }
-            // Such rows refer to messages. If this slave were promoted without them, new ones would get their offsets.
-            if access.is_perishable
-                && !all.is_empty()
-                && !peer::has_log_of(master.state.core, master.client, master.address).await
-            {
-                all.clear();
-            }
-            return (access.apply)(master.state, &all).map_err(invalid);
+            (query.fingerprint, query.after) = (None, all.keys().next_back().cloned());
         }
-        Err(format!("the master's table {} has too many pages", table.name))
+        Err(format!("the master's table {name} has too many pages"))
     }
 
     async fn fetch(&mut self, master: Master<'_>, query: &Query) -> Result<Page, String> {
@@ -136,7 +150,10 @@ enum Page {
 
 impl Query {
     pub(crate) fn respond(&self, state: State<'_>) -> serde_json::Result<Vec<u8>> {
-        let table = TABLES.iter().find(|table| table.name == self.table && matches!(table.polling, Polling::Rows));
+        let table = TABLES.iter().find(|table| {
+            table.name == self.table
+                && matches!(table.polling, Polling::Rows | Polling::Request(RequestCode::GET_TABLE_ROWS, _))
+        });
         let rows = table.map(|table| (table.rows().read)(state)).transpose()?;
         serde_json::to_vec(&rows.map_or(Page::Unknown, |rows| self.page_of(&rows)))
     }

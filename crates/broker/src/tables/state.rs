@@ -3,7 +3,6 @@
 use crate::consume::Consumers;
 use crate::core::Core;
 use crate::deferred::Deferred;
-use crate::group_state::queue_deletions::Deletions;
 use crate::lite::Lite;
 use crate::pop::Pops;
 
@@ -15,13 +14,11 @@ pub(crate) struct State<'a> {
     pub(crate) deferred: &'a Deferred,
     pub(crate) pops: &'a Pops,
     pub(crate) lite: &'a Lite,
-    /// `None` without elections.
-    pub(crate) deletions: Option<&'a Deletions>,
 }
 
 impl<'a> State<'a> {
-    pub(crate) fn new(lite: &'a Lite, deletions: Option<&'a Deletions>) -> State<'a> {
+    pub(crate) fn new(lite: &'a Lite) -> State<'a> {
         let pops = &*lite.pops;
-        State { core: &pops.core, consumers: &pops.consumers, deferred: &pops.deferred, pops, lite, deletions }
+        State { core: &pops.core, consumers: &pops.consumers, deferred: &pops.deferred, pops, lite }
     }
 }

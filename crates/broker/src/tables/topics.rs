@@ -79,7 +79,7 @@ pub(super) const TOPICS: Declaration = Declaration {
     group_deleted: OnDeletion::Primary("its pop retry topics are removed with `cleanOffset`"),
 };
 
-async fn copy(Master { state, client, address: master, .. }: Master<'_>) -> Result<(), String> {
+pub(super) async fn copy(Master { state, client, address: master, .. }: Master<'_>) -> Result<(), String> {
     let core = state.core;
     let known = core.topics.version();
     let is_changed = |first: &mut TopicConfigAndMappingSerializeWrapper| {

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use raptormq_store::Store;
+use raptormq_tier::catalog::Deletion;
 use raptormq_tier::metadata::Metadata;
-use raptormq_tier::{Error, Host, ReserveTime};
+use raptormq_tier::{Error, Host, ReserveTime, Tier};
 
 use super::reserve_times::reserved_ms;
 use crate::core::Core;
@@ -53,5 +54,10 @@ impl Host for BrokerHost {
 
     fn metadata(&self) -> Result<Metadata, Error> {
         (self.metadata)()
+    }
+
+    fn deletions(&self) -> Vec<Deletion> {
+        let applied = self.core.deletions.applied().into_iter().filter(|(topic, _)| Tier::uploads(topic));
+        applied.map(|(topic, own)| Deletion { topic: topic.into(), queue_id: None, log_end: own.log_offset }).collect()
     }
 }

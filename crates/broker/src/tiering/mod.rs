@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use raptormq_config::BrokerSettings;
 use raptormq_store::disk::Disk;
 use raptormq_tier::bucket::Bucket;
-use raptormq_tier::catalog::{Deletion, Owner};
+use raptormq_tier::catalog::Owner;
 use raptormq_tier::{Election, Host, Location, Tier, state};
 
 use self::host::BrokerHost;
@@ -84,16 +84,13 @@ impl Tiering {
         }
     }
 
-    /// Prepares a term as master. With elections, `deletions` has the topics that masters have deleted, each with the
-    /// end of the log then.
-    pub(crate) fn promote(&self, deletions: impl FnOnce() -> Option<Vec<(String, i64)>>) {
+    /// Prepares a term as master.
+    pub(crate) fn promote(&self) {
+        let Core { store, role, .. } = &*self.host.core;
         let Some(tier) = &self.tier else { return };
-        let deletion = |(topic, log_end): (String, i64)| Deletion { topic: topic.into(), queue_id: None, log_end };
-        let store = &self.host.core.store;
-        tier.promote(deletions().map(|deletions| Election {
-            epoch: store.term().map_or_else(|| store.fenced_epoch(), |term| term.epoch).into(),
-            deletions: deletions.into_iter().map(deletion).collect(),
-        }));
+        let epoch = || store.term().map_or_else(|| store.fenced_epoch(), |term| term.epoch).into();
+        // The tier asks its host for the deletions.
+        tier.promote(role.is_elected().then(|| Election { epoch: epoch(), deletions: Vec::new() }));
     }
 
     /// The log offset up to which a stopping master may upload, while its slaves are still connected.

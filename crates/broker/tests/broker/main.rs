@@ -24,6 +24,7 @@ mod flow_control;
 mod formats;
 mod group;
 mod health;
+mod identity;
 mod import;
 mod lifecycle;
 mod lite;

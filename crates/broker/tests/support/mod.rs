@@ -91,9 +91,16 @@ impl Rig {
         self.broker.take().unwrap().shutdown().await;
     }
 
-    /// Stops the broker abruptly. It cannot be started again.
+    /// Stops the broker abruptly. Its threads release the store a little later.
     pub fn kill(&mut self) {
         self.broker = None;
+    }
+
+    /// Kills the broker, and waits until it can be started again.
+    pub async fn crash(&mut self) {
+        self.kill();
+        let root = std::path::Path::new(&self.settings.store.store_path_root_dir);
+        until("the store is unlocked", async || self.disk.lock(root).is_ok()).await;
     }
 
     pub fn is_running(&self) -> bool {

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 
 use super::Context;
 use crate::core::quorum::Quorum;
+use crate::tables::deletions;
 
 /// How often changed offsets are appended. They can fall back by this much when the master fails.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,12 +35,12 @@ pub(super) async fn run(quorum: &Quorum, context: &Context) {
 async fn write(quorum: &Quorum, context: &Context) -> io::Result<()> {
     let metadata_request_count = quorum.metadata_request_count.load(Ordering::Acquire);
     let follow_up_count = quorum.follow_ups.lock().len();
-    let doomed = context.elected.deletions.pending();
+    let doomed = context.cluster.core.deletions.pending();
     write_changes(quorum, context).await?;
     if !doomed.is_empty() {
         let term = Arc::clone(&quorum.term);
-        let deleting = context.blocking(move |Context { cluster, elected }, _| {
-            let delete = |topic: &String| elected.deletions.carry_out(&cluster.pops, topic);
+        let deleting = context.blocking(move |Context { cluster, .. }, _| {
+            let delete = |topic: &String| deletions::carry_out(cluster.tables(), topic);
             let deleted = cluster.core.role.as_master(|| (!term.is_over()).then(|| doomed.iter().try_for_each(delete)));
             deleted.flatten().unwrap_or_else(|| Err(io::Error::other("the master term has ended")))
         });

@@ -36,14 +36,12 @@ use super::ha::Replica;
 use super::{Cluster, registration};
 use crate::core::quorum::Destination;
 use crate::error::StartError;
-use crate::group_state::queue_deletions::Deletions;
 
 /// The broker as a member of a group whose master is elected.
 pub(crate) struct Elected {
     elector: Arc<dyn Elector>,
     /// `None` in DLedger mode.
     pub(super) controlled: Option<Controlled>,
-    pub(crate) deletions: Deletions,
     forwarder: Forwarder,
     journal: Mutex<Journal>,
     floor: Floor,
@@ -89,7 +87,6 @@ impl Elected {
         Ok(Arc::new(Elected {
             elector,
             controlled,
-            deletions: Deletions::default(),
             forwarder: Forwarder::new(registration::client_signing(settings, None)?),
             journal: Mutex::default(),
             floor,

@@ -16,10 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(3);
 
 /// Ends the use of the journal, before any record of the master's epoch is copied.
 pub(super) async fn prepare(context: &Context, epoch: Epoch) -> io::Result<()> {
-    let Context { cluster, elected } = context;
-    if context.blocking(|context, journal| journal.catch_up(context)).await? {
-        elected.deletions.repeat(&cluster.core)?;
-    }
+    context.blocking(|context, journal| journal.catch_up(context)).await?;
     context.blocking(move |context, journal| journal.supersede(context, epoch)).await
 }
 

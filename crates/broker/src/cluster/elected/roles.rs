@@ -117,7 +117,6 @@ async fn serve(context: &Context, client: &Client, term: &Arc<Term>) -> io::Resu
     // A master with a full disk still serves consumers, and tries again.
     let _ = metadata_writer::write_changes(&quorum, context).await;
     term.confirmed().reached(term.start).await.map_err(io::Error::other)?;
-    elected.deletions.repeat(&cluster.core)?;
     compacted_ends::adopt_from_group(cluster, client).await;
     // No name server may see the id 0 with an earlier epoch.
     cluster.core.topics.set_state_version(epoch.into());
@@ -169,11 +168,7 @@ async fn follow_journal(context: &Context) {
     let Some(confirmed) = context.cluster.core.store.confirmed() else { return };
     loop {
         let seen = confirmed.value();
-        let taken = match context.blocking(|context, journal| journal.catch_up(context)).await {
-            // Repeat the master's topic deletions on this thread, because it also copies the log.
-            Ok(true) => context.elected.deletions.repeat(&context.cluster.core),
-            other => other.map(drop),
-        };
+        let taken = context.blocking(|context, journal| journal.catch_up(context)).await;
         context.cluster.table_copies.tables.record(&taken);
         if let Err(error) = taken {
             tracing::warn!(%error, "cannot read the master's topics, groups and offsets; retrying");

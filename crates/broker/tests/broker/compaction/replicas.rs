@@ -104,9 +104,15 @@ pub(super) async fn group_with_history(mode: Mode, names: &Cluster, change: fn(&
         settings.broker.slave_read_enable = true;
     });
     group.clock.advance(HOUR_MS);
+    create_and_expire(&group, &HISTORY).await;
+    group
+}
+
+/// Creates T with these messages, and waits until they have left the logs of the running members.
+async fn create_and_expire(group: &Group, bodies: &[&str]) {
     group.ok(create(COMPACTION)).await;
     let mut last = 0;
-    for body in HISTORY {
+    for body in bodies {
         last = log_offset(&group.ok(put(body)).await);
     }
     for (_, rig) in group.running() {
@@ -120,7 +126,20 @@ pub(super) async fn group_with_history(mode: Mode, names: &Cluster, change: fn(&
         })
         .await;
     }
-    group
+}
+
+#[tokio::test]
+async fn a_member_that_missed_a_deletion_for_longer_than_the_log_is_kept_serves_only_the_new_topic() {
+    let names = name_server().await;
+    let mut group =
+        group_with_history(Mode::Dledger, &names, |settings| settings.store.preferred_leader_id = "n0".into()).await;
+    group.rigs[0].stop().await;
+    group.ok(about(RequestCode::DELETE_TOPIC_IN_BROKER, "T")).await;
+    create_and_expire(&group, &["x=1", "y=1"]).await;
+    group.rigs[0].start();
+    until("the preferred member is the master", async || group.settled().await == 0).await;
+    group.ok(put("z=1")).await;
+    until("the member has the new keys", async || values(&group.rigs[0].peer()).await == "x=1 y=1 z=1").await;
 }
 
 /// Each member in turn loses its store, so that in the end all have only copies.

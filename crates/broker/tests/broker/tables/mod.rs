@@ -92,7 +92,7 @@ async fn wait_for_survivors(peer: &Peer, column: Column) {
 
 async fn check(peer: &Peer, column: Column) {
     wait_for_survivors(peer, column).await;
-    for table in tables().filter(|table| !survives(table, column) && !probes::is_indirect(table)) {
+    for table in tables().filter(|table| !survives(table, column)) {
         assert!(!has_row(peer, table).await, "{table} has its row, contrary to the column {column:?}");
     }
 }

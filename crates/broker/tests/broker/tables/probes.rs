@@ -101,14 +101,9 @@ pub(super) async fn has_row(peer: &Peer, table: &str) -> bool {
                 .code
                 == raptormq_protocol::code::ResponseCode::PULL_NOT_FOUND
         }
-        "deletedQueues" => offset(&call("30 topic=Old queueId=0").await) == 0,
+        "deletedQueues" => has_key(r#""Old":{"isPending":false"#).await,
         _ => panic!("no request reads the table {table}; add one here"),
     }
-}
-
-/// Whether [`has_row`] sees an effect of the row, which can remain without it.
-pub(super) fn is_indirect(table: &str) -> bool {
-    table == "deletedQueues"
 }
 
 fn body(response: &Response) -> String {

@@ -106,3 +106,20 @@ async fn the_next_elected_master_continues_without_a_gap_and_the_journal_stays_l
     assert_eq!(all, numbers(0..6));
     assert!(!bucket.contains("SNAPSHOT"));
 }
+
+#[tokio::test]
+async fn a_promoted_slave_commits_a_deletion_that_its_master_could_not() {
+    let mut master = Tiered::new(|_| ());
+    let slave = slave_of(&master).await;
+    master.send(0..3).await;
+    delete_to(&slave.peer(), &master.clock, roll(&master.peer).await).await;
+    master.bucket.disconnect();
+    ok(&master.peer, about(RequestCode::DELETE_TOPIC_IN_BROKER, "T")).await;
+    catch_up(&slave, &master).await;
+    master.rig.kill();
+    master.bucket.connect();
+    let peer = promote(&slave).await;
+    assert_eq!(ok(&peer, numbered(7)).await.fields.get("queueOffset"), Some("0"));
+    delete_to(&peer, &master.clock, roll(&peer).await).await;
+    assert_eq!(read_all(&peer).await, numbers(7..8));
+}

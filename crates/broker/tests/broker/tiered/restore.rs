@@ -65,3 +65,28 @@ async fn a_restored_store_seeds_a_group() {
         assert_eq!(read_all(&group.master().await).await, numbers(0..4));
     }
 }
+
+#[tokio::test]
+async fn neither_a_kill_nor_a_restore_gives_a_recreated_topic_old_messages_or_offsets() {
+    let (mut tiered, _) = Tiered::with_archived(3).await;
+    tiered.send(3..5).await;
+    tiered.peer.heartbeat("c", &[("g", &[("T", "*")])]).await;
+    for request in [crate::group::commit(2), about(RequestCode::DELETE_TOPIC_IN_BROKER, "T"), create("T")] {
+        ok(&tiered.peer, request).await;
+    }
+    tiered.rig.crash().await;
+    tiered.rig.start();
+    tiered.peer = tiered.rig.peer();
+    assert_eq!(read_all(&tiered.peer).await, numbers(0..0));
+    tiered.send(5..8).await;
+    tiered.evict().await;
+    tiered.rig.kill();
+    let restored = Rig::with_clock(tiered.clock.clone(), |settings| {
+        tiered.bucket.configure(settings);
+        restore(settings);
+    });
+    let offsets: serde_json::Value =
+        raptormq_protocol::json::from_slice(restored.persisted("consumerOffset.json").as_bytes()).unwrap();
+    assert_ne!(offsets["offsetTable"]["T@g"]["0"], 2);
+    assert_eq!(read_all(&restored.peer()).await, numbers(5..8));
+}

@@ -63,11 +63,11 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// Applies the confirmed entries at a slave. Returns whether there were any.
-    pub(super) fn catch_up(&mut self, context: &Context) -> io::Result<bool> {
+    /// Applies the confirmed entries at a slave.
+    pub(super) fn catch_up(&mut self, context: &Context) -> io::Result<()> {
         let cluster = &context.cluster;
         if !cluster.core.is_slave() {
-            return Ok(false);
+            return Ok(());
         }
         cluster.core.lite_offsets.follows_rocketmq.store(false, Ordering::Relaxed);
         lite_offsets::catch_up(&cluster.core)?;
@@ -87,6 +87,7 @@ impl Journal {
         let read = self.read(context, &queue, queue.max_offset());
         self.is_of_master = true;
         read?;
+        tables::deletions::verify(&cluster.core);
         self.lite_offsets = lite_offsets::Writer::take_over(&cluster.core)?;
         if self.snapshot.is_none() {
             tracing::info!("the commit log has no current metadata; using this broker's topics, groups and offsets");
@@ -231,7 +232,7 @@ impl Journal {
         }
     }
 
-    fn take(&mut self, state: State<'_>) -> io::Result<bool> {
+    fn take(&mut self, state: State<'_>) -> io::Result<()> {
         let core = state.core;
         assert!(self.untaken.is_empty() || self.snapshot.is_some(), "only tables built from a snapshot are applied");
         for (name, table) in tables::journaled() {
@@ -244,7 +245,8 @@ impl Journal {
             }
             self.revisions.extend(feed.map(|feed| (name, (feed.revision)(core))));
         }
-        Ok(!std::mem::take(&mut self.untaken).is_empty())
+        self.untaken.clear();
+        Ok(())
     }
 }
 

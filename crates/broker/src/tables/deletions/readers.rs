@@ -1,14 +1,13 @@
-//! What is remembered of deleted topics.
+//! The consumers that still have offsets of a deleted topic.
 
 use raptormq_protocol::json;
 
-use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Periodic, Polling};
-use super::rows::{RowAccess, decode, encode};
 use crate::consume::recreated_topics;
 use crate::metadata::persister::Table;
+use crate::tables::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Periodic, Polling};
+use crate::tables::rows::{RowAccess, decode, encode};
 
-/// The consumers that still have offsets of a deleted topic.
-pub(super) const READERS: Declaration = Declaration {
+pub(crate) const READERS: Declaration = Declaration {
     name: "deletedTopics",
     file: File::Custom(CustomFile {
         id: Table::DeletedTopics,
@@ -20,7 +19,12 @@ pub(super) const READERS: Declaration = Declaration {
         is_written_at_stop: false,
     }),
     journal: Journal::Rows(RowAccess {
-        read: |state| encode(state.core.deleted_topics.snapshot()),
+        read: |state| {
+            let mut table = state.core.deleted_topics.snapshot();
+            // Without a journal, a slave may miss that a topic was created again.
+            table.values_mut().for_each(|readers| readers.is_certain &= state.core.role.is_elected());
+            encode(table)
+        },
         apply: |state, rows| {
             if state.core.deleted_topics.replace(decode(rows)?) {
                 state.core.persister.changed(Table::DeletedTopics);
@@ -42,22 +46,4 @@ pub(super) const READERS: Declaration = Declaration {
             state.core.persister.changed(Table::DeletedTopics);
         }
     }),
-};
-
-/// The deletions that all members of a group with elections carry out.
-pub(super) const QUEUES: Declaration = Declaration {
-    name: "deletedQueues",
-    file: File::No("only with elections"),
-    journal: Journal::Rows(RowAccess {
-        read: |state| encode(state.deletions.iter().flat_map(|deletions| deletions.snapshot(&state.core.store))),
-        apply: |state, rows| state.deletions.map_or(Ok(()), |deletions| decode(rows).map(|all| deletions.replace(all))),
-        version: None,
-        feed: None,
-        is_handed_over: false,
-        is_perishable: true,
-    }),
-    polling: Polling::No("only with elections"),
-    bucket: Bucket::No("the catalog records deletions"),
-    topic_deleted: OnDeletion::Primary("added"),
-    group_deleted: OnDeletion::Unrelated,
 };

@@ -1,0 +1,156 @@
+//! The last [`Deletion`] of each topic name, from which topics get their identities.
+//!
+//! A topic's *identity* is the log offset at which its name was last deleted, or 0. Its records are all at or after that
+//! offset, and those of earlier topics with its name are all before it. Replicas share log offsets, so they agree on
+//! the identities of existing topics without exchanging anything, and creating a topic costs nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use parking_lot::Mutex;
+use raptormq_protocol::message::record::RecordView;
+use raptormq_store::{ReadError, Store};
+use serde::{Deserialize, Serialize};
+
+use super::persister::Table;
+
+pub(crate) const FILE: Table = Table::Named("topicDeletions.json");
+
+/// How many deletions are kept that are older than the log, and whose topics were not created again.
+const OBSOLETE_MAX: usize = 4096;
+
+/// The record that a topic was deleted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Deletion {
+    /// With elections: the master is about to delete the present topic. The other fields describe the deletion before.
+    pub(crate) is_pending: bool,
+    /// The deleted topic has no record from here on.
+    pub(crate) log_offset: i64,
+    /// The log offset and the store timestamp of the record that ends there. They show which log the deletion belongs
+    /// to. Masters before 0.4.0 omit them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_record: Option<(i64, i64)>,
+}
+
+impl Deletion {
+    /// A deletion that follows the record at this log offset; `None` if the log has none there.
+    pub(crate) fn after(store: &Store, record_offset: i64) -> io::Result<Option<Deletion>> {
+        let record = match store.local_record(record_offset) {
+            Err(ReadError::Io(error)) => return Err(error),
+            found => found.unwrap_or_default(),
+        };
+        Ok(RecordView::parse(&record).ok().map(|view| Deletion::after_record(&view)))
+    }
+
+    pub(crate) fn after_record(record: &RecordView<'_>) -> Deletion {
+        let last_record = Some((record.log_offset, record.store_timestamp_ms));
+        Deletion { is_pending: false, log_offset: record.log_offset + record.size as i64, last_record }
+    }
+
+    /// A deletion at the end of the log.
+    pub(crate) fn now(store: &Store) -> io::Result<Deletion> {
+        let after_last = store.last_record_offset().map(|last| Deletion::after(store, last)).transpose()?.flatten();
+        Ok(after_last.unwrap_or_else(|| Deletion { log_offset: store.log_max_offset(), ..Deletion::default() }))
+    }
+
+    /// Whether the log has reached the deletion, and does not contradict it. In a log that was truncated or replaced,
+    /// the offset proves nothing.
+    pub(crate) fn fits(&self, store: &Store) -> io::Result<bool> {
+        let is_reached = (0..=store.log_max_offset()).contains(&self.log_offset);
+        let Some((record_offset, _)) = self.last_record.filter(|_| is_reached) else { return Ok(is_reached) };
+        let found = Deletion::after(store, record_offset)?;
+        Ok(found == Some(Deletion { is_pending: false, ..*self }) || self.log_offset <= store.log_min_offset())
+    }
+}
+
+/// The table's file and its rows in the journal, by topic.
+pub(crate) type DeletionTable = BTreeMap<String, Deletion>;
+
+/// The deletions that this broker has applied, and those that it is about to.
+#[derive(Debug, Default)]
+pub(crate) struct TopicDeletions {
+    applied: Mutex<DeletionTable>,
+    pending: Mutex<BTreeSet<String>>,
+    /// The offset of the first unread entry in the log's queue of deletions. Locked while deletions are read from there.
+    pub(crate) next_entry: Mutex<i64>,
+}
+
+impl TopicDeletions {
+    /// Restores the persisted table, which must be [verified](TopicDeletions::verify) before it is used.
+    pub(crate) fn new(persisted: DeletionTable) -> TopicDeletions {
+        TopicDeletions { applied: Mutex::new(persisted), ..TopicDeletions::default() }
+    }
+
+    /// The identity of the topic that has this name now, or that gets it next.
+    pub(crate) fn identity(&self, topic: &str) -> i64 {
+        self.applied.lock().get(topic).map_or(0, |deletion| deletion.log_offset)
+    }
+
+    /// Whether a log offset belongs to an earlier topic with this name.
+    pub(crate) fn is_of_earlier_topic(&self, topic: &str, log_offset: i64) -> bool {
+        (0..self.identity(topic)).contains(&log_offset)
+    }
+
+    /// Records that a deletion was applied.
+    pub(crate) fn insert(&self, topic: &str, deletion: Deletion) {
+        self.applied.lock().insert(topic.to_owned(), Deletion { is_pending: false, ..deletion });
+    }
+
+    pub(crate) fn applied(&self) -> DeletionTable {
+        self.applied.lock().clone()
+    }
+
+    /// The applied and the pending deletions.
+    pub(crate) fn snapshot(&self) -> DeletionTable {
+        let mut table = self.applied();
+        self.pending().into_iter().for_each(|topic| table.entry(topic).or_default().is_pending = true);
+        table
+    }
+
+    pub(crate) fn pending(&self) -> BTreeSet<String> {
+        self.pending.lock().clone()
+    }
+
+    pub(crate) fn change_pending<T>(&self, change: impl FnOnce(&mut BTreeSet<String>) -> T) -> T {
+        change(&mut self.pending.lock())
+    }
+
+    /// Forgets the deletions that are not shown to [fit](Deletion::fits) the log. Returns whether there were any.
+    pub(crate) fn verify(&self, store: &Store) -> bool {
+        let mut unfit = self.applied();
+        unfit.retain(|_, deletion| !deletion.fits(store).unwrap_or(false));
+        for (topic, Deletion { log_offset, .. }) in &unfit {
+            tracing::info!(topic, log_offset, "ignoring a topic deletion that is not part of this commit log");
+            self.applied.lock().remove(topic);
+        }
+        !unfit.is_empty()
+    }
+
+    /// Bounds the number of deletions before `log_start` that are not needed, by dropping the oldest.
+    pub(crate) fn trim(&self, log_start: i64, is_needed: impl Fn(&str) -> bool) {
+        let mut applied = self.applied.lock();
+        let is_obsolete = |topic: &str, deletion: &Deletion| deletion.log_offset <= log_start && !is_needed(topic);
+        let obsolete = applied.iter().filter(|(topic, deletion)| is_obsolete(topic, deletion));
+        let mut offsets: Vec<_> = obsolete.map(|(_, deletion)| deletion.log_offset).collect();
+        if let Some(index) = offsets.len().checked_sub(OBSOLETE_MAX + 1) {
+            let last = *offsets.select_nth_unstable(index).1;
+            applied.retain(|topic, deletion| deletion.log_offset > last || !is_obsolete(topic, deletion));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_oldest_obsolete_deletions_are_dropped() {
+        let (deletions, count) = (TopicDeletions::default(), OBSOLETE_MAX as i64 + 10);
+        for log_offset in 1..=count {
+            deletions.insert(&format!("T{log_offset}"), Deletion { log_offset, ..Deletion::default() });
+        }
+        deletions.trim(count - 5, |topic| topic == "T1");
+        assert_eq!(["T1", "T2", "T5", "T6"].map(|topic| deletions.identity(topic)), [1, 0, 0, 6]);
+    }
+}

@@ -1,0 +1,142 @@
+//! [Applies](apply) deletions: a master's own, those of its master at a slave, and the recorded ones after a start.
+
+use std::io;
+
+use raptormq_config::TERMINAL;
+
+use super::log;
+use crate::core::Core;
+use crate::metadata::topic_deletions::{Deletion, DeletionTable, FILE};
+use crate::tables::{State, TABLES};
+
+/// How often a master records a deletion again because a send that was validated before it was appended after it.
+const ATTEMPTS_MAX: usize = 16;
+
+/// Removes what belongs to the topic that had this name before the deletion, and gives the name its new identity.
+/// Does nothing if this deletion or a later one was applied before.
+///
+/// Returns `false` if a queue contradicts the deletion. The messages are then kept.
+fn apply(state: State<'_>, topic: &str, deletion: Deletion) -> io::Result<bool> {
+    let core = state.core;
+    if deletion.log_offset <= core.deletions.identity(topic) {
+        return Ok(true);
+    }
+    // First, because some tables note where the queues ended.
+    clear_tables(state, topic);
+    let is_deleted = delete_messages(core, topic, deletion)?;
+    record(core, topic, deletion);
+    Ok(is_deleted)
+}
+
+fn clear_tables(state: State<'_>, topic: &str) {
+    TABLES.iter().for_each(|table| table.topic_deleted.run(state, topic));
+}
+
+fn delete_messages(core: &Core, topic: &str, deletion: Deletion) -> io::Result<bool> {
+    let deleted = core.store.delete_topic_before(topic, deletion.log_offset);
+    core.topics.reopen_queues(topic);
+    deleted
+}
+
+fn record(core: &Core, topic: &str, deletion: Deletion) {
+    core.deletions.insert(topic, deletion);
+    core.persister.rules_changed();
+    core.persister.changed(FILE);
+}
+
+/// Deletes the topic that has this name now.
+pub(super) fn delete_now(state: State<'_>, topic: &str) -> io::Result<()> {
+    let core = state.core;
+    let deleted = core.topics.remove(topic, core.now_ms(), || {
+        // At a slave, a request removes only this copy, so there is nothing that other replicas may act on.
+        if !core.is_slave() {
+            begin_identity(state, topic)?;
+        }
+        // For what requests in flight have added, and for a topic that was deleted at this log offset before.
+        clear_tables(state, topic);
+        if core.is_slave() || !core.store.queues_of(topic).is_empty() { core.store.delete_topic(topic) } else { Ok(()) }
+    });
+    core.topics_changed();
+    deleted
+}
+
+fn begin_identity(state: State<'_>, topic: &str) -> io::Result<()> {
+    for _ in 0..ATTEMPTS_MAX {
+        if apply(state, topic, log::append(state.core, topic)?)? && !log::has_messages(state.core, topic) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Applies a deletion that was made by another broker, or before the start. It must [fit](Deletion::fits) the log.
+pub(super) fn repeat(state: State<'_>, topic: &str, deletion: Deletion) -> io::Result<()> {
+    let log_offset = deletion.log_offset;
+    if log_offset > state.core.deletions.identity(topic) {
+        tracing::info!(topic, log_offset, "applying the deletion of a topic");
+    }
+    if !apply(state, topic, deletion)? {
+        report_contradiction(topic, deletion);
+    }
+    Ok(())
+}
+
+fn report_contradiction(topic: &str, Deletion { log_offset, .. }: Deletion) {
+    tracing::warn!(
+        target: TERMINAL,
+        "topic {topic} was deleted at commit log offset {log_offset}, but one of its queues continues across that \
+         offset; its messages are kept. Delete the topic again if they are not needed"
+    );
+}
+
+/// Applies the master's table, as far as the log has reached its deletions. Rows that it lacks stay: a master before
+/// 0.4.0 forgets a deletion with its log.
+pub(super) fn adopt(state: State<'_>, of_master: &DeletionTable) -> io::Result<()> {
+    let Core { deletions, store, topics, .. } = state.core;
+    // A deposed master may have recorded a deletion in a part of the log that was truncated since.
+    if of_master.iter().any(|(topic, deletion)| deletion.log_offset < deletions.identity(topic)) {
+        verify(state.core);
+    }
+    for (topic, deletion) in of_master {
+        if deletion.log_offset > deletions.identity(topic) && deletion.fits(store)? {
+            repeat(state, topic, *deletion)?;
+        }
+    }
+    let pending = of_master.iter().filter(|(_, deletion)| deletion.is_pending).map(|(topic, _)| topic.clone());
+    deletions.change_pending(|own| *own = pending.collect());
+    deletions.trim(store.log_min_offset(), |topic| of_master.contains_key(topic) || topics.get(topic).is_some());
+    Ok(())
+}
+
+/// Forgets the deletions that belong to another log, before this one grows past them.
+pub(crate) fn verify(core: &Core) {
+    if core.deletions.verify(&core.store) {
+        core.persister.changed(FILE);
+    }
+}
+
+/// At a slave: applies the deletions that have arrived with the log.
+pub(super) fn follow_log(state: State<'_>) -> io::Result<()> {
+    log::read_new(state.core, |topic, deletion| repeat(state, topic, deletion))
+}
+
+/// After a start: completes interrupted deletions, and removes the queues of deleted topics that recovery has rebuilt.
+pub(crate) fn recover(state: State<'_>) -> io::Result<()> {
+    let (core, store) = (state.core, &state.core.store);
+    verify(core);
+    log::read_new(core, |topic, deletion| {
+        // A clean stop leaves no deletion unapplied. So this one was replicated to RocketMQ or an earlier release, which
+        // has copied the offsets of the new topic since.
+        if store.recovered().was_clean && deletion.log_offset > core.deletions.identity(topic) {
+            record(core, topic, deletion);
+        }
+        repeat(state, topic, deletion)
+    })?;
+    for (topic, deletion) in core.deletions.applied() {
+        let may_be_rebuilt = deletion.log_offset > store.log_min_offset() && log::has_messages(core, &topic);
+        if may_be_rebuilt && !delete_messages(core, &topic, deletion)? {
+            report_contradiction(&topic, deletion);
+        }
+    }
+    Ok(())
+}

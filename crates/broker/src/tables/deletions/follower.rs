@@ -1,0 +1,72 @@
+//! How a slave learns the deletions of a master that writes no journal.
+
+use std::io;
+
+use super::inference::Inference;
+use super::{NAME, apply};
+use crate::metadata::topic_deletions::DeletionTable;
+use crate::tables::peer::Master;
+use crate::tables::polling::{Fetched, Session};
+use crate::tables::rows::{decode, encode};
+use crate::tables::{State, topics};
+
+/// What a slave keeps between two copies.
+pub(crate) struct Follower {
+    /// The master's table, while it has deletions that the local log has not reached.
+    unreached: DeletionTable,
+    /// `None` once the master has reported its deletions.
+    inference: Option<Inference>,
+}
+
+impl Follower {
+    pub(crate) fn new(state: State<'_>) -> Follower {
+        let mut follower = Follower { unreached: DeletionTable::new(), inference: Some(Inference::default()) };
+        follower.settle(state);
+        follower
+    }
+
+    /// Applies the deletions that the log has reached, without asking the master.
+    pub(crate) fn follow_log(&mut self, state: State<'_>) -> io::Result<()> {
+        apply::follow_log(state)?;
+        let log_end = state.core.store.log_max_offset();
+        if !self.unreached.is_empty() {
+            apply::adopt(state, &self.unreached)?;
+        }
+        if self.unreached.values().all(|deletion| deletion.log_offset <= log_end) {
+            self.unreached.clear();
+        }
+        Ok(())
+    }
+
+    /// Acts on everything that the log shows. This precedes a promotion and a stop.
+    pub(crate) fn settle(&mut self, state: State<'_>) {
+        let followed = self.follow_log(state);
+        if let Err(error) = followed.and(self.inference.as_mut().map_or(Ok(()), |it| it.observe(state.core))) {
+            tracing::warn!(%error, "cannot apply the master's topic deletions; deleted messages may be delivered");
+        }
+    }
+}
+
+pub(super) async fn copy(master: Master<'_>, session: &mut Session) -> Result<(), String> {
+    let (core, failed) = (master.state.core, |error: io::Error| format!("cannot apply a topic's deletion: {error}"));
+    let own = encode(core.deletions.snapshot()).map_err(|error| failed(error.into()))?;
+    let (fetched, follower) = (session.fetch_rows(master, NAME, &own).await?, &mut session.deletions);
+    follower.unreached.clear();
+    follower.follow_log(master.state).map_err(failed)?;
+    if let Fetched::Unknown = fetched {
+        // A deletion shows in the topics, which would otherwise be copied only afterwards.
+        topics::copy(master).await?;
+        let inference = follower.inference.get_or_insert_default();
+        inference.observe(core).map_err(failed)?;
+        return inference.resolve(master).await;
+    }
+    follower.inference = None;
+    let Fetched::Rows(rows) = fetched else { return Ok(()) };
+    let table: DeletionTable = decode(&rows).map_err(|error| failed(error.into()))?;
+    let has_news = table.iter().any(|(topic, deletion)| deletion.log_offset > core.deletions.identity(topic));
+    // The offsets of another log prove nothing. An empty log will be this master's.
+    if !has_news || core.store.log_max_offset() == 0 || master.link.has_same_log().await {
+        follower.unreached = table;
+    }
+    follower.follow_log(master.state).map_err(failed)
+}

@@ -1,0 +1,131 @@
+//! Infers the deletions of a master that reports none: RocketMQ, or RaptorMQ before 0.4.0.
+//!
+//! A topic that leaves the master's table, or whose queue restarts, is only a suspect: the master may have lost its table,
+//! or dropped one expired queue. The proof is a message that is still in the master's log but no longer in its queue.
+//! The topic was deleted after that message.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::sync::Arc;
+
+use raptormq_protocol::body::KVTable;
+use raptormq_protocol::code::RequestCode;
+use raptormq_store::Queue;
+
+use super::apply;
+use crate::core::Core;
+use crate::group_state::deletion;
+use crate::metadata::offsets::QueueOffset;
+use crate::metadata::topic_deletions::Deletion;
+use crate::tables::peer::{self, Master};
+
+/// What a slave has observed.
+#[derive(Default)]
+pub(crate) struct Inference {
+    queues: Vec<Observation>,
+    /// By topic: the log offset of the last message that a restarted queue had before, if one has restarted.
+    suspects: BTreeMap<String, Option<i64>>,
+}
+
+/// A queue that has had a message, when it was last seen.
+struct Observation {
+    queue: Arc<Queue>,
+    max_offset: i64,
+    last_log_offset: i64,
+    has_topic: bool,
+}
+
+impl Inference {
+    /// Finds the suspects since the last call. Proof or not, the groups of a restarted queue return to its start, so that
+    /// they skip nothing if this broker is promoted before its next copy of the offsets.
+    pub(super) fn observe(&mut self, core: &Core) -> io::Result<()> {
+        let mut had_topic = HashMap::new();
+        for seen in self.queues.iter().filter(|seen| !seen.queue.is_deleted()) {
+            had_topic.insert(&*seen.queue.topic, seen.has_topic);
+            if seen.has_restarted(core)? {
+                rewind(core, &seen.queue);
+                let last = self.suspects.entry(seen.queue.topic.to_string()).or_default();
+                *last = Some(seen.last_log_offset).max(*last);
+            }
+        }
+        let mut queues = Vec::new();
+        for queue in core.store.queues().into_iter().filter(|queue| !core.topics.system.contains(&queue.topic)) {
+            let Some(last_log_offset) = core.store.last_log_offset_of(&queue)? else { continue };
+            let has_topic = core.topics.get(&queue.topic).is_some();
+            if !has_topic && had_topic.get(&*queue.topic) != Some(&false) {
+                self.suspects.entry(queue.topic.to_string()).or_default();
+            }
+            queues.push(Observation { max_offset: queue.max_offset(), queue, last_log_offset, has_topic });
+        }
+        self.queues = queues;
+        Ok(())
+    }
+
+    /// Applies the deletions that the master's log and queues prove.
+    pub(super) async fn resolve(&mut self, master: Master<'_>) -> Result<(), String> {
+        if self.suspects.is_empty() || !master.link.has_same_log().await {
+            return Ok(());
+        }
+        let info: KVTable = peer::fetch(master.client, master.address, RequestCode::GET_BROKER_RUNTIME_INFO).await?;
+        let fields = ["commitLogMinOffset", peer::LOG_END_FIELD, "dispatchBehindBytes"];
+        let [Some(log_start), Some(log_end), Some(behind)] = fields.map(|key| info.table.get(key)?.parse().ok()) else {
+            return Err(format!("the master's runtime information lacks one of {fields:?}"));
+        };
+        // RocketMQ adds a message to its queue some time after it has replicated it.
+        let dispatched = master.state.core.settled_log_end().min(i64::saturating_sub(log_end, behind));
+        for (topic, restarted) in self.suspects.clone() {
+            match last_removed(master, &topic, restarted).await? {
+                Some(last) if last >= dispatched => continue,
+                Some(last) if last >= log_start => delete(master, &topic, last).map_err(|error| error.to_string())?,
+                _ => tracing::info!(topic, "cannot prove that the master has deleted this topic; keeping its queues"),
+            }
+            self.suspects.remove(&topic);
+        }
+        Ok(())
+    }
+}
+
+/// The log offset of the topic's last message that the master has removed from its queue. `None` if there is none, or if
+/// the master seems to have kept an earlier one.
+async fn last_removed(master: Master<'_>, topic: &str, restarted: Option<i64>) -> Result<Option<i64>, String> {
+    let store = &master.state.core.store;
+    let (mut removed, mut first_kept) = (restarted, i64::MAX);
+    for queue in store.queues_of(topic) {
+        let Some(last) = store.last_log_offset_of(&queue).map_err(|error| error.to_string())? else { continue };
+        match peer::queue_end(master.state.core, master.client, master.address, (topic, queue.queue_id)).await? {
+            Some(0) => removed = removed.max(Some(last)),
+            _ => first_kept = first_kept.min(last),
+        }
+    }
+    Ok(removed.filter(|removed| *removed < first_kept))
+}
+
+fn delete(master: Master<'_>, topic: &str, last_record: i64) -> io::Result<()> {
+    let core = master.state.core;
+    let Some(found) = Deletion::after(&core.store, last_record)? else { return Ok(()) };
+    let (groups, queues) = (core.offsets.groups_of(topic), core.store.queues_of(topic));
+    let offsets = groups.iter().flat_map(|group| queues.iter().map(move |queue| (&**group, topic, queue.queue_id)));
+    deletion::remove_offsets_deleted_at_master(master.state.pops, &Vec::from_iter(offsets));
+    apply::repeat(master.state, topic, found)
+}
+
+impl Observation {
+    /// Whether the queue begins with a later message than its last one was, at an offset that it has used before.
+    fn has_restarted(&self, core: &Core) -> io::Result<bool> {
+        let (queue, first) = (&self.queue, self.queue.local_min_offset());
+        if first >= self.max_offset
+            || core.store.last_log_offset_of(queue)? == Some(self.last_log_offset)
+            || core.deletions.is_of_earlier_topic(&queue.topic, self.last_log_offset)
+        {
+            return Ok(false);
+        }
+        Ok(core.store.local_log_offset_of(queue, first)? > Some(self.last_log_offset))
+    }
+}
+
+fn rewind(core: &Core, queue: &Queue) {
+    tracing::info!(?queue, "the master has restarted the queue; resetting its groups to the start");
+    for group in core.offsets.groups_of(&queue.topic) {
+        core.offsets.commit(&group, &queue.topic, QueueOffset::new(queue.queue_id, queue.min_offset()), core.now_ms());
+    }
+}

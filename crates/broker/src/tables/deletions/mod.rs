@@ -1,0 +1,82 @@
+//! The deletion of topics. A master records a [`Deletion`], and every replica [applies](apply) that same record.
+//!
+//! | The master | A slave gets the record |
+//! |---|---|
+//! | is elected | from the journal |
+//! | is configured | from the [`log`], or with the table if it has skipped that part |
+//! | is RocketMQ, or configured and older than 0.4.0 | by [`inference`] |
+//!
+//! [`Deletion`]: crate::metadata::topic_deletions::Deletion
+
+mod apply;
+pub(super) mod follower;
+mod inference;
+mod log;
+pub(super) mod readers;
+
+use std::io;
+
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::json;
+
+pub(crate) use self::apply::{recover, verify};
+use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Polling};
+use super::rows::{self, RowAccess, decode, encode};
+use super::{State, TABLES};
+use crate::metadata::topic_deletions::FILE;
+
+const NAME: &str = "deletedQueues";
+
+pub(super) const DELETIONS: Declaration = Declaration {
+    name: NAME,
+    file: File::Custom(CustomFile { id: FILE, write, periodic: None, is_written_at_stop: false }),
+    journal: Journal::Rows(RowAccess {
+        read: |state| encode(state.core.deletions.snapshot()),
+        apply: |state, rows| apply::adopt(state, &decode(rows)?).map_err(serde_json::Error::io),
+        version: Some(rows::rules),
+        feed: None,
+        is_handed_over: false,
+        // Only the pending deletions are dropped.
+        is_perishable: true,
+    }),
+    polling: Polling::Request(RequestCode::GET_TABLE_ROWS, |master, session| Box::pin(follower::copy(master, session))),
+    bucket: Bucket::File(|state| json::to_pretty(&state.core.deletions.applied())),
+    topic_deleted: OnDeletion::Primary("added"),
+    group_deleted: OnDeletion::Unrelated,
+};
+
+/// Deletes a topic. Queues cannot be restored, so an elected master only announces the deletion, and
+/// [carries it out](carry_out) once a quorum knows of it. A successor can then finish it.
+pub(super) fn request(state: State<'_>, topic: &str) -> io::Result<()> {
+    if !state.core.role.is_elected() {
+        return apply::delete_now(state, topic);
+    }
+    state.core.deletions.change_pending(|pending| pending.insert(topic.to_owned()));
+    state.core.persister.rules_changed();
+    Ok(())
+}
+
+/// At an elected master: deletes a topic whose pending deletion a quorum has confirmed.
+pub(crate) fn carry_out(state: State<'_>, topic: &str) -> io::Result<()> {
+    apply::delete_now(state, topic)?;
+    state.core.deletions.change_pending(|pending| pending.remove(topic));
+    state.core.persister.rules_changed();
+    Ok(())
+}
+
+/// A deletion in the file is not applied to the tables again, so it is written after them, and after the log that it
+/// refers to.
+fn write(state: State<'_>) -> Result<(), String> {
+    let core = state.core;
+    if !core.is_slave() {
+        core.deletions.trim(core.store.log_min_offset(), |topic| core.topics.get(topic).is_some());
+    }
+    let applied = core.deletions.applied();
+    core.store.sync_log().map_err(|error| format!("cannot sync the commit log: {error}"))?;
+    for table in TABLES.iter().filter(|table| matches!(table.topic_deleted, OnDeletion::Change(..))) {
+        if let File::Rows(id) | File::Custom(CustomFile { id, .. }) = table.file {
+            super::files::write(state, id)?;
+        }
+    }
+    core.persister.replace(FILE, &applied)
+}

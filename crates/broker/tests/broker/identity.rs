@@ -1,0 +1,230 @@
+//! Every kind of topic is deleted and recreated in every topology, with a kill or a promotion after each step. The new
+//! topic has all of its own messages, and nothing of the old one.
+
+use raptormq_config::{BrokerRole, BrokerSettings};
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::header::*;
+use raptormq_protocol::json;
+use raptormq_protocol::route::{LogicQueueMappingItem, TopicQueueMappingDetail};
+use raptormq_remoting::Request;
+use raptormq_testkit::Cluster;
+
+use crate::group::{Group, Mode, about, create};
+use crate::support::*;
+
+/// The name and the attributes of a topic of each kind.
+const TOPICS: [(&str, &str); 5] = [
+    ("Plain", ""),
+    ("Compacted", "+cleanup.policy=COMPACTION"),
+    ("Lite", "+message.type=LITE"),
+    ("Deduplicated", "+dedup.window.seconds=600"),
+    ("Static", ""),
+];
+const NEW: [&str; 3] = ["new0", "new1", "new2"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Fill,
+    Delete,
+    Create,
+    Send,
+    Commit,
+}
+
+const STEPS: [Step; 5] = [Step::Fill, Step::Delete, Step::Create, Step::Send, Step::Commit];
+
+impl Step {
+    fn requests(self) -> Vec<Request> {
+        let commit = |topic, offset| about(RequestCode::UPDATE_CONSUMER_OFFSET, topic).field("commitOffset", offset);
+        let of_topic = |(topic, attributes)| match self {
+            Step::Fill => vec![
+                creation(topic, attributes),
+                send(topic, 0, "old0"),
+                send(topic, 0, "old1"),
+                send(topic, 1, "old2"),
+                about(RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG, topic).field("group", "g"),
+                commit(topic, "2"),
+            ],
+            Step::Delete => vec![about(RequestCode::DELETE_TOPIC_IN_BROKER, topic)],
+            Step::Create => vec![creation(topic, attributes)],
+            Step::Send => NEW.map(|body| send(topic, 0, body)).into(),
+            Step::Commit => vec![commit(topic, "1")],
+        };
+        TOPICS.into_iter().flat_map(of_topic).collect()
+    }
+
+    async fn run(self, peer: &Peer) {
+        for request in self.requests() {
+            let response = peer.call(request).await;
+            assert!(response.is_success(), "{self:?}: {response:?}");
+        }
+    }
+
+    /// Checks the messages and offsets that must exist after this step.
+    async fn check(self, peer: &Peer) {
+        let (ends, committed, lite_topics) = match self {
+            Step::Fill => ([2, 1], 2, 2),
+            Step::Delete | Step::Create => ([0, 0], 0, 0),
+            Step::Send => ([3, 0], 0, 1),
+            Step::Commit => ([3, 0], 1, 1),
+        };
+        for (topic, _) in TOPICS {
+            for (queue_id, end) in (0..).zip(ends) {
+                let header = GetMaxOffsetRequestHeader { topic, queue_id, committed: true };
+                assert_eq!(offset(&peer.get(RequestCode::GET_MAX_OFFSET, &header).await), end, "{topic} {self:?}");
+            }
+            assert_eq!(committed_offset(peer, topic).await, committed, "{topic} {self:?}");
+            if self == Step::Commit {
+                assert_eq!(bodies(&peer.pull(Pull { group: "other", ..Pull::new(topic, 0) }).await), NEW, "{topic}");
+            }
+        }
+        let info = peer.call(Request::new(RequestCode::GET_BROKER_LITE_INFO)).await;
+        assert_eq!(serde_json::from_slice::<serde_json::Value>(&info.body).unwrap()["currentLmqNum"], lite_topics);
+    }
+}
+
+fn creation(topic: &str, attributes: &str) -> Request {
+    if topic != "Static" {
+        return create(topic).field("attributes", attributes);
+    }
+    let bname = Some("broker-a".to_owned());
+    let hosted =
+        |queue_id| (queue_id, vec![LogicQueueMappingItem { bname: bname.clone(), queue_id, ..Default::default() }]);
+    let (hosted_queues, name) = ([0, 1].map(hosted).into(), Some(topic.to_owned()));
+    let detail =
+        TopicQueueMappingDetail { bname, topic: name, epoch: 1, total_queues: 2, hosted_queues, ..Default::default() };
+    let header =
+        CreateTopicRequestHeader { topic, read_queue_nums: 2, write_queue_nums: 2, perm: 6, ..Default::default() };
+    Request::new(RequestCode::UPDATE_AND_CREATE_STATIC_TOPIC).header(&header).body(json::to_vec(&detail).unwrap())
+}
+
+/// The messages of the new topic have the ids and keys of the old one's.
+fn send(topic: &str, queue_id: i32, body: &str) -> Request {
+    let message = Message::new(topic).queue(queue_id).property("KEYS", &body[3..]).property("UNIQ_KEY", &body[3..]);
+    if topic == "Lite" { message.property("__LITE_TOPIC", &format!("l{queue_id}")) } else { message }.request(body)
+}
+
+async fn committed_offset(peer: &Peer, topic: &str) -> i64 {
+    let response = peer.call(about(RequestCode::QUERY_CONSUMER_OFFSET, topic)).await;
+    if response.code == ResponseCode::QUERY_NOT_FOUND { 0 } else { offset(&response) }
+}
+
+async fn wait_for_commit(peer: &Peer, offset: i64) {
+    until("the broker has the last commit", async || committed_offset(peer, "Static").await == offset).await;
+}
+
+fn path(rig: &Rig, name: &str) -> std::path::PathBuf {
+    rig.directory.path().join("store").join(name)
+}
+
+#[tokio::test]
+async fn a_single_broker_that_is_killed_or_rebuilds_its_queues() {
+    let mut rig = Rig::new();
+    for step in STEPS {
+        step.run(&rig.peer()).await;
+        // A kill may lose the last commits.
+        if matches!(step, Step::Fill | Step::Commit) {
+            rig.restart().await;
+        }
+        for rebuilds in [false, true] {
+            rig.crash().await;
+            if rebuilds {
+                std::fs::remove_dir_all(path(&rig, "consumequeue")).unwrap();
+            }
+            rig.start();
+            step.check(&rig.peer()).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_deletion_that_reached_only_the_log_is_completed_by_the_next_start() {
+    let mut rig = Rig::new();
+    Step::Fill.run(&rig.peer()).await;
+    rig.restart().await;
+    let offsets = rig.persisted("consumerOffset.json");
+    for step in [Step::Delete, Step::Create, Step::Send] {
+        step.run(&rig.peer()).await;
+    }
+    rig.crash().await;
+    std::fs::write(path(&rig, "config/consumerOffset.json"), offsets).unwrap();
+    std::fs::write(path(&rig, "config/topicDeletions.json"), "{}").unwrap();
+    rig.start();
+    Step::Send.check(&rig.peer()).await;
+}
+
+#[tokio::test]
+async fn the_deletions_of_another_log_delete_nothing() {
+    let (other, mut rig) = (Rig::new(), Rig::new());
+    Step::Fill.run(&other.peer()).await;
+    Step::Delete.run(&other.peer()).await;
+    Step::Fill.run(&rig.peer()).await;
+    rig.peer().send_together("Filler", 100).await;
+    rig.stop().await;
+    std::fs::write(path(&rig, "config/topicDeletions.json"), other.persisted("topicDeletions.json")).unwrap();
+    rig.start();
+    Step::Fill.check(&rig.peer()).await;
+}
+
+/// The slave gets no time to copy the tables after `last`, so it has only the log.
+async fn slave_takes_over(last: usize, is_restarted: bool) {
+    let mut names = Cluster::start().await.unwrap();
+    names.stop_broker().await;
+    let join = |settings: &mut BrokerSettings| settings.broker.namesrv_addr = names.namesrv_addr().to_owned();
+    let mut master = Rig::with(join);
+    Step::Fill.run(&master.peer()).await;
+    let mut slave = Rig::with(|settings| {
+        join(settings);
+        (settings.store.broker_role, settings.broker.broker_id) = (BrokerRole::Slave, 1);
+        settings.broker.flush_consumer_offset_interval = 10;
+    });
+    wait_for_commit(&slave.peer(), 2).await;
+    for step in &STEPS[1..=last] {
+        step.run(&master.peer()).await;
+    }
+    let log_end = async |rig: &Rig| rig.peer().runtime().await["commitLogMaxOffset"].clone();
+    until("the slave has the log", async || log_end(&slave).await == log_end(&master).await).await;
+    master.crash().await;
+    if is_restarted {
+        slave.crash().await;
+        (slave.settings.store.broker_role, slave.settings.broker.broker_id) = (BrokerRole::AsyncMaster, 0);
+        slave.start();
+    } else {
+        promote(&slave).await;
+    }
+    STEPS[last].check(&slave.peer()).await;
+}
+
+#[tokio::test]
+async fn a_slave_that_is_promoted_or_restarted_as_master() {
+    for last in 1..=3 {
+        tokio::join!(slave_takes_over(last, false), slave_takes_over(last, true));
+    }
+}
+
+/// Each master is killed after its step, and misses the next one.
+async fn masters_are_killed(mode: Mode) {
+    let mut group = Group::in_mode(mode, 3, |settings| settings.store.mapped_file_size_commit_log = 1 << 20);
+    for step in STEPS {
+        for request in step.requests() {
+            group.ok(request).await;
+        }
+        // Its response waits until a quorum has the commits too.
+        group.ok(create(&format!("{step:?}"))).await;
+        step.check(&group.master().await).await;
+        group.rigs.iter_mut().filter(|rig| !rig.is_running()).for_each(Rig::start);
+        let master = group.settled().await;
+        group.rigs[master].crash().await;
+        step.check(&group.master().await).await;
+    }
+}
+
+#[tokio::test]
+async fn dledger_masters_that_are_killed() {
+    masters_are_killed(Mode::Dledger).await;
+}
+
+#[tokio::test]
+async fn controlled_masters_that_are_killed() {
+    masters_are_killed(Mode::Controller).await;
+}
