@@ -21,6 +21,8 @@
 //! | `metrics` * | metrics, health checks, runtime statistics |
 //! | `broker` | the struct that ties the layers together |
 //! | `cluster` | name servers, replication, elections, changes of role |
+//! | `peers` | what the broker knows of other servers, and its clients for them |
+//! | `journal` | writes the tables to the commit log, and reads them back |
 //! | `mastership` | builds and drops the state that only a master has |
 //! | `tables` | declares how each table is saved, replicated and deleted |
 //! | `message_state` | finds the copies of a message, and their state in each group |
@@ -56,12 +58,14 @@ mod error;
 mod flow_control;
 mod group_state;
 mod handlers;
+mod journal;
 mod lite;
 mod mastership;
 mod message_state;
 mod metadata;
 mod metrics;
 mod options;
+mod peers;
 mod pop;
 mod preflight;
 mod reconfiguration;

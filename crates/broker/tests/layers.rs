@@ -26,6 +26,8 @@ const LAYERS: &[&str] = &[
     "message_state",
     "tables",
     "mastership",
+    "journal",
+    "peers",
     "cluster",
     "broker",
     "metrics",

@@ -1,4 +1,4 @@
-//! Name server discovery by polling an address server, or [DNS](super::dns), when the settings do not list the name
+//! Name server discovery by polling an address server, or [DNS](crate::peers::dns), when the settings do not list the name
 //! servers.
 //!
 //! Java: `BrokerController.initializeScheduledTasks`, `out/BrokerOuterAPI.java` fetchNameServerAddr.
@@ -6,37 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raptormq_config::BrokerSettings;
 use raptormq_remoting::query_address_server;
 use tokio::sync::watch;
 
 use super::Cluster;
-use super::dns::Lookup;
-use super::registration::NameServers;
-
-/// Where the list of name servers comes from.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
-    AddressServer { url: String, interval: Duration },
-    Dns(Lookup),
-}
-
-impl Source {
-    /// The configured source, or `None` if the settings list the name servers directly.
-    pub(crate) fn of(settings: &BrokerSettings) -> Option<Source> {
-        let interval = Duration::from_millis(settings.broker.fetch_namesrv_addr_interval);
-        let server = settings.address_server().map(|url| Source::AddressServer { url, interval });
-        server.or_else(|| Lookup::of(&settings.broker).map(Source::Dns))
-    }
-
-    async fn follow(&self, cluster: &Cluster) {
-        let take = |names| cluster.registrar.update_names(self, names);
-        match self {
-            Source::AddressServer { url, interval } => fetch(cluster, url, *interval, take).await,
-            Source::Dns(lookup) => lookup.run(take).await,
-        }
-    }
-}
+use crate::peers::name_servers::{NameServers, Source};
 
 /// Keeps the list of name servers up to date until the future is dropped.
 pub(crate) async fn run(cluster: Arc<Cluster>) {
@@ -49,10 +23,18 @@ pub(crate) async fn run(cluster: Arc<Cluster>) {
         };
         let Some(source) = source else { continue };
         tokio::select! {
-            () = source.follow(&cluster) => {}
+            () = follow(&cluster, &source) => {}
             // The source changed, so its results no longer apply.
             () = replaced(&mut known, &source) => {}
         }
+    }
+}
+
+async fn follow(cluster: &Cluster, source: &Source) {
+    let take = |names| cluster.registrar.update_names(source, names);
+    match source {
+        Source::AddressServer { url, interval } => fetch(cluster, url, *interval, take).await,
+        Source::Dns(lookup) => lookup.run(take).await,
     }
 }
 

@@ -18,11 +18,12 @@ use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::{Client, Request, Response};
 use raptormq_store::{Lack, Queue, Store};
 
-use super::compacted_ends::{self, QueueKey};
-use super::{Cluster, ha_tls, membership, slave};
+use super::compacted_ends;
+use super::{Cluster, group_clients, membership};
 use crate::compaction::Compaction;
 use crate::consume::pull::validation::pull_flag;
 use crate::options::compaction_options;
+use crate::peers::known_ends::QueueKey;
 use crate::tables::peer;
 use crate::takeover::compaction::append_detached;
 
@@ -87,7 +88,7 @@ struct Page {
 impl Copier {
     pub(crate) fn new(cluster: Arc<Cluster>, compaction: Arc<Compaction>, client: Client) -> Copier {
         Copier {
-            broker_client: ha_tls::group_client(&cluster, &client, false),
+            broker_client: group_clients::group_client(&cluster, &client, false),
             name_server_client: client,
             cluster,
             compaction,
@@ -166,7 +167,7 @@ impl Copier {
         let core = Arc::clone(&self.cluster.core);
         let master = self.cluster.registrar.master_addr().filter(|master| core.is_slave() && !master.is_empty());
         if master != self.master {
-            self.broker_client = ha_tls::group_client(&self.cluster, &self.name_server_client, master.is_some());
+            self.broker_client = group_clients::group_client(&self.cluster, &self.name_server_client, master.is_some());
             (self.master, self.attempts) = (master.clone(), HashMap::new());
         }
         if let Some(master) = &master {
@@ -293,7 +294,7 @@ impl Copier {
         if !source.is_rocketmq {
             let response = call(RequestCode::GET_COMPACTED_RECORDS).await?;
             if response.code != ResponseCode::REQUEST_CODE_NOT_SUPPORTED {
-                slave::check_success(&response)?;
+                peer::check_success(&response)?;
                 let is_complete = response.fields.get(COMPLETE_FIELD) == Some("true");
                 return Ok(Some(Page { is_complete, ..Page::of(&response)? }));
             }
@@ -329,7 +330,7 @@ impl Page {
         let without_messages =
             [ResponseCode::PULL_NOT_FOUND, ResponseCode::PULL_RETRY_IMMEDIATELY, ResponseCode::PULL_OFFSET_MOVED];
         if !without_messages.contains(&response.code) {
-            slave::check_success(response)?;
+            peer::check_success(response)?;
         }
         let (mut rest, mut records) = (&response.body[..], Vec::with_capacity(response.body.len()));
         while !rest.is_empty() {

@@ -5,11 +5,10 @@
 //! slave [asks its master](follow_master), and one that becomes master before that [asks its group](ask_group).
 //! Once a queue continues at the right offset, it is incomplete, and its messages are [copied](super::compacted_copy).
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use raptormq_protocol::body::KVTable;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Client;
@@ -17,9 +16,10 @@ use raptormq_store::{AwaitedTopics, Lack, Queue, QueueType};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::{Cluster, ha_tls, membership, slave};
+use super::{Cluster, group_clients, membership};
 use crate::core::Core;
 use crate::metadata::topics::is_compacted;
+use crate::peers::known_ends::{KnownEnd, QueueKey};
 use crate::tables;
 use crate::tables::peer;
 
@@ -27,19 +27,6 @@ use crate::tables::peer;
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a promotion waits for each further broker once one has responded.
 const FURTHER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// A topic and a queue id.
-pub(super) type QueueKey = (String, i32);
-
-/// The queues whose ends another broker has confirmed.
-#[derive(Default)]
-pub(crate) struct KnownEnds(Mutex<HashMap<QueueKey, KnownEnd>>);
-
-/// It holds while the commit log has everything after `log_end`, and the queue is unchanged.
-struct KnownEnd {
-    max_offset: i64,
-    log_end: i64,
-}
 
 /// The ids of the queues of a compacted topic that may end later than this broker knows, in ascending order.
 pub(crate) fn unknown_queues(cluster: &Cluster, topic: &str) -> Vec<i32> {
@@ -89,7 +76,7 @@ pub(super) async fn follow_master(
     let ends = ends_at(core, client, master, keys).await?;
     // The missing messages may still arrive with the log.
     let is_behind = ends.iter().any(|(key, end)| *end > max_offset(core, key));
-    if is_behind && !slave::has_log_of(core, client, master).await {
+    if is_behind && !peer::has_log_of(core, client, master).await {
         return Ok(());
     }
     adopt(cluster, ends, log_end)
@@ -158,12 +145,12 @@ async fn ask_group(cluster: &Arc<Cluster>, client: &Client, topics: &[String]) -
     let members = members.ok().and_then(Result::ok).unwrap_or_default();
     let mut others: BTreeSet<_> = members.broker_addrs.into_values().chain(cluster.registrar.master_addr()).collect();
     others.remove(&cluster.registrar.broker_addr());
-    let client = ha_tls::group_client(cluster, client, false);
+    let client = group_clients::group_client(cluster, client, false);
     let ask = |address: String| {
         let (core, client, keys) = (Arc::clone(&cluster.core), client.clone(), keys.clone());
         async move {
             // A broker whose log ends before this one's begins has not seen all messages either.
-            let info: KVTable = slave::fetch(&client, &address, RequestCode::GET_BROKER_RUNTIME_INFO).await.ok()?;
+            let info: KVTable = peer::fetch(&client, &address, RequestCode::GET_BROKER_RUNTIME_INFO).await.ok()?;
             info.table.get("commitLogMaxOffset")?.parse().ok().filter(|end: &i64| *end >= log_start)?;
             ends_at(&core, &client, &address, keys).await.ok()
         }

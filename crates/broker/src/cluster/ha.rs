@@ -2,28 +2,26 @@
 //! the rules by which a synchronous master's sends wait for slaves. Java: `store/ha/DefaultHAService.java`,
 //! `store/CommitLog.java` (`handleDiskFlushAndHA`).
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_config::{BrokerRole, BrokerSettings, FlushDiskType};
-use raptormq_controller::Tls;
 use raptormq_remoting::Client;
-use raptormq_replication::{self as replication, Following, Host, Options, Slaves};
-use raptormq_store::{Arrival, Store};
+use raptormq_replication::{self as replication, Options};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::elected::Candidacy;
-use super::elected::journal::handover;
-use super::log_comparison::compare_logs;
+use super::elected::opening::Candidacy;
+use super::replica::Replica;
 use super::role_change::{NextRole, act_for_master, transition};
-use super::{Cluster, compacted_ends, elected, escape, ha_tls, slave};
-use crate::consume::long_polling;
+use super::{Cluster, compacted_ends, elected, escape, group_clients, slave};
 use crate::core::role;
 use crate::error::StartError;
+use crate::journal::handover;
 use crate::options::parse_address;
+use crate::tables::peer;
 
 /// How long a master that is being demoted waits for its slaves to catch up, before and after its last records.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
@@ -31,9 +29,6 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 /// In DLedger mode: the heartbeat interval, at which idle slaves learn the confirm offset, and the idle timeout of a
 /// stream.
 const DLEDGER_INTERVALS_MS: (u64, u64) = (100, 3_000);
-
-/// The minimum length of a usable `haMasterAddress`. Java: `BrokerController.HA_ADDRESS_MIN_LENGTH`.
-const ADDRESS_LEN_MIN: usize = 6;
 
 /// The settings of replication.
 pub(crate) fn options(settings: &BrokerSettings) -> Options {
@@ -77,59 +72,6 @@ pub(crate) fn bind_addresses(settings: &BrokerSettings, bind_ip: IpAddr) -> Resu
     Ok([own, loopback].into_iter().take(if own == loopback || !is_own(&loopback) { 1 } else { 2 }).collect())
 }
 
-/// Whether `haMasterAddress` is set.
-pub(crate) fn names_master(settings: &BrokerSettings) -> bool {
-    settings.store.ha_master_address.trim().len() >= ADDRESS_LEN_MIN
-}
-
-/// The initial replication state, with the master from `haMasterAddress` if set.
-pub(crate) fn following(settings: &BrokerSettings) -> Following {
-    Following::new(names_master(settings).then(|| settings.store.ha_master_address.trim().to_owned()))
-}
-
-/// The broker, as the host of the replication crate.
-pub(super) struct Replica {
-    pub(super) cluster: Arc<Cluster>,
-    pub(super) client: Client,
-    /// For a slave's requests to its master, without elections.
-    master_client: Client,
-}
-
-impl Host for Replica {
-    fn store(&self) -> &Store {
-        &self.cluster.core.store
-    }
-
-    fn slaves(&self) -> &Slaves {
-        &self.cluster.core.slaves
-    }
-
-    fn following(&self) -> &Following {
-        &self.cluster.following
-    }
-
-    fn now_ms(&self) -> i64 {
-        self.cluster.core.now_ms()
-    }
-
-    fn arrived(&self, arrivals: &[Arrival<'_>]) {
-        let log_end = arrivals.last().map_or(0, |last| last.log_offset + last.record.len() as i64);
-        long_polling::wake_for(&self.cluster.consumers, arrivals.iter().copied(), log_end);
-    }
-
-    async fn same_past(&self, _ha_address: &str) -> Result<(), String> {
-        compare_logs(&self.cluster, &self.master_client).await.map(drop)
-    }
-
-    async fn resolve(&self, ha_address: &str) -> std::io::Result<Vec<SocketAddr>> {
-        raptormq_remoting::resolve(ha_address).await
-    }
-
-    fn tls(&self) -> Option<&dyn Tls> {
-        self.cluster.ha_tls.as_deref().map(|tls| tls as _)
-    }
-}
-
 /// The thread's body: serves slaves, and follows the master if this is a slave, until `stop`.
 pub(crate) fn run(
     cluster: Arc<Cluster>,
@@ -147,7 +89,7 @@ pub(crate) fn run(
         }
     };
     runtime.block_on(async {
-        let master_client = ha_tls::master_client(&cluster, &client);
+        let master_client = group_clients::master_client(&cluster, &client);
         let replica = Arc::new(Replica { cluster, client, master_client });
         let mut tasks = JoinSet::new();
         if let Some((elected, candidacy)) = replica.cluster.elected.clone().zip(candidacy) {
@@ -172,7 +114,7 @@ async fn follow_configured_role(replica: Arc<Replica>) {
         let is_slave = cluster.core.is_slave();
         if is_slave {
             following.spawn(replication::follow(Arc::clone(&replica)));
-            following.spawn(slave::run(Arc::clone(cluster), master_client.clone(), slave::INTERVAL));
+            following.spawn(slave::run(Arc::clone(cluster), master_client.clone(), peer::INTERVAL));
             following.spawn(act_for_master(Arc::clone(cluster)));
             following.spawn(escape::run(Arc::clone(cluster), client.clone()));
         } else {
@@ -191,7 +133,7 @@ async fn follow_configured_role(replica: Arc<Replica>) {
             _ if is_slave => {
                 // An acting master's term ends before the tables are replaced.
                 transition(cluster, NextRole::Slave(cluster.core.role.broker_id()));
-                if let Err(error) = handover::take(cluster) {
+                if let Err(error) = handover::take(cluster.tables()) {
                     tracing::warn!(%error, "cannot read the last master's consumer offsets; messages may be repeated");
                 }
                 compacted_ends::adopt_from_group(cluster, client).await;
@@ -213,6 +155,6 @@ async fn leave_to_slaves(cluster: &Cluster) -> std::io::Result<()> {
         return Ok(());
     }
     cluster.terms.drain();
-    handover::write(cluster)?;
+    handover::write(cluster.tables())?;
     Ok(caught_up().await?)
 }

@@ -11,7 +11,7 @@ use raptormq_remoting::{Client, Request};
 use raptormq_store::ReadError;
 
 use super::Cluster;
-use super::registration::RECONNECT_PAUSE;
+use crate::peers::client::RECONNECT_PAUSE;
 
 /// The timeout for the master's responses.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);

@@ -23,6 +23,7 @@ use tokio::time::MissedTickBehavior;
 use super::{Cluster, slave};
 use crate::core::Core;
 use crate::core::members::MASTER_ID;
+use crate::tables::peer;
 
 /// The timeout for requests to name servers and other brokers. Java: `BrokerOuterAPI.java`.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -39,10 +40,10 @@ const PERIOD_MIN: Duration = Duration::from_millis(100);
 pub(crate) fn notified(cluster: &Cluster, id: i64, addr: &str, gone: Option<&str>, ha_address: Option<&str>) {
     let Some(change) = cluster.core.members.update_smallest_id(id, addr) else { return };
     if let Some(gone) = gone.or(change.gone.as_deref()) {
-        cluster.registrar.forget_master(cluster, gone);
+        cluster.registrar.forget_master(&cluster.following, gone);
     }
     if let (Some(master), Some(ha_address)) = (change.master, ha_address) {
-        cluster.registrar.set_master(cluster, &master, ha_address);
+        cluster.registrar.set_master(&cluster.following, &master, ha_address);
     }
 }
 
@@ -108,11 +109,11 @@ async fn poll_members(cluster: &Arc<Cluster>, client: &Client) {
         cluster.core.members.count(&group);
         let Some(change) = cluster.core.members.update_smallest_id(*id, addr) else { continue };
         if let Some(gone) = change.gone {
-            cluster.registrar.forget_master(cluster, &gone);
+            cluster.registrar.forget_master(&cluster.following, &gone);
         }
         if let Some(master) = change.master {
             match ha_address_of(client, &master).await {
-                Ok(ha_address) => cluster.registrar.set_master(cluster, &master, &ha_address),
+                Ok(ha_address) => cluster.registrar.set_master(&cluster.following, &master, &ha_address),
                 Err(reason) => tracing::warn!(master, reason, "cannot get the master's replication address"),
             }
         }
@@ -149,10 +150,10 @@ pub(super) async fn members_at(
     };
     let response = client.call(name_server, request, timeout).await.map_err(|error| error.to_string())?;
     if !identity.compatible_with_old_name_srv {
-        let body: GetBrokerMemberGroupResponseBody = slave::body_of(&response)?;
+        let body: GetBrokerMemberGroupResponseBody = peer::body_of(&response)?;
         return Ok(body.broker_member_group.unwrap_or_default());
     }
-    let mut all: ClusterInfo = slave::body_of(&response)?;
+    let mut all: ClusterInfo = peer::body_of(&response)?;
     let group = all.broker_addr_table.remove(&identity.broker_name).unwrap_or_default();
     Ok(BrokerMemberGroup { broker_addrs: group.broker_addrs, broker_name: group.broker_name, cluster: group.cluster })
 }
@@ -201,7 +202,7 @@ async fn prepare(cluster: &Arc<Cluster>, client: &Client) -> Result<(i64, String
         }
         (_, Some((&MASTER_ID, master))) => {
             let ha_address = ha_address_of(client, master).await.map_err(|reason| format!("{master}: {reason}"))?;
-            cluster.registrar.set_master(cluster, master, &ha_address);
+            cluster.registrar.set_master(&cluster.following, master, &ha_address);
             connected(|| cluster.following.status().is_connected).await?;
             Ok((MASTER_ID, master.clone()))
         }

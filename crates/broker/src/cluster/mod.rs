@@ -1,23 +1,21 @@
-//! Communication with other servers: name servers ([`registration`], [`routes`], [`address_server`], [`dns`]), its
-//! master or its slaves ([`role_change`], [`ha`], [`ha_tls`], [`slave`], [`slave_lag`],
-//! [`copy_status`], [`membership`]), a group that elects its master ([`elected`]), and brokers with other names
-//! ([`escape`], [`static_topics`]).
+//! The tasks that talk to other servers: name servers ([`registration`], [`routes`], [`address_server`]), the master or
+//! the slaves ([`role_change`], [`ha`], [`slave`], [`slave_lag`], [`membership`]), a group that elects its master
+//! ([`elected`]), and brokers with other names ([`escape`], [`static_topics`]).
 //!
-//! Layer: above `pop` and `group_state`, because it replicates the state of all lower layers and resets it when the
-//! role changes. Its state is [`Cluster`].
+//! Layer: above [`peers`](crate::peers), which has the state that they share. [`Cluster`] combines that with the lower
+//! layers, and uses none of the tasks.
 
 pub(crate) mod address_server;
 pub(crate) mod compacted_copy;
 pub(crate) mod compacted_ends;
-pub(crate) mod copy_status;
-mod dns;
 pub(crate) mod elected;
 pub(crate) mod escape;
+mod group_clients;
 pub(crate) mod ha;
-pub(crate) mod ha_tls;
 pub(crate) mod log_comparison;
 pub(crate) mod membership;
 pub(crate) mod registration;
+mod replica;
 pub(crate) mod role_change;
 pub(crate) mod routes;
 pub(crate) mod slave;
@@ -29,21 +27,21 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use raptormq_replication::Following;
 
-use self::compacted_ends::KnownEnds;
-use self::copy_status::TableCopies;
-use self::elected::Elected;
-use self::elected::controlled::Controlled;
-use self::ha_tls::HaTls;
-use self::registration::Registrar;
-use self::routes::Routes;
-use self::slave_lag::SlaveLag;
-use self::static_topics::Peers;
 use crate::consume::Consumers;
 use crate::core::Core;
 use crate::deferred::Deferred;
 use crate::error::StartError;
 use crate::lite::Lite;
 use crate::mastership::Terms;
+use crate::peers::client;
+use crate::peers::controllers::Controlled;
+use crate::peers::copy_status::{SlaveLag, TableCopies};
+use crate::peers::elected::Elected;
+use crate::peers::ha_tls::HaTls;
+use crate::peers::known_ends::KnownEnds;
+use crate::peers::registrar::{self, Registrar};
+use crate::peers::routes::Routes;
+use crate::peers::static_topics::Peers;
 use crate::pop::Pops;
 use crate::stats::Stats;
 use crate::tables::State;
@@ -81,13 +79,13 @@ impl Cluster {
         ha_tls: Option<Arc<HaTls>>,
     ) -> Result<Cluster, StartError> {
         let pops = Arc::clone(&lite.pops);
-        let static_peers = Peers::new(registration::client(&pops.core.settings())?);
+        let static_peers = Peers::new(client::new(&pops.core.settings())?);
         Ok(Cluster {
             core: Arc::clone(&pops.core),
             stats: Arc::clone(&pops.stats),
             consumers: Arc::clone(&pops.consumers),
             deferred: Arc::clone(&pops.deferred),
-            following: ha::following(&pops.core.settings()),
+            following: registrar::following(&pops.core.settings()),
             terms: Terms::new(&lite),
             pops,
             lite,

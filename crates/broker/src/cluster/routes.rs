@@ -1,118 +1,32 @@
-//! A cache of topic routes from the name servers, for broker-side queue assignment. A route is fetched on first use and
+//! Fills the [cache of routes](crate::peers::routes) from the name servers. A route is fetched on first use and
 //! then refreshed periodically. Java: `topic/TopicRouteInfoManager.java`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use raptormq_protocol::body::{MessageQueue, PERM_READ, QueryAssignmentRequestBody};
+use raptormq_protocol::body::{MessageQueue, PERM_READ};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::GetRouteInfoRequestHeader;
 use raptormq_protocol::json;
 use raptormq_protocol::names::logical_broker_name;
 use raptormq_protocol::route::TopicRouteData;
-use raptormq_remoting::{Client, Request, Responder, Response};
-use tokio::sync::Notify;
+use raptormq_remoting::{Client, Request, Response};
 
 use super::Cluster;
-use crate::base::failure::Failure;
-use crate::base::responses::reject_pending;
 use crate::consume::assignment::assigned;
 use crate::metadata::names;
 use crate::metadata::topics::QUEUES_MAX;
+use crate::peers::routes::{AssignmentQuery, RouteLookup};
 
 /// The timeout for a name server's response. Java: `TopicRouteInfoManager.GET_TOPIC_ROUTE_TIMEOUT`.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The maximum number of cached topics. Others are looked up on every query.
-const TOPICS_MAX: usize = 65_536;
 /// The maximum number of queues of one topic across all brokers.
 const QUEUES_OF_TOPIC_MAX: usize = 1 << 20;
 /// A topic that was not queried for this many periods is evicted.
 const IDLE_PERIODS: i64 = 20;
 /// The minimum refresh period.
 const PERIOD_MIN_MS: u64 = 1_000;
-
-/// The cached routes, and the queries that wait for a lookup.
-#[derive(Debug, Default)]
-pub(crate) struct Routes {
-    known: papaya::HashMap<Arc<str>, Arc<CachedRoute>>,
-    waiting: Mutex<Vec<AssignmentQuery>>,
-    wake: Notify,
-}
-
-/// The readable queues of a topic, sorted.
-#[derive(Debug)]
-struct CachedRoute {
-    queues: Arc<[MessageQueue]>,
-    last_used_ms: AtomicI64,
-}
-
-/// An assignment query whose topic is not cached.
-#[derive(Debug)]
-pub(crate) struct AssignmentQuery {
-    pub(crate) body: QueryAssignmentRequestBody,
-    pub(crate) responder: Responder,
-}
-
-/// The result of a route lookup.
-enum RouteLookup {
-    Queues(Arc<[MessageQueue]>),
-    /// The topic does not exist.
-    NotFound,
-    /// No name server responded.
-    Unreachable,
-}
-
-impl Routes {
-    /// The readable queues of the topic, if they are known.
-    pub(crate) fn queues(&self, topic: &str, now_ms: i64) -> Option<Arc<[MessageQueue]>> {
-        let pin = self.known.pin();
-        let known = pin.get(topic).filter(|known| !known.queues.is_empty())?;
-        known.last_used_ms.store(now_ms, Ordering::Relaxed);
-        Some(Arc::clone(&known.queues))
-    }
-
-    /// Queues a query for a route lookup, or rejects it if `waiting_max` queries are already waiting.
-    pub(crate) fn enqueue(&self, query: AssignmentQuery, waiting_max: usize) {
-        let mut waiting = self.waiting.lock();
-        if waiting.len() >= waiting_max {
-            drop(waiting);
-            return reject_pending(query.responder, &Failure::overload());
-        }
-        waiting.push(query);
-        drop(waiting);
-        self.wake.notify_one();
-    }
-
-    fn note(&self, topic: &str, lookup: &RouteLookup, now_ms: i64) {
-        let pin = self.known.pin();
-        match lookup {
-            RouteLookup::Queues(queues) => {
-                let known = pin.get(topic);
-                if known.is_none() && pin.len() >= TOPICS_MAX {
-                    return;
-                }
-                let last_used_ms = known.map_or(now_ms, |known| known.last_used_ms.load(Ordering::Relaxed));
-                let last_used_ms = AtomicI64::new(last_used_ms);
-                pin.insert(Arc::from(topic), Arc::new(CachedRoute { queues: Arc::clone(queues), last_used_ms }));
-            }
-            // A retry topic stays cached, because it is recreated when its group returns.
-            RouteLookup::NotFound if names::group_of_retry_topic(topic).is_none() => {
-                pin.remove(topic);
-            }
-            RouteLookup::NotFound | RouteLookup::Unreachable => {}
-        }
-    }
-
-    /// Evicts the topics not queried since `since_ms`, and returns the rest.
-    fn in_use(&self, since_ms: i64) -> Vec<Arc<str>> {
-        let pin = self.known.pin();
-        pin.retain(|_, known| known.last_used_ms.load(Ordering::Relaxed) >= since_ms);
-        pin.keys().cloned().collect()
-    }
-}
 
 /// Serves queries and refreshes routes until the future is dropped.
 pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
@@ -214,6 +128,7 @@ pub(crate) fn respond_to_query(cluster: &Cluster, query: AssignmentQuery, queues
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::peers::routes::Routes;
     use raptormq_protocol::route::QueueData;
 
     fn data(broker_name: &str, perm: i32, read_queue_nums: i32) -> QueueData {
@@ -236,12 +151,5 @@ mod tests {
         assert_eq!(routes.in_use(7), [Arc::from("T")]);
         routes.note("T", &RouteLookup::NotFound, 8);
         assert!(routes.queues("T", 9).is_none());
-    }
-
-    #[test]
-    fn an_idle_topic_is_evicted() {
-        let routes = Routes::default();
-        routes.note("T", &RouteLookup::Queues(Arc::new([])), 5);
-        assert!(routes.in_use(6).is_empty() && routes.known.pin().is_empty());
     }
 }

@@ -11,7 +11,6 @@ use tokio::time::Instant;
 
 use super::{Cluster, log_comparison};
 use crate::tables::peer::{BoxFuture, INTERVAL_SHORT, Link};
-pub(crate) use crate::tables::peer::{INTERVAL, TIMEOUT, body_of, check_success, fetch, has_log_of};
 use crate::tables::polling::{self, Session};
 use crate::tables::{State, offset_sync};
 

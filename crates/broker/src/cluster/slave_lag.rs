@@ -7,19 +7,11 @@ use raptormq_protocol::body::HARuntimeInfo;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Client;
 
-use super::{Cluster, slave};
+use super::Cluster;
+use crate::peers::copy_status::SlaveLag;
+use crate::tables::peer;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) enum SlaveLag {
-    /// Lag is not monitored, or the master does not report it (4.x).
-    #[default]
-    Unknown,
-    /// No master was connected at the last check.
-    NotQueried,
-    Bytes(u64),
-}
 
 /// Keeps `Cluster::slave_lag` up to date until the future is dropped.
 pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
@@ -36,7 +28,7 @@ async fn fetch(cluster: &Cluster, client: &Client) -> SlaveLag {
         return SlaveLag::NotQueried;
     }
     let Some(master) = cluster.registrar.master_addr() else { return SlaveLag::Unknown };
-    match slave::fetch(client, &master, RequestCode::GET_BROKER_HA_STATUS).await {
+    match peer::fetch(client, &master, RequestCode::GET_BROKER_HA_STATUS).await {
         Ok(HARuntimeInfo { master: true, master_commit_log_max_offset: end, .. }) => {
             SlaveLag::Bytes(end.saturating_sub(cluster.core.store.log_max_offset()).try_into().unwrap_or(0))
         }

@@ -8,10 +8,10 @@ use raptormq_protocol::json;
 use super::call::{Call, Reply};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
-use crate::cluster::routes::AssignmentQuery;
 use crate::consume::assignment::assigned;
 use crate::metadata::names::{self, LMQ_PREFIX};
 use crate::metadata::persister::Table;
+use crate::peers::routes::AssignmentQuery;
 
 /// The only queue of an LMQ topic.
 const LMQ_QUEUE_ID: i32 = 0;

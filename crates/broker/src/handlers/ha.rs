@@ -107,7 +107,7 @@ pub(crate) fn exchange(
     if let Some(ha_address) = header.master_ha_address {
         if broker.core.is_slave() && !broker.core.role.is_elected() {
             broker.cluster.registrar.set_log_master(
-                &broker.cluster,
+                &broker.cluster.following,
                 header.master_address.unwrap_or_default(),
                 ha_address,
             );

@@ -8,8 +8,7 @@ use raptormq_metrics::Health;
 use raptormq_metrics::Status::{self, Failed, NotReady};
 
 use crate::broker::Broker;
-use crate::cluster::copy_status::CopyStatus;
-use crate::cluster::slave_lag::SlaveLag;
+use crate::peers::copy_status::{CopyStatus, SlaveLag};
 use crate::stats::stalls::StallSample;
 
 type Finding = (Status, String);

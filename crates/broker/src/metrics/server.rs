@@ -3,7 +3,7 @@
 use raptormq_metrics::{Metric, Snapshot};
 
 use crate::broker::Broker;
-use crate::cluster::slave_lag::SlaveLag;
+use crate::peers::copy_status::SlaveLag;
 use crate::stats::labels::STORAGE;
 
 const PERMISSION: Metric = Metric::gauge("rocketmq_broker_permission", "brokerPermission: 4 read, 2 write, 6 both.");

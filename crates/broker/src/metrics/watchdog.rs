@@ -14,9 +14,9 @@ use raptormq_metrics::Connections;
 use raptormq_remoting::ServerProbe;
 
 use crate::broker::Broker;
-use crate::cluster::copy_status::CopyStatus;
-use crate::cluster::slave;
+use crate::peers::copy_status::CopyStatus;
 use crate::stats::stalls::StallSample;
+use crate::tables::peer;
 
 /// The minimum number of samples within `healthStallTimeoutMillis`.
 const SAMPLES_MIN: u32 = 8;
@@ -92,7 +92,7 @@ impl Timers {
             // A slave reads the journal when the log grows; otherwise it copies at intervals.
             let (is_due, pause) = match broker.cluster.elected {
                 Some(_) => (status.failure().is_some(), Duration::ZERO),
-                None => (true, slave::INTERVAL),
+                None => (true, peer::INTERVAL),
             };
             let waiting_at = (is_following && is_due).then(|| status.success_count());
             timer.observe(waiting_at, Tick { timeout: tick.timeout + pause, ..tick })

@@ -24,8 +24,7 @@ use raptormq_store::{OpenError, QueueNameError, StoreOptions};
 use raptormq_tier::bucket::Bucket;
 
 use crate::cluster::elected::{controlled, dledger};
-use crate::cluster::ha_tls::HaTls;
-use crate::cluster::{ha, registration};
+use crate::cluster::ha;
 use crate::core::access_control::Access;
 use crate::core::identity::Identity;
 use crate::core::settings_change::SettingsChange;
@@ -35,9 +34,10 @@ use crate::metadata::persister::{KeptError, Persister, Table};
 use crate::metadata::queue_mappings::MappingFile;
 use crate::metadata::topic_deletions::{self, TopicDeletions};
 use crate::metadata::topics::is_batch;
-use crate::options;
+use crate::peers::client;
+use crate::peers::ha_tls::HaTls;
 use crate::pop::order::OrderTable;
-use crate::{tables, tiering};
+use crate::{options, tables, tiering};
 
 /// The result of all checks that need no lock and no port.
 pub(crate) struct Preflight {
@@ -94,9 +94,9 @@ impl Network {
         // Reads the server's certificate and key.
         Acceptor::new(&settings.tls)?;
         Ok(Network {
-            housekeeping_client: registration::client(settings)?,
-            replication_client: registration::client(settings)?,
-            compaction_client: registration::client(settings)?,
+            housekeeping_client: client::new(settings)?,
+            replication_client: client::new(settings)?,
+            compaction_client: client::new(settings)?,
             ha_addresses: ha::bind_addresses(settings, server.listen[0].address.ip())?,
             server,
         })

@@ -157,7 +157,7 @@ fn launch(
 /// [`dry_run`](crate::dry_run) runs all checks.
 pub fn check(settings: &BrokerSettings) -> Result<StoreOptions, StartError> {
     Network::new(settings)?;
-    crate::cluster::ha_tls::HaTls::new(settings)?;
+    crate::peers::ha_tls::HaTls::new(settings)?;
     dledger::group(settings)?;
     controlled::check(settings)?;
     let broker = &settings.broker;

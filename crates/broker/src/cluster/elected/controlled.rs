@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_config::{BrokerRole, BrokerSettings};
-use raptormq_controller::agent::{self, Agent, AgentOptions, BoundAgent};
-use raptormq_controller::{Controllers as _, Elector as _, Epoch, Error, Running};
+use raptormq_controller::agent::{self, AgentOptions, BoundAgent};
+use raptormq_controller::{Epoch, Error, Running};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::ExchangeHAInfoResponseHeader;
 use raptormq_remoting::Request;
@@ -17,59 +17,24 @@ use raptormq_replication::{ControlledHost, ControlledOptions, MasterEndpoint, re
 use raptormq_store::OpenError;
 use tokio::sync::watch;
 
-use super::journal::floor::Floor;
-use super::{Candidacy, Context, Elected, Opening, rocketmq_master, start_error};
-use crate::cluster::ha::Replica;
-use crate::cluster::{membership, registration, slave};
+use super::context::Context;
+use super::opening::{Candidacy, Opening, start_error};
+use super::rocketmq_master;
+use crate::cluster::membership;
+use crate::cluster::replica::Replica;
 use crate::core::members::MASTER_ID;
 use crate::error::StartError;
+use crate::journal::floor::Floor;
+use crate::peers::client;
+use crate::peers::controllers::{Controlled, LocatedMaster};
+use crate::peers::elected::Elected;
+use crate::tables::peer;
 
 /// The field of the response to EXCHANGE_BROKER_HA_INFO by which a master says that it runs RaptorMQ.
 pub(crate) const STREAM_FIELD: &str = "raptormqStream";
 
 /// How long a restarted broker waits for the name servers before it contacts the controllers.
 const NAME_SERVER_TIMEOUT: Duration = Duration::from_millis(200);
-
-/// The broker's link to its controllers.
-pub(crate) struct Controlled {
-    agent: Agent,
-    /// The current `controllerAddr`.
-    addresses: Arc<Mutex<String>>,
-    /// The last master that this broker has located as its slave.
-    pub(super) master: watch::Sender<Option<LocatedMaster>>,
-}
-
-pub(super) struct LocatedMaster {
-    pub(super) epoch: Epoch,
-    address: String,
-    pub(super) is_raptormq: bool,
-}
-
-impl Controlled {
-    /// Asks the controllers for this broker's role.
-    pub(crate) fn refresh(&self) {
-        self.agent.refresh();
-    }
-
-    pub(crate) fn apply_settings(&self, settings: &BrokerSettings) {
-        self.addresses.lock().clone_from(&settings.broker.controller_addr);
-        self.refresh();
-    }
-
-    /// Whether the broker is in the sync state set, as far as it knows.
-    pub(crate) fn is_in_sync(&self) -> bool {
-        let id = self.agent.slave_id().and_then(|id| id.try_into().ok());
-        id.is_some_and(|id| self.agent.sync_state().borrow().members.contains(&id))
-    }
-
-    pub(super) fn why_no_master(&self) -> String {
-        self.agent.problem().unwrap_or_else(|| "no master that the controllers have elected".to_owned())
-    }
-
-    pub(super) fn is_raptormq(&self, address: &str) -> bool {
-        self.master.borrow().as_ref().is_some_and(|master| master.is_raptormq && master.address == address)
-    }
-}
 
 /// Checks the settings and the identity file, and changes nothing.
 pub(crate) fn check(settings: &BrokerSettings) -> Result<(), StartError> {
@@ -122,9 +87,8 @@ pub(crate) fn open(broker: Opening<'_>) -> Result<(Arc<Elected>, Candidacy), Sta
         let addresses = Arc::clone(&addresses);
         Box::new(move || addresses.lock().clone())
     };
-    let bound =
-        BoundAgent::new(options, registration::client(settings)?, current, broker.fetch_controller_addr_by_dns_lookup)
-            .map_err(|error| start_error(settings, error))?;
+    let bound = BoundAgent::new(options, client::new(settings)?, current, broker.fetch_controller_addr_by_dns_lookup)
+        .map_err(|error| start_error(settings, error))?;
     let was_rocketmq = store.enable_controller_epochs(epoch_file(settings)).map_err(OpenError::from)?;
     let root = Path::new(&settings.store.store_path_root_dir);
     let floor = Floor::open(disk, root, store).map_err(OpenError::from)?;
@@ -178,7 +142,7 @@ async fn joins_running_master(replica: &Replica) -> bool {
 impl ControlledHost for Replica {
     async fn locate_master(&self, epoch: Epoch, master_address: &str) -> io::Result<MasterEndpoint> {
         let request = Request::new(RequestCode::EXCHANGE_BROKER_HA_INFO);
-        let response = self.client.call(master_address, request, slave::TIMEOUT).await.map_err(io::Error::other)?;
+        let response = self.client.call(master_address, request, peer::TIMEOUT).await.map_err(io::Error::other)?;
         if !response.is_success() {
             let (code, remark) = (response.code, response.remark.unwrap_or_default());
             return Err(io::Error::other(format!(

@@ -11,12 +11,14 @@ use raptormq_remoting::{Client, Request};
 use raptormq_replication::replicate;
 use raptormq_store::OpenError;
 
-use super::journal::floor::Floor;
-use super::{Candidacy, Elected, Opening, start_error};
-use crate::cluster::ha::Replica;
-use crate::cluster::{Cluster, membership, slave};
+use super::opening::{Candidacy, Opening, start_error};
+use crate::cluster::replica::Replica;
+use crate::cluster::{Cluster, membership};
 use crate::core::members::MASTER_ID;
 use crate::error::StartError;
+use crate::journal::floor::Floor;
+use crate::peers::elected::Elected;
+use crate::tables::peer;
 
 /// How often to check whether a master outside the group has stopped.
 const OUTSIDER_PAUSE: Duration = Duration::from_secs(1);
@@ -82,7 +84,7 @@ async fn outlast_other_master(cluster: &Cluster, client: &Client, group: &Group)
 
 async fn other_master(cluster: &Cluster, client: &Client, group: &Group) -> Option<String> {
     let master = membership::members_of(cluster, client).await.ok()?.broker_addrs.remove(&MASTER_ID)?;
-    let response = client.call(&master, Request::new(RequestCode::GET_BROKER_CONFIG), slave::TIMEOUT).await.ok()?;
+    let response = client.call(&master, Request::new(RequestCode::GET_BROKER_CONFIG), peer::TIMEOUT).await.ok()?;
     let config = String::from_utf8_lossy(&response.body);
     // Members report other configuration mismatches to each other.
     let is_member =

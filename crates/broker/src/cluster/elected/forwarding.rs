@@ -4,40 +4,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{OffsetResponseHeader, QueryConsumerOffsetRequestHeader};
 use raptormq_protocol::send_back;
 use raptormq_remoting::{Client, Request, Response};
-use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::access::{self, Incoming};
 use crate::base::failure::{Failure, NOT_MASTER};
 use crate::cluster::{Cluster, membership};
 use crate::core::Core;
-use crate::core::quorum::Destination;
 use crate::metadata::names::TIMER_TOPIC;
+use crate::peers::forwarder::{BYTES_MAX, Forwarder};
 
-/// How long requests wait for a new master after the old one is lost. Clients time out after 3 s.
-const HOLD_MAX: Duration = Duration::from_secs(1);
-/// The timeout for the master's response.
-const TIMEOUT: Duration = Duration::from_secs(3);
 /// A stopping broker stops forwarding after this long without a request, if no producer is registered.
 const QUIET: Duration = Duration::from_secs(2);
 /// How often that condition is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The maximum total size of forwarded requests in flight.
-const BYTES_MAX: usize = 64 << 20;
-
-pub(super) struct Forwarder {
-    pub(super) destination: watch::Sender<Destination>,
-    /// This client does not sign: a request keeps its sender's signature, or has one from
-    /// [`crate::access::sign_for_forwarding`].
-    client: Client,
-    capacity: Arc<Semaphore>,
-    last_request: Mutex<Instant>,
-}
 
 /// Whether a request other than a send must go to the master, because a slave's state lags and gets overwritten.
 pub(crate) fn is_for_master(core: &Core, code: i32) -> bool {
@@ -115,81 +98,26 @@ fn may_relay(request: RequestCode, reply: ResponseCode) -> bool {
         || matches!(reply, ResponseCode::SUCCESS | ResponseCode::QUERY_NOT_FOUND)
 }
 
-impl Forwarder {
-    pub(super) fn new(client: Client) -> Forwarder {
-        Forwarder {
-            destination: watch::Sender::new(Destination::Awaited(Instant::now() + HOLD_MAX)),
-            client,
-            capacity: Arc::new(Semaphore::new(BYTES_MAX)),
-            last_request: Mutex::new(Instant::now()),
+/// Keeps forwarding while clients use this broker and the successor is alive, for at most
+/// `forwardSendsOnStopMillis`.
+pub(super) async fn linger(forwarder: &Forwarder, cluster: &Cluster, client: &Client) {
+    let millis = cluster.core.settings().store.forward_sends_on_stop_millis;
+    tracing::info!(millis, "forwarding sends to the new master while producers still use this broker");
+    *forwarder.last_request.lock() = Instant::now();
+    let is_used =
+        || forwarder.last_request.lock().elapsed() < QUIET || !cluster.consumers.clients.all_producers().is_empty();
+    let lingering = async {
+        while is_used()
+            && let Some(master) = forwarder.master().await
+            && master != cluster.registrar.broker_addr()
+            && membership::is_alive(client, &master).await
+        {
+            sleep(POLL_INTERVAL).await;
         }
-    }
-
-    pub(super) fn aim(&self, destination: Destination) {
-        self.destination.send_replace(destination);
-    }
-
-    /// Makes requests wait for the next master, if there was one until now.
-    pub(super) fn hold(&self) {
-        self.destination.send_modify(|destination| {
-            if matches!(destination, Destination::Master(_)) {
-                *destination = Destination::Awaited(Instant::now() + HOLD_MAX);
-            }
-        });
-    }
-
-    /// Keeps forwarding while clients use this broker and the successor is alive, for at most
-    /// `forwardSendsOnStopMillis`.
-    pub(super) async fn linger(&self, cluster: &Cluster, client: &Client) {
-        let millis = cluster.core.settings().store.forward_sends_on_stop_millis;
-        tracing::info!(millis, "forwarding sends to the new master while producers still use this broker");
-        *self.last_request.lock() = Instant::now();
-        let is_used =
-            || self.last_request.lock().elapsed() < QUIET || !cluster.consumers.clients.all_producers().is_empty();
-        let lingering = async {
-            while is_used()
-                && let Some(master) = self.master().await
-                && master != cluster.registrar.broker_addr()
-                && membership::is_alive(client, &master).await
-            {
-                sleep(POLL_INTERVAL).await;
-            }
-        };
-        // Whether or not this times out, wait for the requests in flight.
-        let _ = timeout_at(Instant::now() + Duration::from_millis(millis), lingering).await;
-        drop(self.capacity.acquire_many(BYTES_MAX as u32).await);
-    }
-
-    /// Returns the master's response, if one arrives in time.
-    async fn forward(&self, master: String, request: Request, is_oneway: bool) -> Option<Response> {
-        if is_oneway {
-            return self.client.oneway(&master, &request).await.ok().and(None);
-        }
-        let mut destination = self.destination.subscribe();
-        let replaced = async {
-            drop(destination.wait_for(|now| !matches!(now, Destination::Master(now) if *now == master)).await);
-            // A master that has handed over its role may still respond.
-            sleep(HOLD_MAX).await;
-        };
-        tokio::select! {
-            response = self.client.call(&master, request, TIMEOUT) => response.ok(),
-            () = replaced => None,
-        }
-    }
-
-    /// Returns the master's address, waiting for it during a failover. Returns `None` if no master is known by the
-    /// deadline.
-    async fn master(&self) -> Option<String> {
-        let mut destination = self.destination.subscribe();
-        loop {
-            let now = destination.borrow_and_update().clone();
-            match now {
-                Destination::Master(address) => return Some(address),
-                Destination::Awaited(until) => timeout_at(until, destination.changed()).await.ok()?.ok()?,
-                Destination::Nowhere => return None,
-            }
-        }
-    }
+    };
+    // Whether or not this times out, wait for the requests in flight.
+    let _ = timeout_at(Instant::now() + Duration::from_millis(millis), lingering).await;
+    drop(forwarder.capacity.acquire_many(BYTES_MAX as u32).await);
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The task of an elected master that appends its metadata to the [journal](super::journal).
+//! The task of an elected master that appends its metadata to the [journal](crate::journal).
 
 use std::io;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::Context;
+use super::context::Context;
 use crate::core::quorum::Quorum;
 use crate::tables::deletions;
 
@@ -59,7 +59,7 @@ async fn write(quorum: &Quorum, context: &Context) -> io::Result<()> {
 /// Appends the changed metadata and waits until a quorum has it.
 pub(super) async fn write_changes(quorum: &Quorum, context: &Context) -> io::Result<()> {
     let (rules, term) = (context.cluster.core.persister.rules(), Arc::clone(&quorum.term));
-    context.blocking(move |context, journal| journal.write(&context.cluster, &term)).await?;
+    context.blocking(move |context, journal| journal.write(context.cluster.tables(), &term)).await?;
     quorum.term.confirmed().reached(context.cluster.core.store.log_max_offset()).await.map_err(io::Error::other)?;
     quorum.rules.store(rules, Ordering::Release);
     Ok(())

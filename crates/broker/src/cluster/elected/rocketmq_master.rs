@@ -1,4 +1,4 @@
-//! A slave of a RocketMQ master in controller mode. Such a master writes no [journal](super::journal), so the slave
+//! A slave of a RocketMQ master in controller mode. Such a master writes no [journal](crate::journal), so the slave
 //! copies its tables with requests, as a slave with a configured role does.
 
 use std::io;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use raptormq_controller::Epoch;
 use raptormq_remoting::Client;
 
-use super::Context;
+use super::context::Context;
 use crate::cluster::slave;
 
 /// The interval between copies. Changes of this last period are missing when the slave takes over.
@@ -16,8 +16,10 @@ const INTERVAL: Duration = Duration::from_secs(3);
 
 /// Ends the use of the journal, before any record of the master's epoch is copied.
 pub(super) async fn prepare(context: &Context, epoch: Epoch) -> io::Result<()> {
-    context.blocking(|context, journal| journal.catch_up(context)).await?;
-    context.blocking(move |context, journal| journal.supersede(context, epoch)).await
+    context.catch_up().await?;
+    context
+        .blocking(move |context, journal| journal.supersede(context.cluster.tables(), &context.elected.floor, epoch))
+        .await
 }
 
 /// Waits until the master of this epoch turns out to be RocketMQ's, which may never happen.

@@ -9,7 +9,8 @@ use raptormq_remoting::Client;
 use raptormq_store::{Store, Term};
 use tokio::time::sleep;
 
-use super::{Context, metadata_writer, rocketmq_master};
+use super::context::Context;
+use super::{metadata_writer, rocketmq_master};
 use crate::cluster::compacted_ends;
 use crate::cluster::role_change::{NextRole, transition};
 use crate::core::quorum::{Destination, Quorum};
@@ -113,7 +114,11 @@ async fn serve(context: &Context, client: &Client, term: &Arc<Term>) -> io::Resu
     {
         term.confirmed().reached(term.start).await.map_err(io::Error::other)?;
     }
-    context.blocking(move |context, journal| journal.take_over(context, &own_term)).await?;
+    context
+        .blocking(move |context, journal| {
+            journal.take_over(context.cluster.tables(), &context.elected.floor, &own_term)
+        })
+        .await?;
     // A master with a full disk still serves consumers, and tries again.
     let _ = metadata_writer::write_changes(&quorum, context).await;
     term.confirmed().reached(term.start).await.map_err(io::Error::other)?;
@@ -153,7 +158,7 @@ async fn accept_while_allowed(context: &Context) {
 
 async fn follow(context: &Context, client: &Client, epoch: Epoch, master_address: &str) {
     context.demote();
-    context.cluster.registrar.set_master(&context.cluster, master_address, "");
+    context.cluster.registrar.set_master(&context.cluster.following, master_address, "");
     context.register(epoch);
     context.elected.forwarder.aim(Destination::Master(master_address.to_owned()));
     tracing::info!(epoch, master = master_address, "this broker is a slave");
@@ -168,7 +173,7 @@ async fn follow_journal(context: &Context) {
     let Some(confirmed) = context.cluster.core.store.confirmed() else { return };
     loop {
         let seen = confirmed.value();
-        let taken = context.blocking(|context, journal| journal.catch_up(context)).await;
+        let taken = context.catch_up().await;
         context.cluster.table_copies.tables.record(&taken);
         if let Err(error) = taken {
             tracing::warn!(%error, "cannot read the master's topics, groups and offsets; retrying");

@@ -15,7 +15,6 @@ use raptormq_protocol::header::{
 use raptormq_protocol::json;
 use raptormq_remoting::{CallError, Client, Connection, Request, Response};
 
-use super::timeout;
 use crate::cluster::Cluster;
 use crate::core::Core;
 
@@ -118,6 +117,11 @@ impl NameServer<'_> {
     }
 }
 
+/// The timeout for a name server's response.
+pub(super) fn timeout(core: &Core) -> Duration {
+    Duration::from_millis(core.settings().broker.register_broker_timeout_mills)
+}
+
 fn request(cluster: &Cluster, body: Bytes) -> Request {
     let registrar = &cluster.registrar;
     let identity = &cluster.core.settings().broker;
@@ -159,7 +163,7 @@ pub(super) fn apply_response(cluster: &Cluster, response: &Response) {
         && let Ok(header) = response.header::<RegisterBrokerResponseHeader<'_>>()
     {
         let (address, ha_address) = (header.master_addr, header.ha_server_addr);
-        cluster.registrar.set_master(cluster, address.unwrap_or_default(), ha_address.unwrap_or_default());
+        cluster.registrar.set_master(&cluster.following, address.unwrap_or_default(), ha_address.unwrap_or_default());
     }
     if !response.body.is_empty()
         && let Ok(orders) = json::from_slice::<KVTable>(&response.body)

@@ -9,11 +9,11 @@ use std::time::Duration;
 use raptormq_remoting::{Client, Connection};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::requests::{NameServer, NotRegistered};
+use super::requests::{NameServer, NotRegistered, timeout};
 use super::topics::Registered;
-use super::{PERIOD_MAX, timeout};
 use crate::cluster::{Cluster, membership};
 use crate::core::members::MASTER_ID;
+use crate::peers::registrar::PERIOD_MAX;
 
 /// The longest pause after a registration of the whole table.
 const REST_MAX: Duration = Duration::from_secs(1);

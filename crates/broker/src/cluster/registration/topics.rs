@@ -14,12 +14,13 @@ use raptormq_protocol::change_log::Delta;
 use raptormq_remoting::Connection;
 
 use super::requests::{self, NameServer, NotRegistered};
-use super::{Addresses, frame_bytes_max};
 use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::metadata::change_feed::{Revision, Tracked};
 use crate::metadata::listings::Listing;
-use crate::metadata::topics::{self, Topic};
+use crate::metadata::topics;
+use crate::peers::client::frame_bytes_max;
+use crate::peers::registrar::{Addresses, TopicTable};
 
 /// The minimum number of topics in a part: name servers reject a first registration with only one.
 const PART_TOPICS_MIN: usize = 2;
@@ -44,13 +45,6 @@ struct Identity {
     broker_id: i64,
     epoch: i64,
     addresses: Addresses,
-}
-
-/// One revision of all topics.
-pub(super) struct TopicTable {
-    listing: Listing<Topic>,
-    /// The register body, encoded on first use; `None` if the table is sent in parts.
-    body: OnceLock<Option<Bytes>>,
 }
 
 impl Registered {

@@ -2,19 +2,15 @@
 
 pub(crate) mod cleanup;
 
-use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{
     GetMinOffsetRequestHeader, Header, OffsetResponseHeader, QueryConsumerOffsetRequestHeader,
     UpdateConsumerOffsetRequestHeader,
 };
 use raptormq_protocol::route::LogicQueueMappingItem as Item;
-use raptormq_remoting::{Client, Request, Response};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use raptormq_remoting::{Request, Response};
 
 use super::{Cluster, routes};
 use crate::base::failure::Failure;
@@ -28,18 +24,8 @@ pub(crate) const REWOUND_FIELD: &str = "rewound";
 /// The consumer offset that means "none".
 pub(crate) const NO_OFFSET: i64 = -1;
 
-/// The maximum number of requests that wait for other brokers.
-const IN_FLIGHT_MAX: usize = 4096;
 /// How long the address of a master is cached, unless a request to it fails.
 const ADDRESS_AGE_MAX: Duration = Duration::from_secs(30);
-
-/// The connections to the other brokers of static topics.
-pub(crate) struct Peers {
-    client: Client,
-    /// By broker name, for the names in the mappings.
-    masters: Mutex<HashMap<String, (Instant, String)>>,
-    in_flight: Arc<Semaphore>,
-}
 
 /// The physical queue of an item, on this broker or another.
 #[derive(Clone, Copy)]
@@ -47,17 +33,6 @@ pub(crate) struct PhysicalQueue<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) mapping: &'a Mapping,
     pub(crate) item: &'a Item,
-}
-
-impl Peers {
-    pub(crate) fn new(client: Client) -> Peers {
-        Peers { client, masters: Mutex::default(), in_flight: Arc::new(Semaphore::new(IN_FLIGHT_MAX)) }
-    }
-
-    /// Admits a request that may wait for other brokers.
-    pub(crate) fn admit(&self) -> Result<OwnedSemaphorePermit, Failure> {
-        Arc::clone(&self.in_flight).try_acquire_owned().map_err(|_| Failure::overload())
-    }
 }
 
 impl PhysicalQueue<'_> {

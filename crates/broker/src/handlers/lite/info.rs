@@ -24,13 +24,14 @@ use raptormq_remoting::Response;
 use crate::base::failure::Failure;
 use crate::base::responses::reject_pending;
 use crate::broker::Broker;
-use crate::cluster::{Cluster, registration, routes};
+use crate::cluster::{Cluster, routes};
 use crate::core::Core;
 use crate::handlers::call::{Call, Reply};
 use crate::handlers::offset::{disk_failure, end_of};
 use crate::lite::Lite;
 use crate::lite::lag::{self, Position};
 use crate::metadata::topics::{QUEUES_MAX, Topic, TopicKind};
+use crate::peers::client;
 
 /// The maximum length of a list of lite topics in a response. Java: `MAX_RETURN_COUNT`.
 const LISTED_MAX: usize = 10_000;
@@ -208,7 +209,7 @@ fn add_position(lite: &Lite, info: &mut LiteGroupInfo) -> std::io::Result<()> {
 }
 
 async fn route(cluster: &Cluster, parent: &str) -> Option<TopicRouteData> {
-    let client = registration::client(&cluster.core.settings()).ok()?;
+    let client = client::new(&cluster.core.settings()).ok()?;
     tokio::time::timeout(ROUTE_TIMEOUT, routes::route_of(cluster, &client, parent)).await.ok()??
 }
 

@@ -11,10 +11,10 @@ use raptormq_store::Queue;
 
 use super::entry::{self, Entry, Kind};
 use super::{changes, lite_offsets, queue};
-use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::metadata::names;
 use crate::tables;
+use crate::tables::State;
 use crate::tables::rows::{RowAccess, Rows};
 
 fn handed_over() -> impl Iterator<Item = (&'static str, &'static RowAccess)> {
@@ -22,33 +22,30 @@ fn handed_over() -> impl Iterator<Item = (&'static str, &'static RowAccess)> {
 }
 
 /// Appends the snapshot. The master must have stopped accepting writes.
-pub(crate) fn write(cluster: &Cluster) -> io::Result<()> {
-    assert!(!cluster.core.role.is_writable(), "a master hands its tables over only once they are final");
-    lite_offsets::Writer::default().write(&cluster.core)?;
+pub(crate) fn write(state: State<'_>) -> io::Result<()> {
+    assert!(!state.core.role.is_writable(), "a master hands its tables over only once they are final");
+    lite_offsets::Writer::default().write(state.core)?;
     let mut entry = Entry::new();
     for (name, table) in handed_over() {
         entry.insert(
             name.to_owned(),
-            changes(&Rows::new(), Delta { changed: (table.read)(cluster.tables())?, removed: Vec::new() }),
+            changes(&Rows::new(), Delta { changed: (table.read)(state)?, removed: Vec::new() }),
         );
     }
-    entry::append(&cluster.core, &queue(&cluster.core)?, Kind::Snapshot, &entry).map(drop)
+    entry::append(state.core, &queue(state.core)?, Kind::Snapshot, &entry).map(drop)
 }
 
 /// Loads the snapshot if it is the last record in the log. Otherwise another master has run since.
-pub(crate) fn take(cluster: &Cluster) -> io::Result<()> {
-    assert!(!cluster.core.role.is_writable(), "a master takes the tables over before it accepts changes");
-    let Some((log_offset, mut entry)) = last_snapshot(&cluster.core)? else { return Ok(()) };
-    if cluster.core.store.last_record_offset() != Some(log_offset) {
+pub(crate) fn take(state: State<'_>) -> io::Result<()> {
+    assert!(!state.core.role.is_writable(), "a master takes the tables over before it accepts changes");
+    let Some((log_offset, mut entry)) = last_snapshot(state.core)? else { return Ok(()) };
+    if state.core.store.last_record_offset() != Some(log_offset) {
         return Ok(());
     }
-    lite_offsets::catch_up(&cluster.core)?;
+    lite_offsets::catch_up(state.core)?;
     for (name, table) in handed_over() {
         if let Some(rows) = entry.remove(name) {
-            (table.apply)(
-                cluster.tables(),
-                &rows.into_iter().filter_map(|(key, value)| Some((key, value?))).collect(),
-            )?;
+            (table.apply)(state, &rows.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())?;
         }
     }
     Ok(())

@@ -8,15 +8,14 @@ use std::task::{Context, Poll};
 
 use raptormq_config::{BrokerSettings, TlsMode};
 use raptormq_controller::{BoxFuture, Connection, Tls};
-use raptormq_remoting::{Client, PeerStream, PeerTls, TlsError};
+use raptormq_remoting::{PeerStream, PeerTls, TlsError};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use super::Cluster;
 use crate::error::StartError;
 
 /// TLS for the connections to the other brokers of the group.
-pub(crate) struct HaTls(PeerTls);
+pub(crate) struct HaTls(pub(crate) PeerTls);
 
 impl HaTls {
     /// Reads keys and certificates; `None` if `haTlsMode` is `disabled`.
@@ -29,24 +28,6 @@ impl HaTls {
             return Err(raptormq_remoting::StartError::Tls(TlsError::Missing { key: "tls.server.mode", why }).into());
         }
         Ok(PeerTls::new(store.ha_tls_mode, keys)?.map(|tls| Arc::new(HaTls(tls))))
-    }
-}
-
-/// The client with which a slave copies metadata and users from its master. It uses TLS whenever the log stream does.
-pub(super) fn master_client(cluster: &Arc<Cluster>, client: &Client) -> Client {
-    let Some(tls) = &cluster.ha_tls else { return client.clone() };
-    let cluster = Arc::clone(cluster);
-    tls.0.master_client(client, move || cluster.following.status().master)
-}
-
-/// The client with which a broker copies messages through the main ports of its group. `follows_master` is whether it is a
-/// slave that knows its master; no other broker has a `haListenPort` at which to negotiate.
-pub(super) fn group_client(cluster: &Arc<Cluster>, client: &Client, follows_master: bool) -> Client {
-    let settings = cluster.core.settings();
-    match cluster.ha_tls.as_ref().filter(|_| settings.tls.server_mode != TlsMode::Disabled) {
-        None => client.clone(),
-        Some(_) if follows_master && !settings.store.enable_dleger_commit_log => master_client(cluster, client),
-        Some(tls) => tls.0.client(client),
     }
 }
 

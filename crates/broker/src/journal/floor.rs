@@ -15,7 +15,7 @@ use raptormq_store::{LayoutError, Store};
 const FILE: &str = "raptormq.journal";
 const FILE_BYTES_MAX: u64 = 64;
 
-pub(in crate::cluster::elected) struct Floor {
+pub(crate) struct Floor {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     /// An epoch orders the records of a log that may be truncated.
@@ -24,11 +24,7 @@ pub(in crate::cluster::elected) struct Floor {
 
 impl Floor {
     /// Reads the file, if there is one. The store must have epochs.
-    pub(in crate::cluster::elected) fn open(
-        disk: Arc<dyn Disk>,
-        root: &Path,
-        store: &Store,
-    ) -> Result<Floor, LayoutError> {
+    pub(crate) fn open(disk: Arc<dyn Disk>, root: &Path, store: &Store) -> Result<Floor, LayoutError> {
         let path = root.join(FILE);
         let failed = |error| LayoutError::Io { path: path.clone(), error };
         let mut position = match disk.read(&path, FILE_BYTES_MAX) {
@@ -49,7 +45,7 @@ impl Floor {
     }
 
     /// Marks everything in the log as out of date.
-    pub(in crate::cluster::elected) fn raise_to_log_end(&self, store: &Store) -> io::Result<()> {
+    pub(crate) fn raise_to_log_end(&self, store: &Store) -> io::Result<()> {
         let log = store.position();
         self.raise(Position { epoch: log.epoch, end: log.end }).map(drop)
     }

@@ -37,3 +37,14 @@ impl CopyStatus {
         self.failure.load_full()
     }
 }
+
+/// How far a slave's log is behind its master's.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum SlaveLag {
+    /// Lag is not monitored, or the master does not report it (4.x).
+    #[default]
+    Unknown,
+    /// No master was connected at the last check.
+    NotQueried,
+    Bytes(u64),
+}

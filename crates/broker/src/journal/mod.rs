@@ -3,10 +3,10 @@
 //! that it refers to. The [offsets of lite topics](lite_offsets) are too many for snapshots, and have a queue of their
 //! own.
 //!
-//! Everything here may wait for the disk.
+//! Layer: above `tables`. Everything here may wait for the disk.
 
 mod entry;
-pub(super) mod floor;
+pub(crate) mod floor;
 pub(crate) mod handover;
 mod lite_offsets;
 
@@ -22,8 +22,7 @@ use raptormq_store::{Queue, Term};
 use serde_json::value::RawValue;
 
 use self::entry::{Entry, Kind};
-use super::Context;
-use crate::cluster::Cluster;
+use self::floor::Floor;
 use crate::core::Core;
 use crate::metadata::change_feed::Revision;
 use crate::metadata::names;
@@ -40,7 +39,7 @@ const CHANGES_MAX: usize = 16_384;
 
 /// The tables as recorded in the log.
 #[derive(Default)]
-pub(super) struct Journal {
+pub(crate) struct Journal {
     tables: BTreeMap<String, Rows>,
     /// Tables that were read but not yet applied to the broker, with the changed keys of those that have a feed.
     untaken: BTreeMap<String, BTreeSet<String>>,
@@ -64,72 +63,70 @@ pub(super) struct Journal {
 
 impl Journal {
     /// Applies the confirmed entries at a slave.
-    pub(super) fn catch_up(&mut self, context: &Context) -> io::Result<()> {
-        let cluster = &context.cluster;
-        if !cluster.core.is_slave() {
+    pub(crate) fn catch_up(&mut self, state: State<'_>, floor: &Floor) -> io::Result<()> {
+        if !state.core.is_slave() {
             return Ok(());
         }
-        cluster.core.lite_offsets.follows_rocketmq.store(false, Ordering::Relaxed);
-        lite_offsets::catch_up(&cluster.core)?;
-        let queue = queue(&cluster.core)?;
-        self.read(context, &queue, cluster.core.store.visible_end(&queue)?)?;
-        self.take(cluster.tables())
+        state.core.lite_offsets.follows_rocketmq.store(false, Ordering::Relaxed);
+        lite_offsets::catch_up(state.core)?;
+        let queue = queue(state.core)?;
+        self.read(state, floor, &queue, state.core.store.visible_end(&queue)?)?;
+        self.take(state)
     }
 
     /// Applies the whole journal at a newly elected master, replacing any local changes that it made as a slave.
-    pub(super) fn take_over(&mut self, context: &Context, term: &Term) -> io::Result<()> {
-        let cluster = &context.cluster;
+    pub(crate) fn take_over(&mut self, state: State<'_>, floor: &Floor, term: &Term) -> io::Result<()> {
         if term.is_over() {
             return Ok(());
         }
-        assert!(!cluster.core.role.is_writable(), "a master loads the journal before it accepts changes");
-        let queue = queue(&cluster.core)?;
-        let read = self.read(context, &queue, queue.max_offset());
+        assert!(!state.core.role.is_writable(), "a master loads the journal before it accepts changes");
+        let queue = queue(state.core)?;
+        let read = self.read(state, floor, &queue, queue.max_offset());
         self.is_of_master = true;
         read?;
-        tables::deletions::verify(&cluster.core);
-        self.lite_offsets = lite_offsets::Writer::take_over(&cluster.core)?;
+        tables::deletions::verify(state.core);
+        self.lite_offsets = lite_offsets::Writer::take_over(state.core)?;
         if self.snapshot.is_none() {
             tracing::info!("the commit log has no current metadata; using this broker's topics, groups and offsets");
         }
         self.untaken = self.tables.keys().map(|name| (name.clone(), BTreeSet::new())).collect();
         self.revisions.clear();
-        self.take(cluster.tables())?;
+        self.take(state)?;
         // The journal may lack built-in topics of this broker.
         self.revisions.clear();
         // The journal's users have replaced those that this broker created at its start.
-        cluster.core.access.file.add_initial(&cluster.core.access.control);
+        state.core.access.file.add_initial(&state.core.access.control);
         Ok(())
     }
 
     /// Discards the journal, because RocketMQ is the master of this epoch. The tables that cannot be copied from it are
     /// emptied: a pending reset or deletion must not be carried out much later.
-    pub(super) fn supersede(&mut self, context: &Context, epoch: Epoch) -> io::Result<()> {
-        if !context.cluster.core.is_slave() || !context.elected.floor.raise_above(epoch)? {
+    pub(crate) fn supersede(&mut self, state: State<'_>, floor: &Floor, epoch: Epoch) -> io::Result<()> {
+        if !state.core.is_slave() || !floor.raise_above(epoch)? {
             return Ok(());
         }
         *self = Journal::default();
         let mut lost = tables::journaled().filter(|(_, table)| table.is_perishable);
-        Ok(lost.try_for_each(|(_, table)| (table.apply)(context.cluster.tables(), &Rows::new()))?)
+        Ok(lost.try_for_each(|(_, table)| (table.apply)(state, &Rows::new()))?)
     }
 
     /// Appends what has changed at the master, if anything has or a slave has connected.
-    pub(super) fn write(&mut self, cluster: &Cluster, term: &Term) -> io::Result<()> {
-        let kind = if self.needs_snapshot(&cluster.core) { Kind::Snapshot } else { Kind::Changes };
+    pub(crate) fn write(&mut self, state: State<'_>, term: &Term) -> io::Result<()> {
+        let kind = if self.needs_snapshot(state.core) { Kind::Snapshot } else { Kind::Changes };
         let (mut entry, mut versions, mut revisions) = (Entry::new(), BTreeMap::new(), Vec::new());
         for (name, table) in tables::journaled() {
             let before = self.tables.get(name).filter(|_| kind == Kind::Changes);
-            if let Some(version) = table.version.map(|version| version(&cluster.core)) {
+            if let Some(version) = table.version.map(|version| version(state.core)) {
                 versions.insert(name, version);
                 if before.is_some() && self.versions.get(name) == Some(&version) {
                     continue;
                 }
             }
-            revisions.extend(table.feed.as_ref().map(|feed| (name, (feed.revision)(&cluster.core))));
+            revisions.extend(table.feed.as_ref().map(|feed| (name, (feed.revision)(state.core))));
             let since = table.feed.as_ref().zip(self.revisions.get(name)).filter(|_| before.is_some());
-            let delta = match since.and_then(|(feed, old)| (feed.read)(&cluster.core, *old)) {
+            let delta = match since.and_then(|(feed, old)| (feed.read)(state.core, *old)) {
                 Some(delta) => delta?,
-                None => replacement(before.unwrap_or(&Rows::new()), (table.read)(cluster.tables())?),
+                None => replacement(before.unwrap_or(&Rows::new()), (table.read)(state)?),
             };
             let changes = changes(before.unwrap_or(&Rows::new()), delta);
             if before.is_none() || !changes.is_empty() {
@@ -146,15 +143,16 @@ impl Journal {
         let is_complete = || tables::journaled().all(|(name, _)| entry.contains_key(name));
         assert!(kind == Kind::Changes || is_complete(), "a snapshot has every table, because readers start from it");
         // A slave whose store comes from RocketMQ ignores the journal until there is an entry above its floor.
-        let slaves = if cluster.controlled().is_some() { cluster.core.slaves.status(0) } else { Vec::new() };
+        let slaves =
+            if state.core.settings().broker.enable_controller_mode { state.core.slaves.status(0) } else { Vec::new() };
         let slaves: Vec<_> = slaves.iter().map(|slave| slave.address).collect();
         if !entry.is_empty() || slaves.iter().any(|slave| !self.slaves.contains(slave)) {
-            let log_offset = entry::append(&cluster.core, &queue(&cluster.core)?, kind, &entry)?;
+            let log_offset = entry::append(state.core, &queue(state.core)?, kind, &entry)?;
             self.apply(kind, entry, log_offset);
         }
         (self.versions, self.slaves) = (versions, slaves);
         self.revisions.extend(revisions);
-        self.lite_offsets.write(&cluster.core)
+        self.lite_offsets.write(state.core)
     }
 
     fn needs_snapshot(&self, core: &Core) -> bool {
@@ -164,13 +162,13 @@ impl Journal {
             || self.changes_count >= if self.changed_row_count >= row_count { CHANGES_MIN } else { CHANGES_MAX }
     }
 
-    fn read(&mut self, context: &Context, queue: &Arc<Queue>, end: i64) -> io::Result<()> {
-        let core = &context.cluster.core;
+    fn read(&mut self, state: State<'_>, floor: &Floor, queue: &Arc<Queue>, end: i64) -> io::Result<()> {
+        let core = state.core;
         if self.is_of_master || !(queue.min_offset()..=end).contains(&self.next) {
             *self = Journal { next: queue.min_offset(), ..Journal::default() };
         }
         let entries = entry::since_snapshot(&core.store, queue, self.next..end)?;
-        if entries.last().is_some_and(|last| context.elected.floor.is_above(&core.store, last.log_offset)) {
+        if entries.last().is_some_and(|last| floor.is_above(&core.store, last.log_offset)) {
             // `next` stays: if the same master goes on writing, its later changes build on these entries.
             return Ok(());
         }

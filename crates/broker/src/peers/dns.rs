@@ -7,8 +7,6 @@ use std::time::Duration;
 
 use raptormq_config::BrokerConfig;
 
-use super::registration;
-
 /// Shortest and longest time between two lookups. A name server at a new address has no routes until the next one.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
@@ -21,15 +19,20 @@ pub(crate) struct Lookup {
     interval: Duration,
 }
 
+/// The entries of `namesrvAddr`.
+pub(super) fn configured_names(config: &BrokerConfig) -> Vec<String> {
+    config.namesrv_addr.split(';').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
+}
+
 impl Lookup {
-    pub(super) fn of(config: &BrokerConfig) -> Option<Lookup> {
-        let names = registration::configured_names(config);
+    pub(crate) fn of(config: &BrokerConfig) -> Option<Lookup> {
+        let names = configured_names(config);
         let interval = Duration::from_millis(config.update_name_server_addr_period).clamp(INTERVAL_MIN, INTERVAL_MAX);
         (config.fetch_name_srv_addr_by_dns_lookup && !names.is_empty()).then_some(Lookup { names, interval })
     }
 
     /// Resolves the names periodically. `take` returns whether the list changed.
-    pub(super) async fn run(&self, take: impl Fn(Vec<String>) -> bool) {
+    pub(crate) async fn run(&self, take: impl Fn(Vec<String>) -> bool) {
         let mut resolved = ResolvedHosts::default();
         loop {
             for name in &self.names {

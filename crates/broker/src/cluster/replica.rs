@@ -1,0 +1,55 @@
+//! The broker, as the host of the replication crate.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use raptormq_controller::Tls;
+use raptormq_remoting::Client;
+use raptormq_replication::{Following, Host, Slaves};
+use raptormq_store::{Arrival, Store};
+
+use super::Cluster;
+use super::log_comparison::compare_logs;
+use crate::consume::long_polling;
+
+pub(super) struct Replica {
+    pub(super) cluster: Arc<Cluster>,
+    pub(super) client: Client,
+    /// For a slave's requests to its master, without elections.
+    pub(super) master_client: Client,
+}
+
+impl Host for Replica {
+    fn store(&self) -> &Store {
+        &self.cluster.core.store
+    }
+
+    fn slaves(&self) -> &Slaves {
+        &self.cluster.core.slaves
+    }
+
+    fn following(&self) -> &Following {
+        &self.cluster.following
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.cluster.core.now_ms()
+    }
+
+    fn arrived(&self, arrivals: &[Arrival<'_>]) {
+        let log_end = arrivals.last().map_or(0, |last| last.log_offset + last.record.len() as i64);
+        long_polling::wake_for(&self.cluster.consumers, arrivals.iter().copied(), log_end);
+    }
+
+    async fn same_past(&self, _ha_address: &str) -> Result<(), String> {
+        compare_logs(&self.cluster, &self.master_client).await.map(drop)
+    }
+
+    async fn resolve(&self, ha_address: &str) -> std::io::Result<Vec<SocketAddr>> {
+        raptormq_remoting::resolve(ha_address).await
+    }
+
+    fn tls(&self) -> Option<&dyn Tls> {
+        self.cluster.ha_tls.as_deref().map(|tls| tls as _)
+    }
+}

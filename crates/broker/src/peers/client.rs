@@ -1,0 +1,49 @@
+//! The clients with which the broker calls name servers and other brokers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raptormq_auth::Credentials;
+use raptormq_config::BrokerSettings;
+use raptormq_protocol::frame::FRAME_BYTES_MAX;
+use raptormq_remoting::{Client, ClientOptions, ClientTls, Signer};
+
+use super::signing::Signing;
+use crate::error::StartError;
+
+/// The pause before reconnecting to an address. It is short because each caller has its own backoff.
+pub(crate) const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
+
+/// The frame limit between servers. A lower configured limit applies only to frames that clients send.
+pub(crate) fn frame_bytes_max(settings: &BrokerSettings) -> usize {
+    FRAME_BYTES_MAX.max(settings.server.frame_bytes_max as usize)
+}
+
+/// The signer for requests to brokers and name servers, if `innerClientAuthenticationCredentials` is set.
+fn signer(settings: &BrokerSettings) -> Result<Option<Arc<dyn Signer>>, StartError> {
+    let inner = Credentials::inner(&settings.auth).map_err(StartError::InnerCredentials)?;
+    let broker_name = settings.broker.broker_name.clone();
+    Ok(inner.map(|credentials| Arc::new(Signing { credentials, broker_name }) as _))
+}
+
+/// A client for name servers and other brokers.
+pub(crate) fn new(settings: &BrokerSettings) -> Result<Client, StartError> {
+    with_signer(settings, signer(settings)?)
+}
+
+/// Like [`new`], with another signer or none.
+pub(crate) fn with_signer(settings: &BrokerSettings, signer: Option<Arc<dyn Signer>>) -> Result<Client, StartError> {
+    let net = &settings.client;
+    let options = ClientOptions {
+        connect_timeout: Duration::from_millis(net.connect_timeout_millis),
+        idle_timeout: Duration::from_secs(net.client_channel_max_idle_time_seconds.into()),
+        language: raptormq_protocol::command::Language::JAVA,
+        tls: ClientTls::of(net, &settings.tls).map_err(raptormq_remoting::StartError::Tls)?,
+        signer,
+        serialization: crate::options::serialization(settings),
+        retry_max: RECONNECT_PAUSE,
+        frame_bytes_max: frame_bytes_max(settings),
+        ..ClientOptions::default()
+    };
+    Ok(Client::new(options, Arc::new(())))
+}

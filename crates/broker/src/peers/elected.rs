@@ -1,0 +1,75 @@
+//! The broker as a member of a group whose master is elected.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use raptormq_config::BrokerSettings;
+use raptormq_controller::Elector;
+use tokio::sync::{Notify, watch};
+
+use super::client;
+use super::controllers::Controlled;
+use super::forwarder::Forwarder;
+use crate::core::quorum::Destination;
+use crate::error::StartError;
+use crate::journal::Journal;
+use crate::journal::floor::Floor;
+
+pub(crate) struct Elected {
+    pub(crate) elector: Arc<dyn Elector>,
+    /// `None` in DLedger mode.
+    pub(crate) controlled: Option<Controlled>,
+    pub(crate) forwarder: Forwarder,
+    pub(crate) journal: Mutex<Journal>,
+    pub(crate) floor: Floor,
+    /// Notified when the broker shuts down.
+    pub(crate) is_leaving: Notify,
+    pub(crate) has_left: watch::Sender<bool>,
+}
+
+impl Elected {
+    pub(crate) fn new(
+        settings: &BrokerSettings,
+        elector: Arc<dyn Elector>,
+        controlled: Option<Controlled>,
+        floor: Floor,
+    ) -> Result<Arc<Elected>, StartError> {
+        Ok(Arc::new(Elected {
+            elector,
+            controlled,
+            forwarder: Forwarder::new(client::with_signer(settings, None)?),
+            journal: Mutex::default(),
+            floor,
+            is_leaving: Notify::new(),
+            has_left: watch::Sender::new(true),
+        }))
+    }
+
+    /// Prepares for shutdown: a master hands over its role, and keeps forwarding requests for a while.
+    pub(crate) async fn leave(&self) {
+        self.is_leaving.notify_one();
+        // The sender lives as long as `self`.
+        let _ = self.has_left.subscribe().wait_for(|has_left| *has_left).await;
+    }
+
+    /// The client address of the master, which may be this broker; `None` while no quorum follows one.
+    pub(crate) fn master_addr(&self) -> Option<String> {
+        match &*self.forwarder.destination.borrow() {
+            Destination::Master(address) => Some(address.clone()),
+            _ => None,
+        }
+    }
+
+    /// For the health check, while there is no [`Elected::master_addr`].
+    pub(crate) fn why_no_master(&self) -> String {
+        match &self.controlled {
+            Some(controlled) => controlled.why_no_master(),
+            None => "no master that a majority of the DLedger group follows".to_owned(),
+        }
+    }
+
+    /// Whether the broker at this address is known to run RaptorMQ.
+    pub(crate) fn is_raptormq(&self, address: &str) -> bool {
+        self.controlled.as_ref().is_none_or(|controlled| controlled.is_raptormq(address))
+    }
+}

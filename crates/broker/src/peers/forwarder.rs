@@ -1,0 +1,82 @@
+//! The connection over which a member passes requests on to its elected master.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use raptormq_remoting::{Client, Request, Response};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::core::quorum::Destination;
+
+/// How long requests wait for a new master after the old one is lost. Clients time out after 3 s.
+const HOLD_MAX: Duration = Duration::from_secs(1);
+/// The timeout for the master's response.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// The maximum total size of forwarded requests in flight.
+pub(crate) const BYTES_MAX: usize = 64 << 20;
+
+pub(crate) struct Forwarder {
+    pub(crate) destination: watch::Sender<Destination>,
+    /// This client does not sign: a request keeps its sender's signature, or has one from
+    /// [`crate::access::sign_for_forwarding`].
+    client: Client,
+    pub(crate) capacity: Arc<Semaphore>,
+    pub(crate) last_request: Mutex<Instant>,
+}
+
+impl Forwarder {
+    pub(crate) fn new(client: Client) -> Forwarder {
+        Forwarder {
+            destination: watch::Sender::new(Destination::Awaited(Instant::now() + HOLD_MAX)),
+            client,
+            capacity: Arc::new(Semaphore::new(BYTES_MAX)),
+            last_request: Mutex::new(Instant::now()),
+        }
+    }
+
+    pub(crate) fn aim(&self, destination: Destination) {
+        self.destination.send_replace(destination);
+    }
+
+    /// Makes requests wait for the next master, if there was one until now.
+    pub(crate) fn hold(&self) {
+        self.destination.send_modify(|destination| {
+            if matches!(destination, Destination::Master(_)) {
+                *destination = Destination::Awaited(Instant::now() + HOLD_MAX);
+            }
+        });
+    }
+
+    /// Returns the master's response, if one arrives in time.
+    pub(crate) async fn forward(&self, master: String, request: Request, is_oneway: bool) -> Option<Response> {
+        if is_oneway {
+            return self.client.oneway(&master, &request).await.ok().and(None);
+        }
+        let mut destination = self.destination.subscribe();
+        let replaced = async {
+            drop(destination.wait_for(|now| !matches!(now, Destination::Master(now) if *now == master)).await);
+            // A master that has handed over its role may still respond.
+            sleep(HOLD_MAX).await;
+        };
+        tokio::select! {
+            response = self.client.call(&master, request, TIMEOUT) => response.ok(),
+            () = replaced => None,
+        }
+    }
+
+    /// Returns the master's address, waiting for it during a failover. Returns `None` if no master is known by the
+    /// deadline.
+    pub(crate) async fn master(&self) -> Option<String> {
+        let mut destination = self.destination.subscribe();
+        loop {
+            let now = destination.borrow_and_update().clone();
+            match now {
+                Destination::Master(address) => return Some(address),
+                Destination::Awaited(until) => timeout_at(until, destination.changed()).await.ok()?.ok()?,
+                Destination::Nowhere => return None,
+            }
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! What the broker knows of other servers, and its clients for them.
+//!
+//! Layer: above `journal`. The tasks that keep this state current are in `cluster`.
+
+pub(crate) mod client;
+pub(crate) mod controllers;
+pub(crate) mod copy_status;
+pub(crate) mod dns;
+pub(crate) mod elected;
+pub(crate) mod forwarder;
+pub(crate) mod ha_tls;
+pub(crate) mod known_ends;
+pub(crate) mod name_servers;
+pub(crate) mod registrar;
+pub(crate) mod routes;
+mod signing;
+pub(crate) mod static_topics;
