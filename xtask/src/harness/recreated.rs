@@ -237,7 +237,7 @@ impl Topic {
             return Ok(());
         }
         let found: BTreeMap<_, _> = records.iter().map(|record| (record.queue_offset, body(record))).collect();
-        let log_start = replicas.log_start(member)?;
+        let log_start = replicas.log_start()?;
         let retained = self.messages.iter().filter(|it| it.log_offset >= log_start || self.is_uploaded(replicas, it));
         let lost = retained.filter(|message| found.get(&message.queue_offset) != Some(&message.body));
         let lost = Vec::from_iter(lost.map(|message| (message.queue_offset, &message.body)));
@@ -276,7 +276,7 @@ impl Topic {
     /// The pop group must receive all that the master retains, and nothing else.
     fn consume(&mut self, replicas: &Replicas) -> Result<()> {
         let Some(reader) = self.reader(replicas) else { return Ok(()) };
-        let log_start = replicas.log_start(replicas.master)?;
+        let log_start = replicas.log_start()?;
         let is_retained = |it: &&Message| {
             it.log_offset >= log_start || self.kind != TopicKind::Lite && self.is_uploaded(replicas, it)
         };

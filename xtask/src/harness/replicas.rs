@@ -73,14 +73,19 @@ impl Replicas {
         })
     }
 
-    /// The messages that a member delivers from queue 0 of a topic, from its start to its end.
-    pub(super) fn read(&self, member: usize, topic: &str) -> Result<Vec<MessageExt>> {
+    /// The messages that a member delivers from queue 0 of a topic, from its start to its end. If it has lost the
+    /// master role and slaves serve no reads, its successor delivers the rest.
+    pub(super) fn read(&self, mut member: usize, topic: &str) -> Result<Vec<MessageExt>> {
         let (mut messages, mut offset, mut last) = (Vec::new(), 0, None);
         let read = until(&format!("{topic} is read to its end at member {member}"), || {
             while let Some(response) = self.call(member, witness::pull(topic, offset, 0)) {
                 messages.extend(decode(&response).context("the response has no valid records")?);
                 last = Some((offset, response.code, response.remark.clone()));
-                let may_start_later = member != self.master && !response.is_success();
+                if response.remark.as_ref().is_some_and(|remark| remark.contains("slaveReadEnable=false")) {
+                    member = self.find_master().unwrap_or(member);
+                    return Ok(None);
+                }
+                let may_start_later = !response.is_success() && !self.is_master(member);
                 let start =
                     may_start_later.then(|| self.runtime.block_on(self.witness.first_offset(member, topic))).flatten();
                 match witness::next_offset(&response).max(start) {
@@ -114,8 +119,12 @@ impl Replicas {
         status["table"][name].as_str()?.parse().ok()
     }
 
-    pub(super) fn log_start(&self, member: usize) -> Result<u64> {
-        until("a broker reports its status", || Ok(self.statistic(member, "commitLogMinOffset")))
+    /// The offset from which all members have the log.
+    pub(super) fn log_start(&self) -> Result<u64> {
+        until("all members report their status", || {
+            let mut starts = (0..self.members.len()).map(|member| self.statistic(member, "commitLogMinOffset"));
+            Ok(starts.try_fold(0, |latest, start| Some(start?.max(latest))))
+        })
     }
 
     pub(super) fn log_end(&self, member: usize) -> Result<u64> {
@@ -394,13 +403,17 @@ impl Replicas {
         // Deletion ends as soon as the disk has some space again.
         let goal = (newest as u64 / LOG_FILE_BYTES).min(8) * LOG_FILE_BYTES;
         self.witness.record.lock().has_gaps = true;
-        for (number, member) in self.members.iter().enumerate() {
-            self.configure(number, "cleanFileForciblyEnable=true")?;
-            member.fill_disk(DELETING)?;
-        }
         let has_deleted = |member| self.statistic(member, "commitLogMinOffset") >= Some(goal);
-        until("all members delete what is uploaded", || Ok((0..self.members.len()).all(has_deleted).then_some(())))?;
-        self.members.iter().try_for_each(Node::free_disk)?;
+        if !(0..self.members.len()).all(has_deleted) {
+            for (number, member) in self.members.iter().enumerate() {
+                self.configure(number, "cleanFileForciblyEnable=true")?;
+                member.fill_disk(DELETING)?;
+            }
+            until("all members delete what is uploaded", || {
+                Ok((0..self.members.len()).all(has_deleted).then_some(()))
+            })?;
+            self.members.iter().try_for_each(Node::free_disk)?;
+        }
         self.witness.record.lock().is_stopped = false;
         self.settle()?;
         let mut readers = (0..self.members.len()).filter(|member| slaves_serve_reads || *member == self.master);
