@@ -12,6 +12,7 @@ use raptormq_protocol::message::record::RecordView;
 use raptormq_store::{ReadError, Store};
 use serde::{Deserialize, Serialize};
 
+use super::names::{DELETIONS_QUEUE_ID, METADATA_TOPIC};
 use super::persister::Table;
 
 pub(crate) const FILE: Table = Table::Named("topicDeletions.json");
@@ -31,6 +32,10 @@ pub(crate) struct Deletion {
     /// to. Masters before 0.4.0 omit them.
     #[serde(skip_serializing_if = "Option::is_none")]
     last_record: Option<(i64, i64)>,
+    /// Without elections: the end of the log's queue of deletions after this one. The consumer offsets say how much of
+    /// that queue they reflect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) queue_end: Option<i64>,
 }
 
 impl Deletion {
@@ -45,7 +50,7 @@ impl Deletion {
 
     pub(crate) fn after_record(record: &RecordView<'_>) -> Deletion {
         let last_record = Some((record.log_offset, record.store_timestamp_ms));
-        Deletion { is_pending: false, log_offset: record.log_offset + record.size as i64, last_record }
+        Deletion { log_offset: record.log_offset + record.size as i64, last_record, ..Deletion::default() }
     }
 
     /// A deletion at the end of the log.
@@ -54,14 +59,24 @@ impl Deletion {
         Ok(after_last.unwrap_or_else(|| Deletion { log_offset: store.log_max_offset(), ..Deletion::default() }))
     }
 
+    pub(crate) fn with_queue_end(self, queue_end: i64) -> Deletion {
+        Deletion { queue_end: Some(queue_end), ..self }
+    }
+
     /// Whether the log has reached the deletion, and does not contradict it. In a log that was truncated or replaced,
     /// the offset proves nothing.
     pub(crate) fn fits(&self, store: &Store) -> io::Result<bool> {
         let is_reached = (0..=store.log_max_offset()).contains(&self.log_offset);
         let Some((record_offset, _)) = self.last_record.filter(|_| is_reached) else { return Ok(is_reached) };
         let found = Deletion::after(store, record_offset)?;
-        Ok(found == Some(Deletion { is_pending: false, ..*self }) || self.log_offset <= store.log_min_offset())
+        Ok(found == Some(Deletion { is_pending: false, queue_end: None, ..*self })
+            || self.log_offset <= store.log_min_offset())
     }
+}
+
+/// The end of the log's queue of deletions.
+pub(crate) fn queue_end(store: &Store) -> i64 {
+    store.queue(METADATA_TOPIC, DELETIONS_QUEUE_ID).map_or(0, |queue| queue.max_offset())
 }
 
 /// The table's file and its rows in the journal, by topic.

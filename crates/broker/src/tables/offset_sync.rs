@@ -13,6 +13,8 @@ use raptormq_protocol::header::{GetSubscriptionGroupConfigRequestHeader, UpdateC
 use raptormq_remoting::{Client, Request, Response};
 
 use super::State;
+use super::deletions;
+use super::deletions::follower::Follower;
 use super::lite_offsets::{self, LiteSync, MasterOffsets};
 use super::peer::{self, Master, TIMEOUT, body_of, has_log_of};
 use super::polling::Session;
@@ -21,6 +23,7 @@ use crate::deferred::transaction;
 use crate::group_state::deletion;
 use crate::metadata::history::{self, HistoryUpdate};
 use crate::metadata::lite_offsets::rocketmq;
+use crate::metadata::names::METADATA_TOPIC;
 use crate::metadata::offsets::split_key;
 use crate::metadata::queue_mappings::LOGICAL_FIELD;
 use crate::pop::revive;
@@ -38,8 +41,7 @@ pub(super) async fn copy(master: Master<'_>, session: &mut Session) -> Result<()
     session.offsets.take_history(core, body_of(&response).unwrap_or_default());
     session.lite.listed =
         Some(MasterOffsets { response, rows: rocketmq::take_rows(&mut theirs.offset_table), log_end });
-    session.offsets.exchange(master, theirs).await?;
-    Ok(())
+    session.offsets.exchange(master, &mut session.deletions, theirs).await
 }
 
 /// The other broker's offsets without those of lite topics, and its response.
@@ -56,7 +58,8 @@ async fn ordinary_offsets(
 /// At a returning master: adopts a slave's consumer offsets and delay offsets where they are newer. Java:
 /// `BrokerPreOnlineService.syncMetadataReverse`.
 pub(crate) async fn merge_from_slave(state: State<'_>, client: &Client, slave: &str) -> Result<(), String> {
-    let (offsets, response) = ordinary_offsets(client, slave).await?;
+    let (mut offsets, response) = ordinary_offsets(client, slave).await?;
+    deletions::remove_outdated(state.core, &mut offsets);
     let delays: DelayOffsetSerializeWrapper = peer::fetch(client, slave, RequestCode::GET_ALL_DELAY_OFFSET).await?;
     let count = state.core.offsets.merge_from_slave(offsets);
     state.deferred.schedule.merge_from_slave(&delays);
@@ -100,12 +103,14 @@ impl OffsetSync {
     async fn exchange(
         &mut self,
         Master { link, state, client, address: master }: Master<'_>,
+        follower: &mut Follower,
         mut theirs: ConsumerOffsetSerializeWrapper,
     ) -> Result<(), String> {
         let core = state.core;
         let mut own = core.offsets.snapshot().offset_table;
         let end_of = |topic: &str, id| core.store.queue(topic, id).map_or(0, |queue| queue.max_offset());
-        let commits = self.commits(&own, &theirs.offset_table, end_of);
+        let mut commits = self.commits(&own, &theirs.offset_table, end_of);
+        commits.retain(|commit| commit.topic != METADATA_TOPIC && !follower.is_outdated(core, commit.topic));
         // Compare the logs first: a master that has lost messages has different ones at those offsets.
         if !commits.is_empty() && link.has_same_log().await {
             for header in &commits {
@@ -121,6 +126,7 @@ impl OffsetSync {
         if !deleted.is_empty() && link.has_same_log().await {
             deletion::remove_offsets_deleted_at_master(state.pops, &deleted);
             for (group, topic, queue_id) in deleted {
+                follower.suspect(topic);
                 own.entry(format!("{topic}@{group}")).or_default().remove(&queue_id);
             }
             own.retain(|_, queues| !queues.is_empty());

@@ -138,19 +138,22 @@ async fn a_single_broker_that_is_killed_or_rebuilds_its_queues() {
 }
 
 #[tokio::test]
-async fn a_deletion_that_reached_only_the_log_is_completed_by_the_next_start() {
-    let mut rig = Rig::new();
-    Step::Fill.run(&rig.peer()).await;
-    rig.restart().await;
-    let offsets = rig.persisted("consumerOffset.json");
-    for step in [Step::Delete, Step::Create, Step::Send] {
-        step.run(&rig.peer()).await;
+async fn a_deletion_that_is_only_in_the_log_removes_only_the_offsets_from_before_it() {
+    let (mut rig, mut offsets) = (Rig::new(), Vec::new());
+    for steps in [&STEPS[..1], &STEPS[1..]] {
+        for step in steps {
+            step.run(&rig.peer()).await;
+        }
+        rig.restart().await;
+        offsets.push(rig.persisted("consumerOffset.json"));
     }
-    rig.crash().await;
-    std::fs::write(path(&rig, "config/consumerOffset.json"), offsets).unwrap();
-    std::fs::write(path(&rig, "config/topicDeletions.json"), "{}").unwrap();
-    rig.start();
-    Step::Send.check(&rig.peer()).await;
+    for (offsets, expected) in offsets.into_iter().zip([Step::Send, Step::Commit]) {
+        rig.stop().await;
+        std::fs::write(path(&rig, "config/consumerOffset.json"), offsets).unwrap();
+        std::fs::write(path(&rig, "config/topicDeletions.json"), "{}").unwrap();
+        rig.start();
+        expected.check(&rig.peer()).await;
+    }
 }
 
 #[tokio::test]
@@ -166,19 +169,50 @@ async fn the_deletions_of_another_log_delete_nothing() {
     Step::Fill.check(&rig.peer()).await;
 }
 
-/// The slave gets no time to copy the tables after `last`, so it has only the log.
-async fn slave_takes_over(last: usize, is_restarted: bool) {
+/// A name server, a master and a slave that has copied the first step.
+async fn filled_pair(change: fn(&mut BrokerSettings)) -> (Cluster, Rig, Rig) {
     let mut names = Cluster::start().await.unwrap();
     names.stop_broker().await;
-    let join = |settings: &mut BrokerSettings| settings.broker.namesrv_addr = names.namesrv_addr().to_owned();
-    let mut master = Rig::with(join);
+    let join = |settings: &mut BrokerSettings| {
+        (settings.broker.namesrv_addr, settings.broker.slave_read_enable) = (names.namesrv_addr().to_owned(), true);
+        change(settings);
+    };
+    let master = Rig::with(join);
     Step::Fill.run(&master.peer()).await;
-    let mut slave = Rig::with(|settings| {
+    let slave = Rig::with(|settings| {
         join(settings);
         (settings.store.broker_role, settings.broker.broker_id) = (BrokerRole::Slave, 1);
-        settings.broker.flush_consumer_offset_interval = 10;
     });
     wait_for_commit(&slave.peer(), 2).await;
+    (names, master, slave)
+}
+
+#[tokio::test]
+async fn a_returning_master_takes_no_offsets_from_a_slave_that_missed_the_deletion() {
+    let (names, mut master, mut slave) = filled_pair(|settings| {
+        (settings.broker.enable_slave_acting_master, settings.store.total_replicas) = (true, 2);
+    })
+    .await;
+    let has_registered = async |rig: &Rig| {
+        let request = Request::new(RequestCode::GET_BROKER_CLUSTER_INFO);
+        let brokers = raptormq_testkit::peer::Peer::new(names.namesrv_addr()).call(request).await.body;
+        String::from_utf8_lossy(&brokers).contains(rig.broker().broker_addr())
+    };
+    slave.stop().await;
+    for step in &STEPS[1..] {
+        step.run(&master.peer()).await;
+    }
+    master.stop().await;
+    for rig in [&mut slave, &mut master] {
+        rig.start();
+        until("the broker is online", async || has_registered(rig).await).await;
+    }
+    Step::Commit.check(&master.peer()).await;
+}
+
+/// The slave gets no time to copy the tables after `last`, so it has only the log.
+async fn slave_takes_over(last: usize, is_restarted: bool) {
+    let (_names, mut master, mut slave) = filled_pair(|_| ()).await;
     for step in &STEPS[1..=last] {
         step.run(&master.peer()).await;
     }

@@ -30,6 +30,7 @@ use crate::handlers::call::{Call, Reply};
 use crate::handlers::offset::{disk_failure, end_of};
 use crate::lite::Lite;
 use crate::lite::lag::{self, Position};
+use crate::metadata::names::METADATA_TOPIC;
 use crate::metadata::topics::{QUEUES_MAX, Topic, TopicKind};
 use crate::peers::client;
 
@@ -43,9 +44,11 @@ pub(crate) fn of_broker(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Repl
     Ok(call.json_later(broker, &broker.consumers.read_pools.admin, |broker| {
         let (core, counts) = (&*broker.core, broker.lite.counts());
         let config = &core.settings().store;
-        let topics: BTreeSet<_> = core.store.queues().iter().map(|queue| queue.topic.clone()).collect();
+        let mut topics: BTreeSet<_> = core.store.queues().iter().map(|queue| queue.topic.clone()).collect();
+        // RocketMQ has no such topic.
+        topics.remove(METADATA_TOPIC);
         let mut offset_count = core.lite_offsets.count();
-        core.offsets.for_each_topic(|_, _, _| offset_count += 1);
+        core.offsets.for_each_topic(|_, topic, _| offset_count += usize::from(topic != METADATA_TOPIC));
         let parents = core.topics.lite_parents();
         let lmqs_max = match config.enable_lmq_quota {
             true => config.max_lmq_consume_queue_num.min(config.lite_topics_max),

@@ -6,7 +6,7 @@ use raptormq_config::TERMINAL;
 
 use super::log;
 use crate::core::Core;
-use crate::metadata::topic_deletions::{Deletion, DeletionTable, FILE};
+use crate::metadata::topic_deletions::{Deletion, DeletionTable, FILE, queue_end};
 use crate::tables::{State, TABLES};
 
 /// How often a master records a deletion again because a send that was validated before it was appended after it.
@@ -21,10 +21,14 @@ fn apply(state: State<'_>, topic: &str, deletion: Deletion) -> io::Result<bool> 
     if deletion.log_offset <= core.deletions.identity(topic) {
         return Ok(true);
     }
-    // First, because some tables note where the queues ended.
-    clear_tables(state, topic);
+    // First, because some tables note where the queues ended. Tables that were copied after the deletion stay.
+    if deletion.queue_end.is_none_or(|end| end > log::reflected_end(core)) {
+        clear_tables(state, topic);
+    }
     let is_deleted = delete_messages(core, topic, deletion)?;
-    record(core, topic, deletion);
+    core.deletions.insert(topic, deletion);
+    core.persister.rules_changed();
+    core.persister.changed(FILE);
     Ok(is_deleted)
 }
 
@@ -36,12 +40,6 @@ fn delete_messages(core: &Core, topic: &str, deletion: Deletion) -> io::Result<b
     let deleted = core.store.delete_topic_before(topic, deletion.log_offset);
     core.topics.reopen_queues(topic);
     deleted
-}
-
-fn record(core: &Core, topic: &str, deletion: Deletion) {
-    core.deletions.insert(topic, deletion);
-    core.persister.rules_changed();
-    core.persister.changed(FILE);
 }
 
 /// Deletes the topic that has this name now.
@@ -66,6 +64,7 @@ fn begin_identity(state: State<'_>, topic: &str) -> io::Result<()> {
             break;
         }
     }
+    log::set_reflected_end(state.core, queue_end(&state.core.store));
     Ok(())
 }
 
@@ -115,7 +114,7 @@ pub(crate) fn verify(core: &Core) {
     }
 }
 
-/// At a slave: applies the deletions that have arrived with the log.
+/// Applies the deletions in the log that were not read yet.
 pub(super) fn follow_log(state: State<'_>) -> io::Result<()> {
     log::read_new(state.core, |topic, deletion| repeat(state, topic, deletion))
 }
@@ -124,14 +123,11 @@ pub(super) fn follow_log(state: State<'_>) -> io::Result<()> {
 pub(crate) fn recover(state: State<'_>) -> io::Result<()> {
     let (core, store) = (state.core, &state.core.store);
     verify(core);
-    log::read_new(core, |topic, deletion| {
-        // A clean stop leaves no deletion unapplied. So this one was replicated to RocketMQ or an earlier release, which
-        // has copied the offsets of the new topic since.
-        if store.recovered().was_clean && deletion.log_offset > core.deletions.identity(topic) {
-            record(core, topic, deletion);
-        }
-        repeat(state, topic, deletion)
-    })?;
+    follow_log(state)?;
+    if !core.is_slave() {
+        // A former slave may never have had the records that its offsets reflect.
+        log::set_reflected_end(core, queue_end(store));
+    }
     for (topic, deletion) in core.deletions.applied() {
         let may_be_rebuilt = deletion.log_offset > store.log_min_offset() && log::has_messages(core, &topic);
         if may_be_rebuilt && !delete_messages(core, &topic, deletion)? {

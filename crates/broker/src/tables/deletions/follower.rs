@@ -4,6 +4,7 @@ use std::io;
 
 use super::inference::Inference;
 use super::{NAME, apply};
+use crate::core::Core;
 use crate::metadata::topic_deletions::DeletionTable;
 use crate::tables::peer::Master;
 use crate::tables::polling::{Fetched, Session};
@@ -36,6 +37,16 @@ impl Follower {
             self.unreached.clear();
         }
         Ok(())
+    }
+
+    /// Whether the master has deleted the topic that has this name here.
+    pub(crate) fn is_outdated(&self, core: &Core, topic: &str) -> bool {
+        self.unreached.get(topic).is_some_and(|deletion| deletion.log_offset > core.deletions.identity(topic))
+    }
+
+    /// Notes that the master has removed offsets of a topic, perhaps by deleting it.
+    pub(crate) fn suspect(&mut self, topic: &str) {
+        self.inference.iter_mut().for_each(|inference| inference.suspect(topic));
     }
 
     /// Acts on everything that the log shows. This precedes a promotion and a stop.

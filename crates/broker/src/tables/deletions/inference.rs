@@ -1,8 +1,8 @@
 //! Infers the deletions of a master that reports none: RocketMQ, or RaptorMQ before 0.4.0.
 //!
-//! A topic that leaves the master's table, or whose queue restarts, is only a suspect: the master may have lost its table,
-//! or dropped one expired queue. The proof is a message that is still in the master's log but no longer in its queue.
-//! The topic was deleted after that message.
+//! A topic that leaves the master's table, loses offsets or restarts a queue is only a suspect: the master may have lost
+//! its table, or dropped one expired queue. The proof is a message that is still in the master's log but no longer in
+//! its queue. The topic was deleted after that message.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -36,6 +36,10 @@ struct Observation {
 }
 
 impl Inference {
+    pub(super) fn suspect(&mut self, topic: &str) {
+        self.suspects.entry(topic.to_owned()).or_default();
+    }
+
     /// Finds the suspects since the last call. Proof or not, the groups of a restarted queue return to its start, so that
     /// they skip nothing if this broker is promoted before its next copy of the offsets.
     pub(super) fn observe(&mut self, core: &Core) -> io::Result<()> {

@@ -2,15 +2,21 @@
 //!
 //! A record's body is the topic's name, and its position is the deletion. So a slave that has a message of the new topic
 //! has the deletion of the old one, and a master that was killed finds the deletion that it had begun.
+//!
+//! The consumer offsets have an entry for this queue. It travels with them, through RocketMQ and earlier releases too, and
+//! shows whether they are those of a deleted topic or of the next one.
 
 use std::io;
 
+use raptormq_protocol::body::ConsumerOffsetSerializeWrapper;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_store::{PutStatus, ReadError};
 
 use crate::core::Core;
 use crate::metadata::names::{DELETIONS_QUEUE_ID, METADATA_TOPIC};
-use crate::metadata::topic_deletions::{Deletion, DeletionTable};
+use crate::metadata::offsets::{QueueOffset, split_key};
+use crate::metadata::topic_deletions::{Deletion, DeletionTable, queue_end};
+use crate::pop::revive::GROUP;
 
 /// The number of entries that are read at once.
 const READ_COUNT: usize = 1024;
@@ -24,8 +30,10 @@ pub(super) fn has_messages(core: &Core, topic: &str) -> bool {
 /// Returns a deletion at the end of the log, after appending its record if one is needed.
 pub(super) fn append(core: &Core, topic: &str) -> io::Result<Deletion> {
     let store = &core.store;
-    if core.role.is_elected() || !has_messages(core, topic) {
+    if core.role.is_elected() {
         return Deletion::now(store);
+    } else if !has_messages(core, topic) {
+        return Ok(Deletion::now(store)?.with_queue_end(queue_end(store)));
     }
     let queue = store.queue_or_create(METADATA_TOPIC, DELETIONS_QUEUE_ID).map_err(io::Error::other)?;
     let mut staging = store.staging().for_stored();
@@ -34,7 +42,7 @@ pub(super) fn append(core: &Core, topic: &str) -> io::Result<Deletion> {
     let placed = Some(staging.placed(slot)).filter(|placed| placed.status == PutStatus::PutOk);
     let recorded = placed.map(|placed| Deletion::after(store, placed.log_offset)).transpose()?.flatten();
     // A full disk must not prevent the deletion that frees it. Slaves then get it with the table.
-    recorded.map_or_else(|| Deletion::now(store), Ok)
+    recorded.map_or_else(|| Deletion::now(store), |deletion| Ok(deletion.with_queue_end(queue.max_offset())))
 }
 
 /// Visits the last deletion of each topic among the records that were not read yet.
@@ -53,11 +61,35 @@ pub(super) fn read_new(core: &Core, mut visit: impl FnMut(&str, Deletion) -> io:
                 && view.properties_bytes.is_empty()
                 && view.crc_matches()
             {
-                found.insert(topic.to_owned(), Deletion::after_record(&view));
+                found.insert(
+                    topic.to_owned(),
+                    Deletion::after_record(&view).with_queue_end(view.queue_offset.saturating_add(1)),
+                );
             }
         }
     }
     found.iter().try_for_each(|(topic, deletion)| visit(topic, *deletion))?;
     *next = end;
+    set_reflected_end(core, end.max(reflected_end(core)));
     Ok(())
+}
+
+/// The end of the deletions that the consumer offsets reflect.
+pub(super) fn reflected_end(core: &Core) -> i64 {
+    core.offsets.get(GROUP, METADATA_TOPIC, DELETIONS_QUEUE_ID).unwrap_or(0)
+}
+
+pub(super) fn set_reflected_end(core: &Core, end: i64) {
+    if end != reflected_end(core) {
+        core.offsets.commit(GROUP, METADATA_TOPIC, QueueOffset::new(DELETIONS_QUEUE_ID, end), core.now_ms());
+    }
+}
+
+/// Removes from another replica's offsets those of the topics whose deletions it has missed.
+pub(crate) fn remove_outdated(core: &Core, theirs: &mut ConsumerOffsetSerializeWrapper) {
+    let marks = theirs.offset_table.get_mut(&format!("{METADATA_TOPIC}@{GROUP}"));
+    let reflected_end = marks.and_then(|marks| marks.remove(&DELETIONS_QUEUE_ID)).unwrap_or(0);
+    let mut missed = core.deletions.applied();
+    missed.retain(|_, deletion| deletion.queue_end > Some(reflected_end));
+    theirs.offset_table.retain(|key, _| split_key(key).is_none_or(|(topic, _)| !missed.contains_key(topic)));
 }
