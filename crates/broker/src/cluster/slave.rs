@@ -105,6 +105,8 @@ async fn closes_within(last: &mut LastCopy<'_>, interval: Duration, connection: 
         last.pause().await;
         if connection.as_ref().is_none_or(Connection::is_closed) {
             return true;
+        } else if last.session.deletions.expects_topic(last.state.core) {
+            break;
         }
     }
     false

@@ -42,7 +42,8 @@ impl Schedule {
             let config = &core.settings().store;
             (config.enable_compaction, Duration::from_millis(config.compaction_schedule_internal).max(INTERVAL_MIN))
         };
-        if !is_enabled {
+        let polls_topics = core.is_slave() && !core.role.is_elected();
+        if !is_enabled || polls_topics && core.deletions.may_have_old_settings(&core.store) {
             self.due.clear();
         } else if self.due.is_empty() && self.round_start.elapsed() >= interval {
             (self.round_start, self.due) = (Instant::now(), core.store.compacted_queues().into());

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 use raptormq_protocol::message::record::RecordView;
@@ -89,6 +90,8 @@ pub(crate) struct TopicDeletions {
     pending: Mutex<BTreeSet<String>>,
     /// The offset of the first unread entry in the log's queue of deletions. Locked while deletions are read from there.
     pub(crate) next_entry: Mutex<i64>,
+    /// The end of that queue before a slave last copied the topics' settings, or at the start.
+    pub(crate) copied_end: AtomicI64,
 }
 
 impl TopicDeletions {
@@ -105,6 +108,11 @@ impl TopicDeletions {
     /// Whether a log offset belongs to an earlier topic with this name.
     pub(crate) fn is_of_earlier_topic(&self, topic: &str, log_offset: i64) -> bool {
         (0..self.identity(topic)).contains(&log_offset)
+    }
+
+    /// At a slave: whether some topic may have the settings of a deleted one with its name.
+    pub(crate) fn may_have_old_settings(&self, store: &Store) -> bool {
+        queue_end(store) != self.copied_end.load(Ordering::Relaxed)
     }
 
     /// Records that a deletion was applied.

@@ -10,6 +10,7 @@ use raptormq_protocol::json;
 use raptormq_remoting::{Client, Request};
 
 use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Polling};
+use super::deletions::follower;
 use super::peer::{Master, PAGE, PAGES_MAX, call, text_of, total_of};
 use super::rows::{Feed, RowAccess, decode, decode_keys, encode, rules};
 use crate::core::Core;
@@ -73,13 +74,15 @@ pub(super) const TOPICS: Declaration = Declaration {
         is_handed_over: false,
         is_perishable: false,
     }),
-    polling: Polling::Request(RequestCode::GET_ALL_TOPIC_CONFIG, |master, _| Box::pin(copy(master))),
+    polling: Polling::Request(RequestCode::GET_ALL_TOPIC_CONFIG, |master, session| {
+        Box::pin(follower::with_topics(master, &mut session.deletions, copy(master)))
+    }),
     bucket: Bucket::File(|state| json::to_pretty(&state.core.topics.content().0)),
     topic_deleted: OnDeletion::Primary("removed"),
     group_deleted: OnDeletion::Primary("its pop retry topics are removed with `cleanOffset`"),
 };
 
-pub(super) async fn copy(Master { state, client, address: master, .. }: Master<'_>) -> Result<(), String> {
+async fn copy(Master { state, client, address: master, .. }: Master<'_>) -> Result<(), String> {
     let core = state.core;
     let known = core.topics.version();
     let is_changed = |first: &mut TopicConfigAndMappingSerializeWrapper| {

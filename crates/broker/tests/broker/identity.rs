@@ -210,6 +210,30 @@ async fn a_returning_master_takes_no_offsets_from_a_slave_that_missed_the_deleti
     Step::Commit.check(&master.peer()).await;
 }
 
+#[tokio::test]
+async fn a_topic_that_is_recreated_with_other_settings_keeps_its_messages() {
+    let (_names, mut master, slave) = filled_pair(|settings| {
+        (settings.store.compaction_schedule_internal, settings.store.compaction_min_dirty_percent) = (100, 0);
+    })
+    .await;
+    let (topics, peer) = (["Batch", "Compacted"], master.peer());
+    let mut requests = vec![creation("Batch", "+queue.type=BatchCQ"), send("Batch", 0, "old0")];
+    for topic in topics {
+        requests.extend([about(RequestCode::DELETE_TOPIC_IN_BROKER, topic), create(topic)]);
+        requests.extend(NEW.map(|body| Message::new(topic).property("KEYS", "same").request(body)));
+    }
+    for request in requests {
+        assert!(peer.call(request).await.is_success());
+    }
+    let has_all = async |rig: &Rig, topic| bodies(&rig.peer().pull(Pull::new(topic, 0)).await) == NEW;
+    for topic in topics {
+        until("the slave has the new messages", async || has_all(&slave, topic).await).await;
+    }
+    master.crash().await;
+    master.start();
+    assert!(has_all(&master, "Batch").await);
+}
+
 /// The slave gets no time to copy the tables after `last`, so it has only the log.
 async fn slave_takes_over(last: usize, is_restarted: bool) {
     let (_names, mut master, mut slave) = filled_pair(|_| ()).await;

@@ -383,8 +383,27 @@ impl Shared {
         }
     }
 
+    /// Adds a topic's records from a log offset on to its own queues. The caller holds `copying`.
+    pub(crate) fn dispatch_again(&self, topic: &str, from: i64) -> io::Result<()> {
+        self.log.for_each_from(from, |record| {
+            let properties = record.properties();
+            let facts = DispatchProperties::read(&[&properties]);
+            if record.topic == topic
+                && let Some(stored) = self.stored(record, &properties, &facts, &mut RecentQueues::default())
+            {
+                self.entries_of(stored, &mut Vec::new(), |queue, new| {
+                    if queue.topic == topic {
+                        self.push_copied(&mut self.dispatch.lock(), &queue, &new);
+                    }
+                });
+            }
+            Ok(())
+        })
+    }
+
     /// Adds an entry to its queue. On failure the record remains in the log but not in the queue. Returns whether the
     /// queue may contain it.
+    #[inline(always)]
     fn push_copied(&self, dispatch: &mut Dispatch, queue: &Arc<Queue>, new: &NewEntry<'_>) -> bool {
         let pushed = match queue.replay(&self.files, new, false) {
             Ok(Replayed::Added) => Ok(()),

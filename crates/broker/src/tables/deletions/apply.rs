@@ -1,8 +1,10 @@
 //! [Applies](apply) deletions: a master's own, those of its master at a slave, and the recorded ones after a start.
 
 use std::io;
+use std::sync::atomic::Ordering;
 
 use raptormq_config::TERMINAL;
+use raptormq_store::QueueType;
 
 use super::log;
 use crate::core::Core;
@@ -37,9 +39,38 @@ fn clear_tables(state: State<'_>, topic: &str) {
 }
 
 fn delete_messages(core: &Core, topic: &str, deletion: Deletion) -> io::Result<bool> {
-    let deleted = core.store.delete_topic_before(topic, deletion.log_offset);
+    let (store, had_batch_queues) = (&core.store, queue_type(core, topic) == Some(QueueType::Batch));
+    let deleted = store.delete_topic_before(topic, deletion.log_offset);
     core.topics.reopen_queues(topic);
+    // The old queues have ignored any records of a new topic with simple queues.
+    if had_batch_queues && core.role.master.get().is_none() && queue_type(core, topic).is_none() {
+        rebuild_queues(core, topic, QueueType::Simple, deletion)?;
+    }
     deleted
+}
+
+fn queue_type(core: &Core, topic: &str) -> Option<QueueType> {
+    core.store.queues_of(topic).first().map(|queue| queue.queue_type)
+}
+
+fn rebuild_queues(core: &Core, topic: &str, queue_type: QueueType, deletion: Deletion) -> io::Result<()> {
+    let rebuilt = core.store.rebuild_queues(topic, queue_type, deletion.log_offset);
+    core.topics.reopen_queues(topic);
+    rebuilt
+}
+
+/// Rebuilds the queues of recreated topics that have got the `queue.type` of the deleted ones. Unless the topics'
+/// settings `are_current`, the records decide the type.
+pub(super) fn correct_queue_types(core: &Core, are_current: bool) -> io::Result<()> {
+    for (topic, deletion) in core.deletions.applied() {
+        if let Some((found, known)) = queue_type(core, &topic).zip(core.topics.get(&topic))
+            && (found == QueueType::Batch) != known.is_batch()
+        {
+            let wanted = if are_current && known.is_batch() { QueueType::Batch } else { QueueType::Simple };
+            rebuild_queues(core, &topic, wanted, deletion)?;
+        }
+    }
+    Ok(())
 }
 
 /// Deletes the topic that has this name now.
@@ -124,6 +155,7 @@ pub(crate) fn recover(state: State<'_>) -> io::Result<()> {
     let (core, store) = (state.core, &state.core.store);
     verify(core);
     follow_log(state)?;
+    core.deletions.copied_end.store(queue_end(store), Ordering::Relaxed);
     if !core.is_slave() {
         // A former slave may never have had the records that its offsets reflect.
         log::set_reflected_end(core, queue_end(store));
@@ -134,5 +166,5 @@ pub(crate) fn recover(state: State<'_>) -> io::Result<()> {
             report_contradiction(&topic, deletion);
         }
     }
-    Ok(())
+    correct_queue_types(core, false)
 }

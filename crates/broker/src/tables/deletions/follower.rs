@@ -1,15 +1,17 @@
 //! How a slave learns the deletions of a master that writes no journal.
 
 use std::io;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use super::inference::Inference;
 use super::{NAME, apply};
 use crate::core::Core;
 use crate::metadata::topic_deletions::DeletionTable;
-use crate::tables::peer::Master;
+use crate::tables::State;
+use crate::tables::peer::{INTERVAL, Master};
 use crate::tables::polling::{Fetched, Session};
 use crate::tables::rows::{decode, encode};
-use crate::tables::{State, topics};
 
 /// What a slave keeps between two copies.
 pub(crate) struct Follower {
@@ -17,11 +19,13 @@ pub(crate) struct Follower {
     unreached: DeletionTable,
     /// `None` once the master has reported its deletions.
     inference: Option<Inference>,
+    last_deletion: Option<Instant>,
 }
 
 impl Follower {
     pub(crate) fn new(state: State<'_>) -> Follower {
-        let mut follower = Follower { unreached: DeletionTable::new(), inference: Some(Inference::default()) };
+        let mut follower =
+            Follower { unreached: DeletionTable::new(), inference: Some(Inference::default()), last_deletion: None };
         follower.settle(state);
         follower
     }
@@ -37,6 +41,12 @@ impl Follower {
             self.unreached.clear();
         }
         Ok(())
+    }
+
+    /// Whether the next copy should come early, because a topic was just deleted and is often created again at once.
+    pub(crate) fn expects_topic(&self, core: &Core) -> bool {
+        core.deletions.may_have_old_settings(&core.store)
+            || self.last_deletion.is_some_and(|at| at.elapsed() < INTERVAL)
     }
 
     /// Whether the master has deleted the topic that has this name here.
@@ -58,26 +68,43 @@ impl Follower {
     }
 }
 
+/// Copies the deletions.
 pub(super) async fn copy(master: Master<'_>, session: &mut Session) -> Result<(), String> {
-    let (core, failed) = (master.state.core, |error: io::Error| format!("cannot apply a topic's deletion: {error}"));
+    let core = master.state.core;
     let own = encode(core.deletions.snapshot()).map_err(|error| failed(error.into()))?;
     let (fetched, follower) = (session.fetch_rows(master, NAME, &own).await?, &mut session.deletions);
     follower.unreached.clear();
-    follower.follow_log(master.state).map_err(failed)?;
-    if let Fetched::Unknown = fetched {
-        // A deletion shows in the topics, which would otherwise be copied only afterwards.
-        topics::copy(master).await?;
-        let inference = follower.inference.get_or_insert_default();
-        inference.observe(core).map_err(failed)?;
-        return inference.resolve(master).await;
+    if let Fetched::Rows(rows) = &fetched {
+        let table: DeletionTable = decode(rows).map_err(|error| failed(error.into()))?;
+        let has_news = table.iter().any(|(topic, deletion)| deletion.log_offset > core.deletions.identity(topic));
+        // The offsets of another log prove nothing. An empty log will be this master's.
+        if !has_news || core.store.log_max_offset() == 0 || master.link.has_same_log().await {
+            follower.unreached = table;
+        }
     }
-    follower.inference = None;
-    let Fetched::Rows(rows) = fetched else { return Ok(()) };
-    let table: DeletionTable = decode(&rows).map_err(|error| failed(error.into()))?;
-    let has_news = table.iter().any(|(topic, deletion)| deletion.log_offset > core.deletions.identity(topic));
-    // The offsets of another log prove nothing. An empty log will be this master's.
-    if !has_news || core.store.log_max_offset() == 0 || master.link.has_same_log().await {
-        follower.unreached = table;
-    }
+    follower.inference = matches!(fetched, Fetched::Unknown).then(|| follower.inference.take().unwrap_or_default());
     follower.follow_log(master.state).map_err(failed)
+}
+
+/// Awaits a copy of the topics, and acts on what it shows of deleted and recreated ones.
+pub(crate) async fn with_topics(
+    master: Master<'_>,
+    follower: &mut Follower,
+    copy: impl Future<Output = Result<(), String>>,
+) -> Result<(), String> {
+    let core = master.state.core;
+    let applied_end = *core.deletions.next_entry.lock();
+    copy.await?;
+    if core.deletions.copied_end.swap(applied_end, Ordering::Relaxed) != applied_end {
+        follower.last_deletion = Some(Instant::now());
+    }
+    if let Some(inference) = &mut follower.inference {
+        inference.observe(core).map_err(failed)?;
+        inference.resolve(master).await?;
+    }
+    apply::correct_queue_types(core, true).map_err(failed)
+}
+
+fn failed(error: io::Error) -> String {
+    format!("cannot apply a topic's deletion: {error}")
 }

@@ -49,6 +49,10 @@ pub(super) fn append(core: &Core, topic: &str) -> io::Result<Deletion> {
 pub(super) fn read_new(core: &Core, mut visit: impl FnMut(&str, Deletion) -> io::Result<()>) -> io::Result<()> {
     let Some(queue) = core.store.queue(METADATA_TOPIC, DELETIONS_QUEUE_ID) else { return Ok(()) };
     let (mut next, end, mut found) = (core.deletions.next_entry.lock(), queue.max_offset(), DeletionTable::new());
+    // A master that has never had the earlier records restarts the queue.
+    if *next > end {
+        *next = 0;
+    }
     for from in (queue.min_offset().max(*next)..end).step_by(READ_COUNT) {
         for entry in core.store.entries(&queue, from, READ_COUNT)?.iter().filter(|entry| !entry.is_blank()) {
             let record = match core.store.local_record(entry.log_offset) {

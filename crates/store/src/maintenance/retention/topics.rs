@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::consume_queue::Queue;
+use crate::consume_queue::{Queue, QueueType};
 use crate::store::{Shared, Store};
 
 impl Store {
@@ -48,6 +48,32 @@ impl Store {
             }
         }
         shared.delete_lite_topics_of(topic, log_end).map(|()| true)
+    }
+
+    /// Replaces a topic's queues with ones built from its records from a log offset on. They get `queue_type`, unless the
+    /// first record is a batch queue's. Does nothing if the log begins later, or a queue has an earlier message.
+    ///
+    /// No message may be sent to the topic meanwhile.
+    pub fn rebuild_queues(&self, topic: &str, queue_type: QueueType, from: i64) -> io::Result<()> {
+        let shared = &*self.shared;
+        let (_copying, old) = (shared.copying.lock(), self.queues_of(topic));
+        let mut is_partial = from < self.log_min_offset();
+        for queue in &old {
+            is_partial |= shared.has_message_before(queue, from)?;
+        }
+        if is_partial {
+            return Ok(());
+        }
+        shared.unlist(&old, i64::MAX);
+        shared.tails.forget()?;
+        old.iter().try_for_each(|queue| shared.files.remove(queue))?;
+        shared.files.remove_topic(topic)?;
+        self.set_queue_type(topic, queue_type);
+        shared.dispatch_again(topic, from)?;
+        // The checkpoint may have passed these records.
+        self.sync_log()?;
+        self.queues_of(topic).iter().try_for_each(|queue| queue.write_behind(&shared.files, i64::MAX))?;
+        self.sync_queues()
     }
 
     /// The log offset of a queue's last message, if it is known. Rarely reads the disk.
