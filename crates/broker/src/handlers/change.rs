@@ -32,6 +32,15 @@ pub(crate) fn at_master(
 /// Admits a change that tools send to every member of a group. With elections, the others forward it to the master.
 #[inline(never)]
 pub(crate) fn at_any_member(broker: &Broker, call: &mut Call<'_, '_>, handler: Handler) -> Result<Reply, Failure> {
+    admit(broker, call, handler)
+}
+
+/// Like [`at_any_member`], for a [`Handler`] that captures state.
+pub(crate) fn admit(
+    broker: &Broker,
+    call: &mut Call<'_, '_>,
+    handler: impl FnOnce(&Broker, &mut Call<'_, '_>) -> Result<Reply, Failure> + 'static,
+) -> Result<Reply, Failure> {
     let core = &*broker.core;
     if !core.role.is_elected() {
         return handler(broker, call);

@@ -17,6 +17,7 @@
 pub(crate) mod ack;
 pub(crate) mod arrivals;
 mod batches;
+pub(crate) mod change_order;
 pub(crate) mod changes;
 pub(crate) mod expiry;
 pub(crate) mod fetch;
@@ -53,6 +54,7 @@ pub(crate) struct Lite {
     pub(crate) core: Arc<Core>,
     pub(crate) pops: Arc<Pops>,
     pub(crate) lag_totals: lag::TotalsCache,
+    pub(crate) change_order: change_order::ChangeOrder,
     pub(crate) current: TermSlot<LiteTerm>,
 }
 
@@ -81,6 +83,7 @@ impl Lite {
             core: Arc::clone(&pops.core),
             pops,
             lag_totals: lag::TotalsCache::default(),
+            change_order: change_order::ChangeOrder::default(),
             current: TermSlot::default(),
         }
     }

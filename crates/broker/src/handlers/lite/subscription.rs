@@ -13,6 +13,7 @@ use crate::broker::Broker;
 use crate::core::quorum::{self, Scope};
 use crate::handlers::call::{Call, Reply};
 use crate::handlers::change;
+use crate::lite::change_order::Ticket;
 use crate::lite::{LiteTerm, changes};
 use crate::pop::not_master_to_ack;
 
@@ -22,13 +23,15 @@ const INLINE_NAMES_MAX: usize = 4096;
 /// LITE_SUBSCRIPTION_CTL (200071).
 pub(crate) fn subscribe(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let entries = parse(call)?;
-    if !entries.iter().any(|entry| changes::may_reset(&broker.core, entry)) {
-        return begin(broker, call, entries);
-    }
-    if broker.core.limits.admin.is_full() {
+    let mut ticket = broker.lite.change_order.enter(call.peer.id());
+    let may_reset = entries.iter().any(|entry| changes::may_reset(&broker.core, entry));
+    if (may_reset || !ticket.is_due()) && broker.core.limits.admin.is_full() {
         return Err(Failure::overload());
     }
-    change::at_any_member(broker, call, |broker, call| begin(broker, call, parse(call)?))
+    if !may_reset {
+        return begin(broker, call, entries, ticket);
+    }
+    change::admit(broker, call, move |broker, call| begin(broker, call, entries, ticket))
 }
 
 fn parse(call: &Call<'_, '_>) -> Result<Vec<LiteSubscriptionChange>, Failure> {
@@ -43,16 +46,33 @@ fn parse(call: &Call<'_, '_>) -> Result<Vec<LiteSubscriptionChange>, Failure> {
     Ok(entries)
 }
 
-fn begin(broker: &Broker, call: &Call<'_, '_>, entries: Vec<LiteSubscriptionChange>) -> Result<Reply, Failure> {
+fn begin(
+    broker: &Broker,
+    call: &Call<'_, '_>,
+    entries: Vec<LiteSubscriptionChange>,
+    mut ticket: Ticket,
+) -> Result<Reply, Failure> {
     let lite = broker.lite.current.get().ok_or_else(|| not_master_to_ack(&broker.core))?;
     lite.pops.require_serving_acks()?;
     let size: usize = entries.iter().map(|entry| 1 + entry.lite_topic_set.len()).sum();
-    if size > INLINE_NAMES_MAX || entries.iter().any(changes::moves_offsets) {
-        let work = move |broker: &Broker, responder| apply(broker, &lite, &entries, responder);
-        broker.consumers.read_pools.pulls.run(&broker.this, call.responder(), work);
-    } else {
-        apply(broker, &lite, &entries, call.responder());
+    let responder = call.responder();
+    if ticket.is_due() && size <= INLINE_NAMES_MAX && !entries.iter().any(changes::moves_offsets) {
+        apply(broker, &lite, &entries, responder);
+        return Ok(Reply::Done);
     }
+    let (this, permit) = (broker.this.clone(), broker.core.limits.admin.acquire());
+    tokio::task::spawn_local(async move {
+        ticket.wait_until_due().await;
+        drop(permit);
+        let Some(broker) = this.upgrade() else { return };
+        broker.consumers.read_pools.pulls.run(&this, responder, move |broker: &Broker, responder| {
+            match lite.pops.require_serving_acks() {
+                Ok(()) => apply(broker, &lite, &entries, responder),
+                Err(failure) => reject_pending(responder, &failure),
+            }
+            drop(ticket);
+        });
+    });
     Ok(Reply::Done)
 }
 

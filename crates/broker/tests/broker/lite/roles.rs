@@ -122,3 +122,21 @@ async fn an_acting_master_delivers_and_the_returning_master_continues_from_its_o
     assert_eq!(names_in(&master.call(pop("c", 32)).await), "a1");
     assert_eq!(peer.call(poll("c")).await.code, ResponseCode::SLAVE_NOT_AVAILABLE);
 }
+
+#[tokio::test]
+async fn a_change_does_not_overtake_one_that_waits_for_the_quorum_or_a_read_pool() {
+    let group = group(Mode::Dledger).await;
+    group.ok(message("a").request("a0")).await;
+    group.ok(message("b").request("b0")).await;
+    until("one master handles all requests", async || {
+        let peer = group.master().await;
+        let connected = peer.call(subscribe("c", CompleteAdd, "b")).await;
+        let add = subscribe_at("c", "a", OffsetOption { kind: OffsetOptionType::TailN, value: 1 });
+        let (added, removed) = tokio::join!(biased; peer.call(add), peer.call(subscribe("c", PartialRemove, "a")));
+        let popped = peer.call(checked_pop("c")).await;
+        let has_succeeded = [&connected, &added, &removed, &popped].into_iter().all(Response::is_success);
+        assert!(!has_succeeded || bodies(&popped).iter().all(|body| body == "b0"), "{:?}", bodies(&popped));
+        has_succeeded
+    })
+    .await;
+}
