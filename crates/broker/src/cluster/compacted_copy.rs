@@ -5,6 +5,7 @@
 //! with its own slaves. RocketMQ is read with ordinary pulls, as its own slaves do.
 //!
 //! The store [awaits](raptormq_store::AwaitedTopics) a topic until each queue is complete, or has what the master serves.
+//! A master settles for the best partial copy of a member that does not await the queue itself.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -65,7 +66,7 @@ pub(crate) struct Copier {
 struct Attempts {
     next: Instant,
     pause: Duration,
-    /// The master's incomplete queue was copied. That is done only once, unless the log skips again.
+    /// An incomplete queue was copied. That is done only once, unless the log skips again.
     was_partly_copied: bool,
 }
 
@@ -208,12 +209,14 @@ impl Copier {
             .collect()
     }
 
-    /// Copies a queue from the first source that has all of it, or else what the master has.
+    /// Copies a queue from the first source that has all of it, or else the partial copy that begins first.
     async fn complete(&mut self, key: &QueueKey, sources: &mut [Source]) -> Result<(), String> {
         let core = Arc::clone(&self.cluster.core);
         let queue = core.store.queue(&key.0, key.1).filter(|_| core.store.is_compacted(&key.0));
         let Some(queue) = queue.filter(|queue| is_incomplete(&core.store, queue)) else { return Ok(()) };
-        let (mut outcome, mut partial) = (Ok(()), None);
+        let (mut outcome, mut partial) = (Ok(()), None::<(usize, Page, i64)>);
+        // A member that awaits the queue rejects the request.
+        let accepts_any = self.master.is_none() && !core.is_slave() && queue.lack().is_some();
         for (index, source) in sources.iter_mut().enumerate() {
             let end = queue.local_min_offset();
             match self.fetch(source, &queue, 0, 1).await {
@@ -222,7 +225,8 @@ impl Copier {
                 }
                 Ok(Some(first))
                     if first.max_offset >= end
-                        && source.is_master
+                        && (source.is_master || accepts_any)
+                        && partial.as_ref().is_none_or(|(_, best, _)| first.min_offset < best.min_offset)
                         && (queue.lack().is_some() || first.min_offset < queue.min_offset()) =>
                 {
                     partial = Some((index, first, end));
@@ -246,8 +250,8 @@ impl Copier {
     /// Replaces the queue's compacted log with the source's messages before `end`.
     async fn copy(&self, source: &mut Source, queue: &Queue, mut page: Page, end: i64) -> Result<(), String> {
         assert!(
-            page.is_complete || source.is_master,
-            "only the master's queue may be copied although it is incomplete"
+            page.is_complete || source.is_master || self.master.is_none(),
+            "a slave may copy an incomplete queue only from its master"
         );
         let (core, address) = (&*self.cluster.core, source.address.clone());
         let failed = |error: std::io::Error| format!("cannot store the messages of {address}: {error}");

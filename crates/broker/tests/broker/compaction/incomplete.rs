@@ -90,7 +90,10 @@ async fn a_replica_that_is_elected_before_its_copy_moves_no_consumer_past_the_ol
 
 /// A stopped master, and its new slave, which was restarted as master when it had only the topics and the commit log.
 async fn promoted_too_early(cluster: &Cluster) -> (Compacted, Rig) {
-    let mut old = Compacted::with_history(|settings| in_cluster(settings, cluster)).await;
+    replace_master(Compacted::with_history(|settings| in_cluster(settings, cluster)).await, cluster).await
+}
+
+async fn replace_master(mut old: Compacted, cluster: &Cluster) -> (Compacted, Rig) {
     let mut new = Rig::with_clock(old.clock.clone(), |settings| {
         configure(settings);
         serve(settings);
@@ -142,4 +145,19 @@ async fn an_operator_can_give_up_the_old_keys_and_a_copy_that_returns_is_kept() 
     serve(&mut old.rig.settings);
     old.start();
     probe(&old.rig, "/readyz", 200, "compacted/T/0.aside-").await;
+}
+
+#[tokio::test]
+async fn a_master_that_awaits_a_queue_takes_the_partial_copy_of_its_slave() {
+    let cluster = name_server().await;
+    let mut old = Compacted::with_history(|settings| in_cluster(settings, &cluster)).await;
+    old.rig.stop().await;
+    fs::remove_dir_all(old.path("compacted/T/0")).unwrap();
+    old.start();
+    old.send(&["e=1"]).await;
+    old.expire().await;
+    let (mut old, new) = replace_master(old, &cluster).await;
+    old.start();
+    probe(&new, "/readyz", 200, "").await;
+    assert_eq!(content(&new.peer()).await, "8:e=1");
 }
