@@ -157,6 +157,10 @@ impl Broker {
             transactions,
             alarm: Alarm::default(),
         });
+        if !core.role.is_elected() {
+            // The store may have an epoch from earlier elections, by which name servers recognize an elected master.
+            core.topics.set_state_version(0);
+        }
         let pops = Arc::new(Pops::new(Arc::clone(&deferred), order));
         let lite = Arc::new(Lite::new(Arc::clone(&pops)));
         tables::files::load(State::new(&lite)).inspect_err(|_| drop(core.store.close()))?;
