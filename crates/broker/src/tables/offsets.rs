@@ -5,12 +5,12 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;
 
 use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Periodic, Polling};
+use super::offset_sync;
 use super::rows::{RowAccess, decode, encode};
-use super::{files, offset_sync};
 use crate::metadata::history_files;
 use crate::metadata::persister::Table;
 
-const RESETS_FILE: Table = Table::Named("pendingResets.json");
+const REPEATS_RESET: &str = "a late copy would repeat a reset";
 
 pub(crate) const OFFSETS: Declaration = Declaration {
     name: "offsets",
@@ -18,9 +18,7 @@ pub(crate) const OFFSETS: Declaration = Declaration {
         id: Table::Offsets,
         write: |state| {
             let core = state.core;
-            history_files::write(&core.persister, &core.offsets)
-                .and(files::write(state, RESETS_FILE))
-                .and(core.lite_offsets.persist(&core.store))
+            history_files::write(&core.persister, &core.offsets).and(core.lite_offsets.persist(&core.store))
         },
         periodic: Some(Periodic {
             interval: |all| all.offsets,
@@ -75,7 +73,7 @@ pub(crate) const HISTORY: Declaration = Declaration {
 /// The resets that running consumers have not been told of. Without them, their next commit would undo the reset.
 pub(super) const RESETS: Declaration = Declaration {
     name: "resets",
-    file: File::Rows(RESETS_FILE),
+    file: File::No(REPEATS_RESET),
     journal: Journal::Rows(RowAccess {
         read: |state| encode(state.core.offsets.resets()),
         apply: |state, rows| decode(rows).map(|table| state.core.offsets.replace_resets(&table)),
@@ -84,8 +82,8 @@ pub(super) const RESETS: Declaration = Declaration {
         is_handed_over: true,
         is_perishable: true,
     }),
-    polling: Polling::Rows,
-    bucket: Bucket::Rows,
+    polling: Polling::No(REPEATS_RESET),
+    bucket: Bucket::No(REPEATS_RESET),
     topic_deleted: OnDeletion::With(OFFSETS.name),
     group_deleted: OnDeletion::With(OFFSETS.name),
 };

@@ -63,19 +63,10 @@ impl Session {
     async fn copy_rows(&mut self, master: Master<'_>, table: &Declaration) -> Result<(), String> {
         let (access, invalid) = (table.rows(), |error| format!("cannot copy the table {}: {error}", table.name));
         let own = (access.read)(master.state).map_err(invalid)?;
-        let mut all = match self.fetch_rows(master, table.name, &own).await? {
-            Fetched::Unknown if access.is_perishable && !own.is_empty() => Rows::new(),
-            Fetched::Unknown | Fetched::Unchanged => return Ok(()),
-            Fetched::Rows(rows) => rows,
-        };
-        // Such rows refer to messages. If this slave were promoted without them, new ones would get their offsets.
-        if access.is_perishable
-            && !all.is_empty()
-            && !peer::has_log_of(master.state.core, master.client, master.address).await
-        {
-            all.clear();
+        match self.fetch_rows(master, table.name, &own).await? {
+            Fetched::Unknown | Fetched::Unchanged => Ok(()),
+            Fetched::Rows(rows) => (access.apply)(master.state, &rows).map_err(invalid),
         }
-        (access.apply)(master.state, &all).map_err(invalid)
     }
 
     pub(super) async fn fetch_rows(&mut self, master: Master<'_>, name: &str, own: &Rows) -> Result<Fetched, String> {

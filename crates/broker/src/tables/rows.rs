@@ -26,8 +26,7 @@ pub(crate) struct RowAccess {
     pub(crate) feed: Option<Feed>,
     /// Whether a master that an operator demotes leaves the table in the log, because polled copies lag.
     pub(crate) is_handed_over: bool,
-    /// Whether a slave empties the table when its master cannot supply it or its own log lags, because rows that do not
-    /// match the log would do harm.
+    /// Whether a member empties the table when it follows a master without a journal, because stale rows would do harm.
     pub(crate) is_perishable: bool,
 }
 

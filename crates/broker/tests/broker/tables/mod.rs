@@ -59,7 +59,7 @@ async fn ok(peer: &Peer, request: Request) {
 }
 
 async fn fill(clock: &ManualClock, call: impl AsyncFn(Request), master: impl AsyncFn() -> Peer) {
-    for request in probes::setup().chain(tables().flat_map(|table| probes::fill(table, clock))) {
+    for request in probes::setup().chain(tables().flat_map(probes::fill)) {
         call(request).await;
     }
     clock.advance(2 * probes::DUE_MS);
@@ -92,8 +92,17 @@ async fn wait_for_survivors(peer: &Peer, column: Column) {
 
 async fn check(peer: &Peer, column: Column) {
     wait_for_survivors(peer, column).await;
-    for table in tables().filter(|table| !survives(table, column)) {
+    // The probes of `resets` and `popOrder` create offsets, so they run last.
+    let mut lost = Vec::from_iter(tables().filter(|table| !survives(table, column)));
+    lost.sort_by_key(|table| ["resets", "popOrder"].contains(table));
+    for table in lost {
+        if matches!(column, Column::TopicDeleted | Column::GroupDeleted) && table == "resets" {
+            for request in probes::setup() {
+                ok(peer, request).await;
+            }
+        }
         assert!(!has_row(peer, table).await, "{table} has its row, contrary to the column {column:?}");
+        assert!(!has_row(peer, table).await, "the probe of {table} creates the row that it looks for");
     }
 }
 
@@ -170,9 +179,37 @@ async fn rows_need_the_permission_for_offsets_and_never_include_users() {
     use crate::users::{APP, ROOT, allow, ok, rejected, rig};
 
     let (_rig, peer) = rig(&[("Topic:*", "All"), ("Group:*", "All")]).await;
-    let resets = r#"29030 body={"table":"resets"}"#;
-    rejected(&peer, APP, resets, "Cluster").await;
+    let rows = r#"29030 body={"table":"coldReadThresholds"}"#;
+    rejected(&peer, APP, rows, "Cluster").await;
     ok(&peer, ROOT, &allow("Cluster:*", "Get", "127.0.0.0/8")).await;
-    assert_eq!(ok(&peer, APP, resets).await, r#"{"last":{}}"#);
+    assert_eq!(ok(&peer, APP, rows).await, r#"{"last":{}}"#);
     assert_eq!(ok(&peer, ROOT, r#"29030 body={"table":"users"}"#).await, r#""unknown""#);
+}
+
+#[tokio::test]
+async fn the_error_for_a_damaged_file_of_rows_says_how_to_start() {
+    let mut rig = Rig::new();
+    rig.stop().await;
+    let path = rig.directory.path().join("store/config/coldReadThresholds.json");
+    for text in [r#"{"g":"#, r#"{"g":"x"}"#] {
+        std::fs::write(&path, text).unwrap();
+        let opened = raptormq_broker::Broker::new(rig.settings.clone(), Arc::new(RealDisk), still_clock());
+        let error = opened.err().unwrap().to_string();
+        assert!(error.contains("coldReadThresholds.json") && error.contains("move both away"), "{error}");
+    }
+    std::fs::remove_file(path).unwrap();
+    rig.start();
+}
+
+#[tokio::test]
+async fn a_configured_master_drops_the_epoch_of_earlier_elections() {
+    let mut rig = Rig::new();
+    rig.stop().await;
+    let topics = r#"{"dataVersion":{"counter":1,"stateVersion":3,"timestamp":1},"topicConfigTable":{}}"#;
+    std::fs::write(rig.directory.path().join("store/config/topics.json"), topics).unwrap();
+    rig.start();
+    let all = rig.peer().call(request("21")).await;
+    let all: raptormq_protocol::body::TopicConfigSerializeWrapper =
+        raptormq_protocol::json::from_slice(&all.body).unwrap();
+    assert_eq!(all.data_version.state_version, 0);
 }

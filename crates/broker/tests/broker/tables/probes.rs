@@ -1,7 +1,7 @@
 //! For each table: the requests that put a row into it, and how a client sees that row.
 
+use raptormq_protocol::code::ResponseCode;
 use raptormq_remoting::{Request, Response};
-use raptormq_store::Clock;
 use raptormq_store::timer::TimerCheckpoint;
 
 use crate::group::create;
@@ -14,6 +14,9 @@ pub(super) const GROUPS: [&str; 2] = ["g", "lite"];
 /// The timer message is due at this time after the start of the test.
 pub(super) const DUE_MS: i64 = 2000;
 
+const FIFO_POP: &str = "200050 topic=T consumerGroup=g queueId=2 maxMsgNums=1 pollTime=0 \
+                        bornTime=9000000000000 initMode=0 order=true";
+
 /// Parses `CODE field=value … body=text`.
 pub(super) fn request(text: &str) -> Request {
     crate::acl::request(&format!("- - {text}"))
@@ -25,7 +28,7 @@ pub(super) fn setup() -> impl Iterator<Item = Request> {
     [create("T"), create("Due"), request("352 group=g")].into_iter().chain(sends)
 }
 
-pub(super) fn fill(table: &str, clock: &dyn Clock) -> Vec<Request> {
+pub(super) fn fill(table: &str) -> Vec<Request> {
     let all = |texts: &[&str]| Vec::from_iter(texts.iter().copied().map(request));
     let one = |text: &str| all(&[text]);
     match table {
@@ -49,10 +52,7 @@ pub(super) fn fill(table: &str, clock: &dyn Clock) -> Vec<Request> {
         "offsets" => one("15 topic=T consumerGroup=g queueId=0 commitOffset=1"),
         "history" => one("222 topic=T group=g queueId=1 offset=2 timestamp=0 isForce=true"),
         "resets" => one("222 topic=T group=g queueId=1 offset=1 timestamp=0 isForce=true"),
-        "popOrder" => one(&format!(
-            "200050 topic=T consumerGroup=g queueId=2 maxMsgNums=1 invisibleTime=600000 pollTime=0 bornTime={} initMode=0 order=true",
-            clock.now_ms()
-        )),
+        "popOrder" => one(&format!("{FIFO_POP} invisibleTime=600000")),
         "delayOffsets" => vec![Message::new("Due").property("DELAY", "1").request("delayed")],
         "timer" => vec![Message::new("Due").property("TIMER_DELAY_MS", &DUE_MS.to_string()).request("timed")],
         "liteOffsets" => vec![
@@ -87,8 +87,12 @@ pub(super) async fn has_row(peer: &Peer, table: &str) -> bool {
             let all = body(&call("43 historyVersion=-1").await);
             all.split("historyVersion").next().unwrap().contains("T@g")
         }
-        "resets" => has_key(r#""T@g":[1]"#).await,
-        "popOrder" => has_key("T@g@2").await,
+        "resets" => {
+            let commit = call("15 topic=T consumerGroup=g queueId=1 commitOffset=1").await;
+            commit.remark.is_some_and(|remark| remark.contains("previously reset"))
+        }
+        // The queue has messages, so only a lock leaves the pop empty. Its own lock expires at once.
+        "popOrder" => call(&format!("{FIFO_POP} invisibleTime=0")).await.code == ResponseCode::POLLING_TIMEOUT,
         "delayOffsets" => shows("45", "{1:1").await,
         "timer" => TimerCheckpoint::decode(&call("60").await.body).is_some_and(|at| at.progress.queue_offset > 0),
         "liteOffsets" => shows("43", r#""%LMQ%$Parent$a@lite":{0:1"#).await,
@@ -99,7 +103,7 @@ pub(super) async fn has_row(peer: &Peer, table: &str) -> bool {
             call("11 topic=Due consumerGroup=g queueId=1 queueOffset=0 maxMsgNums=1 sysFlag=0 commitOffset=0 suspendTimeoutMillis=0 subVersion=0")
                 .await
                 .code
-                == raptormq_protocol::code::ResponseCode::PULL_NOT_FOUND
+                == ResponseCode::PULL_NOT_FOUND
         }
         "deletedQueues" => has_key(r#""Old":{"isPending":false"#).await,
         _ => panic!("no request reads the table {table}; add one here"),
