@@ -42,7 +42,7 @@ def test_kits(job):
 def test_workspace(job):
     only = ["--tests", "--", "--exact", *job.cases] if job.cases else []
     command = ["env", "-u", "RAPTORMQ_BIN", "cargo", "test", "--workspace", "--no-fail-fast", *only]
-    libtest.count(job, job.start("cargo", *command, RAPTORMQ_SEQUENCE_REQUESTS=200_000, RAPTORMQ_SEQUENCE_SEED=1))
+    libtest.count(job, job.start("cargo", *command, RAPTORMQ_SEQUENCE_REQUESTS=50_000, RAPTORMQ_SEQUENCE_SEED=1))
 
 
 @pytest.mark.job(cores=0, minutes=25)

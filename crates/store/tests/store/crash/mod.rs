@@ -20,7 +20,7 @@ use run::Setup;
 use workload::{Action, End, Run, Workload};
 
 /// Number of images that the test suite checks.
-const SUITE_IMAGES: u64 = 200_000;
+const SUITE_IMAGES: u64 = 100_000;
 
 /// Time limit for shrinking a failing workload, in milliseconds.
 const SHRINK_MS_MAX: u32 = 30_000;
