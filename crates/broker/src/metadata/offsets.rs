@@ -290,10 +290,6 @@ pub(crate) struct Offsets {
     version_step: AtomicU64,
     /// Something changed since the table was last written.
     dirty: AtomicBool,
-    /// Counts the calls that have marked a reset.
-    reset_count: AtomicU64,
-    /// That count when no reset was pending. While they are equal, the table need not be searched for one.
-    settled_reset_count: AtomicU64,
     /// The queues that were read since the last [`Offsets::take_activity`].
     activity: Mutex<Vec<ReadActivity>>,
     /// Deleted, written and replicated together with the offsets.
@@ -313,8 +309,6 @@ impl Offsets {
             commits: AtomicU64::new(0),
             version_step: AtomicU64::new(version_step),
             dirty: AtomicBool::new(false),
-            reset_count: AtomicU64::new(0),
-            settled_reset_count: AtomicU64::new(0),
             activity: Mutex::default(),
             histories: Histories::default(),
         };
@@ -413,7 +407,6 @@ impl Offsets {
         let progress = self.progress_or_new(group, topic, queue_id);
         self.set(&progress, offset);
         progress.is_reset.store(true, Ordering::Release);
-        self.reset_count.fetch_add(1, Ordering::Release);
     }
 
     fn set(&self, progress: &Progress, offset: i64) {
@@ -532,10 +525,6 @@ impl Offsets {
     /// The queues with a pending reset, by `topic@group`.
     pub(crate) fn resets(&self) -> BTreeMap<String, BTreeSet<i32>> {
         let mut resets: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
-        let count = self.reset_count.load(Ordering::Acquire);
-        if count == self.settled_reset_count.load(Ordering::Relaxed) {
-            return resets;
-        }
         for (key, row) in &self.table.pin() {
             row.for_each(|queue_id, progress| {
                 if progress.is_reset() {
@@ -543,24 +532,17 @@ impl Offsets {
                 }
             });
         }
-        if resets.is_empty() {
-            self.settled_reset_count.store(count, Ordering::Relaxed);
-        }
         resets
     }
 
     /// Replaces the [`resets`](Offsets::resets) with those of another broker.
     pub(crate) fn replace_resets(&self, resets: &BTreeMap<String, BTreeSet<i32>>) {
-        if *resets == self.resets() {
-            return;
-        }
         for (key, row) in &self.table.pin() {
             let reset = resets.get(&key.joined());
             row.update_all(|queue_id, progress| {
                 progress.is_reset.store(reset.is_some_and(|reset| reset.contains(&queue_id)), Ordering::Release);
             });
         }
-        self.reset_count.fetch_add(1, Ordering::Release);
     }
 
     /// Merges the offsets that a slave received while the master was down, unless this table is newer. If the versions
