@@ -1,5 +1,5 @@
 //! Building blocks that every layer uses: the [`failure`] with which a request is rejected, common [`responses`], the
-//! memory [`budget`] for client state, and the [`limits`] on waiting requests.
+//! memory [`budget`] for client state, the [`limits`] on waiting requests, and reads of [`records`].
 //!
 //! Layer: the lowest. It uses nothing else in this crate.
 
@@ -7,4 +7,5 @@ pub(crate) mod budget;
 pub(crate) mod failure;
 pub(crate) mod import_command;
 pub(crate) mod limits;
+pub(crate) mod records;
 pub(crate) mod responses;

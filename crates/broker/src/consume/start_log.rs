@@ -13,11 +13,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::names::REVIVE_GROUP;
-use raptormq_store::{PutStatus, Queue, QueueEntry, ReadError};
+use raptormq_store::{PutStatus, Queue, QueueEntry};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Consumers;
+use crate::base::records;
 use crate::core::{Core, replicas};
 use crate::metadata::names::METADATA_TOPIC;
 use crate::metadata::offsets::QueueOffset;
@@ -185,10 +186,7 @@ fn restore_from(core: &Core, queue: &Arc<Queue>) -> io::Result<()> {
 }
 
 fn restore_one(core: &Core, entry: &QueueEntry) -> io::Result<()> {
-    let record = match core.store.local_record(entry.log_offset) {
-        Err(ReadError::Io(error)) => return Err(error),
-        found => found.unwrap_or_default(),
-    };
+    let record = records::find(&core.store, entry.log_offset)?.unwrap_or_default();
     let start = RecordView::parse(&record).ok().and_then(|view| serde_json::from_slice(view.body).ok());
     let Some(Start { group, topic, offsets }) = start else { return Ok(()) };
     for (queue_id, offset) in offsets.into_iter().filter(|(id, _)| core.offsets.get(group, topic, *id).is_none()) {

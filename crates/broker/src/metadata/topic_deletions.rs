@@ -10,11 +10,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 use raptormq_protocol::message::record::RecordView;
-use raptormq_store::{ReadError, Store};
+use raptormq_store::Store;
 use serde::{Deserialize, Serialize};
 
 use super::names::{DELETIONS_QUEUE_ID, METADATA_TOPIC};
 use super::persister::Table;
+use crate::base::records;
 
 pub(crate) const FILE: Table = Table::Named("topicDeletions.json");
 
@@ -42,10 +43,7 @@ pub(crate) struct Deletion {
 impl Deletion {
     /// A deletion that follows the record at this log offset; `None` if the log has none there.
     pub(crate) fn after(store: &Store, record_offset: i64) -> io::Result<Option<Deletion>> {
-        let record = match store.local_record(record_offset) {
-            Err(ReadError::Io(error)) => return Err(error),
-            found => found.unwrap_or_default(),
-        };
+        let record = records::find(store, record_offset)?.unwrap_or_default();
         Ok(RecordView::parse(&record).ok().map(|view| Deletion::after_record(&view)))
     }
 

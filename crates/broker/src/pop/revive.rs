@@ -18,12 +18,13 @@ use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::names::REVIVE_TOPIC_PREFIX;
 use raptormq_store::timer::REFERENCE_PROPERTY;
-use raptormq_store::{Queue, QueueEntry, ReadError, Slot, Staging, Store, Wait, is_archive_error};
+use raptormq_store::{Queue, QueueEntry, Slot, Staging, Store, Wait, is_archive_error};
 
 use self::acks::Acked;
 use self::archived::ArchiveWait;
 use super::record::{CHECKPOINT_LEAD_MS, CHECKPOINT_TAG, LOG_END_PROPERTY, PopId, Record};
 use super::{PopTerm, retry, worker};
+use crate::base::records;
 use crate::core::Core;
 use crate::metadata::names::METADATA_TOPIC;
 use crate::metadata::offsets::{Offsets, QueueOffset};
@@ -253,11 +254,7 @@ fn stage_retry(pops: &PopTerm, staging: &mut Staging, checkpoint: &Record, offse
 
 /// Reads an entry's record. Returns `None` if it was deleted, and an error if that cannot be determined.
 fn record_of(core: &Core, entry: &QueueEntry) -> io::Result<Option<Bytes>> {
-    match core.store.local_record(entry.log_offset) {
-        _ if entry.is_blank() => Ok(None),
-        Err(ReadError::Io(error)) => Err(error),
-        found => Ok(found.ok()),
-    }
+    if entry.is_blank() { Ok(None) } else { records::find(&core.store, entry.log_offset) }
 }
 
 /// A checkpoint or an ack, and its [`Entry::log_offset_max`].

@@ -10,8 +10,9 @@ use std::io;
 
 use raptormq_protocol::body::ConsumerOffsetSerializeWrapper;
 use raptormq_protocol::message::record::RecordView;
-use raptormq_store::{PutStatus, ReadError};
+use raptormq_store::PutStatus;
 
+use crate::base::records;
 use crate::core::Core;
 use crate::metadata::names::{DELETIONS_QUEUE_ID, METADATA_TOPIC};
 use crate::metadata::offsets::{QueueOffset, split_key};
@@ -55,10 +56,7 @@ pub(super) fn read_new(core: &Core, mut visit: impl FnMut(&str, Deletion) -> io:
     }
     for from in (queue.min_offset().max(*next)..end).step_by(READ_COUNT) {
         for entry in core.store.entries(&queue, from, READ_COUNT)?.iter().filter(|entry| !entry.is_blank()) {
-            let record = match core.store.local_record(entry.log_offset) {
-                Err(ReadError::Io(error)) => return Err(error),
-                record => record.unwrap_or_default(),
-            };
+            let record = records::find(&core.store, entry.log_offset)?.unwrap_or_default();
             if let Ok(view) = RecordView::parse(&record)
                 && let Ok(topic) = str::from_utf8(view.body)
                 // RocketMQ lets clients send to the metadata topic, and gives their messages properties.
