@@ -20,10 +20,10 @@ use raptormq_protocol::route::ClusterInfo;
 use raptormq_remoting::{Client, Request};
 use tokio::time::MissedTickBehavior;
 
-use super::{Cluster, slave};
+use super::Cluster;
 use crate::core::Core;
 use crate::core::members::MASTER_ID;
-use crate::tables::peer;
+use crate::tables::{offset_sync, peer};
 
 /// The timeout for requests to name servers and other brokers. Java: `BrokerOuterAPI.java`.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -225,7 +225,7 @@ async fn merge_from_slave(cluster: &Arc<Cluster>, client: &Client, slave: &str) 
     let addresses = raptormq_remoting::resolve(slave).await.map_err(|error| error.to_string())?;
     let ips: Vec<_> = addresses.iter().map(|address| address.ip()).collect();
     connected(|| cluster.core.slaves.status(0).iter().any(|connected| ips.contains(&connected.address.ip()))).await?;
-    slave::merge_from_slave(cluster, client, slave).await
+    offset_sync::merge_from_slave(cluster.tables(), client, slave).await
 }
 
 async fn connected(mut is_so: impl FnMut() -> bool) -> Result<(), String> {

@@ -6,13 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raptormq_controller::BoxFuture;
 use raptormq_remoting::{Client, Connection};
 use tokio::time::Instant;
 
 use super::{Cluster, log_comparison};
-use crate::tables::peer::{BoxFuture, INTERVAL_SHORT, Link};
+use crate::tables::State;
+use crate::tables::peer::{INTERVAL_SHORT, Link};
 use crate::tables::polling::{self, Session};
-use crate::tables::{State, offset_sync};
 
 struct Slave {
     cluster: Arc<Cluster>,
@@ -110,9 +111,4 @@ async fn closes_within(last: &mut LastCopy<'_>, interval: Duration, connection: 
         }
     }
     false
-}
-
-/// At a returning master: adopts a slave's offsets where they are newer.
-pub(crate) async fn merge_from_slave(cluster: &Cluster, client: &Client, slave: &str) -> Result<(), String> {
-    offset_sync::merge_from_slave(cluster.tables(), client, slave).await
 }

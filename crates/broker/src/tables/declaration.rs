@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use raptormq_controller::BoxFuture;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json::JsonError;
 
 use super::State;
-use super::peer::{BoxFuture, Link, Master};
+use super::peer::{Link, Master};
 use super::polling::Session;
 use super::rows::RowAccess;
 use crate::metadata::persister::{Intervals, Table};
@@ -68,7 +69,7 @@ pub(crate) type Copier = for<'a> fn(Master<'a>, &'a mut Session) -> BoxFuture<'a
 pub(crate) enum Polling {
     /// With GET_TABLE_ROWS, if the master supports it. Any account that may read the offsets can read these rows.
     Rows,
-    /// With a request that RocketMQ has too.
+    /// With the table's own function, which sends this request.
     Request(RequestCode, Copier),
     /// In a loop with its own interval, which a failure to copy other tables does not hold up.
     Task(RequestCode, for<'a> fn(&'a dyn Link) -> BoxFuture<'a, ()>),

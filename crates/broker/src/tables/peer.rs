@@ -1,8 +1,8 @@
 //! Requests for the tables of another broker of the group, usually the master.
 
-use std::pin::Pin;
 use std::time::Duration;
 
+use raptormq_controller::BoxFuture;
 use raptormq_protocol::body::{DataVersion, EpochEntryCache, KVTable};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{GetMaxOffsetRequestHeader, OffsetResponseHeader};
@@ -35,8 +35,6 @@ pub(crate) const QUEUE_END_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a slave waits for its commit log to cover the master's offsets, and how often it checks.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(10);
-
-pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A slave's link to its master, whichever broker that is.
 pub(crate) trait Link: Sync {

@@ -113,10 +113,6 @@ async fn wait_for_commit(peer: &Peer, offset: i64) {
     until("the broker has the last commit", async || committed_offset(peer, "Static").await == offset).await;
 }
 
-fn path(rig: &Rig, name: &str) -> std::path::PathBuf {
-    rig.directory.path().join("store").join(name)
-}
-
 #[tokio::test]
 async fn a_single_broker_that_is_killed_or_rebuilds_its_queues() {
     let mut rig = Rig::new();
@@ -129,7 +125,7 @@ async fn a_single_broker_that_is_killed_or_rebuilds_its_queues() {
         for rebuilds in [false, true] {
             rig.crash().await;
             if rebuilds {
-                std::fs::remove_dir_all(path(&rig, "consumequeue")).unwrap();
+                std::fs::remove_dir_all(rig.store_path("consumequeue")).unwrap();
             }
             rig.start();
             step.check(&rig.peer()).await;
@@ -149,8 +145,8 @@ async fn a_deletion_that_is_only_in_the_log_removes_only_the_offsets_from_before
     }
     for (offsets, expected) in offsets.into_iter().zip([Step::Send, Step::Commit]) {
         rig.stop().await;
-        std::fs::write(path(&rig, "config/consumerOffset.json"), offsets).unwrap();
-        std::fs::write(path(&rig, "config/topicDeletions.json"), "{}").unwrap();
+        std::fs::write(rig.store_path("config/consumerOffset.json"), offsets).unwrap();
+        std::fs::write(rig.store_path("config/topicDeletions.json"), "{}").unwrap();
         rig.start();
         expected.check(&rig.peer()).await;
     }
@@ -164,7 +160,7 @@ async fn the_deletions_of_another_log_delete_nothing() {
     Step::Fill.run(&rig.peer()).await;
     rig.peer().send_together("Filler", 100).await;
     rig.stop().await;
-    std::fs::write(path(&rig, "config/topicDeletions.json"), other.persisted("topicDeletions.json")).unwrap();
+    std::fs::write(rig.store_path("config/topicDeletions.json"), other.persisted("topicDeletions.json")).unwrap();
     rig.start();
     Step::Fill.check(&rig.peer()).await;
 }

@@ -103,6 +103,10 @@ impl Rig {
         until("the store is unlocked", async || self.disk.lock(root).is_ok()).await;
     }
 
+    pub fn store_path(&self, name: &str) -> std::path::PathBuf {
+        self.directory.path().join("store").join(name)
+    }
+
     pub fn is_running(&self) -> bool {
         self.broker.is_some()
     }

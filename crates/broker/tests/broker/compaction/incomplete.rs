@@ -11,10 +11,6 @@ use crate::group::{Group, Mode};
 use crate::metrics::{probe, serve};
 use crate::pop::{names, pop, wanted};
 
-fn in_store(rig: &Rig, name: &str) -> PathBuf {
-    rig.directory.path().join("store").join(name)
-}
-
 async fn assert_retryable(peer: &Peer, request: Request) {
     let response = peer.call(request).await;
     let says_why = response.remark.as_ref().is_some_and(|remark| remark.contains("from its group yet"));
@@ -26,12 +22,12 @@ async fn wipe_and_obstruct(group: &mut Group, member: usize) {
     group.rigs[member].stop().await;
     group.settled().await;
     let rig = &mut group.rigs[member];
-    fs::remove_dir_all(in_store(rig, "")).unwrap();
-    fs::create_dir_all(in_store(rig, "compacted")).unwrap();
-    fs::write(in_store(rig, "compacted/T"), "").unwrap();
+    fs::remove_dir_all(rig.store_path("")).unwrap();
+    fs::create_dir_all(rig.store_path("compacted")).unwrap();
+    fs::write(rig.store_path("compacted/T"), "").unwrap();
     rig.settings.broker.broker_election_priority = 0;
     rig.start();
-    let file = in_store(rig, "raptormq.incomplete");
+    let file = rig.store_path("raptormq.incomplete");
     until("it knows the ends", async || fs::read_to_string(&file).is_ok_and(|text| text == "T messages\n")).await;
     probe(rig, "/readyz", 503, "not copied yet: 1, such as T").await;
 }
@@ -56,7 +52,7 @@ async fn group_after_a_failover(mode: Mode, cluster: &Cluster) -> (Group, usize)
 async fn a_preferred_dledger_member_is_not_elected_before_its_copy() {
     let cluster = name_server().await;
     let (group, _) = group_after_a_failover(Mode::Dledger, &cluster).await;
-    fs::remove_file(in_store(&group.rigs[0], "compacted/T")).unwrap();
+    fs::remove_file(group.rigs[0].store_path("compacted/T")).unwrap();
     until("the preferred member is the master", async || group.settled().await == 0).await;
     assert_eq!(values(&group.master().await).await, "a=2 c=1 d=1 b=4");
 }
@@ -80,7 +76,7 @@ async fn a_replica_that_is_elected_before_its_copy_moves_no_consumer_past_the_ol
         assert_retryable(&peer, request).await;
     }
 
-    fs::remove_file(in_store(&group.rigs[0], "compacted/T")).unwrap();
+    fs::remove_file(group.rigs[0].store_path("compacted/T")).unwrap();
     group.rigs[complete].start();
     probe(&group.rigs[0], "/readyz", 200, "").await;
     let mut popped = pop(&peer, from_start()).await;
@@ -105,7 +101,7 @@ async fn replace_master(mut old: Compacted, cluster: &Cluster) -> (Compacted, Ri
     until("the slave has the log", async || log_end(&new.peer()).await == log_end(&old.peer).await).await;
     old.rig.stop().await;
     new.stop().await;
-    fs::copy(old.path("config/topics.json"), in_store(&new, "config/topics.json")).unwrap();
+    fs::copy(old.path("config/topics.json"), new.store_path("config/topics.json")).unwrap();
     (new.settings.store.broker_role, new.settings.broker.broker_id) = (BrokerRole::AsyncMaster, 0);
     (old.rig.settings.store.broker_role, old.rig.settings.broker.broker_id) = (BrokerRole::Slave, 1);
     in_cluster(&mut new.settings, cluster);
@@ -128,7 +124,7 @@ async fn a_new_slave_that_is_restarted_as_master_reuses_no_offset() {
     probe(&new, "/readyz", 200, "").await;
     ok(&peer, put("a=3")).await;
     wait_for(&peer, "3:c=1 6:d=1 7:b=4 8:a=3").await;
-    assert!(!in_store(&new, "raptormq.incomplete").exists());
+    assert!(!new.store_path("raptormq.incomplete").exists());
 }
 
 #[tokio::test]
@@ -136,7 +132,7 @@ async fn an_operator_can_give_up_the_old_keys_and_a_copy_that_returns_is_kept() 
     let cluster = name_server().await;
     let (mut old, mut new) = promoted_too_early(&cluster).await;
     new.stop().await;
-    fs::remove_file(in_store(&new, "raptormq.incomplete")).unwrap();
+    fs::remove_file(new.store_path("raptormq.incomplete")).unwrap();
     new.start();
     ok(&new.peer(), put("a=3")).await;
     assert_eq!(content(&new.peer()).await, "0:a=3");
