@@ -386,11 +386,12 @@ impl Shared {
     /// Adds a topic's records from a log offset on to its own queues. The caller holds `copying`.
     pub(crate) fn dispatch_again(&self, topic: &str, from: i64) -> io::Result<()> {
         self.log.for_each_from(from, |record| {
+            if record.topic != topic {
+                return Ok(());
+            }
             let properties = record.properties();
             let facts = DispatchProperties::read(&[&properties]);
-            if record.topic == topic
-                && let Some(stored) = self.stored(record, &properties, &facts, &mut RecentQueues::default())
-            {
+            if let Some(stored) = self.stored(record, &properties, &facts, &mut RecentQueues::default()) {
                 self.entries_of(stored, &mut Vec::new(), |queue, new| {
                     if queue.topic == topic {
                         self.push_copied(&mut self.dispatch.lock(), &queue, &new);
