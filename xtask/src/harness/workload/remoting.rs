@@ -372,7 +372,8 @@ impl Remoting {
             max_msg_num: subscription.batch_max as i32,
             invisible_time: INVISIBLE_TIME.as_millis() as i64,
             poll_time: 500,
-            born_time: std::time::UNIX_EPOCH.elapsed().ok()?.as_millis() as i64,
+            // A broker whose clock is ahead would reject a request with our time as late.
+            born_time: 0,
             attempt_id: None,
         };
         let (response, _) =
