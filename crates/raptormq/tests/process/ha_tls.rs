@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use pem::Pem;
 use raptormq_testkit::process::{Exit, Server};
 use raptormq_testkit::{free_broker_port, until_blocking};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
@@ -33,10 +34,14 @@ impl Servers {
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         let key = KeyPair::generate().unwrap();
         let certificate = CertificateParams::new([host.to_owned()]).unwrap().signed_by(&key, &issuer).unwrap();
-        let files = [("ca", issuer.pem()), ("crt", certificate.pem()), ("key", key.serialize_pem())];
-        let [ca, certificate, key] = files.map(|(extension, text)| {
+        let files = [
+            ("ca", Pem::new("CERTIFICATE", issuer.der().to_vec())),
+            ("crt", Pem::new("CERTIFICATE", certificate.der().to_vec())),
+            ("key", Pem::new("PRIVATE KEY", key.serialize_der())),
+        ];
+        let [ca, certificate, key] = files.map(|(extension, block)| {
             let path = self.root.path().join(format!("{name}.{extension}"));
-            std::fs::write(&path, text).unwrap();
+            std::fs::write(&path, block.to_string()).unwrap();
             path.display().to_string()
         });
         let side = |side| {

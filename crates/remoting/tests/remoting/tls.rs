@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use pem::Pem;
 use raptormq_config::{TlsClientAuth, TlsConfig, TlsMode};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Head;
@@ -170,9 +171,9 @@ impl Files {
         let key = KeyPair::generate().unwrap();
         let params = CertificateParams::new([host.to_owned()]).unwrap();
         let certificate = params.signed_by(&key, &issuer).unwrap();
-        self.write(&format!("{name}.ca"), issuer.pem());
-        self.write(&format!("{name}.crt"), certificate.pem());
-        self.write(&format!("{name}.key"), key.serialize_pem());
+        self.write(&format!("{name}.ca"), Pem::new("CERTIFICATE", issuer.der().to_vec()).to_string());
+        self.write(&format!("{name}.crt"), Pem::new("CERTIFICATE", certificate.der().to_vec()).to_string());
+        self.write(&format!("{name}.key"), Pem::new("PRIVATE KEY", key.serialize_der()).to_string());
     }
 
     pub(crate) fn server_keys(&self, name: &str) -> TlsConfig {

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use pem::Pem;
 use raptormq_client::{Client, ClientTls, Error, ErrorKind, Message, TlsConfig};
 use raptormq_protocol::body::{RegisterBrokerBody, TopicConfig};
 use raptormq_protocol::code::RequestCode;
@@ -197,8 +198,8 @@ fn expired_certificate(directory: &Path) -> (String, String) {
     (parameters.not_before, parameters.not_after) = (date_time_ymd(2019, 1, 1), date_time_ymd(2020, 1, 1));
     let certificate = parameters.self_signed(&key).unwrap();
     let (key_file, certificate_file) = (directory.join("expired.key"), directory.join("expired.pem"));
-    std::fs::write(&key_file, key.serialize_pem()).unwrap();
-    std::fs::write(&certificate_file, certificate.pem()).unwrap();
+    std::fs::write(&key_file, Pem::new("PRIVATE KEY", key.serialize_der()).to_string()).unwrap();
+    std::fs::write(&certificate_file, Pem::new("CERTIFICATE", certificate.der().to_vec()).to_string()).unwrap();
     (key_file.to_string_lossy().into_owned(), certificate_file.to_string_lossy().into_owned())
 }
 
