@@ -7,7 +7,6 @@ import shutil
 import signal
 import socket
 import statistics
-import struct
 import subprocess
 import sys
 import tempfile
@@ -16,6 +15,7 @@ from pathlib import Path
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 sys.path.append(f"{ROOT}/interop")
+from frames import VERSION, pack, read
 from launcher import Process, is_free
 from page_cache import PageCache
 
@@ -273,17 +273,14 @@ def wait_for_quiet():
 
 
 def frame(code, opaque, fields, body=b""):
-    header = json.dumps({"code": code, "flag": 0, "language": "OTHER", "opaque": opaque, "version": 479,
+    header = json.dumps({"code": code, "flag": 0, "language": "OTHER", "opaque": opaque, "version": VERSION,
                          "serializeTypeCurrentRPC": "JSON", "extFields": fields}).encode()
-    return struct.pack(">II", 4 + len(header) + len(body), len(header)) + header + body
+    return pack(header, body)
 
 
 def read_answer(stream):
     """Header and body of the next frame."""
-    length = struct.unpack(">I", stream.recv(4, socket.MSG_WAITALL))[0]
-    data = stream.recv(length, socket.MSG_WAITALL)
-    header = struct.unpack(">I", data[:4])[0] & 0xFFFFFF
-    return json.loads(data[4:4 + header]), data[4 + header:]
+    return read(stream.recv)
 
 
 def read_frame(stream):
@@ -333,7 +330,7 @@ def first_send(server, began, patience=3600):
             stream.settimeout(5)
             if read_frame(stream)["code"] == 0:
                 return time.perf_counter() - began
-        except (OSError, struct.error):
+        except OSError:
             pass
         time.sleep(0.001)
     return None

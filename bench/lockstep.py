@@ -1,7 +1,6 @@
 """Loads whose batching does not depend on the machine: a broker finds all requests of a round waiting at once."""
 
 import itertools
-import json
 import os
 import signal
 import socket
@@ -11,6 +10,8 @@ from contextlib import contextmanager
 from typing import Any
 
 from common import Server
+from frames import binary_request, exactly, read
+from frames import request as json_request
 
 PULL, CREATE_TOPIC, MAX_OFFSET, SEND, SEND_BATCH, POP, ACK = 11, 17, 30, 310, 320, 200050, 200051
 QUEUES, BATCH, BODY = 4, 32, b"x" * 1024
@@ -33,16 +34,7 @@ lite_topics = itertools.cycle(range(LITE_TOPICS))
 
 def request(code: int, fields: dict[str, object], body: bytes = b"", is_binary: bool = False) -> bytes:
     """A frame as Java's client writes it."""
-    texts = {key: str(value) for key, value in fields.items()}
-    if is_binary:
-        pairs = b"".join(
-            len(key).to_bytes(2) + key.encode() + len(text).to_bytes(4) + text.encode() for key, text in texts.items()
-        )
-        header = struct.pack(">hBhiiii", code, 0, 479, next(numbers), 0, 0, len(pairs)) + pairs
-    else:
-        head = {"code": code, "extFields": texts, "flag": 0, "language": "JAVA", "opaque": next(numbers)}
-        header = json.dumps(head | {"serializeTypeCurrentRPC": "JSON", "version": 479}, separators=(",", ":")).encode()
-    return struct.pack(">II", 4 + len(header) + len(body), is_binary << 24 | len(header)) + header + body
+    return (binary_request if is_binary else json_request)(code, fields, body, opaque=next(numbers))
 
 
 def send(topic: str, queue: int, is_binary: bool = False) -> bytes:
@@ -86,23 +78,12 @@ def pull(topic: str, queue: int, offset: int, hold_ms: int = 0, count: int = BAT
     return request(PULL, fields | {"subscription": "*", "subVersion": 0, "expressionType": "TAG"})
 
 
-def receive(stream: socket.socket, count: int) -> bytes:
-    data = b""
-    while len(data) < count:
-        if not (more := stream.recv(count - len(data))):
-            raise ConnectionError("the broker closed a connection")
-        data += more
-    return data
-
-
 def read_response(stream: socket.socket) -> Response:
     """The fields and the body of the next response, which must be successful."""
-    total, header_bytes = struct.unpack(">II", receive(stream, 8))
-    data = receive(stream, total - 4)
-    header = json.loads(data[:header_bytes])
+    header, body = read(stream.recv)
     if header["code"] != 0:
         raise SystemExit(f"the broker rejected a request: {header}")
-    return header.get("extFields", {}), data[header_bytes:]
+    return header.get("extFields", {}), body
 
 
 @contextmanager
@@ -222,7 +203,7 @@ class Master:
         self.stream = self.listener.accept()[0]
         self.stream.settimeout(TIMEOUT_S)
         self.stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.end = int.from_bytes(receive(self.stream, 8))
+        self.end = int.from_bytes(exactly(self.stream.recv, 8))
 
     def copies(self) -> int:
         count = 0
@@ -233,6 +214,6 @@ class Master:
                 count += 1
             with stopped(self.slave):
                 self.stream.sendall(struct.pack(">qi", start, self.end - start) + self.log[start : self.end])
-            while int.from_bytes(receive(self.stream, 8)) < self.end:
+            while int.from_bytes(exactly(self.stream.recv, 8)) < self.end:
                 pass
         return count

@@ -17,8 +17,9 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from common import Bench, Server, cpu_seconds, run
+from frames import exactly
 from groups import TIMEOUT_S, Group, call, wait_until
-from lockstep import MAX_OFFSET, QUEUES, receive
+from lockstep import MAX_OFFSET, QUEUES
 from rivals import KAFKA_CLUSTER_ID, TOPIC, fetch_nats, kafka_java, nats_request
 
 UPDATE_BROKER_CONFIG, GET_ROUTE = 25, 105
@@ -245,7 +246,7 @@ def kafka_request(port: int, api: int, body: bytes) -> Fields:
     request = struct.pack(">hhi", api, 1, 0) + string("") + body
     with socket.create_connection(("127.0.0.1", port), TIMEOUT_S) as stream:
         stream.sendall(len(request).to_bytes(4) + request)
-        return Fields(receive(stream, int.from_bytes(receive(stream, 4)))[4:])
+        return Fields(exactly(stream.recv, int.from_bytes(exactly(stream.recv, 4)))[4:])
 
 
 class Kafka:

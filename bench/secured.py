@@ -1,15 +1,15 @@
 """TLS and credentials for the loads in lockstep. The clients are a Normal user, whose policies are checked for each request."""
 
-import base64
 import hmac
 import json
 import re
 import socket
 import ssl
-import struct
 from pathlib import Path
 
 from common import Bench
+from frames import decode, encode
+from frames import signed as signed_fields
 from lockstep import BATCH, MAX_OFFSET, TIMEOUT_S, Clients, Response, read_response, request
 
 USER, ADMIN, PASSWORD = "orders", "admin", "a long random text"
@@ -52,13 +52,8 @@ def authorization(date_time: str) -> str:
 
 def signed(frame: bytes) -> bytes:
     """A frame with a JSON header, signed as Java's client signs it."""
-    end = 8 + int.from_bytes(frame[4:8])
-    head, body = json.loads(frame[8:end]), frame[end:]
-    fields = head["extFields"] | {"AccessKey": USER}
-    content = "".join(fields[key] for key in sorted(fields)).encode() + body
-    head["extFields"] = fields | {"Signature": base64.b64encode(hmac.digest(PASSWORD.encode(), content, "sha1")).decode()}
-    header = json.dumps(head, separators=(",", ":")).encode()
-    return struct.pack(">II", 4 + len(header) + len(body), len(header)) + header + body
+    header, body = decode(frame)
+    return encode(header | {"extFields": signed_fields(header["extFields"], body, USER, PASSWORD)}, body)
 
 
 class SecureClients(Clients):

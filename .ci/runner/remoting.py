@@ -1,10 +1,9 @@
 """A minimal remoting client, with which a job polls and loads its servers without starting a process for each request."""
 
-import json
-import re
-import struct
 from dataclasses import dataclass
 from typing import Any, Self
+
+import frames
 
 from runner import Word
 from runner.machine import Machine
@@ -12,7 +11,6 @@ from runner.machine import Machine
 SEND, PULL, UPDATE_OFFSET, ALL_TOPICS, MAX_OFFSET, ALL_OFFSETS, ROUTE, ALL_GROUPS = 10, 11, 15, 21, 30, 43, 105, 201
 CONTROLLER_METADATA, SYNC_STATE, EPOCHS = 1005, 1006, 1007
 TIMEOUT_S = 60
-ONE_WAY = 2
 
 
 class RejectedError(OSError):
@@ -25,8 +23,7 @@ class Response:
     body: bytes
 
     def json(self) -> Any:
-        """RocketMQ does not quote numeric keys."""
-        return json.loads(re.sub(rb"([{,])(-?\d+):", rb'\1"\2":', self.body))
+        return frames.parse_body(self.body)
 
 
 class Connection:
@@ -43,27 +40,14 @@ class Connection:
         self._socket.close()
 
     def call(self, code: int, body: bytes = b"", **fields: Word) -> Response:
-        self._write(code, 0, body, fields)
-        frame = self._read(int.from_bytes(self._read(4)))
-        end = 4 + int.from_bytes(frame[1:4])
-        header = json.loads(frame[4:end])
+        self._socket.sendall(frames.request(code, fields, body))
+        header, received = frames.read(self._reader.read)
         if header["code"] != 0:
             raise RejectedError(f"port {self.port}, request {code}: code {header['code']}, {header.get('remark')}")
-        return Response(header.get("extFields") or {}, frame[end:])
+        return Response(header.get("extFields") or {}, received)
 
     def one_way(self, code: int, body: bytes = b"", **fields: Word) -> None:
-        self._write(code, ONE_WAY, body, fields)
-
-    def _write(self, code: int, flag: int, body: bytes, fields: dict[str, Word]) -> None:
-        texts = {key: str(value) for key, value in fields.items()}
-        header = json.dumps({"code": code, "language": "JAVA", "version": 479, "opaque": 1, "flag": flag, "extFields": texts})
-        self._socket.sendall(struct.pack(">ii", 4 + len(header) + len(body), len(header)) + header.encode() + body)
-
-    def _read(self, count: int) -> bytes:
-        data = self._reader.read(count)
-        if len(data) < count:
-            raise ConnectionResetError(f"port {self.port} closed the connection")
-        return data
+        self._socket.sendall(frames.request(code, fields, body, flag=frames.ONE_WAY))
 
 
 def call(machine: Machine, port: int, code: int, body: bytes = b"", **fields: Word) -> Response:

@@ -1,7 +1,6 @@
 """Asynchronous HTTP/2 and remoting clients that can stop sending or reading at any point, and cost little CPU."""
 
 import asyncio
-import base64
 import hmac
 import itertools
 import json
@@ -13,6 +12,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
+
+import frames
 
 from runner import Word
 
@@ -127,27 +128,20 @@ class Remoting(Peer):
 
     def _parse(self, data: bytearray) -> int:
         at = 0
-        while at + 8 <= len(data) and (end := at + 4 + int.from_bytes(data[at : at + 4])) <= len(data):
-            body = at + 8 + int.from_bytes(data[at + 5 : at + 8])
-            header = json.loads(data[at + 8 : body])
+        while parts := frames.split(data, at):
+            header, body = json.loads(data[parts[0]]), parts[1]
             # The broker sends requests too.
-            if header["flag"] & 1:
+            if header["flag"] & frames.RESPONSE:
                 self._open_count -= 1
-                self._last = header, bytes(data[body:end])
+                self._last = header, bytes(data[body])
                 self.outcomes[header["code"]] += 1
-            at = end
+            at = body.stop
         return at
 
 
 def command(code: int, user: User | None, body: bytes = b"", /, **fields: Word) -> bytes:
     """A remoting request, signed if it has a user."""
-    texts = {key: str(value) for key, value in fields.items()}
-    if user:
-        texts["AccessKey"] = user[0]
-        signed = "".join(texts[key] for key in sorted(texts)).encode() + body
-        texts["Signature"] = base64.b64encode(hmac.digest(user[1].encode(), signed, "sha1")).decode()
-    header = json.dumps({"code": code, "language": "JAVA", "version": 479, "opaque": 1, "flag": 0, "extFields": texts}).encode()
-    return struct.pack(">ii", 4 + len(header) + len(body), len(header)) + header + body
+    return frames.request(code, frames.signed(fields, body, *user) if user else fields, body)
 
 
 @dataclass(slots=True)

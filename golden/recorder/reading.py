@@ -5,6 +5,10 @@ Usage: reading.py HOST:PORT FILE. The broker must be new: Java 5.3.3 with an emp
 nothing else set. What cannot be the same twice is left out: times, ports, sizes, ids.
 """
 import json, re, socket, struct, sys
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "interop"))
+import frames
 
 SEND, PULL, QUERY, SEARCH, MAX, MIN, EARLIEST, VIEW, CREATE, CQ = 10, 11, 12, 29, 30, 31, 32, 33, 17, 321
 LATER = "4102444800000"
@@ -17,22 +21,8 @@ class Broker:
 
     def ask(self, code, fields, body=b""):
         self.opaque += 1
-        head = {"code": code, "language": "JAVA", "version": 479, "opaque": self.opaque, "flag": 0, "extFields": fields}
-        head = json.dumps(head).encode()
-        self.socket.sendall(struct.pack(">ii", 4 + len(head) + len(body), len(head)) + head + body)
-        length = struct.unpack(">i", self.read(4))[0]
-        frame = self.read(length)
-        head_length = struct.unpack(">i", frame[:4])[0] & 0xFFFFFF
-        return json.loads(frame[4:4 + head_length]), frame[4 + head_length:]
-
-    def read(self, count):
-        data = b""
-        while len(data) < count:
-            more = self.socket.recv(count - len(data))
-            if not more:
-                raise EOFError
-            data += more
-        return data
+        self.socket.sendall(frames.request(code, fields, body, opaque=self.opaque))
+        return frames.read(self.socket.recv)
 
 
 def send(queue, count=1, tag="A", size=10, key=None):

@@ -10,6 +10,10 @@ which write it as `$name`; `until` says that the answer may take a while to come
 which each client is then told; `meanwhile` lists what others ask while the broker holds the request.
 """
 import json, re, socket, struct, sys, time
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "interop"))
+import frames
 
 SEND, PULL, QUERY_OFFSET, UPDATE_OFFSET, CREATE_TOPIC, SET = 10, 11, 14, 15, 17, 25
 MAX, MIN, SEARCH, EARLIEST = 30, 31, 29, 32
@@ -35,10 +39,8 @@ class Client:
     def say(self, step, values):
         self.opaque += 1
         fields = {key: fill(value, values) for key, value in step.get("fields", {}).items()}
-        head = {"code": step["code"], "language": step.get("language", "JAVA"), "version": step.get("version", NOW_VERSION),
-                "opaque": self.opaque, "flag": 0, "extFields": fields}
-        head, body = json.dumps(head).encode(), body_of(step)
-        self.socket.sendall(struct.pack(">ii", 4 + len(head) + len(body), len(head)) + head + body)
+        client = {"language": step.get("language", "JAVA"), "version": step.get("version", NOW_VERSION)}
+        self.socket.sendall(frames.request(step["code"], fields, body_of(step), opaque=self.opaque, **client))
 
     def hear(self):
         """The answer to what was said last."""
@@ -48,22 +50,10 @@ class Client:
                 return head, body
 
     def read(self):
-        length = struct.unpack(">i", self.exactly(4))[0]
-        frame = self.exactly(length)
-        head_length = struct.unpack(">i", frame[:4])[0] & 0xFFFFFF
-        head, body = json.loads(frame[4:4 + head_length]), frame[4 + head_length:]
+        head, body = frames.read(self.socket.recv)
         if not head["flag"] & 1 and head["code"] == NOTICE:
             self.notices.append(head["extFields"]["consumerGroup"])
         return head, body
-
-    def exactly(self, count):
-        data = b""
-        while len(data) < count:
-            more = self.socket.recv(count - len(data))
-            if not more:
-                raise EOFError
-            data += more
-        return data
 
     def take_notices(self):
         self.socket.settimeout(0.4)

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Records what a release leaves on disk, stopped and killed, with its answers. Usage: record.py BINARY FOLDER"""
-import base64, contextlib, hmac, json, shutil, signal, socket, struct, sys, tempfile, time
+import contextlib, json, shutil, signal, socket, sys, tempfile, time
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "interop"))
-import launcher
+import frames, launcher
 
 SEND, PULL, QUERY, OFFSET, COMMIT, CREATE_TOPIC, TOPICS, UPDATE_BROKER, MAX, MIN = 10, 11, 12, 14, 15, 17, 21, 25, 30, 31
 VIEW, END, UPDATE_ACCOUNT, PUT_KV, GET_KV, CREATE_GROUP, GROUPS, UPDATE_NAMESRV = 33, 37, 50, 100, 101, 200, 201, 318
@@ -45,17 +45,14 @@ class Server:
         self.process = launcher.Process([binary, role, "-c", conf], log, env=environment)
         stack.callback(self.process.kill)
         self.process.wait_for_boot(PATIENCE_S)
-        self.stream = socket.create_connection(("127.0.0.1", self.port), PATIENCE_S).makefile("rwb")
+        self.stream = socket.create_connection(("127.0.0.1", self.port), PATIENCE_S)
 
     def ask(self, request, body=b"", code=0):
         """The fields and the body of the answer, which must have that code."""
-        head = json.dumps({**request, "language": "JAVA", "version": 479, "opaque": 1, "flag": 0}).encode()
-        self.stream.write(struct.pack(">ii", 4 + len(head) + len(body), len(head)) + head + body)
-        self.stream.flush()
-        length, head_length = struct.unpack(">ii", self.stream.read(8))
-        head = json.loads(self.stream.read(head_length))
+        self.stream.sendall(frames.request(request["code"], request["extFields"], body))
+        head, received = frames.read(self.stream.recv)
         assert head["code"] == code, (request, head)
-        return head.get("extFields") or {}, self.stream.read(length - 4 - head_length)
+        return head.get("extFields") or {}, received
 
     def do(self, code, body=b"", **fields):
         return self.ask(signed(code, body, **fields), body)[0]
@@ -79,10 +76,7 @@ def until(what, is_so):
 
 
 def signed(code, body=b"", account=ADMIN, **fields):
-    fields = {key: str(value) for key, value in {**fields, "AccessKey": account[0]}.items()}
-    content = "".join(fields[key] for key in sorted(fields)).encode() + body
-    signature = base64.b64encode(hmac.digest(account[1].encode(), content, "sha1")).decode()
-    return {"code": code, "extFields": {**fields, "Signature": signature}}
+    return {"code": code, "extFields": frames.signed(fields, body, *account)}
 
 
 def pull(topic, queue, offset, account=ADMIN, tags="*"):

@@ -1,7 +1,6 @@
 """The remoting requests with which state.py drives a broker. They are the same for RocketMQ's and for ours."""
 
 import json
-import re
 import socket
 import struct
 import sys
@@ -14,8 +13,8 @@ from typing import Any
 
 from layouts import BROKER_NAME
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "bench"))
-from common import frame  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+import frames  # noqa: E402
 
 SEND, PULL, QUERY_MESSAGE, UPDATE_OFFSET, UPDATE_TOPIC, ALL_TOPICS = 10, 11, 12, 15, 17, 21
 MAX_OFFSET, HEARTBEAT, END_TRANSACTION, CHECK_TRANSACTION, ALL_OFFSETS = 30, 34, 37, 39, 43
@@ -49,8 +48,7 @@ class Response:
     body: bytes
 
     def json(self) -> Any:
-        """RocketMQ does not quote numeric keys."""
-        return json.loads(re.sub(rb"([{,])(-?\d+):", rb'\1"\2":', self.body))
+        return frames.parse_body(self.body)
 
     def messages(self) -> Iterator[Message]:
         """Decodes records whose hosts have IPv4 addresses."""
@@ -75,13 +73,11 @@ class Broker:
     def call(self, code: int, body: object = b"", **fields: object) -> Response:
         """A body other than bytes is sent as JSON."""
         encoded = body if isinstance(body, bytes) else json.dumps(body).encode()
-        self._socket.sendall(frame(code, 1, {key: str(value) for key, value in fields.items()}, encoded))
+        self._socket.sendall(frames.request(code, fields, encoded, language="OTHER"))
         while True:
-            data = self._reader.read(struct.unpack(">i", self._reader.read(4))[0])
-            end = 4 + int.from_bytes(data[1:4])
-            head = json.loads(data[4:end])
-            response = Response(head.get("extFields") or {}, data[end:])
-            if head["flag"] & 1:
+            head, received = frames.read(self._reader.read)
+            response = Response(head.get("extFields") or {}, received)
+            if head["flag"] & frames.RESPONSE:
                 break
             if head["code"] == CHECK_TRANSACTION:
                 self.checks.append(response)

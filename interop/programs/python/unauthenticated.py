@@ -16,6 +16,9 @@ from pathlib import Path
 import grpc
 from rocketmq.grpc_protocol import service_pb2
 
+sys.path.append(str(Path(__file__).resolve().parents[2]))
+import frames  # noqa: E402
+
 HOST, TIMEOUT_S = "127.0.0.1", 120
 CRATES = Path(__file__).resolve().parents[3] / "crates"
 CA_FILE, SECRETS = sys.argv[1], sys.argv[2].encode().split(b",")
@@ -80,12 +83,13 @@ def negotiated(port: int) -> socket.socket:
 
 
 def frame(content: bytes) -> bytes:
+    """A message among the members of a DLedger group."""
     return struct.pack(">i", len(content)) + content
 
 
 def request(code: int) -> bytes:
     fields = {"topic": "Orders", "consumerGroup": "billing", "queueId": "0", "brokerName": "broker-a", "bname": "broker-a"}
-    return frame(frame(json.dumps({"code": code, "opaque": code, "version": 479, "extFields": fields}).encode()))
+    return frames.request(code, fields, opaque=code)
 
 
 def exchange(peer: socket.socket, sent: bytes) -> bytes:
@@ -112,8 +116,8 @@ def served_requests(port: int) -> set[str]:
     with encrypted(port) as peer, peer.makefile("rb") as stream:
         for name, code in codes:
             peer.sendall(request(int(code)))
-            received.append(response := stream.read(struct.unpack(">i", stream.read(4))[0]))
-            header = json.loads(response[4 : 4 + int.from_bytes(response[1:4])])
+            header, body = frames.read(stream.read)
+            received.append(json.dumps(header, ensure_ascii=False).encode() + body)
             if header["code"] not in (NOT_SUPPORTED, NO_PERMISSION):
                 served.add(name)
     return served
