@@ -53,9 +53,10 @@ pub(crate) fn normalise(command: &clap::Command, words: &[String]) -> Result<Vec
     Ok(parsed.into_iter().map(line).collect())
 }
 
-/// The usage text as commons-cli prints it.
+/// The usage text as commons-cli prints it, followed by the command's `after_help`.
 pub(crate) fn usage(program: &str, command: &clap::Command) -> String {
-    commons_cli::usage(program, &known(command))
+    let notes = command.get_after_help().map(|notes| format!("\n{notes}\n")).unwrap_or_default();
+    commons_cli::usage(program, &known(command)) + &notes
 }
 
 fn known(command: &clap::Command) -> Vec<Known> {

@@ -12,9 +12,15 @@ use crate::argv::Invocation;
 use crate::logging::Destination;
 use crate::stop::{Stop, finish};
 
+/// The end of the help. `--enable-proxy` is not one of the [`Options`], because it selects another set of them.
+const NOTES: &str = "\
+--enable-proxy also runs a proxy in this process; add -h for its options.
+-p omits secrets, the keys of TLS and access control, RocketMQ's keys of
+tiered storage, and those that RocketMQ added after 5.3.3.";
+
 /// Command-line options.
 #[derive(clap::Parser)]
-#[command(disable_help_flag = true, disable_version_flag = true)]
+#[command(disable_help_flag = true, disable_version_flag = true, after_help = NOTES)]
 struct Options {
     /// Broker config properties file
     #[arg(short = 'c', long = "configFile")]
@@ -22,7 +28,7 @@ struct Options {
     /// Name server addresses: host:port;host:port
     #[arg(short = 'n', long = "namesrvAddr")]
     namesrv_addr: Option<String>,
-    /// Print all config items
+    /// Print config items
     #[arg(short = 'p', long = "printConfigItem")]
     print_config: bool,
     /// Print important config items

@@ -39,7 +39,7 @@ struct Options {
     /// Name server addresses: host:port;host:port
     #[arg(short = 'n', long = "namesrvAddr")]
     namesrv_addr: Option<String>,
-    /// Print all config items
+    /// Print config items
     #[arg(short = 'p', long = "printConfigItem")]
     print_config: bool,
     /// Print help

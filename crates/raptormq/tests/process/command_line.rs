@@ -1,5 +1,6 @@
 //! Help, printed settings and startup errors of the roles. Streams, text and exit codes match mqbroker and mqnamesrv of
-//! RocketMQ 5.3.3, except that an error in a file is reported in one line instead of being ignored.
+//! RocketMQ 5.3.3, except that an error in a file is reported in one line instead of being ignored, and that the broker's
+//! help ends with notes.
 
 use crate::common::run;
 
@@ -10,6 +11,10 @@ usage: mqbroker [-c <arg>] [-h] [-m] [-n <arg>] [-p]
  -m,--printImportantConfig
  -n,--namesrvAddr <arg>
  -p,--printConfigItem
+
+--enable-proxy also runs a proxy in this process; add -h for its options.
+-p omits secrets, the keys of TLS and access control, RocketMQ's keys of
+tiered storage, and those that RocketMQ added after 5.3.3.
 ";
 
 const NAMESRV_USAGE: &str = "\
