@@ -29,6 +29,7 @@ cp -al "$1"/deps/lib* "$2/deps"
 
 @pytest.mark.job(cores=2, minutes=12)
 def test_build(job):
+    job.succeeds(job.start("quickstart", "cargo", "dev", "quickstart", "--brief", "--data", job.directory / "data"))
     job.succeeds(job.start("cargo", "cargo", "test", "--workspace", "--locked", "--no-run"))
 
 

@@ -1,4 +1,5 @@
-//! Tells the compiler which commit is being built, and where the files that `raptormq dist` embeds are.
+//! Tells the compiler which commit is being built, at which optimization level, and where the files are that
+//! `raptormq dist` embeds.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,6 +13,7 @@ fn main() {
     let root = if Path::new("distribution").is_dir() { "/" } else { "/../../" };
     println!("cargo::rustc-env=ASSET_ROOT={root}");
     println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rustc-env=BUILD_OPT_LEVEL={}", std::env::var("OPT_LEVEL").expect("Cargo sets OPT_LEVEL"));
 
     println!("cargo::rerun-if-env-changed=RAPTORMQ_COMMIT");
     let commit = std::env::var("RAPTORMQ_COMMIT").ok().filter(|commit| !commit.is_empty()).or_else(checked_out_commit);

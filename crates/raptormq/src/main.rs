@@ -7,6 +7,7 @@
 
 mod allocator;
 mod argv;
+mod build_info;
 mod logging;
 mod machine;
 mod readiness;
@@ -163,7 +164,7 @@ fn run(command: &Command, mut invocation: Invocation) -> ExitCode {
 fn handle_other_argument(name: &str) -> ExitCode {
     match name {
         "help" | "-h" | "--help" => print!("{}", usage()),
-        "version" | "-V" | "--version" => println!("raptormq {} (commit {})", release::VERSION, release::commit()),
+        "version" | "-V" | "--version" => println!("{}", build_info::version()),
         _ => {
             let names = COMMANDS.iter().map(|command| command.name);
             let nearest = names.min_by_key(|known| strsim::damerau_levenshtein(name, known));

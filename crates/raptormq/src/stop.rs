@@ -4,7 +4,7 @@
 use sd_notify::NotifyState;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::{allocator, readiness};
+use crate::{allocator, build_info, readiness};
 
 /// Catches shutdown signals from the moment it is created, so that a signal cannot kill the process midway through
 /// startup.
@@ -70,6 +70,9 @@ impl Stop {
     /// Like [`Stop::wait`], for a server that can be running but not ready. `obstacle` returns the reason to report to
     /// `raptormq health`.
     pub(crate) fn wait_checking(self, obstacle: impl Fn() -> Option<String>) -> &'static str {
+        if let Some(notice) = build_info::unoptimized_notice() {
+            tracing::warn!(target: raptormq_config::TERMINAL, "{notice}");
+        }
         let Stop { runtime, mut signals, socket, startup_signal } = self;
         let state = || obstacle().map_or_else(|| readiness::READY.into(), |why| format!("not ready: {why}"));
         let name = startup_signal.unwrap_or_else(|| {

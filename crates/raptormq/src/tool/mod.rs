@@ -110,6 +110,13 @@ async fn connect_with(builder: ClientBuilder, invocation: &Invocation) -> anyhow
     })
 }
 
+/// Warns that the figures of a benchmark are not representative, if that is so.
+fn warn_if_unoptimized() {
+    if let Some(notice) = crate::build_info::unoptimized_notice() {
+        eprintln!("warning: {notice}");
+    }
+}
+
 /// Logs to stderr, at level `warn` unless `ROCKETMQ_LOG_LEVEL` overrides it.
 fn log_to_stderr() -> anyhow::Result<Logging> {
     logging::start(&Destination::Stderr, "warn")

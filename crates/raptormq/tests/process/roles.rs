@@ -64,7 +64,10 @@ fn a_broker_prints_its_boot_line_logs_and_ends_cleanly() {
     );
     let ended = server.stop("INT");
     assert_eq!(ended.status, Some(0), "{ended:?}");
-    assert_eq!(ended.stderr, "warning: broker.conf: unknown keys, ignored: noSuchKey in line 5\n");
+    let notice = run(home.path(), &["--version"]).stdout.lines().nth(1).map(|line| format!("warning: {line}\n"));
+    assert_eq!(notice.is_some(), cfg!(debug_assertions), "only an unoptimized build says so");
+    let unknown_key = "warning: broker.conf: unknown keys, ignored: noSuchKey in line 5\n";
+    assert_eq!(ended.stderr, format!("{unknown_key}{}", notice.unwrap_or_default()));
     let log = log_of(home.path(), "broker");
     assert!(log.contains("noSuchKey") && log.trim_end().ends_with("stopped"), "{log}");
     assert!(!home.path().join("store/abort").exists(), "the store was closed cleanly");

@@ -43,6 +43,22 @@ fn quickstart_starts_a_cluster_and_every_message_arrives_once() {
 }
 
 #[test]
+fn a_brief_quickstart_fits_one_screen() {
+    let home = tempfile::tempdir().unwrap();
+    let ended = run(home.path(), &["quickstart", "--brief", "--data", "my data"]);
+    let text = &ended.stdout;
+    assert_eq!((ended.status, &*ended.stderr), (Some(0), ""), "{text}");
+    let (before_command, command) = text.trim_end().rsplit_once('\n').unwrap();
+    assert!(text.lines().count() < 24 && before_command.lines().all(|line| line.len() <= 80), "{text}");
+    assert!(text.starts_with("Started a name server at 127.0.0.1:"), "{text}");
+    assert_eq!(count(text, |line| line.starts_with("  queue ") && line.contains("\"Hello RocketMQ ")), 6, "{text}");
+    assert!(text.contains("\nreceived   1000 ") && text.contains("\nmissing       0\n"), "{text}");
+    assert_eq!(text.contains("unoptimized"), cfg!(debug_assertions), "{text}");
+    assert!(before_command.ends_with("http://127.0.0.1:8082"), "{text}");
+    assert!(command.ends_with("raptormq standalone --data 'my data'"), "{text}");
+}
+
+#[test]
 fn a_store_is_checked_and_printed_without_a_broker() {
     let home = tempfile::tempdir().unwrap();
     let made = run(home.path(), &["quickstart"]);

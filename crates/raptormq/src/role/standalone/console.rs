@@ -11,7 +11,7 @@ use crate::argv::Invocation;
 use crate::role::console::{environment_variables, is_key, set_all, use_tools_account};
 
 /// The console's usual default, 8080, is used by the proxy here.
-const PORT: u16 = 8082;
+pub(crate) const CONSOLE_PORT: u16 = 8082;
 
 /// Environment variables for the console's account, which keep the secret out of the process list.
 const ACCOUNT_VARIABLES: [&str; 2] = ["ROCKETMQ_CONFIG_ACCESSKEY", "ROCKETMQ_CONFIG_SECRETKEY"];
@@ -36,7 +36,7 @@ impl ConsoleSetup {
         flags: &Options,
         invocation: &Invocation,
     ) -> anyhow::Result<ConsoleSetup> {
-        let default_port = PORT.saturating_add(flags.port_offset.unwrap_or_default());
+        let default_port = CONSOLE_PORT.saturating_add(flags.port_offset.unwrap_or_default());
         let mut options = raptormq_console::Options::default();
         options.port = default_port;
         options.name_servers = vec![settings.broker.namesrv_addr.clone()];

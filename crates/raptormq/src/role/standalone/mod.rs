@@ -18,6 +18,7 @@ use raptormq_config::{
 };
 use raptormq_proxy::{Port, RunningProxy};
 
+pub(crate) use self::console::CONSOLE_PORT;
 use self::console::ConsoleSetup;
 use crate::argv::Invocation;
 use crate::logging::{self, Destination};

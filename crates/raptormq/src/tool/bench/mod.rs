@@ -296,6 +296,7 @@ fn measure(invocation: &Invocation, namesrv: &str, options: &Options) -> anyhow:
     prepare(&mut plan, options)?;
     let plan = Arc::new(plan);
     eprintln!("{}", describe_run(options, namesrv, producing));
+    super::warn_if_unoptimized();
     let consuming = match options.consumers {
         0 => None,
         consumers => Some(Consuming::start(&plan, consumers as usize, threads)?),

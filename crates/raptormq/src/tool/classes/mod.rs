@@ -78,6 +78,9 @@ pub(crate) fn run(mut invocation: Invocation) -> ExitCode {
     match classes().find(|class| class.name == name) {
         Some(class) => {
             invocation.program = format!("{} {}", invocation.program, class.name);
+            if class.name.starts_with("benchmark.") {
+                tool::warn_if_unoptimized();
+            }
             (class.run)(invocation)
         }
         None => {

@@ -3,6 +3,8 @@
 //! Without `-n`, it starts an embedded cluster in a new directory. `quickstart producer` and `quickstart consumer`
 //! correspond to `org.apache.rocketmq.example.quickstart.Producer` and `.Consumer` in RocketMQ's documentation.
 
+mod output;
+
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -14,12 +16,13 @@ use parking_lot::Mutex;
 use raptormq_client::{Client, ConsumeFrom, Consumer, Message, MessageView};
 use tokio::sync::Notify;
 
+use self::output::{Cluster, Output};
 use super::embedded::{self, Embedded};
-use super::printer::Printer;
 use super::shell::quoted;
 use super::signals::Signals;
 use crate::argv::Invocation;
 use crate::logging::{self, Destination};
+use crate::role::standalone;
 
 /// The example's names (Java: `example/…/example/quickstart/{Producer,Consumer}.java`).
 const TOPIC: &str = "TopicTest";
@@ -52,6 +55,9 @@ struct Options {
     /// Data directory [default: a new directory in raptormq-data]
     #[arg(short = 'd', long, value_name = "DIR")]
     data: Option<PathBuf>,
+    /// Print only the first messages, the result and the next step
+    #[arg(long, conflicts_with = "role")]
+    brief: bool,
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
@@ -70,24 +76,33 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
     let outcome = match (options.role, &options.namesrv) {
         (Some(role), namesrv) => run_role(&invocation, role, namesrv.as_deref()),
         (None, Some(namesrv)) => super::log_to_stderr().map(|_logging| {
-            let data_location = format!("on the brokers of {namesrv}");
-            super::run_to_end(
-                program,
-                send_and_consume(&invocation, namesrv, &data_location, &format!("console -n {}", quoted(namesrv))),
-            )
+            let cluster = Cluster {
+                namesrv,
+                introduction: format!("Using the cluster at {namesrv}."),
+                data_location: format!("on the brokers of {namesrv}"),
+                console_command: format!("console -n {}", quoted(namesrv)),
+                console_port: raptormq_console::Options::default().port,
+            };
+            super::run_to_end(program, send_and_consume(&invocation, cluster, options.brief))
         }),
-        (None, None) => run_embedded(&invocation, options.data),
+        (None, None) => run_embedded(&invocation, options),
     };
     outcome.unwrap_or_else(|error| super::fail(program, &error))
 }
 
-fn run_embedded(invocation: &Invocation, data: Option<PathBuf>) -> anyhow::Result<ExitCode> {
-    let data = data.unwrap_or_else(|| embedded::fresh_directory("quickstart"));
+fn run_embedded(invocation: &Invocation, options: Options) -> anyhow::Result<ExitCode> {
+    let data = options.data.unwrap_or_else(|| embedded::fresh_directory("quickstart"));
     let _logging = logging::start(&Destination::File { directory: data.join("logs"), name: "quickstart" }, "info")?;
-    let cluster = Embedded::start(invocation, &data, COMMIT_LOG_FILE_BYTES)?;
+    let embedded = Embedded::start(invocation, &data, COMMIT_LOG_FILE_BYTES)?;
     let data_location = data.display().to_string();
-    let console = format!("standalone --data {}", quoted(&data_location));
-    Ok(super::run_to_end(&invocation.program, send_and_consume(invocation, &cluster.namesrv, &data_location, &console)))
+    let cluster = Cluster {
+        namesrv: &embedded.namesrv,
+        introduction: format!("Started a name server at {} and a broker, for this run only.", embedded.namesrv),
+        console_command: format!("standalone --data {}", quoted(&data_location)),
+        console_port: standalone::CONSOLE_PORT,
+        data_location,
+    };
+    Ok(super::run_to_end(&invocation.program, send_and_consume(invocation, cluster, options.brief)))
 }
 
 fn run_role(invocation: &Invocation, role: Role, namesrv: Option<&str>) -> anyhow::Result<ExitCode> {
@@ -101,7 +116,7 @@ fn run_role(invocation: &Invocation, role: Role, namesrv: Option<&str>) -> anyho
 /// Runs only the producer.
 async fn producer(invocation: &Invocation, namesrv: Option<&str>) -> anyhow::Result<ExitCode> {
     let client = super::connect(namesrv, invocation).await?;
-    let sent = send_all(&client, &Printer::start()?).await?;
+    let sent = send_all(&client, &Output::start(false)?).await?;
     client.shutdown().await;
     Ok(if sent.ids.len() == MESSAGES { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -109,31 +124,24 @@ async fn producer(invocation: &Invocation, namesrv: Option<&str>) -> anyhow::Res
 /// Runs only the consumer, until Ctrl-C.
 async fn consumer(invocation: &Invocation, namesrv: Option<&str>) -> anyhow::Result<ExitCode> {
     let client = super::connect(namesrv, invocation).await?;
-    let printer = Arc::new(Printer::start()?);
+    let output = Arc::new(Output::start(false)?);
     let mut signals = Signals::catch()?;
-    let consumer = signals.starting(consume(&client, &printer, Arc::new(Deliveries::new(&[])))).await?;
-    printer.line("Consumer Started.".into());
+    let consumer = signals.starting(consume(&client, &output, Arc::new(Deliveries::new(&[])))).await?;
     signals.wait().await;
     consumer.shutdown().await;
     client.shutdown().await;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs the producer, then the consumer, and prints a summary. `console` is the suggested command for browsing the
-/// messages.
-async fn send_and_consume(
-    invocation: &Invocation,
-    namesrv: &str,
-    data_location: &str,
-    console: &str,
-) -> anyhow::Result<ExitCode> {
-    let client = super::connect(Some(namesrv), invocation).await?;
-    let printer = Arc::new(Printer::start()?);
-    let sent = send_all(&client, &printer).await?;
+/// Runs the producer, then the consumer, and prints a summary.
+async fn send_and_consume(invocation: &Invocation, cluster: Cluster<'_>, is_brief: bool) -> anyhow::Result<ExitCode> {
+    let client = super::connect(Some(cluster.namesrv), invocation).await?;
+    let output = Arc::new(Output::start(is_brief)?);
+    output.introduce(&cluster);
+    let sent = send_all(&client, &output).await?;
     let deliveries = Arc::new(Deliveries::new(&sent.ids));
     let started = Instant::now();
-    let consumer = consume(&client, &printer, deliveries.clone()).await?;
-    printer.line("Consumer Started.".into());
+    let consumer = consume(&client, &output, deliveries.clone()).await?;
     deliveries.wait().await;
     let took = deliveries.last_new().saturating_duration_since(started);
     tokio::time::sleep(DUPLICATES_WAIT).await;
@@ -141,19 +149,19 @@ async fn send_and_consume(
     consumer.shutdown().await;
     client.shutdown().await;
     let received_count = sent.ids.len() - missing;
-    for line in [
-        String::new(),
+    let result = [
         format!("sent      {:>5}   {}", sent.ids.len(), rate(sent.ids.len(), sent.took)),
         format!("received  {received_count:>5}   {}", rate(received_count, took)),
         format!("missing   {missing:>5}"),
         format!("doubled   {duplicates:>5}"),
-        format!("data      {data_location}"),
-        format!("console   {} {console}", quoted(std::env::args_os().next().unwrap_or_default().to_string_lossy())),
-    ] {
-        printer.line(line);
-    }
+    ];
+    output.conclude(&result.join("\n"), &cluster);
     let complete = (sent.ids.len(), missing, duplicates) == (MESSAGES, 0, 0);
     Ok(if complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn body(number: usize) -> String {
+    format!("Hello RocketMQ {number}")
 }
 
 /// The successfully sent messages.
@@ -164,16 +172,16 @@ struct Sent {
 }
 
 /// Sends the messages sequentially. As in the example, a failed send is reported and not repeated.
-async fn send_all(client: &Client, printer: &Printer) -> anyhow::Result<Sent> {
+async fn send_all(client: &Client, output: &Output) -> anyhow::Result<Sent> {
     let producer = client.producer(PRODUCER_GROUP).timeout(SEND_TIMEOUT).accept_weak_ack().start().await?;
     let mut sent = Sent { ids: Vec::with_capacity(MESSAGES), took: Duration::ZERO };
     for number in 0..MESSAGES {
-        let message = Message::new(TOPIC, format!("Hello RocketMQ {number}")).tag(TAG);
+        let message = Message::new(TOPIC, body(number)).tag(TAG);
         let began = Instant::now();
         match producer.send(message).await {
             Ok(receipt) => {
                 sent.took += began.elapsed();
-                printer.line(receipt.to_string());
+                output.sent(number, &receipt);
                 sent.ids.push(receipt.message_id);
             }
             Err(error) => {
@@ -190,18 +198,17 @@ async fn send_all(client: &Client, printer: &Printer) -> anyhow::Result<Sent> {
 }
 
 /// Starts the example's consumer, which prints and counts each message.
-async fn consume(client: &Client, printer: &Arc<Printer>, deliveries: Arc<Deliveries>) -> anyhow::Result<Consumer> {
-    let printer = printer.clone();
-    let calls = AtomicUsize::new(0);
+async fn consume(client: &Client, output: &Arc<Output>, deliveries: Arc<Deliveries>) -> anyhow::Result<Consumer> {
+    let (shown, calls) = (output.clone(), AtomicUsize::new(0));
     let show = move |message: MessageView| {
-        let thread = calls.fetch_add(1, Ordering::Relaxed) % CONSUMER_THREADS + 1;
-        // Matches Java's `%s Receive New Messages: %s %n` with a thread name and a one-element list.
-        printer.line(format!("ConsumeMessageThread_{CONSUMER_GROUP}_{thread} Receive New Messages: [{message}] "));
+        shown.received(calls.fetch_add(1, Ordering::Relaxed), &message);
         deliveries.count(message.message_id());
         async { Ok(()) }
     };
     let builder = client.consumer(CONSUMER_GROUP).subscribe(TOPIC, "*").from(ConsumeFrom::First);
-    Ok(builder.concurrency(CONSUMER_THREADS).start(show).await?)
+    let consumer = builder.concurrency(CONSUMER_THREADS).start(show).await?;
+    output.consumer_started();
+    Ok(consumer)
 }
 
 /// Counts the deliveries of this run's messages. Messages from earlier runs in the same directory are ignored.
