@@ -6,14 +6,17 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raptormq_client::{Ack, Message, Producer, ProducerBuilder, ProducerHook, Result, SendReceipt, SentContext};
+use raptormq_client::{
+    Ack, Client, Message, Producer, ProducerBuilder, ProducerHook, Result, SendReceipt, SentContext,
+};
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{SendMessageRequestHeaderV2, SendMessageResponseHeader};
 use raptormq_protocol::message::MessageExt;
+use raptormq_protocol::message::id::OffsetMessageId;
 use raptormq_remoting::Request;
 use raptormq_testkit::peer::{send_header, topic_request};
-use raptormq_testkit::{Cluster, Peer, Random, TIMEOUT};
+use raptormq_testkit::{Cluster, Peer, Random, TIMEOUT, free_broker_port};
 
 use crate::common::*;
 
@@ -261,4 +264,57 @@ async fn order_and_results_survive_a_restart() {
     }
     assert!(results.iter().rev().take(400).all(|(_, result)| result.is_ok()));
     cluster.shutdown().await;
+}
+
+#[tokio::test]
+async fn batches_are_signed() {
+    let account = r#"{"accessKey":"inner","secretKey":"inner-secret"}"#;
+    let builder = Cluster::builder().set("authenticationEnabled", "true").set("authorizationEnabled", "true");
+    let cluster = builder.set("innerClientAuthenticationCredentials", account).start().await.unwrap();
+    for (password, rejection) in [("inner-secret", None), ("wrong", Some(ResponseCode::NO_PERMISSION))] {
+        let client = Client::builder().namesrv(cluster.namesrv_addr()).credentials("inner", password);
+        let producer = client.connect().await.unwrap().producer("batches").auto_batch(8000, Duration::MAX);
+        let messages = (0..50).map(|number| numbered("T", number).key("k"));
+        for result in send_all(&producer.timeout(TIMEOUT).start().await.unwrap(), messages).await {
+            assert_eq!(result.err().map(|error| error.code()), rejection.map(Some), "{password}");
+        }
+    }
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_acknowledged_message_is_lost_in_a_failover() {
+    let mut cluster = Cluster::start().await.unwrap();
+    cluster.stop_broker().await;
+    let peers = [0, 1, 2].map(|id| format!("n{id}-127.0.0.1:{}", free_broker_port())).join(";");
+    let mut members = Vec::from(["n0", "n1", "n2"].map(|id| cluster.member(id, &peers).unwrap()));
+    let client = client(&cluster).await;
+    let probe = client.producer("probe").start().await.unwrap();
+    let send_probe = async || probe.send(Message::new("T", "probe").flag(-1)).await;
+    until("a master is elected", async || send_probe().await.is_ok()).await;
+
+    let builder = client.producer("batches").timeout(TIMEOUT).auto_batch(8000, Duration::from_millis(2));
+    let producer = builder.max_in_flight(300, 40_000).start().await.unwrap();
+    let progress = Arc::new(Progress::default());
+    let sending = tokio::spawn(send_randomly(producer, 61, progress.clone()));
+    until("messages are being sent", async || progress.sent_count.load(Ordering::Relaxed) > 1000).await;
+    until("the master is stopped", async || {
+        let Ok(receipt) = send_probe().await else { return false };
+        let master = receipt.offset_message_id.parse::<OffsetMessageId>().unwrap().store_host.to_string();
+        members.retain(|member| member.addr() != master);
+        members.len() == 2
+    })
+    .await;
+    until("another master is elected", async || send_probe().await.is_ok()).await;
+    progress.has_recovered.store(true, Ordering::Relaxed);
+    let results = tokio::time::timeout(TIMEOUT, sending).await.unwrap().unwrap();
+    assert!(results.iter().rev().take(400).any(|(_, result)| result.is_ok()), "the producer did not recover");
+
+    let mut missing: BTreeSet<_> =
+        results.into_iter().filter_map(|(_, result)| Some(result.ok()?.message_id)).collect();
+    let mut inbox = Inbox::new();
+    let _consumer = inbox.consume(&client, "g", "T").await;
+    while !missing.is_empty() {
+        missing.remove(inbox.take(1).await[0].message_id());
+    }
 }
