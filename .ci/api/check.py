@@ -65,6 +65,7 @@ class Release:
         surface = self.root / "api"
         surface.mkdir()
         everything.pop("raptormq-testkit")
+        everything.pop("raptormq-wait", None)
         return [*packages, self.write_package(surface, [Path(shutil.copy2(recording, surface))], everything)]
 
     def package_name(self, directory_name: str) -> str:

@@ -21,7 +21,7 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 # Rustdoc's JSON output is unstable. This is the format of Rust 1.95. Checking a recorded file does not depend on it.
 FORMAT_VERSION = 57
-UNPUBLISHED = ["xtask*", "raptormq", "raptormq-testkit"]
+UNPUBLISHED = ["xtask*", "raptormq", "raptormq-testkit", "raptormq-wait"]
 # This module follows the gRPC protocol, and is documented as exempt.
 UNSTABLE_MODULE = re.compile(r"raptormq_grpc::unstable\b")
 # Traits that cannot be used as bounds on stable Rust.

@@ -64,7 +64,7 @@ def test_a_program_can_request_a_retry(job, script):
         ("send::stores", "crates/broker/tests/send.rs:1:1:", TIMEOUT % 310, False),
         ("send::stores", "crates/testkit/src/lib.rs:1:1:", "cannot listen: Address already in use (os error 98)", False),
         ("pull::wakes", "crates/broker/tests/pull.rs:1:1:", TIMEOUT % 11, True),
-        ("pull::wakes", "crates/testkit/src/wait.rs:1:1:", "timed out after 60s waiting for: the message", True),
+        ("pull::wakes", "crates/wait/src/lib.rs:1:1:", "timed out after 60s waiting for: the message", True),
         ("send::stores", "crates/broker/src/send.rs:1:1:", TIMEOUT % 310, True),
         ("send::stores", "crates/broker/tests/send.rs:1:1:", f"`left == right` failed\n left: {TIMEOUT % 310}", True),
         ("crowd::joins", "crates/testkit/tests/crowd.rs:1:1:", TIMEOUT % 310, True),

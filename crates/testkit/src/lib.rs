@@ -20,10 +20,11 @@ mod random;
 pub mod raw;
 mod rejections;
 pub mod request_table;
-mod wait;
 
-use std::time::Duration;
+pub use raptormq_wait::{Readiness, TIMEOUT, repeat_until, try_until_blocking, until, until_blocking};
 
+#[doc(hidden)]
+pub use self::TIMEOUT as PATIENCE;
 pub use self::cluster::{Cluster, ClusterBuilder, Slave};
 pub use self::controllers::Controllers;
 pub use self::impostor::Impostor;
@@ -34,9 +35,3 @@ pub use self::ports::{free_broker_port, free_port_offset, is_free};
 pub use self::random::Random;
 pub use self::raw::Raw;
 pub use self::rejections::rejections;
-pub use self::wait::{Readiness, try_until_blocking, until, until_blocking};
-
-/// The timeout of every wait in a test. It is generous because the machine may be heavily loaded.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
-#[doc(hidden)]
-pub use self::TIMEOUT as PATIENCE;

@@ -1,9 +1,13 @@
-//! Polls a condition until it holds, for state whose changes are not signalled.
+//! Polls a condition until it holds, for state whose changes are not signalled. It is for RaptorMQ's tests only.
+//!
+//! `raptormq-testkit` re-exports all of it. The crates that the test kit is built on use it directly.
+#![forbid(unsafe_code)]
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-use crate::TIMEOUT;
+/// The timeout of every wait in a test. It is generous because the machine may be heavily loaded.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of checking a condition once: a `bool`, an `Option`, or a `Result` whose error describes the current state.
 pub trait Readiness {
@@ -45,7 +49,27 @@ impl<T, E: Display> Readiness for Result<T, E> {
 ///
 /// # Panics
 /// After [`TIMEOUT`], also if `check` itself hangs. The message contains `what` and the last `Err`.
-pub async fn until<R: Readiness>(what: &str, mut check: impl AsyncFnMut() -> R) -> R::Value {
+#[cfg(feature = "tokio")]
+pub async fn until<R: Readiness>(what: &str, check: impl AsyncFnMut() -> R) -> R::Value {
+    poll(what, interval, check).await
+}
+
+/// Like [`until`], but does not slow down. It is for a `check` that causes the progress itself, for example by advancing
+/// a clock or by sending a message, and for measuring simulated time.
+///
+/// # Panics
+/// After [`TIMEOUT`].
+#[cfg(feature = "tokio")]
+pub async fn repeat_until<R: Readiness>(what: &str, check: impl AsyncFnMut() -> R) -> R::Value {
+    poll(what, |_| Duration::from_millis(2), check).await
+}
+
+#[cfg(feature = "tokio")]
+async fn poll<R: Readiness>(
+    what: &str,
+    interval: fn(Duration) -> Duration,
+    mut check: impl AsyncFnMut() -> R,
+) -> R::Value {
     let (started, mut last_state) = (tokio::time::Instant::now(), String::new());
     let polling = async {
         loop {
@@ -60,7 +84,7 @@ pub async fn until<R: Readiness>(what: &str, mut check: impl AsyncFnMut() -> R) 
     result.unwrap_or_else(|_| time_out(what, &last_state))
 }
 
-/// The blocking form of [`until`].
+/// The blocking form of `until`.
 ///
 /// # Panics
 /// After [`TIMEOUT`].
@@ -102,11 +126,27 @@ fn time_out(what: &str, last_state: &str) -> ! {
 mod tests {
     use super::*;
 
+    #[cfg(feature = "tokio")]
     #[tokio::test]
     async fn both_forms_return_the_first_value() {
         let mut results = [None, None, Some(1), None, Some(2)].into_iter();
         assert_eq!(until("a value", async || results.next().unwrap()).await, 1);
         assert_eq!(until_blocking("a value", || results.next().unwrap()), 2);
+    }
+
+    #[cfg(feature = "tokio")]
+    #[tokio::test(start_paused = true)]
+    #[should_panic(expected = "waiting for: a master; last state: 1000 checks")]
+    async fn a_check_that_hangs_times_out_and_repeating_does_not_slow_down() {
+        let mut count = 0;
+        repeat_until("a master", async || {
+            if count == 1000 {
+                std::future::pending::<()>().await;
+            }
+            count += 1;
+            Err::<(), _>(format!("{count} checks"))
+        })
+        .await;
     }
 
     #[test]
