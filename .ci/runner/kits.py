@@ -73,7 +73,7 @@ RECIPES: Recipes = {
     "examples": (
         ["../examples/java/src", "../examples/go/main.go", "clients/java-grpc/pom.xml", "clients/go-grpc/go.mod"],
         GO_BUILD
-        + """compile "$1" "$1/../java-grpc" ../examples/java/src/main/java/Hello.java
+        + """compile "$1" "$1/../java-grpc" ../examples/java/src/main/java/*.java
         gobuild clients/go-grpc -o "$1/hello-go" ../../../examples/go/main.go""",
     ),
     "spring-boot": (
