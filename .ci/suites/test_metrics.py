@@ -26,7 +26,7 @@ PROM = {"metricsExporterType": "PROM", "brokerIP2": "127.0.0.1"}
 PROXY_PROM = {"metricsExporterType": "PROM", "metricsPromExporterPort": 5560}
 # The settings of the recorded broker.
 RECORDED = {"metricsLabel": "zone:a", "transactionTimeOut": 3_600_000}
-# Series of Java's page that ours need not have; docs/operating/metrics.md says why.
+# Series of Java's page that ours need not have; docs/reference/differences.md#metrics says why.
 ABSENT = [
     r'^rocketmq_\w+_out_total.*is_system="true"',
     r'message_type="(fifo|delay)".*topic="(Fifo|Delayed)"',
@@ -144,6 +144,19 @@ def lint_page(job: Job, url: str) -> None:
     job.check(lint.status in (0, 3) and not remarks, Failure(f"promtool on {url}: {remarks}"))
 
 
+def check_reference(job: Job) -> None:
+    """The reference names each of our own metrics that a server exports, and each shipped alert."""
+    documented = set()
+    for section in (ROOT / "docs/reference/metrics.md").read_text().split("\n## "):
+        prefixes = ["", *re.findall(r"(?:Name, after|prefix) `(\w+)`", section)]
+        documented |= {prefix + name for prefix in prefixes for name in re.findall(r"`(\w+)", section)}
+    pages = "".join(get(job, f"{server}/metrics") for server in [MASTER, SLAVE, MEMBER, PROXY, CONTROLLER])
+    metrics = set(re.findall(r"^raptormq_\w+", pages, re.MULTILINE))
+    alerts = set(re.findall(r"alert: (\w+)", (MONITORING / "alerts.yml").read_text()))
+    missing = sorted((metrics | alerts) - documented)
+    job.check(bool(metrics and alerts) and not missing, Failure(f"docs/reference/metrics.md lacks {missing}"))
+
+
 def check_tiered_storage(job: Job, cluster: Cluster) -> None:
     cluster.mqadmin("updateTopic", "-b", f"127.0.0.1:{PORT_B}", "-t", "Cold")
     until("a message is sent", lambda: "SEND_OK" in cluster.mqadmin("sendMessage", "-t", "Cold", "-p", "body"))
@@ -208,6 +221,7 @@ def test_metrics(job):
         check_pages(job)
         check_tiered_storage(job, cluster)
         check_queries(job)
+        check_reference(job)
         check_slave_lag(job, cluster)
 
 

@@ -27,7 +27,7 @@ def test_roles_swapped(job):
 
 @pytest.mark.job(on_request=True)
 def test_roles_java_broker(job):
-    """With the entries that docs/operating/access-control.md lists for RocketMQ 5.3.3."""
+    """With the entries that docs/reference/permissions.md lists for RocketMQ 5.3.3."""
     run_cases(job, dict.fromkeys(CASES, NAMESRV), is_java=True)
 
 
