@@ -38,7 +38,7 @@ class Release:
     root: Path
 
     def unpack(self, recording: Path) -> list[Path]:
-        """Returns the directories of the packages that depend on the working tree's crates."""
+        """Returns the directories of the packages that depend on the working tree's crates. The recorded API is the last."""
         commit = re.findall(r"commit (\w+)\.", recording.read_text())[0]
         self.root.mkdir(parents=True)
         archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
@@ -94,15 +94,17 @@ class Release:
         return directory
 
 
-def create_workspace(workspace: Path) -> None:
+def create_workspace(workspace: Path, is_short: bool) -> None:
     shutil.rmtree(workspace, ignore_errors=True)
     workspace.mkdir(parents=True)
     for path in ROOT.iterdir():
         if path.name not in ("Cargo.toml", "Cargo.lock", "target", ".git"):
             (workspace / path.name).symlink_to(path)
     members = []
-    for recording in sorted(HERE.glob("*.rs")):
-        members += Release(recording.stem, workspace / "released" / recording.stem).unpack(recording)
+    recordings = sorted(HERE.glob("*.rs"), key=lambda path: [int(number) for number in path.stem.split(".")])
+    for recording in recordings:
+        packages = Release(recording.stem, workspace / "released" / recording.stem).unpack(recording)
+        members += packages[-1:] if is_short and recording != recordings[-1] else packages
     added = "".join(f'"{member.relative_to(workspace)}", ' for member in members)
     (workspace / "Cargo.toml").write_text((ROOT / "Cargo.toml").read_text().replace("\nmembers = [", f"\nmembers = [{added}"))
     shutil.copy(ROOT / "Cargo.lock", workspace)
@@ -113,10 +115,11 @@ def main() -> None:
     default_target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
     parser.add_argument("--target-dir", type=Path, default=default_target, metavar="DIR", help="default: %(default)s")
     parser.add_argument("--fetch", action="store_true", help="only download the dependencies of the releases' tests")
+    parser.add_argument("--short", action="store_true", help="check each recorded API, but only the last release's tests")
     options = parser.parse_args()
     target = options.target_dir.resolve()
     workspace = target / "released-api"
-    create_workspace(workspace)
+    create_workspace(workspace, options.short)
     check = ["check", "--workspace", "--test=released_*", "--keep-going", "--message-format=short", f"--target-dir={target}"]
     command = ["fetch", "--target=host-tuple"] if options.fetch else check
     sys.exit(subprocess.call(["cargo", *command, "--quiet"], cwd=workspace))

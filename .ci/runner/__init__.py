@@ -9,6 +9,8 @@ INTEROP = ROOT / "interop"
 CACHE = Path(os.environ["RAPTORMQ_CI_CACHE"])
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 RAPTORMQ = Path(os.environ.get("RAPTORMQ_BIN", TARGET / "release/raptormq"))
+# Set by `.ci/run --long`. The programs of a job inherit it.
+IS_LONG = "RAPTORMQ_LONG" in os.environ
 
 Word = str | Path | int
 

@@ -1,6 +1,7 @@
 """Runs the jobs in parallel, retries the retryable failures one at a time, and prints the report."""
 
 import argparse
+import os
 import re
 import shutil
 import subprocess
@@ -23,9 +24,12 @@ def main() -> int:
     parser.add_argument("--list", action="store_true", help="list the jobs without running them")
     parser.add_argument("--only", action="append", default=[], metavar="JOB[:CASE,...]", help="such as kit or 'kit[go]:orderly'")
     parser.add_argument("-m", metavar="MARK", default="", help="interop: only the jobs with a foreign program")
+    parser.add_argument("--long", action="store_true", help="run the long forms, which `cargo xtask campaign` includes")
     parser.add_argument("--times", type=int, default=1, metavar="N", help="run up to N times, until a run fails")
     parser.add_argument("--stalls", action="store_true", help="pause each job's processes for 0.5 to 3 s at random moments")
     arguments = parser.parse_args()
+    if arguments.long:
+        os.environ["RAPTORMQ_LONG"] = "1"
     options = [*(f"--only={job}" for job in arguments.only), f"--marked={arguments.m}", *["--stalls"] * arguments.stalls]
     if arguments.list:
         print("\n".join(jobs(options)))

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
-from runner import CACHE, INTEROP, Word
+from runner import CACHE, INTEROP, IS_LONG, Word
 from runner.cluster import Cluster
 from runner.job import Job, client_failure
 from runner.kits import java
@@ -92,6 +92,11 @@ class Run:
 def choose(job: Job, clients: Iterable[str] = CASES, only: str = "") -> list[Case]:
     cases = [(client, case) for client in clients for case in CASES[client].split() if case in only.split() or not only]
     return requested(job, cases)
+
+
+def choose_java(job: Job) -> list[Case]:
+    """The Java client's cases for a job with one of Java's servers. The short form has each type of message and of consumer."""
+    return choose(job, ["java"]) if IS_LONG or job.cases else choose(job, ["java"], "normal push fifo delay txn reconnect")
 
 
 def choose_5_5(job: Job, **cases: str) -> list[Case]:

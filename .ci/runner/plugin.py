@@ -4,14 +4,14 @@ import os
 import re
 import sys
 import time
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterator, Sequence
 from dataclasses import dataclass, field
 from multiprocessing.context import ForkProcess
 from pathlib import Path
 
 import pytest
 
-from runner import pool
+from runner import IS_LONG, pool
 from runner.job import Job
 from runner.result import Failure, Result
 from runner.stalls import Stalls
@@ -29,6 +29,20 @@ class Plan:
     minutes: float
     needs: list[str] = field(default_factory=list)
     on_request: bool = False
+    # `--long` runs the jobs with either of these. The first kind does more then, and the second kind is otherwise left out.
+    has_long_form: bool = False
+    is_long_only: bool = False
+
+    def is_selected(self, is_long: bool) -> bool:
+        """Whether the job is part of a run without `--only`."""
+        if self.on_request:
+            return False
+        return self.has_long_form or self.is_long_only if is_long else not self.is_long_only
+
+
+def variants(*values: str, long_only: Sequence[str]) -> list[object]:
+    """The values for `pytest.mark.parametrize`, of which some run only with `--long`."""
+    return [*values, *(pytest.param(value, marks=pytest.mark.job(is_long_only=True)) for value in long_only)]
 
 
 def plan(item: pytest.Item) -> Plan:
@@ -53,11 +67,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    default = [item for item in items if not plan(item).on_request]
-    chosen = [] if config.option.only else default
+    chosen = [] if config.option.only else [item for item in items if plan(item).is_selected(IS_LONG)]
     for job in requested_jobs(config):
-        variants = [item for item in items if job in (name(item), name(item).partition("[")[0])]
-        matches = [item for item in variants if item in default] or variants
+        named = [item for item in items if job in (name(item), name(item).partition("[")[0])]
+        matches = [item for item in named if not plan(item).on_request] or named
         if not matches:
             raise pytest.UsageError(f"--only {job}: no such job; the jobs are {', '.join(map(name, items))}")
         chosen += matches
@@ -66,7 +79,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     items[:] = [item for item in items if name(item) in names]
     items.sort(key=lambda item: ([*FIRST, name(item)].index(name(item)), "release" in plan(item).needs, -plan(item).minutes))
     for item in items:
-        item.add_marker(pytest.mark.timeout(60 * (10 + 3 * plan(item).minutes)))
+        item.add_marker(pytest.mark.timeout(60 * (10 + (6 if IS_LONG else 3) * plan(item).minutes)))
 
 
 @pytest.hookimpl(tryfirst=True)

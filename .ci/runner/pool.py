@@ -11,7 +11,8 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 TOKENS_PER_CORE = 10
-TOKENS = TOKENS_PER_CORE * len(os.sched_getaffinity(0))
+# Jobs round their share up, so the cores are overbooked by a tenth.
+TOKENS = (TOKENS_PER_CORE + 1) * len(os.sched_getaffinity(0))
 POLL_INTERVAL_S = 0.5
 
 

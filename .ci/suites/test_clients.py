@@ -7,13 +7,16 @@ from runner import INTEROP, RAPTORMQ, TARGET, clients
 from runner.cluster import BROKER_A, NAMESRV, Cluster
 from runner.kits import GO, PYTHON, java
 from runner.machine import until
+from runner.plugin import variants
 from runner.result import Failure, is_rpc_timeout
 
 pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
+# Its cases are a subset of those of 5.5.0, and most other jobs use this client.
+LONG_KIT = "java-5.3.3"
 
 
 @pytest.mark.job(cores=0, minutes=5)
-@pytest.mark.parametrize("kit", clients.CASES)
+@pytest.mark.parametrize("kit", variants(*(kit for kit in clients.CASES if kit != LONG_KIT), long_only=[LONG_KIT]))
 def test_kit(job, kit):
     with Cluster(job).up() as cluster:
         clients.run(cluster, kit, clients.CASES[kit])
@@ -28,7 +31,7 @@ def test_resets(job):
 
 
 @pytest.mark.job(cores=0.2, minutes=2)
-@pytest.mark.parametrize("broker", ["ours", "java"])
+@pytest.mark.parametrize("broker", variants("ours", long_only=["java"]))
 def test_mixed(job, broker):
     """Java consumers and ours in one group; messages from our client to the others and back."""
     with Cluster(job).up(broker=broker):

@@ -9,6 +9,7 @@ from launcher import ExitedError
 from runner import INTEROP, clients, definitions, grpc
 from runner.cluster import BROKER_A, BROKER_B, NAMESRV, PORT_B, Cluster, booted
 from runner.kits import GO, PYTHON, java
+from runner.plugin import variants
 from runner.result import Failure, is_rpc_timeout
 
 pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
@@ -16,8 +17,9 @@ ON_ALL_MASTERS = ["updateTopic", "-c", "DefaultCluster", "-r", 4, "-w", 4, "-t"]
 
 
 @pytest.mark.job(cores=0.4, minutes=1)
-@pytest.mark.parametrize("role", ["namesrv", "broker"])
+@pytest.mark.parametrize("role", variants("namesrv", long_only=["broker"]))
 def test_with_java(job, role):
+    """`two_masters` also has Java's broker at our name server."""
     with Cluster(job).up(**{role: "java"}) as cluster:
         for kit in ["go", "java-5.3.3"]:
             clients.run(cluster, kit, "normal tag")
@@ -48,7 +50,7 @@ def test_two_masters(job):
         spread_topics(cluster, [threads.submit(clients.run, cluster, kit, cases[kit]) for kit in cases])
 
 
-@pytest.mark.job(cores=0.4, minutes=4)
+@pytest.mark.job(cores=0.4, minutes=2.5, has_long_form=True)
 def test_proxied(job):
     """Java's proxy in front of our broker: clients at its remoting port and over gRPC."""
     home, port, remoting = job.directory / "java-proxy", 8081, 8080
@@ -67,7 +69,7 @@ def test_proxied(job):
             "-Drmq.logback.configurationFile=rmq.proxy.logback.xml",
             "org.apache.rocketmq.proxy.ProxyStartup",
         ]
-        cases = [case for case in grpc.choose(job, ["java"]) if case != ("java", "reconnect")]
+        cases = [case for case in grpc.choose_java(job) if case != ("java", "reconnect")]
         grpc.prepare(cluster, cases)
         try:
             booted(job.start("proxy", *java(home), *proxy, "-n", NAMESRV, "-pc", home / "conf/rmq-proxy.json", "-pm", "cluster"))

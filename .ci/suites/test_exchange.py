@@ -7,6 +7,7 @@ from runner import CACHE, INTEROP, libtest
 from runner.cluster import BROKER_A, NAMESRV_PORT, OURS, PORT_A, PORT_SLAVE, RARE_TIMER_FLUSH, booted
 from runner.job import client_failure
 from runner.kits import JARS, LOADGEN, STORECHECK, java
+from runner.plugin import variants
 from runner.result import Failure
 
 pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
@@ -14,12 +15,15 @@ KIT = INTEROP / "exchange"
 JAVA = {"JAVA_LIB": JARS, "CLIENT_LIB": CACHE / "java-5.3.3/lib", "JAVA_HEAP": "320m"}
 JAVA["CLIENT_ARCHIVE"] = CACHE / "exchange-archive/client.jsa"
 BROKERS = {"ours": shlex.join([*OURS, "{home}/ours", "broker", "-c", "{conf}"]), "java": ""}
+# Every run has each direction and each mode.
+PAIRS = variants("java-ours-async", "ours-java-sync", "ours-ours-late", long_only=["ours-java-async", "java-ours-sync"])
 
 
 @pytest.mark.job(cores=0.3, minutes=4)
-@pytest.mark.parametrize("stop", ["clean", "kill"])
-@pytest.mark.parametrize("first", ["ours", "java"])
-def test_store(job, first, stop):
+@pytest.mark.parametrize("variant", variants("ours-clean", "ours-kill", "java-kill", long_only=["java-clean"]))
+def test_store(job, variant):
+    """The first broker, and how it stops. After a clean stop the store is handed back, which covers both directions."""
+    first, stop = variant.split("-")
     brokers = [first, "java" if first == "ours" else "ours"]
     run_script(job, brokers, (first, stop) == ("java", "kill"), "store.sh", stop, 2 if stop == "clean" else 1)
     if not job.result.failures:
@@ -27,7 +31,7 @@ def test_store(job, first, stop):
 
 
 @pytest.mark.job(cores=0.4, minutes=4.5)
-@pytest.mark.parametrize("pair", ["java-ours-async", "ours-java-async", "java-ours-sync", "ours-java-sync", "ours-ours-late"])
+@pytest.mark.parametrize("pair", PAIRS)
 def test_replication(job, pair):
     """Master, slave, mode: catching up, following, kills of both under load, reads from the slave, the logs byte for byte."""
     *brokers, mode = pair.split("-")

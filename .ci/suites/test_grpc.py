@@ -99,13 +99,13 @@ def test_grpc_auto_create(job):
             check_unordered_group_is_reported(cluster, "KitFifo_python-fifo")
 
 
-@pytest.mark.job(cores=0.4, minutes=3)
+@pytest.mark.job(cores=0.4, minutes=2, has_long_form=True)
 def test_grpc_java_broker(job):
     with Cluster(job) as cluster:
         cluster.namesrv()
         cluster.java("broker", **grpc.BROKER)
         cluster.registered(BROKER_A)
-        cases = grpc.choose(job, ["java"])
+        cases = grpc.choose_java(job)
         grpc.prepare(cluster, cases)
         cluster.proxy("proxy")
         grpc.run(job, cases, lambda: cluster.restart("proxy"))

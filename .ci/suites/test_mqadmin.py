@@ -9,11 +9,13 @@ from runner import CACHE, INTEROP
 from runner.cluster import BROKER_A, NAMESRV, NAMESRV_PORT, PORT_A, PORT_B, PORT_SLAVE, Cluster
 from runner.kits import JARS, JARS_5_5
 from runner.machine import until
+from runner.plugin import variants
 from runner.remoting import MAX_OFFSET, SEND, Connection
 from runner.result import Failure
 
 pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.1, minutes=5, needs=["release", "kits"])]
 ON_REQUEST = pytest.mark.job(on_request=True)
+PAIRINGS = [*variants("ours", "java", long_only=["java4"]), pytest.param("abroad", marks=ON_REQUEST)]
 # The settings of the recorded brokers that appear in the output.
 RECORDED = {
     "brokerIP2": "127.0.0.1",
@@ -23,7 +25,7 @@ RECORDED = {
 SUBSCRIBE_LITE, POP_LITE, ACK = 200071, 200070, 200051
 
 
-@pytest.mark.parametrize("pairing", ["ours", "java", "java4", pytest.param("abroad", marks=ON_REQUEST)])
+@pytest.mark.parametrize("pairing", PAIRINGS)
 def test_mqadmin(job, pairing):
     """Ours, Java 5.3.3's and Java 4.9.8's on our cluster; `abroad` is ours on a Java cluster."""
     compare(job, pairing, "check")

@@ -68,7 +68,7 @@ def guarded(job, cluster):
     serve(job, home, "console", "-n", NAMESRV, "--login", "--bind", "127.0.0.1", "--data-dir", home, *account)
 
 
-@pytest.mark.job(cores=0.5, minutes=9, needs=["release", "kits"])
+@pytest.mark.job(cores=0.5, minutes=6, needs=["release", "kits"], has_long_form=True)
 def test_browser(job):
     with Cluster(job) as cluster:
         # In this order: the standalone's proxy takes port 8080 if it is free.

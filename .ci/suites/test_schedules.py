@@ -1,7 +1,7 @@
 """Short runs, with fixed seeds, of the tests that `cargo xtask campaign` runs for long and with new seeds."""
 
 import pytest
-from runner import TARGET, libtest
+from runner import IS_LONG, TARGET, libtest
 from runner.result import Failure
 
 # xtask's exit status after a timeout or a setup failure, if it found no violation.
@@ -27,13 +27,14 @@ def test_schedules(job, preset):
     job.check(xtask.status == 0, Failure(xtask.ending(), is_final=xtask.status != EX_TEMPFAIL))
 
 
-@pytest.mark.job(cores=0.5, minutes=2.2, needs=["build"])
+@pytest.mark.job(cores=0.5, minutes=0.5, needs=["build"], has_long_form=True)
 def test_crowd(job):
     command = ["cargo", "test", "--workspace", "--test", "cluster", "--", *(job.cases or ["crowd::"])]
-    libtest.count(job, job.start("cargo", *command, RAPTORMQ_CROWD_SECONDS=120))
+    libtest.count(job, job.start("cargo", *command, RAPTORMQ_CROWD_SECONDS=120 if IS_LONG else 20))
 
 
-@pytest.mark.job(cores=0, minutes=25)
+@pytest.mark.job(cores=0, minutes=25, is_long_only=True)
 def test_fuzz(job):
+    """Most of its time is the instrumented build. `workspace` runs the same targets on fixed mutations of their seeds."""
     for targets, runs in INPUTS.items():
         job.succeeds(job.start("fuzz", "nice", "-n15", "fuzz/run.sh", 0, *targets.split(), FUZZ_SEED=1, FUZZ_RUNS=runs))

@@ -60,6 +60,7 @@ fn parts(minutes: u64, seed: u64) -> Vec<String> {
         format!("TIMER_CRASH_CASES={} cargo test --workspace --test store timer::crash", scaled(200)),
         // Half an hour for the eight targets.
         format!("FUZZ_SEED={seed} fuzz/run.sh {}", scaled(225)),
+        ".ci/run --long".to_owned(),
         ".ci/run --stalls -m interop".to_owned(),
         ".ci/run --only static".to_owned(),
     ]
@@ -73,5 +74,6 @@ mod tests {
     fn a_short_campaign_has_every_part_at_least_once() {
         assert_eq!(parts(FULL_CAMPAIGN_MINUTES, 7)[4], "cargo xtask power --cycles 10 --seed 7");
         assert_eq!(parts(1, 7)[4], "cargo xtask power --cycles 1 --seed 7");
+        assert!(parts(1, 7).contains(&".ci/run --long".to_owned()));
     }
 }

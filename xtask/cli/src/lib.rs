@@ -31,7 +31,7 @@ pub enum Task {
     },
     /// Run all long randomized tests with new seeds, and print the command that repeats each
     Campaign {
-        /// Approximate duration, without the builds and the interop suites
+        /// Approximate duration, without the builds and the CI suites
         #[arg(default_value_t = FULL_CAMPAIGN_MINUTES)]
         minutes: u64,
         /// The seed of all parts.

@@ -11,7 +11,7 @@ import { BROKER, type Cases } from "./cluster";
  * Each language at each width. Consecutive variants differ little, and the last is the default. Axe is slow, so it
  * checks only two opposite ones.
  */
-const LOOKS = [
+const ALL_LOOKS = [
   ["en", "dark", 1366],
   ["en", "dark", 390],
   ["en", "light", 390],
@@ -21,6 +21,14 @@ const LOOKS = [
   ["zh", "light", 1280],
   ["en", "light", 1280, "axe"],
 ] as const;
+
+/** Without `.ci/run --long`, there are only two opposite variants, and axe checks the default. */
+const SHORT_LOOKS = [
+  ["zh", "dark", 390],
+  ["en", "light", 1280, "axe"],
+] as const;
+
+const LOOKS = process.env.RAPTORMQ_LONG || process.env.PICTURES_OF ? ALL_LOOKS : SHORT_LOOKS;
 
 export const picture = (name: string) =>
   page.screenshot({ path: `${process.env.PICTURES ?? tmpdir()}/${name}.png`, fullPage: true, caret: "initial" });
