@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, Read as _, Seek as _, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use crate::replacement::Replacement;
 use crate::{Key, Properties, may_reveal_secret};
 
 /// The size limit for a configuration file. A file with every key is 20 KiB.
@@ -94,7 +95,9 @@ fn rewrite_with_mode(path: &Path, content: &[u8], new_mode: u32) -> io::Result<(
     use ErrorKind::{CrossesDevices, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, ResourceBusy, StorageFull};
     let old = match fs::metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            return replace(&std::path::absolute(path)?, content, |temporary| create_new(temporary, new_mode));
+            return replace(&std::path::absolute(path)?, content, |temporary| {
+                Replacement::with_mode(temporary, new_mode)
+            });
         }
         old => old?,
     };
@@ -111,50 +114,25 @@ fn rewrite_with_mode(path: &Path, content: &[u8], new_mode: u32) -> io::Result<(
     })
 }
 
-/// Writes a temporary file next to `path` and renames it.
-fn replace(path: &Path, content: &[u8], create: impl FnOnce(&Path) -> io::Result<File>) -> io::Result<()> {
-    let (directory, temporary) = (path.parent().unwrap_or(path), path.with_added_extension("tmp"));
-    fs::create_dir_all(directory)?;
-    // The file exists only after a crash. If it cannot be removed, the next step reports the error.
-    let _ = fs::remove_file(&temporary);
-    let write = || {
-        let mut file = create(&temporary)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)
-    };
-    write().inspect_err(|_| drop(fs::remove_file(&temporary)))?;
-    match File::open(directory)?.sync_all() {
-        // Some file systems, such as those shared with virtual machines, cannot sync a directory.
-        Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
-        synced => synced,
-    }
-}
-
-#[cfg(unix)]
-fn create_new(path: &Path, mode: u32) -> io::Result<File> {
-    use std::os::unix::fs::OpenOptionsExt as _;
-    OpenOptions::new().write(true).create_new(true).mode(mode).open(path)
-}
-
-#[cfg(not(unix))]
-fn create_new(path: &Path, _: u32) -> io::Result<File> {
-    File::create_new(path)
+/// Replaces `path` atomically with the temporary file that `create` opens next to it.
+fn replace(path: &Path, content: &[u8], create: impl FnOnce(PathBuf) -> io::Result<Replacement>) -> io::Result<()> {
+    fs::create_dir_all(path.parent().unwrap_or(path))?;
+    create(path.with_added_extension("tmp"))?.commit(path, content)
 }
 
 /// Creates a file with the owner and mode of `old`. Fails if that is impossible or if `old` has hard links.
 #[cfg(unix)]
-fn create_like(path: &Path, old: &Metadata) -> io::Result<File> {
+fn create_like(temporary: PathBuf, old: &Metadata) -> io::Result<Replacement> {
     use std::os::unix::fs::{MetadataExt as _, fchown};
-    let file = create_new(path, 0o600)?;
+    let new = Replacement::with_mode(temporary, 0o600)?;
     let is_equivalent = old.nlink() == 1
-        && fchown(&file, Some(old.uid()), Some(old.gid())).is_ok()
-        && file.set_permissions(old.permissions()).is_ok();
-    if is_equivalent { Ok(file) } else { Err(ErrorKind::PermissionDenied.into()) }
+        && fchown(new.file(), Some(old.uid()), Some(old.gid())).is_ok()
+        && new.file().set_permissions(old.permissions()).is_ok();
+    if is_equivalent { Ok(new) } else { Err(ErrorKind::PermissionDenied.into()) }
 }
 
 #[cfg(not(unix))]
-fn create_like(_: &Path, _: &Metadata) -> io::Result<File> {
+fn create_like(_: PathBuf, _: &Metadata) -> io::Result<Replacement> {
     Err(ErrorKind::PermissionDenied.into())
 }
 

@@ -8,9 +8,14 @@
 //! one module: [`BrokerConfig`], [`StoreConfig`], [`NamesrvConfig`], [`ServerConfig`], [`ClientNetConfig`],
 //! [`TierConfig`], [`TlsConfig`] and [`AuthConfig`]. [`Properties`] reads and edits `java.util.Properties` files. [`text`] decodes
 //! hand-edited files, and [`mod@file`] rewrites them.
+//!
+//! Nearly every crate depends on this one, so it also has the small mechanisms that they share: `backoff`, `host_port`
+//! and `replacement`.
 #![forbid(unsafe_code)]
 
 mod auth;
+#[doc(hidden)]
+pub mod backoff;
 mod broker;
 mod client_net;
 mod controller;
@@ -19,6 +24,8 @@ mod environment;
 mod error;
 pub mod file;
 mod file_sizes;
+#[doc(hidden)]
+pub mod host_port;
 mod key;
 mod lenient;
 mod literal;
@@ -29,6 +36,8 @@ mod normalize;
 mod properties;
 mod proxy;
 mod rate_limits;
+#[doc(hidden)]
+pub mod replacement;
 mod secret;
 mod server;
 mod settings;
@@ -55,6 +64,8 @@ pub use secret::{is_declared, is_secret, may_be_secret, may_reveal_secret, revea
 pub use server::ServerConfig;
 #[doc(hidden)]
 pub use settings::LoadWarnings as Remarks;
+#[doc(hidden)]
+pub use settings::address_server_url;
 pub use settings::{BrokerSettings, ControllerSettings, LoadWarnings, NamesrvSettings, Origin};
 pub use store::{BrokerRole, FlushDiskType, StoreConfig};
 pub use system::{SerializeType, SystemConfig};

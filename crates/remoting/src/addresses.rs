@@ -3,8 +3,8 @@
 //! Java: `common/namesrv/DefaultTopAddressing.java`, `common/utils/HttpTinyClient.java`.
 
 use std::io::Read;
-use std::net::{IpAddr, SocketAddr};
 
+use raptormq_config::host_port;
 use thiserror::Error;
 use tokio::sync::oneshot;
 
@@ -115,14 +115,10 @@ fn get(url: &str) -> Result<String, String> {
 }
 
 fn with_port(address: &str) -> Result<String, AddressError> {
-    // The colons of a bare IPv6 address do not introduce a port.
-    if let Ok(ip) = address.trim_matches(['[', ']']).parse::<IpAddr>() {
-        return Ok(SocketAddr::new(ip, DEFAULT_PORT).to_string());
-    }
+    let complete = host_port::with_default_port(address, DEFAULT_PORT);
     let is_host = |host: &str| !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || c.is_control());
-    match address.rsplit_once(':') {
-        None if is_host(address) => Ok(format!("{address}:{DEFAULT_PORT}")),
-        Some((host, port)) if is_host(host) && port.parse::<u16>().is_ok() => Ok(address.to_owned()),
+    match host_port::split(&complete) {
+        Some((host, _)) if is_host(host) => Ok(complete),
         _ => Err(AddressError::NoAddress(truncated(address))),
     }
 }

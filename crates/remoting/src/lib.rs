@@ -18,6 +18,7 @@ mod calls;
 mod client;
 mod connection;
 mod error;
+mod failover;
 mod fields;
 mod inbox;
 mod message;
@@ -39,6 +40,8 @@ pub use self::calls::{Begun, CallbackRequest, NoResponse, Outgoing, ResponseFutu
 pub use self::client::{Client, ClientOptions, Inbound, PendingCall, Signer};
 pub use self::connection::{Connection, Responder};
 pub use self::error::{CallError, StartError};
+#[doc(hidden)]
+pub use self::failover::NameServerFailover;
 pub use self::fields::OwnedFields;
 pub use self::message::{Exchange, Request, Response};
 pub use self::output::Output;

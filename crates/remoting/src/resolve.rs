@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
+use raptormq_config::host_port;
 use tokio::sync::oneshot;
 
 /// Maximum number of addresses used per host name.
@@ -30,7 +31,7 @@ pub(crate) struct Lookup(oneshot::Receiver<io::Result<Vec<SocketAddr>>>);
 
 impl Lookup {
     pub(crate) fn begin(address: &str) -> io::Result<Lookup> {
-        let parts = address.rsplit_once(':').and_then(|(host, port)| Some((bare(host).to_owned(), port.parse().ok()?)));
+        let parts = host_port::split(address).map(|(host, port)| (bare(host).to_owned(), port));
         let (host, port) = parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "missing port"))?;
         let is_name = host.parse::<IpAddr>().is_err();
         let (sender, receiver) = oneshot::channel();
@@ -66,7 +67,7 @@ pub(crate) fn canonical(mut address: SocketAddr) -> SocketAddr {
 /// Strips brackets and an unnecessary zone from a host. Java brokers register addresses such as `[fd00::1%eth0]`, which
 /// name an interface of their own machine.
 pub(crate) fn bare(host: &str) -> &str {
-    let host = host.trim().trim_matches(['[', ']']);
+    let host = host_port::unbracketed(host.trim());
     match host.split_once('%') {
         Some((text, _)) if matches!(text.parse(), Ok(IpAddr::V6(ip)) if !ip.is_unicast_link_local()) => text,
         _ => host,

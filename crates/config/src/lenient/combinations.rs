@@ -1,7 +1,7 @@
 //! Values that their keys accept and RocketMQ starts with, but that a later check would reject.
 
 use crate::auth::is_foreign_class;
-use crate::{BrokerRole, Entry, Properties, Value as _};
+use crate::{BrokerRole, Entry, Properties, Value as _, host_port};
 
 /// The port of a name server whose address has none.
 const NAMESRV_PORT: u16 = 9876;
@@ -41,7 +41,9 @@ pub(crate) fn resolve_for_proxy(file: &mut Properties) -> Vec<String> {
     let mut corrections = Corrections { file, warnings: Vec::new() };
     corrections.access_control();
     corrections.map_list("namesrvAddr", "expected host:port", |address| {
-        Some(if address.contains(':') { address.to_owned() } else { format!("{address}:{NAMESRV_PORT}") })
+        // RocketMQ reads the end of an IPv6 address without brackets as a port, if it can.
+        let has_port = host_port::port(address).is_some();
+        Some(if has_port { address.to_owned() } else { host_port::with_default_port(address, NAMESRV_PORT) })
     });
     corrections.warnings
 }

@@ -1,6 +1,6 @@
 //! The addresses of name servers and controllers, and the URL of the address server.
 
-use crate::ConfigError;
+use crate::{ConfigError, host_port};
 
 /// The default port of an address server.
 const ADDRESS_SERVER_PORT: &str = ":8080";
@@ -23,16 +23,14 @@ pub(super) fn read_controller_addr(text: &str) -> Result<String, ConfigError> {
 }
 
 fn read_addresses(text: &str) -> Option<String> {
-    let is_address = |one: &str| match one.rsplit_once(':') {
-        Some((host, port)) => !host.is_empty() && port.parse::<u16>().is_ok(),
-        None => false,
-    };
+    let is_address = |one: &str| host_port::split(one).is_some_and(|(host, _)| !host.is_empty());
     let list = crate::normalize::list(text, ";");
     list.split_terminator(';').all(is_address).then_some(list)
 }
 
-/// The URL from which an address server serves the name server list.
-pub(crate) fn address_server_url(domain: &str, sub_group: &str) -> String {
+/// The URL from which an address server serves the name server list. As in RocketMQ, a domain with a colon gets no
+/// default port.
+pub fn address_server_url(domain: &str, sub_group: &str) -> String {
     let port = if domain.contains(':') { "" } else { ADDRESS_SERVER_PORT };
     format!("http://{domain}{port}/rocketmq/{sub_group}")
 }

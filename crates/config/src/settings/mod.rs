@@ -12,7 +12,8 @@ mod print;
 mod update;
 mod warnings;
 
-pub(crate) use self::address::{address_server_url, read_namesrv_addr};
+pub use self::address::address_server_url;
+pub(crate) use self::address::read_namesrv_addr;
 pub use self::broker::{BrokerSettings, Origin};
 pub use self::controller::ControllerSettings;
 pub(crate) use self::load::{derive_use_tls, load};

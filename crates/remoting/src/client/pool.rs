@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use foldhash::HashMap;
 use parking_lot::Mutex;
+use raptormq_config::backoff::Backoff;
 use raptormq_protocol::code::RequestCode;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -47,13 +48,13 @@ struct State {
 #[derive(Default)]
 struct Slot {
     /// Held by the caller that is connecting; the others wait for its result.
-    connecting: tokio::sync::Mutex<Backoff>,
+    connecting: tokio::sync::Mutex<Reconnect>,
     link: Mutex<Option<Connection>>,
 }
 
 /// The backoff state after failed connection attempts.
 #[derive(Default)]
-struct Backoff {
+struct Reconnect {
     /// Consecutive failed attempts.
     attempts: u32,
     retry_at: Option<Instant>,
@@ -89,24 +90,24 @@ impl Pool {
     pub(super) async fn connect(self: &Arc<Self>, address: &str, code: RequestCode) -> Result<Connection, CallError> {
         let closed = || CallError::Closed { address: address.to_owned(), code };
         let slot = self.slot(address).ok_or_else(closed)?;
-        let mut backoff = slot.connecting.lock().await;
+        let mut reconnect = slot.connecting.lock().await;
         if let Some(link) = slot.link.lock().clone() {
             return Ok(link);
         }
         let connect_error = |reason: String| CallError::Connect { address: address.to_owned(), reason };
-        if let Some(wait) = backoff.retry_at.and_then(|at| at.checked_duration_since(Instant::now())) {
-            return Err(connect_error(format!("{}; next attempt in {} ms", backoff.reason, wait.as_millis())));
+        if let Some(wait) = reconnect.retry_at.and_then(|at| at.checked_duration_since(Instant::now())) {
+            return Err(connect_error(format!("{}; next attempt in {} ms", reconnect.reason, wait.as_millis())));
         }
-        let (socket, link) = match self.open(address, &mut backoff).await {
+        let (socket, link) = match self.open(address, &mut reconnect).await {
             Ok(opened) => opened,
             Err(error) => {
                 if let CallError::Connect { reason, .. } = &error {
-                    backoff.record_failure(reason, &self.options);
+                    reconnect.record_failure(reason, &self.options);
                 }
                 return Err(error);
             }
         };
-        *backoff = Backoff::default();
+        *reconnect = Reconnect::default();
         self.start(address, socket, &link);
         *slot.link.lock() = Some(link.clone());
         if self.state.lock().closed {
@@ -145,7 +146,7 @@ impl Pool {
         Some(slot)
     }
 
-    async fn open(&self, address: &str, backoff: &mut Backoff) -> Result<(Socket, Connection), CallError> {
+    async fn open(&self, address: &str, reconnect: &mut Reconnect) -> Result<(Socket, Connection), CallError> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let new_link =
             |endpoints| Connection::new(endpoints, self.options.settings(), Notifier::Task(Mutex::default()));
@@ -156,7 +157,7 @@ impl Pool {
             return Ok((Socket::Pipe(server.connect(link.clone()).ok_or_else(ended)?), link));
         }
         let unknown = |error: io::Error| CallError::Address { address: address.to_owned(), reason: error.to_string() };
-        let candidates = backoff.resolve(address).await.map_err(unknown)?;
+        let candidates = reconnect.resolve(address).await.map_err(unknown)?;
         let tls = self.options.tls.as_ref().map(|tls| tls.for_server(address));
         let attempts = candidates.into_iter().map(|candidate| socket(id, candidate, tls.clone()));
         let opened = dial::first(attempts, self.options.connect_timeout).await;
@@ -214,7 +215,7 @@ async fn socket(id: u64, address: SocketAddr, tls: Option<ClientTls>) -> io::Res
     Ok((Socket::connected(stream, tls.as_ref()).await?, endpoints))
 }
 
-impl Backoff {
+impl Reconnect {
     async fn resolve(&mut self, address: &str) -> io::Result<Vec<SocketAddr>> {
         let lookup = match self.lookup.take().filter(|(_, began)| began.elapsed() < LOOKUP_AGE_MAX) {
             Some(earlier) => earlier,
@@ -226,7 +227,7 @@ impl Backoff {
     }
 
     fn record_failure(&mut self, reason: &str, options: &ClientOptions) {
-        let wait = options.retry_min.saturating_mul(1 << self.attempts.min(16)).min(options.retry_max);
+        let wait = Backoff { min: options.retry_min, max: options.retry_max }.nth(self.attempts);
         self.attempts += 1;
         self.retry_at = Some(Instant::now() + wait.clamp(Duration::from_millis(1), TIMEOUT_MAX));
         self.reason = reason.to_owned();
@@ -241,11 +242,11 @@ mod tests {
     async fn a_slow_look_up_outlasts_the_connect_timeout_and_serves_the_next_attempt() {
         let pool = Pool::new(ClientOptions::default(), Arc::new(()));
         let (resolver, lookup) = Lookup::manual();
-        let mut backoff = Backoff { lookup: Some((lookup, Instant::now())), ..Backoff::default() };
-        assert!(tokio::time::timeout(Duration::from_secs(5), pool.open("slow", &mut backoff)).await.is_err());
+        let mut reconnect = Reconnect { lookup: Some((lookup, Instant::now())), ..Reconnect::default() };
+        assert!(tokio::time::timeout(Duration::from_secs(5), pool.open("slow", &mut reconnect)).await.is_err());
         let found = SocketAddr::from(([127, 0, 0, 1], 5));
         resolver.send(Ok(vec![found])).unwrap();
-        assert_eq!(backoff.resolve("slow").await.unwrap(), [found]);
-        assert!(backoff.resolve("slow").await.is_err(), "a lookup result is used only once");
+        assert_eq!(reconnect.resolve("slow").await.unwrap(), [found]);
+        assert!(reconnect.resolve("slow").await.is_err(), "a lookup result is used only once");
     }
 }

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use raptormq_config::host_port;
 use raptormq_config::{ClientNetConfig, TlsConfig, TlsMode};
 use rustls::RootCertStore;
 use rustls::crypto::{CryptoProvider, ring};
@@ -239,7 +240,7 @@ impl ClientTls {
 
     /// Returns a copy for connections to `address` (`host:port`), as written before DNS resolution.
     pub(crate) fn for_server(&self, address: &str) -> ClientTls {
-        let host = crate::resolve::bare(address.rsplit_once(':').map_or(address, |(host, _)| host));
+        let host = crate::resolve::bare(host_port::host(address));
         // A certificate has no IPv6 zone.
         let host = host.split_once('%').map_or(host, |(ip, _)| ip);
         ClientTls { host: self.verifies_hostname.then(|| host.into()), ..self.clone() }
