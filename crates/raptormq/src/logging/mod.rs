@@ -8,7 +8,7 @@
 mod rolling;
 
 use std::fmt;
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::path::PathBuf;
 
 use raptormq_config::TERMINAL;
@@ -88,10 +88,14 @@ pub(crate) fn start(destination: &Destination, default_level: &str) -> anyhow::R
         Destination::SharedFile { owner, .. } => format!("{owner}/"),
         _ => String::new(),
     };
+    let is_on_stderr = match destination {
+        Destination::Stdout => std::io::stdout().is_terminal() && std::io::stderr().is_terminal(),
+        other => matches!(other, Destination::Stderr),
+    };
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(filter(default_level)?)
         .with_ansi(false)
-        .event_format(RocketmqLine { is_on_stderr: matches!(destination, Destination::Stderr), owner })
+        .event_format(RocketmqLine { is_on_stderr, owner })
         .with_writer(Lines(writer))
         .finish();
     tracing::subscriber::set_global_default(subscriber)?;
@@ -132,7 +136,7 @@ impl<'a> MakeWriter<'a> for Lines {
 
 /// The line layout of RocketMQ's log files.
 struct RocketmqLine {
-    /// Whether the log goes to stderr, in which case warnings need not be repeated there.
+    /// Whether the log goes to stderr or its terminal, in which case warnings need not be repeated there.
     is_on_stderr: bool,
     /// The prefix of the thread's name.
     owner: String,
