@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
+use raptormq_config::backoff::Backoff;
 use raptormq_store::{CopyError, EpochError, LogCopy, Term};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -20,10 +21,8 @@ use crate::wire::{Decoder, FrameError, FrameReader, Piece};
 
 /// The timeout for connecting, and for each handshake.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Longest delay before a reconnect. Java: `closeMasterAndWait`.
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
-/// The first delay. It doubles with each attempt, up to [`BACKOFF_MAX`].
-const BACKOFF_MIN: Duration = Duration::from_millis(250);
+/// The delay before a reconnect. The maximum is that of Java's `closeMasterAndWait`.
+const BACKOFF: Backoff = Backoff { min: Duration::from_millis(250), max: Duration::from_secs(5) };
 /// Longest delay while the master is unreachable. It is short, because a restarted SYNC_MASTER needs its slave.
 const BACKOFF_UNREACHABLE_MAX: Duration = Duration::from_secs(1);
 /// Size of the read buffer: initially, and after a read has filled it.
@@ -155,7 +154,7 @@ impl Following {
 pub async fn follow<H: Host>(host: Arc<H>) {
     let mut masters = host.following().master.subscribe();
     let mut last_logged = String::new();
-    let mut backoff = BACKOFF_MIN;
+    let mut backoff = BACKOFF.min;
     loop {
         let Some(master) = masters.borrow_and_update().clone() else {
             // The sender lives as long as the host.
@@ -183,7 +182,7 @@ pub async fn follow<H: Host>(host: Arc<H>) {
             }
         }
         if has_grown {
-            backoff = BACKOFF_MIN;
+            backoff = BACKOFF.min;
         } else if matches!(end, Disconnect::Connect(_) | Disconnect::TimedOut(_)) {
             backoff = backoff.min(BACKOFF_UNREACHABLE_MAX);
         }
@@ -192,7 +191,7 @@ pub async fn follow<H: Host>(host: Arc<H>) {
             // A new master ends the delay early.
             let _ = timeout(backoff, masters.changed()).await;
         }
-        backoff = (backoff * 2).min(BACKOFF_MAX);
+        backoff = BACKOFF.after(backoff);
     }
 }
 

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raptormq_config::TERMINAL;
+use raptormq_config::backoff::Backoff;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::PullMessageRequestHeader;
 use raptormq_protocol::message::record::RecordView;
@@ -39,9 +40,8 @@ pub(crate) const REMEDY: &str = "start a broker of this group that has them; if 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A step starts no further queue after this time, so that compactions are not delayed.
 const STEP_MAX: Duration = Duration::from_secs(1);
-/// The pause before a queue is attempted again. It doubles each time, unless consumers wait for the queue.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The pause before a queue is attempted again. It does not grow while consumers wait for the queue.
+const BACKOFF: Backoff = Backoff { min: Duration::from_secs(1), max: Duration::from_secs(30) };
 /// A group that every RocketMQ broker has.
 const PULL_GROUP: &str = "TOOLS_CONSUMER";
 /// The maximum number of messages in a page. The first page has one, because the source may turn out to be useless.
@@ -143,8 +143,8 @@ impl Copier {
             let copied = self.complete(&key, &mut sources).await;
             if let Some(attempts) = self.attempts.get_mut(&key) {
                 let is_awaited = self.cluster.core.store.lack_of(&key.0, key.1).is_some();
-                let pause_max = if is_awaited { PAUSE_MIN } else { PAUSE_MAX };
-                (attempts.next, attempts.pause) = (Instant::now() + attempts.pause, pause_max.min(attempts.pause * 2));
+                let next_pause = if is_awaited { BACKOFF.min } else { BACKOFF.after(attempts.pause) };
+                (attempts.next, attempts.pause) = (Instant::now() + attempts.pause, next_pause);
             }
             if let Err(reason) = copied {
                 self.warn(format!("queue {} of topic {}", key.1, key.0), reason);
@@ -323,7 +323,7 @@ impl Copier {
 
 impl Attempts {
     fn new() -> Attempts {
-        Attempts { next: Instant::now(), pause: PAUSE_MIN, was_partly_copied: false }
+        Attempts { next: Instant::now(), pause: BACKOFF.min, was_partly_copied: false }
     }
 
     fn has_partial_copy(&self, store: &Store, queue: &Queue) -> bool {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use foldhash::quality::FixedState;
 use parking_lot::Mutex;
 use raptormq_config::BrokerConfig;
+use raptormq_config::backoff::Backoff;
 use raptormq_store::Queue;
 use smallvec::SmallVec;
 use tokio::sync::Notify;
@@ -20,8 +21,8 @@ use crate::base::budget::{Budget, Reservation};
 
 /// The memory overhead of a request and its task.
 pub(crate) const POLL_BYTES: usize = 2048;
-/// Maximum pause between two polls for messages that are held back. The pause starts at 1 ms and doubles.
-const PAUSE_MS_MAX: i64 = 128;
+/// The pause between two polls for messages that are held back.
+const BACKOFF: Backoff = Backoff { min: Duration::from_millis(1), max: Duration::from_millis(128) };
 /// The table does not shrink while it has no more capacity than this.
 const KEPT_CAPACITY: usize = 256;
 
@@ -61,7 +62,8 @@ pub(crate) struct Poll<'a> {
     /// The signal's count when a request that claims nothing was last woken.
     seen: u64,
     pub(crate) deadline: Instant,
-    pause_ms: i64,
+    /// Consecutive passes that found messages that are held back.
+    held_back_count: u32,
     _reservation: Reservation,
 }
 
@@ -143,7 +145,7 @@ impl Polls {
         let (signal, seen) = (Arc::clone(&waiting.signal), waiting.signal.count.load(Ordering::SeqCst));
         drop(table);
         let deadline = Instant::now() + timeout.min(SUSPEND_MAX);
-        Some(Poll { polls: self, target, kind, signal, seen, deadline, pause_ms: 1, _reservation })
+        Some(Poll { polls: self, target, kind, signal, seen, deadline, held_back_count: 0, _reservation })
     }
 
     fn leave(&self, target: &Target, kind: Kind) {
@@ -208,10 +210,10 @@ impl Poll<'_> {
     }
 
     /// The pause before the next pass, if the last one found messages that are held back.
-    pub(crate) fn pause_ms(&mut self, is_held_back: bool) -> Option<i64> {
-        let pause_ms = is_held_back.then_some(self.pause_ms);
-        self.pause_ms = pause_ms.map_or(1, |pause_ms| (2 * pause_ms).min(PAUSE_MS_MAX));
-        pause_ms
+    pub(crate) fn pause(&mut self, is_held_back: bool) -> Option<Duration> {
+        let pause = is_held_back.then(|| BACKOFF.nth(self.held_back_count));
+        self.held_back_count = if is_held_back { self.held_back_count.saturating_add(1) } else { 0 };
+        pause
     }
 
     /// Waits for an append to the watched queues. Of the requests that claim messages, each append wakes one.

@@ -13,6 +13,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use raptormq_config::backoff::Backoff;
 use raptormq_store::Inquiry;
 use raptormq_tier::Tier;
 
@@ -23,9 +24,8 @@ use crate::deferred::alarm::Alarm;
 use crate::lite::backlog::Backlog;
 use crate::pop::worker::safe_end;
 
-/// The pause between two censuses of one file doubles from the first value to the second.
-const PAUSE_MIN: Duration = Duration::from_millis(5);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pause between two censuses of one file.
+const BACKOFF: Backoff = Backoff { min: Duration::from_millis(5), max: Duration::from_secs(1) };
 /// The pause without an inquiry and without a bucket.
 const PAUSE_IDLE: Duration = Duration::from_secs(60);
 /// Repeated work rests for this multiple of the time that it took.
@@ -40,7 +40,7 @@ pub(crate) fn run(deferred: &Deferred, tier: Option<&Tier>, alarm: &Arc<Alarm>) 
     let store = &deferred.core.store;
     let woken = Arc::clone(alarm);
     store.on_inquiry(move || woken.ring(i64::MIN));
-    let (mut last, mut pause, mut last_error) = (None, PAUSE_MIN, None);
+    let (mut last, mut pause, mut last_error) = (None, BACKOFF.min, None);
     let mut lite_entries = LiteEntries { log_min: 0, at: Instant::now(), rest: Duration::ZERO };
     while alarm.begin() {
         if tier.is_some() {
@@ -48,7 +48,7 @@ pub(crate) fn run(deferred: &Deferred, tier: Option<&Tier>, alarm: &Arc<Alarm>) 
         }
         let (inquiry, began) = (store.inquiry(), Instant::now());
         let answered = inquiry.map_or(Ok(()), |inquiry| answer(deferred, inquiry));
-        pause = if std::mem::replace(&mut last, inquiry) == inquiry { (pause * 2).min(PAUSE_MAX) } else { PAUSE_MIN };
+        pause = if std::mem::replace(&mut last, inquiry) == inquiry { BACKOFF.after(pause) } else { BACKOFF.min };
         let rest = pause.max(began.elapsed() * REST_FACTOR);
         let released = tier.map_or(Ok(()), |tier| lite_entries.release(&deferred.core, tier));
         let error = answered.and(released).err().filter(|error| error.kind() != io::ErrorKind::WouldBlock);
@@ -57,7 +57,7 @@ pub(crate) fn run(deferred: &Deferred, tier: Option<&Tier>, alarm: &Arc<Alarm>) 
             tracing::warn!(error, "cannot find the pending messages of a commit log file; will retry");
         }
         last_error = error;
-        let idle = if tier.is_some() { PAUSE_MAX } else { PAUSE_IDLE };
+        let idle = if tier.is_some() { BACKOFF.max } else { PAUSE_IDLE };
         alarm.wait(0, if store.inquiry().is_some() { rest } else { idle });
     }
 }
@@ -93,7 +93,7 @@ fn is_lasting(core: &Core) -> io::Result<bool> {
     let (log_end, deadline) = (core.store.log_max_offset(), Instant::now() + QUORUM_WAIT_MAX);
     core.store.sync_log()?;
     while safe_end(core) < log_end && Instant::now() < deadline {
-        std::thread::sleep(PAUSE_MIN);
+        std::thread::sleep(BACKOFF.min);
     }
     Ok(safe_end(core) >= log_end)
 }

@@ -38,8 +38,8 @@ impl Pop {
         if last.again_ms == Some(0) || self.allowed.rules != pops.core.persister.rules() {
             return tokio::task::yield_now().await;
         }
-        let pause_ms = poll.pause_ms(last.is_held_back);
-        let again = last.again_ms.into_iter().chain(pause_ms).map(|ms| Duration::from_millis(ms.unsigned_abs()));
+        let pause = poll.pause(last.is_held_back);
+        let again = last.again_ms.map(|ms| Duration::from_millis(ms.unsigned_abs())).into_iter().chain(pause);
         let until = poll.deadline.min(Instant::now() + again.fold(SUSPEND_MAX, Duration::min));
         tokio::select! {
             () = poll.woken(self.request.count > 0) => {}

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use raptormq_config::backoff::Backoff;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -15,10 +16,8 @@ use crate::route::MASTER_ID;
 const INTERVAL: Duration = Duration::from_secs(30);
 /// The interval between queries to the address server.
 const NAME_SERVERS_INTERVAL: Duration = Duration::from_secs(120);
-/// The initial backoff between refreshes of a route whose broker is unreachable. It doubles with each refresh.
-const REFRESH_PAUSE_MIN: Duration = Duration::from_millis(50);
-/// The maximum backoff.
-const REFRESH_PAUSE_MAX: Duration = Duration::from_secs(8);
+/// The pause between refreshes of a route whose broker is unreachable.
+const REFRESH_BACKOFF: Backoff = Backoff { min: Duration::from_millis(50), max: Duration::from_secs(8) };
 
 /// Signals that wake the task before its next tick.
 #[derive(Default)]
@@ -47,8 +46,8 @@ impl Wakeups {
             let mut suspects = self.suspects.lock();
             let pause = match suspects.get(topic) {
                 Some(last) if now < last.refreshed + last.pause => return,
-                Some(last) if now < last.refreshed + REFRESH_PAUSE_MAX * 2 => (last.pause * 2).min(REFRESH_PAUSE_MAX),
-                _ => REFRESH_PAUSE_MIN,
+                Some(last) if now < last.refreshed + REFRESH_BACKOFF.max * 2 => REFRESH_BACKOFF.after(last.pause),
+                _ => REFRESH_BACKOFF.min,
             };
             suspects.insert(topic.to_owned(), Suspect { is_due: true, refreshed: now, pause });
         }

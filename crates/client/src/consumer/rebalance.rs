@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
+use raptormq_config::backoff::Backoff;
 use raptormq_protocol::body::MessageQueue;
 use tokio::time::Instant;
 
@@ -21,16 +22,16 @@ const INTERVAL: Duration = Duration::from_secs(20);
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an offset reset waits for the queue's ordered handler (Java: `MQClientInstance.resetOffset`).
 const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
-/// The initial backoff after an incomplete rebalance. It doubles up to [`INTERVAL`].
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The pause after an incomplete rebalance.
+const BACKOFF: Backoff = Backoff { min: Duration::from_secs(1), max: INTERVAL };
 
 /// Rebalances until the consumer stops.
 pub(super) async fn rebalance_loop(shared: Arc<Shared>) {
-    let mut retry_pause = RETRY_PAUSE;
+    let mut retry_pause = BACKOFF.min;
     loop {
         let complete = shared.rebalance_all().await;
         let pause = if complete { INTERVAL } else { retry_pause };
-        retry_pause = if complete { RETRY_PAUSE } else { (retry_pause * 2).min(INTERVAL) };
+        retry_pause = if complete { BACKOFF.min } else { BACKOFF.after(retry_pause) };
         let next = Instant::now() + pause;
         tokio::select! {
             () = shared.stopped() => return,

@@ -8,6 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raptormq_config::backoff::Backoff;
 use raptormq_protocol::attributes::dedup_window_seconds;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
@@ -54,10 +55,9 @@ const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a retry waits to learn whether its topic has a deduplication window.
 const DEDUP_QUERY_WAIT: Duration = Duration::from_secs(1);
 
-/// The initial backoff when the connection's write buffer is full.
-const FULL_PAUSE: Duration = Duration::from_millis(1);
-/// The maximum backoff for a send that expects a response. A thousand of them may be waiting.
-const FULL_PAUSE_MAX: Duration = Duration::from_millis(64);
+/// The pause while the connection's write buffer is full. It grows only for sends that expect a response, because a
+/// thousand of them may be waiting.
+const FULL_BACKOFF: Backoff = Backoff { min: Duration::from_millis(1), max: Duration::from_millis(64) };
 
 /// Whether a failed send may be retried.
 fn may_retry(error: &Error) -> bool {
@@ -152,8 +152,8 @@ impl Producer {
         loop {
             match client.remoting().oneway(&to.address, &request).await {
                 // The write buffer is bounded, so wait for it to drain.
-                Err(CallError::Busy { .. }) if Instant::now() + FULL_PAUSE < deadline => {
-                    tokio::time::sleep(FULL_PAUSE).await
+                Err(CallError::Busy { .. }) if Instant::now() + FULL_BACKOFF.min < deadline => {
+                    tokio::time::sleep(FULL_BACKOFF.min).await
                 }
                 sent => return Ok(sent?),
             }
@@ -463,7 +463,7 @@ impl Delivery {
         self.attempt_began = now;
         let left = self.attempt_timeout();
         let (shared, to) = (self.shared.clone(), self.last_attempt().clone());
-        let mut pause = FULL_PAUSE;
+        let mut pause = FULL_BACKOFF.min;
         loop {
             let begun = shared.client.remoting().begin_with_callback(&to.address, self, now, left).await;
             let Err((error, delivery)) = begun else { return Ok(()) };
@@ -473,7 +473,7 @@ impl Delivery {
             }
             self = delivery;
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(FULL_PAUSE_MAX);
+            pause = FULL_BACKOFF.after(pause);
         }
     }
 

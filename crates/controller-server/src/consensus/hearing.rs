@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
+use raptormq_config::backoff::Backoff;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 /// For how long another controller must have heard more groups. A broker stops counting after half of its timeout, so by
 /// default the leader steps down before it leaves a group without a master.
-const GROUP_DELAY: Duration = Duration::from_secs(1);
+const GROUP_DELAY: Backoff = Backoff { min: Duration::from_secs(1), max: Duration::from_secs(64) };
 /// The same if it has only heard more brokers.
-const BROKER_DELAY: Duration = Duration::from_secs(4);
-/// A broker with a lossy link is heard by each controller in turn. So each step down doubles the delays, at most this
-/// often, until there has been none for the period.
-const DOUBLINGS_MAX: u32 = 6;
+const BROKER_DELAY: Backoff = Backoff { min: Duration::from_secs(4), max: Duration::from_secs(256) };
+/// A broker with a lossy link is heard by each controller in turn. So each step down doubles the delays, until there has
+/// been none for this period.
 const CALM_PERIOD: Duration = Duration::from_secs(600);
 
 /// How many brokers a controller hears. A greater value makes a better leader.
@@ -43,7 +43,7 @@ impl Deference {
         let rules = [(best.group_count > own.group_count, GROUP_DELAY), (best > own, BROKER_DELAY)];
         for (since, (is_outheard, delay)) in self.outheard_since.iter_mut().zip(rules) {
             *since = is_outheard.then(|| since.unwrap_or(now));
-            self.is_yielding |= since.is_some_and(|since| now >= since + delay * (1 << self.step_down_count));
+            self.is_yielding |= since.is_some_and(|since| now >= since + delay.nth(self.step_down_count));
         }
         self.is_yielding
     }
@@ -53,7 +53,7 @@ impl Deference {
     }
 
     pub(super) fn note_step_down(&mut self, now: Instant) {
-        (self.step_down_count, self.stepped_down_at) = (DOUBLINGS_MAX.min(self.step_down_count + 1), Some(now));
+        (self.step_down_count, self.stepped_down_at) = (self.step_down_count.saturating_add(1), Some(now));
     }
 }
 

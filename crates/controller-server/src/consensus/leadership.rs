@@ -14,6 +14,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::type_config::alias::{LogIdOf, VoteOf};
 use openraft::{LogIdOptionExt as _, Membership, RaftMetrics};
 use raptormq_config::TERMINAL;
+use raptormq_config::backoff::Backoff;
 use tokio::time::{Instant, timeout};
 
 use super::hearing::{Deference, Hearing};
@@ -24,8 +25,8 @@ use crate::roster::Peer;
 /// How often the situation is assessed if nothing happens, with a leader and without one.
 const SETTLED_INTERVAL: Duration = Duration::from_millis(500);
 const UNSETTLED_INTERVAL: Duration = Duration::from_millis(50);
-/// The time that an election is given before the next. It doubles with each attempt, up to 16 times.
-const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
+/// The time that an election is given before the next.
+const ELECTION_TIMEOUT: Backoff = Backoff { min: Duration::from_millis(400), max: Duration::from_millis(6_400) };
 /// Attempts are forgotten when there is a leader this long after the last.
 const STABLE_PERIOD: Duration = Duration::from_secs(10);
 /// A problem is logged when it has lasted this long. Most pass while a controller starts or joins.
@@ -216,8 +217,8 @@ impl Candidacy {
         // A candidate with a shorter log lacks this controller's vote, and could otherwise take each term just before it.
         let candidate = situation.statuses().find(|other| other.node_id == vote.leader_id.node_id);
         let is_blocked = !vote.committed && candidate.is_some_and(|it| it.progress.last_log_id < own.last_log_id);
-        let doublings = if is_blocked { 0 } else { self.attempts.saturating_sub(1).min(4) };
-        let timeout = ELECTION_TIMEOUT * (1 << doublings);
+        let doublings = if is_blocked { 0 } else { self.attempts.saturating_sub(1) };
+        let timeout = ELECTION_TIMEOUT.nth(doublings);
         let is_due = !is_writing && now >= since + timeout * (rank + u32::from(self.voted_at.is_some()));
         if is_due {
             (self.voted_at, self.attempted_at) = (Some(now), Some(now));

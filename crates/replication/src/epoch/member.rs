@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_config::TERMINAL;
+use raptormq_config::backoff::Backoff;
 use raptormq_controller::{
     BoxFuture, Condition, Connection, Coverage, Elector, Epoch, MemberId, Position, Replica, Role, Space,
 };
@@ -20,9 +21,8 @@ use super::slave::Start;
 use super::stall::{Health, Stalls};
 use crate::Host;
 
-/// The delay before a reconnect doubles from the minimum to the maximum.
-const BACKOFF_MIN: Duration = Duration::from_millis(4);
-const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// The delay before a reconnect.
+const BACKOFF: Backoff = Backoff { min: Duration::from_millis(4), max: Duration::from_millis(500) };
 /// The delay after a rejection that needs an operator.
 const BACKOFF_REJECTED: Duration = Duration::from_secs(5);
 /// The time from the decision to copy the log again until it must have been dropped. Another slave waits longer than
@@ -343,7 +343,7 @@ async fn lead<H: MemberHost>(host: &Arc<H>, mode: &impl Mode<H>, epoch: Epoch, i
         Err(EpochError::Io(error)) => {
             tracing::warn!(epoch, %error, "this broker was elected, but cannot start the epoch");
             // It may be elected again, if it alone has the end of the log.
-            sleep(BACKOFF_MAX).await;
+            sleep(BACKOFF.max).await;
         }
         Err(error) => tracing::info!(%error, "another election is needed"),
     }
@@ -395,7 +395,7 @@ async fn admit_appends<H: MemberHost, M: Mode<H>>(
 
 async fn follow<H: Host>(host: &Arc<H>, mode: &impl Mode<H>, master: &Upstream, refill: &Notify) {
     let name = mode.name_of(master);
-    let (mut backoff, mut last_logged, mut next_start) = (BACKOFF_MIN, None, Start::Resume);
+    let (mut backoff, mut last_logged, mut next_start) = (BACKOFF.min, None, Start::Resume);
     let mut warn_at = Some(Instant::now() + WARNING_DELAY);
     loop {
         let began = Instant::now();
@@ -413,8 +413,8 @@ async fn follow<H: Host>(host: &Arc<H>, mode: &impl Mode<H>, master: &Upstream, 
             Err(end) => end,
         };
         mode.note_disconnected();
-        if began.elapsed() > BACKOFF_MAX {
-            (backoff, last_logged) = (BACKOFF_MIN, None);
+        if began.elapsed() > BACKOFF.max {
+            (backoff, last_logged) = (BACKOFF.min, None);
         }
         if host.following().has_streamed.load(Ordering::Relaxed) {
             warn_at = Some(Instant::now() + WARNING_DELAY);
@@ -433,6 +433,6 @@ async fn follow<H: Host>(host: &Arc<H>, mode: &impl Mode<H>, master: &Upstream, 
             }
         }
         sleep(if end.needs_operator { BACKOFF_REJECTED } else { backoff }).await;
-        backoff = (2 * backoff).min(BACKOFF_MAX);
+        backoff = BACKOFF.after(backoff);
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use raptormq_config::backoff::Backoff;
 use tokio::sync::watch;
 
 use super::local::Term;
@@ -220,5 +221,5 @@ fn pause(upload_interval: Duration) -> Duration {
 
 /// The pause after another error.
 pub(super) fn next_backoff(backoff: Duration, upload_interval: Duration) -> Duration {
-    (backoff * 2).clamp(pause(upload_interval), upload_interval.clamp(PAUSE_MAX, BACKOFF_MAX))
+    Backoff { min: pause(upload_interval), max: upload_interval.clamp(PAUSE_MAX, BACKOFF_MAX) }.after(backoff)
 }

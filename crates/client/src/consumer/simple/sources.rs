@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use raptormq_config::backoff::Backoff;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::{NotificationResponseHeader, PopMessageRequestHeader};
 use raptormq_remoting::Request;
@@ -22,8 +23,8 @@ use crate::route::Route;
 const NOTIFICATION_POLL: Duration = Duration::from_secs(3);
 /// The pause after a request that failed, or that the broker could not hold.
 const FAILURE_PAUSE: Duration = Duration::from_millis(500);
-/// The longest pause while a broker reports messages but returns none. It starts at zero and doubles.
-const MISS_PAUSE_MAX: Duration = Duration::from_millis(128);
+/// The pause while a broker reports messages but returns none. The first miss has no pause.
+const MISS_BACKOFF: Backoff = Backoff { min: Duration::from_millis(1), max: Duration::from_millis(128) };
 
 /// One topic on one broker group.
 pub(super) struct Source {
@@ -134,7 +135,7 @@ impl Sources {
             Outcome::Empty { unread } => {
                 // While the count changes, the broker is skipping messages that do not match the filter.
                 let pause = if unread == entry.unread { entry.miss_pause } else { Duration::ZERO };
-                entry.miss_pause = (2 * pause).clamp(Duration::from_millis(1), MISS_PAUSE_MAX);
+                entry.miss_pause = MISS_BACKOFF.after(pause);
                 (entry.unread, entry.error) = (unread, None);
                 Watch { pause, poll: NOTIFICATION_POLL }
             }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use raptormq_config::backoff::Backoff;
 use tokio::time::{sleep, timeout};
 
 use super::Node;
@@ -17,19 +18,18 @@ use crate::dledger::election::{Ballot, Election, Process, choose, is_quorum};
 use crate::dledger::view::{TICK, View};
 use crate::{Epoch, MemberId};
 
-/// The time that a member gets for an election: initially, and at most.
-const ROUND_TIMEOUT_MIN: Duration = Duration::from_millis(500);
-const ROUND_TIMEOUT_MAX: Duration = Duration::from_secs(30);
+/// The time that a member gets for an election.
+const ROUND_TIMEOUT: Backoff = Backoff { min: Duration::from_millis(500), max: Duration::from_secs(30) };
 /// How long to wait for more ballots once there is a good candidate.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(20);
 
 pub(super) async fn run(node: &Node, consensus: &dyn Consensus) {
-    let (shared, mut round_timeout, mut last) = (&node.shared, ROUND_TIMEOUT_MIN, 0);
+    let (shared, mut round_timeout, mut last) = (&node.shared, ROUND_TIMEOUT.min, 0);
     loop {
         let (epoch, voters) = shared.view.read(|view| (view.me.epoch(), voters(view)));
         let is_same = |view: &View| view.me.epoch() == epoch && self::voters(view) == voters;
         if epoch != last {
-            (round_timeout, last) = (ROUND_TIMEOUT_MIN, epoch);
+            (round_timeout, last) = (ROUND_TIMEOUT.min, epoch);
         }
         let round = async {
             shared.view.run_while(|view| view.vacancy().is_none(), prepare(node, consensus)).await;
@@ -42,7 +42,7 @@ pub(super) async fn run(node: &Node, consensus: &dyn Consensus) {
                     let held = timeout(2 * round_timeout, hold(node, consensus, vacancy)).await;
                     if let Err(error) = held.map_err(io::Error::from).flatten() {
                         tracing::info!(epoch = vacancy, %error, "election failed; retrying");
-                        round_timeout = (2 * round_timeout).min(ROUND_TIMEOUT_MAX);
+                        round_timeout = ROUND_TIMEOUT.after(round_timeout);
                         sleep(round_timeout / 50).await;
                     }
                 }
@@ -94,9 +94,9 @@ async fn fence_and_choose(node: &Node, epoch: Epoch) -> io::Result<Process> {
     let (group, mut ballots) = (node.group(), Vec::new());
     loop {
         let wait = match choose(group, &ballots) {
-            None => ROUND_TIMEOUT_MAX,
+            None => ROUND_TIMEOUT.max,
             Some(best) if best.is_fit() && !awaits_preferred(node, &ballots) => STRAGGLER_TIMEOUT,
-            Some(_) => ROUND_TIMEOUT_MIN / 2,
+            Some(_) => ROUND_TIMEOUT.min / 2,
         };
         let Ok(Some(response)) = timeout(wait, requests.next()).await else { break };
         ballots.extend(response);

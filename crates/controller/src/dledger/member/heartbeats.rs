@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
+use raptormq_config::backoff::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::calls::DIAL_TIMEOUT;
@@ -15,9 +16,8 @@ use crate::dledger::peer::{read_frame, write_frame};
 use crate::dledger::view::{Status, TICK, View};
 use crate::{Connection, Group, Peer};
 
-/// The delay before a reconnect doubles from the minimum to the maximum.
-const BACKOFF_MIN: Duration = Duration::from_millis(2);
-const BACKOFF_MAX: Duration = Duration::from_millis(250);
+/// The delay before a reconnect.
+const BACKOFF: Backoff = Backoff { min: Duration::from_millis(2), max: Duration::from_millis(250) };
 /// After this long without data the member reconnects, because TCP's retransmissions back off exponentially.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Ticks after which a lasting problem is logged.
@@ -86,7 +86,7 @@ pub(super) async fn send(node: &Node, mut connection: Box<dyn Connection>) -> io
 
 /// Receives a member's heartbeats, and reconnects whenever needed.
 pub(super) async fn listen(node: &Node, peer: &Peer) {
-    let (mut backoff, mut foreign_count) = (BACKOFF_MIN, 0_u64);
+    let (mut backoff, mut foreign_count) = (BACKOFF.min, 0_u64);
     loop {
         let (began, greeted) = (Instant::now(), node.greeted.notified());
         let Err(end) = receive(node, peer).await;
@@ -103,10 +103,10 @@ pub(super) async fn listen(node: &Node, peer: &Peer) {
             Rejection::Foreign if foreign_count < 10 => {}
             rejection => {
                 reject(node, &format!("{} at {}", peer.name, peer.address), &rejection);
-                sleep(BACKOFF_MAX).await;
+                sleep(BACKOFF.max).await;
             }
         }
-        backoff = if began.elapsed() > BACKOFF_MAX { BACKOFF_MIN } else { (backoff * 2).min(BACKOFF_MAX) };
+        backoff = if began.elapsed() > BACKOFF.max { BACKOFF.min } else { BACKOFF.after(backoff) };
         // An incoming connection ends the delay early.
         let _ = timeout(backoff, greeted).await;
     }

@@ -16,6 +16,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use raptormq_config::backoff::Backoff;
 use raptormq_controller::{MemberId, SyncState};
 use tokio::time::Instant;
 
@@ -26,9 +27,8 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The last of several slaves is removed no sooner, and so is any after the master was stalled. By then the slaves have
 /// reconnected, or have told the controllers that it is the master that is cut off.
 const GRACE: Duration = Duration::from_millis(1500);
-/// The delay after a failed proposal doubles from the minimum to the maximum.
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The delay after a failed proposal.
+const BACKOFF: Backoff = Backoff { min: Duration::from_millis(50), max: Duration::from_secs(1) };
 
 /// When a member is proposed for removal.
 #[derive(Clone, Copy, Debug)]
@@ -177,7 +177,7 @@ impl SyncSet {
             confirmed: -1,
             in_flight: None,
             retry_at: now,
-            backoff: BACKOFF_MIN,
+            backoff: BACKOFF.min,
             removes_all: false,
         };
         set.add_members(now);
@@ -278,7 +278,7 @@ impl SyncSet {
             };
         }
         self.committed = state.clone();
-        (self.retry_at, self.backoff, self.removes_all) = (now, BACKOFF_MIN, false);
+        (self.retry_at, self.backoff, self.removes_all) = (now, BACKOFF.min, false);
         self.add_members(now);
         true
     }
@@ -380,7 +380,7 @@ impl SyncSet {
         let proposal = self.in_flight.take().filter(|proposal| proposal.set_epoch == self.committed.epoch);
         let Some(Proposal { change, .. }) = proposal else { return Ok(()) };
         let retry_at = now + self.backoff;
-        self.backoff = (2 * self.backoff).min(BACKOFF_MAX);
+        self.backoff = BACKOFF.after(self.backoff);
         match change {
             Change::Add(id) => {
                 let newcomer = self.slave_or_new(id, now);
