@@ -37,9 +37,8 @@ pub fn builder(given: Option<&str>, properties: &BTreeMap<String, String>, defau
     let builder = Client::builder().bind_signatures();
     match (named.filter(|named| !named.trim().is_empty()), property("rocketmq.namesrv.domain")) {
         (None, Some(domain)) => {
-            let port = if domain.contains(':') { "" } else { ":8080" };
             let group = property("rocketmq.namesrv.domain.subgroup").unwrap_or("nsaddr");
-            builder.address_server(format!("http://{domain}{port}/rocketmq/{group}"))
+            builder.address_server(raptormq_config::address_server_url(domain, group))
         }
         (named, _) => builder.namesrv(named.unwrap_or(default)),
     }

@@ -5,7 +5,9 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use raptormq_config::{BrokerConfig, BrokerRole, BrokerSettings, FlushDiskType, Origin, SerializeType, StoreConfig};
+use raptormq_config::{
+    BrokerConfig, BrokerRole, BrokerSettings, FlushDiskType, Origin, SerializeType, StoreConfig, host_port,
+};
 use raptormq_metrics::Options;
 use raptormq_protocol::frame::Serialization;
 use raptormq_remoting::{Listen, ServerOptions};
@@ -29,7 +31,7 @@ const SLAVE_RATIO_LESS: u32 = 10;
 
 /// Parses a bind address.
 pub(crate) fn parse_address(key: &'static str, text: &str) -> Result<IpAddr, StartError> {
-    text.trim_matches(['[', ']']).parse().map_err(|_| StartError::BindAddress { key, text: text.to_owned() })
+    host_port::ip(text).ok_or_else(|| StartError::BindAddress { key, text: text.to_owned() })
 }
 
 pub(crate) fn server_options(settings: &BrokerSettings) -> Result<ServerOptions, StartError> {

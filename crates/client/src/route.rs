@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use raptormq_config::host_port;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::route::{KEY_OUTAGE_ADVICE, TopicRouteData, queue_counts_text};
 
@@ -220,8 +221,7 @@ impl Route {
 /// The address of a broker's VIP port, the listen port minus 2, which carries no pulls (Java:
 /// `MixAll.brokerVIPChannel`).
 pub(crate) fn vip_address(address: &str) -> String {
-    let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
-    match parts {
+    match host_port::split(address) {
         Some((host, port)) => format!("{host}:{}", port.saturating_sub(2)),
         None => address.to_owned(),
     }

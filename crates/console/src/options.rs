@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use ipnet::IpNet;
 use raptormq_client::TlsConfig;
+use raptormq_config::host_port;
 use raptormq_protocol::names;
 
 use crate::login::oidc::OidcOptions;
@@ -203,7 +204,7 @@ impl Options {
 }
 
 pub(crate) fn has_port(address: &str) -> bool {
-    address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
+    host_port::port(address).is_some()
 }
 
 fn network(text: &str) -> Option<IpNet> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use raptormq_config::ControllerSettings;
+use raptormq_config::{ControllerSettings, host_port};
 use serde::{Deserialize, Serialize};
 
 use crate::StartError;
@@ -145,9 +145,9 @@ pub(crate) fn is_valid_text(text: &str) -> bool {
 }
 
 pub(crate) fn split_address(address: &str) -> Option<(&str, u16)> {
-    let (host, port) = address.rsplit_once(':')?;
+    let (host, port) = host_port::split(address)?;
     let is_host = is_valid_text(address) && !host.is_empty() && !host.contains([',', ';', ' ', '/']);
-    Some((host.trim_matches(['[', ']']), port.parse().ok()?)).filter(|_| is_host)
+    is_host.then(|| (host_port::unbracketed(host), port))
 }
 
 fn items(list: &str, separator: char) -> impl Iterator<Item = &str> {

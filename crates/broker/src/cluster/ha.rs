@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raptormq_config::{BrokerRole, BrokerSettings, FlushDiskType};
+use raptormq_config::{BrokerRole, BrokerSettings, FlushDiskType, host_port};
 use raptormq_remoting::Client;
 use raptormq_replication::{self as replication, Options};
 use tokio::sync::oneshot;
@@ -58,12 +58,12 @@ pub(crate) fn options(settings: &BrokerSettings) -> Options {
 pub(crate) fn bind_addresses(settings: &BrokerSettings, bind_ip: IpAddr) -> Result<Vec<IpAddr>, StartError> {
     let wanted = settings.store.ha_bind_address.trim();
     if !wanted.is_empty() {
-        return Ok(vec![parse_address("haBindAddress", wanted.trim_start_matches('[').trim_end_matches(']'))?]);
+        return Ok(vec![parse_address("haBindAddress", host_port::unbracketed(wanted))?]);
     }
-    let told = settings.broker.broker_ip2.trim().trim_start_matches('[').trim_end_matches(']');
+    let told = host_port::ip(settings.broker.broker_ip2.trim());
     // Only local addresses can be bound.
     let is_own = |ip: &IpAddr| TcpListener::bind((*ip, 0)).is_ok();
-    let own = told.parse().ok().filter(|ip: &IpAddr| bind_ip.is_unspecified() && !ip.is_unspecified() && is_own(ip));
+    let own = told.filter(|ip: &IpAddr| bind_ip.is_unspecified() && !ip.is_unspecified() && is_own(ip));
     let Some(own) = own else { return Ok(vec![bind_ip]) };
     let loopback = match own {
         IpAddr::V4(_) => IpAddr::from(Ipv4Addr::LOCALHOST),

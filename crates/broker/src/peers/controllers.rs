@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use raptormq_config::BrokerSettings;
+use raptormq_config::{BrokerSettings, host_port};
 use raptormq_controller::agent::Agent;
 use raptormq_controller::{Controllers as _, Elector as _, Epoch};
 use tokio::sync::watch;
@@ -64,7 +64,7 @@ impl PrivateAddresses {
 
     /// Records a master's addresses from a name server.
     pub(crate) fn learn(&mut self, public: &str, ha_address: &str) {
-        let Some(((_, port), (host, _))) = public.rsplit_once(':').zip(ha_address.rsplit_once(':')) else { return };
+        let Some((port, (host, _))) = host_port::port(public).zip(host_port::split(ha_address)) else { return };
         self.known.retain(|(known, _)| known != public);
         self.known.truncate(Self::COUNT_MAX - 1);
         let private = format!("{host}:{port}");

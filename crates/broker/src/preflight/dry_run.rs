@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::Arc;
 
-use raptormq_config::BrokerSettings;
+use raptormq_config::{BrokerSettings, host_port};
 use raptormq_controller::{Bound, Group, PeerPort};
 use raptormq_remoting::Listen;
 use raptormq_store::disk::Disk;
@@ -151,7 +151,7 @@ fn ports_of(settings: &BrokerSettings) -> Vec<u16> {
 }
 
 fn peer_port(group: &Group) -> Option<u16> {
-    group.peer(group.me)?.address.rsplit_once(':')?.1.parse().ok()
+    host_port::port(&group.peer(group.me)?.address)
 }
 
 /// Settings with which the exporter validates the same keys, but sends nothing and avoids the running broker's port.

@@ -208,6 +208,12 @@ fn a_change_at_runtime_stays_strict() {
 }
 
 #[test]
+fn a_proxy_adds_the_default_port_to_an_ipv6_name_server() {
+    let (settings, _) = read_json(br#"{"namesrvAddr": "[fd00::1];[fd00::2]:5;fd00::3:5"}"#).unwrap();
+    assert_eq!(settings.proxy.namesrv_addr, "[fd00::1]:9876;[fd00::2]:5;fd00::3:5");
+}
+
+#[test]
 fn a_proxy_starts_with_what_its_json_parser_accepts_in_rocketmq() {
     let json = b"{ // \xd7\xa2\xca\xcd\n, \"traceOn\": 1,, \"grpcServerPort\": 18081.0, \"namesrvAddr\": \"a;b:1\"}";
     let (settings, warnings) = read_json(json).unwrap();

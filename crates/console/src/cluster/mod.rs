@@ -36,6 +36,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use raptormq_client::{Admin, Client, ClientBuilder, ClientTls, Error};
+use raptormq_config::host_port;
 use raptormq_protocol::route::BrokerData;
 
 use self::cache::ResponseCache;
@@ -108,7 +109,7 @@ impl Server {
     }
 
     fn host(&self) -> &str {
-        host(&self.address)
+        host_port::host(&self.address)
     }
 
     pub(crate) fn server_error(&self, cause: Failure) -> ServerError {
@@ -119,11 +120,6 @@ impl Server {
     pub(crate) fn check_master(&self) -> Result<()> {
         if self.id == 0 { Ok(()) } else { Err(Code::Cluster.because(format!("{} has no master now", self.name))) }
     }
-}
-
-/// The host of `host:port`, without the brackets of an IPv6 address.
-fn host(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
 /// Selects brokers by cluster name and by broker name. If both lists are empty, it selects all brokers.

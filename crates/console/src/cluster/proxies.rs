@@ -4,8 +4,8 @@
 //! displays these addresses, and connects only to the proxies in its settings.
 
 use std::collections::{BTreeMap, HashMap};
-use std::net::Ipv6Addr;
 
+use raptormq_config::host_port;
 use raptormq_protocol::body::{ClientOrigin, ProxyInfo, ProxyTable};
 use raptormq_protocol::release;
 use serde::Serialize;
@@ -97,10 +97,7 @@ impl Proxy {
     fn new(info: ProxyInfo, broker: &Server) -> Proxy {
         // A proxy without a host shares the broker's process.
         let host = if info.host.is_empty() { broker.host() } else { host_of(&info.host) };
-        let address = |port| match host.parse::<Ipv6Addr>() {
-            Ok(_) => format!("[{host}]:{port}"),
-            Err(_) => format!("{host}:{port}"),
-        };
+        let address = |port| host_port::join(host, port);
         Proxy {
             grpc_address: address(info.grpc_port),
             remoting_address: (info.remoting_port != 0).then(|| address(info.remoting_port)),
@@ -135,8 +132,7 @@ impl Via {
 
 /// `localServeAddr` may include a port.
 fn host_of(address: &str) -> &str {
-    let host = address.trim_matches(['[', ']']);
-    if host.parse::<Ipv6Addr>().is_ok() { host } else { super::host(address) }
+    if host_port::ip(address).is_some() { host_port::unbracketed(address) } else { host_port::host(address) }
 }
 
 #[cfg(test)]

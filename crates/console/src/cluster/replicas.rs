@@ -3,6 +3,7 @@
 //! Roles and log offsets come from the name servers and the runtime statistics. Which slaves are in sync is up to the
 //! controller in controller mode; otherwise a survey asks each master that has slaves.
 
+use raptormq_config::host_port;
 use raptormq_protocol::body::HARuntimeInfo;
 use raptormq_protocol::release;
 use serde::Serialize;
@@ -10,7 +11,7 @@ use serde::Serialize;
 use super::configs::Configs;
 use super::controllers::{self, ControlledGroup, ControllerGroup};
 use super::node::Node;
-use super::{Cluster, concurrently, host};
+use super::{Cluster, concurrently};
 use crate::failure::Result;
 
 /// The brokers that share a name.
@@ -208,7 +209,7 @@ impl Replica {
 /// behind NAT cannot always be told apart.
 fn in_sync(slave: &Node, slaves: &[&Node], status: &HARuntimeInfo) -> Option<bool> {
     let synced = status.ha_connection_info.iter().filter(|connection| connection.in_sync);
-    let synced: Vec<_> = synced.map(|connection| host(connection.addr.trim_start_matches('/'))).collect();
+    let synced: Vec<_> = synced.map(|connection| host_port::host(connection.addr.trim_start_matches('/'))).collect();
     let on_host = |host: &str| slaves.iter().filter(|slave| slave.server.host() == host).count();
     let own_host = slave.server.host();
     match synced.iter().filter(|host| **host == own_host).count() {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::http::HeaderMap;
 use axum::http::uri::Authority;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use raptormq_config::host_port;
 use subtle::ConstantTimeEq;
 
 use super::call::Call;
@@ -32,7 +33,7 @@ pub(super) fn check_host(options: &Options, headers: &HeaderMap) -> Result<()> {
     let host =
         authority.parse::<Authority>().map(|authority| authority.host().to_ascii_lowercase()).unwrap_or_default();
     let is_allowed = options.allowed_hosts.iter().any(|name| name == "*" || name.eq_ignore_ascii_case(&host));
-    if is_allowed || host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok() {
+    if is_allowed || host == "localhost" || host_port::ip(&host).is_some() {
         return Ok(());
     }
     let advice = format!("start it with --login or with --allow-host {host}");

@@ -1,5 +1,7 @@
 //! The value of `controllerAddr`.
 
+use raptormq_config::host_port;
+
 use crate::Error;
 
 /// Each controller gets a connection and heartbeats. Groups have three or five.
@@ -24,7 +26,7 @@ pub(super) fn parse(controller_addr: &str) -> Result<Vec<String>, Error> {
 
 pub(super) fn is_address(text: &str) -> bool {
     let is_host = |host: &str| !host.is_empty() && host.chars().all(|c| c.is_alphanumeric() || ".-_:[]%".contains(c));
-    text.rsplit_once(':').is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok_and(|port| port > 0))
+    host_port::split(text).is_some_and(|(host, port)| is_host(host) && port > 0)
 }
 
 #[cfg(test)]

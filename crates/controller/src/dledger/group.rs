@@ -1,5 +1,7 @@
 //! The members of a group, as the configuration names them.
 
+use raptormq_config::host_port;
+
 use crate::{Error, MemberId};
 
 /// Each member is connected to every other; real groups have three or five.
@@ -94,9 +96,9 @@ impl Group {
 
 /// The port of a `host:port`.
 pub(crate) fn port_of(address: &str) -> Option<u16> {
-    let (host, port) = address.rsplit_once(':')?;
+    let (host, port) = host_port::split(address)?;
     let is_host = !host.is_empty() && !host.contains([',', ' ', '/']);
-    port.parse().ok().filter(|port| is_host && *port != 0)
+    (is_host && port != 0).then_some(port)
 }
 
 fn items(list: &str) -> impl Iterator<Item = &str> {

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use raptormq_config::host_port;
 use raptormq_protocol::route::{BrokerData, TopicRouteData};
 
 use super::Call;
@@ -39,8 +40,7 @@ impl<'n> Adapter<'n> {
     pub(super) fn adapt(&self, cluster: &str, addr: &mut String) {
         let broker = self.namesrv.routes.read().endpoints(cluster, addr);
         let ip = broker.and_then(|broker| self.namesrv.networks.read().broker_ip(self.client, broker));
-        let port = addr.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
-        if let Some((ip, port)) = ip.zip(port) {
+        if let Some((ip, port)) = ip.zip(host_port::port(addr)) {
             *addr = SocketAddr::new(ip, port).to_string();
         }
     }

@@ -1,8 +1,8 @@
 //! Routes for remoting clients: every broker is at the proxy's address.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
-use raptormq_config::ProxyConfig;
+use raptormq_config::{ProxyConfig, host_port};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Version;
 use raptormq_protocol::header::{GetRouteInfoRequestHeader, Header as _};
@@ -50,10 +50,5 @@ async fn narrow_retry_route(client: &Client, topic: &str, route: &mut TopicRoute
 
 fn own_address(config: &ProxyConfig, reached: SocketAddr) -> String {
     let named = [&config.remoting_access_addr, &config.local_serve_addr].into_iter().find(|named| !named.is_empty());
-    let Some(named) = named else { return reached.to_string() };
-    match named.trim_matches(['[', ']']).parse::<IpAddr>() {
-        Ok(ip) => SocketAddr::new(ip, reached.port()).to_string(),
-        Err(_) if named.contains(':') => named.clone(),
-        Err(_) => format!("{named}:{}", reached.port()),
-    }
+    named.map_or_else(|| reached.to_string(), |named| host_port::with_default_port(named, reached.port()))
 }

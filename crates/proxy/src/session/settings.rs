@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use raptormq_config::{MetricCollectorMode, ProxyConfig};
+use raptormq_config::{MetricCollectorMode, ProxyConfig, host_port};
 use raptormq_grpc::unstable::retry_policy::Strategy;
 use raptormq_grpc::unstable::settings::PubSub;
 use raptormq_grpc::unstable::{self as pb, AddressScheme, ClientType, Code};
@@ -138,12 +138,12 @@ fn exponential(initial_ms: i64, max_ms: i64, multiplier: i64) -> Strategy {
 
 /// Parses `host:port`.
 fn endpoints(address: &str) -> Option<pb::Endpoints> {
-    let (host, port) = address.rsplit_once(':')?;
-    let host = host.trim_matches(['[', ']']).to_owned();
+    let (host, port) = host_port::split(address)?;
+    let host = host_port::unbracketed(host).to_owned();
     let scheme = match host.parse() {
         Ok(IpAddr::V4(_)) => AddressScheme::IPv4,
         Ok(IpAddr::V6(_)) => AddressScheme::IPv6,
         Err(_) => AddressScheme::DomainName,
     };
-    Some(pb::Endpoints { scheme: scheme.into(), addresses: vec![pb::Address { host, port: port.parse().ok()? }] })
+    Some(pb::Endpoints { scheme: scheme.into(), addresses: vec![pb::Address { host, port: port.into() }] })
 }

@@ -7,7 +7,8 @@ use std::path::Path;
 
 use raptormq_config::{
     BrokerSettings, ClientNetConfig, ConfigError, ControllerSettings, Environment, Family as _, Key, NamesrvSettings,
-    Properties, ProxySettings, SerializeType, ServerConfig, SystemConfig, TlsConfig, TlsMode, Value as _, text,
+    Properties, ProxySettings, SerializeType, ServerConfig, SystemConfig, TlsConfig, TlsMode, Value as _, host_port,
+    text,
 };
 use raptormq_remoting::Acceptor;
 
@@ -219,7 +220,7 @@ fn follow_enforcing(tls: &TlsConfig, client: &mut ClientNetConfig, sources: &[Pr
 
 /// Replaces a host name in `bindAddress`, which RocketMQ accepts, with its address. The start rejects an unknown name.
 fn resolve_bind_address(server: &mut ServerConfig) -> Option<String> {
-    let name = server.bind_address.trim_matches(['[', ']']);
+    let name = host_port::unbracketed(&server.bind_address);
     if name.is_empty() || name.parse::<IpAddr>().is_ok() {
         return None;
     }

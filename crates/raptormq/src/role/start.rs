@@ -5,7 +5,7 @@ use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
 use raptormq_broker::{RunningBroker, StartError};
-use raptormq_config::{BrokerSettings, TERMINAL};
+use raptormq_config::{BrokerSettings, TERMINAL, host_port};
 use raptormq_store::OptionsError;
 
 use super::cautions;
@@ -49,7 +49,7 @@ pub(super) fn report(settings: &BrokerSettings, running: &RunningBroker) -> Vec<
              for example to a container; otherwise set it to an address of this machine"
         );
     }
-    if let Ok(ip) = settings.broker.broker_ip1.trim_matches(['[', ']']).parse::<IpAddr>()
+    if let Some(ip) = host_port::ip(&settings.broker.broker_ip1)
         && ip.is_unspecified()
     {
         tracing::warn!(

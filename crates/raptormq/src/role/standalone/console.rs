@@ -3,10 +3,10 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use raptormq_config::BrokerSettings;
+use raptormq_config::{BrokerSettings, host_port};
 use raptormq_console::RunningConsole;
 
-use super::{Options, network};
+use super::Options;
 use crate::argv::Invocation;
 use crate::role::console::{environment_variables, is_key, set_all, use_tools_account};
 
@@ -73,7 +73,7 @@ impl ConsoleSetup {
             lines += &format!("Port {port} is in use, so the console uses a free port; choose one with --port.\n");
         }
         if address.ip().is_unspecified() {
-            url = url.replacen(&address.to_string(), &network::join(&host, address.port()), 1);
+            url = url.replacen(&address.to_string(), &host_port::join(&host, address.port()), 1);
         }
         Ok((Some(console), format!("{lines}Console: {url}")))
     }

@@ -14,7 +14,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use raptormq_config::{
-    BrokerConfig, BrokerSettings, ConfigError, Environment, NamesrvSettings, Properties, ProxySettings,
+    BrokerConfig, BrokerSettings, ConfigError, Environment, NamesrvSettings, Properties, ProxySettings, host_port,
 };
 use raptormq_proxy::{Port, RunningProxy};
 
@@ -276,7 +276,7 @@ fn start_proxy(setup: ProxySetup, running: &Running) -> anyhow::Result<(RunningP
     let proxy = raptormq_proxy::start_on(listeners, setup.settings, Some(local))?;
     running.broker.exporter().add(proxy.metrics());
     if let Some(address) = proxy.grpc_address().or(proxy.remoting_address().filter(|_| has_grpc_on_remoting_port)) {
-        lines += &format!("gRPC clients: endpoints={}\n", network::join(&running.config.broker_ip1, address.port()));
+        lines += &format!("gRPC clients: endpoints={}\n", host_port::join(&running.config.broker_ip1, address.port()));
     }
     Ok((proxy, lines))
 }

@@ -73,12 +73,6 @@ pub(super) fn open_namesrv_warning(Standalone { namesrv, broker }: &Standalone) 
     })
 }
 
-/// `host:port`, with an IPv6 address in brackets.
-pub(super) fn join(host: &str, port: u16) -> String {
-    let host = host.trim_matches(['[', ']']);
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
 /// Parses the value of `--advertise`.
 pub(super) fn parse_host(text: &str) -> Result<String, String> {
     match text.parse::<IpAddr>() {
@@ -122,11 +116,6 @@ mod tests {
         ] {
             assert_eq!(configured(flags, file), (bind.to_owned(), advertised.to_owned(), adapts), "{flags} {file}");
         }
-    }
-
-    #[test]
-    fn an_ipv6_host_is_printed_in_brackets() {
-        assert_eq!(["::1", "[::1]", "mq"].map(|host| join(host, 8081)), ["[::1]:8081", "[::1]:8081", "mq:8081"]);
     }
 
     #[test]

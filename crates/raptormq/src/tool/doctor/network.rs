@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use raptormq_client::{Admin, Client, ClientBuilder, ClientTls};
-use raptormq_config::{BrokerRole, BrokerSettings};
+use raptormq_config::{BrokerRole, BrokerSettings, host_port};
 use raptormq_protocol::release;
 use raptormq_protocol::route::ClusterInfo;
 
@@ -126,7 +126,7 @@ fn address(target: &Target) -> Finding {
 }
 
 pub(super) fn bound_ip(settings: &BrokerSettings) -> IpAddr {
-    settings.server.bind_address.trim_matches(['[', ']', ' ']).parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into())
+    host_port::ip(settings.server.bind_address.trim()).unwrap_or(Ipv4Addr::UNSPECIFIED.into())
 }
 
 fn addresses(cluster: &ClusterInfo) -> impl Iterator<Item = &String> {
@@ -135,7 +135,7 @@ fn addresses(cluster: &ClusterInfo) -> impl Iterator<Item = &String> {
 
 fn registration(target: &Target, name_server: &str, cluster: &ClusterInfo, is_running: bool) -> Finding {
     let BrokerSettings { broker, server, store, .. } = &target.settings;
-    let (name, own) = (&broker.broker_name, format!("{}:{}", broker.broker_ip1, server.listen_port));
+    let (name, own) = (&broker.broker_name, host_port::join(&broker.broker_ip1, server.listen_port));
     let is_own = |address: &String| address.replace(['[', ']'], "") == own.replace(['[', ']'], "");
     let id = if store.broker_role == BrokerRole::Slave { broker.broker_id } else { 0 };
     match cluster.broker_addr_table.get(name).and_then(|group| group.broker_addrs.get(&id)) {

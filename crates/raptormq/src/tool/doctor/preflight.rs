@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use raptormq_broker::{PortCheck, StartError};
-use raptormq_config::{BrokerSettings, TERMINAL};
+use raptormq_config::{BrokerSettings, TERMINAL, host_port};
 use raptormq_store::OpenError;
 use tracing::field::Field;
 use tracing::{Event, Subscriber};
@@ -40,7 +40,7 @@ pub(super) fn examine(report: &mut Report, target: &Target, running: Option<&Bro
 
 fn port(PortCheck { key, address, error, .. }: PortCheck) -> Finding {
     let Some(error) = error else { return Finding::Ok(format!("{address} is free for {key}")) };
-    let port = address.rsplit(':').next().unwrap_or_default();
+    let port = host_port::port(&address).unwrap_or_default();
     Finding::Failure(
         format!("cannot listen on {address} for {key}: {error}"),
         format!("sudo ss -ltnp sport = :{port}  # stop that process, or change the port or its address"),
