@@ -13,6 +13,8 @@
 #![forbid(unsafe_code)]
 
 pub mod agent;
+#[doc(hidden)]
+pub mod checksummed;
 mod coverage;
 mod dledger;
 mod elector;

@@ -1,9 +1,11 @@
 //! Files that commands write.
 
-use std::fs::{self, DirBuilder, Metadata, OpenOptions};
+use std::fs::{self, DirBuilder, Metadata};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
+
+use raptormq_config::replacement::Replacement;
 
 use crate::failure::{Failure, Result};
 
@@ -26,16 +28,15 @@ fn put(path: &Path, bytes: &[u8], directory_mode: u32, old: Option<Metadata>) ->
         DirBuilder::new().recursive(true).mode(directory_mode).create(directory)?;
     }
     let temporary = path.with_added_extension(std::process::id().to_string());
-    // It exists only if a process with the same id was killed while writing.
-    let _ = fs::remove_file(&temporary);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(directory_mode & 0o666).open(&temporary)?;
+    let new = Replacement::with_mode(temporary, directory_mode & 0o666)?;
+    let mut file = new.file();
     if let Some(old) = old {
         // Only root can change the owner.
-        let _ = fchown(&file, Some(old.uid()), Some(old.gid()));
+        let _ = fchown(file, Some(old.uid()), Some(old.gid()));
         file.set_permissions(fs::Permissions::from_mode(old.mode() & 0o666))?;
     }
     file.write_all(bytes)?;
-    fs::rename(&temporary, path)
+    new.rename_to(path)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use raptormq_config::replacement::Replacement;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::json;
 use serde::{Deserialize, Serialize};
@@ -99,17 +100,16 @@ impl LocalOffsets {
 
     /// Writes a new file and keeps the old one as the backup.
     fn write(&self, text: &[u8]) -> io::Result<()> {
-        let (file, backup, new) =
-            (self.directory.join(FILE), self.directory.join(BACKUP), self.directory.join(format!("{FILE}.tmp")));
+        let (file, backup) = (self.directory.join(FILE), self.directory.join(BACKUP));
         fs::create_dir_all(&self.directory)?;
-        let mut out = fs::File::create(&new)?;
-        out.write_all(text)?;
-        out.sync_all()?;
+        let new = Replacement::create(file.with_added_extension("tmp"))?;
+        new.file().write_all(text)?;
+        new.file().sync_all()?;
         match fs::rename(&file, &backup) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        fs::rename(&new, &file)
+        new.rename_to(&file)
     }
 }
 

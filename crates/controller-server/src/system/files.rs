@@ -9,6 +9,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use raptormq_config::TERMINAL;
+use raptormq_controller::checksummed;
 
 use crate::consensus::REMEDY;
 
@@ -40,7 +41,8 @@ impl Files {
         })?;
         let copies =
             [read(&directory.join(NAMES[0])).map_err(advice)?, read(&directory.join(NAMES[1])).map_err(advice)?];
-        let valid = copies.iter().enumerate().find_map(|(index, copy)| Some((index, content_of(copy.as_ref()?)?)));
+        let valid =
+            copies.iter().enumerate().find_map(|(index, copy)| Some((index, checksummed::decode(copy.as_ref()?)?)));
         if valid.is_none() && copies.iter().any(Option::is_some) {
             return Err(format!("both copies of the state are corrupt; {REMEDY}"));
         }
@@ -59,7 +61,7 @@ impl Files {
 
     /// Replaces the content durably.
     pub(super) fn write(&mut self, content: &[u8]) -> io::Result<()> {
-        let copy = [&(content.len() as u32).to_be_bytes(), &crc32fast::hash(content).to_be_bytes(), content].concat();
+        let copy = checksummed::encode(content);
         for index in [self.first, 1 - self.first] {
             self.first = index;
             let path = self.directory.join(NAMES[index]);
@@ -81,13 +83,6 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         file => file?.take(FILE_BYTES_MAX).read_to_end(&mut bytes).map(|_| Some(bytes)),
     }
-}
-
-fn content_of(copy: &[u8]) -> Option<&[u8]> {
-    let (len, rest) = copy.split_first_chunk()?;
-    let (crc, rest) = rest.split_first_chunk()?;
-    let content = rest.get(..u32::from_be_bytes(*len) as usize)?;
-    (!content.is_empty() && crc32fast::hash(content) == u32::from_be_bytes(*crc)).then_some(content)
 }
 
 fn write_copy(path: &Path, copy: &[u8]) -> io::Result<()> {

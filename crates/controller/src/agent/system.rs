@@ -1,12 +1,13 @@
 //! An agent on a real machine: its connections, its files and its thread.
 
 use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, SystemTime};
 
+use raptormq_config::replacement;
 use raptormq_remoting::{CallError, Client, Request, Response};
 use tokio::sync::oneshot;
 
@@ -138,16 +139,12 @@ fn read_files(identity_path: &Path) -> Result<IdentityFiles, Error> {
 }
 
 fn write(path: &Path, content: Option<&str>) -> io::Result<()> {
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     if let Some(content) = content {
-        fs::create_dir_all(directory)?;
-        let temporary = path.with_added_extension("tmp");
-        let mut file = File::create(&temporary)?;
-        file.write_all(content.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(temporary, path)?;
-    } else if path.try_exists()? {
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        return replacement::replace(path, content.as_bytes());
+    }
+    if path.try_exists()? {
         fs::remove_file(path)?;
     }
-    File::open(directory)?.sync_all()
+    replacement::sync_directory_of(path)
 }

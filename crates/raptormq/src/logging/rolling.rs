@@ -9,6 +9,7 @@ use std::thread::JoinHandle;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use raptormq_config::replacement::Replacement;
 
 /// Rotation limits.
 #[derive(Clone, Copy, Debug)]
@@ -117,12 +118,12 @@ fn append_to(path: &Path) -> io::Result<File> {
 
 /// Atomically writes `FILE.gz` next to the file.
 fn compress(path: &Path) -> io::Result<()> {
-    let unfinished = path.with_extension("log.gz.tmp");
     let mut input = File::open(path)?;
-    let mut output = GzEncoder::new(File::create(&unfinished)?, Compression::fast());
+    let new = Replacement::create(path.with_extension("log.gz.tmp"))?;
+    let mut output = GzEncoder::new(new.file(), Compression::fast());
     io::copy(&mut input, &mut output)?;
     output.finish()?;
-    std::fs::rename(&unfinished, path.with_extension("log.gz"))
+    new.rename_to(&path.with_extension("log.gz"))
 }
 
 #[cfg(test)]

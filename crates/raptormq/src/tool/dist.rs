@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
 use raptormq_admin::Shell;
+use raptormq_config::replacement::Replacement;
 
 use crate::argv::Invocation;
 
@@ -184,13 +185,13 @@ impl File {
     fn write(&self, directory: &Path) -> anyhow::Result<()> {
         let path = directory.join(self.path);
         let temporary = path.with_file_name(format!(".raptormq-{}.tmp", std::process::id()));
-        let mut file = create_parent(&path)
-            .and_then(|()| std::fs::File::create_new(&temporary))
+        let new = create_parent(&path)
+            .and_then(|()| Replacement::create(temporary.clone()))
             .with_context(|| format!("cannot create {}", temporary.display()))?;
-        file.write_all(&self.contents)
+        new.file()
+            .write_all(&self.contents)
             .and_then(|()| if self.is_executable { set_executable(&temporary) } else { Ok(()) })
-            .and_then(|()| std::fs::rename(&temporary, &path))
-            .inspect_err(|_| drop(std::fs::remove_file(&temporary)))
+            .and_then(|()| new.rename_to(&path))
             .with_context(|| format!("cannot write {}", path.display()))
     }
 }

@@ -3,16 +3,17 @@
 //! One copy is written and synced, then the other, so a torn write or a flipped bit leaves one that has every promise.
 //! Writing in place needs no free space, and does not queue in the file system's journal after the commit log's writes.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use raptormq_config::replacement;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::dledger::state::REMEDY;
-use crate::{BoxFuture, Disk};
+use crate::{BoxFuture, Disk, checksummed};
 
 /// The space for one copy. It fits several hundred Raft entries; about ten are retained.
 const COPY_BYTES: usize = 128 << 10;
@@ -59,7 +60,7 @@ pub(super) fn read(path: &Path) -> Result<Option<Vec<u8>>, String> {
     match read_copies(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(format!("{error}; check the file's permissions")),
-        Ok(bytes) => match bytes.chunks(COPY_BYTES).find_map(content_of) {
+        Ok(bytes) => match bytes.chunks(COPY_BYTES).find_map(checksummed::decode) {
             Some(content) => Ok(Some(content.to_vec())),
             None => Err(format!("the file is corrupt; {REMEDY}")),
         },
@@ -72,15 +73,8 @@ fn read_copies(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn content_of(copy: &[u8]) -> Option<&[u8]> {
-    let (len, rest) = copy.split_first_chunk()?;
-    let (crc, rest) = rest.split_first_chunk()?;
-    let content = rest.get(..u32::from_be_bytes(*len) as usize)?;
-    (!content.is_empty() && crc32fast::hash(content) == u32::from_be_bytes(*crc)).then_some(content)
-}
-
 fn write(path: &Path, content: &[u8]) -> io::Result<()> {
-    let copy = [&(content.len() as u32).to_be_bytes(), &crc32fast::hash(content).to_be_bytes(), content].concat();
+    let copy = checksummed::encode(content);
     if copy.len() > COPY_BYTES {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
@@ -90,7 +84,7 @@ fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     };
     let file = File::options().write(true).open(path)?;
     // The copy that a start would read now is overwritten last.
-    for at in if content_of(&old).is_some() { [COPY_BYTES, 0] } else { [0, COPY_BYTES] } {
+    for at in if checksummed::decode(&old).is_some() { [COPY_BYTES, 0] } else { [0, COPY_BYTES] } {
         file.write_all_at(&copy, at as u64)?;
         file.sync_data()?;
     }
@@ -99,16 +93,13 @@ fn write(path: &Path, content: &[u8]) -> io::Result<()> {
 
 fn create(path: &Path, mut copy: Vec<u8>) -> io::Result<()> {
     copy.resize(COPY_BYTES, 0);
-    let temporary = path.with_added_extension("tmp");
-    let file = File::create(&temporary)?;
-    file.write_all_at(&copy.repeat(2), 0)?;
-    file.sync_all()?;
-    fs::rename(temporary, path)?;
-    File::open(path.with_file_name("."))?.sync_all()
+    replacement::replace(path, &copy.repeat(2))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
