@@ -1,7 +1,6 @@
 //! The list of name servers, and requests to them with failover.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -9,7 +8,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::GetRouteInfoRequestHeader;
 use raptormq_protocol::json;
 use raptormq_protocol::route::{BrokerData, ClusterInfo, KEY_QUEUES_FIELD, TopicRouteData};
-use raptormq_remoting::{Request, Response, parse_addresses, query_address_server};
+use raptormq_remoting::{NameServerFailover, Request, Response, parse_addresses, query_address_server};
 
 use crate::client::Signing;
 use crate::error::{Error, ErrorKind, Result};
@@ -23,8 +22,7 @@ pub(crate) const NAMESRV_VARIABLE: &str = "NAMESRV_ADDR";
 /// The name servers of a cluster. They all hold the same data, so any one that responds will do.
 pub(crate) struct NameServers {
     addresses: ArcSwap<Vec<String>>,
-    /// The index of the server that responded last.
-    current: AtomicUsize,
+    failover: NameServerFailover,
     /// The URL of the address server, if the list comes from one.
     source: Option<String>,
     /// The client's signer, which needs the broker name of each address.
@@ -36,13 +34,18 @@ impl NameServers {
     pub(crate) fn parse(text: &str) -> Result<NameServers> {
         let addresses = parse_addresses(text).map_err(|error| Error::invalid(error.to_string()))?;
         let addresses = ArcSwap::from_pointee(addresses);
-        Ok(NameServers { addresses, current: AtomicUsize::new(0), source: None, signing: None })
+        Ok(NameServers { addresses, failover: NameServerFailover::default(), source: None, signing: None })
     }
 
     /// Fetches the list from an address server over HTTP.
     pub(crate) async fn of_address_server(url: &str) -> Result<NameServers> {
         let addresses = ArcSwap::from_pointee(fetch_list(url).await?);
-        Ok(NameServers { addresses, current: AtomicUsize::new(0), source: Some(url.to_owned()), signing: None })
+        Ok(NameServers {
+            addresses,
+            failover: NameServerFailover::default(),
+            source: Some(url.to_owned()),
+            signing: None,
+        })
     }
 
     /// Fetches the list again if there is an address server. On failure the current list stays in use.
@@ -80,25 +83,18 @@ impl NameServers {
 
     /// The address of the server that responded last, for error messages.
     pub(crate) fn current_address(&self) -> String {
-        self.addresses.load().get(self.current.load(Ordering::Relaxed)).cloned().unwrap_or_default()
+        self.failover.current(&self.addresses()).cloned().unwrap_or_default()
     }
 
     /// Sends a request to the server that responded last, and fails over to the others.
     pub(crate) async fn call(&self, remoting: &raptormq_remoting::Client, request: Request) -> Result<Response> {
         let addresses = self.required()?;
-        let first = self.current.load(Ordering::Relaxed);
-        let mut last_error = None;
-        for step in 0..addresses.len() {
-            let index = first.wrapping_add(step) % addresses.len();
-            match remoting.call(&addresses[index], request.clone(), CALL_TIMEOUT).await {
-                Ok(response) => {
-                    self.current.store(index, Ordering::Relaxed);
-                    return Ok(response);
-                }
-                Err(error) => last_error = Some(Error::from(error)),
-            }
-        }
-        let Some(error) = last_error else { return Err(Error::invalid("No name server address, please set it.")) };
+        let attempt = |address| remoting.call(address, request.clone(), CALL_TIMEOUT);
+        let error = match self.failover.call(&addresses, attempt).await {
+            Some(Ok(response)) => return Ok(response),
+            Some(Err(error)) => Error::from(error),
+            None => return Err(Error::invalid("No name server address, please set it.")),
+        };
         let advice = match error.kind() {
             ErrorKind::Unreachable if error.is_refused_connection() => {
                 "start a name server at that address, or use the one that the brokers register with"

@@ -122,14 +122,12 @@ async fn poll_members(cluster: &Arc<Cluster>, client: &Client) {
 
 /// The group's members, from the first name server that responds.
 pub(super) async fn members_of(cluster: &Cluster, client: &Client) -> Result<BrokerMemberGroup, String> {
-    let mut problem = "no name server is configured".to_owned();
-    for name in cluster.registrar.names() {
-        match members_at(&cluster.core, client, &name, TIMEOUT).await {
-            Ok(group) => return Ok(group),
-            Err(reason) => problem = format!("{name}: {reason}"),
-        }
-    }
-    Err(problem)
+    let attempt = |name| async move {
+        members_at(&cluster.core, client, name, TIMEOUT).await.map_err(|reason| format!("{name}: {reason}"))
+    };
+    let names = cluster.registrar.names();
+    let group = cluster.registrar.failover.call(&names, attempt).await;
+    group.unwrap_or_else(|| Err("no name server is configured".to_owned()))
 }
 
 /// The group's members, from one name server. Name servers before 5.0 do not respond to request 901, so with

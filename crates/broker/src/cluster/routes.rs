@@ -81,22 +81,26 @@ async fn read(cluster: &Cluster, client: &Client, topic: &str) -> RouteLookup {
 /// The route from the first name server that responds: `Some(None)` if the topic does not exist, `None` if none
 /// responds.
 pub(crate) async fn route_of(cluster: &Cluster, client: &Client, topic: &str) -> Option<Option<TopicRouteData>> {
-    for name_server in cluster.registrar.names() {
-        let header = GetRouteInfoRequestHeader { topic, accept_standard_json_only: Some(true) };
-        let request = Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).header(&header);
-        match client.call(&name_server, request, TIMEOUT).await {
-            Ok(response) if response.is_success() => match json::from_slice::<TopicRouteData>(&response.body) {
-                Ok(route) => return Some(Some(route)),
-                Err(error) => tracing::warn!(name_server, topic, %error, "cannot parse a topic route"),
-            },
-            Ok(response) if response.code == ResponseCode::TOPIC_NOT_EXIST => return Some(None),
-            Ok(response) => {
-                tracing::warn!(name_server, topic, code = %response.code, "the name server rejected a route request")
-            }
-            Err(error) => tracing::debug!(name_server, topic, %error, "route request failed"),
+    let names = cluster.registrar.names();
+    cluster.registrar.failover.call(&names, |name_server| route_at(client, name_server, topic)).await?.ok()
+}
+
+/// The route from one name server, or `None` if the topic does not exist. Failures are logged.
+async fn route_at(client: &Client, name_server: &str, topic: &str) -> Result<Option<TopicRouteData>, ()> {
+    let header = GetRouteInfoRequestHeader { topic, accept_standard_json_only: Some(true) };
+    let request = Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).header(&header);
+    match client.call(name_server, request, TIMEOUT).await {
+        Ok(response) if response.is_success() => match json::from_slice(&response.body) {
+            Ok(route) => return Ok(Some(route)),
+            Err(error) => tracing::warn!(name_server, topic, %error, "cannot parse a topic route"),
+        },
+        Ok(response) if response.code == ResponseCode::TOPIC_NOT_EXIST => return Ok(None),
+        Ok(response) => {
+            tracing::warn!(name_server, topic, code = %response.code, "the name server rejected a route request")
         }
+        Err(error) => tracing::debug!(name_server, topic, %error, "route request failed"),
     }
-    None
+    Err(())
 }
 
 /// The queues that may be read, and the logical queues of a static topic. Java: `MQClientInstance.topicRouteData2TopicSubscribeInfo`.

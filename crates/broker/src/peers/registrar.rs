@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use raptormq_config::BrokerSettings;
+use raptormq_config::{BrokerSettings, host_port};
+use raptormq_remoting::NameServerFailover;
 use raptormq_replication::Following;
 use tokio::sync::watch;
 
@@ -26,6 +27,8 @@ const REGISTRATION_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The list of name servers and the state of the registration.
 pub(crate) struct Registrar {
     name_servers: watch::Sender<NameServers>,
+    /// For queries. Registrations and heartbeats go to every name server.
+    pub(crate) failover: NameServerFailover,
     pub(crate) addresses: Mutex<Addresses>,
     /// The port that was opened for slaves.
     ha_port: u16,
@@ -67,13 +70,9 @@ pub(crate) struct Addresses {
 
 impl Addresses {
     fn of(settings: &BrokerSettings, ha_port: u16) -> Addresses {
-        let join = |ip: &str, port: u16| match ip.contains(':') && !ip.starts_with('[') {
-            true => format!("[{ip}]:{port}"),
-            false => format!("{ip}:{port}"),
-        };
         Addresses {
-            by_clients: join(&settings.broker.broker_ip1, settings.server.listen_port),
-            by_slaves: join(&settings.broker.broker_ip2, ha_port),
+            by_clients: host_port::join(&settings.broker.broker_ip1, settings.server.listen_port),
+            by_slaves: host_port::join(&settings.broker.broker_ip2, ha_port),
         }
     }
 }
@@ -96,6 +95,7 @@ impl Registrar {
             changes,
             attempts: watch::Sender::new(vec![0; name_servers.names.len()]),
             name_servers: watch::Sender::new(name_servers),
+            failover: NameServerFailover::default(),
             table: Mutex::new(None),
         }
     }

@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raptormq_config::backoff::Backoff;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{Begun, CallError, NoResponse, Outgoing, Request, Response};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -19,9 +20,8 @@ use super::{Attributed, BROKER_FIELD, BrokerError, Brokers, TIMEOUT, addressed, 
 pub(super) const SUSPENDED_CALLS_MAX: usize = 65_536;
 /// No attempt starts with less time left: its timeout would count against a healthy broker.
 const ATTEMPT_MIN: Duration = Duration::from_millis(250);
-/// The first and the longest pause between two attempts at one address. A new master ends the pause.
-pub(super) const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(320);
+/// The pause between two attempts at one address. A new master ends it.
+pub(super) const BACKOFF: Backoff = Backoff { min: Duration::from_millis(20), max: Duration::from_millis(320) };
 /// How often the name servers are queried while no call is suspended. Polling is needed because a former master
 /// forwards sends without any symptom.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -203,7 +203,7 @@ impl Brokers {
         let (MasterCall { broker, request, began, .. }, deadline) = (call, call.began + call.timeout);
         let (masters, until) = (&self.shared.masters, deadline - ATTEMPT_MIN);
         let permit = self.shared.suspended_calls.try_acquire();
-        let (mut pause, mut uncertain_count) = (PAUSE_MIN, 0);
+        let (mut pause, mut uncertain_count) = (BACKOFF.min, 0);
         while let Some(symptom) = Symptom::of(request.code, &last.result) {
             masters.record_failure(broker, &last.address, symptom == Symptom::Silent);
             self.shared.master_failed.notify_one();
@@ -213,7 +213,7 @@ impl Brokers {
             }
             if symptom == Symptom::Ambiguous {
                 // If the query fails, the previous state decides.
-                drop(timeout_at(until.min(Instant::now() + TIMEOUT), self.refresh_cluster(PAUSE_MIN)).await);
+                drop(timeout_at(until.min(Instant::now() + TIMEOUT), self.refresh_cluster(BACKOFF.min)).await);
                 if masters.is_registered(broker, &last.address) {
                     return last.result;
                 }
@@ -221,7 +221,7 @@ impl Brokers {
             let is_recent = masters.record_outage(broker, &last.address);
             let wait = if is_recent { until.min(Instant::now() + pause) } else { Instant::now() };
             let next = timeout_at(wait, masters.successor(broker, &last.address)).await.ok();
-            pause = (2 * pause).min(PAUSE_MAX);
+            pause = BACKOFF.after(pause);
             if Instant::now() >= until || gives_up() || (next.is_none() && !is_recent) {
                 return last.result;
             }
@@ -242,8 +242,8 @@ impl Brokers {
         let query = async {
             loop {
                 // The error can be ignored here: a call that is affected by it reports it.
-                drop(self.refresh_cluster(PAUSE_MIN).await);
-                sleep(PAUSE_MIN).await;
+                drop(self.refresh_cluster(BACKOFF.min).await);
+                sleep(BACKOFF.min).await;
                 if self.shared.suspended_calls.available_permits() == SUSPENDED_CALLS_MAX {
                     drop(timeout(IDLE_INTERVAL, self.shared.master_failed.notified()).await);
                 }

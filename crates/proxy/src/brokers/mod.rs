@@ -22,7 +22,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raptormq_auth::Credentials;
 use raptormq_protocol::command::{HEADER_BYTES_MAX, Language};
-use raptormq_remoting::{Client, ClientOptions, Connection, InProcess, Inbound, Request, Response};
+use raptormq_remoting::{Client, ClientOptions, Connection, InProcess, Inbound, NameServerFailover, Request, Response};
 use tokio::sync::{Notify, Semaphore, watch};
 
 pub(crate) use self::attributed::Attributed;
@@ -90,8 +90,8 @@ struct Shared {
     local: Option<LocalBroker>,
     signing: Option<Arc<Signing>>,
     to_name_servers: Client,
-    /// The name server that responded last comes first.
     name_servers: Mutex<Vec<String>>,
+    name_server_failover: NameServerFailover,
     masters: Masters,
     metadata: Metadata,
     /// A permit for each call that waits for a master.
@@ -119,6 +119,7 @@ impl Brokers {
             signing,
             to_name_servers,
             name_servers,
+            name_server_failover: NameServerFailover::default(),
             masters,
             metadata,
             suspended_calls,
@@ -159,24 +160,12 @@ impl Brokers {
         Ok(self.client(address).call(address, request.into_request(), self.extended_timeout(timeout)).await?)
     }
 
-    /// Tries the name servers in order until one responds.
+    /// Sends a request to the name server that responded last, and fails over to the others.
     pub(crate) async fn call_name_server(&self, request: Request) -> Result<Response, BrokerError> {
         check_header(&request)?;
-        let addresses = self.shared.name_servers.lock().clone();
-        let mut result = Err(BrokerError::NoNameServer);
-        for address in addresses {
-            result = self
-                .shared
-                .to_name_servers
-                .call(&address, request.clone(), self.extended_timeout(TIMEOUT))
-                .await
-                .map_err(Into::into);
-            if result.is_ok() {
-                self.shared.name_servers.lock().sort_by_key(|other| *other != address);
-                break;
-            }
-        }
-        result
+        let (addresses, timeout) = (self.shared.name_servers.lock().clone(), self.extended_timeout(TIMEOUT));
+        let attempt = |address| self.shared.to_name_servers.call(address, request.clone(), timeout);
+        Ok(self.shared.name_server_failover.call(&addresses, attempt).await.ok_or(BrokerError::NoNameServer)??)
     }
 
     /// Replaces the name servers with those from the address server.
@@ -221,7 +210,7 @@ impl Brokers {
         if let Ok(address) = self.shared.masters.address(broker) {
             return Ok(address);
         }
-        self.refresh_cluster(failover::PAUSE_MIN).await?;
+        self.refresh_cluster(failover::BACKOFF.min).await?;
         self.shared.masters.address(broker)
     }
 

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raptormq_protocol::body::TopicConfig;
+use raptormq_protocol::body::{QueryAssignmentRequestBody, TopicConfig};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
+use raptormq_protocol::heartbeat::MessageModel;
 use raptormq_protocol::json;
 use raptormq_protocol::route::{BrokerData, ClusterInfo, TopicRouteData};
 use raptormq_remoting::{Connection, Listen, Outcome, Output, Request, Response, Server, ServerOptions, Service};
@@ -192,6 +193,52 @@ async fn name_servers_are_found_by_dns_lookup() {
     let broker = builder.start().await.unwrap();
     registered(&one, &broker).await;
     registered(&other, &broker).await;
+}
+
+/// A name server that accepts registrations, but fails route requests and counts them.
+struct FailingNameServer(watch::Sender<usize>);
+
+impl Service for FailingNameServer {
+    type Ticket = ();
+
+    fn handle(&self, _: &Connection, request: &Command<'_>, out: &mut Output) -> Outcome<()> {
+        let is_route = request.code == RequestCode::GET_ROUTEINFO_BY_TOPIC.0;
+        self.0.send_modify(|count| *count += usize::from(is_route));
+        let code = if is_route { ResponseCode::SYSTEM_ERROR } else { ResponseCode::SUCCESS };
+        out.respond_with(request, &Response::new(code).body("{}"));
+        Outcome::Done
+    }
+
+    fn end_turn(&self) {}
+
+    fn finish(&self, _: &Connection, (): (), _: &mut Output) {}
+
+    fn closed(&self, _: &Connection) {}
+}
+
+#[tokio::test]
+async fn a_broker_stays_with_the_name_server_that_responded_last() {
+    let (sender, failure_count) = watch::channel(0);
+    let listen = Listen { address: "127.0.0.1:0".parse().unwrap(), key: "listenPort" };
+    let options = ServerOptions { listen: vec![listen], io_threads: 1, ..ServerOptions::default() };
+    let failing = Server::start(options, move |_| FailingNameServer(sender.clone())).unwrap();
+    let working = name_server().await;
+    let list = format!("{};{}", failing.local_addrs()[0], working.namesrv_addr());
+    let cluster = Cluster::builder().set("namesrvAddr", &list).start().await.unwrap();
+    let broker = Peer::new(cluster.broker_addr());
+    for topic in ["a", "b", "c"] {
+        let body = QueryAssignmentRequestBody {
+            client_id: "client".into(),
+            consumer_group: "g".into(),
+            message_model: MessageModel::Clustering,
+            strategy_name: "AVG".into(),
+            topic: topic.into(),
+        };
+        broker.ok(Request::new(RequestCode::QUERY_ASSIGNMENT).body(json::to_vec(&body).unwrap())).await;
+        assert_eq!(*failure_count.borrow(), 1, "after the route of {topic}");
+    }
+    cluster.shutdown().await;
+    failing.shutdown().await;
 }
 
 /// A 4.9 name server, which never responds to 5.0's requests. It reports whether a broker has registered.
