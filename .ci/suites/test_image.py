@@ -273,7 +273,7 @@ def other_users(image):
 
 
 def standalone(image):
-    """The README's line, with other host ports wherever the protocol allows them."""
+    """The line of docs/operating/install.md, with other host ports wherever the protocol allows them."""
     job, bridge = image.job, image.bridge
     address, _ = bridge.attach("raptormq"), bridge.attach("neighbor")
     mounts = {"/home/rocketmq/store": image.volume("standalone"), "/patient.conf": properties(NO_FAST_FAILURE)}
