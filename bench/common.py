@@ -28,14 +28,30 @@ def run(*command, **options):
     return subprocess.run(command, check=True, **options)
 
 
+def build_binary() -> str:
+    """The binary to measure: `RAPTORMQ_BIN`, or else a fresh release build."""
+    if "RAPTORMQ_BIN" not in os.environ:
+        run("cargo", "build", "-q", "--release", cwd=ROOT)
+    return os.environ.get("RAPTORMQ_BIN", f"{TARGET}/release/raptormq")
+
+
+@functools.cache
+def check_optimized(binary: str) -> bool:
+    """Whether the binary is optimized. Warns, once, if it is not."""
+    if "unoptimized" not in subprocess.check_output([binary, "--version"], text=True):
+        return True
+    print(f"WARNING: {binary} is an unoptimized build, so its results say nothing about RaptorMQ's speed. "
+          "Build one with `cargo build --release`.", file=sys.stderr)
+    return False
+
+
 class Bench:
     """One run: its folder, its tools, its servers. Ends all of them."""
 
     def __init__(self, flush="async", out=None, with_tools=True):
         self.flush = f"{flush.upper()}_FLUSH"
         # Whatever is to be built is built before anything is measured.
-        if "RAPTORMQ_BIN" not in os.environ:
-            run("cargo", "build", "-q", "--release", cwd=ROOT)
+        check_optimized(build_binary())
         if with_tools:
             self.loadgen, self.floor = build_loadgen()
             self.lib = fetch_jars()
