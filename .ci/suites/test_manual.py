@@ -1,0 +1,62 @@
+"""Follows the tutorial, and then the pages that use its cluster, with the commands as they are printed."""
+
+import pytest
+from runner import CACHE, ROOT
+from runner.machine import until_delivered
+from runner.page import BLOCK, Shell
+
+PROMETHEUS = CACHE / "prometheus/usr/bin/prometheus"
+# Each way of waiting at a broker, with enough messages to reach every queue of two broker groups.
+WAITING = {"plain": "", "level": "--delay-level 3", "timer": "--after 5"}
+COPIES = 16
+
+
+def page(name):
+    return (ROOT / f"docs/{name}.md").read_text()
+
+
+def split(name, heading):
+    before, after = page(name).split(f"\n## {heading}")
+    return before, after
+
+
+def back_up_and_restore(shell):
+    backing_up, restoring = split("operating/backup", "Restoring")
+    shell.follow(backing_up)
+    shell.output("mq admin deleteTopic -c DefaultCluster -t Orders; mq admin deleteUser -c DefaultCluster -u shop")
+    shell.follow(restoring)
+    assert "shop" in shell.output("mq admin listUser -c DefaultCluster")
+    assert "Consume Diff Total: 0" in shell.output("mq admin consumerProgress -g billing"), "the offsets were not restored"
+
+
+def replace_broker_group(shell):
+    adding, retiring = split("operating/brokers", "Retiring")
+    shell.follow(adding)
+    send = "RAPTORMQ_SECRET_KEY=$APP_PASSWORD mq send --access-key shop Orders"
+    for kind, options in WAITING.items():
+        sent = shell.output(f"seq -f '{kind} %g' {COPIES} | {send} {options}")
+        assert "brokerName=broker-a" in sent and "brokerName=broker-b" in sent, sent
+    shell.output("mq recv Orders --group billing --from first > received &")
+    shell.follow(retiring)
+    bodies = {f"{kind} {number + 1}" for kind in WAITING for number in range(COPIES)}
+    until_delivered("all have arrived", lambda: bodies <= set((shell.directory / "received").read_text().splitlines()))
+    shell.output("pkill -P $!")
+
+
+@pytest.mark.job(cores=0.2, minutes=1.5, needs=["release", "kits"])
+def test_tutorial(job):
+    # When a whole group is stopped, a slave that has left the sync state set may be the last to exit.
+    job.expected_errors.append("no master can be elected until a member")
+    shell = Shell(job, tools=(PROMETHEUS,))
+    building, stopping = split("operating/tutorial", "8. Stop")
+    shell.follow(building)
+    shell.follow(page("operating/sizing"))
+    back_up_and_restore(shell)
+    replace_broker_group(shell)
+    shell.follow(stopping)
+
+
+@pytest.mark.job(cores=0.1, minutes=0.1)
+def test_tutorial_in_chinese(job):
+    assert BLOCK.findall(page("zh-CN/tutorial")) == BLOCK.findall(page("operating/tutorial"))
+    job.result.passed += 1
