@@ -20,7 +20,7 @@ use raptormq_remoting::Request;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
 mod support;
-use support::{Message, Peer, Rig, SUBSCRIPTION, still_clock, until};
+use support::{Message, Peer, Rig, SUBSCRIPTION, repeat_until, still_clock, until};
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
@@ -209,7 +209,7 @@ async fn idle_pop_groups_keep_no_cursors() {
         pop_and_ack(&peer, group).await;
     }
     assert!(bytes_per_queue(&region, consuming.len()) > SHARED_BYTES_MAX, "consuming creates cursors");
-    until("the cursors are evicted", async || {
+    repeat_until("the cursors are evicted", async || {
         clock.advance(10_000);
         bytes_per_queue(&region, consuming.len()) <= SHARED_BYTES_MAX
     })

@@ -7,7 +7,6 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
 
 use raptormq_auth::{Credentials, Receiver};
 use raptormq_config::{Environment, NamesrvSettings};
@@ -24,18 +23,8 @@ use raptormq_remoting::{
     Client, ClientOptions, Connection, Inbound, Listen, Outcome, Output, Request, Response, Server, ServerOptions,
     Service,
 };
+use raptormq_wait::{TIMEOUT, until};
 use tokio::sync::mpsc;
-
-const TIMEOUT: Duration = Duration::from_secs(60);
-
-async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let looking = async {
-        while !is_so().await {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, looking).await.unwrap_or_else(|_| panic!("not in time: {what}"));
-}
 
 /// Settings with files in `directory` and a port chosen by the system.
 fn settings(directory: &Path) -> NamesrvSettings {

@@ -28,7 +28,7 @@ async fn an_announced_length_takes_no_memory() {
         raw.send(&[b' '; 100]).await;
         slow.push(raw);
     }
-    until("all are accepted", || server.connections() == 201).await;
+    until("all are accepted", async || server.connections() == 201).await;
     other.round_trip().await;
     let grown = resident_bytes().saturating_sub(before);
     assert!(grown < 32 << 20, "{grown} bytes for 200 connections that sent 108 bytes each");
@@ -73,13 +73,13 @@ async fn ten_thousand_half_open_handshakes_use_little_memory_and_block_no_client
             other.round_trip().await;
         }
     }
-    until("all are accepted", || server.connections() == count + 1).await;
+    until("all are accepted", async || server.connections() == count + 1).await;
     let tls = Some(ClientTls::insecure());
     let client = Client::new(ClientOptions { tls, connect_timeout: LONG, ..ClientOptions::default() }, Arc::new(()));
     client.call(&server.local_addrs()[0].to_string(), Request::new(RequestCode(NOW)), LONG).await.unwrap();
     let taken = resident_bytes().saturating_sub(before);
     assert!(taken < CROWD_BYTES_MAX, "{taken} bytes for {count} connections");
     drop(crowd);
-    until("all half-open connections are closed", || server.connections() == 2).await;
+    until("all half-open connections are closed", async || server.connections() == 2).await;
     server.shutdown().await;
 }

@@ -66,7 +66,7 @@ async fn slaves_follow_each_at_its_own_pace() {
     let address = start_serving(&master);
     let slaves = [Arc::new(node(Some(address), |_| ())), Arc::new(node(Some(address), |_| ()))];
     let tasks = slaves.clone().map(|slave| tokio::spawn(follow(slave)));
-    until("both have it", || slaves.iter().all(|slave| slave.store.log_max_offset() > 0)).await;
+    until("both have it", async || slaves.iter().all(|slave| slave.store.log_max_offset() > 0)).await;
     put(&master.store, 200, 1000);
     let end = master.store.log_max_offset();
     tokio::time::timeout(TIMEOUT, master.slaves.replicated(2).unwrap().reached(end)).await.unwrap().unwrap();
@@ -81,7 +81,7 @@ async fn slaves_follow_each_at_its_own_pace() {
     tokio::time::timeout(TIMEOUT, master.slaves.replicated(1).unwrap().reached(end)).await.unwrap().unwrap();
     assert!(slaves[1].store.log_max_offset() < end);
     tokio::spawn(follow(slaves[1].clone()));
-    until("the second has it", || slaves[1].store.log_max_offset() == end).await;
+    until("the second has it", async || slaves[1].store.log_max_offset() == end).await;
     assert_same(&master.store, &slaves[1].store);
 }
 
@@ -102,12 +102,12 @@ async fn a_slave_that_is_ahead_or_has_diverged_keeps_its_log() {
     for slave in [&ahead, &other, &diverged] {
         tokio::spawn(follow(slave.clone()));
     }
-    until("both have connected", || {
+    until("both have connected", async || {
         ahead.following.status().last_write_ms > 0 && other.following.status().last_read_ms > 0
     })
     .await;
     put(&master.store, 20, 500);
-    until("both are disconnected", || master.slaves.status(0).is_empty()).await;
+    until("both are disconnected", async || master.slaves.status(0).is_empty()).await;
     assert_eq!((ahead.store.log_max_offset(), other.store.log_max_offset()), (before, other_before));
     assert_eq!(diverged.store.log_max_offset(), 0);
     assert_eq!(diverged.following.status().last_write_ms, 0, "it did not even connect");
@@ -123,7 +123,7 @@ async fn invalid_peers_are_closed_and_do_not_disturb_a_slave() {
     let address = start_serving(&master);
     let slave = Arc::new(node(Some(address), |_| ()));
     tokio::spawn(follow(slave.clone()));
-    until("it follows", || slave.store.log_max_offset() == master.store.log_max_offset()).await;
+    until("it follows", async || slave.store.log_max_offset() == master.store.log_max_offset()).await;
 
     let mut peers = Vec::new();
     for bytes in [&b"GET / HTTP/1.1\r\n\r\n"[..], &(-5_i64).to_be_bytes(), &i64::MAX.to_be_bytes(), b"abc", b""] {
@@ -142,8 +142,8 @@ async fn invalid_peers_are_closed_and_do_not_disturb_a_slave() {
     let mut stalled = TcpStream::connect(address).await.unwrap();
     stalled.write_all(&master.store.log_last_file_start().to_be_bytes()).await.unwrap();
     put(&master.store, 10, 1000);
-    until("the slave catches up", || slave.store.log_max_offset() == master.store.log_max_offset()).await;
-    until("the idle peer is closed", || master.slaves.status(0).len() == 1).await;
+    until("the slave catches up", async || slave.store.log_max_offset() == master.store.log_max_offset()).await;
+    until("the idle peer is closed", async || master.slaves.status(0).len() == 1).await;
 }
 
 /// Reports `first`, and then `second` once the master serves it.
@@ -151,7 +151,7 @@ async fn report_twice(master: &Node, address: SocketAddr, first: i64, second: i6
     let served = master.slaves.status(0).len();
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(&first.to_be_bytes()).await.unwrap();
-    until("it is served", || master.slaves.status(0).len() > served).await;
+    until("it is served", async || master.slaves.status(0).len() > served).await;
     stream.write_all(&second.to_be_bytes()).await.unwrap();
     stream
 }
@@ -164,7 +164,7 @@ async fn an_invalid_offset_closes_the_connection_and_acknowledges_nothing() {
     let end = master.store.log_max_offset();
     for absurd in [i64::MIN, i64::MIN + 1, -1, end + 1, i64::MAX] {
         let mut stream = report_twice(&master, address, end, absurd).await;
-        until("it is closed", || {
+        until("it is closed", async || {
             // A broker makes these calls concurrently; they must not overflow.
             assert!(master.slaves.in_sync_count(i64::MAX) <= 1 && master.slaves.in_sync_count(0) <= 1);
             master.slaves.status(i64::MAX).is_empty()
@@ -191,7 +191,7 @@ async fn a_slave_that_reports_but_never_reads_is_closed() {
     let mut stalled = TcpStream::connect(address).await.unwrap();
     let begun = std::time::Instant::now();
     stalled.write_all(&from.to_be_bytes()).await.unwrap();
-    until("it is served", || master.slaves.status(0).len() == 1).await;
+    until("it is served", async || master.slaves.status(0).len() == 1).await;
     tokio::spawn(follow(slave.clone()));
     let mut reports = 0;
     while stalled.write_all(&from.to_be_bytes()).await.is_ok() {
@@ -200,8 +200,8 @@ async fn a_slave_that_reports_but_never_reads_is_closed() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let end = master.store.log_max_offset();
-    until("the slave has everything", || slave.store.log_max_offset() == end).await;
-    until("only the slave is left", || master.slaves.status(end).len() == 1).await;
+    until("the slave has everything", async || slave.store.log_max_offset() == end).await;
+    until("only the slave is left", async || master.slaves.status(end).len() == 1).await;
 }
 
 #[tokio::test]
@@ -216,7 +216,7 @@ async fn idle_connections_do_not_lock_out_slaves() {
     let slaves = [(); 3].map(|()| Arc::new(node(Some(address), |_| ())));
     for slave in &slaves {
         tokio::spawn(follow(slave.clone()));
-        until("it follows", || slave.store.log_max_offset() == master.store.log_max_offset()).await;
+        until("it follows", async || slave.store.log_max_offset() == master.store.log_max_offset()).await;
     }
     // The slaves now use all connections.
     for stream in &mut silent {
@@ -240,7 +240,7 @@ async fn a_slave_is_served_at_each_address() {
     for address in addresses {
         let slave = Arc::new(node(Some(address), |_| ()));
         tokio::spawn(follow(slave.clone()));
-        until("it follows", || slave.store.log_max_offset() == master.store.log_max_offset()).await;
+        until("it follows", async || slave.store.log_max_offset() == master.store.log_max_offset()).await;
     }
     assert_eq!(master.slaves.status(0).len(), 2);
 }
@@ -259,11 +259,11 @@ async fn both_sides_must_know_the_shared_secret() {
     for slave in others.iter().chain([&authenticated]) {
         tokio::spawn(follow(slave.clone()));
     }
-    until("the slave with the secret follows", || {
+    until("the slave with the secret follows", async || {
         authenticated.store.log_max_offset() == master.store.log_max_offset()
     })
     .await;
-    until("the others tried", || others[0].following.status().last_write_ms > 0).await;
+    until("the others tried", async || others[0].following.status().last_write_ms > 0).await;
     assert!(others.iter().all(|slave| slave.store.log_max_offset() == 0));
     assert_eq!(master.slaves.status(0).len(), 1);
 
@@ -286,7 +286,7 @@ async fn a_thousand_connections_do_not_disturb_a_slave() {
     let address = start_serving(&master);
     let slave = Arc::new(node(Some(address), |_| ()));
     tokio::spawn(follow(slave.clone()));
-    until("it follows", || slave.store.log_max_offset() == master.store.log_max_offset()).await;
+    until("it follows", async || slave.store.log_max_offset() == master.store.log_max_offset()).await;
     let mut streams = Vec::new();
     for number in 0..1000_i64 {
         // Some send nothing; the others request the log and never read it.
@@ -298,12 +298,12 @@ async fn a_thousand_connections_do_not_disturb_a_slave() {
         assert!(master.slaves.status(0).len() <= 8);
     }
     put(&master.store, 100, 1000);
-    until("the slave catches up", || slave.store.log_max_offset() == master.store.log_max_offset()).await;
+    until("the slave catches up", async || slave.store.log_max_offset() == master.store.log_max_offset()).await;
     assert!(master.slaves.status(0).len() <= 8);
     drop(streams);
-    until("only the slave is left", || master.slaves.status(0).len() == 1).await;
+    until("only the slave is left", async || master.slaves.status(0).len() == 1).await;
     put(&master.store, 10, 1000);
-    until("and is served", || slave.store.log_max_offset() == master.store.log_max_offset()).await;
+    until("and is served", async || slave.store.log_max_offset() == master.store.log_max_offset()).await;
 }
 
 #[tokio::test]
@@ -351,7 +351,7 @@ async fn an_empty_slave_starts_at_the_last_file_under_flow_control() {
     let address = start_serving(&master);
     let slave = Arc::new(node(Some(address), |_| ()));
     tokio::spawn(follow(slave.clone()));
-    until("it has the last file", || slave.store.log_max_offset() == master.store.log_max_offset()).await;
+    until("it has the last file", async || slave.store.log_max_offset() == master.store.log_max_offset()).await;
     assert_eq!(slave.store.log_min_offset(), start);
     assert_same(&master.store, &slave.store);
 }

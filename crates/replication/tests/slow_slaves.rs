@@ -34,12 +34,13 @@ async fn slow_slaves_cost_no_memory() {
         stream.write_all(&0_i64.to_be_bytes()).await.unwrap();
         slow.push(stream);
     }
-    until("all are served", || master.slaves.status(0).len() == count).await;
+    until("all are served", async || master.slaves.status(0).len() == count).await;
     let before = anonymous_memory_kib();
     put(&master.store, 320, 50_000);
     let end = master.store.log_max_offset();
     assert!(end > 16_000_000);
-    until("their socket buffers are filled", || master.slaves.status(end).iter().all(|slave| slave.sent > 1000)).await;
+    until("their socket buffers are filled", async || master.slaves.status(end).iter().all(|slave| slave.sent > 1000))
+        .await;
     let after = anonymous_memory_kib();
     // Buffering the log would take 16 MiB per slave, 256 MiB in all.
     assert!(after < before + (32 << 10), "{before} KiB before, {after} after");

@@ -1,11 +1,10 @@
 //! Runs commands against a RaptorMQ name server and broker, and checks their output, effects and errors.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use raptormq_admin::{Invocation, Style, run_on};
 use raptormq_client::{Client, ConsumeFrom, Message};
-use raptormq_testkit::{Cluster, TIMEOUT};
+use raptormq_testkit::{Cluster, until};
 
 /// The result of a command line.
 #[derive(Debug)]
@@ -419,12 +418,7 @@ async fn a_message_is_found_by_its_id_on_a_broker_that_is_registered_by_host_nam
 
     let consumer = client.consumer("readers").subscribe("Orders", "*").from(ConsumeFrom::First);
     let consumer = consumer.start(|_| async { Ok(()) }).await.unwrap();
-    let is_consumed = async {
-        while !ok(&cluster, &query).await.contains("trackType=CONSUMED,") {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, is_consumed).await.expect("the message is shown as consumed");
+    until("it is shown as consumed", async || ok(&cluster, &query).await.contains("trackType=CONSUMED,")).await;
     assert!(ok(&cluster, &format!("{query} -g readers -d {}", client.id())).await.contains("CR_SUCCESS"));
     consumer.shutdown().await;
     producer.shutdown().await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use raptormq_client::{Client, Message};
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::{ClientOptions, Request};
-use raptormq_testkit::{Cluster, TIMEOUT, free_broker_port};
+use raptormq_testkit::{Cluster, TIMEOUT, free_broker_port, until};
 
 use crate::cluster::{call, ok, rejected};
 
@@ -24,12 +24,7 @@ async fn with_orders() -> Cluster {
 }
 
 async fn until_shown(cluster: &Cluster, line: &str, text: &str) {
-    let shown = async {
-        while !call(cluster, line).await.out.contains(text) {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, shown).await.expect(text);
+    until(text, async || call(cluster, line).await.out.contains(text)).await;
 }
 
 fn dead_address() -> String {

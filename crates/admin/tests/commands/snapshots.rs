@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
-use std::time::Duration;
 
 use raptormq_admin::{Invocation, Style, run_on};
 use raptormq_client::{Client, Message};
@@ -434,15 +433,12 @@ async fn every_command_matches_its_snapshot() {
     scenario.names.insert("client", client.id().to_owned());
     // After the first member joins, wait for the group's retry topic, then for both queues to be assigned, then for its
     // offsets.
-    let is_there = async {
-        while !scenario.run("topicList").await.contains("%RETRY%listeners")
-            || scenario.run("getConsumerStatus -g listeners -t Orders").await.lines().count() < 4
-            || scenario.run("consumerProgress -g listeners").await.lines().count() < 7
-        {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, is_there).await.expect("the group is online");
+    until("the group is online", async || {
+        scenario.run("topicList").await.contains("%RETRY%listeners")
+            && scenario.run("getConsumerStatus -g listeners -t Orders").await.lines().count() >= 4
+            && scenario.run("consumerProgress -g listeners").await.lines().count() >= 7
+    })
+    .await;
     scenario.play(ONLINE).await;
     consumer.shutdown().await;
     producer.shutdown().await;

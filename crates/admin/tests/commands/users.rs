@@ -1,10 +1,8 @@
 //! Roles, and changes of users and policies that have no effect.
 
-use std::time::Duration;
-
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
-use raptormq_testkit::{Cluster, Peer, TIMEOUT};
+use raptormq_testkit::{Cluster, Peer, until};
 
 use crate::cluster::{call, ok, rejected};
 
@@ -20,13 +18,8 @@ async fn with_user() -> Cluster {
     cluster
 }
 
-async fn until(cluster: &Cluster, line: &str, condition: impl Fn(&str) -> bool) {
-    let shown = async {
-        while !condition(&call(cluster, line).await.out) {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, shown).await.expect(line);
+async fn until_prints(cluster: &Cluster, line: &str, condition: impl Fn(&str) -> bool) {
+    until(line, async || condition(&call(cluster, line).await.out)).await;
 }
 
 /// Asserts that the command exits with 0 and warns on standard error, and prints "success" only if it changed something.
@@ -44,8 +37,8 @@ async fn a_role_reaches_slaves_and_a_broker_that_fails_does_not_stop_the_others(
     // A second master, which does not know the user, and whose name sorts first.
     let other_settings = [USER_STORE, ("brokerName", "a-new"), ("brokerRole", "ASYNC_MASTER")];
     let other = cluster.slave(0, &other_settings).await.unwrap();
-    until(&cluster, "clusterList", |out| out.contains(&slave.addr()) && out.contains(&other.addr())).await;
-    until(&cluster, &format!("listUser -b {}", slave.addr()), |out| out.contains("app")).await;
+    until_prints(&cluster, "clusterList", |out| out.contains(&slave.addr()) && out.contains(&other.addr())).await;
+    until_prints(&cluster, &format!("listUser -b {}", slave.addr()), |out| out.contains("app")).await;
     let grant = format!("grantRole {ALL} -u app -r consumer -t Orders -g readers --reply");
     let policies = async |cluster: &Cluster, address: &str| ok(cluster, &format!("listAcl -b {address}")).await;
 
@@ -54,7 +47,7 @@ async fn a_role_reaches_slaves_and_a_broker_that_fails_does_not_stop_the_others(
     assert!(rejected(&cluster, &grant).await.contains(&format!("broker {}: there is no user app", other.addr())));
     let granted = policies(&cluster, cluster.broker_addr()).await;
     assert!(granted.contains("Topic:DefaultCluster_REPLY_TOPIC"), "{granted}");
-    until(&cluster, &format!("listAcl -b {}", slave.addr()), |out| out == granted).await;
+    until_prints(&cluster, &format!("listAcl -b {}", slave.addr()), |out| out == granted).await;
 
     ok(&cluster, &format!("createUser -b {} -u app -p secret", other.addr())).await;
     assert!(ok(&cluster, &grant).await.contains(&format!("{} success: nothing to change", cluster.broker_addr())));
@@ -72,7 +65,7 @@ async fn a_role_reaches_slaves_and_a_broker_that_fails_does_not_stop_the_others(
     warns(&cluster, &format!("updateUser -b {} -u app -s disable", slave.addr()), "change the master too").await;
     let master = cluster.broker_addr().to_owned();
     cluster.stop_broker().await;
-    until(&cluster, "clusterList", |out| !out.contains(&master)).await;
+    until_prints(&cluster, "clusterList", |out| !out.contains(&master)).await;
     assert!(rejected(&cluster, &grant).await.contains("has no master"));
     warns(&cluster, &format!("deleteUser {ALL} -u app"), "has no master").await;
 }

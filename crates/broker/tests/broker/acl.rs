@@ -1,15 +1,13 @@
 //! Access control 1.0 on the wire: responses compared with a Java broker's, additional checks, and account changes at
 //! run time.
 
-use std::time::Instant;
-
 use raptormq_auth::Credentials;
 use raptormq_config::BrokerSettings;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{Request, Response};
 use tempfile::TempDir;
 
-use crate::support::{LONG, Peer, Rig};
+use crate::support::{Peer, Rig, until};
 
 /// Recorded from a live broker, with signatures by `org.apache.rocketmq.acl.common.AclClientRPCHook`.
 const RECORDED: &str = include_str!("../golden/acl-4.9.7.txt");
@@ -157,28 +155,12 @@ async fn changed_account_files_take_effect() {
     let peer = rig.peer();
     let path = home.path().join("conf/plain_acl.yml");
     let spec = "rocketmq3 another_secret 25 x=1";
-    let until = |expected: &'static str| {
-        let peer = &peer;
-        async move {
-            let begun = Instant::now();
-            loop {
-                let said = call(peer, spec).await.1;
-                if said == expected {
-                    return;
-                }
-                assert!(begun.elapsed() < LONG, "{said} instead of {expected}");
-                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-            }
-        }
-    };
-    until("No acl config for rocketmq3").await;
+    let is_rejected_with = async |remark: &str| until(remark, async || call(&peer, spec).await.1 == remark).await;
+    is_rejected_with("No acl config for rocketmq3").await;
     std::fs::write(&path, "accounts:\n- accessKey: rocketmq3\n  secretKey: another_secret\n").unwrap();
-    until("Need admin permission for request code=25, but accessKey=rocketmq3 is not").await;
+    is_rejected_with("Need admin permission for request code=25, but accessKey=rocketmq3 is not").await;
     std::fs::write(&path, "globalWhiteRemoteAddresses:\n- 127.0.0.1\n").unwrap();
-    let begun = Instant::now();
-    while call(&peer, "- - 28 x=1").await.0 != 0 {
-        assert!(begun.elapsed() < LONG);
-    }
+    until("the address is allowed", async || call(&peer, "- - 28 x=1").await.0 == 0).await;
 }
 
 #[tokio::test]

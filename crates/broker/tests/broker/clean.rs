@@ -28,10 +28,14 @@ fn small() -> Rig {
 
 /// Makes every commit log file look expired.
 fn age(rig: &Rig) {
-    let long_ago = SystemTime::now() - Duration::from_secs(73 * 3600);
     for entry in std::fs::read_dir(rig.directory.path().join("store/commitlog")).unwrap() {
-        std::fs::File::options().write(true).open(entry.unwrap().path()).unwrap().set_modified(long_ago).unwrap();
+        age_file(&entry.unwrap().path());
     }
+}
+
+fn age_file(path: &Path) {
+    let long_ago = SystemTime::now() - Duration::from_secs(73 * 3600);
+    std::fs::File::options().write(true).open(path).unwrap().set_modified(long_ago).unwrap();
 }
 
 fn queue_directories(rig: &Rig, topic: &str) -> Vec<String> {
@@ -89,18 +93,19 @@ async fn expired_files_are_deleted_on_request_and_offsets_continue() {
     }
     let first = rig.directory.path().join("store/commitlog/00000000000000000000");
     request_cleanup(&peer, RequestCode::DELETE_EXPIRED_COMMITLOG).await;
-    // Nothing is old yet.
-    tokio::time::sleep(Duration::from_millis(50)).await;
-    assert!(Path::exists(&first));
     // Consume queues are written asynchronously.
     until("the queues have their directories", async || queue_directories(&rig, "Wide").len() == 4).await;
     request_cleanup(&peer, RequestCode::CLEAN_EXPIRED_CONSUMEQUEUE).await;
     assert_eq!(queue_directories(&rig, "Wide"), ["0", "1", "2", "3"]);
+    assert!(Path::exists(&first));
 
-    age(&rig);
+    age_file(&first);
     request_cleanup(&peer, RequestCode::DELETE_EXPIRED_COMMITLOG).await;
     until("old messages are deleted", async || ranges(&peer, "Wide").await == [(1, 1), (1, 1)]).await;
     assert!(!Path::exists(&first));
+    assert_eq!(peer.runtime().await["commitLogMinOffset"], SEGMENT_BYTES.to_string(), "only one file is old");
+    age(&rig);
+    request_cleanup(&peer, RequestCode::DELETE_EXPIRED_COMMITLOG).await;
     until("old messages are deleted", async || {
         peer.runtime().await["commitLogMinOffset"] == (3 * SEGMENT_BYTES).to_string()
     })

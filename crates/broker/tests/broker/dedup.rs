@@ -291,7 +291,7 @@ async fn the_rollback_of_a_checked_attempt_does_not_end_its_retry() {
         let mut rig = Rig::with_clock(clock.clone(), |settings| settings.broker.transaction_check_interval = 50);
         let (peer, request) = (prepared(&rig).await, half("a").request("x"));
         let first = ok(&peer, request.clone()).await;
-        until("the transaction is checked", async || {
+        repeat_until("the transaction is checked", async || {
             clock.advance(1000);
             offset(&ok(&peer, about(RequestCode::GET_MAX_OFFSET, "RMQ_SYS_TRANS_HALF_TOPIC")).await) > 1
         })
@@ -351,7 +351,7 @@ async fn a_retried_transaction_has_its_own_timeout() {
         clock.advance(5900);
         let retry = ok(&peer, attempt()).await;
         let half_messages = async || messages(&peer.pull(Pull::new("RMQ_SYS_TRANS_HALF_TOPIC", 0)).await);
-        until("the first attempt is checked", async || {
+        repeat_until("the first attempt is checked", async || {
             clock.advance(20);
             half_messages().await.len() > 2
         })
@@ -552,7 +552,7 @@ async fn a_failed_disk_acknowledges_no_duplicate() {
     let rig = Rig::on(settings(&directory), Arc::new(disk.clone()));
     let (peer, request) = (prepared(&rig).await, message("T", "a").request("x"));
     ok(&peer, request.clone()).await;
-    until("the disk has failed", async || {
+    repeat_until("the disk has failed", async || {
         disk.fail_next(Fault::Sync);
         peer.send("Other", "x").await;
         peer.runtime().await.contains_key("storeFailure")
@@ -570,7 +570,7 @@ async fn a_full_disk_rejects_both_attempts_of_a_new_message_and_acknowledges_a_d
     let set_free_bytes = async |free_bytes: u64| {
         let usage = Usage { total_bytes: 1 << 40, used_bytes: (1 << 40) - free_bytes, free_bytes };
         disk.set_usage(Path::new(&rig.settings.store.store_path_root_dir), usage);
-        until("the store has noticed", async || {
+        repeat_until("the store has noticed", async || {
             clock.advance(10);
             peer.send("Other", "x").await.is_success() == (free_bytes >= 1 << 39)
         })

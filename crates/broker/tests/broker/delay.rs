@@ -1,7 +1,5 @@
 //! Delayed messages and consumer retries. The expectations were recorded from RocketMQ 5.3.3.
 
-use std::time::{Duration, Instant};
-
 use raptormq_protocol::body::{DelayOffsetSerializeWrapper, SubscriptionGroupConfig};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::*;
@@ -13,16 +11,11 @@ use crate::support::*;
 
 /// Waits until a queue has this many messages, and returns them.
 async fn wait_for(peer: &Peer, topic: &str, queue_id: i32, count: usize) -> Vec<MessageExt> {
-    let deadline = Instant::now() + LONG;
-    loop {
-        let pulled = peer.pull(Pull { queue_id, ..Pull::new(topic, 0).waiting(5_000) }).await;
-        let found = messages(&pulled);
-        if found.len() >= count {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "{topic} has {} messages", found.len());
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until(topic, async || {
+        let found = messages(&peer.pull(Pull { queue_id, ..Pull::new(topic, 0).waiting(5_000) }).await);
+        if found.len() >= count { Ok(found) } else { Err(format!("{} of {count} messages", found.len())) }
+    })
+    .await
 }
 
 fn properties_of(message: &MessageExt, names: &[&str]) -> Vec<String> {

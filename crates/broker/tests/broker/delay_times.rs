@@ -28,7 +28,7 @@ async fn has_come(peer: &Peer, topic: &str) -> bool {
 async fn assert_waits(rig: &Rig, clock: &ManualClock) {
     let peer = rig.peer();
     send(rig, "Soon", "2").await;
-    until("the short delay is over", async || {
+    repeat_until("the short delay is over", async || {
         clock.advance(50);
         has_come(&peer, "Soon").await
     })

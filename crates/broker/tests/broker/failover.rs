@@ -95,7 +95,7 @@ async fn renewals_are_not_logged_and_the_next_master_grants_a_lock_one_more_life
     group.rigs[master].start();
     group.clock.advance(60_000);
     assert!(!group.is_locked_for("second").await);
-    until("the lock expires", async || {
+    repeat_until("the lock expires", async || {
         group.clock.advance(11_000);
         group.is_locked_for("second").await
     })
@@ -132,7 +132,7 @@ async fn the_next_master_checks_open_transactions_and_commits_none_twice(mode: M
     for peer in &peers {
         peer.heartbeat("producer", &[]).await;
     }
-    until("the producer gets a transaction check", async || {
+    repeat_until("the producer gets a transaction check", async || {
         group.clock.advance(10_000);
         let received = tokio::select! {
             received = peers[0].next_request() => received,
@@ -215,7 +215,7 @@ async fn unacknowledged_pops_are_redelivered_by_the_next_master(mode: Mode) {
         let handle = format!("0 {} {} {} 0 broker-a 0 {offset}", said.pop_time, said.invisible_time, said.revive_qid);
         group.ok(about(RequestCode::ACK_MESSAGE, "T").field("extraInfo", &handle).field("offset", offset)).await;
     }
-    until("a slave's offset has passed them, so that only a checkpoint brings one back", async || {
+    repeat_until("a slave's offset has passed them, so that only a checkpoint brings one back", async || {
         let master = group.settled().await;
         // This pops nothing, unless the master has changed or the invisible time has expired.
         group.rigs[master].peer().call(pop.clone()).await;
@@ -230,7 +230,7 @@ async fn unacknowledged_pops_are_redelivered_by_the_next_master(mode: Mode) {
     group.rigs[master].kill();
 
     let mut missing = vec!["in the log".to_owned(), "in memory".to_owned()];
-    until("both come again", async || {
+    repeat_until("both come again", async || {
         group.clock.advance(5_000);
         let again = bodies(&group.master().await.call(pop.clone()).await);
         missing.retain(|body| !again.contains(body));

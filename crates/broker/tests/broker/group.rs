@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use raptormq_config::BrokerSettings;
 use raptormq_protocol::body::{
@@ -76,7 +75,6 @@ impl Group {
                 masters.extend((info["brokerActive"] == "true").then_some(id));
                 positions.push((info["masterEpoch"].clone(), info["confirmOffset"].clone()));
             }
-            tokio::time::sleep(Duration::from_millis(20)).await;
             masters.len() == 1
                 && positions.iter().all(|position| *position == positions[0])
                 && (self.controllers.is_none() || self.are_all_in_sync().await)

@@ -83,7 +83,7 @@ async fn crash_with_log(rig: &mut Rig, commits: fn() -> Vec<Request>) {
     let (peer, mut files, mut next) = (rig.peer(), None, 0);
     // The first write after a start is a rewrite.
     ok(&peer, delete("%LMQ%unknown")).await;
-    until("changes go to the log", async || {
+    repeat_until("changes go to the log", async || {
         let file = std::fs::read(&paths[0]).unwrap();
         next += 1;
         // The response to a deletion waits until the offsets are on disk.

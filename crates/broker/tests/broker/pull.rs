@@ -275,11 +275,10 @@ async fn a_group_that_is_too_far_behind_is_stopped_where_that_is_set() {
     let waiting = peer.pull(Pull { group: "slow", queue_id: 1, ..Pull::new("T", 0) }.waiting(HOUR_MS));
     let stopped = async {
         peer.wait_for_suspended(1).await;
-        let begin = Instant::now();
-        while peer.pull(Pull { group: "slow", count: 1, ..Pull::new("T", 0) }).await.code == ResponseCode::SUCCESS {
-            assert!(begin.elapsed() < LONG, "it still consumes");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        until("the group is stopped", async || {
+            peer.pull(Pull { group: "slow", count: 1, ..Pull::new("T", 0) }).await.code != ResponseCode::SUCCESS
+        })
+        .await;
         peer.call(Message::new("T").queue(1).request("y")).await
     };
     let (rejected, _) = tokio::join!(waiting, stopped);

@@ -66,15 +66,19 @@ async fn a_restart_forgets_no_deletion_and_a_broker_that_is_merely_behind_sends_
 
 #[tokio::test]
 async fn a_pull_that_waited_through_the_deletion_skips_nothing() {
-    let rig = Rig::new();
-    let peer = rig.peer();
-    read_five(&peer).await;
-    let (waited, ()) = tokio::join!(biased; peer.pull(Pull::new("T", 5).waiting(1500)), recreate(&peer, 8));
-    // On a slow machine the pull times out before the new topic exists.
-    if ![ResponseCode::PULL_NOT_FOUND, ResponseCode::TOPIC_NOT_EXIST].contains(&waited.code) {
-        assert_eq!(moved_to(&waited), 0);
+    // Only its timeout ends the pull. If that comes before the new topic exists, the test repeats with a longer one.
+    let mut timeouts_ms = [500, 2_000, 8_000, 30_000].into_iter();
+    loop {
+        let rig = Rig::new();
+        let peer = rig.peer();
+        read_five(&peer).await;
+        let pull = Pull::new("T", 5).waiting(timeouts_ms.next().expect("no pull has outlasted the deletion"));
+        let (waited, ()) = tokio::join!(biased; peer.pull(pull), recreate(&peer, 8));
+        assert_eq!(moved_to(&peer.pull(Pull::new("T", 5)).await), 0);
+        if ![ResponseCode::PULL_NOT_FOUND, ResponseCode::TOPIC_NOT_EXIST].contains(&waited.code) {
+            return assert_eq!(moved_to(&waited), 0);
+        }
     }
-    assert_eq!(moved_to(&peer.pull(Pull::new("T", 5)).await), 0);
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use raptormq_testkit::rejections;
 
 use crate::acl::{call, request};
 use crate::group::Group;
-use crate::support::{Rig, until};
+use crate::support::{Rig, repeat_until, until};
 use crate::users::{APP, CREATE_APP, ROOT, SEND, allow, checking, ok, rejected, rig};
 
 const METADATA: &str = "rmq_sys_GROUP_METADATA";
@@ -115,7 +115,7 @@ async fn in_a_log_with_passwords_a_body_that_looks_like_a_record_is_no_message_f
     // A record must name its own offset, which is known only if no journal entry comes between two sends.
     let mut last = send(record.clone()).await;
     let size = peer.call(request(&format!("{ROOT} 33 offset={last}"))).await.body.len();
-    until("a body that names its offset", async || {
+    repeat_until("a body that names its offset", async || {
         let expected = last + size;
         record[OFFSET_AT..][..8].copy_from_slice(&((expected + BODY_AT) as u64).to_be_bytes());
         last = send(record.clone()).await;
@@ -147,7 +147,7 @@ async fn a_start_closes_the_log_and_the_users_to_others_and_leaves_the_group_its
     rig.settings.auth = Rig::new().settings.auth.clone();
     rig.start();
     assert!(before.iter().chain(&others).all(|path| mode(path) == 0o770));
-    until("another file", async || {
+    repeat_until("another file", async || {
         assert!(rig.peer().send("t", &"x".repeat(1000)).await.is_success());
         with_files(&log).len() > before.len()
     })

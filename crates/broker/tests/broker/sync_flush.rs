@@ -142,7 +142,7 @@ async fn late_client(rig: &Rig) -> Peer {
 async fn readable(peer: &Peer) -> (i64, Vec<String>) {
     let end = max_offset(peer, "T").await;
     let mut found = Vec::new();
-    until("all messages are read", async || {
+    repeat_until("all messages are read", async || {
         found.extend(bodies(&peer.pull(Pull::new("T", found.len() as i64)).await));
         found.len() as i64 >= end
     })

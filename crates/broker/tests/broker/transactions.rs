@@ -374,15 +374,17 @@ async fn check_after_death(settings: BrokerSettings, stamp: u64, image: MemoryDi
     assert!(ended.len() as u64 >= stamp / 2, "{stamp}: {ended:?}");
     // Exactly the open transactions are checked.
     let open = first_half_messages.saturating_sub(ended.len());
-    if open > 0 {
-        let (message, _) = MessageExt::decode(&peer.next_request().await.body, 1 << 20).unwrap();
-        let expected: &[u8] = if first_half_messages == 1 { b"one" } else { b"two" };
-        assert_eq!(&message.body[..], expected, "{stamp}");
-    } else {
-        tokio::time::sleep(Duration::from_millis(80)).await;
-        let again = at(&peer, HALF, 0).await.len();
-        assert_eq!(again, half_messages.len(), "{stamp}: an ended transaction was checked");
-    }
+    let expected: &[u8] = match (open, first_half_messages) {
+        (0, _) => {
+            // Checks are in the order of the queue, so that of an ended transaction would arrive first.
+            send_half(&peer, "marker").await;
+            b"marker"
+        }
+        (_, 1) => b"one",
+        _ => b"two",
+    };
+    let (message, _) = MessageExt::decode(&peer.next_request().await.body, 1 << 20).unwrap();
+    assert_eq!(&message.body[..], expected, "{stamp}");
     rig.stop().await;
 }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raptormq_broker::RunningBroker;
 use raptormq_config::{BrokerSettings, Environment};
@@ -23,7 +23,8 @@ use raptormq_store::clock::ManualClock;
 use raptormq_store::disk::Disk;
 use raptormq_store::disk::real::RealDisk;
 use raptormq_store::{Clock, SystemClock};
-pub use raptormq_testkit::free_broker_port as free_port;
+use raptormq_testkit::until_blocking;
+pub use raptormq_testkit::{free_broker_port as free_port, repeat_until, until};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
@@ -73,24 +74,19 @@ impl Rig {
 
     pub fn start(&mut self) {
         self.settings.settle().unwrap();
-        let begun = Instant::now();
-        loop {
-            let error = match raptormq_broker::start_with(self.settings.clone(), self.disk.clone(), self.clock.clone())
-            {
-                Ok(broker) => return self.broker = Some(broker),
-                Err(error) => error,
-            };
-            assert!(begun.elapsed() < LONG, "{error}");
-            if matches!(error, raptormq_broker::StartError::Server(_)) {
-                // Another process has taken the port before the broker bound it.
-                self.settings.server.listen_port = free_port();
-                self.settings.store.ha_listen_port = self.settings.server.listen_port + 1;
-            } else {
-                // The threads of a killed broker, or a child process that is starting, still hold the store's lock.
-                assert!(error.to_string().contains("MQ already started"), "{error}");
-                std::thread::sleep(Duration::from_millis(10));
-            }
-        }
+        self.broker = Some(until_blocking("the broker starts", || {
+            let started = raptormq_broker::start_with(self.settings.clone(), self.disk.clone(), self.clock.clone());
+            started.inspect_err(|error| {
+                if matches!(error, raptormq_broker::StartError::Server(_)) {
+                    // Another process has taken the port before the broker bound it.
+                    self.settings.server.listen_port = free_port();
+                    self.settings.store.ha_listen_port = self.settings.server.listen_port + 1;
+                } else {
+                    // The threads of a killed broker, or a child process that is starting, still hold the store's lock.
+                    assert!(error.to_string().contains("MQ already started"), "{error}");
+                }
+            })
+        }));
     }
 
     pub async fn stop(&mut self) {
@@ -155,15 +151,6 @@ pub fn settings(directory: &TempDir) -> BrokerSettings {
 /// A clock that starts at the current time and only advances when the test moves it.
 pub fn still_clock() -> Arc<ManualClock> {
     Arc::new(ManualClock::new(SystemClock.now_ms()))
-}
-
-/// Waits until the condition is true.
-pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so().await {
-        assert!(begun.elapsed() < LONG, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
 }
 
 /// A client with one connection.
@@ -297,11 +284,7 @@ impl Peer {
 
     /// Waits until this many pulls are suspended.
     pub async fn wait_for_suspended(&self, count: usize) {
-        let begun = Instant::now();
-        while self.runtime().await["pullRequestsHeld"] != count.to_string() {
-            assert!(begun.elapsed() < LONG, "timed out waiting for {count} suspended pulls");
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+        until("the suspended pulls", async || self.runtime().await["pullRequestsHeld"] == count.to_string()).await;
     }
 }
 

@@ -91,7 +91,7 @@ async fn messages_time_out_individually_at_a_hung_broker() {
     let impatient = async || producer.send(message()).to_queue(queue("T", 0)).timeout(HOUR / 10).enqueue().await;
     let in_batch = impatient().await.unwrap();
     let mut patient = enqueue(&producer, 11).await;
-    eventually("the batch", || cluster.count(BATCH) == 1).await;
+    until("the batch", async || cluster.count(BATCH) == 1).await;
     let in_buffer = impatient().await.unwrap();
     skip(HOUR / 10).await;
     for (ack, was_sent) in [(in_batch, true), (in_buffer, false)] {
@@ -110,7 +110,7 @@ async fn a_backlog_does_not_time_out_while_it_advances() {
     let producer = builder.start().await.unwrap();
     let stored = Response::new(ResponseCode::SUCCESS).with_header(&SendMessageResponseHeader::default());
     for (ack, seconds) in enqueue(&producer, 3).await.into_iter().zip([15, 15, 0]) {
-        eventually("the next request", || !cluster.state.lock().pending.is_empty()).await;
+        until("the next request", async || !cluster.state.lock().pending.is_empty()).await;
         skip(Duration::from_secs(seconds)).await;
         cluster.state.lock().pending.remove(0).respond_with(&stored);
         in_time(ack).await.unwrap();
@@ -127,7 +127,7 @@ async fn round_robin_does_not_stay_at_a_hung_broker() {
         tokio::task::yield_now().await;
     }
     let stored = || cluster.state.lock().queues.values().map(Vec::len).sum::<usize>();
-    eventually("the other broker's share", || stored() >= 25).await;
+    until("the other broker's share", async || stored() >= 25).await;
 }
 
 #[test]

@@ -27,7 +27,7 @@ async fn with_manual_commits_neither_a_rebalance_nor_a_moved_offset_commits() {
     assert_eq!(poll(&first).await + poll(&first).await, 4);
     assert!(first.poll(Duration::ZERO).await.unwrap().is_empty());
     let second = polled(&cluster).await.manual_commit().start().await.unwrap();
-    eventually("one queue each", || (first.assignment().len(), second.assignment().len()) == (1, 1)).await;
+    until("one queue each", async || (first.assignment().len(), second.assignment().len()) == (1, 1)).await;
     first.shutdown().await;
     assert_eq!((offset(&cluster, 0), offset(&cluster, 1)), (None, None));
     assert_eq!(poll(&second).await + poll(&second).await, 4);
@@ -41,7 +41,7 @@ async fn a_queue_that_moves_before_the_first_manual_commit_loses_nothing() {
     cluster.put("T", 0, &["old"]);
     let start = async || polled(&cluster).await.from(ConsumeFrom::Last).manual_commit().start().await.unwrap();
     let first = start().await;
-    eventually("both queues", || first.assignment().len() == 2).await;
+    until("both queues", async || first.assignment().len() == 2).await;
     cluster.put("T", 0, &["a", "b"]);
     first.shutdown().await;
     assert_eq!(poll(&start().await).await, 2);
@@ -70,7 +70,7 @@ async fn without_a_master_offsets_go_to_a_slave() {
     cluster.put("T", 0, &["a", "b"]);
     let seen = Seen::default();
     let consumer = collecting(builder(&cluster).await, &seen).await;
-    eventually("both", || seen.lock().len() == 2).await;
+    until("both", async || seen.lock().len() == 2).await;
     consumer.shutdown().await;
     assert_eq!(offset(&cluster, 0), Some(2));
 

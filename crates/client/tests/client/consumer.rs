@@ -42,9 +42,9 @@ async fn every_message_is_delivered_once_and_shutdown_commits_the_offsets() {
     cluster.put("T", 1, &["d"]);
     let seen = Seen::default();
     let consumer = collecting(builder(&cluster).await, &seen).await;
-    eventually("the existing messages", || seen.lock().len() == 4).await;
+    until("the existing messages", async || seen.lock().len() == 4).await;
     cluster.put("T", 1, &["e", "f"]);
-    eventually("the new messages", || seen.lock().len() == 6).await;
+    until("the new messages", async || seen.lock().len() == 6).await;
     consumer.shutdown().await;
     assert_eq!(bodies(&seen).into_iter().collect::<String>(), "abcdef");
     assert_eq!((offset(&cluster, 0), offset(&cluster, 1)), (Some(3), Some(3)));
@@ -54,7 +54,7 @@ async fn every_message_is_delivered_once_and_shutdown_commits_the_offsets() {
     cluster.put("T", 0, &["g"]);
     let later = Seen::default();
     let consumer = collecting(builder(&cluster).await, &later).await;
-    eventually("only the new one", || bodies(&later).contains("g")).await;
+    until("only the new one", async || bodies(&later).contains("g")).await;
     consumer.shutdown().await;
     assert_eq!(later.lock().len(), 1);
 }
@@ -65,7 +65,7 @@ async fn a_message_has_its_origin_and_prints_like_java() {
     cluster.put("T", 1, &["a", "b"]);
     let seen = Seen::default();
     let consumer = collecting(builder(&cluster).await, &seen).await;
-    eventually("both", || seen.lock().len() == 2).await;
+    until("both", async || seen.lock().len() == 2).await;
     consumer.shutdown().await;
     let message = seen.lock()[0].clone();
     assert_eq!((message.topic(), message.queue_id(), message.queue_offset()), ("T", 1, 0));
@@ -108,7 +108,7 @@ async fn messages_with_other_tags_are_skipped_and_committed() {
     let seen = Seen::default();
     let consumer = client.consumer("g").subscribe("T", "A || B").from(ConsumeFrom::First);
     let consumer = collecting(consumer, &seen).await;
-    eventually("A and B", || seen.lock().len() == 2).await;
+    until("A and B", async || seen.lock().len() == 2).await;
     consumer.shutdown().await;
     assert_eq!(bodies(&seen), ["A".to_owned(), "B".to_owned()].into());
     assert_eq!(offset(&cluster, 0), Some(4));
@@ -121,9 +121,9 @@ async fn a_new_group_starts_at_the_end_by_default() {
     let client = Client::connect(cluster.namesrv()).await.unwrap();
     let seen = Seen::default();
     let consumer = collecting(client.consumer("g").subscribe("T", "*"), &seen).await;
-    eventually("the queues", || consumer.queues().len() == 2).await;
+    until("the queues", async || consumer.queues().len() == 2).await;
     cluster.put("T", 0, &["new"]);
-    eventually("the new one", || !seen.lock().is_empty()).await;
+    until("the new one", async || !seen.lock().is_empty()).await;
     consumer.shutdown().await;
     assert_eq!(bodies(&seen), ["new".to_owned()].into());
 }
@@ -135,7 +135,7 @@ async fn an_out_of_range_offset_is_reset_to_the_one_from_the_broker() {
     cluster.put("T", 0, &["a", "b"]);
     let seen = Seen::default();
     let consumer = collecting(builder(&cluster).await, &seen).await;
-    eventually("both", || seen.lock().len() == 2).await;
+    until("both", async || seen.lock().len() == 2).await;
     consumer.shutdown().await;
     assert_eq!(seen.lock()[0].queue_offset(), 100);
     assert_eq!(offset(&cluster, 0), Some(102));
@@ -155,7 +155,7 @@ async fn failed_messages_are_sent_back_to_the_broker() {
         }
     };
     let consumer = builder(&cluster).await.start(handle).await.unwrap();
-    eventually("four messages sent back", || cluster.state.lock().sent_back.len() == 4).await;
+    until("four messages sent back", async || cluster.state.lock().sent_back.len() == 4).await;
     consumer.shutdown().await;
     let mut levels: Vec<i32> = cluster.state.lock().sent_back.iter().map(|(_, level)| *level).collect();
     levels.sort();
@@ -178,7 +178,7 @@ async fn a_message_that_cannot_be_sent_back_is_retried_locally() {
         async move { if first { Err(Retry::Default) } else { Ok(()) } }
     };
     let consumer = builder(&cluster).await.start(handle).await.unwrap();
-    eventually("the second time", || times.lock().len() == 2).await;
+    until("the second time", async || times.lock().len() == 2).await;
     consumer.shutdown().await;
     assert_eq!(*times.lock(), [0, 1]);
     assert_eq!(offset(&cluster, 0), Some(1));
@@ -194,7 +194,7 @@ async fn a_redelivered_message_has_its_original_topic() {
     );
     let seen = Seen::default();
     let consumer = collecting(builder(&cluster).await, &seen).await;
-    eventually("the message", || seen.lock().len() == 1).await;
+    until("the message", async || seen.lock().len() == 1).await;
     consumer.shutdown().await;
     let message = seen.lock()[0].clone();
     assert_eq!((message.topic(), message.reconsume_times()), ("T", 3));
@@ -205,13 +205,13 @@ async fn members_share_the_queues_and_take_over_at_once() {
     let cluster = Cluster::start(2).with_topics(&["T"]);
     let (seen, other) = (Seen::default(), Seen::default());
     let first = collecting(builder(&cluster).await, &seen).await;
-    eventually("all queues", || first.queues().len() == 4).await;
+    until("all queues", async || first.queues().len() == 4).await;
     let second = collecting(builder(&cluster).await, &other).await;
-    eventually("two queues each", || (first.queues().len(), second.queues().len()) == (2, 2)).await;
+    until("two queues each", async || (first.queues().len(), second.queues().len()) == (2, 2)).await;
     let all: BTreeSet<_> = first.queues().into_iter().chain(second.queues()).collect();
     assert_eq!(all.len(), 4);
     second.shutdown().await;
-    eventually("all queues again", || first.queues().len() == 4).await;
+    until("all queues again", async || first.queues().len() == 4).await;
     first.shutdown().await;
 }
 
@@ -247,10 +247,10 @@ async fn a_slow_handler_blocks_the_commit_and_concurrency_is_limited() {
         }
     };
     let consumer = builder(&cluster).await.concurrency(2).start(handle).await.unwrap();
-    eventually("the fast ones", || count.lock().done == 2).await;
+    until("the fast ones", async || count.lock().done == 2).await;
     // Pulls commit offsets, but must not commit past the slow message.
     cluster.put("T", 0, &["d"]);
-    eventually("the last one", || count.lock().done == 3).await;
+    until("the last one", async || count.lock().done == 3).await;
     assert_eq!(offset(&cluster, 0), None);
     gate.notify_one();
     consumer.shutdown().await;
@@ -274,7 +274,7 @@ async fn a_shutdown_lets_running_handlers_finish_and_starts_no_others() {
         }
     };
     let consumer = builder(&cluster).await.concurrency(1).start(handle).await.unwrap();
-    eventually("the first", || started.lock().len() == 1).await;
+    until("the first", async || started.lock().len() == 1).await;
     let open = async {
         tokio::task::yield_now().await;
         opened.notify_one();
@@ -294,7 +294,7 @@ async fn a_missing_subscription_triggers_a_heartbeat() {
     cluster.script_responses(0, RequestCode::PULL_MESSAGE, &[ResponseCode::SUBSCRIPTION_NOT_LATEST; 2]);
     let seen = Seen::default();
     let consumer = collecting(builder(&cluster).await, &seen).await;
-    eventually("both", || seen.lock().len() == 2).await;
+    until("both", async || seen.lock().len() == 2).await;
     assert!(cluster.state.lock().heartbeats.len() >= 2);
     consumer.shutdown().await;
 }
@@ -309,7 +309,7 @@ async fn broadcasting_delivers_to_every_member_and_stores_offsets_locally() {
     };
     let seen = [Seen::default(), Seen::default()];
     let members = [member(0, &seen[0]).await, member(1, &seen[1]).await];
-    eventually("both have both", || seen.iter().all(|seen| seen.lock().len() == 2)).await;
+    until("both have both", async || seen.iter().all(|seen| seen.lock().len() == 2)).await;
     for member in &members {
         member.shutdown().await;
     }
@@ -317,7 +317,7 @@ async fn broadcasting_delivers_to_every_member_and_stores_offsets_locally() {
     cluster.put("T", 0, &["c"]);
     let again = Seen::default();
     let restarted = member(0, &again).await;
-    eventually("the new one", || again.lock().len() == 1).await;
+    until("the new one", async || again.lock().len() == 1).await;
     restarted.shutdown().await;
     assert_eq!(bodies(&again), ["c".to_owned()].into());
 }
@@ -334,7 +334,7 @@ async fn broadcasting_skips_failed_messages() {
         async { Err(Retry::Default) }
     };
     let consumer = builder(&cluster).await.broadcast().offsets_home(home.path()).start(handle).await.unwrap();
-    eventually("both", || seen.lock().len() == 2).await;
+    until("both", async || seen.lock().len() == 2).await;
     consumer.shutdown().await;
     assert_eq!(cluster.state.lock().sent_back, []);
 }
@@ -351,7 +351,7 @@ async fn a_damaged_message_does_not_stop_the_queue() {
     }
     let seen = Seen::default();
     let consumer = collecting(builder(&cluster).await, &seen).await;
-    eventually("both others", || seen.lock().len() == 2).await;
+    until("both others", async || seen.lock().len() == 2).await;
     consumer.shutdown().await;
     assert_eq!(bodies(&seen), ["first".to_owned(), "last".to_owned()].into());
     assert_eq!(offset(&cluster, 0), Some(3));
@@ -364,7 +364,7 @@ async fn a_topic_created_later_is_consumed() {
     let consumer = collecting(builder(&cluster).await, &seen).await;
     cluster.state.lock().topics.insert("T".to_owned());
     cluster.put("T", 0, &["a"]);
-    eventually("the message", || seen.lock().len() == 1).await;
+    until("the message", async || seen.lock().len() == 1).await;
     consumer.shutdown().await;
 }
 
@@ -372,7 +372,7 @@ async fn a_topic_created_later_is_consumed() {
 async fn a_dropped_consumer_leaves_its_group() {
     let cluster = Cluster::start(1).with_topics(&["T"]);
     drop(collecting(builder(&cluster).await, &Seen::default()).await);
-    eventually("leaving", || cluster.state.lock().left == ["g"]).await;
+    until("leaving", async || cluster.state.lock().left == ["g"]).await;
 }
 
 #[tokio::test]
@@ -423,7 +423,7 @@ async fn a_group_may_have_255_characters() {
     for length in [121, 248, 255] {
         let seen = Seen::default();
         let consumer = collecting(builder(length), &seen).await;
-        eventually("the message", || seen.lock().len() == 1).await;
+        until("the message", async || seen.lock().len() == 1).await;
         consumer.shutdown().await;
     }
     let error = builder(256).start(|_| async { Ok(()) }).await.err().unwrap();

@@ -38,13 +38,13 @@ async fn max_span_pauses_pulls_until_the_first_message_is_done() {
     };
     let consumer = client.consumer("g").subscribe("T", "*").from(ConsumeFrom::First).max_span(1);
     let consumer = consumer.start(handle).await.unwrap();
-    eventually("the first pull", || started.load(Ordering::Relaxed) == 3).await;
+    until("the first pull", async || started.load(Ordering::Relaxed) == 3).await;
     round_trip(&cluster, &client).await;
     assert_eq!(cluster.count(RequestCode::PULL_MESSAGE), 2, "each queue is pulled only once");
 
     cluster.put("T", 0, &["d"]);
     gate.add_permits(2);
-    eventually("the next pull", || started.load(Ordering::Relaxed) == 4).await;
+    until("the next pull", async || started.load(Ordering::Relaxed) == 4).await;
     consumer.shutdown().await;
 }
 
@@ -55,12 +55,12 @@ async fn max_cached_of_all_pauses_pulls_until_the_next_poll() {
     let client = Client::connect(cluster.namesrv()).await.unwrap();
     let consumer = client.pull_consumer("g").from(ConsumeFrom::First).max_cached_of_all(2).start().await.unwrap();
     consumer.assign([queue("T", 0)]).await.unwrap();
-    eventually("the first pull", || consumer.position(&queue("T", 0)).is_some()).await;
+    until("the first pull", async || consumer.position(&queue("T", 0)).is_some()).await;
     round_trip(&cluster, &client).await;
     assert_eq!(cluster.count(RequestCode::PULL_MESSAGE), 1, "the buffer is full");
 
     assert_eq!(consumer.poll(Duration::ZERO).await.unwrap().len(), 2);
-    eventually("the next pull", || cluster.count(RequestCode::PULL_MESSAGE) == 2).await;
+    until("the next pull", async || cluster.count(RequestCode::PULL_MESSAGE) == 2).await;
     consumer.shutdown().await;
 }
 
@@ -92,12 +92,12 @@ async fn checks_at_once_limits_concurrent_transaction_checks() {
             state.members["g"][client.id()].oneway(&request).unwrap();
         }
     }
-    eventually("the first checks", || started.load(Ordering::Relaxed) >= 2).await;
+    until("the first checks", async || started.load(Ordering::Relaxed) >= 2).await;
     round_trip(&cluster, &client).await;
     assert_eq!(started.load(Ordering::Relaxed), 2);
 
     gate.add_permits(5);
-    eventually("all five results", || cluster.count(RequestCode::END_TRANSACTION) == 5).await;
+    until("all five results", async || cluster.count(RequestCode::END_TRANSACTION) == 5).await;
     consumer.shutdown().await;
     producer.shutdown().await;
 }
@@ -110,12 +110,12 @@ async fn pull_interval_delays_the_next_pull_and_pull_bytes_is_sent_to_the_broker
     let (seen, interval) = (Seen::default(), Duration::from_secs(20));
     let builder = client.consumer("g").subscribe("T", "*").from(ConsumeFrom::First);
     let consumer = collecting(builder.pull_interval(interval).pull_bytes(1234), &seen).await;
-    eventually("the first message", || seen.lock().len() == 1).await;
+    until("the first message", async || seen.lock().len() == 1).await;
     round_trip(&cluster, &client).await;
     assert_eq!(cluster.state.lock().pull_bytes, [Some(1234); 2], "each queue is pulled only once");
 
     cluster.put("T", 0, &["b"]);
     skip(interval).await;
-    eventually("the second message", || seen.lock().len() == 2).await;
+    until("the second message", async || seen.lock().len() == 2).await;
     consumer.shutdown().await;
 }

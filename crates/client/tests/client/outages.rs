@@ -15,7 +15,7 @@ async fn an_unreachable_broker_does_not_block_the_others() {
     cluster.state.lock().addresses.insert("broker-0".to_owned(), closed);
     // Use a filter that a broker must validate.
     let consumer = collecting(builder(&cluster).await.subscribe_sql("T", "a > 1"), &Seen::default()).await;
-    eventually("the queues of the other", || consumer.queues().len() == 2).await;
+    until("the queues of the other", async || consumer.queues().len() == 2).await;
     assert!(consumer.queues().iter().all(|queue| queue.broker_name == "broker-1"));
 }
 
@@ -24,10 +24,10 @@ async fn a_broker_that_hangs_gets_only_heartbeats_until_it_is_back() {
     let cluster = Cluster::start(2).with_topics(&["T"]);
     cluster.state.lock().hung.insert("broker-0".to_owned());
     let consumer = collecting(builder(&cluster).await.orderly(), &Seen::default()).await;
-    eventually("the queues of the other", || consumer.queues().len() == 2).await;
+    until("the queues of the other", async || consumer.queues().len() == 2).await;
     assert!(!cluster.state.lock().requests.contains(&("broker-0".to_owned(), RequestCode::LOCK_BATCH_MQ)));
     cluster.state.lock().hung.clear();
-    eventually("all queues", || consumer.queues().len() == 4).await;
+    until("all queues", async || consumer.queues().len() == 4).await;
 }
 
 #[tokio::test]
@@ -38,12 +38,12 @@ async fn locks_are_renewed_while_a_rebalance_waits_for_a_broker() {
     cluster.state.lock().topics.extend(topics.clone());
     let subscribed = topics.iter().fold(builder(&cluster).await, |builder, topic| builder.subscribe(topic, "*"));
     let consumer = collecting(subscribed.orderly(), &Seen::default()).await;
-    eventually("all queues", || consumer.queues().len() == 80).await;
+    until("all queues", async || consumer.queues().len() == 80).await;
     cluster.state.lock().silent.insert(RequestCode::GET_CONSUMER_LIST_BY_GROUP);
-    eventually("a rebalance that waits", || !cluster.state.lock().pending.is_empty()).await;
+    until("a rebalance that waits", async || !cluster.state.lock().pending.is_empty()).await;
     let before = cluster.count(RequestCode::LOCK_BATCH_MQ);
     skip(Duration::from_secs(20)).await;
-    eventually("a renewal", || cluster.count(RequestCode::LOCK_BATCH_MQ) > before).await;
+    until("a renewal", async || cluster.count(RequestCode::LOCK_BATCH_MQ) > before).await;
 }
 
 #[tokio::test]
@@ -51,7 +51,7 @@ async fn a_member_that_is_listed_twice_counts_once() {
     let cluster = Cluster::start(1).with_topics(&["T"]);
     cluster.state.lock().lists_twice = true;
     let consumer = collecting(builder(&cluster).await, &Seen::default()).await;
-    eventually("all queues", || consumer.queues().len() == 2).await;
+    until("all queues", async || consumer.queues().len() == 2).await;
 }
 
 #[tokio::test]
@@ -64,7 +64,7 @@ async fn only_the_failed_route_is_refreshed() {
     let producer = client.producer("p").topics(["T", "Other"]).timeout(WAIT_TIMEOUT).start().await.unwrap();
     let requests = |topic: &str| cluster.state.lock().route_requests.iter().filter(|one| *one == topic).count() as u64;
     producer.send(Message::new("T", "x")).await.unwrap_err();
-    eventually("another route request", || requests("T") > 1).await;
+    until("another route request", async || requests("T") > 1).await;
     assert!(requests("Other") <= 1 + began.elapsed().as_secs() / 30);
 }
 
@@ -76,7 +76,7 @@ async fn a_transactional_producer_is_known_to_its_brokers_before_it_sends() {
         let _producer = builder.start_transactional(|_| async { TransactionState::Commit }).await.unwrap();
         let is_registered =
             |name: &str| cluster.state.lock().requests.contains(&(name.to_owned(), RequestCode::HEART_BEAT));
-        eventually("heartbeats to both", || is_registered("broker-0") && is_registered("broker-1")).await;
+        until("heartbeats to both", async || is_registered("broker-0") && is_registered("broker-1")).await;
     }
 }
 
@@ -93,7 +93,7 @@ async fn unanswered_attempts(cluster: &Cluster, after_first: impl FnOnce(&mut St
         Vec::from_iter(sends.map(|(broker, _)| broker.clone()))
     };
     let ack = producer.enqueue(Message::new("T", "x")).await.unwrap();
-    eventually("the first attempt", || !attempts().is_empty()).await;
+    until("the first attempt", async || !attempts().is_empty()).await;
     let first = attempts().remove(0);
     after_first(&mut cluster.state.lock(), &first);
     ack.await.unwrap_err();

@@ -138,7 +138,7 @@ async fn enqueued_messages_are_sent_before_their_acks_are_awaited() {
     for number in 0..200 {
         acks.push(producer.enqueue(Message::new("T", format!("{number}"))).await.unwrap());
     }
-    eventually("all messages at the broker", || stored(&cluster).len() == 200).await;
+    until("all messages at the broker", async || stored(&cluster).len() == 200).await;
     for ack in acks {
         ack.await.unwrap();
     }
@@ -163,7 +163,7 @@ async fn messages_in_flight_are_limited() {
     let first = send().enqueue().await.unwrap();
     // The `Ack` is dropped, but the message stays in flight.
     drop(send().enqueue().await.unwrap());
-    eventually("both at the broker", || cluster.count(SEND) == 2).await;
+    until("both at the broker", async || cluster.count(SEND) == 2).await;
     // The wait for capacity counts against the timeout.
     let error = in_time(send().timeout(Duration::from_millis(50))).await.unwrap_err();
     assert_eq!((error.kind(), error.outcome_unknown(), cluster.count(SEND)), (ErrorKind::Timeout, false, 2));
@@ -235,7 +235,7 @@ async fn a_oneway_message_waits_for_nothing() {
     let cluster = Cluster::start(1).with_topics(&["T"]);
     let producer = producer(&cluster).await;
     producer.send_oneway(Message::new("T", "x")).await.unwrap();
-    eventually("the message at the broker", || stored(&cluster).len() == 1).await;
+    until("the message at the broker", async || stored(&cluster).len() == 1).await;
 }
 
 #[tokio::test]
@@ -265,7 +265,7 @@ async fn a_shut_down_producer_leaves_its_group_and_rejects_sends() {
     let cluster = Cluster::start(1).with_topics(&["T"]);
     let producer = producer(&cluster).await;
     let ack = producer.enqueue(Message::new("T", "x")).await.unwrap();
-    eventually("a heartbeat", || !cluster.state.lock().heartbeats.is_empty()).await;
+    until("a heartbeat", async || !cluster.state.lock().heartbeats.is_empty()).await;
     assert_eq!(cluster.state.lock().heartbeats[0].producer_data_set[0].group_name, "p");
     let (receipt, ()) = tokio::join!(ack, producer.shutdown());
     receipt.unwrap();

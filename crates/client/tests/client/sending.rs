@@ -48,7 +48,7 @@ async fn a_queue_is_selected_by_key_name_or_function() {
     producer.send(Message::new("T", "x")).to_queue(queues[0].clone()).oneway().await.unwrap();
     let ack = producer.send_batch([Message::new("T", "x")]).ordering_key("k").enqueue().await.unwrap();
     ack.await.unwrap();
-    eventually("all messages", || stored(&cluster).len() == 8).await;
+    until("all messages", async || stored(&cluster).len() == 8).await;
     let no_route = raptormq_client::MessageQueue { broker_name: "nobody".into(), ..queues[0].clone() };
     let error = producer.send(Message::new("T", "x")).to_queue(no_route).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::NoRoute);
@@ -145,16 +145,11 @@ async fn an_unresponsive_broker_is_used_again_after_a_successful_probe() {
     }
     cluster.state.lock().silent.clear();
     let requests = cluster.count(RequestCode::GET_MAX_OFFSET);
-    eventually("a probe", || cluster.count(RequestCode::GET_MAX_OFFSET) > requests).await;
-    let began = tokio::time::Instant::now();
-    loop {
-        let receipt = producer.send(Message::new("T", "x")).await.unwrap();
-        if receipt.queue.broker_name == queue.broker_name {
-            break;
-        }
-        assert!(began.elapsed() < WAIT_TIMEOUT, "the broker never came back");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    until("a probe", async || cluster.count(RequestCode::GET_MAX_OFFSET) > requests).await;
+    raptormq_wait::repeat_until("the broker is used again", async || {
+        producer.send(Message::new("T", "x")).await.unwrap().queue.broker_name == queue.broker_name
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -213,7 +208,7 @@ async fn a_namespace_is_seen_by_brokers_and_not_by_programs() {
     assert_eq!(receipt.queue.topic, "T");
     assert_eq!(stored(&cluster)[0].topic, "NS%T");
     assert!(producer.queues("T").await.unwrap().iter().all(|queue| queue.topic == "T"));
-    eventually("a heartbeat", || !cluster.state.lock().heartbeats.is_empty()).await;
+    until("a heartbeat", async || !cluster.state.lock().heartbeats.is_empty()).await;
     assert_eq!(cluster.state.lock().heartbeats[0].producer_data_set[0].group_name, "NS%p");
 }
 
@@ -226,7 +221,7 @@ async fn a_v2_namespace_is_sent_with_every_request() {
     let consumer = client.consumer("c").subscribe("T", "*").start(|_| async { Ok(()) }).await.unwrap();
     let receipt = producer.send(Message::new("T", "x")).await.unwrap();
     assert_eq!((receipt.queue.topic.as_str(), stored(&cluster)[0].topic.as_str()), ("T", "T"));
-    eventually("a pull", || cluster.count(RequestCode::PULL_MESSAGE) > 0).await;
+    until("a pull", async || cluster.count(RequestCode::PULL_MESSAGE) > 0).await;
     consumer.shutdown().await;
     producer.shutdown().await;
     let state = cluster.state.lock();
@@ -254,6 +249,6 @@ async fn the_client_id_has_address_instance_and_unit() {
     assert!(other.id().split('@').count() == 2 && other.id() != client.id(), "{}", other.id());
     let producer = client.producer("p").start().await.unwrap();
     producer.send(Message::new("T", "x")).await.unwrap();
-    eventually("a heartbeat", || !cluster.state.lock().heartbeats.is_empty()).await;
+    until("a heartbeat", async || !cluster.state.lock().heartbeats.is_empty()).await;
     assert_eq!(cluster.state.lock().heartbeats[0].client_id, client.id());
 }

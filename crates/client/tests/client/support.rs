@@ -22,21 +22,13 @@ use raptormq_protocol::route::{BrokerData, ClusterInfo, QueueData, TopicRouteDat
 use raptormq_remoting::{
     Connection, Exchange, Listen, Outcome, Output, Request, Responder, Response, Server, ServerOptions, Service,
 };
+pub use raptormq_wait::until;
 
 /// Queues of a topic on each broker.
 pub const QUEUES: i32 = 2;
 
 /// How long a test waits for an expected event.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Waits until `condition` holds.
-pub async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let began = tokio::time::Instant::now();
-    while !condition() {
-        assert!(began.elapsed() < WAIT_TIMEOUT, "timed out waiting for: {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
 
 /// Awaits `work`, and panics if it times out.
 pub async fn in_time<T>(work: impl IntoFuture<Output = T>) -> T {

@@ -27,15 +27,15 @@ async fn a_cancelled_start_leaves_the_group_and_can_be_retried() {
         cluster.state.lock().hung.insert("broker-1".to_owned());
         tokio::select! {
             consumer = start() => consumer.shutdown().await,
-            () = eventually("a member", || members() == 1) => {}
+            () = until("a member", async || members() == 1) => {}
         }
         cluster.state.lock().hung.clear();
     };
     give_up().await;
-    eventually("no member", || members() == 0).await;
+    until("no member", async || members() == 0).await;
     give_up().await;
     let consumer = start().await;
-    eventually("a member with all queues", || members() == 1 && consumer.queues().len() == 4).await;
+    until("a member with all queues", async || members() == 1 && consumer.queues().len() == 4).await;
 }
 
 #[tokio::test]
@@ -47,8 +47,8 @@ async fn a_cancelled_shutdown_completes() {
     let consumer = collecting(builder(&cluster).await, &seen).await;
     let _ack = producer.send(Message::new("T", "x")).to_queue(queue("T", 0)).enqueue().await.unwrap();
     assert!(producer.shutdown().now_or_never().is_none());
-    eventually("the producer leaves", || cluster.state.lock().left == ["p"]).await;
-    eventually("the message", || seen.lock().len() == 1).await;
+    until("the producer leaves", async || cluster.state.lock().left == ["p"]).await;
+    until("the message", async || seen.lock().len() == 1).await;
     assert!(consumer.shutdown().now_or_never().is_none());
     // A second call waits for the same shutdown.
     consumer.shutdown().await;
@@ -95,7 +95,7 @@ async fn sends_and_requests_may_wait_without_a_limit() {
     in_time(producer.send_oneway(Message::new("T", "x"))).await.unwrap();
     tokio::select! {
         reply = producer.request(Message::new("T", "x"), Duration::MAX) => panic!("nobody replies: {:?}", reply.err()),
-        () = eventually("all three", || cluster.count(SEND) == 3) => {}
+        () = until("all three", async || cluster.count(SEND) == 3) => {}
     }
 }
 
@@ -120,7 +120,7 @@ async fn a_handler_that_blocks_lets_other_tasks_run_between_messages() {
         let builder = builder(&cluster).await.concurrency(1);
         let builder = if is_ordered { builder.orderly() } else { builder };
         let _consumer = builder.start(handle).await.unwrap();
-        eventually("all", || noted.lock().len() == 20).await;
+        until("all", async || noted.lock().len() == 20).await;
         assert_eq!(*noted.lock(), [0; 20]);
     }
 }

@@ -1,10 +1,8 @@
 //! A test console and an HTTP client for it.
 
-use std::time::{Duration, Instant};
-
 use minreq::Method;
 use raptormq_console::{Options, RunningConsole};
-use raptormq_testkit::{Cluster, Peer, TIMEOUT};
+use raptormq_testkit::{Cluster, Peer, TIMEOUT, until};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -93,15 +91,11 @@ impl Caller {
     }
 
     pub(crate) async fn until(&self, path: &str, condition: impl Fn(&Value) -> bool) -> Value {
-        let started = Instant::now();
-        loop {
+        until(path, async || {
             let response = self.get(path).await;
-            if condition(&response) {
-                return response;
-            }
-            assert!(started.elapsed() < TIMEOUT, "timed out; {path} returns {response}");
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
+            if condition(&response) { Ok(response) } else { Err(response) }
+        })
+        .await
     }
 }
 

@@ -230,7 +230,7 @@ async fn an_import_works_before_and_after_the_brokers_have_registered() {
 async fn bad_requests_are_rejected_and_change_nothing() {
     let world = one().await;
     world.pair(Broker::ours).await;
-    let (before, broker) = (until("the group", || world.group()).await, Broker::ours(1));
+    let (before, broker) = (until("the group", async || world.group()).await, Broker::ours(1));
     let clean = Broker::java(1).request(Code::CLEAN_BROKER_DATA);
     for (request, expected) in [
         (broker.register().field("clusterName", "West"), "2005||brokerName=broker-a belongs to the cluster East"),

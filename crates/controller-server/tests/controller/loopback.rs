@@ -52,16 +52,12 @@ async fn call_until(
     request: Request,
     is_done: impl Fn(&Response) -> bool,
 ) -> Response {
-    let (client, deadline) = (client(), std::time::Instant::now() + Duration::from_secs(60));
-    for controller in controllers.iter().cycle() {
-        let response = call(&client, controller, request.clone()).await;
-        if is_done(&response) {
-            return response;
-        }
-        assert!(std::time::Instant::now() < deadline, "{response:?}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    unreachable!("there is a controller")
+    let (client, mut controllers) = (client(), controllers.iter().cycle());
+    until("the expected response", async || {
+        let response = call(&client, controllers.next().unwrap(), request.clone()).await;
+        if is_done(&response) { Ok(response) } else { Err(format!("{response:?}")) }
+    })
+    .await
 }
 
 /// Imports a pair whose master is broker 1 in epoch 5.
@@ -89,7 +85,8 @@ async fn three_fail_over(settings: [ControllerSettings; 3]) {
         settings.controller.controller_write_credentials = CREDENTIALS.to_owned();
         start(settings).unwrap()
     }));
-    until("readiness", || controllers.iter().all(|controller| controller.health().is_ready()).then_some(())).await;
+    until("readiness", async || controllers.iter().all(|controller| controller.health().is_ready()).then_some(()))
+        .await;
     assert_eq!(call(&client(), &controllers[0], import()).await.code, ResponseCode::NO_PERMISSION);
     call_until(&controllers, signed(import()), Response::is_success).await;
     let (master, slave) = (client(), client());

@@ -264,7 +264,7 @@ async fn a_controller_moves_to_another_host_without_a_restart_of_the_others() {
     world.kill("n2");
     world.start_with("new", settings("n2", "n0-n0:1;n1-n1:1;n2-new:1")).await;
     world.ready(&["n0", "n1", "new"]).await;
-    until("the new address", || (world.node("n0").status().peers[2].address == "new:1").then_some(())).await;
+    until("the new address", async || (world.node("n0").status().peers[2].address == "new:1").then_some(())).await;
 
     world.start_with("twin", settings("n1", "n0-n0:1;n1-twin:1;n2-new:1")).await;
     sleep(A_WHILE).await;
@@ -308,7 +308,7 @@ async fn a_leader_with_a_full_disk_makes_way() {
     let full = world.leader().await;
     world.with(|hosts| hosts.full_disks.insert(full.clone()));
     world.kill_broker(1);
-    until("a master", || {
+    until("a master", async || {
         let node = world.node(others(&full)[0]);
         node.status().groups.into_iter().find(|group| group.master_broker_id == Some(2))
     })
@@ -319,7 +319,7 @@ async fn a_leader_with_a_full_disk_makes_way() {
     sleep(Duration::from_secs(70)).await;
     let successor = world.leader().await;
     world.kill(&successor);
-    until("no leader", || world.node(&full).status().leader_id.is_none().then_some(())).await;
+    until("no leader", async || world.node(&full).status().leader_id.is_none().then_some(())).await;
     world.start(&successor, THREE).await;
     world.with(|hosts| hosts.full_disks.clear());
     world.ready(&ALL).await;
@@ -363,7 +363,7 @@ async fn random_faults_lose_no_commit() {
             acknowledged += i32::from(pending.await.unwrap().is_success());
             sleep(Duration::from_secs(2)).await;
             world.ready(&ALL).await;
-            let group = until("the group", || world.group()).await;
+            let group = until("the group", async || world.group()).await;
             assert!(group.sync_state_set_epoch >= acknowledged && group.master_epoch == 1, "{group:?}");
             acknowledged = group.sync_state_set_epoch;
         }

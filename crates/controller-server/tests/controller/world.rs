@@ -12,6 +12,8 @@ use raptormq_controller_server::simulation::{Machine, Network, Node};
 use raptormq_protocol::body::BrokerGroupStatus;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{Request, Response};
+use raptormq_wait::repeat_until;
+pub(crate) use raptormq_wait::until;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -118,14 +120,14 @@ impl World {
     }
 
     pub(crate) async fn leader(&self) -> String {
-        until("a leader", || self.current_leader()).await
+        until("a leader", async || self.current_leader()).await
     }
 
     pub(crate) async fn ready(&self, hosts: &[&str]) {
         for host in hosts {
             let node = self.node(host);
             let is_ready =
-                timeout(Duration::from_secs(30), until(host, || node.health().is_ready().then_some(()))).await;
+                timeout(Duration::from_secs(30), until(host, async || node.health().is_ready().then_some(()))).await;
             assert!(is_ready.is_ok(), "{host}:\n{}", node.health());
         }
     }
@@ -180,7 +182,7 @@ impl World {
 
     /// Its master, master epoch and set.
     pub(crate) async fn roles(&self) -> (Option<i64>, i32, Vec<i64>) {
-        let group = until("the group", || self.group()).await;
+        let group = until("the group", async || self.group()).await;
         let set = group.replicas.iter().filter(|replica| replica.in_sync).map(|replica| replica.broker_id);
         (group.master_broker_id, group.master_epoch, set.collect())
     }
@@ -188,7 +190,7 @@ impl World {
     /// Returns how long it takes until this is the master.
     pub(crate) async fn master_becomes(&self, id: Option<i64>) -> Duration {
         let since = Instant::now();
-        until("the master", || self.group().filter(|group| group.master_broker_id == id)).await;
+        repeat_until("the master", async || self.group().filter(|group| group.master_broker_id == id)).await;
         since.elapsed()
     }
 
@@ -200,17 +202,6 @@ impl World {
         for broker in self.with(|hosts| hosts.brokers.clone()).values() {
             self.nodes().iter().for_each(|node| drop(node.handle(broker.id as u64, broker.heartbeat())));
         }
-    }
-}
-
-pub(crate) async fn until<T>(what: &str, found: impl Fn() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        if let Some(found) = found() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        sleep(Duration::from_millis(10)).await;
     }
 }
 

@@ -4,12 +4,12 @@ use std::io;
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raptormq_controller::{
     Bound, BoxFuture, Connection, Epoch, Group, Host, MemberId, Options, PeerPort, Replica, Role,
 };
+use raptormq_wait::until_blocking;
 
 /// A broker without messages.
 #[derive(Default)]
@@ -53,17 +53,6 @@ fn bind(name: &str, peers: &str, me: usize, root: &Path) -> Result<Bound, String
     Bound::new(Options { group, ..crate::simulation::options(me, 3) }, root).map_err(|error| error.to_string())
 }
 
-pub(crate) fn until<T>(mut find: impl FnMut() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = find() {
-            return found;
-        }
-        assert!(began.elapsed() < Duration::from_secs(120));
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
-
 #[test]
 fn a_group_replaces_its_master_and_a_file_serves_only_its_member() {
     let peers = list(&[&port(1), &port(2), &port(3)]);
@@ -73,10 +62,14 @@ fn a_group_replaces_its_master_and_a_file_serves_only_its_member() {
         (bound.member().role(), bound.start(Arc::new(Empty::default())).unwrap())
     };
     let mut members = Vec::from([0, 1, 2].map(start));
-    until(|| members.iter().all(|(role, _)| *role.borrow() != Role::None).then_some(()));
-    until(|| bind("g", &peers, 1, &roots[1].path().join("twin")).err().filter(|it| it.contains("dLegerSelfId=n1")));
+    until_blocking("the roles", || members.iter().all(|(role, _)| *role.borrow() != Role::None));
+    until_blocking("the twin is rejected", || {
+        bind("g", &peers, 1, &roots[1].path().join("twin")).err().filter(|it| it.contains("dLegerSelfId=n1"))
+    });
     for _ in 0..2 {
-        let master = until(|| members.iter().position(|(role, _)| matches!(*role.borrow(), Role::Master { .. })));
+        let master = until_blocking("a master", || {
+            members.iter().position(|(role, _)| matches!(*role.borrow(), Role::Master { .. }))
+        });
         members.remove(master);
     }
     drop(members);
@@ -110,7 +103,7 @@ fn a_peer_that_closes_each_connection_is_named_as_another_program() {
     let (other, root, host) = (port(8), tempfile::tempdir().unwrap(), Arc::new(Empty::default()));
     let peers = list(&[&port(7), &other]);
     let _running = bind("g", &peers, 0, root.path()).unwrap().start(host.clone()).unwrap();
-    until(|| {
+    until_blocking("the warning", || {
         // The greeting is read first, as a Java broker does.
         io::Read::read_exact(&mut other.accept().unwrap().0, &mut [0; 4]).ok()?;
         host.warnings.lock().contains("all members of a group must be the same program").then_some(())

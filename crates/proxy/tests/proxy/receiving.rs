@@ -476,8 +476,12 @@ async fn a_message_acknowledged_at_another_proxy_is_not_redelivered() {
     let got = take(&fixture.client("c"), receive_request(|request| request.auto_renew = true)).await;
     assert_eq!(ack(&moved, "G", &[&got.handles[0]]).await, 20000);
     let list = Request::new(RequestCode::GET_CONSUMER_CONNECTION_LIST).field("consumerGroup", "G");
-    // Outlasts the session, in case it had not been registered with the broker yet.
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    // Without this, the broker's list could be empty because the session has not been registered yet.
+    until("the broker knows the session", async || {
+        assert_eq!(fixture.client("c").heartbeat().await, 20000);
+        fixture.broker.call(list.clone()).await.is_success()
+    })
+    .await;
     until("the end of the session", async || !fixture.broker.call(list.clone()).await.is_success()).await;
     // The marker would arrive after any message that was released.
     change(&moved, &got.handles[1], 3000).await;

@@ -3,8 +3,6 @@
 mod failover;
 mod old_clients;
 
-use std::time::Duration;
-
 use raptormq_auth::Credentials;
 use raptormq_protocol::body::GetConsumerListByGroupResponseBody;
 use raptormq_protocol::code::{RequestCode as Code, ResponseCode};
@@ -15,7 +13,7 @@ use raptormq_protocol::route::TopicRouteData;
 use raptormq_proxy::RunningProxy;
 use raptormq_remoting::{Request, Response};
 use raptormq_testkit::peer::{Pulled, consumer_data, heartbeat_request, long_poll_header, send_header};
-use raptormq_testkit::{Cluster, Peer, Slave, TIMEOUT};
+use raptormq_testkit::{Cluster, Peer, Slave};
 
 use crate::ports::proxy;
 
@@ -37,16 +35,12 @@ fn long_poll() -> Request {
 
 /// Repeats the request until the response matches: routes take a moment to appear, and the proxy's own timeouts expire
 /// on a busy machine.
-async fn until(peer: &Peer, request: Request, is_wanted: impl Fn(&Response) -> bool) -> Response {
-    let began = std::time::Instant::now();
-    loop {
+async fn call_until(peer: &Peer, request: Request, is_wanted: impl Fn(&Response) -> bool) -> Response {
+    raptormq_testkit::until(&format!("the response to {request:?}"), async || {
         let response = peer.call(request.clone()).await;
-        if is_wanted(&response) {
-            return response;
-        }
-        assert!(began.elapsed() < TIMEOUT, "{request:?}: {response:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        if is_wanted(&response) { Ok(response) } else { Err(format!("{response:?}")) }
+    })
+    .await
 }
 
 /// Starts a broker with the topic T, and a proxy that has its route.
@@ -54,7 +48,7 @@ async fn started(keys: &[(&str, &str)]) -> (Cluster, RunningProxy) {
     let cluster = Cluster::builder().set("brokerName", "broker-a").start().await.unwrap();
     Peer::new(cluster.broker_addr()).create_topic("T", 1).await;
     let proxy = proxy(cluster.namesrv_addr(), keys);
-    until(&client(&proxy), route("T"), Response::is_success).await;
+    call_until(&client(&proxy), route("T"), Response::is_success).await;
     (cluster, proxy)
 }
 
@@ -63,9 +57,11 @@ async fn second_broker(cluster: &Cluster, proxy: &RunningProxy, keys: &[(&str, &
     let keys = [&[("brokerName", "broker-b"), ("brokerRole", "ASYNC_MASTER")], keys].concat();
     let (broker, peer) = (cluster.slave(0, &keys).await.unwrap(), client(proxy));
     Peer::new(broker.addr()).create_topic("U", 1).await;
-    until(&peer, route("U"), Response::is_success).await;
-    until(&peer, Request::new(Code::GET_MAX_OFFSET), |response| response.code == ResponseCode::VERSION_NOT_SUPPORTED)
-        .await;
+    call_until(&peer, route("U"), Response::is_success).await;
+    call_until(&peer, Request::new(Code::GET_MAX_OFFSET), |response| {
+        response.code == ResponseCode::VERSION_NOT_SUPPORTED
+    })
+    .await;
     broker
 }
 
@@ -112,7 +108,7 @@ async fn routes_name_the_proxy() {
         [("", "127.0.0.1:PORT"), ("mq.test", "mq.test:PORT"), ("mq.test:1", "mq.test:1"), ("::1", "[::1]:PORT")]
     {
         let proxy = proxy(cluster.namesrv_addr(), &[("remotingAccessAddr", named)]);
-        let response = until(&client(&proxy), route("T"), Response::is_success).await;
+        let response = call_until(&client(&proxy), route("T"), Response::is_success).await;
         let data: TopicRouteData = json::from_slice(&response.body).unwrap();
         let port = proxy.remoting_address().unwrap().port().to_string();
         assert_eq!(data.broker_datas[0].broker_addrs[&0], expected.replace("PORT", &port));
@@ -125,7 +121,7 @@ async fn a_send_wakes_a_long_poll_and_pulls_beyond_the_limit_are_rejected() {
     let peer = client(&proxy);
     let suspended = peer.begin(&long_poll()).await;
     assert_eq!(peer.rejected(long_poll()).await.0, ResponseCode::SYSTEM_BUSY);
-    let sent = until(&peer, send("T"), Response::is_success).await;
+    let sent = call_until(&peer, send("T"), Response::is_success).await;
     assert_eq!((sent.fields.get("MSG_REGION"), sent.fields.get("TRACE_ON")), (Some("north"), Some("false")));
     assert_eq!(Pulled::of(suspended.await.unwrap()).texts()[0], "text");
 }
@@ -140,7 +136,7 @@ async fn one_client_leaves_capacity_for_the_others() {
     let (code, remark) = greedy.rejected(long_poll()).await;
     assert!(code == ResponseCode::SYSTEM_BUSY && remark.contains("this client"), "{code} {remark}");
     let last = other.begin(&long_poll()).await;
-    until(&other, send("T"), Response::is_success).await;
+    call_until(&other, send("T"), Response::is_success).await;
     assert_eq!(Pulled::of(last.await.unwrap()).texts()[0], "text");
 }
 
@@ -163,9 +159,10 @@ async fn errors_have_the_same_codes_as_in_rocketmq() {
             "[G]",
         ),
     ] {
-        let response =
-            until(&client(&proxy), request, |response| response.remark.iter().any(|remark| remark.contains(words)))
-                .await;
+        let response = call_until(&client(&proxy), request, |response| {
+            response.remark.iter().any(|remark| remark.contains(words))
+        })
+        .await;
         assert_eq!(response.code, code, "{words}");
     }
     assert_eq!(Peer::new(cluster.broker_addr()).max_offset("T", 0).await, 0);
@@ -179,7 +176,7 @@ async fn a_group_has_its_members_at_every_proxy_and_at_the_broker() {
     for (peer, id) in peers.iter().zip(["a", "b", "c"]) {
         let consumer_data_set = vec![consumer_data("G", "T", "*")];
         let data = HeartbeatData { client_id: id.into(), consumer_data_set, ..Default::default() };
-        until(peer, heartbeat_request(&data), Response::is_success).await;
+        call_until(peer, heartbeat_request(&data), Response::is_success).await;
     }
     let members_are = async |ids: &[&str]| {
         let matches = |response: &Response| {
@@ -188,7 +185,8 @@ async fn a_group_has_its_members_at_every_proxy_and_at_the_broker() {
                 list.consumer_id_list == ids
             })
         };
-        until(&peers[0], Request::new(Code::GET_CONSUMER_LIST_BY_GROUP).field("consumerGroup", "G"), matches).await;
+        call_until(&peers[0], Request::new(Code::GET_CONSUMER_LIST_BY_GROUP).field("consumerGroup", "G"), matches)
+            .await;
     };
     members_are(&["a", "b", "c"]).await;
     peers[0].unread_notices().await;
@@ -204,9 +202,9 @@ async fn a_request_without_a_broker_name_is_rejected_if_it_is_ambiguous() {
     let keys = [("brokerName", "broker-b"), ("brokerRole", "ASYNC_MASTER")];
     let (other, peer) = (cluster.slave(0, &keys).await.unwrap(), client(&proxy));
     let nameless = Request::new(Code::CONSUMER_SEND_MSG_BACK);
-    until(&peer, nameless, |response| response.code == ResponseCode::VERSION_NOT_SUPPORTED).await;
-    until(&peer, send("T"), Response::is_success).await;
-    until(&peer, send("New").field("n", "broker-b"), Response::is_success).await;
+    call_until(&peer, nameless, |response| response.code == ResponseCode::VERSION_NOT_SUPPORTED).await;
+    call_until(&peer, send("T"), Response::is_success).await;
+    call_until(&peer, send("New").field("n", "broker-b"), Response::is_success).await;
     let other = Peer::new(other.addr());
     assert!(other.max_offset("T", 0).await == 0 && other.max_offset("New", 0).await > 0);
 }
@@ -226,7 +224,7 @@ async fn a_client_has_its_own_permissions_and_not_those_of_the_proxy() {
         signature.iter().fold(request, |request, (key, value)| request.field(key, value))
     };
     let peer = client(&proxy);
-    until(&peer, signed(send("Mine"), "client-secret"), Response::is_success).await;
+    call_until(&peer, signed(send("Mine"), "client-secret"), Response::is_success).await;
     for request in [
         send("Mine"),
         signed(send("Mine"), "wrong-secret"),
@@ -258,7 +256,7 @@ async fn the_response_to_a_transaction_check_needs_pub_on_the_real_topic_only() 
     }
     let proxy = proxy(cluster.namesrv_addr(), &[inner, ("enableTopicMessageTypeCheck", "false")]);
     let peer = client(&proxy);
-    until(&peer, signed("owner", heartbeat("producer", &[])), Response::is_success).await;
+    call_until(&peer, signed("owner", heartbeat("producer", &[])), Response::is_success).await;
     peer.ok(signed("owner", half("T"))).await;
 
     let check = peer.notice().await;
@@ -270,5 +268,5 @@ async fn the_response_to_a_transaction_check_needs_pub_on_the_real_topic_only() 
     }
     peer.oneway(&signed("owner", commit.field("topic", "T"))).await;
     let end = signed("inner", Request::new(Code::GET_MAX_OFFSET).field("topic", "T").field("queueId", "0"));
-    until(&broker, end, |response| response.fields.get("offset") == Some("1")).await;
+    call_until(&broker, end, |response| response.fields.get("offset") == Some("1")).await;
 }

@@ -168,11 +168,11 @@ async fn a_server_that_comes_back_is_connected_to_again() {
         let client = client.clone();
         async move { client.call(&address.to_string(), new_request(LATER), LONG).await }
     });
-    until("the call has arrived", || !seen.deferred.lock().is_empty()).await;
+    until("the call has arrived", async || !seen.deferred.lock().is_empty()).await;
     drop(first);
     let lost = waiting.await.unwrap().unwrap_err();
     assert!(matches!(lost, CallError::Lost { sent: true, .. }) && lost.outcome_unknown(), "{lost}");
-    until("the first server's listener is closed", || std::net::TcpListener::bind(address).is_ok()).await;
+    until("the first server's listener is closed", async || std::net::TcpListener::bind(address).is_ok()).await;
     let (second, _) = server(|options| options.listen[0].address = address);
     client.call(&address.to_string(), new_request(NOW), LONG).await.unwrap();
     second.shutdown().await;
@@ -242,7 +242,7 @@ async fn calls_beyond_the_limit_are_rejected() {
     // Dropping a call frees capacity.
     drop(first);
     client.call(&address, new_request(NOW), LONG).await.unwrap();
-    until("both calls have arrived", || seen.deferred.lock().len() == 2).await;
+    until("both calls have arrived", async || seen.deferred.lock().len() == 2).await;
     std::mem::take(&mut *seen.deferred.lock())
         .into_iter()
         .for_each(|deferred| deferred.respond(ResponseCode::SUCCESS, None));

@@ -141,12 +141,8 @@ async fn a_renewed_certificate_is_used_for_new_connections() {
     let server = peer(Enforcing, &files.server_keys("a"));
     files.authority("a");
     let client = peer(Enforcing, &TlsConfig { test_mode_enable: true, ..files.client_keys("a", None) });
-    let renewed = async {
-        while negotiate(&client, &server, "127.0.0.1").await[0].is_err() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(LONG, renewed).await.unwrap();
+    raptormq_wait::until("the renewed authority", async || negotiate(&client, &server, "127.0.0.1").await[0].is_ok())
+        .await;
 }
 
 /// Replication and elections never flush, and cancel reads to send heartbeats.

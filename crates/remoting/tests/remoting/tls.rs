@@ -274,15 +274,10 @@ async fn certificates_are_reloaded_and_open_connections_stay_open() {
     for end in ["key", "crt"] {
         files.write(&format!("now.{end}"), std::fs::read_to_string(files.path(&format!("new.{end}"))).unwrap());
     }
-    let begun = Instant::now();
-    loop {
-        let after = client(Some(&files.client_keys("new", None)));
-        match is_served(&after, &server, b"y".to_vec()).await {
-            Ok(()) => break,
-            Err(reason) => assert!(begun.elapsed() < LONG, "{reason}"),
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until("the new certificate is in use", async || {
+        is_served(&client(Some(&files.client_keys("new", None))), &server, b"y".to_vec()).await
+    })
+    .await;
     is_served(&before, &server, b"z".to_vec()).await.unwrap();
     assert_eq!(before.connection(&server.local_addrs()[0].to_string()), Some(open), "the same connection");
     server.shutdown().await;
@@ -427,12 +422,12 @@ async fn half_open_handshakes_count_against_the_budget_and_the_oldest_are_closed
         half_open.push(raw);
         other.round_trip().await;
     }
-    let begun = Instant::now();
     let bound = (128 << 10) / (hello.len() - 1) + 2;
-    while server.connections() > bound {
+    until("the surplus connections are closed", async || {
         other.round_trip().await;
-        assert!(begun.elapsed() < LONG, "{} connections are open", server.connections());
-    }
+        server.connections() <= bound
+    })
+    .await;
     is_served(&client(Some(&TlsConfig::default())), &server, b"x".to_vec()).await.unwrap();
     server.shutdown().await;
 }

@@ -15,6 +15,8 @@ use raptormq_protocol::frame::{self, FRAME_BYTES_MAX, Serialization};
 use raptormq_remoting::{
     Connection, Exchange, IoThread, Listen, Outcome, Output, Responder, Response, Server, ServerOptions, Service,
 };
+#[allow(unused_imports)] // each test program uses its part
+pub use raptormq_wait::until;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -22,15 +24,6 @@ use tokio::net::TcpStream;
 pub const LONG: Duration = Duration::from_secs(60);
 /// Long enough for a blocked thread to count as stalled.
 pub const STALL: Duration = Duration::from_millis(60);
-
-/// Waits until a condition holds.
-pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < LONG, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-}
 
 /// Responds immediately with the request's body.
 pub const NOW: i32 = 1;

@@ -159,7 +159,7 @@ impl Broker {
             .sync_state
             .send_modify(|state| *state = SyncState { master_epoch: epoch, epoch: state.epoch + 1, members });
         self.agent.role.send_replace(Role::Master { epoch, is_accepting: true, is_handing_over: false });
-        until("the epoch has begun", || self.node.store.term().is_some_and(|term| term.epoch == epoch)).await;
+        until("the epoch has begun", async || self.node.store.term().is_some_and(|term| term.epoch == epoch)).await;
     }
 
     pub(crate) async fn follow(&self, epoch: Epoch, master_address: &str) {
@@ -181,7 +181,7 @@ impl Broker {
     }
 
     pub(crate) async fn until_set_is(&self, members: &[MemberId]) {
-        let is_so = || {
+        let is_so = async || {
             self.agent.sync_state.borrow().members.iter().eq(members)
                 && self.node.slaves.sync_state_size() == members.len()
         };

@@ -40,10 +40,10 @@ async fn a_slave_with_the_shared_secret_joins_over_tcp() {
     a.lead(1, &[1]).await;
     a.put(100);
     a.node.store.flush_soon();
-    until("the master has confirmed what it has flushed", || a.visible() == 100).await;
+    until("the master has confirmed what it has flushed", async || a.visible() == 100).await;
     b.follow(1, &a.address).await;
     a.until_set_is(&[1, 2]).await;
-    until("the slave shows it", || b.visible() == 100).await;
+    until("the slave shows it", async || b.visible() == 100).await;
     assert_same(&a.node.store, &b.node.store);
 }
 
@@ -62,7 +62,7 @@ async fn a_slave_joins_once_under_load_and_has_everything_that_is_confirmed_from
         }
         if round % 2 == 0 { tokio::task::yield_now().await } else { sleep(Duration::from_millis(60)).await }
     }
-    until("both show it", || [a.visible(), b.visible()] == [901, 901]).await;
+    until("both show it", async || [a.visible(), b.visible()] == [901, 901]).await;
     assert_eq!(*a.agent.proposals.lock(), [[1, 2]]);
     assert!(a.node.slaves.status(i64::MAX)[0].is_in_sync);
     assert_eq!(a.node.slaves.replicated(1).unwrap().value(), a.end());
@@ -77,7 +77,7 @@ async fn a_lost_member_holds_up_confirmations_until_its_removal_is_committed() {
     sleep(SETTLED).await;
     assert_eq!((a.visible(), a.node.slaves.sync_state_size(), *a.agent.resigned.lock()), (0, 2, None));
     *a.agent.error.lock() = None;
-    until("it is confirmed", || a.visible() == 1).await;
+    until("it is confirmed", async || a.visible() == 1).await;
     assert_eq!(a.node.slaves.sync_state_size(), 1);
 }
 
@@ -89,7 +89,7 @@ async fn a_master_whose_disk_has_failed_keeps_its_successor_in_the_set() {
     let (a, b) = (net.start(1, Arc::new(node)), net.start(2, store(0)));
     a.lead(1, &[1, 2]).await;
     b.follow(1, &a.address).await;
-    until("the slave is connected", || !a.node.slaves.status(0).is_empty()).await;
+    until("the slave is connected", async || !a.node.slaves.status(0).is_empty()).await;
     // The store's threads run in real time, and not every sync that fails is fatal.
     while a.node.store.watermarks().flushed.reached(i64::MAX).now_or_never().is_none() {
         disk.fail_next(Fault::Sync);
@@ -108,14 +108,14 @@ async fn a_master_resigns_if_rocketmqs_controller_cannot_rule_out_a_lost_newcome
     *a.agent.error.lock() = Some(AlterError::Unconfirmed("timed out".to_owned()));
     a.lead(1, &[1]).await;
     b.follow(1, &a.address).await;
-    until("it was proposed twice", || a.agent.proposals.lock().len() == 2).await;
+    until("it was proposed twice", async || a.agent.proposals.lock().len() == 2).await;
     drop(b);
     a.put(1);
     sleep(SETTLED).await;
     assert_eq!((a.visible(), *a.agent.resigned.lock()), (0, None));
     let remark = "The newSyncStateSet is equal with oldSyncStateSet, no needed to update syncStateSet";
     *a.agent.error.lock() = Some(AlterError::Unconfirmed(remark.to_owned()));
-    until("it has resigned", || *a.agent.resigned.lock() == Some(1)).await;
+    until("it has resigned", async || *a.agent.resigned.lock() == Some(1)).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -126,22 +126,22 @@ async fn a_new_master_confirms_at_once_whoever_learns_of_it_first_and_the_old_on
         c.follow(1, &a.address).await;
         a.until_set_is(&[1, 2, 3]).await;
         a.put(5);
-        until("it is confirmed", || a.visible() == 5).await;
+        until("it is confirmed", async || a.visible() == 5).await;
         b.log.fence(2).await.unwrap();
         *a.agent.error.lock() = Some(AlterError::Rejected("fenced".to_owned()));
         a.put(3);
-        until("one slave has the tail", || c.end() == a.end()).await;
+        until("one slave has the tail", async || c.end() == a.end()).await;
 
         let began = Instant::now();
         if is_slave_first {
             c.follow(2, &b.address).await;
-            until("the winner was told to ask", || *b.agent.refresh_count.lock() > 1).await;
+            until("the winner was told to ask", async || *b.agent.refresh_count.lock() > 1).await;
         }
         b.lead(2, &[2, 3]).await;
         put(&b.node.store, 30, 100);
         assert!(b.visible() <= 5);
         c.follow(2, &b.address).await;
-        until("it is confirmed", || b.visible() == 35).await;
+        until("it is confirmed", async || b.visible() == 35).await;
         assert!(began.elapsed() < Duration::from_millis(10), "{:?}", began.elapsed());
         assert_eq!((a.visible(), b.agent.proposals.lock().len()), (5, 0));
 
@@ -169,7 +169,7 @@ async fn nothing_confirmed_is_truncated_after_an_unclean_election() {
     let net = Net::default();
     let ((a, b), c) = (pair(&net).await, net.start(3, store(0)));
     a.put(5);
-    until("the slave shows it", || b.visible() == 5).await;
+    until("the slave shows it", async || b.visible() == 5).await;
     c.lead(2, &[3]).await;
     put(&c.node.store, 100, 77);
     b.follow(2, &c.address).await;
@@ -227,7 +227,7 @@ async fn a_slave_drops_the_padding_of_a_file_in_which_the_new_master_has_written
     b.put(100);
     c.follow(2, &b.address).await;
     b.until_set_is(&[2, 3]).await;
-    until("the slave shows it", || c.visible() == 101).await;
+    until("the slave shows it", async || c.visible() == 101).await;
     assert_same(&b.node.store, &c.node.store);
 }
 
@@ -273,6 +273,6 @@ async fn a_master_that_may_replace_its_successor_sends_only_what_it_has_flushed(
         sleep(SETTLED).await;
         assert_eq!((b.end() == a.end(), a.visible(), b.visible()), (sends_unflushed, 0, 0));
         a.node.store.sync_log().unwrap();
-        until("both show it", || [a.visible(), b.visible()] == [1, 1]).await;
+        until("both show it", async || [a.visible(), b.visible()] == [1, 1]).await;
     }
 }

@@ -96,17 +96,17 @@ async fn a_blank_rocketmq_slave_gets_every_byte_with_the_label_of_its_epoch() {
     sleep(Duration::from_secs(1)).await;
     assert_eq!(a.visible(), 73);
     slave.report(a.end()).await;
-    until("it is confirmed", || a.visible() == 74).await;
+    until("it is confirmed", async || a.visible() == 74).await;
 
     // The slave is elected with a part of the next record, which it drops.
     let start = a.end();
     a.put(1);
     slave.report(start + 10).await;
-    until("a part is confirmed", || a.node.store.confirmed().unwrap().value() == start + 10).await;
+    until("a part is confirmed", async || a.node.store.confirmed().unwrap().value() == start + 10).await;
     let master = Master::start(&net, &a, start, &[(0, 0), (2, first), (4, end), (5, start)]);
     put(&master.node.store, 20, 100);
     a.follow(5, ROCKETMQ).await;
-    until("the old master shows the new records", || a.visible() == 94).await;
+    until("the old master shows the new records", async || a.visible() == 94).await;
     assert_same(&master.node.store, &a.node.store);
 }
 
@@ -240,7 +240,7 @@ async fn a_slave_follows_rocketmq_from_an_empty_log_into_a_new_epoch_but_not_bel
     a.follow(2, ROCKETMQ).await;
     sleep(Duration::from_secs(1)).await;
     put(&master.node.store, 100, 1000);
-    until("the slave shows it", || a.visible() == 100).await;
+    until("the slave shows it", async || a.visible() == 100).await;
     assert_eq!((*a.agent.refresh_count.lock(), a.log.replica().is_filling), (0, false));
 
     let end = a.end();
@@ -249,7 +249,7 @@ async fn a_slave_follows_rocketmq_from_an_empty_log_into_a_new_epoch_but_not_bel
     sleep(SETTLED).await;
     assert!(*a.agent.refresh_count.lock() > 0 && a.end() == end);
     a.follow(3, ROCKETMQ).await;
-    until("the slave shows it", || a.visible() == 101).await;
+    until("the slave shows it", async || a.visible() == 101).await;
     assert_eq!(epochs(&a), [(1, 0), (3, end)]);
 
     let end = a.end();
@@ -270,7 +270,7 @@ async fn a_slave_starts_at_the_first_or_the_last_file_of_rocketmq() {
     *master.min.lock() = 64 << 10;
     for (slave, first) in [(a, 64 << 10), (b, 3 * (64 << 10))] {
         slave.follow(3, ROCKETMQ).await;
-        until("the slave shows it", || slave.visible() == 200).await;
+        until("the slave shows it", async || slave.visible() == 200).await;
         assert_eq!(slave.node.store.log_min_offset(), first);
     }
 }
@@ -287,7 +287,7 @@ async fn records_that_rocketmq_labels_with_an_earlier_masters_epoch_are_found_to
     let master = Master::start(&net, &a, start, &[(0, 0), (1, start)]);
     (0..4).for_each(|_| put(&master.node.store, 1, 1000));
     a.follow(2, ROCKETMQ).await;
-    until("the slave shows the new records", || a.visible() == 7).await;
+    until("the slave shows the new records", async || a.visible() == 7).await;
     assert_same(&master.node.store, &a.node.store);
     assert!(master.highest_report(-1).unwrap() <= start, "no report claimed the records that differed");
 }

@@ -46,7 +46,7 @@ async fn a_send_of_a_deposed_master_is_not_acknowledged_by_the_records_that_repl
     let first = lead(&a, 1, 3);
     let link = connect(&first, &b, 1);
     put(&a.store, 5, 100);
-    until("both show it", || [visible(&a), visible(&b)] == [105, 105]).await;
+    until("both show it", async || [visible(&a), visible(&b)] == [105, 105]).await;
     assert!(b.store.log_min_offset() == 0 && !b.store.position().is_filling);
 
     let second = lead(&b, 2, 3);
@@ -57,7 +57,7 @@ async fn a_send_of_a_deposed_master_is_not_acknowledged_by_the_records_that_repl
     put(&b.store, 10, 200);
     assert_eq!([visible(&a), visible(&b)], [105, 105]);
     connect(&second, &a, 0);
-    until("both show the new ones", || [visible(&a), visible(&b)] == [115, 115]).await;
+    until("both show the new ones", async || [visible(&a), visible(&b)] == [115, 115]).await;
     assert_eq!(waiting.await, Err(Stopped));
     assert_same(&b.store, &a.store);
 }
@@ -75,14 +75,15 @@ async fn what_only_the_slave_has_flushed_is_not_confirmed_and_is_truncated_if_th
     let link = connect(&first, &b, 1);
     let replicate = async |count| {
         put(&a.store, count, 100);
-        until("the slave has reported it", || first.term().replicated().value() == a.store.log_max_offset()).await;
+        until("the slave has reported it", async || first.term().replicated().value() == a.store.log_max_offset())
+            .await;
     };
     replicate(2).await;
     assert_eq!([visible(&a), visible(&b)], [0, 0]);
     a.store.sync_log().unwrap();
     assert_eq!((visible(&a), first.term().confirmed().value()), (2, a.store.log_max_offset()));
     replicate(3).await;
-    until("the slave shows the flushed ones", || visible(&b) == 2).await;
+    until("the slave shows the flushed ones", async || visible(&b) == 2).await;
 
     link.abort();
     let a = start(&disk.after_crash(|_, _| Fate::Lost));
@@ -92,7 +93,7 @@ async fn what_only_the_slave_has_flushed_is_not_confirmed_and_is_truncated_if_th
     put(&a.store, 4, 200);
     a.store.sync_log().unwrap();
     connect(&second, &b, 1);
-    until("both show the new ones", || [visible(&a), visible(&b)] == [6, 6]).await;
+    until("both show the new ones", async || [visible(&a), visible(&b)] == [6, 6]).await;
     assert_same(&a.store, &b.store);
 }
 
@@ -108,7 +109,7 @@ async fn copies_of_older_records_confirm_nothing_before_the_epoch_is_reached() {
     slave.read_exact(&mut [0; 100]).await.unwrap();
     assert_eq!((a.slaves.status(end)[0].acked, visible(&a)), (end / 2, 0));
     slave.write_i64(end).await.unwrap();
-    until("both are confirmed", || visible(&a) == 2).await;
+    until("both are confirmed", async || visible(&a) == 2).await;
 }
 
 #[tokio::test]
@@ -118,15 +119,15 @@ async fn a_majority_is_counted_by_members_and_not_by_connections() {
     put(&a.store, 1, 100);
     let end = a.store.log_max_offset();
     let _twins = [1, 1].map(|id| connect(&master, &member(0, 0), id));
-    until("both have it", || a.slaves.status(end).iter().filter(|slave| slave.acked == end).count() == 2).await;
+    until("both have it", async || a.slaves.status(end).iter().filter(|slave| slave.acked == end).count() == 2).await;
     assert_eq!(visible(&a), 0);
     connect(&master, &member(0, 0), 2);
-    until("three of five have it", || visible(&a) == 1).await;
+    until("three of five have it", async || visible(&a) == 1).await;
 
     let alone = lead(&a, 2, 1);
     tokio::spawn(async move { alone.run().await });
     put(&a.store, 1, 100);
-    until("one of one has it", || visible(&a) == 2).await;
+    until("one of one has it", async || visible(&a) == 2).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -142,7 +143,7 @@ async fn a_master_paces_only_the_slave_that_the_majority_does_not_need() {
         master.term().confirmed().reached(a.store.log_max_offset()).await.unwrap();
     };
     send().await;
-    until("both have it", || slaves.iter().all(has_all)).await;
+    until("both have it", async || slaves.iter().all(has_all)).await;
     sleep(Duration::from_millis(20)).await;
 
     // The paused clock moves only if a send waits for a timer.

@@ -9,6 +9,7 @@ use raptormq_replication::{Following, Host, Options, Slaves, listen, serve};
 use raptormq_store::disk::Disk;
 use raptormq_store::disk::real::RealDisk;
 use raptormq_store::{Arrival, NewMessage, Store, StoreOptions, SystemClock};
+pub(crate) use raptormq_wait::until;
 use tempfile::TempDir;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -110,13 +111,4 @@ pub(crate) fn start_serving(master: &Arc<Node>) -> SocketAddr {
     let address = listener.local_addr().unwrap();
     tokio::spawn(serve(master.clone(), vec![listener]));
     address
-}
-
-pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let polling = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, polling).await.unwrap_or_else(|_| panic!("timed out waiting until {what}"));
 }

@@ -1,7 +1,6 @@
 //! Shared test helpers: small stores and sample messages.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 pub(crate) use fastrand::Rng;
 use proptest::test_runner::{Config, RngSeed};
@@ -9,6 +8,7 @@ use raptormq_protocol::message::MessageExt;
 use raptormq_store::clock::ManualClock;
 use raptormq_store::disk::Disk;
 use raptormq_store::{GetLimits, GetResult, NewMessage, PutResult, Staging, Store, StoreOptions};
+pub(crate) use raptormq_wait::until_blocking;
 
 /// When the tests' clocks start, in milliseconds.
 pub(crate) const START_MS: i64 = 1_700_000_000_000;
@@ -107,13 +107,9 @@ pub(crate) fn mixed_options() -> StoreOptions {
     StoreOptions { batch_queue_file_bytes: 46 * 5, batch_topics: ["B".to_owned()].into(), ..small_options() }
 }
 
-/// Waits until a condition is true.
-pub(crate) fn until(what: &str, is_so: impl Fn() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < Duration::from_secs(60), "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(1));
-    }
+/// The size of a test in a usual run, or under `.ci/run --long`.
+pub(crate) fn short_or_long(short: u64, long: u64) -> u64 {
+    if std::env::var_os("RAPTORMQ_LONG").is_some() { long } else { short }
 }
 
 /// Makes a property test draw the same cases in every run, unless `PROPTEST_RNG_SEED` names other ones.

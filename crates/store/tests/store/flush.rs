@@ -78,7 +78,7 @@ fn a_hanging_sync_blocks_only_its_own_thread() {
             store.flush_soon();
             placed.log_end
         });
-        until("the sync hangs", || !disk.hanging().is_empty());
+        until_blocking("the sync hangs", || !disk.hanging().is_empty());
         // The first notices, and the others need not.
         for _ in 0..1_000 {
             let placed = put(&store, "T", 0, &message(b"n", &[]));
@@ -103,7 +103,7 @@ fn a_disk_that_has_hung_is_left_to_the_background_for_a_while() {
         put(&store, "T", 0, &message(b"hung", &[]));
         disk.hang(true);
         scope.spawn(|| store.step(START_MS));
-        until("the sync counts as long", || store.long_sync().is_some());
+        until_blocking("the sync counts as long", || store.long_sync().is_some());
         let (path, took) = store.long_sync().unwrap();
         disk.hang(false);
         assert!(path.to_str().unwrap().contains("/commitlog/") && took.as_secs() >= 1, "{path:?} {took:?}");

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use raptormq_testkit::Cluster;
+use raptormq_testkit::{Cluster, try_until_blocking};
 
 /// Longer than any example takes on a busy machine.
 const EXAMPLE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -116,13 +116,9 @@ async fn assert_output(directory: &Path, cluster: &Cluster, name: &'static str, 
 /// Runs a program to completion. Its output must fit into a pipe's buffer.
 fn run(name: &str, mut command: Command) -> Output {
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let begun = Instant::now();
-    while child.try_wait().unwrap().is_none() {
-        if begun.elapsed() > EXAMPLE_TIMEOUT {
-            child.kill().unwrap();
-            panic!("{name} does not end: {:?}", child.wait_with_output());
-        }
-        std::thread::sleep(Duration::from_millis(10));
+    if try_until_blocking(EXAMPLE_TIMEOUT, || child.try_wait().unwrap()).is_err() {
+        child.kill().unwrap();
+        panic!("{name} does not end: {:?}", child.wait_with_output());
     }
     child.wait_with_output().unwrap()
 }

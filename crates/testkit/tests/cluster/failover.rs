@@ -1,7 +1,6 @@
 //! A DLedger group as name servers and our client see it.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;
@@ -15,7 +14,6 @@ use crate::common::{Inbox, client, numbered, until};
 async fn registered(cluster: &Cluster, count: usize) -> BTreeMap<i64, String> {
     let (name_server, mut members) = (Peer::new(cluster.namesrv_addr()), BTreeMap::new());
     until("the group is registered", async || {
-        tokio::time::sleep(Duration::from_millis(20)).await;
         let response = name_server.ok(Request::new(RequestCode::GET_BROKER_CLUSTER_INFO)).await;
         let mut info: ClusterInfo = json::from_slice(&response.body).unwrap();
         members = info.broker_addr_table.remove(cluster.broker_name()).unwrap_or_default().broker_addrs;

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_config::Origin;
@@ -18,6 +18,7 @@ use raptormq_tier::bucket::{Bucket, Faults};
 use raptormq_tier::catalog::{Catalog, Deletion, Log, Owner};
 use raptormq_tier::metadata::Metadata;
 use raptormq_tier::{ErrorKind, Host, Location, ReserveTime, Tier, TierOptions};
+use raptormq_wait::until_blocking;
 
 /// The length of a log file, which holds four messages.
 pub(crate) const FILE_BYTES: i64 = 4096;
@@ -238,11 +239,7 @@ impl Node {
     }
 
     pub(crate) fn until(&self, what: &str, is_so: impl Fn() -> bool) {
-        let begun = Instant::now();
-        while !is_so() {
-            assert!(begun.elapsed() < Duration::from_secs(60), "not in time: {what}; {:?}", self.tier.status());
-            std::thread::sleep(Duration::from_millis(2));
-        }
+        until_blocking(what, || is_so().then_some(()).ok_or_else(|| format!("{:?}", self.tier.status())));
     }
 
     fn maintain(&self) {

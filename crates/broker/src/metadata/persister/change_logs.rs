@@ -305,14 +305,11 @@ mod tests {
         let disk = MemoryDisk::default();
         let broker = Broker::new(&disk);
         ["First", "Logged"].into_iter().try_for_each(|name| broker.create(name)).unwrap();
-        let deadline = Instant::now() + Duration::from_secs(60);
         let has_log = || disk.modified_ms(Path::new(LOG)).is_ok();
         std::thread::scope(|scope| {
             scope.spawn(|| run(&broker.persister, &broker));
-            while has_log() && Instant::now() < deadline {
-                std::thread::sleep(Duration::from_millis(10));
-            }
-            let is_rewritten = !has_log() && read(&disk, FILE).unwrap().contains("Logged");
+            let has_no_log = raptormq_testkit::try_until_blocking(raptormq_testkit::TIMEOUT, || !has_log()).is_ok();
+            let is_rewritten = has_no_log && read(&disk, FILE).unwrap().contains("Logged");
             broker.persister.stop();
             assert!(is_rewritten);
         });

@@ -33,7 +33,7 @@ async fn ack(peer: &Peer, message: &PoppedMessage) {
 }
 
 async fn wait_for_offset(broker: &Compacted, expected: i64) {
-    until("the offset is stored", async || {
+    repeat_until("the offset is stored", async || {
         broker.clock.advance(100);
         let table = broker.peer.call(Request::new(RequestCode::GET_ALL_CONSUMER_OFFSET)).await;
         json::parse_value(&table.body).unwrap()["offsetTable"]["T@g"]["0"] == expected
@@ -54,7 +54,7 @@ async fn pops_skip_gaps_and_an_unacknowledged_message_comes_again() {
     for message in [&popped[0], &popped[1], &popped[3]] {
         ack(&broker.peer, message).await;
     }
-    until("the retry is stored", async || {
+    repeat_until("the retry is stored", async || {
         broker.clock.advance(1000);
         offset(&broker.peer.call(about(RequestCode::GET_MAX_OFFSET, RETRY)).await) > 0
     })
@@ -69,7 +69,7 @@ async fn a_popped_message_that_is_superseded_does_not_come_again() {
     assert_eq!(names(&pop(&broker.peer, from_start(2)).await), "a=2 c=1");
     broker.send(&["a=3"]).await;
     wait_for(&broker.peer, "3:c=1 6:d=1 7:b=4 8:a=3").await;
-    until("the retry is stored", async || {
+    repeat_until("the retry is stored", async || {
         broker.clock.advance(1000);
         offset(&broker.peer.call(about(RequestCode::GET_MAX_OFFSET, RETRY)).await) > 0
     })

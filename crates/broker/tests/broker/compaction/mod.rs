@@ -81,7 +81,7 @@ impl Compacted {
     async fn expire(&self) {
         let end = (log_offset(&ok(&self.peer, filler()).await) / FILE_BYTES + 1) * FILE_BYTES;
         while log_offset(&ok(&self.peer, filler()).await) < end {}
-        until("the log files are deleted", async || {
+        repeat_until("the log files are deleted", async || {
             self.clock.advance(2);
             ok(&self.peer, Request::new(RequestCode::DELETE_EXPIRED_COMMITLOG)).await;
             log_start(&self.peer).await >= end
@@ -193,7 +193,7 @@ async fn a_tombstone_removes_its_key_and_later_itself() {
     let broker = Compacted::with_history(|settings| settings.store.compaction_delete_retention_ms = HOUR_MS).await;
     ok(&broker.peer, keyed("a").property("TOMBSTONE", "true").request("deleted")).await;
     wait_for(&broker.peer, "3:c=1 6:d=1 7:b=4 8:deleted").await;
-    until("the tombstone is gone", async || {
+    repeat_until("the tombstone is gone", async || {
         broker.clock.advance(HOUR_MS);
         content(&broker.peer).await == "3:c=1 6:d=1 7:b=4"
     })

@@ -84,7 +84,7 @@ async fn commit_again_after_a_restart(has_index: bool) {
         ok(&broker.peer, request).await;
     }
     let progress = about(RequestCode::QUERY_CONSUMER_OFFSET, "RMQ_SYS_TRANS_HALF_TOPIC");
-    until("the checks have passed both", async || {
+    repeat_until("the checks have passed both", async || {
         broker.clock.advance(1000);
         let response = broker.peer.call(progress.clone().field("consumerGroup", "CID_RMQ_SYS_TRANS")).await;
         response.is_success() && offset(&response) == 2

@@ -117,7 +117,7 @@ async fn create_and_expire(group: &Group, bodies: &[&str]) {
     }
     for (_, rig) in group.running() {
         let peer = rig.peer();
-        until("the messages have left the log", async || {
+        repeat_until("the messages have left the log", async || {
             group.clock.advance(2);
             if log_start(&peer).await <= last && log_offset(&group.ok(filler()).await) > last + FILE_BYTES {
                 ok(&peer, Request::new(RequestCode::DELETE_EXPIRED_COMMITLOG)).await;

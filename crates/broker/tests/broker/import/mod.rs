@@ -247,7 +247,7 @@ async fn assert_continues(name: &str, timer_topics: &[&str]) {
     assert!(
         peer.call(ack.field("extraInfo", &format!("0 {time} {invisible} {queue} 0 broker-x 0 1"))).await.is_success()
     );
-    until("the ack is in the commit log", async || {
+    repeat_until("the ack is in the commit log", async || {
         store.clock.advance(10);
         let timers = messages(&peer.pull(Pull::new("rmq_sys_wheel_timer", 0)).await);
         timers
@@ -258,7 +258,7 @@ async fn assert_continues(name: &str, timer_topics: &[&str]) {
     .await;
     store.advance(&peer, 120_000).await;
     let mut retried = Vec::new();
-    until("the popped messages return", async || {
+    repeat_until("the popped messages return", async || {
         retried.extend(pop(&peer).await);
         !retried.is_empty()
     })

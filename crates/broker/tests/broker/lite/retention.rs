@@ -22,7 +22,7 @@ async fn fixture(bucket: &Bucket, change: impl FnOnce(&mut BrokerSettings)) -> F
 /// Consumes until the client has all of these. An outage of the bucket may cause errors meanwhile.
 async fn consume_all(fixture: &Fixture, expected: &str) {
     let mut all = Vec::new();
-    until(expected, async || {
+    repeat_until(expected, async || {
         fixture.clock.advance(100);
         let response = fixture.peer.call(pop("c", 32)).await;
         if response.code != ResponseCode::SYSTEM_ERROR {

@@ -146,7 +146,7 @@ async fn no_crash_loses_a_message_without_an_ack() {
 
 async fn set_free_bytes(popper: &Popper, disk: &MemoryDisk, free_bytes: u64) {
     disk.set_usage(Path::new(ROOT), Usage { total_bytes: 1 << 40, used_bytes: (1 << 40) - free_bytes, free_bytes });
-    until("the store has noticed", async || {
+    repeat_until("the store has noticed", async || {
         popper.clock.advance(10);
         popper.peer.send("Other", "x").await.is_success() == (free_bytes >= 1 << 39)
     })

@@ -233,7 +233,7 @@ async fn retries_of_a_topic_that_the_group_pulls_stay_until_it_pops_that_topic()
     assert_eq!(left, ["u1", "u2"]);
 
     let mut got = Vec::new();
-    until("both reach a pop of their topic", async || {
+    repeat_until("both reach a pop of their topic", async || {
         got.extend(pop(&popper.peer, PopMessageRequestHeader { topic: "U", ..wanted(32) }).await);
         got.len() >= 2
     })
@@ -303,7 +303,7 @@ async fn after_a_reset_to_a_time_no_earlier_message_comes_from_any_retry_or_chec
     for is_skip in [false, true] {
         let mut popper = Popper::new(2, |_| ()).await;
         popper.pop(32).await;
-        until("both are retries", async || {
+        repeat_until("both are retries", async || {
             popper.clock.advance(1000);
             popper.end_of(RETRY).await == 2
         })

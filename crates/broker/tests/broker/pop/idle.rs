@@ -9,7 +9,7 @@ impl Popper {
         let ordered = pop(&self.peer, PopMessageRequestHeader { topic: "Ordered", order: true, ..wanted(1) }).await;
         self.ack(&PoppedMessage { topic: "Ordered", ..ordered[0].clone() }).await;
         until("the ordered pop is persisted", async || self.order_file().contains("Ordered@g")).await;
-        until("the ordered pop is dropped", async || {
+        repeat_until("the ordered pop is dropped", async || {
             self.clock.advance(10_000);
             !self.order_file().contains("Ordered@g")
         })

@@ -131,7 +131,7 @@ async fn a_group_that_was_deleted_without_its_offsets_gets_its_retries_when_it_i
     popper.pop(1).await;
     popper.call(RequestCode::DELETE_SUBSCRIPTIONGROUP, "groupName=g cleanOffset=false").await;
     // Wait without popping, because a pop would recreate the group.
-    until("the retry is stored", async || {
+    repeat_until("the retry is stored", async || {
         popper.clock.advance(1000);
         popper.end_of(RETRY).await > 0
     })

@@ -32,7 +32,7 @@ impl Popper {
     }
 
     async fn wait_for_retries(&self, queue_id: i32, count: i64) {
-        until("the retries are stored", async || {
+        repeat_until("the retries are stored", async || {
             self.clock.advance(1000);
             offset(&self.call(RequestCode::GET_MAX_OFFSET, &format!("topic={RETRY} queueId={queue_id}")).await) == count
         })

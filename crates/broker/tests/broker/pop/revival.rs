@@ -17,7 +17,7 @@ async fn a_checkpoint_that_is_due_between_a_reset_and_its_undoing_is_revived() {
     let popper = Popper::new(3, |_| ()).await;
     popper.ack(&pop_written(&popper, 3).await[0]).await;
     popper.call(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, "group=g topic=T queueId=0 offset=0").await;
-    until("the retries are stored", async || {
+    repeat_until("the retries are stored", async || {
         popper.clock.advance(1000);
         popper.end_of(RETRY).await == 2
     })
@@ -92,7 +92,7 @@ async fn a_suspension_does_not_count_as_a_retry_even_after_a_restart() {
     let header = (suspended.header(Some(INVISIBLE_MS)), SuspendHeader { suspend: true });
     assert!(popper.peer.get(RequestCode::CHANGE_MESSAGE_INVISIBLETIME, &header).await.is_success());
     popper.restart().await;
-    until("the retries are stored", async || {
+    repeat_until("the retries are stored", async || {
         popper.clock.advance(1000);
         popper.end_of(RETRY).await == 2
     })

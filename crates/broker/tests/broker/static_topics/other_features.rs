@@ -100,7 +100,7 @@ async fn earlier_messages_that_are_only_in_a_bucket_are_read() {
     for _ in 0..30 {
         ok(&pair.peers[A], Message::new("Filler").request(&"x".repeat(700))).await;
     }
-    until("the first log file is deleted", async || {
+    repeat_until("the first log file is deleted", async || {
         pair.clock.advance(2);
         ok(&pair.peers[A], Request::new(RequestCode::DELETE_EXPIRED_COMMITLOG)).await;
         pair.peers[A].runtime().await["commitLogMinOffset"] != "0"

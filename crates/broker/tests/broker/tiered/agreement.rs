@@ -14,7 +14,7 @@ async fn uploaded(peer: &Peer) {
 
 /// Waits until sends are rejected with a remark that contains `text`.
 pub(super) async fn rejected_with(peer: &Peer, text: &str) {
-    until("sends are rejected", async || {
+    repeat_until("sends are rejected", async || {
         let response = peer.call(filler()).await;
         response.code == ResponseCode::SERVICE_NOT_AVAILABLE && response.remark.unwrap().contains(text)
     })
@@ -208,7 +208,7 @@ async fn an_elected_master_stays_when_it_deletes_uploaded_files_and_an_absent_me
     let last = log_offset(&group.ok(numbered(1)).await);
     let end = (last / FILE_BYTES as i64 + 2) * FILE_BYTES as i64;
     // Only the master's files are old.
-    until("the master has deleted its files", async || {
+    repeat_until("the master has deleted its files", async || {
         group.clock.advance(2);
         group.ok(filler()).await;
         for file in std::fs::read_dir(group.rigs[master].store_path("commitlog")).unwrap().flatten() {
@@ -223,7 +223,7 @@ async fn an_elected_master_stays_when_it_deletes_uploaded_files_and_an_absent_me
     until("the member has caught up", async || log_start(&returned).await >= end).await;
     // A master looks for a better member once a second.
     let begun = std::time::Instant::now();
-    until("the master has had time to hand over", async || {
+    repeat_until("the master has had time to hand over", async || {
         group.clock.advance(100);
         assert_eq!(peer.runtime().await["brokerActive"], "true");
         begun.elapsed().as_millis() > 2500

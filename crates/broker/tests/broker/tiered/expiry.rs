@@ -43,7 +43,7 @@ async fn expire(tiered: &Tiered, is_archived: bool) {
     assert_eq!(offset(&peer.call(about(RequestCode::GET_MAX_OFFSET, "%DLQ%g")).await), 0);
     assert_eq!(names(&tiered.revived(1).await), "2");
     assert_eq!(names(&pop(peer, PopMessageRequestHeader { consumer_group: "new", ..long_pop(32) }).await), "2");
-    until("the minimum offset follows", async || {
+    repeat_until("the minimum offset follows", async || {
         tiered.clock.advance(100);
         min_offset(peer).await == 2
     })
@@ -76,7 +76,7 @@ async fn a_topic_outlives_the_default_retention_and_space_returns_after_it() {
     ok(peer, reserve(24 * 365)).await;
     tiered.send(0..2).await;
     ok(peer, Message::new("Short").request("short-lived")).await;
-    until("the message is uploaded", async || {
+    repeat_until("the message is uploaded", async || {
         tiered.clock.advance(2);
         tiered.bucket.contains("short-lived")
     })
@@ -85,7 +85,7 @@ async fn a_topic_outlives_the_default_retention_and_space_returns_after_it() {
     tiered.evict().await;
     assert_eq!(bodies(&peer.pull(Pull::new("Short", 0)).await), [""; 0]);
     assert_eq!(pull_all(peer, Pull::new("T", 0).header()).await, numbers(0..2));
-    until("the object is rewritten", async || {
+    repeat_until("the object is rewritten", async || {
         tiered.clock.advance(10_000);
         !tiered.bucket.contains("short-lived")
     })

@@ -130,7 +130,7 @@ impl Tiered {
     /// Like [`Tiered::evict`], after a pop. That keeps its file for ten minutes from the timer's next flush.
     async fn evict_popped(&self) {
         let end = self.age_log().await;
-        let passing = until("the pop has let go of its file", async || {
+        let passing = repeat_until("the pop has let go of its file", async || {
             self.clock.advance(10_000);
             log_start(&self.peer).await >= end
         });
@@ -159,7 +159,7 @@ impl Tiered {
 
     /// Advances the clock until the group has this many retries, and pops them.
     async fn revived(&self, count: i64) -> Vec<PoppedMessage> {
-        until("the retries are stored", async || {
+        repeat_until("the retries are stored", async || {
             self.clock.advance(1000);
             offset(&self.peer.call(about(RequestCode::GET_MAX_OFFSET, RETRY)).await) >= count
         })
@@ -242,7 +242,7 @@ async fn log_start(peer: &Peer) -> i64 {
 
 /// Waits until the broker has deleted its log before `end`.
 pub(crate) async fn delete_to(peer: &Peer, clock: &ManualClock, end: i64) {
-    until("the log files are deleted", async || {
+    repeat_until("the log files are deleted", async || {
         clock.advance(2);
         ok(peer, Request::new(RequestCode::DELETE_EXPIRED_COMMITLOG)).await;
         log_start(peer).await >= end
@@ -260,7 +260,7 @@ async fn pull_all(peer: &Peer, header: PullMessageRequestHeader<'_>) -> Vec<Stri
 /// The bodies from the pull's offset to the end of the queue, and the number of errors. The offset must not be moved.
 async fn pull_with_retries(peer: &Peer, mut header: PullMessageRequestHeader<'_>) -> (Vec<String>, usize) {
     let (mut all, mut error_count) = (Vec::new(), 0);
-    until("the end of the queue", async || {
+    repeat_until("the end of the queue", async || {
         let response = peer.get(RequestCode::PULL_MESSAGE, &header).await;
         assert_ne!(response.code, ResponseCode::PULL_OFFSET_MOVED, "{response:?}");
         if response.code == ResponseCode::SYSTEM_ERROR {
@@ -287,7 +287,7 @@ fn long_pop(count: i32) -> PopMessageRequestHeader<'static> {
 /// Pops this many messages. One pop may end at the end of a segment.
 async fn pop_all(peer: &Peer, count: usize) -> Vec<PoppedMessage> {
     let mut all = Vec::new();
-    until("the messages are popped", async || {
+    repeat_until("the messages are popped", async || {
         all.extend(pop(peer, long_pop((count - all.len()) as i32)).await);
         all.len() == count
     })

@@ -62,7 +62,7 @@ async fn a_revival_is_postponed_without_blocking_others() {
     assert_eq!(names(&local), "1");
     assert!(tiered.peer.get(RequestCode::ACK_MESSAGE, &local[0].header(None)).await.is_success());
     tiered.bucket.connect();
-    until("the archived message is revived", async || {
+    repeat_until("the archived message is revived", async || {
         tiered.clock.advance(5000);
         names(&pop(&tiered.peer, wanted(32)).await).contains('0')
     })
@@ -104,7 +104,7 @@ async fn a_full_disk_rejects_sends_and_keeps_what_is_not_uploaded() {
     ok(&peer, numbered(0)).await;
     let end = roll(&peer).await;
     set_used(99);
-    until("sends are rejected", async || {
+    repeat_until("sends are rejected", async || {
         clock.advance(20_000);
         ok(&peer, Request::new(RequestCode::DELETE_EXPIRED_COMMITLOG)).await;
         !peer.call(filler()).await.is_success()

@@ -61,7 +61,7 @@ impl OnSmallDisk {
     async fn set_used(&self, percent: u64) {
         let usage = Usage { total_bytes: 100 << 30, used_bytes: percent << 30, free_bytes: (100 - percent) << 30 };
         self.set_usage(usage);
-        until("the broker has noticed", async || self.accepts(filler()).await == (percent <= 90)).await;
+        repeat_until("the broker has noticed", async || self.accepts(filler()).await == (percent <= 90)).await;
     }
 
     fn set_usage(&self, usage: Usage) {
@@ -125,7 +125,7 @@ async fn a_log_of_pending_messages_shrinks_when_they_end_without_a_delivery() {
     delete_to(peer, clock, log_end().await / FILE_BYTES as i64 * FILE_BYTES as i64).await;
     until("they keep their file", async || count_of_kind(rig, BLOCKING, "timer") > 0).await;
     clock.advance(2 * HOUR_MS);
-    until("only the last file is left", async || {
+    repeat_until("only the last file is left", async || {
         clock.advance(2);
         ok(peer, Request::new(RequestCode::DELETE_EXPIRED_COMMITLOG)).await;
         log_end().await - log_start(peer).await < FILE_BYTES as i64
@@ -231,7 +231,7 @@ async fn a_full_disk_carries_pending_messages_forward_and_delivers_them() {
     let OnSmallDisk { rig, peer, clock, .. } = &small;
     ok(peer, numbered(0)).await;
     assert_eq!(names(&pop(peer, PopMessageRequestHeader { invisible_time: HOUR_MS, ..wanted(1) }).await), "0");
-    until("the checkpoint is written", async || {
+    repeat_until("the checkpoint is written", async || {
         clock.advance(100);
         count_of(peer, "rmq_sys_wheel_timer").await > 0
     })
@@ -343,7 +343,7 @@ async fn a_full_slave_without_its_masters_progress_deletes_only_what_the_master_
     catch_up(&slave, &master).await;
     let usage = Usage { total_bytes: 100 << 30, used_bytes: 92 << 30, free_bytes: 8 << 30 };
     disk.set_usage(Path::new(&slave.settings.store.store_path_root_dir), usage);
-    until("the slave keeps its file", async || {
+    repeat_until("the slave keeps its file", async || {
         master.clock.advance(2);
         ok(&peer, Request::new(RequestCode::DELETE_EXPIRED_COMMITLOG)).await;
         count_of_kind(&slave, BLOCKING, "timer") == 1

@@ -163,7 +163,7 @@ async fn permissions_apply_to_archived_messages_and_no_user_is_uploaded() {
     let (own, other) = (root(&format!("{SEND} b=T")).await, root(&format!("{SEND} b=Other")).await);
     while log_offset(&root(&format!("{SEND} b=Filler")).await) < FILE_BYTES as i64 {}
     let first = Path::new(&tiered.rig.settings.store.store_path_root_dir).join(format!("commitlog/{:020}", 0));
-    until("the first file is deleted", async || {
+    repeat_until("the first file is deleted", async || {
         tiered.clock.advance(2);
         root("329").await;
         !first.exists()

@@ -84,7 +84,7 @@ async fn a_new_slave_serves_and_continues_a_queue_that_is_only_in_the_bucket() {
     let (mut master, _) = Tiered::with_archived(3).await;
     let slave = slave_of(&master).await;
     let peer = slave.peer();
-    until("the slave knows the queue", async || {
+    repeat_until("the slave knows the queue", async || {
         master.clock.advance(100);
         offset(&peer.call(about(RequestCode::GET_MAX_OFFSET, "T")).await) == 3
     })
@@ -113,7 +113,7 @@ async fn the_next_elected_master_continues_without_a_gap_and_the_journal_stays_l
         }
         // The journal's last snapshot is retained, and each new file gets one.
         let peer = group.master().await;
-        until("the messages have left the disk", async || {
+        repeat_until("the messages have left the disk", async || {
             group.clock.advance(2);
             if log_offset(&group.ok(filler()).await) > last + FILE_BYTES as i64 {
                 ok(&peer, Request::new(RequestCode::DELETE_EXPIRED_COMMITLOG)).await;

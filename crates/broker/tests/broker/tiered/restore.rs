@@ -56,7 +56,7 @@ fn directories_with(bucket: &Bucket, text: &str) -> Vec<String> {
 async fn put_and_expire(tiered: &Tiered, body: &str) {
     put(&tiered.peer, body).await;
     tiered.evict().await;
-    until("only the copy has the value", async || {
+    repeat_until("only the copy has the value", async || {
         tiered.clock.advance(10);
         directories_with(&tiered.bucket, body) == ["compacted"]
     })
@@ -109,7 +109,7 @@ async fn a_restored_store_seeds_a_group() {
         });
         group.clock.advance(clock.now_ms() - group.clock.now_ms());
         assert_eq!(queue_offset(&group.ok(numbered(3)).await), GAP + 3);
-        until("the new message is uploaded", async || {
+        repeat_until("the new message is uploaded", async || {
             group.clock.advance(2);
             bucket.contains("ID3")
         })
@@ -173,7 +173,7 @@ async fn no_offset_is_used_again_after_a_restore_or_a_second_one() {
     assert_eq!(read_all(&peer).await, numbers(0..4));
     let header = PopMessageRequestHeader { queue_id: 0, ..long_pop(32) };
     let mut count = 0;
-    until("a pop passes the gaps", async || {
+    repeat_until("a pop passes the gaps", async || {
         count += pop(&peer, header.clone()).await.len();
         count == 4
     })
@@ -200,7 +200,7 @@ async fn compacted_keys_outlive_their_segments_and_replaced_values_leave_the_buc
     for body in ["old=one", "new=first", "new=second"] {
         put_and_expire(&tiered, body).await;
     }
-    until("the replaced value is gone", async || {
+    repeat_until("the replaced value is gone", async || {
         tiered.clock.advance(10);
         !tiered.bucket.contains("new=first")
     })
@@ -231,7 +231,7 @@ async fn a_stale_master_keeps_the_compacted_keys_that_only_the_bucket_has() {
     backup.put_back(&tiered.rig);
     tiered.rig.start();
     tiered.peer = tiered.rig.peer();
-    until("a send is accepted", async || tiered.peer.call(filler()).await.is_success()).await;
+    repeat_until("a send is accepted", async || tiered.peer.call(filler()).await.is_success()).await;
     put_and_expire(&tiered, "late=three").await;
     tiered.rig.kill();
     let (rig, _) = restored(&tiered.bucket, &tiered.clock, |_| ());

@@ -10,12 +10,13 @@ use raptormq_controller::agent::{Agent, AgentOptions, BoundAgent, check_identity
 use raptormq_controller::{Elector as _, Role, Running};
 use raptormq_controller_server::RunningController;
 use raptormq_remoting::{Client, ClientOptions};
+use raptormq_wait::until_blocking;
 
-use crate::tcp::{Empty, port, until};
+use crate::tcp::{Empty, port};
 
 fn start_controller(root: &Path, credentials: &str) -> RunningController {
     // The controller listens on all addresses, where another test may take the port first.
-    until(|| {
+    until_blocking("a free port", || {
         let mut settings = ControllerSettings::new(&Environment::example());
         let config = &mut settings.controller;
         config.controller_dleger_group = "controllers".into();
@@ -53,7 +54,9 @@ fn a_broker_keeps_its_id_at_a_new_address_and_its_file_serves_no_other_group() {
     let (host, mut last_epoch) = (Arc::new(Empty::default()), 0);
     for _ in 0..2 {
         let (agent, _running) = start_agent(&path, &controller, host.clone());
-        let epoch = until(|| if let Role::Master { epoch, .. } = *agent.role().borrow() { Some(epoch) } else { None });
+        let epoch = until_blocking("the role of master", || {
+            if let Role::Master { epoch, .. } = *agent.role().borrow() { Some(epoch) } else { None }
+        });
         assert!(epoch > std::mem::replace(&mut last_epoch, epoch));
         assert_eq!((agent.slave_id(), &*fs::read_to_string(&path).unwrap()), (Some(1), "East#b#1"));
     }
@@ -68,6 +71,6 @@ fn a_broker_without_credentials_is_told_the_key() {
     let (root, host) = (tempfile::tempdir().unwrap(), Arc::new(Empty::default()));
     let controller = start_controller(root.path(), r#"{"accessKey":"brokers","secretKey":"a-long-secret"}"#);
     let (agent, _running) = start_agent(&root.path().join("brokerIdentity"), &controller, host.clone());
-    until(|| host.warnings.lock().contains("controllerWriteCredentials").then_some(()));
+    until_blocking("the warning", || host.warnings.lock().contains("controllerWriteCredentials"));
     assert_eq!(*agent.role().borrow(), Role::None);
 }

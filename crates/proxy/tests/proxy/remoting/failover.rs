@@ -8,7 +8,7 @@ use raptormq_remoting::{Request, Response};
 use raptormq_testkit::Peer;
 use raptormq_testkit::peer::{Pulled, long_poll_header, pull_header};
 
-use super::{client, heartbeat, long_poll, second_broker, send, started, until};
+use super::{call_until, client, heartbeat, long_poll, second_broker, send, started};
 
 fn members() -> Request {
     Request::new(Code::GET_CONSUMER_LIST_BY_GROUP).field("consumerGroup", "G")
@@ -31,27 +31,27 @@ async fn a_restarted_broker_knows_the_clients_without_their_next_heartbeat() {
     let (mut cluster, proxy) = started(&[]).await;
     let [busy, idle, gone] = [(); 3].map(|()| client(&proxy));
     for (peer, id) in [(&busy, "busy"), (&idle, "idle"), (&gone, "gone")] {
-        until(peer, heartbeat(id, &["T"]), Response::is_success).await;
+        call_until(peer, heartbeat(id, &["T"]), Response::is_success).await;
     }
     gone.ok(Request::new(Code::UNREGISTER_CLIENT).field("clientID", "gone").field("consumerGroup", "G")).await;
     busy.ok(send("T")).await;
     cluster.stop_broker().await;
     cluster.restart_broker().await.unwrap();
 
-    let pulled = until(&busy, bare_pull(), |response| response.code != ResponseCode::SYSTEM_ERROR).await;
+    let pulled = call_until(&busy, bare_pull(), |response| response.code != ResponseCode::SYSTEM_ERROR).await;
     assert_eq!(Pulled::of(pulled).texts(), ["text"]);
     let broker = Peer::new(cluster.broker_addr());
     let producers = Request::new(Code::GET_PRODUCER_CONNECTION_LIST).field("producerGroup", "P");
     let has_all = |response: &Response| String::from_utf8_lossy(&response.body).matches("clientId").count() == 3;
-    until(&broker, producers, has_all).await;
-    assert_eq!(ids(&until(&busy, members(), Response::is_success).await), ["busy", "idle"]);
+    call_until(&broker, producers, has_all).await;
+    assert_eq!(ids(&call_until(&busy, members(), Response::is_success).await), ["busy", "idle"]);
 }
 
 #[tokio::test]
 async fn a_broker_that_the_name_servers_do_not_list_yet_is_still_queried_for_members() {
     let (cluster, proxy) = started(&[]).await;
     let peer = client(&proxy);
-    until(&peer, heartbeat("member", &["T"]), Response::is_success).await;
+    call_until(&peer, heartbeat("member", &["T"]), Response::is_success).await;
     let fields = [
         ("brokerName", "broker-a"),
         ("brokerAddr", cluster.broker_addr()),
@@ -74,16 +74,16 @@ async fn a_promoted_slave_gets_the_suspended_requests_and_the_idle_clients() {
     let (mut cluster, proxy) = started(&[]).await;
     let slave = cluster.slave(1, &[]).await.unwrap();
     let (producer, idle, promoted) = (client(&proxy), client(&proxy), Peer::new(slave.addr()));
-    until(&idle, heartbeat("idle", &["T"]), Response::is_success).await;
-    until(&promoted, Request::new(Code::GET_TOPIC_CONFIG).field("topic", "T"), Response::is_success).await;
-    until(&producer, send("T"), Response::is_success).await;
+    call_until(&idle, heartbeat("idle", &["T"]), Response::is_success).await;
+    call_until(&promoted, Request::new(Code::GET_TOPIC_CONFIG).field("topic", "T"), Response::is_success).await;
+    call_until(&producer, send("T"), Response::is_success).await;
     cluster.stop_broker().await;
 
     let sent = producer.begin(&send("T")).await;
     promoted.ok(Request::new(Code::UPDATE_BROKER_CONFIG).body("brokerRole=ASYNC_MASTER\nbrokerId=0")).await;
     let sent = sent.await.unwrap();
     assert!(sent.is_success(), "{sent:?}");
-    until(&promoted, members(), |response| ids(response) == ["idle"]).await;
+    call_until(&promoted, members(), |response| ids(response) == ["idle"]).await;
 }
 
 /// Long polls stand in for requests that a hung broker does not respond to: they occupy their permits in the same way.

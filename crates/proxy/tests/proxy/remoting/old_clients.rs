@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{client, commit, half, heartbeat, route, second_broker, send, started, until};
+use super::{call_until, client, commit, half, heartbeat, route, second_broker, send, started};
 use crate::ports::proxy;
 use crate::support;
 
@@ -89,7 +89,7 @@ async fn a_retry_is_stored_and_read_once_at_the_broker_of_the_groups_topic() {
     assert!(go.call(heartbeat("go", &["U"])).await.is_success());
     java.ok(send("T").body("of the first broker")).await;
     java.ok(send("U")).await;
-    until(&java, route("%RETRY%G"), |route| brokers_in(route).len() == 2).await;
+    call_until(&java, route("%RETRY%G"), |route| brokers_in(route).len() == 2).await;
     assert_eq!(brokers_in(&routes.call(route("%RETRY%G")).await), ["broker-b"]);
 
     assert!(go.call(send_back("U")).await.is_success());
@@ -140,9 +140,9 @@ async fn a_retry_waits_for_its_broker_and_never_goes_to_the_other() {
     cluster.restart_broker().await.unwrap();
     if !sent_back.await.unwrap().is_success() {
         // The restart took longer than a request stays suspended.
-        until(&peer, send_back("T"), Response::is_success).await;
+        call_until(&peer, send_back("T"), Response::is_success).await;
     }
-    until(&peer, pull("%RETRY%G"), Response::is_success).await;
+    call_until(&peer, pull("%RETRY%G"), Response::is_success).await;
     assert_eq!(Peer::new(second.addr()).max_offset("SCHEDULE_TOPIC_XXXX", 0).await, 0);
 }
 

@@ -30,9 +30,9 @@ fn polling_shares_requests_and_succeeds() {
     for _ in 0..100 {
         assert_eq!(fixture.read(QUEUE, 0, Wait::No).unwrap_err().kind(), io::ErrorKind::WouldBlock);
     }
-    until(|| (!fixture.faults.is_pending()).then_some(()));
+    until_blocking("the fault occurs", || !fixture.faults.is_pending());
     fixture.faults.clear();
-    assert_eq!(until(|| fixture.read(QUEUE, 0, Wait::No).ok()).unwrap().offsets, 0..1);
+    assert_eq!(until_blocking("the read succeeds", || fixture.read(QUEUE, 0, Wait::No).ok()).unwrap().offsets, 0..1);
     assert_eq!(fixture.faults.request_count(), 2);
 }
 
@@ -47,7 +47,7 @@ fn after_a_timeout_calls_fail_at_once_until_the_bucket_responds() {
 
     // The lookup goes on without its caller.
     fixture.faults.clear();
-    until(|| (fixture.reader.counters().fetch_count == 4).then_some(()));
+    until_blocking("the fetches", || fixture.reader.counters().fetch_count == 4);
     assert!(fixture.read(QUEUE, 1, Wait::Yes).unwrap().is_some());
 }
 
@@ -99,7 +99,7 @@ fn a_read_follows_a_segment_that_is_rewritten_under_it() {
     fixture.faults.fail_at(0, Fault::Hang);
     let reader = fixture.reader.clone();
     let read = std::thread::spawn(move || reader.read(QUEUE.0, QUEUE.1, 0, 0, Wait::Yes));
-    until(|| (!fixture.faults.is_pending()).then_some(()));
+    until_blocking("the fault occurs", || !fixture.faults.is_pending());
     fixture.rewrite(0..2);
     fixture.faults.clear();
     assert_eq!(read.join().unwrap().unwrap().unwrap().offsets, 0..2);

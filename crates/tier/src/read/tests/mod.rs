@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64};
-use std::time::{Duration, Instant};
 
 use raptormq_protocol::message::record::{self, Placement, RecordParts, RecordView};
 use raptormq_store::QueueType;
+use raptormq_wait::until_blocking;
 
 use super::*;
 use crate::bucket::Faults;
@@ -192,7 +192,10 @@ impl Fixture {
         let (mut readers, mut bytes): (Vec<_>, _) = (queues.iter().map(|queue| (*queue, 0)).collect(), 0);
         while !readers.is_empty() {
             readers.retain_mut(|(queue, offset)| {
-                let Some(records) = until(|| self.read(*queue, *offset, Wait::Yes).ok()) else { return false };
+                let Some(records) = until_blocking("the read succeeds", || self.read(*queue, *offset, Wait::Yes).ok())
+                else {
+                    return false;
+                };
                 assert_eq!(records.offsets.start, *offset);
                 (*offset, bytes) = (records.offsets.end, bytes + records.bytes.len() as u64);
                 true
@@ -208,15 +211,4 @@ fn id_at(time_ms: i64) -> String {
 
 fn offsets_in(records: &ArchivedRecords) -> Vec<i64> {
     segment::records(&records.bytes).map(|record| RecordView::parse(record.unwrap()).unwrap().queue_offset).collect()
-}
-
-fn until<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        if let Some(value) = attempt() {
-            return value;
-        }
-        assert!(Instant::now() < deadline, "the condition was not met within 60 s");
-        std::thread::sleep(Duration::from_millis(1));
-    }
 }

@@ -45,12 +45,15 @@ fn reading_ahead_crosses_into_the_next_segment() {
     let mut fixture = Fixture::new(16 << 20);
     fill(&mut fixture, &queues(1), 2, 8, 63 << 10);
     for offset in [0, 4] {
-        until(|| fixture.read(("orders", 0), offset, Wait::Yes).ok());
+        until_blocking("the read succeeds", || fixture.read(("orders", 0), offset, Wait::Yes).ok());
     }
     // A directory and a request for each block of the first segment, then a directory and both blocks of the second.
-    until(|| (fixture.reader.counters().fetch_count == 5).then_some(()));
+    until_blocking("the fetches", || fixture.reader.counters().fetch_count == 5);
     fixture.faults.set_outage(true);
-    assert_eq!(until(|| fixture.read(("orders", 0), 12, Wait::No).ok()).unwrap().offsets, 12..16);
+    assert_eq!(
+        until_blocking("the read succeeds", || fixture.read(("orders", 0), 12, Wait::No).ok()).unwrap().offsets,
+        12..16
+    );
 }
 
 #[test]
@@ -82,7 +85,10 @@ fn polling_advances_through_more_directories_than_the_cache_holds() {
     let (mut fixture, queues) = (Fixture::new(2 << 20), queues(5000));
     fill(&mut fixture, &queues, 6, 1, 10);
     for (offset, queue) in [0, 5, 1, 4, 2, 3, 0].into_iter().zip(queues.into_iter().step_by(700)) {
-        assert_eq!(until(|| fixture.read(queue, offset, Wait::No).ok()).unwrap().offsets, offset..offset + 1);
+        assert_eq!(
+            until_blocking("the read succeeds", || fixture.read(queue, offset, Wait::No).ok()).unwrap().offsets,
+            offset..offset + 1
+        );
         assert!(fixture.reader.counters().cache_bytes <= 2 * MIB);
     }
     assert!(fixture.faults.request_count() > 2 * 6, "no directory was evicted");
@@ -110,11 +116,14 @@ fn a_message_id_is_found_without_searching_all_segments() {
         fixture.upload();
         fixture.now_ms += 300_000;
     }
-    let found = until(|| fixture.reader.query("orders", &id_at(sent[500].stored_ms), 32, ALL_TIMES, i64::MAX).ok());
+    let found = until_blocking("the query succeeds", || {
+        fixture.reader.query("orders", &id_at(sent[500].stored_ms), 32, ALL_TIMES, i64::MAX).ok()
+    });
     assert_eq!(found, [sent[500].record.clone()]);
     assert!(fixture.faults.request_count() < 350);
 
-    let found = until(|| fixture.reader.query("orders", "key", 2, ALL_TIMES, i64::MAX).ok());
+    let found =
+        until_blocking("the query succeeds", || fixture.reader.query("orders", "key", 2, ALL_TIMES, i64::MAX).ok());
     assert_eq!(found, [sent[2998].record.clone(), sent[2999].record.clone()]);
     assert!(fixture.faults.request_count() < 400);
 }
