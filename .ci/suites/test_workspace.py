@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from runner import CACHE, ROOT, TARGET, kits, libtest
+from runner import CACHE, IS_LONG, ROOT, TARGET, kits, libtest
 from runner.result import Failure
 
 TOOLS = ["bench/loadgen", "interop/storecheck"]
@@ -39,11 +39,12 @@ def test_kits(job):
     job.result.passed += 1
 
 
-@pytest.mark.job(cores=2, minutes=10, needs=["build"])
+@pytest.mark.job(cores=2, minutes=10, needs=["build"], has_long_form=True)
 def test_workspace(job):
     only = ["--tests", "--", "--exact", *job.cases] if job.cases else []
     command = ["env", "-u", "RAPTORMQ_BIN", "cargo", "test", "--workspace", "--no-fail-fast", *only]
-    libtest.count(job, job.start("cargo", *command, RAPTORMQ_SEQUENCE_REQUESTS=50_000, RAPTORMQ_SEQUENCE_SEED=1))
+    sizes = {"RAPTORMQ_SEQUENCE_REQUESTS": 50_000} if IS_LONG else {}
+    libtest.count(job, job.start("cargo", *command, RAPTORMQ_SEQUENCE_SEED=1, **sizes))
 
 
 @pytest.mark.job(cores=0, minutes=25)

@@ -5,7 +5,7 @@ use tokio::time::sleep;
 use crate::simulation::{Defect, Transcript, World, ms, note, play};
 use crate::steps::Step::{self, *};
 use crate::steps::Target::*;
-use crate::steps::{check_seeds, follow, number, repair, take};
+use crate::steps::{check_seeds, follow, number, repair, rounds, take};
 
 #[rustfmt::skip]
 const SCHEDULES: &[(&str, &[Step])] = &[
@@ -91,7 +91,7 @@ const ANYTHING: &[Step] = &[
 
 #[test]
 fn no_schedule_loses_a_message_or_leaves_the_group_without_a_master() {
-    check_seeds(3 * SCHEDULES.len() as u64, |seed| play_seed(seed, None));
+    check_seeds(rounds(3) * SCHEDULES.len() as u64, |seed| play_seed(seed, None));
 }
 
 /// Two members on a slow network once took Raft leadership from each other forever.

@@ -102,6 +102,11 @@ pub(crate) fn check_seeds(default_count: u64, play_seed: impl Fn(u64) -> Transcr
     assert!(failed.is_empty(), "RAPTORMQ_GROUP_SEEDS=1 RAPTORMQ_GROUP_SEED=N repeats each of {failed:?}");
 }
 
+/// How many seeds each schedule gets: one, or `long` under `.ci/run --long`.
+pub(crate) fn rounds(long: u64) -> u64 {
+    if std::env::var_os("RAPTORMQ_LONG").is_some() { long } else { 1 }
+}
+
 pub(crate) fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().map(|text| text.parse().expect(variable))
 }

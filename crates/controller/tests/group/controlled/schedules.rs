@@ -5,7 +5,7 @@ use tokio::time::sleep;
 use crate::simulation::{Defect, Transcript, Vendor, World, ms, note, play};
 use crate::steps::Step::{self, *};
 use crate::steps::Target::*;
-use crate::steps::{check_seeds, follow, number, repair, take};
+use crate::steps::{check_seeds, follow, number, repair, rounds, take};
 
 /// A store is wiped only while another member of the sync state set is intact, because a set of one is one copy.
 #[rustfmt::skip]
@@ -167,7 +167,7 @@ fn no_schedule_loses_a_message_or_leaves_the_group_without_a_master() {
 
 #[test]
 fn no_schedule_of_crashes_stalls_or_partial_networks_loses_a_message_or_stops_sends() {
-    check_seeds(2 * OWN_SCHEDULES.len() as u64, |seed| play_own_seed(seed, None));
+    check_seeds(rounds(2) * OWN_SCHEDULES.len() as u64, |seed| play_own_seed(seed, None));
 }
 
 /// RocketMQ's controller is emptied, and elects a broker in an epoch that the brokers already know as vacant.

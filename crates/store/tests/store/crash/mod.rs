@@ -19,7 +19,7 @@ use proptest::test_runner::{Config, RngAlgorithm, TestError, TestRng, TestRunner
 use run::Setup;
 use workload::{Action, End, Run, Workload};
 
-/// Number of images that the test suite checks.
+/// Number of images that the long form of the test suite checks.
 const SUITE_IMAGES: u64 = 100_000;
 
 /// Time limit for shrinking a failing workload, in milliseconds.
@@ -86,11 +86,12 @@ fn every_crash_leaves_a_store_that_keeps_its_promises() {
         return;
     }
     let started = Instant::now();
-    let (images, workloads) = run_images(SUITE_IMAGES, 0);
+    let wanted = crate::common::short_or_long(SUITE_IMAGES / 5, SUITE_IMAGES);
+    let (images, workloads) = run_images(wanted, 0);
     let believed = check::BELIEVED.load(Ordering::Relaxed);
     let took = started.elapsed();
     println!("{images} images of {workloads} workloads in {took:.0?}, {believed} with the queues' ends written down");
-    assert!(images >= SUITE_IMAGES);
+    assert!(images >= wanted);
     assert!(believed >= images / 20, "{believed} images had the queues' ends written down");
 }
 
