@@ -82,7 +82,7 @@ class Program:
         assert self.process.stdin and self.process.stdout
         print(*words, file=self.process.stdin, flush=True)
         if not (line := self.process.stdout.readline()):
-            raise SystemExit(f"the client has failed:\n{self.log.read_text()}")
+            raise RuntimeError(f"the client has failed:\n{self.log.read_text()}")
         return str(line)
 
     @contextmanager
@@ -144,7 +144,7 @@ class RustClient:
         done = subprocess.run(self.command, capture_output=True, text=True)
         report = json.loads(self.report.read_text()) if done.returncode == 0 else None
         if not report or report["missing"] or report["weakAcks"]:
-            raise SystemExit(f"the client has failed: {' '.join(self.command)}\n{done.stdout}{done.stderr}")
+            raise RuntimeError(f"the client has failed: {' '.join(self.command)}\n{done.stdout}{done.stderr}")
         latency_us = report["endToEndMicros"]
         return Outcome(report["acknowledged"], report["elapsedSeconds"], latency_us["p50"] / 1000, latency_us["p99"] / 1000)
 

@@ -18,7 +18,7 @@ from typing import Any, Protocol
 
 from common import Bench, Server, cpu_seconds, run
 from frames import exactly
-from groups import TIMEOUT_S, Group, call, wait_until
+from groups import TIMEOUT_S, FixedJavaGroup, Group, call, wait_until
 from lockstep import MAX_OFFSET, QUEUES
 from rivals import KAFKA_CLUSTER_ID, TOPIC, fetch_nats, kafka_java, nats_request
 
@@ -28,6 +28,8 @@ LIST_OFFSETS, METADATA, CREATE_TOPICS, DELETE_TOPICS = 2, 3, 19, 20
 DEBUGGING_REPLICA, LATEST = -2, -1
 # A JVM is warm when its compilers take less than this share of its CPU time.
 COMPILING_MAX = 0.05
+# RocketMQ's broker deletes no file until this long after its start.
+FIRST_CLEANING_S = 60
 TOPICS = (f"{TOPIC}{number}" for number in count())
 
 
@@ -104,15 +106,20 @@ class Brokers:
 
     def __init__(self, group: Group) -> None:
         self.group, self.servers, self.topic = group, list(group.servers.values()), ""
+        self.first_cleaning = time.monotonic() + (FIRST_CLEANING_S if isinstance(group, FixedJavaGroup) else 0)
 
     def renew(self) -> None:
+        if time.monotonic() >= self.first_cleaning:
+            self.delete_logs()
+        self.topic = next(TOPICS)
+        self.group.create_topic(self.topic, QUEUES)
+        wait_until("the topic has a route", lambda: call(self.group.namesrv, GET_ROUTE, topic=self.topic)[0]["code"] == 0)
+
+    def delete_logs(self) -> None:
         logs = [Path(self.group.bench.work, f"store-{port}", "commitlog") for port in self.group.brokers]
         self.retain(hours=0)
         wait_until("only the current and the next log file are left", lambda: all(len(list(log.glob("*"))) <= 2 for log in logs))
         self.retain(hours=72)
-        self.topic = next(TOPICS)
-        self.group.create_topic(self.topic, QUEUES)
-        wait_until("the topic has a route", lambda: call(self.group.namesrv, GET_ROUTE, topic=self.topic)[0]["code"] == 0)
 
     def retain(self, hours: int) -> None:
         for port in self.group.brokers:
