@@ -1,4 +1,4 @@
-//! A `serde` deserializer that wraps `serde_json`'s and applies the same coercions as Java.
+//! A `serde` deserializer over `reader` that applies the same coercions as Java.
 //!
 //! | expected | also accepted |
 //! |---|---|
@@ -10,142 +10,262 @@
 //! | struct as a map's key | a string that holds its JSON, which `normalize` makes of an object |
 //!
 //! `Option` and unknown fields pass through untouched.
+//!
+//! The generic functions here are compiled for several hundred types, so they only pass a token to the visitor.
 
-use std::fmt;
-use std::marker::PhantomData;
+use serde::de::value::StrDeserializer;
+use serde::de::{DeserializeSeed, Deserializer, Error as _, Expected, MapAccess, SeqAccess, Unexpected, Visitor};
+use serde_json::Error;
 
-use serde::de::value::StringDeserializer;
-use serde::de::{self, DeserializeSeed, Deserializer, Error, IntoDeserializer, MapAccess, SeqAccess, Visitor};
+use super::reader::{Container, Reader, Token};
 
 /// The maximum size in bytes of an object that is used as a key. Only such keys are parsed into a tree, which needs
 /// many times the size of the text. A queue with the longest names needs less than a kilobyte.
 const KEY_BYTES_MAX: usize = 16 << 10;
 
-/// The lenient view of a deserializer or a seed.
-pub(super) struct Lenient<D, P = Member>(D, PhantomData<P>);
-
-impl<D> Lenient<D> {
-    pub(super) fn new(inner: D) -> Self {
-        Lenient(inner, PhantomData)
-    }
+/// The lenient view of a text.
+pub(super) struct Lenient<'a> {
+    pub(super) reader: Reader<'a>,
+    /// Holds the last string that is not in the text as it is.
+    buffer: String,
 }
 
-/// Whether a value is a map key. This is a type rather than a flag because the code that parses an object from a string
-/// is instantiated for every target type, and only keys need it.
-pub(super) trait Position {
-    fn table<'de, D: Deserializer<'de>, V: Visitor<'de>>(inner: D, visitor: V) -> Result<V::Value, D::Error>;
+/// The type to which a scalar is coerced.
+#[derive(Clone, Copy)]
+enum Wanted {
+    Any,
+    Integer,
+    Float,
+    Boolean,
+    Text,
 }
 
-/// Any position other than a map key.
-pub(super) struct Member;
-
-/// The position of a map key.
-struct Key;
-
-impl Position for Member {
-    fn table<'de, D: Deserializer<'de>, V: Visitor<'de>>(inner: D, visitor: V) -> Result<V::Value, D::Error> {
-        inner.deserialize_any(coercing::<V, TABLE>(visitor))
-    }
-}
-
-impl Position for Key {
-    fn table<'de, D: Deserializer<'de>, V: Visitor<'de>>(inner: D, visitor: V) -> Result<V::Value, D::Error> {
-        inner.deserialize_any(ObjectKey(visitor))
-    }
-}
-
-/// The visitor of an object that is a key.
-struct ObjectKey<V>(V);
-
-impl<'de, V: Visitor<'de>> Visitor<'de> for ObjectKey<V> {
-    type Value = V::Value;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.expecting(f)
+impl<'a> Lenient<'a> {
+    pub(super) fn new(text: &'a [u8]) -> Self {
+        Lenient { reader: Reader::new(text), buffer: String::new() }
     }
 
-    /// Each level of quoting doubles the escapes, so this cannot nest deeply.
-    fn visit_str<E: Error>(self, text: &str) -> Result<V::Value, E> {
-        let trimmed = text.trim();
-        if !trimmed.starts_with('{') || trimmed.len() > KEY_BYTES_MAX {
-            return self.0.visit_str(text);
+    /// Reads a token and coerces it.
+    #[inline(never)]
+    fn token(&mut self, wanted: Wanted) -> Result<Token<'_>, Error> {
+        // 2^53: below it every whole float is exactly one integer.
+        const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
+        let is_whole = |number: f64| number.trunc() == number && number.abs() <= EXACT_MAX;
+        if matches!(wanted, Wanted::Integer)
+            && let Some(number) = self.reader.integer()
+        {
+            return Ok(Token::Integer(number));
         }
-        let key: serde_json::Value = serde_json::from_str(trimmed).map_err(E::custom)?;
-        Lenient::new(key).deserialize_map(self.0).map_err(E::custom)
+        if matches!(wanted, Wanted::Text) && self.reader.peek() != Some(b'"') {
+            return self.token_as_text();
+        }
+        Ok(match (wanted, self.reader.token(&mut self.buffer)?) {
+            (Wanted::Integer, Token::Null) => Token::Integer(0),
+            (Wanted::Integer, Token::Boolean(value)) => Token::Integer(value.into()),
+            (Wanted::Integer, Token::Float(number)) if is_whole(number) => Token::Integer(number as i64),
+            (Wanted::Integer, Token::Text(text)) => Token::Integer(parse_number(text, "a whole number")?),
+            (Wanted::Float, Token::Null) => Token::Float(0.0),
+            (Wanted::Float, Token::Text(text)) => Token::Float(parse_number(text, "a number")?),
+            (Wanted::Boolean, Token::Null) => Token::Boolean(false),
+            (Wanted::Boolean, Token::Integer(number)) => Token::Boolean(number != 0),
+            (Wanted::Boolean, Token::Float(number)) if is_whole(number) => Token::Boolean(number != 0.0),
+            (Wanted::Boolean, Token::Text(text)) => Token::Boolean(parse_boolean(text)?),
+            (_, token) => token,
+        })
+    }
+
+    #[cold]
+    fn token_as_text(&mut self) -> Result<Token<'_>, Error> {
+        self.buffer = match self.reader.token(&mut self.buffer)? {
+            Token::Null => String::new(),
+            Token::Boolean(value) => value.to_string(),
+            Token::Integer(number) => number.to_string(),
+            Token::Large(number) => number.to_string(),
+            Token::Float(number) => number.to_string(),
+            Token::Text(text) => text.to_owned(),
+            Token::Open(container) => return Ok(Token::Open(container)),
+        };
+        Ok(Token::Text(&self.buffer))
+    }
+
+    /// Reads a string without coercion.
+    #[inline(never)]
+    fn name(&mut self, expected: &dyn Expected) -> Result<&str, Error> {
+        if self.reader.peek() != Some(b'"') {
+            return Err(self.reject(expected));
+        }
+        self.reader.string(&mut self.buffer)
+    }
+
+    /// Reads the name or the ordinal of an enum's variant.
+    #[inline(never)]
+    fn variant(&mut self, variants: &[&'static str], expected: &dyn Expected) -> Result<&str, Error> {
+        if self.reader.peek() == Some(b'"') {
+            return self.name(expected);
+        }
+        self.buffer = match self.reader.token(&mut self.buffer)? {
+            Token::Null => "null".to_owned(),
+            Token::Integer(number) => match usize::try_from(number).ok().and_then(|ordinal| variants.get(ordinal)) {
+                Some(name) => return Ok(name),
+                None => number.to_string(),
+            },
+            token => return Err(Mismatch::new(&token, expected).locate(&mut self.reader)),
+        };
+        Ok(&self.buffer)
+    }
+
+    /// Enters a list or an object.
+    #[inline(never)]
+    fn open(&mut self, container: Container, expected: &dyn Expected) -> Result<(), Error> {
+        let is_object = container == Container::Object;
+        let is_object_key = is_object && self.reader.is_key();
+        let inserted = match self.reader.token(&mut self.buffer)? {
+            Token::Open(found) if found == container => return Ok(()),
+            Token::Null => Vec::from(if is_object { "{}" } else { "[]" }),
+            // Each level of quoting doubles the escapes, so this cannot nest deeply.
+            Token::Text(text)
+                if is_object_key && text.trim().starts_with('{') && text.trim().len() <= KEY_BYTES_MAX =>
+            {
+                object_key(text.trim())?
+            }
+            token => return Err(Mismatch::new(&token, expected).locate(&mut self.reader)),
+        };
+        self.reader.insert(inserted);
+        self.open(container, expected)
+    }
+
+    /// Reads a token that has the wrong type, and returns the error.
+    #[cold]
+    fn reject(&mut self, expected: &dyn Expected) -> Error {
+        match self.reader.token(&mut self.buffer) {
+            Ok(token) => Mismatch::new(&token, expected).locate(&mut self.reader),
+            Err(error) => error,
+        }
+    }
+
+    #[inline(never)]
+    fn visit<'de, V: Visitor<'de>>(&mut self, wanted: Wanted, visitor: V) -> Result<V::Value, Error> {
+        let result = match self.token(wanted) {
+            Ok(Token::Null) => visitor.visit_unit(),
+            Ok(Token::Boolean(value)) => visitor.visit_bool(value),
+            Ok(Token::Integer(number)) => visitor.visit_i64(number),
+            Ok(Token::Large(number)) => visitor.visit_u64(number),
+            Ok(Token::Float(number)) => visitor.visit_f64(number),
+            Ok(Token::Text(text)) => visitor.visit_str(text),
+            Ok(Token::Open(Container::List)) => return self.visit_list(visitor),
+            Ok(Token::Open(Container::Object)) => return self.visit_object(visitor),
+            Err(error) => Err(error),
+        };
+        result.map_err(|error| self.reader.locate(error))
+    }
+
+    fn visit_list<'de, V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+        let value = visitor.visit_seq(&mut *self).map_err(|error| self.reader.abandon(Container::List, error))?;
+        self.reader.close(Container::List).map(|()| value)
+    }
+
+    fn visit_object<'de, V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+        let value = visitor.visit_map(&mut *self).map_err(|error| self.reader.abandon(Container::Object, error))?;
+        self.reader.close(Container::Object).map(|()| value)
     }
 }
 
-/// A visitor that coerces values to the type that was requested.
-///
-/// That type is a constant parameter, so each of the several hundred visitors compiles only its own coercions.
-struct Coercing<V, const WANTED: u8> {
-    visitor: V,
-    /// Empty unless an enum is wanted.
-    variants: &'static [&'static str],
+/// The error for a token of the wrong type, and the container that the token has opened.
+struct Mismatch(Error, Option<Container>);
+
+impl Mismatch {
+    fn new(token: &Token<'_>, expected: &dyn Expected) -> Self {
+        let opened = if let Token::Open(container) = token { Some(*container) } else { None };
+        Mismatch(Error::invalid_type(token.unexpected(), expected), opened)
+    }
+
+    fn locate(self, reader: &mut Reader<'_>) -> Error {
+        match self.1 {
+            Some(container) => reader.abandon(container, self.0),
+            None => reader.locate(self.0),
+        }
+    }
 }
 
-const ANY: u8 = 0;
-const INTEGER: u8 = 1;
-const FLOAT: u8 = 2;
-const BOOLEAN: u8 = 3;
-const TEXT: u8 = 4;
-const LIST: u8 = 5;
-const TABLE: u8 = 6;
-const ENUM: u8 = 7;
+fn parse_number<T: std::str::FromStr + Default>(text: &str, expected: &str) -> Result<T, Error> {
+    match text.trim() {
+        "" => Ok(T::default()),
+        trimmed => trimmed.parse().map_err(|_| Error::invalid_value(Unexpected::Str(text), &expected)),
+    }
+}
 
-fn coercing<V, const WANTED: u8>(visitor: V) -> Coercing<V, WANTED> {
-    Coercing { visitor, variants: &[] }
+fn parse_boolean(text: &str) -> Result<bool, Error> {
+    match text.trim() {
+        "true" | "TRUE" | "True" | "1" | "Y" | "T" => Ok(true),
+        "false" | "FALSE" | "False" | "0" | "N" | "F" | "" => Ok(false),
+        _ => Err(Error::invalid_value(Unexpected::Str(text), &"a boolean")),
+    }
+}
+
+/// The text of an object that is a key. Of two members with the same name, the last one counts.
+fn object_key(text: &str) -> Result<Vec<u8>, Error> {
+    if has_ascending_scalars(text) == Some(true) {
+        return Ok(text.into());
+    }
+    serde_json::to_vec(&serde_json::from_str::<serde_json::Value>(text)?)
+}
+
+/// Whether an object is as fastjson writes a key: valid, flat, and with its members in alphabetical order.
+fn has_ascending_scalars(object: &str) -> Option<bool> {
+    let (mut reader, mut buffer, mut last) = (Reader::new(object.as_bytes()), String::new(), String::new());
+    reader.token(&mut buffer).ok()?;
+    while reader.has_entry(Container::Object).ok()? {
+        reader.string(&mut buffer).ok().filter(|name| **name > *last)?.clone_into(&mut last);
+        reader.pass_colon().ok()?;
+        reader.token(&mut buffer).ok().filter(|token| !matches!(token, Token::Open(_)))?;
+    }
+    Some(reader.close(Container::Object).is_ok() && reader.finish().is_ok())
 }
 
 macro_rules! coerce {
-    ($($method:ident => $wanted:ident,)*) => {$(
-        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-            self.0.deserialize_any(coercing::<V, $wanted>(visitor))
+    ($($wanted:ident: $($method:ident)*;)*) => {$($(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+            self.visit(Wanted::$wanted, visitor)
         }
-    )*};
+    )*)*};
 }
 
-impl<'de, D: Deserializer<'de>, P: Position> Deserializer<'de> for Lenient<D, P> {
-    type Error = D::Error;
+impl<'de> Deserializer<'de> for &mut Lenient<'_> {
+    type Error = Error;
 
     coerce! {
-        deserialize_any => ANY,
-        deserialize_bool => BOOLEAN,
-        deserialize_i8 => INTEGER,
-        deserialize_i16 => INTEGER,
-        deserialize_i32 => INTEGER,
-        deserialize_i64 => INTEGER,
-        deserialize_i128 => INTEGER,
-        deserialize_u8 => INTEGER,
-        deserialize_u16 => INTEGER,
-        deserialize_u32 => INTEGER,
-        deserialize_u64 => INTEGER,
-        deserialize_u128 => INTEGER,
-        deserialize_f32 => FLOAT,
-        deserialize_f64 => FLOAT,
-        deserialize_char => TEXT,
-        deserialize_str => TEXT,
-        deserialize_string => TEXT,
-        deserialize_bytes => TEXT,
-        deserialize_byte_buf => TEXT,
-        deserialize_identifier => ANY,
-        deserialize_unit => ANY,
-        deserialize_seq => LIST,
+        Any: deserialize_any deserialize_unit;
+        Boolean: deserialize_bool;
+        Integer: deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128;
+        Integer: deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128;
+        Float: deserialize_f32 deserialize_f64;
+        Text: deserialize_char deserialize_str deserialize_string deserialize_bytes deserialize_byte_buf;
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.0.deserialize_option(coercing::<V, ANY>(visitor))
+    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let name = self.name(&visitor)?;
+        visitor.visit_str(name).map_err(|error| self.reader.locate(error))
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, D::Error> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        if self.reader.pass_null()? { visitor.visit_none() } else { visitor.visit_some(self) }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
         visitor.visit_newtype_struct(self)
     }
 
-    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, D::Error> {
+    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
         self.deserialize_unit(visitor)
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, D::Error> {
+    #[inline(never)]
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.open(Container::List, &visitor)?;
+        self.visit_list(visitor)
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Error> {
         self.deserialize_seq(visitor)
     }
 
@@ -154,192 +274,61 @@ impl<'de, D: Deserializer<'de>, P: Position> Deserializer<'de> for Lenient<D, P>
         _: &'static str,
         _: usize,
         visitor: V,
-    ) -> Result<V::Value, D::Error> {
+    ) -> Result<V::Value, Error> {
         self.deserialize_seq(visitor)
     }
 
+    #[inline(never)]
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.open(Container::Object, &visitor)?;
+        self.visit_object(visitor)
+    }
+
+    /// Unlike `serde_json`, this does not accept a list of the fields' values.
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _: &'static str,
         _: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, D::Error> {
-        P::table(self.0, visitor)
+    ) -> Result<V::Value, Error> {
+        self.deserialize_map(visitor)
     }
 
-    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        P::table(self.0, visitor)
-    }
-
+    #[inline(never)]
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: &'static str,
         variants: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, D::Error> {
-        self.0.deserialize_any(Coercing::<V, ENUM> { visitor, variants })
+    ) -> Result<V::Value, Error> {
+        let name = self.variant(variants, &visitor)?;
+        visitor.visit_enum(StrDeserializer::new(name)).map_err(|error| self.reader.locate(error))
     }
 
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.0.deserialize_ignored_any(visitor)
-    }
-}
-
-impl<'de, V: Visitor<'de>, const WANTED: u8> Coercing<V, WANTED> {
-    fn integer<E: Error>(self, number: i64) -> Result<V::Value, E> {
-        match WANTED {
-            BOOLEAN => self.visitor.visit_bool(number != 0),
-            TEXT => self.visitor.visit_string(number.to_string()),
-            ENUM => {
-                let ordinal = usize::try_from(number).ok().and_then(|ordinal| self.variants.get(ordinal));
-                self.variant(ordinal.map_or_else(|| number.to_string(), |name| (*name).to_owned()))
-            }
-            _ => self.visitor.visit_i64(number),
-        }
-    }
-
-    fn variant<E: Error>(self, name: String) -> Result<V::Value, E> {
-        let access: StringDeserializer<E> = name.into_deserializer();
-        self.visitor.visit_enum(access)
-    }
-
-    /// Visits a literal. This reuses the code for real input, which another deserializer would duplicate per type.
-    fn parse<E: Error>(self, literal: &'static [u8]) -> Result<V::Value, E> {
-        serde_json::Deserializer::from_slice(literal).deserialize_any(self).map_err(E::custom)
-    }
-
-    fn text<E: Error>(self, text: &str) -> Result<V::Value, E> {
-        let trimmed = text.trim();
-        match WANTED {
-            INTEGER if trimmed.is_empty() => self.visitor.visit_i64(0),
-            INTEGER => match trimmed.parse::<i64>() {
-                Ok(number) => self.visitor.visit_i64(number),
-                Err(_) => Err(E::invalid_value(de::Unexpected::Str(text), &"a whole number")),
-            },
-            FLOAT if trimmed.is_empty() => self.visitor.visit_f64(0.0),
-            FLOAT => match trimmed.parse::<f64>() {
-                Ok(number) => self.visitor.visit_f64(number),
-                Err(_) => Err(E::invalid_value(de::Unexpected::Str(text), &"a number")),
-            },
-            BOOLEAN => match trimmed {
-                "true" | "TRUE" | "True" | "1" | "Y" | "T" => self.visitor.visit_bool(true),
-                "false" | "FALSE" | "False" | "0" | "N" | "F" | "" => self.visitor.visit_bool(false),
-                _ => Err(E::invalid_value(de::Unexpected::Str(text), &"a boolean")),
-            },
-            ENUM => self.variant(text.to_owned()),
-            _ => self.visitor.visit_str(text),
-        }
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.reader.skip()?;
+        visitor.visit_unit()
     }
 }
 
-impl<'de, V: Visitor<'de>, const WANTED: u8> Visitor<'de> for Coercing<V, WANTED> {
-    type Value = V::Value;
+impl<'de> SeqAccess<'de> for Lenient<'_> {
+    type Error = Error;
 
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.visitor.expecting(f)
-    }
-
-    fn visit_bool<E: Error>(self, value: bool) -> Result<V::Value, E> {
-        match WANTED {
-            INTEGER => self.visitor.visit_i64(i64::from(value)),
-            TEXT => self.visitor.visit_str(if value { "true" } else { "false" }),
-            _ => self.visitor.visit_bool(value),
-        }
-    }
-
-    fn visit_i64<E: Error>(self, number: i64) -> Result<V::Value, E> {
-        self.integer(number)
-    }
-
-    fn visit_u64<E: Error>(self, number: u64) -> Result<V::Value, E> {
-        match i64::try_from(number) {
-            Ok(number) => self.integer(number),
-            Err(_) => match WANTED {
-                TEXT => self.visitor.visit_string(number.to_string()),
-                _ => self.visitor.visit_u64(number),
-            },
-        }
-    }
-
-    fn visit_f64<E: Error>(self, number: f64) -> Result<V::Value, E> {
-        // 2^53: below it every whole float is exactly one integer.
-        const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
-        match WANTED {
-            INTEGER | BOOLEAN if number.trunc() == number && number.abs() <= EXACT_MAX => self.integer(number as i64),
-            TEXT => self.visitor.visit_string(number.to_string()),
-            _ => self.visitor.visit_f64(number),
-        }
-    }
-
-    fn visit_str<E: Error>(self, text: &str) -> Result<V::Value, E> {
-        self.text(text)
-    }
-
-    fn visit_borrowed_str<E: Error>(self, text: &'de str) -> Result<V::Value, E> {
-        match WANTED {
-            ANY | TEXT => self.visitor.visit_borrowed_str(text),
-            _ => self.text(text),
-        }
-    }
-
-    fn visit_unit<E: Error>(self) -> Result<V::Value, E> {
-        match WANTED {
-            INTEGER => self.visitor.visit_i64(0),
-            FLOAT => self.visitor.visit_f64(0.0),
-            BOOLEAN => self.visitor.visit_bool(false),
-            TEXT => self.visitor.visit_str(""),
-            LIST => self.parse(b"[]"),
-            TABLE => self.parse(b"{}"),
-            ENUM => self.variant("null".to_owned()),
-            _ => self.visitor.visit_unit(),
-        }
-    }
-
-    fn visit_none<E: Error>(self) -> Result<V::Value, E> {
-        self.visitor.visit_none()
-    }
-
-    fn visit_some<D: Deserializer<'de>>(self, inner: D) -> Result<V::Value, D::Error> {
-        self.visitor.visit_some(Lenient::new(inner))
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, access: A) -> Result<V::Value, A::Error> {
-        // Derived types would otherwise accept a list of their field values.
-        if WANTED == TABLE {
-            return Err(A::Error::invalid_type(de::Unexpected::Seq, &self));
-        }
-        self.visitor.visit_seq(Lenient::new(access))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, access: A) -> Result<V::Value, A::Error> {
-        self.visitor.visit_map(Lenient::new(access))
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        if self.reader.has_entry(Container::List)? { seed.deserialize(self).map(Some) } else { Ok(None) }
     }
 }
 
-impl<'de, S: DeserializeSeed<'de>, P: Position> DeserializeSeed<'de> for Lenient<S, P> {
-    type Value = S::Value;
+impl<'de> MapAccess<'de> for Lenient<'_> {
+    type Error = Error;
 
-    fn deserialize<D: Deserializer<'de>>(self, inner: D) -> Result<S::Value, D::Error> {
-        self.0.deserialize(Lenient(inner, self.1))
-    }
-}
-
-impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Lenient<A> {
-    type Error = A::Error;
-
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
-        self.0.next_element_seed(Lenient::new(seed))
-    }
-}
-
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for Lenient<A> {
-    type Error = A::Error;
-
-    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
-        self.0.next_key_seed(Lenient(seed, PhantomData::<Key>))
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        if self.reader.has_entry(Container::Object)? { seed.deserialize(self).map(Some) } else { Ok(None) }
     }
 
-    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
-        self.0.next_value_seed(Lenient::new(seed))
+    #[inline(never)]
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
+        self.reader.pass_colon()?;
+        seed.deserialize(self)
     }
 }

@@ -3,10 +3,10 @@
 //! Java writes tables with bare integer keys (`{0:"a"}`) and even with objects as keys (`{{"topic":"T"}:1}`), and reads
 //! almost anything: single quotes, bare names, comments, trailing commas, numbers in quotes. So:
 //!
-//! * Reading first tries `serde_json` on the input. Only after a syntax error does `normalize` convert the dialect to
-//!   standard JSON in one pass for a second attempt. In both cases `lenient` sits between `serde_json` and the type,
-//!   and accepts `"1"` for 1, an ordinal for an enum name, and a struct as a map key. Types therefore only need to
-//!   derive `Deserialize` with `#[serde(default)]`.
+//! * Reading first treats the input as standard JSON. Only after a syntax error does `normalize` convert the dialect in
+//!   one pass for a second attempt. In both cases `lenient` sits between `reader`'s tokens and the type, and accepts
+//!   `"1"` for 1, an ordinal for an enum name, and a struct as a map key. Types therefore only need to derive
+//!   `Deserialize` with `#[serde(default)]`.
 //! * Writing uses one `serde` serializer, `write`, in three styles: [`to_vec`] as Java writes, [`to_vec_strict`] for
 //!   peers that want standard JSON, [`to_pretty`] for configuration files. Fields are written in declaration order,
 //!   which is alphabetical for bodies because fastjson sorts them. A `None` field is omitted, as fastjson omits nulls.
@@ -16,6 +16,7 @@
 
 mod lenient;
 mod normalize;
+mod reader;
 mod write;
 
 use std::fmt;
@@ -23,6 +24,8 @@ use std::marker::PhantomData;
 
 use serde::de::{DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
+
+use self::lenient::Lenient;
 
 /// How deep objects and lists may nest before a text is rejected. Real bodies nest six deep.
 pub const DEPTH_MAX: usize = 100;
@@ -61,12 +64,16 @@ impl JsonError {
                     1 => normalize::source_offset(text, error.column()).map_or(1, line_at),
                     line => line,
                 };
-                let words = error.to_string();
-                format!("line {line}: {}", words.rsplit_once(" at line ").map_or(&*words, |(problem, _)| problem))
+                format!("line {line}: {}", without_position(error))
             }
             _ => self.to_string(),
         }
     }
+}
+
+fn without_position(error: &serde_json::Error) -> String {
+    let words = error.to_string();
+    words.rsplit_once(" at line ").map_or(&*words, |(problem, _)| problem).to_owned()
 }
 
 impl serde::ser::Error for JsonError {
@@ -77,11 +84,19 @@ impl serde::ser::Error for JsonError {
 
 /// Reads a value from JSON in any form that Java would accept.
 pub fn from_slice<T: DeserializeOwned>(text: &[u8]) -> Result<T, JsonError> {
-    parse(text, |standard| {
-        let mut reader = serde_json::Deserializer::from_slice(standard);
-        let value = T::deserialize(lenient::Lenient::new(&mut reader))?;
-        reader.end()?;
-        Ok(value)
+    let mut value = None;
+    parse_leniently(text, &mut |lenient| T::deserialize(lenient).map(|read| value = Some(read)))?;
+    Ok(value.expect("a successful attempt has stored it"))
+}
+
+/// The part of [`from_slice`] that is the same for all types.
+fn parse_leniently(
+    text: &[u8],
+    read: &mut dyn FnMut(&mut Lenient<'_>) -> Result<(), serde_json::Error>,
+) -> Result<(), JsonError> {
+    attempt(text, |standard| {
+        let mut lenient = Lenient::new(standard);
+        (read(&mut lenient).and_then(|()| lenient.reader.finish()), lenient.reader.is_malformed())
     })
 }
 
@@ -123,16 +138,27 @@ pub fn check(text: &[u8]) -> Result<(), JsonError> {
     parse(text, |standard| serde_json::from_slice(standard).map(|serde::de::IgnoredAny| ()))
 }
 
-/// Parses standard JSON directly. The dialect is normalized first, and so is any text that contains `null`, because
-/// Java treats a null field as missing and gives it its default.
+/// Parses with `serde_json` alone, without coercions.
 fn parse<T>(text: &[u8], read: impl Fn(&[u8]) -> Result<T, serde_json::Error>) -> Result<T, JsonError> {
-    if memchr::memmem::find(text, b"null").is_some() {
-        return Ok(read(&normalize::normalize(text)?)?);
+    attempt(text, |standard| {
+        let result = read(standard);
+        let is_malformed = result.as_ref().is_err_and(|error| error.is_syntax() || error.is_eof());
+        (result, is_malformed)
+    })
+}
+
+/// Parses standard JSON directly. The dialect is normalized first, and so is any text that contains `null`, because
+/// Java treats a null field as missing and gives it its default. `read` also returns whether it met a syntax error.
+fn attempt<T>(
+    text: &[u8],
+    mut read: impl FnMut(&[u8]) -> (Result<T, serde_json::Error>, bool),
+) -> Result<T, JsonError> {
+    if memchr::memmem::find(text, b"null").is_none()
+        && let (result, false) = read(text)
+    {
+        return Ok(result?);
     }
-    match read(text) {
-        Err(error) if error.is_syntax() || error.is_eof() => Ok(read(&normalize::normalize(text)?)?),
-        read => Ok(read?),
-    }
+    Ok(read(&normalize::normalize(text)?).0?)
 }
 
 /// Writes a value as Java's `JSON.toJSONString` does: integer and object keys bare.
@@ -241,6 +267,41 @@ mod tests {
         ] {
             let printed = from_slice::<Body>(text.as_bytes()).unwrap_err().with_line(text.as_bytes());
             assert!(printed.starts_with("line 3: ") && !printed.contains("column"), "{text}: {printed}");
+        }
+    }
+
+    #[test]
+    fn errors_have_the_words_and_positions_of_serde_json() {
+        for text in [
+            r#"{"list":[1,{}]}"#,
+            r#"{"list":[1, 3000000000 ]}"#,
+            "{\n\"flag\":true,\n\"flag\":false}",
+            r#"{"rate":1e999}"#,
+            r#"{"addresses":{"1":"\ud800"}}"#,
+            r#"{"addresses":7}"#,
+        ] {
+            let expected = JsonError::from(serde_json::from_str::<Body>(text).unwrap_err()).with_line(text.as_bytes());
+            assert_eq!(from_slice::<Body>(text.as_bytes()).unwrap_err().with_line(text.as_bytes()), expected);
+        }
+    }
+
+    #[test]
+    fn the_last_member_of_a_name_counts_in_a_key() {
+        let text = br#"{"offsets":{{"queueId":1,"brokerName":"b\"1","queueId":3}:7}}"#;
+        assert_eq!(from_slice::<Body>(text).unwrap().offsets, body().offsets);
+    }
+
+    proptest::proptest! {
+        #![proptest_config(crate::fixed_seed())]
+
+        #[test]
+        fn scalars_are_read_as_serde_json_reads_them(
+            number in "-?(0|[1-9][0-9]{0,21})(\\.[0-9]{1,3})?([eE][+-]?[0-9]{1,2})?",
+            text in ".{0,40}",
+        ) {
+            let list = format!("[{number}, {},true]", serde_json::Value::from(text));
+            let expected: serde_json::Value = serde_json::from_str(&list).unwrap();
+            proptest::prop_assert_eq!(from_slice::<serde_json::Value>(list.as_bytes()).unwrap(), expected);
         }
     }
 
