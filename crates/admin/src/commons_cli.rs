@@ -4,6 +4,8 @@
 //! flags are accepted, and stray arguments are ignored. Java: `srvutil/ServerUtil.java` over `DefaultParser` and
 //! `HelpFormatter`.
 
+use raptormq_protocol::collections::DynSort;
+
 /// The definition of an option.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Known {
@@ -294,7 +296,7 @@ const USAGE: &str = "usage: ";
 /// Formats a usage text like Commons CLI: a synopsis, then one line per option, sorted.
 pub fn usage(program: &str, known: &[Known]) -> String {
     let mut sorted: Vec<&Known> = known.iter().collect();
-    sorted.sort_by_key(|option| option.key().to_lowercase());
+    sorted.dyn_sort_by_key(|option| option.key().to_lowercase());
     let mut line = format!("{USAGE}{program} ");
     let mut shown = Vec::new();
     for (at, option) in sorted.iter().enumerate() {

@@ -8,6 +8,7 @@ use std::time::SystemTime;
 
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::Mutex;
+use raptormq_protocol::collections::DynSort;
 
 use crate::account::Account;
 use crate::address::AddressRule;
@@ -194,7 +195,7 @@ impl PlainAcl {
     fn scan(&self) -> Vec<FileStamp> {
         let mut files = Vec::new();
         collect(&self.directory, DIRECTORY_DEPTH_MAX, &mut files);
-        files.sort();
+        files.dyn_sort();
         if self.default_file.is_file() && !files.contains(&self.default_file) {
             files.push(self.default_file.clone());
         }

@@ -94,6 +94,7 @@ mod client;
 mod clock;
 mod consumer;
 mod error;
+mod join;
 mod message;
 mod name_server;
 pub mod names;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use futures_util::FutureExt;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::heartbeat::{EXPRESSION_SQL92, EXPRESSION_TAG, SubscriptionData};
 use raptormq_protocol::message::MessageExt;
@@ -116,7 +117,7 @@ impl ReaderBuilder {
             true => watcher.pulls,
             false => {
                 let mut tasks = JoinSet::new();
-                tasks.spawn(watcher.watch(found));
+                tasks.spawn(watcher.watch(found).boxed());
                 tasks
             }
         };

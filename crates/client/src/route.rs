@@ -7,6 +7,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use raptormq_config::host_port;
 use raptormq_protocol::body::MessageQueue;
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::route::{KEY_OUTAGE_ADVICE, TopicRouteData, queue_counts_text};
 
 use crate::error::{Error, ErrorKind, Result};
@@ -55,8 +56,11 @@ impl Route {
     ///
     /// Java: `MQClientInstance.topicRouteData2TopicPublishInfo`, `topicRouteData2TopicSubscribeInfo`.
     pub(crate) fn of(topic: &str, data: &TopicRouteData) -> Route {
-        let brokers: BTreeMap<String, BTreeMap<i64, String>> =
-            data.broker_datas.iter().map(|broker| (broker.broker_name.clone(), broker.broker_addrs.clone())).collect();
+        let brokers: BTreeMap<String, BTreeMap<i64, String>> = data
+            .broker_datas
+            .iter()
+            .map(|broker| (broker.broker_name.clone(), broker.broker_addrs.clone()))
+            .collect_tree();
         let queue = |broker_name: &str, queue_id| MessageQueue {
             topic: topic.to_owned(),
             broker_name: broker_name.to_owned(),
@@ -78,7 +82,7 @@ impl Route {
         let mut subscribe: Vec<MessageQueue> = readable
             .flat_map(|queues| (0..queues.read_queue_nums.min(QUEUES_MAX)).map(|id| queue(&queues.broker_name, id)))
             .collect();
-        subscribe.sort();
+        subscribe.dyn_sort();
         subscribe.dedup();
         let mut readable: Vec<String> = subscribe.iter().map(|queue| queue.broker_name.clone()).collect();
         readable.dedup();
@@ -102,7 +106,7 @@ impl Route {
     /// Keeps the key queues of the brokers that have left since the `old` route.
     fn with_keys_of(mut self, old: Option<&Route>) -> Route {
         if let Some(old) = old.filter(|_| !self.is_ordered && self.leaders.is_empty()) {
-            let counts: BTreeMap<_, _> = old.key_counts.iter().cloned().chain(self.key_counts).collect();
+            let counts: BTreeMap<_, _> = old.key_counts.iter().cloned().chain(self.key_counts).collect_tree();
             self.key_counts = counts.into_iter().collect();
         }
         self.lacks_key_queues =
@@ -137,7 +141,7 @@ impl Route {
     /// directed to a broker that rejects its requests, which refreshes the route.
     fn with_logical_queues(mut self, topic: &str, data: &TopicRouteData) -> Route {
         let mut mappings: Vec<_> = data.topic_queue_mapping_by_broker.iter().flatten().collect();
-        mappings.sort_by_key(|(broker, mapping)| (self.brokers.contains_key(*broker), mapping.epoch));
+        mappings.dyn_sort_by_key(|(broker, mapping)| (self.brokers.contains_key(*broker), mapping.epoch));
         let Some(&(fallback, newest)) = mappings.last() else { return self };
         let total = mappings.iter().map(|(_, mapping)| mapping.total_queues).max().unwrap_or(0).min(QUEUES_MAX);
         let broker_name = names::logical_broker_name(&newest.scope);
@@ -231,7 +235,7 @@ pub(crate) fn vip_address(address: &str) -> String {
 fn write_queue_counts(data: &TopicRouteData, perm: i32) -> Vec<(&str, i32)> {
     let permitted = data.queue_datas.iter().filter(|queues| queues.perm & perm == perm);
     let mut counts: Vec<_> = permitted.map(|queues| (queues.broker_name.as_str(), queues.write_queue_nums)).collect();
-    counts.sort();
+    counts.dyn_sort();
     counts
 }
 

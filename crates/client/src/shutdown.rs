@@ -2,6 +2,7 @@
 
 use std::sync::OnceLock;
 
+use raptormq_remoting::task;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -17,7 +18,7 @@ impl Shutdown {
     pub(crate) fn begin(&self, runtime: &Handle, work: impl Future<Output = ()> + Send + 'static) {
         let (alive, running) = watch::channel(());
         if self.running.set(running).is_ok() {
-            runtime.spawn(async move {
+            task::spawn_on(runtime, async move {
                 work.await;
                 drop(alive);
             });

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use raptormq_protocol::message::properties::name;
+use raptormq_remoting::task;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -147,7 +148,7 @@ impl Tracer {
         let (items, waiting) = mpsc::channel(WAITING_MAX);
         let inner = ProducerBuilder::inner(client.clone(), inner_group).timeout(SEND_TIMEOUT).accept_weak_ack();
         let inner = inner.max_message_bytes(BODY_BYTES_MAX * 2);
-        let task = client.runtime().spawn(run(inner, topic.to_owned(), waiting)).abort_handle();
+        let task = task::spawn_on(client.runtime(), run(inner, topic.to_owned(), waiting)).abort_handle();
         Ok(Tracer { group: group.to_owned(), items, lost: AtomicU64::new(0), task })
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use parking_lot::Mutex;
 use raptormq_remoting::RejectionLog;
+use raptormq_remoting::task;
 use tokio::sync::Semaphore;
 
 use crate::bodies::FormatStore;
@@ -69,7 +70,7 @@ impl Console {
         let state = console.connect(settings).await?;
         *console.state.lock() = state;
         if console.options.login_required {
-            tokio::spawn(login::follow_users(console.clone()));
+            task::spawn(login::follow_users(console.clone()));
         }
         Ok(console)
     }
@@ -118,7 +119,7 @@ impl Console {
             };
             let cluster = Arc::new(Cluster::connect(&self.options, &settings, name, history).await?);
             if self.options.collects {
-                tokio::spawn(sampler::run(self.clone(), Arc::downgrade(&cluster)));
+                task::spawn(sampler::run(self.clone(), Arc::downgrade(&cluster)));
             }
             clusters.insert(name.clone(), cluster);
         }

@@ -5,6 +5,7 @@ use std::error::Error as _;
 
 use axum::http::StatusCode;
 use raptormq_client::{Error, ErrorKind, ResponseCode};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_remoting::CallError;
 use serde::Serialize;
 
@@ -161,7 +162,7 @@ impl Errors {
 
     /// The names of the brokers among the servers.
     pub(crate) fn brokers(&self) -> BTreeSet<String> {
-        self.0.iter().map(|error| &error.broker).filter(|name| !name.is_empty()).cloned().collect()
+        self.0.iter().map(|error| &error.broker).filter(|name| !name.is_empty()).cloned().collect_tree()
     }
 
     /// Returns the first error, for responses that cannot be partial.

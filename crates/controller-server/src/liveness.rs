@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use raptormq_controller::{Condition, Epoch, Mastership, ReplicaReport};
 use raptormq_protocol::body::ElectionCause;
+use raptormq_protocol::collections::CollectTree;
 use tokio::time::Instant;
 
 use crate::state::{BrokerId, Group, Replica};
@@ -269,8 +270,8 @@ impl Liveness {
         };
         let live = sessions().filter(|session| session.is_alive(now)).map(|session| &session.sender);
         View {
-            replicas: group.replicas.iter().map(|(&id, replica)| (id, observe(id, replica))).collect(),
-            unregistered: live.filter(|sender| !group.replicas.contains_key(&sender.id)).collect(),
+            replicas: group.replicas.iter().map(|(&id, replica)| (id, observe(id, replica))).collect_tree(),
+            unregistered: live.filter(|sender| !group.replicas.contains_key(&sender.id)).collect_tree(),
             heard_for: all.map_or(Duration::ZERO, |all| now - all.first_heard_at),
         }
     }

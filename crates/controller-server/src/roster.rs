@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use raptormq_config::{ControllerSettings, host_port};
+use raptormq_protocol::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 
 use crate::StartError;
@@ -78,7 +79,7 @@ impl Roster {
     }
 
     pub(crate) fn names(&self) -> BTreeSet<String> {
-        self.peers.iter().map(|peer| peer.name.clone()).collect()
+        self.peers.iter().map(|peer| peer.name.clone()).collect_tree()
     }
 
     /// Records the ports that the system chose for a lone controller whose configured ports are 0.

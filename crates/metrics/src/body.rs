@@ -10,6 +10,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use hyper::body::{Frame, SizeHint};
 use parking_lot::Mutex;
+use raptormq_protocol::collections::DynSort;
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::Instant;
 
@@ -92,7 +93,7 @@ impl LargePages {
         let mut pages = self.0.lock();
         let mut active: Vec<_> = pages.iter().filter_map(Weak::upgrade).collect();
         if active.len() == LARGE_PAGES_MAX {
-            active.sort_by_key(|rest| rest.lock().as_ref().map(|encoder| encoder.last_read));
+            active.dyn_sort_by_key(|rest| rest.lock().as_ref().map(|encoder| encoder.last_read));
             *active.remove(0).lock() = None;
         }
         let rest = Arc::new(Mutex::new(Some(encoder)));

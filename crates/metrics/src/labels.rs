@@ -5,6 +5,7 @@ use std::hash::BuildHasher;
 
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
+use raptormq_protocol::collections::CollectTree;
 
 /// Follows each stored value. UTF-8 never contains this byte.
 const END: u8 = 0xFF;
@@ -93,9 +94,9 @@ impl LabelSets {
     pub(crate) fn shape_of(&mut self, names: impl ExactSizeIterator<Item = &'static str> + Clone) -> usize {
         let node = self.nodes.len() - 1;
         self.find_shape(node, names.clone()).unwrap_or_else(|| {
-            let own: BTreeMap<_, _> = names.clone().zip(0..).collect();
+            let own: BTreeMap<_, _> = names.clone().zip(0..).collect_tree();
             let shared = self.nodes[node].iter().map(|(name, value)| (name.clone(), Some(value.clone())));
-            let labels: BTreeMap<_, _> = shared.chain(own.keys().map(|name| (name.to_string(), None))).collect();
+            let labels: BTreeMap<_, _> = shared.chain(own.keys().map(|name| (name.to_string(), None))).collect_tree();
             let (labels, order) = (labels.into_iter().collect(), own.into_values().collect());
             self.shapes.push(Shape { node, names: names.collect(), labels, order });
             self.shapes.len() - 1

@@ -7,6 +7,7 @@ use std::ops::Range;
 use foldhash::HashMap;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
+use raptormq_protocol::collections::{CollectTree, DynSort};
 
 use crate::Buckets;
 use crate::labels::{Key, LabelSets, SetId};
@@ -122,13 +123,13 @@ impl Snapshot {
     /// The families, sorted by name.
     pub(crate) fn families(&self) -> Vec<&Family> {
         let mut families: Vec<_> = self.families.values().collect();
-        families.sort_unstable_by_key(|family| family.metric.name);
+        families.dyn_sort_by_key(|family| family.metric.name);
         families
     }
 
     /// The label sets, and the families sorted by name.
     pub(crate) fn into_parts(self) -> (LabelSets, Vec<Family>) {
-        let families: BTreeMap<_, _> = self.families.into_iter().collect();
+        let families: BTreeMap<_, _> = self.families.into_iter().collect_tree();
         (self.sets, families.into_values().collect())
     }
 }

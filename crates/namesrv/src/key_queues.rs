@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 
 use raptormq_protocol::attributes::is_compacted;
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::route::{
     BrokerData, COMPACTED_TOPICS, NOT_WRITABLE, TopicRouteData, parse_queue_counts, queue_counts_text,
 };
@@ -107,7 +108,7 @@ impl Update {
 /// The order configuration for the route of a compacted topic, if only some of its brokers accept messages.
 pub(crate) fn order_during_outage(namesrv: &NameServer, topic: &str, route: &TopicRouteData) -> Option<String> {
     let remembered = namesrv.kv_config.read().get(COMPACTED_TOPICS, topic)?.to_owned();
-    let mut counts: BTreeMap<_, _> = parse_queue_counts(&remembered).collect();
+    let mut counts: BTreeMap<_, _> = parse_queue_counts(&remembered).collect_tree();
     // Otherwise the list may be left from an earlier topic of this name.
     route.queue_datas.iter().find(|queues| counts.contains_key(queues.broker_name.as_str()))?;
     counts.extend(route.queue_datas.iter().map(|queues| (queues.broker_name.as_str(), queues.write_queue_nums)));
@@ -128,5 +129,5 @@ pub(crate) fn order_during_outage(namesrv: &NameServer, topic: &str, route: &Top
 
 /// The remembered number of write queues on each broker.
 fn counts<'k>(kv_config: &'k KvConfig, topic: &str) -> BTreeMap<&'k str, i32> {
-    kv_config.get(COMPACTED_TOPICS, topic).map(|text| parse_queue_counts(text).collect()).unwrap_or_default()
+    kv_config.get(COMPACTED_TOPICS, topic).map(|text| parse_queue_counts(text).collect_tree()).unwrap_or_default()
 }

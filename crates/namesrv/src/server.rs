@@ -15,6 +15,7 @@ use raptormq_config::NamesrvSettings;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::header::NotifyMinBrokerIdChangeRequestHeader;
+use raptormq_remoting::task;
 use raptormq_remoting::{
     Client, ClientOptions, ClientTls, Connection, Listen, Outcome, Output, Request, Server, ServerOptions, Service,
 };
@@ -248,7 +249,7 @@ async fn scan_brokers(namesrv: &Arc<NameServer>, brokers: &Brokers) {
         let probes = namesrv.routes.write().begin_probes(namesrv.now_ms());
         for (master, id) in probes {
             if let Some(connection) = brokers.get(id) {
-                tokio::spawn(probe(Arc::clone(namesrv), master, connection));
+                task::spawn(probe(Arc::clone(namesrv), master, connection));
             }
         }
     }

@@ -16,6 +16,8 @@ pub mod body_limit;
 #[doc(hidden)]
 pub mod change_log;
 pub mod code;
+#[doc(hidden)]
+pub mod collections;
 pub mod command;
 mod digits;
 pub mod frame;

@@ -9,6 +9,7 @@ use raptormq_auth::{AccessControl, Credentials, PlainAcl};
 use raptormq_config::{ConfigError, MetricCollectorMode, ProxySettings, TERMINAL};
 use raptormq_metrics::{Exporter, Source};
 use raptormq_remoting::StartError::{Thread, Tls};
+use raptormq_remoting::task;
 use raptormq_remoting::{Acceptor, ClientOptions, ClientTls, Inbound};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -204,16 +205,16 @@ impl Serving {
         let ports = Arc::new(Ports::new(acceptor, services, remoting, settings.server.connections_max as usize));
         let readiness = Arc::new(Readiness::new(&ports, reporter, settings).await);
         if let Some(url) = settings.address_server() {
-            tokio::spawn(follow_address_server(proxy.brokers.clone(), url));
+            task::spawn(follow_address_server(proxy.brokers.clone(), url));
         }
-        tokio::spawn(proxy.brokers.clone().watch_masters());
-        tokio::spawn(proxy.memory.clone().watch());
-        tokio::spawn(session::run(proxy.clone(), from_brokers));
-        let renewal_task = tokio::spawn(consume::renew(proxy.clone()));
+        task::spawn(proxy.brokers.clone().watch_masters());
+        task::spawn(proxy.memory.clone().watch());
+        task::spawn(session::run(proxy.clone(), from_brokers));
+        let renewal_task = task::spawn(consume::renew(proxy.clone()));
         if proxy.config.grpc_auto_create_topic_enable {
-            tokio::spawn(auto_create::run(proxy.clone()));
+            task::spawn(auto_create::run(proxy.clone()));
         }
-        tokio::spawn(async move { proxy.access.refresh().await });
+        task::spawn(async move { proxy.access.refresh().await });
         let mut accept_tasks = JoinSet::new();
         accept_tasks.spawn(readiness.clone().follow());
         for (port, listener) in listeners {

@@ -30,6 +30,8 @@ mod rejections;
 mod resolve;
 mod server;
 mod socket;
+#[doc(hidden)]
+pub mod task;
 mod timing;
 mod tls;
 mod warnings;

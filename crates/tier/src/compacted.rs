@@ -5,6 +5,7 @@
 //! neither reads nor deletes them.
 
 use bytes::{BufMut, Bytes};
+use raptormq_protocol::collections::DynSort;
 use serde::{Deserialize, Serialize};
 
 use crate::bucket::Bucket;
@@ -63,7 +64,7 @@ pub(crate) fn list(bucket: &Bucket, generation: u64) -> Result<Vec<String>> {
     bucket.block_on(bucket.list(DIRECTORY, &mut |object| {
         found.extend(ObjectId::in_name(&object.name).filter(|id| id.generation <= generation).map(|_| object.name));
     }))?;
-    found.sort_unstable();
+    found.dyn_sort();
     Ok(found)
 }
 

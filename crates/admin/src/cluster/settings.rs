@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use raptormq_client::ResponseCode;
 use raptormq_config::{is_secret, may_reveal_secret};
 use raptormq_protocol::body::TopicConfig;
+use raptormq_protocol::collections::CollectTree;
 
 use crate::failure::{Failure, Result};
 use crate::session::{Session, line, record};
@@ -99,7 +100,7 @@ pub(crate) fn unread_queues(topic: &TopicConfig) -> Option<String> {
 /// Turns attributes, as exports and people list them, into the changes that a request needs to set them.
 pub(crate) fn as_changes(attributes: BTreeMap<String, String>) -> BTreeMap<String, String> {
     let signed = |(key, value): (String, _)| (if key.starts_with(['+', '-']) { key } else { format!("+{key}") }, value);
-    attributes.into_iter().map(signed).collect()
+    attributes.into_iter().map(signed).collect_tree()
 }
 
 /// Parses `+key=value,-key`. Java: `common/attribute/AttributeParser.java`.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use raptormq_client::{ErrorKind, ResponseCode};
 use raptormq_protocol::body::{ConsumeStats, MessageQueue, OffsetWrapper, TopicOffset, TopicStatsTable};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::names::{is_group_topic, logical_broker_name};
 use raptormq_protocol::route::{LogicQueueMappingItem as Segment, TopicRouteData};
 
@@ -69,7 +70,7 @@ impl Progress {
     /// Translates the statistics that the brokers reported.
     pub(crate) async fn of(session: &Session<'_>, group: &str, stats: ConsumeStats) -> Result<Progress> {
         let topics = stats.offset_table.keys().map(|queue| &queue.topic).filter(|topic| !is_group_topic(topic));
-        let topics: BTreeSet<String> = topics.cloned().collect();
+        let topics: BTreeSet<String> = topics.cloned().collect_tree();
         let mut progress = Progress { stats, logical: BTreeMap::new() };
         for topic in topics {
             let route = match session.admin.topic_route(&topic).await {
@@ -101,7 +102,7 @@ impl Progress {
     ) -> Result<()> {
         let topic = layout.topic();
         let physical: BTreeMap<_, _> =
-            self.stats.offset_table.extract_if(.., |queue, _| queue.topic == topic).collect();
+            self.stats.offset_table.extract_if(.., |queue, _| queue.topic == topic).collect_tree();
         // A broker reports no progress if the group has never committed there, but it may have messages.
         let (mut ranges, mut pops) = (BTreeMap::new(), false);
         for (_, address) in targets::brokers(route) {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use raptormq_client::{ErrorKind, KeyQueue, Message, SendReceipt};
 use raptormq_protocol::body::MessageQueue;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::route::{BrokerData, TopicRouteData};
 
 use crate::failure::{Failure, Result};
@@ -22,7 +23,7 @@ const NO_CLUSTER: &str =
 pub(crate) async fn masters(session: &Session<'_>, cluster: &str) -> Result<BTreeSet<String>> {
     let groups = groups_of(session, cluster).await?;
     let masters: BTreeSet<String> =
-        groups.iter().filter_map(|group| group.broker_addrs.get(&MASTER_ID).cloned()).collect();
+        groups.iter().filter_map(|group| group.broker_addrs.get(&MASTER_ID).cloned()).collect_tree();
     if masters.is_empty() && !groups.is_empty() {
         session.report_failure(&Failure::argument(format!(
             "cluster {cluster} has no master; clusterList lists its brokers"
@@ -52,7 +53,7 @@ pub(crate) async fn check_master(session: &Session<'_>, address: &str) -> Result
 /// Like [`masters`], but includes the slaves.
 pub(crate) async fn members(session: &Session<'_>, cluster: &str) -> Result<BTreeSet<String>> {
     let groups = groups_of(session, cluster).await?;
-    Ok(groups.iter().flat_map(|group| group.broker_addrs.values().cloned()).collect())
+    Ok(groups.iter().flat_map(|group| group.broker_addrs.values().cloned()).collect_tree())
 }
 
 /// The broker groups of a cluster, sorted by name.

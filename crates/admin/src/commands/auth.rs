@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use raptormq_client::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
+use raptormq_protocol::collections::CollectTree;
 
 use crate::cluster::targets::{self, MASTER_ID};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
@@ -218,7 +219,7 @@ async fn copy_users(session: &Session<'_>, arguments: &Arguments) -> Result<()> 
             "{from} returns passwords only to a Super user; use the credentials of one"
         )));
     }
-    let existing: BTreeSet<String> = admin.users(to).await?.into_iter().map(|user| user.username).collect();
+    let existing: BTreeSet<String> = admin.users(to).await?.into_iter().map(|user| user.username).collect_tree();
     for user in &users {
         let name = &user.username;
         let put = async {
@@ -383,7 +384,7 @@ async fn members(session: &Session<'_>, arguments: &Arguments) -> Result<BTreeSe
     for group in groups.iter().filter(|group| !group.broker_addrs.contains_key(&MASTER_ID)) {
         session.report(&format!("broker {} has no master, and {UNDONE}; retry when it has one", group.broker_name));
     }
-    Ok(groups.into_iter().flat_map(|group| group.broker_addrs.into_values()).collect())
+    Ok(groups.into_iter().flat_map(|group| group.broker_addrs.into_values()).collect_tree())
 }
 
 /// Prints the chosen users of the first broker that has any, and returns its address.

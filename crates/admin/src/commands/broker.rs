@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use raptormq_client::Admin;
 use raptormq_config::{BrokerConfig, ClientNetConfig, Environment, Family as _, ServerConfig, StoreConfig, TierConfig};
+use raptormq_protocol::collections::CollectTree;
 use serde_json::json;
 
 use crate::cluster::targets::{self, MASTER_ID};
@@ -194,7 +195,7 @@ async fn cold_read_info(session: &Session<'_>, arguments: &Arguments) -> Result<
             ("cgColdReadThreshold", json!(info.default_threshold)),
             ("configTable", json!(info.group_thresholds)),
             ("globalColdReadThreshold", json!(info.global_threshold)),
-            ("runtimeTable", json!(readers.collect::<BTreeMap<_, _>>())),
+            ("runtimeTable", json!(readers.collect_tree::<BTreeMap<_, _>>())),
         ];
         if !info.limited.is_empty() {
             fields.push(("rateLimitTable", limited.collect()));
@@ -299,7 +300,7 @@ async fn change(session: &Session<'_>, address: &str, settings: &BTreeMap<String
     if session.is_dry_run() {
         return Ok(());
     }
-    let wanted = settings.iter().map(|(key, value)| (key.clone(), as_listed(key, value))).collect();
+    let wanted = settings.iter().map(|(key, value)| (key.clone(), as_listed(key, value))).collect_tree();
     settings::check_values(address, &current(session, address, settings).await?, &wanted)
 }
 
@@ -393,7 +394,7 @@ async fn status(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         Some(cluster) => targets::members(session, cluster).await?,
         None => {
             let groups = session.admin.cluster_info().await?.broker_addr_table.into_values();
-            groups.flat_map(|group| group.broker_addrs.into_values()).collect()
+            groups.flat_map(|group| group.broker_addrs.into_values()).collect_tree()
         }
     };
     if addresses.is_empty() && !session.has_failed() {
@@ -493,7 +494,7 @@ async fn clean(session: &Session<'_>, arguments: &Arguments, task: Task) -> Resu
             let info = session.admin.cluster_info().await?;
             let clusters = info.cluster_addr_table.iter().filter(|(name, _)| wanted.is_none_or(|one| one == *name));
             let groups = clusters.flat_map(|(_, names)| names).filter_map(|name| info.broker_addr_table.get(name));
-            groups.flat_map(|group| group.broker_addrs.values().cloned()).collect()
+            groups.flat_map(|group| group.broker_addrs.values().cloned()).collect_tree()
         }
     };
     for address in &addresses {

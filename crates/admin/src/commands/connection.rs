@@ -2,6 +2,7 @@
 
 use raptormq_client::ResponseCode;
 use raptormq_protocol::body::Connection;
+use raptormq_protocol::collections::DynSort;
 
 use crate::cluster::consumers;
 use crate::cluster::targets;
@@ -52,7 +53,7 @@ async fn producers(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
             Err(error) => last_error = Some(error),
         }
     }
-    found.sort_by(|one, other| one.client_id.cmp(&other.client_id));
+    found.dyn_sort_by(|one, other| one.client_id.cmp(&other.client_id));
     found.dedup_by(|one, other| one.client_id == other.client_id);
     match last_error.filter(|_| found.is_empty()) {
         Some(error) if error.code() == Some(ResponseCode::SYSTEM_ERROR) => {

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use raptormq_protocol::body::{ConsumerRunningInfo, ProcessQueueInfo};
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::hash::sort_as_java_map;
 
 use crate::cluster::consumers;
@@ -82,7 +83,7 @@ async fn status(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         found.push((client.clone(), info));
         line!(session, "{:<10} {client:<40} {:<20} {path}", found.len(), text::version(member.version));
     }
-    found.sort_by(|(one, _), (other, _)| one.cmp(other));
+    found.dyn_sort_by(|(one, _), (other, _)| one.cmp(other));
     print_verdict(session, &found)
 }
 

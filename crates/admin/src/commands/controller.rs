@@ -5,6 +5,7 @@ use std::fmt::Display;
 
 use raptormq_client::{ControllerAdmin, ResponseCode};
 use raptormq_protocol::body::{ReplicaIdentity, ReplicasInfo};
+use raptormq_protocol::collections::CollectTree;
 
 use crate::cluster::{settings, targets};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
@@ -174,7 +175,7 @@ async fn epochs(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
 async fn members_of_group(session: &Session<'_>, name: &str) -> Result<BTreeSet<String>> {
     let group = session.admin.cluster_info().await?.broker_addr_table.remove(name);
     let unknown = || Failure::argument(format!("unknown broker {name}; clusterList lists the broker names"));
-    Ok(group.ok_or_else(unknown)?.broker_addrs.into_values().collect())
+    Ok(group.ok_or_else(unknown)?.broker_addrs.into_values().collect_tree())
 }
 
 async fn print_epochs(session: &Session<'_>, address: &str) -> Result<()> {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raptormq_protocol::body::{DataVersion, SubscriptionGroupConfig, TopicConfig};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::command::Version;
 use raptormq_protocol::hash::sort_as_java_map;
 use raptormq_protocol::json;
@@ -141,7 +142,7 @@ fn write<T: Serialize>(arguments: &Arguments, name: &str, what: &T) -> Result<St
 /// Returns the user-created topics of a broker.
 async fn topics_of(session: &Session<'_>, address: &str, special: bool) -> Result<Table<Topics>> {
     let all = session.admin.all_topics(address).await?;
-    let own: BTreeSet<String> = session.admin.system_topics(address).await?.into_iter().collect();
+    let own: BTreeSet<String> = session.admin.system_topics(address).await?.into_iter().collect_tree();
     let is_wanted = |topic: &TopicConfig| {
         let name = &topic.topic_name;
         let is_special = is_group_topic(name);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use raptormq_protocol::body::{BrokerLiteInfo, LiteGroupInfo, LiteLag};
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::hash::sort_as_java_map;
 use raptormq_protocol::header::GetLiteClientInfoRequestHeader;
 use raptormq_protocol::lite;
@@ -279,9 +280,9 @@ async fn group_info(session: &Session<'_>, arguments: &Arguments) -> Result<()> 
     line!(session, "Total Lag Count: {lag}");
     line!(session, "Min Unconsumed Timestamp: {earliest_ms} ({} s ago)\n", (text::now_ms() - earliest_ms) / 1000);
     if name.is_none() {
-        by_count.sort_by_key(|lag| std::cmp::Reverse(lag.lag_count));
+        by_count.dyn_sort_by_key(|lag| std::cmp::Reverse(lag.lag_count));
         print_ranking(session, "------TopK by lag count-----", &by_count)?;
-        by_time.sort_by_key(|lag| lag.earliest_unconsumed_timestamp);
+        by_time.dyn_sort_by_key(|lag| lag.earliest_unconsumed_timestamp);
         print_ranking(session, "\n------TopK by lag time------", &by_time)?;
     }
     Ok(())

@@ -5,6 +5,7 @@ use raptormq_client::{IndexType, Message, PullFrom, PullStatus, QueueRange, Resp
 use raptormq_protocol::body::{
     ConsumeMessageDirectlyResult, ConsumeQueueData, MessageQueue, QueryConsumeQueueResponseBody,
 };
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::header::ConsumeMessageDirectlyResultRequestHeader;
 use raptormq_protocol::json;
 use raptormq_protocol::message::MessageExt;
@@ -325,7 +326,7 @@ async fn by_unique_key(session: &Session<'_>, arguments: &Arguments) -> Result<(
     if found.is_empty() {
         return Err(Failure::Coded(ResponseCode::NO_MESSAGE, format!("no message {id} in topic {topic}")));
     }
-    found.sort_by_key(|message| message.store_timestamp_ms);
+    found.dyn_sort_by_key(|message| message.store_timestamp_ms);
     let count = if arguments.has("a") { found.len() } else { 1 };
     for (number, message) in found.iter().take(count).enumerate() {
         if session.is_json() {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use raptormq_client::{QueueReset, ResponseCode};
 use raptormq_protocol::body::MessageQueue;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::header::ResetOffsetRequestHeader;
 use raptormq_protocol::names::retry_topic;
 use raptormq_protocol::route::TopicRouteData;
@@ -276,7 +277,7 @@ async fn clone(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let Progress { stats, logical } =
         Progress::of(session, source, session.admin.group_progress(source).await?).await?;
     let route = session.admin.topic_route(topic).await?;
-    let brokers: BTreeMap<&str, &str> = targets::brokers(&route).into_iter().collect();
+    let brokers: BTreeMap<&str, &str> = targets::brokers(&route).into_iter().collect_tree();
     // The retry topic belongs to the source group only.
     let own = retry_topic(source);
     let offsets: Vec<_> = stats.offset_table.iter().filter(|(queue, _)| queue.topic != own).collect();

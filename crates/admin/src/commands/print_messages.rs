@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use encoding_rs::{Encoding, UTF_8};
 use raptormq_client::{PullFrom, PullResult, PullStatus};
 use raptormq_protocol::body::MessageQueue;
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::names::TOOLS_GROUP;
 
@@ -248,7 +249,7 @@ async fn print_queue(session: &Session<'_>, arguments: &Arguments) -> Result<()>
         offset = pulled.next_offset;
     }
     let mut tags: Vec<(String, u64)> = tags.into_iter().collect();
-    tags.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+    tags.dyn_sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     for (tag, count) in tags {
         record!(session, "tag": tag, "count": count);
         line!(session, "Tag: {tag:<30} Count: {count}");

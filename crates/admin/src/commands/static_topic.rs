@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use raptormq_client::{ErrorKind, ResponseCode};
 use raptormq_protocol::body::{MessageQueue, SubscriptionGroupConfig, TopicConfigAndQueueMapping};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::names;
 use raptormq_protocol::route::ClusterInfo;
 
@@ -84,13 +85,17 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
             }
             // As in RocketMQ, the brokers that lead queues also get new ones.
             let leaders = current.queues.values().map(|chain| chain.leader().to_owned());
-            let brokers = leaders.chain(topic.targets.iter().cloned()).collect();
+            let brokers = leaders.chain(topic.targets.iter().cloned()).collect_tree();
             topic.is_forced = false;
             current.grown(total, &brokers)?
         }
     };
-    let known: BTreeSet<_> =
-        topic.copies.values().flat_map(|copy| &copy.mapping_detail).flat_map(|it| it.hosted_queues.keys()).collect();
+    let known: BTreeSet<_> = topic
+        .copies
+        .values()
+        .flat_map(|copy| &copy.mapping_detail)
+        .flat_map(|it| it.hosted_queues.keys())
+        .collect_tree();
     // A file may complete an interrupted command, whose queues the brokers have already. Those have never moved.
     let may_be_new = |chain: &Chain| arguments.has("mf") && chain.last.generation == 0;
     let added = layout.queues.iter().filter(|(id, chain)| !known.contains(id) || may_be_new(chain));
@@ -212,7 +217,7 @@ impl<'a, 'o> Topic<'a, 'o> {
         };
         let involved =
             responses.iter().filter(|((broker, _), copy)| is_involved(broker) || matches!(copy, Ok((_, Some(_)))));
-        let clusters: BTreeSet<&str> = involved.map(|&((_, group), _)| group.cluster.as_str()).collect();
+        let clusters: BTreeSet<&str> = involved.map(|&((_, group), _)| group.cluster.as_str()).collect_tree();
 
         let mut topic = Topic { session, name, targets, masters: BTreeMap::new(), copies: Copies::new(), is_forced };
         for ((broker, _), response) in
@@ -229,7 +234,7 @@ impl<'a, 'o> Topic<'a, 'o> {
     /// Rejects an ordinary topic. Empty queues next to a static topic are harmless: a RocketMQ broker that stops between
     /// storing the topic and its mapping leaves them.
     async fn drop_ordinary_copies(&mut self) -> Result<()> {
-        let ordinary: Copies = self.copies.extract_if(.., |_, copy| copy.mapping_detail.is_none()).collect();
+        let ordinary: Copies = self.copies.extract_if(.., |_, copy| copy.mapping_detail.is_none()).collect_tree();
         for broker in ordinary.keys() {
             let stats = self.session.admin.topic_stats(self.master(broker)?, self.name).await?;
             if self.copies.is_empty() || stats.offset_table.values().any(|queue| queue.max_offset > 0) {
@@ -325,7 +330,7 @@ impl<'a, 'o> Topic<'a, 'o> {
     }
 
     fn members(&self) -> BTreeSet<String> {
-        self.masters.keys().cloned().collect()
+        self.masters.keys().cloned().collect_tree()
     }
 
     fn master(&self, broker: &str) -> Result<&str> {

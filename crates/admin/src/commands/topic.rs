@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use raptormq_client::{ErrorKind, ResponseCode};
 use raptormq_protocol::body::{MessageQueue, TopicConfig, TopicStatsTable};
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::hash::sort_as_java_map;
 use raptormq_protocol::json;
 use raptormq_protocol::names::{is_group_topic, is_lmq};
@@ -151,7 +152,7 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
             let counts = [(broker_name(session, address).await?, topic.write_queue_nums)];
             let mut entries = merged_order(session, name, &counts).await?;
             if !existing.is_compacted {
-                entries.sort();
+                entries.dyn_sort();
             }
             put_order(session, name, &order_text(&entries)).await?;
             line!(session, "set broker orderConf. isOrder=true, orderConf=[{}]", order_text(&counts));
@@ -179,7 +180,7 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
             sort_as_java_map(&mut counts, |(name, _)| name);
             if existing.is_compacted {
                 // Keys are hashed over this list, so it keeps its order and the brokers that are down.
-                counts.sort();
+                counts.dyn_sort();
                 counts = merged_order(session, name, &counts).await?;
             }
             let order = order_text(&counts);
@@ -403,7 +404,7 @@ fn list_route(session: &Session<'_>, mut route: TopicRouteData) -> Result<()> {
         let [cluster, broker, addresses, read, write, perm] = columns;
         session.print(format_args!("{cluster:<45} {broker:<32} {addresses:<50} {read:<10} {write:<11} {perm:<5}\n"))
     };
-    route.broker_datas.sort_by(|one, other| one.broker_name.cmp(&other.broker_name));
+    route.broker_datas.dyn_sort_by(|one, other| one.broker_name.cmp(&other.broker_name));
     row(["#ClusterName", "#BrokerName", "#BrokerAddrs", "#ReadQueue", "#WriteQueue", "#Perm"])?;
     let (mut read_total, mut write_total) = (0_i64, 0_i64);
     for group in &route.broker_datas {
@@ -575,7 +576,7 @@ async fn allocate(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     if consumers.is_empty() {
         return Err(Failure::argument("-i: expected a comma-separated list of consumer addresses"));
     }
-    consumers.sort_unstable();
+    consumers.dyn_sort();
     consumers.dedup();
     let mut result = BTreeMap::new();
     let mut rest = queues.as_slice();

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raptormq_protocol::body::TopicConfigAndQueueMapping;
+use raptormq_protocol::collections::CollectTree;
 
 use super::layout::{Copies, Layout, REPAIR, broker_of};
 use crate::failure::{Failure, Result};
@@ -31,7 +32,7 @@ pub(crate) async fn apply(
     mut layout: Layout,
 ) -> Result<Copies> {
     let resigning = layout.resigning(copies);
-    let succeeding: BTreeSet<String> = layout.succeeding(copies).into_iter().map(str::to_owned).collect();
+    let succeeding: BTreeSet<String> = layout.succeeding(copies).into_iter().map(str::to_owned).collect_tree();
     let sealed = sealed_queues(&layout)?;
     if !resigning.is_empty() {
         // A successor that cannot store a mapping must be found out while the queues still have their leaders.
@@ -71,7 +72,7 @@ pub(crate) async fn apply(
 pub(crate) fn required_brokers(layout: &Layout) -> BTreeSet<&str> {
     let undecided = layout.queues.values().filter(|chain| !chain.is_decided());
     let previous = undecided.filter_map(|chain| chain.sealed.last().map(broker_of));
-    layout.queues.values().map(|chain| chain.leader()).chain(previous).collect()
+    layout.queues.values().map(|chain| chain.leader()).chain(previous).collect_tree()
 }
 
 /// The physical queues, by broker, whose ends determine the open offsets.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::json;
 use serde::Serialize;
 use serde_json::Value;
@@ -28,7 +29,7 @@ pub(crate) fn before(topic: &str, epoch: i64, copies: &Copies) -> Result<Vec<u8>
 
 /// The file that describes what `members` will have.
 pub(crate) fn after(layout: &Layout, members: &BTreeSet<String>, copies: &Copies) -> Result<Vec<u8>> {
-    let new = members.iter().map(|broker| (broker.clone(), layout.copy_for(broker, copies))).collect();
+    let new = members.iter().map(|broker| (broker.clone(), layout.copy_for(broker, copies))).collect_tree();
     let resigning = layout.resigning(copies);
     let succeeding = if resigning.is_empty() { BTreeSet::new() } else { layout.succeeding(copies) };
     encode(layout.topic(), layout.epoch, &new, succeeding, resigning)

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raptormq_protocol::body::{TopicConfig, TopicConfigAndQueueMapping};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::route::{LogicQueueMappingItem as Segment, MAPPING_SCOPE_GLOBAL, TopicQueueMappingDetail};
 
 use crate::failure::{Failure, Result};
@@ -174,7 +175,7 @@ impl Layout {
                 |id, chain: &Chain| led_segment(copies, broker, id).is_some_and(|led| !is_same(led, &chain.last));
             self.queues.iter().any(|(&id, chain)| is_outdated(id, chain))
         };
-        copies.keys().map(String::as_str).filter(resigns).collect()
+        copies.keys().map(String::as_str).filter(resigns).collect_tree()
     }
 
     /// The leaders that lack their last segment or its offset.
@@ -182,7 +183,7 @@ impl Layout {
         let lacks = |(id, chain): &(&i32, &Chain)| {
             !chain.is_decided() || led_segment(copies, chain.leader(), **id) != Some(&chain.last)
         };
-        self.queues.iter().filter(lacks).map(|(_, chain)| chain.leader()).collect()
+        self.queues.iter().filter(lacks).map(|(_, chain)| chain.leader()).collect_tree()
     }
 
     /// The ids of the queues that no broker reported.
@@ -205,7 +206,7 @@ impl Layout {
             mapping_detail: Some(TopicQueueMappingDetail {
                 bname: Some(broker.to_owned()),
                 epoch: self.epoch,
-                hosted_queues: chains.map(|(&id, chain)| (id, chain.segments().cloned().collect())).collect(),
+                hosted_queues: chains.map(|(&id, chain)| (id, chain.segments().cloned().collect())).collect_tree(),
                 scope: self.scope.clone(),
                 topic: Some(self.topic().to_owned()),
                 total_queues: self.total,

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::route::LogicQueueMappingItem as Segment;
 
 use super::layout::{Chain, Copies, Layout, QUEUES_MAX, UNDECIDED, is_same};
@@ -29,7 +30,7 @@ impl Layout {
         }
         self.total = total;
         let mut loads: BTreeSet<(usize, &str)> =
-            self.led_by(brokers).into_iter().map(|(broker, ids)| (ids.len(), broker)).collect();
+            self.led_by(brokers).into_iter().map(|(broker, ids)| (ids.len(), broker)).collect_tree();
         for id in self.missing().collect::<Vec<_>>() {
             let (load, broker) = loads.pop_first().ok_or_else(no_brokers)?;
             let last = self.new_segment(broker)?;
@@ -45,8 +46,8 @@ impl Layout {
         let remainder = self.queues.len() % brokers.len();
         let mut led: Vec<(&str, Vec<i32>)> = self.led_by(brokers).into_iter().collect();
         // The larger shares go to the brokers that already lead the most.
-        led.sort_by_key(|(_, ids)| Reverse(ids.len()));
-        let mut moving: BTreeSet<i32> = self.queues.keys().copied().collect();
+        led.dyn_sort_by_key(|(_, ids)| Reverse(ids.len()));
+        let mut moving: BTreeSet<i32> = self.queues.keys().copied().collect_tree();
         let mut vacancies = Vec::new();
         for (rank, (broker, ids)) in led.iter().enumerate() {
             let share = share + usize::from(rank < remainder);
@@ -116,7 +117,8 @@ impl Layout {
 
     /// The queues that each of `brokers` leads.
     fn led_by<'b>(&self, brokers: &'b BTreeSet<String>) -> BTreeMap<&'b str, Vec<i32>> {
-        let mut led: BTreeMap<&str, Vec<i32>> = brokers.iter().map(|broker| (broker.as_str(), Vec::new())).collect();
+        let mut led: BTreeMap<&str, Vec<i32>> =
+            brokers.iter().map(|broker| (broker.as_str(), Vec::new())).collect_tree();
         for (&id, chain) in &self.queues {
             led.get_mut(chain.leader()).into_iter().for_each(|ids| ids.push(id));
         }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use raptormq_protocol::body::KVTable;
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_remoting::Client;
 use raptormq_store::{AwaitedTopics, Lack, Queue, QueueType};
 use tokio::task::JoinSet;
@@ -101,7 +102,7 @@ pub(super) async fn follow_group(cluster: &Arc<Cluster>, client: &Client) -> Res
         .keys()
         .filter(|topic| cluster.core.topics.get(topic).is_some_and(|it| is_compacted(&it.config)))
         .cloned()
-        .collect();
+        .collect_tree();
     let without_ends = awaited.topics.iter().filter(|(_, lack)| **lack == Lack::End);
     let topics: Vec<_> = without_ends.map(|(topic, _)| topic.clone()).collect();
     // It may have been demoted, and have skipped more of the log.
@@ -122,13 +123,13 @@ fn list_own_topics(cluster: &Cluster) -> Result<Vec<String>, String> {
     let compacted = listing.entries.iter().map(|topic| &topic.config).filter(|config| is_compacted(config));
     let topics = compacted.map(|config| config.topic_name.clone()).filter(|name| !is_recreated(name)).collect();
     await_only(core, awaited, &topics)?;
-    Ok(topics.into_iter().collect())
+    Ok(topics.into_iter().collect_tree())
 }
 
 /// Limits the awaited topics to `all` that the group has.
 fn await_only(core: &Core, mut awaited: AwaitedTopics, all: &BTreeSet<String>) -> Result<(), String> {
     if std::mem::take(&mut awaited.is_open) {
-        awaited.topics = all.iter().map(|topic| (topic.clone(), Lack::End)).collect();
+        awaited.topics = all.iter().map(|topic| (topic.clone(), Lack::End)).collect_tree();
     }
     awaited.topics.retain(|topic, _| all.contains(topic));
     core.store.set_awaited_topics(awaited).map_err(|error| error.to_string())
@@ -143,7 +144,8 @@ async fn ask_group(cluster: &Arc<Cluster>, client: &Client, topics: &[String]) -
     }
     let members = timeout(TIMEOUT, membership::members_of(cluster, client)).await;
     let members = members.ok().and_then(Result::ok).unwrap_or_default();
-    let mut others: BTreeSet<_> = members.broker_addrs.into_values().chain(cluster.registrar.master_addr()).collect();
+    let mut others: BTreeSet<_> =
+        members.broker_addrs.into_values().chain(cluster.registrar.master_addr()).collect_tree();
     others.remove(&cluster.registrar.broker_addr());
     let client = group_clients::group_client(cluster, client, false);
     let ask = |address: String| {
@@ -195,7 +197,7 @@ fn adopt(cluster: &Cluster, ends: Vec<(QueueKey, i64)>, log_end: i64) -> Result<
 /// The names of another broker's compacted topics.
 async fn topics_at(client: &Client, address: &str) -> Result<BTreeSet<String>, String> {
     let (all, _) = tables::topics::fetch(client, address, |_| true).await?.unwrap_or_default();
-    Ok(all.into_iter().filter(|(_, config)| is_compacted(config)).map(|(name, _)| name).collect())
+    Ok(all.into_iter().filter(|(_, config)| is_compacted(config)).map(|(name, _)| name).collect_tree())
 }
 
 /// The maximum offsets of these queues at another broker, except for those that it does not know either.

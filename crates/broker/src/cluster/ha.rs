@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use raptormq_config::{BrokerRole, BrokerSettings, FlushDiskType, host_port};
 use raptormq_remoting::Client;
+use raptormq_remoting::task;
 use raptormq_replication::{self as replication, Options};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -97,7 +98,7 @@ pub(crate) fn run(
         if let Some((elected, candidacy)) = replica.cluster.elected.clone().zip(candidacy) {
             tasks.spawn(elected::run(replica, elected, candidacy, listeners));
         } else {
-            tokio::spawn(replication::serve(Arc::clone(&replica), listeners));
+            task::spawn(replication::serve(Arc::clone(&replica), listeners));
             tasks.spawn(follow_configured_role(replica));
         }
         // Dropping the sender is the stop signal.

@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use raptormq_protocol::body::{MessageQueue, PERM_READ};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::header::GetRouteInfoRequestHeader;
 use raptormq_protocol::json;
 use raptormq_protocol::names::logical_broker_name;
 use raptormq_protocol::route::TopicRouteData;
+use raptormq_remoting::task;
 use raptormq_remoting::{Client, Request, Response};
 
 use super::Cluster;
@@ -47,13 +49,13 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
 async fn serve_queries(cluster: &Arc<Cluster>, client: &Client) {
     loop {
         let mut waiting = std::mem::take(&mut *cluster.routes.waiting.lock());
-        waiting.sort_by(|one, other| one.body.topic.cmp(&other.body.topic));
+        waiting.dyn_sort_by(|one, other| one.body.topic.cmp(&other.body.topic));
         while let Some(topic) = waiting.last().map(|query| query.body.topic.clone()) {
             let first = waiting.partition_point(|query| query.body.topic < topic);
             let queries = waiting.split_off(first);
             let (cluster, client) = (Arc::clone(cluster), client.clone());
             // A panic is logged by the panic hook, and dropping the responders completes the queries.
-            tokio::spawn(async move {
+            task::spawn(async move {
                 let lookup = read(&cluster, &client, &topic).await;
                 cluster.routes.note(&topic, &lookup, cluster.core.now_ms());
                 let queues = match lookup {
@@ -118,7 +120,7 @@ fn readable(topic: &str, route: &TopicRouteData) -> Arc<[MessageQueue]> {
     let logical =
         logical_counts.iter().flat_map(|(name, count)| (0..*count).map(|id| names::message_queue(topic, name, id)));
     // Sort and remove duplicates.
-    queues.chain(logical).take(QUEUES_OF_TOPIC_MAX).collect::<BTreeSet<_>>().into_iter().collect()
+    queues.chain(logical).take(QUEUES_OF_TOPIC_MAX).collect_tree::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Responds to a query once its route lookup has finished.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use raptormq_protocol::collections::CollectTree;
+
 use crate::core::Core;
 use crate::metadata::change_feed::{Revision, Tracked};
 use crate::metadata::topics::is_compacted;
@@ -16,7 +18,7 @@ pub(super) struct Marks {
 impl Marks {
     pub(super) fn new(core: &Core) -> Marks {
         // The store has marked every topic with a compacted log, even if that topic was deleted since.
-        let topics = core.store.compacted_queues().iter().map(|queue| queue.topic.to_string()).collect();
+        let topics = core.store.compacted_queues().iter().map(|queue| queue.topic.to_string()).collect_tree();
         let mut marks = Marks { revision: core.topics.revision(), topics };
         marks.apply_all(core);
         marks
@@ -33,7 +35,7 @@ impl Marks {
     fn apply_all(&mut self, core: &Core) {
         let listing = core.topics.list();
         let compacted = listing.entries.iter().filter(|topic| is_compacted(&topic.config));
-        let wanted: BTreeSet<String> = compacted.map(|topic| topic.config.topic_name.clone()).collect();
+        let wanted: BTreeSet<String> = compacted.map(|topic| topic.config.topic_name.clone()).collect_tree();
         (&self.topics - &wanted).iter().for_each(|name| self.apply(core, name, false));
         wanted.iter().for_each(|name| self.apply(core, name, true));
         self.revision = listing.revision;

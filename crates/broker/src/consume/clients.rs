@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock};
 use raptormq_protocol::body::ClientOrigin;
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::command::{Language, Version};
 use raptormq_protocol::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel};
 use raptormq_remoting::Connection;
@@ -132,10 +133,10 @@ impl Members {
     /// One member for each client id. For a client that has reconnected, it is the most recently active connection.
     fn clients(&self) -> Vec<Arc<Member>> {
         let mut members = self.all();
-        members.sort_by_cached_key(|member| Reverse((member.last_update_ms(), member.connection.id())));
-        members.sort_by(|one, other| one.client_id.cmp(&other.client_id));
+        members.dyn_sort_by_cached_key(|member| Reverse((member.last_update_ms(), member.connection.id())));
+        members.dyn_sort_by(|one, other| one.client_id.cmp(&other.client_id));
         members.dedup_by(|one, other| one.client_id == other.client_id);
-        members.sort_by_key(|member| member.connection.id());
+        members.dyn_sort_by_key(|member| member.connection.id());
         members
     }
 
@@ -365,9 +366,9 @@ impl Clients {
         let groups = consumers.values().map(|group| &group.members).chain(producers.values().map(Arc::as_ref));
         let mut members: Vec<_> = groups.flat_map(Members::all).filter(|member| member.origin.is_some()).collect();
         // For a client that has moved to another proxy, the last entry wins.
-        members.sort_by_cached_key(|member| member.last_update_ms());
+        members.dyn_sort_by_cached_key(|member| member.last_update_ms());
         let origin = |member: &Arc<Member>| Some((member.client_id.to_string(), member.origin.as_deref()?.clone()));
-        members.iter().filter_map(origin).collect()
+        members.iter().filter_map(origin).collect_tree()
     }
 
     /// The group's producers, each client once however many connections it has.

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use parking_lot::Mutex;
 use raptormq_protocol::body::MessageQueue;
+use raptormq_protocol::collections::DynSort;
 use serde::{Deserialize, Serialize};
 
 use crate::base::budget::{Budget, Reservation};
@@ -117,7 +118,7 @@ impl Locks {
         all.retain(|_, holders| !holders.is_empty());
         for holders in all.values_mut() {
             holders.extend_from_within(..);
-            holders.sort_by(|one, other| one.queue.cmp(&other.queue));
+            holders.dyn_sort_by(|one, other| one.queue.cmp(&other.queue));
         }
         if !all.is_empty() {
             all.entry(format!("@{}", now_ms / self.interval_ms())).or_default();

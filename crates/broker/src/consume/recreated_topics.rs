@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::heartbeat::MessageModel;
 use raptormq_remoting::Connection;
 
@@ -48,7 +49,7 @@ pub(crate) fn note_at_slave(core: &Core, topic: &str, group: &str, queue_id: i32
 fn broadcast_members(consumers: &Consumers, group: &str) -> BTreeSet<String> {
     let group = consumers.clients.consumer_group(group);
     let group = group.filter(|group| group.mode().message_model == MessageModel::Broadcasting);
-    group.iter().flat_map(|group| group.members()).map(|member| member.client_id.to_string()).collect()
+    group.iter().flat_map(|group| group.members()).map(|member| member.client_id.to_string()).collect_tree()
 }
 
 /// Whether a pull requests an offset of the deleted queue. After a group's first pull this costs one load.

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use raptormq_config::BrokerSettings;
 use raptormq_protocol::body::{DataVersion, DelayOffsetSerializeWrapper};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::record::RecordView;
 use raptormq_store::{
@@ -215,7 +216,7 @@ impl Schedule {
     /// The progress of the levels, as far as it is durable with the log flushed up to `flushed`.
     pub(crate) fn snapshot(&self, flushed: i64) -> DelayOffsetSerializeWrapper {
         let data_version = Some(*self.version.lock());
-        let mut offset_table: BTreeMap<i32, i64> = self.others.iter().copied().collect();
+        let mut offset_table: BTreeMap<i32, i64> = self.others.iter().copied().collect_tree();
         for level in self.levels.iter().filter(|level| level.is_persisted.load(Ordering::Relaxed)) {
             let mut durable = level.durable.lock();
             durable.advance(flushed);

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use raptormq_protocol::collections::CollectTree;
+
 use super::pop_retry_topics;
 use crate::consume::recreated_topics;
 use crate::core::Core;
@@ -19,7 +21,7 @@ pub(crate) fn retry_topics_of_topic(core: &Core, topic: &str) -> Vec<String> {
 /// The retry topics that a group's pops read. A later group of that name would get all their messages again.
 pub(crate) fn retry_topics_of_group(core: &Core, group: &str) -> Vec<String> {
     let topics = core.offsets.topics_of(group);
-    let origins: BTreeSet<&str> = topics.iter().map(|topic| retry_topics::origin(topic, group)).collect();
+    let origins: BTreeSet<&str> = topics.iter().map(|topic| retry_topics::origin(topic, group)).collect_tree();
     let is_deletable = |name: &String| is_own(core, name, group);
     let mut retries: Vec<String> =
         origins.iter().flat_map(|origin| pop_retry_topics(group, origin)).filter(is_deletable).collect();

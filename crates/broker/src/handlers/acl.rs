@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use raptormq_auth::{AccountConfig, AclError, PlainAcl};
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::header::{
     CreateAccessConfigRequestHeader, DeleteAccessConfigRequestHeader, GetBrokerAclConfigResponseHeader,
     UpdateGlobalWhiteAddrsConfigRequestHeader,
@@ -113,7 +114,7 @@ pub(crate) fn versions(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply
     };
     let rules = acl.rules();
     let versions: BTreeMap<_, _> =
-        rules.versions.iter().map(|(path, version)| (path.to_string_lossy(), version)).collect();
+        rules.versions.iter().map(|(path, version)| (path.to_string_lossy(), version)).collect_tree();
     let settings = broker.core.settings();
     Ok(call.success_with(&GetBrokerAclConfigResponseHeader {
         version: &text(json::to_vec(&acl.version()))?,

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use raptormq_protocol::body::{DeleteSubscriptionGroupListRequestBody, DeleteTopicListRequestBody};
 use raptormq_protocol::json;
+use raptormq_remoting::task;
 
 use super::call::{self, Call, Reply};
 use super::{group, topic};
@@ -60,7 +61,7 @@ fn delete_each(
     // A configured slave has none, and deletes from its own tables.
     let term = broker.core.role.master.get();
     let permit = broker.core.limits.admin.acquire();
-    tokio::task::spawn_local(async move {
+    task::spawn_local(async move {
         let _permit = permit;
         for name in &names {
             let delete = || delete(&broker, name, by);

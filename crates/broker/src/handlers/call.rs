@@ -5,6 +5,7 @@ use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::header::{FieldSink, FieldValue, Header};
 use raptormq_protocol::json;
+use raptormq_remoting::task;
 use raptormq_remoting::{Connection, Exchange, Output, Responder};
 use serde::Serialize;
 use tokio::sync::oneshot;
@@ -188,7 +189,7 @@ pub(super) fn respond_when_persisted(
 ) {
     let permit = core.limits.admin.acquire();
     let shared = quorum::metadata_replicated(core);
-    tokio::task::spawn_local(async move {
+    task::spawn_local(async move {
         let _permit = permit;
         if let Err(failure) = shared.await.unwrap_or_else(|_| Err(quorum::unconfirmed())) {
             return reject_pending(responder, &failure);

@@ -6,6 +6,7 @@
 
 use raptormq_protocol::frame::Serialization;
 use raptormq_remoting::Output;
+use raptormq_remoting::task;
 
 use super::call::{Call, Reply};
 use super::stored_request::{StoredRequest, relay};
@@ -50,7 +51,7 @@ pub(crate) fn admit(
     let (stored, permit) = (StoredRequest::new(call.peer, call.request), core.limits.admin.acquire());
     let broker = broker.this.upgrade().ok_or_else(|| Failure::system("the broker is shutting down"))?;
     let responder = call.responder();
-    tokio::task::spawn_local(async move {
+    task::spawn_local(async move {
         let confirmed = confirmation.await;
         drop(permit);
         let (request, mut out, turn) = (stored.command(), Output::new(Serialization::Json), Turn::new(&broker.core, 0));

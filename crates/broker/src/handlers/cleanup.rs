@@ -2,6 +2,7 @@
 //! `processor/AdminBrokerProcessor.java`, `store/queue/ConsumeQueueStore.java`.
 
 use raptormq_protocol::code::ResponseCode;
+use raptormq_remoting::task;
 use raptormq_store::{DoomedQueues, Queue};
 
 use super::call::{Call, Reply};
@@ -23,7 +24,7 @@ use crate::group_state::deletion::remove_expired_lmqs;
 pub(crate) fn expired_queues(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     if let Ok(permit) = broker.cluster.static_peers.admit() {
         let cluster = broker.cluster.clone();
-        tokio::task::spawn_local(async move {
+        task::spawn_local(async move {
             drop_expired_items(&cluster).await;
             drop(permit);
         });

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use raptormq_config::{GroupThresholds, Properties};
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use serde::Serialize;
 
 use super::call::{Call, Reply};
@@ -98,7 +99,7 @@ pub(crate) fn info(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Fa
             (group.to_string(), reader)
         });
         let mut limited = flow.limited();
-        limited.sort_by_key(|limited| std::cmp::Reverse(limited.state.limited_ms));
+        limited.dyn_sort_by_key(|limited| std::cmp::Reverse(limited.state.limited_ms));
         let limited = limited.into_iter().take(LIMITED_NAMES_MAX).map(|limited| LimitedName {
             scope: limited.scope,
             name: limited.name.to_string(),
@@ -108,7 +109,7 @@ pub(crate) fn info(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Fa
             last_limited_ago_ms: (now_ms - limited.state.limited_ms).max(0),
         });
         Ok(Info {
-            runtime_table: readers.collect(),
+            runtime_table: readers.collect_tree(),
             config_table: settings.broker.cold_read_group_thresholds.0.clone(),
             cg_cold_read_threshold: settings.broker.cg_cold_read_threshold,
             global_cold_read_threshold: settings.broker.global_cold_read_threshold,

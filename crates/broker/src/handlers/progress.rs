@@ -10,6 +10,7 @@ use raptormq_protocol::body::{
     QuerySubscriptionResponseBody, QueueTimeSpan, TopicList,
 };
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::header::FieldValue;
 use raptormq_protocol::header::{
     CloneGroupOffsetRequestHeader, GetConsumeStatsInBrokerHeader, GetConsumeStatsRequestHeader,
@@ -67,7 +68,7 @@ pub(crate) fn consume_stats(
         return Ok(call.success_fields_body(|field| field("pops", FieldValue::Boolean(pops)), Vec::new()));
     }
     let named =
-        |list: &str| list.split(';').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
+        |list: &str| list.split(';').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect_tree();
     let named: BTreeSet<String> = header.topic_list.map(named).unwrap_or_default();
     let topics = if !named.is_empty() {
         named
@@ -332,7 +333,7 @@ pub(crate) fn correction(
     header: QueryCorrectionOffsetHeader<'_>,
 ) -> Result<Reply, Failure> {
     let core = &*broker.core;
-    let filtered: BTreeSet<&str> = header.filter_groups.unwrap_or_default().split(',').collect();
+    let filtered: BTreeSet<&str> = header.filter_groups.unwrap_or_default().split(',').collect_tree();
     let mut offsets: BTreeMap<i32, i64> = BTreeMap::new();
     for group in core.offsets.groups_of(header.topic) {
         if filtered.contains(group.as_str()) {

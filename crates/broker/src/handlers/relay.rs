@@ -9,6 +9,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Version;
 use raptormq_protocol::header::{ConsumeMessageDirectlyResultRequestHeader, GetConsumerRunningInfoRequestHeader};
 use raptormq_protocol::message::id::OffsetMessageId;
+use raptormq_remoting::task;
 use raptormq_remoting::{CallError, Request, Responder};
 use tokio::sync::oneshot;
 
@@ -32,7 +33,7 @@ pub(crate) fn running_info(
     let member = find_member(broker, header.consumer_group, header.client_id)?;
     let request = Request::new(RequestCode::GET_CONSUMER_RUNNING_INFO).header(&header);
     let relay = Relay { member, group: header.consumer_group.to_owned(), _permit: broker.core.limits.admin.acquire() };
-    tokio::task::spawn_local(relay.run(request, call.responder()));
+    task::spawn_local(relay.run(request, call.responder()));
     Ok(Reply::Done)
 }
 
@@ -69,7 +70,7 @@ pub(crate) fn consume_directly(
         // The receiver is dropped only when the I/O thread stops.
         let _ = found.send((record, responder));
     });
-    tokio::task::spawn_local(async move {
+    task::spawn_local(async move {
         // If the sender was dropped, the request has already been rejected.
         let Ok((record, responder)) = reading.await else { return };
         let not_found = || Failure::system(format!("can not find message by the offset, {}", message_id.log_offset));

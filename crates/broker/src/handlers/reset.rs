@@ -10,10 +10,12 @@ use raptormq_protocol::body::{
     GetConsumerStatusBody, MessageQueue, MessageQueueForC, ResetOffsetBody, ResetOffsetBodyForC,
 };
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::command::{Language, Version};
 use raptormq_protocol::header::{GetConsumerStatusRequestHeader, ResetOffsetRequestHeader};
 use raptormq_protocol::json;
 use raptormq_protocol::lite::split_queue_name;
+use raptormq_remoting::task;
 use raptormq_remoting::{Request, Response};
 use raptormq_store::Boundary;
 
@@ -161,7 +163,7 @@ fn on_broker(
     Reset { group, topic: name, offsets: &offsets, time_ms }.apply(&broker.pops).map_err(offset::disk_failure)?;
     if let Some(mapping) = &topic.mapping {
         // Only the leader of a logical queue redirects its consumers.
-        let led_ids: BTreeSet<i32> = mapping.led_queues().map(|queue| queue.leader().queue_id).collect();
+        let led_ids: BTreeSet<i32> = mapping.led_queues().map(|queue| queue.leader().queue_id).collect_tree();
         for progress in
             offsets.keys().filter(|id| !led_ids.contains(id)).map(|id| core.offsets.progress(group, name, *id))
         {
@@ -170,7 +172,10 @@ fn on_broker(
     }
     quorum::wait_until_replicated(core)?;
     let broker_name = &core.settings().broker.broker_name;
-    Ok(offsets.into_iter().map(|(id, offset)| (names::message_queue(name, broker_name, id), offset.max(0))).collect())
+    Ok(offsets
+        .into_iter()
+        .map(|(id, offset)| (names::message_queue(name, broker_name, id), offset.max(0)))
+        .collect_tree())
 }
 
 /// The topic, if both it and the group exist.
@@ -333,7 +338,7 @@ pub(crate) fn status(
     let client_header = GetConsumerStatusRequestHeader { client_addr: None, ..header };
     let request = Request::new(RequestCode::GET_CONSUMER_STATUS_FROM_CLIENT).header(&client_header);
     let (responder, permit) = (call.responder(), broker.core.limits.admin.acquire());
-    tokio::task::spawn_local(async move {
+    task::spawn_local(async move {
         let _permit = permit;
         let body = json::to_vec(&GetConsumerStatusBody {
             consumer_table: query_all(members, &request).await,
@@ -353,7 +358,7 @@ async fn query_all(members: Vec<Arc<Member>>, request: &Request) -> BTreeMap<Str
         .into_iter()
         .map(|member| {
             let request = request.clone();
-            tokio::task::spawn_local(async move {
+            task::spawn_local(async move {
                 let response = member.connection.call(request, STATUS_TIMEOUT).await;
                 let response = response.inspect_err(|error| {
                     tracing::warn!(client_id = %member.client_id, %error, "cannot query the offsets of a client");

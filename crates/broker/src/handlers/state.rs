@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::header::{GroupStateRequestHeader, MessageStateRequestHeader, SkipMessageRequestHeader};
 use raptormq_protocol::lite::split_queue_name;
 use raptormq_protocol::state::{ConsumeMode, FindRequest, QueueState, SkipOutcome};
@@ -37,7 +38,7 @@ pub(crate) fn find(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Fa
     }
     let mut request: FindRequest = serde_json::from_slice(call.request.body).map_err(Failure::body)?;
     check_key(&request.key)?;
-    request.topics.sort_unstable();
+    request.topics.dyn_sort();
     later(broker, call, &broker.consumers.read_pools.queries, move |broker, sender| {
         message_state::find(&broker.pops, sender, &request).map_err(disk_failure)
     })

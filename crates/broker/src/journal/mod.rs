@@ -18,6 +18,7 @@ use std::sync::atomic::Ordering;
 
 use raptormq_controller::Epoch;
 use raptormq_protocol::change_log::Delta;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_store::{Queue, Term};
 use serde_json::value::RawValue;
 
@@ -91,7 +92,7 @@ impl Journal {
         if self.snapshot.is_none() {
             tracing::info!("the commit log has no current metadata; using this broker's topics, groups and offsets");
         }
-        self.untaken = self.tables.keys().map(|name| (name.clone(), BTreeSet::new())).collect();
+        self.untaken = self.tables.keys().map(|name| (name.clone(), BTreeSet::new())).collect_tree();
         self.revisions.clear();
         self.take(state)?;
         // The journal may lack built-in topics of this broker.

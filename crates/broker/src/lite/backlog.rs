@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use raptormq_protocol::attributes;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_store::Queue;
 
 use crate::core::Core;
@@ -57,7 +58,8 @@ impl<'a> Backlog<'a> {
     pub(crate) fn first_log_offset(&self, log_min: i64, kept_from: impl Fn(&str) -> i64) -> io::Result<i64> {
         let store = &self.core.store;
         let parents = store.lite_parents();
-        let floors: BTreeMap<_, _> = parents.iter().map(|(parent, _)| (parent.as_str(), kept_from(parent))).collect();
+        let floors: BTreeMap<_, _> =
+            parents.iter().map(|(parent, _)| (parent.as_str(), kept_from(parent))).collect_tree();
         let mut first = log_min;
         for queue in self.lite_topics().filter(|queue| queue.lite_generation() < log_min) {
             let floor = queue.lite_topic().and_then(|(parent, _)| floors.get(parent)).copied().unwrap_or(0);

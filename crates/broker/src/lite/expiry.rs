@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use raptormq_protocol::attributes::{self, LITE_EXPIRATION_MINUTES_MAX};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_store::Queue;
 
@@ -86,7 +87,7 @@ fn cutoffs(core: &Core, now_ms: i64, jumps: &ClockJumps) -> BTreeMap<String, i64
         let jumped_ms = if config.min_lite_ttl > 0 { jumps.within(lifetime_ms, Instant::now()) } else { 0 };
         Some((parent, now_ms.saturating_sub(lifetime_ms).saturating_sub(jumped_ms)))
     };
-    core.store.lite_parents().into_iter().filter_map(cutoff).collect()
+    core.store.lite_parents().into_iter().filter_map(cutoff).collect_tree()
 }
 
 /// The store time of the log's last record, if that is in memory.

@@ -15,6 +15,7 @@ use foldhash::HashMap;
 use parking_lot::Mutex;
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{LiteLag, OffsetWrapper};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::lite::queue_name;
 use raptormq_store::Queue;
 
@@ -275,7 +276,7 @@ fn totals_of(lite: &Lite, parent: &str, groups: &[&str]) -> io::Result<Vec<Total
     let (mut unread, own) = survey(lite, parent, groups)?;
     let search_time = SEARCH_TIME_MAX.div_f64(groups.len() as f64);
     let starts: Vec<_> = groups.iter().map(|group| lite.core.lite_offsets.start(group, parent)).collect();
-    let mut by_start: BTreeMap<_, _> = starts.iter().map(|start| (*start, Totals::default())).collect();
+    let mut by_start: BTreeMap<_, _> = starts.iter().map(|start| (*start, Totals::default())).collect_tree();
     for (start, totals) in &mut by_start {
         unread.advance(lite, *start)?;
         *totals = unread.report(lite, 0, search_time)?.totals;

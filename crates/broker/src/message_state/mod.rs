@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Instant;
 
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::header::MessageStateRequestHeader;
 use raptormq_protocol::message::properties::name;
 use raptormq_protocol::state::{
@@ -59,13 +60,14 @@ pub(crate) fn find(pops: &Pops, sender: &Sender, request: &FindRequest) -> io::R
     search.add(&topics(core, is_chosen), &request.key, from_ms..=to_ms)?;
     // The marker of a recall has no keys except the unique one.
     let timed = search.report.copies.iter().filter(|copy| copy.topic == TIMER_TOPIC);
-    let ids: BTreeSet<String> = timed.filter_map(|copy| copy.property(name::UNIQ_KEY)).map(str::to_owned).collect();
+    let ids: BTreeSet<String> =
+        timed.filter_map(|copy| copy.property(name::UNIQ_KEY)).map(str::to_owned).collect_tree();
     for id in ids {
         search.add(&[TIMER_TOPIC.to_owned()], &id, 0..=i64::MAX)?;
     }
     // A half message that was no longer open may have been committed after its topic was searched.
     let ended = search.report.copies.iter().filter(|copy| copy.is_open == Some(false));
-    let origins: BTreeSet<String> = ended.map(|copy| copy.origin.clone()).collect();
+    let origins: BTreeSet<String> = ended.map(|copy| copy.origin.clone()).collect_tree();
     search.add(&Vec::from_iter(origins), &request.key, from_ms..=i64::MAX)?;
     // Last, because it may take all the remaining time.
     search.add_compacted(is_chosen, &request.key, from_ms..=to_ms)?;
@@ -84,8 +86,9 @@ pub(crate) fn report(lite: &Lite, sender: &Sender, request: &MessageStateRequest
     let mut search = Search::new(pops, sender, &is_wanted);
     let is_shown =
         |group: &String| is_asked(group) && !names::is_system_group(group) && sender.can_see_group(core, group);
-    let readers_of = |topic: &str| -> BTreeSet<String> { groups_of(pops, topic).filter(is_shown).collect() };
-    let lite_readers: BTreeSet<String> = lite_groups::of_parent(core, topic).into_iter().filter(is_shown).collect();
+    let readers_of = |topic: &str| -> BTreeSet<String> { groups_of(pops, topic).filter(is_shown).collect_tree() };
+    let lite_readers: BTreeSet<String> =
+        lite_groups::of_parent(core, topic).into_iter().filter(is_shown).collect_tree();
     let (mut readers, mut lmq_readers) = (&readers_of(topic) - &lite_readers, BTreeMap::new());
     // A group is done with a copy only after its retry is stored. So copies are searched again after they were read.
     let (mut read_count, mut from_ms, started_ms) = (0, 0, core.now_ms());

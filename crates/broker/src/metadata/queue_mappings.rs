@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use raptormq_protocol::body::DataVersion;
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::route::{LogicQueueMappingItem as Item, TopicQueueMappingDetail, TopicQueueMappingInfo};
 use serde::{Deserialize, Serialize};
 
@@ -92,7 +93,7 @@ impl Mappings {
     pub(crate) fn snapshot(&self) -> MappingFile {
         let state = self.state.lock();
         let details = state.by_topic.iter().map(|(topic, mapping)| (topic.clone(), mapping.detail.clone()));
-        MappingFile { data_version: state.version, topic_queue_mapping_info_map: details.collect() }
+        MappingFile { data_version: state.version, topic_queue_mapping_info_map: details.collect_tree() }
     }
 
     /// Passes the mappings to `write` if they have changed since its last success.
@@ -157,7 +158,7 @@ impl Mapping {
     /// The ids of the physical queues here that continue a queue of another broker.
     pub(crate) fn moved_in(&self) -> BTreeSet<i32> {
         let items = self.detail.hosted_queues.values().flatten();
-        items.filter(|item| self.is_local(item) && item.generation > 0).map(|item| item.queue_id).collect()
+        items.filter(|item| self.is_local(item) && item.generation > 0).map(|item| item.queue_id).collect_tree()
     }
 
     /// The logical queue, or NOT_LEADER_FOR_QUEUE (501).
@@ -175,7 +176,7 @@ impl Mapping {
         let TopicQueueMappingDetail { bname, dirty, epoch, scope, topic, total_queues, .. } = &self.detail;
         TopicQueueMappingInfo {
             bname: bname.clone(),
-            curr_id_map: self.led_queues().map(|queue| (queue.id, queue.leader().queue_id)).collect(),
+            curr_id_map: self.led_queues().map(|queue| (queue.id, queue.leader().queue_id)).collect_tree(),
             dirty: *dirty,
             epoch: *epoch,
             scope: scope.clone(),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use raptormq_metrics::{Health, Metric, Snapshot, Status};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_store::Lack;
 
 use crate::broker::Broker;
@@ -140,5 +141,5 @@ pub(crate) fn topic_table(broker: &Broker, topic: &str) -> BTreeMap<String, Stri
         ("compactedIncompleteQueues", totals.incomplete_queues.to_string()),
         ("compactedLastTimeStamp", totals.last_cleaned_ms.to_string()),
     ];
-    entries.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+    entries.into_iter().map(|(key, value)| (key.to_owned(), value)).collect_tree()
 }

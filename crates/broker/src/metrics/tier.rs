@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use raptormq_metrics::{Health, Metric, Snapshot, Status};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_tier::Tier;
 
 use super::server::USED;
@@ -113,5 +114,5 @@ pub(crate) fn topic_table(broker: &Broker, topic: &str) -> BTreeMap<String, Stri
         let ms = if Tier::uploads(topic) { tier.reserve_time(topic).unwrap_or(tier.default_reserve_time()) } else { 0 };
         ("tieredStoreTopicReservedMillis", if ms == i64::MAX { -1 } else { ms }.to_string())
     });
-    bytes.into_iter().chain(reserved).chain(retention).map(|(key, value)| (key.to_owned(), value)).collect()
+    bytes.into_iter().chain(reserved).chain(retention).map(|(key, value)| (key.to_owned(), value)).collect_tree()
 }

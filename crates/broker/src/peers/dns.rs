@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use raptormq_config::BrokerConfig;
+use raptormq_protocol::collections::CollectTree;
 
 /// Shortest and longest time between two lookups. A name server at a new address has no routes until the next one.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -70,7 +71,7 @@ impl ResolvedHosts {
 
     /// All addresses, without duplicates.
     fn list(&self) -> Vec<String> {
-        let all: BTreeSet<&SocketAddr> = self.addresses.values().flatten().collect();
+        let all: BTreeSet<&SocketAddr> = self.addresses.values().flatten().collect_tree();
         all.into_iter().map(SocketAddr::to_string).collect()
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raptormq_config::{BrokerSettings, host_port};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_remoting::NameServerFailover;
 use raptormq_replication::Following;
 use tokio::sync::watch;
@@ -178,7 +179,7 @@ impl Registrar {
     /// Sets the list from `source`, if that is still the configured source. Returns whether the list changed, ignoring
     /// order.
     pub(crate) fn update_names(&self, source: &Source, names: Vec<String>) -> bool {
-        let sorted = |names: &[String]| names.iter().cloned().collect::<BTreeSet<_>>();
+        let sorted = |names: &[String]| names.iter().cloned().collect_tree::<BTreeSet<_>>();
         self.name_servers.send_if_modified(|known| {
             let is_other = known.source.as_ref() == Some(source) && sorted(&known.names) != sorted(&names);
             if is_other {

@@ -18,6 +18,7 @@ use raptormq_protocol::body::{
     ConsumerFilterTable, DelayOffsetSerializeWrapper, MessageRequestModeSerializeWrapper, SubscriptionGroupWrapper,
     TopicConfigSerializeWrapper,
 };
+use raptormq_protocol::collections::CollectTree;
 use raptormq_remoting::{Acceptor, Client, ServerOptions};
 use raptormq_store::disk::Disk;
 use raptormq_store::{OpenError, QueueNameError, StoreOptions};
@@ -121,7 +122,7 @@ impl LoadedState {
         let topics: TopicConfigSerializeWrapper = persister.load_logged(Table::Topics)?;
         let mut store_options = options::store_options(settings)?;
         let batch_topics = topics.topic_config_table.iter().filter(|(_, config)| is_batch(config));
-        store_options.batch_topics = batch_topics.map(|(name, _)| name.clone()).collect();
+        store_options.batch_topics = batch_topics.map(|(name, _)| name.clone()).collect_tree();
         let filters = persister.load(Table::Filters)?;
         let groups = persister.load_logged(Table::Groups)?;
         let queue_mappings = persister.load(Table::QueueMappings)?;

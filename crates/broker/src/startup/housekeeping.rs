@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_remoting::Client;
+use raptormq_remoting::task;
 use tokio::sync::oneshot;
 
 use crate::broker::Broker;
@@ -44,35 +45,33 @@ pub(super) fn run_housekeeping(broker: Arc<Broker>, client: Client, stop: onesho
     runtime.block_on(async {
         tokio::spawn(long_polling::run(Arc::clone(&broker.consumers)));
         tokio::spawn(long_polling::run_flushed(Arc::clone(&broker.consumers)));
-        tokio::spawn(Arc::clone(&broker.dedup).run());
+        task::spawn(Arc::clone(&broker.dedup).run());
         tokio::spawn(Arc::clone(&broker.lite).run());
-        tokio::spawn(lite::expiry::run(Arc::clone(&broker.lite)));
-        tokio::spawn(remove_expired_lmqs(Arc::clone(&broker)));
-        tokio::spawn(every(SAMPLE_INTERVAL, Arc::clone(&broker), |broker| broker.stats.sample(&broker.core)));
+        task::spawn(lite::expiry::run(Arc::clone(&broker.lite)));
+        task::spawn(remove_expired_lmqs(Arc::clone(&broker)));
+        task::spawn(every(SAMPLE_INTERVAL, Arc::clone(&broker), |broker| broker.stats.sample(&broker.core)));
         let timeout = Duration::from_millis(broker.core.settings().broker.channel_expired_timeout);
         let interval = (timeout / 4).clamp(EXPIRE_INTERVAL_MIN, EXPIRE_INTERVAL);
-        tokio::spawn(every(interval, Arc::clone(&broker), |broker| rebalance::expire_clients(&broker.consumers)));
-        tokio::spawn(every(NOTIFY_INTERVAL, Arc::clone(&broker), |broker| {
+        task::spawn(every(interval, Arc::clone(&broker), |broker| rebalance::expire_clients(&broker.consumers)));
+        task::spawn(every(NOTIFY_INTERVAL, Arc::clone(&broker), |broker| {
             rebalance::notify_postponed(&broker.consumers)
         }));
-        tokio::spawn(every(SLOW_INTERVAL, Arc::clone(&broker), |broker| {
-            slow_groups::disable_slow_groups(&broker.core)
-        }));
-        tokio::spawn(read_pools::reject_overdue(Arc::clone(&broker.consumers)));
+        task::spawn(every(SLOW_INTERVAL, Arc::clone(&broker), |broker| slow_groups::disable_slow_groups(&broker.core)));
+        task::spawn(read_pools::reject_overdue(Arc::clone(&broker.consumers)));
         if broker.core.access.control.plain.is_some() {
-            tokio::spawn(every(ACL_INTERVAL, Arc::clone(&broker), |broker| {
+            task::spawn(every(ACL_INTERVAL, Arc::clone(&broker), |broker| {
                 access_control::reload_accounts(&broker.core)
             }));
         }
-        tokio::spawn(Arc::clone(&broker.tiering).follow_topics());
-        tokio::spawn(Arc::clone(&broker.compaction).follow_topics());
-        tokio::spawn(address_server::run(Arc::clone(&broker.cluster)));
-        let registering = tokio::spawn(registration::run(Arc::clone(&broker.cluster), client.clone()));
-        tokio::spawn(membership::run(Arc::clone(&broker.cluster), client.clone()));
-        tokio::spawn(routes::run(Arc::clone(&broker.cluster), client.clone()));
-        tokio::spawn(static_topics::cleanup::run(Arc::clone(&broker.cluster)));
+        task::spawn(Arc::clone(&broker.tiering).follow_topics());
+        task::spawn(Arc::clone(&broker.compaction).follow_topics());
+        task::spawn(address_server::run(Arc::clone(&broker.cluster)));
+        let registering = task::spawn(registration::run(Arc::clone(&broker.cluster), client.clone()));
+        task::spawn(membership::run(Arc::clone(&broker.cluster), client.clone()));
+        task::spawn(routes::run(Arc::clone(&broker.cluster), client.clone()));
+        task::spawn(static_topics::cleanup::run(Arc::clone(&broker.cluster)));
         if metrics::is_watched(&broker.core.settings().broker) {
-            tokio::spawn(slave_lag::run(Arc::clone(&broker.cluster), client.clone()));
+            task::spawn(slave_lag::run(Arc::clone(&broker.cluster), client.clone()));
         }
         // Dropping the sender is the stop signal.
         let _ = stop.await;

@@ -45,7 +45,9 @@ pub(super) fn rules(core: &Core) -> u64 {
 }
 
 pub(super) fn encode<T: Serialize>(table: impl IntoIterator<Item = (String, T)>) -> Result<Rows> {
-    table.into_iter().map(|(key, value)| Ok((key, to_raw_value(&value)?))).collect()
+    // Through a `Vec`, all tables share the code that builds the map.
+    let rows: Result<Vec<_>> = table.into_iter().map(|(key, value)| Ok((key, to_raw_value(&value)?))).collect();
+    rows.map(Rows::from_iter)
 }
 
 pub(super) fn decode<T: DeserializeOwned>(rows: &Rows) -> Result<BTreeMap<String, T>> {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raptormq_protocol::body::TopicConfig;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_tier::Tier;
 
 use super::options::HOUR_MS;
@@ -39,7 +40,7 @@ impl ReserveTimes {
 
     pub(super) fn apply_all(&mut self, core: &Core, tier: Option<&Tier>) {
         let listing = core.topics.list();
-        let mut wanted: BTreeMap<_, _> = self.limited.iter().map(|name| (name.clone(), None)).collect();
+        let mut wanted: BTreeMap<_, _> = self.limited.iter().map(|name| (name.clone(), None)).collect_tree();
         for config in listing.entries.iter().map(|topic| &topic.config) {
             wanted.extend(effective_ms(tier, config).map(|reserved_ms| (config.topic_name.clone(), Some(reserved_ms))));
         }

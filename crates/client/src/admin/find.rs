@@ -1,6 +1,5 @@
 //! Finds messages by id, key and tag, on all brokers of their topic.
 
-use futures_util::future::join_all;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::QueryMessageRequestHeader;
 use raptormq_protocol::message::MessageExt;
@@ -9,6 +8,7 @@ use raptormq_protocol::route::BrokerData;
 
 use super::{Admin, IndexType, any_member};
 use crate::error::{Error, Result};
+use crate::join::join_all;
 
 /// A query for messages by key.
 #[derive(Clone, Copy, Debug)]

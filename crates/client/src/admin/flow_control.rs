@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_remoting::Request;
 use serde_json::Value;
 
@@ -80,8 +81,8 @@ impl Admin {
             last_limited_ago_ms: number(&entry["lastLimitedAgoMs"]),
         });
         Ok(ColdReadInfo {
-            readers: table("runtimeTable").map(|(group, entry)| (group.clone(), reader(entry))).collect(),
-            group_thresholds: table("configTable").map(|(group, bytes)| (group.clone(), number(bytes))).collect(),
+            readers: table("runtimeTable").map(|(group, entry)| (group.clone(), reader(entry))).collect_tree(),
+            group_thresholds: table("configTable").map(|(group, bytes)| (group.clone(), number(bytes))).collect_tree(),
             default_threshold: number(&info["cgColdReadThreshold"]),
             global_threshold: number(&info["globalColdReadThreshold"]),
             global_bytes: number(&info["globalAcc"]),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::{join_all, select_ok};
+use futures_util::future::select_ok;
 use futures_util::{FutureExt, StreamExt, stream};
 use raptormq_protocol::attributes::is_compacted;
 use raptormq_protocol::body::MessageQueue;
@@ -15,6 +15,7 @@ use raptormq_protocol::route::TopicRouteData;
 
 use super::{Admin, PullFrom, PullResult, PullStatus, any_member};
 use crate::error::{Error, ErrorKind, Result};
+use crate::join::join_all;
 use crate::message::Message;
 use crate::names::TOOLS_GROUP;
 use crate::route::{MASTER_ID, Route};

@@ -31,6 +31,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_protocol::body::MessageQueue;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::header::Header;
 use raptormq_protocol::route::BrokerData;
 use raptormq_remoting::{Request, Response};
@@ -88,7 +89,7 @@ impl Admin {
 
     /// Like [`Admin::giving_up`], with the servers of these errors already marked as failed.
     pub fn giving_up_after(&self, errors: Vec<Error>) -> Admin {
-        let failed = errors.into_iter().filter_map(|error| Some((error.broker()?.to_owned(), error))).collect();
+        let failed = errors.into_iter().filter_map(|error| Some((error.broker()?.to_owned(), error))).collect_tree();
         Admin { failed: Some(Arc::new(Mutex::new(failed))), ..self.clone() }
     }
 
@@ -180,7 +181,7 @@ fn read_header<'a, H: Header<'a>>(response: &'a Response, address: &str) -> Resu
 fn read_settings(body: &[u8]) -> BTreeMap<String, String> {
     let text = String::from_utf8_lossy(body);
     let lines = text.lines().filter_map(|line| line.split_once('='));
-    lines.map(|(key, value)| (key.trim().to_owned(), unescaped(value.trim()))).collect()
+    lines.map(|(key, value)| (key.trim().to_owned(), unescaped(value.trim()))).collect_tree()
 }
 
 /// Removes the backslashes that Java's `Properties` writes before separators.

@@ -2,15 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::try_join_all;
 use raptormq_protocol::body::{ConsumeStats, MessageQueue, QueryConsumeTimeSpanBody, QueueTimeSpan};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::header::{CloneGroupOffsetRequestHeader, QueryConsumeTimeSpanRequestHeader};
 use raptormq_protocol::route::TopicRouteData;
 use raptormq_remoting::Request;
 
 use super::{Admin, any_member};
 use crate::error::{Error, ErrorKind, Result};
+use crate::join::join_all;
 use crate::names;
 
 /// The number of concurrent offset lookups.
@@ -110,7 +112,7 @@ impl Admin {
         }
         if offsets.is_empty() {
             let queues = self.topic_stats(address, topic).await?.offset_table.into_iter();
-            offsets = queues.map(|(queue, offset)| (queue, (offset.max_offset, offset.min_offset))).collect();
+            offsets = queues.map(|(queue, offset)| (queue, (offset.max_offset, offset.min_offset))).collect_tree();
         }
         let mut plan = Vec::new();
         for some in Vec::from_iter(offsets).chunks(QUEUES_AT_ONCE) {

@@ -4,6 +4,7 @@ use std::fmt;
 
 use raptormq_protocol::body::ConsumerConnection;
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::heartbeat::{ConsumeType, MessageModel};
 use raptormq_protocol::message::MessageExt;
 
@@ -82,7 +83,7 @@ impl Admin {
             None => self.broker_of_message(message).await?,
         };
         let mut groups = self.groups_of_topic(&address, &message.topic).await?;
-        groups.sort();
+        groups.dyn_sort();
         let mut tracks = Vec::new();
         for group in groups {
             let (kind, problem) = match self.track(&address, message, &group).await {

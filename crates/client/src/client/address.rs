@@ -3,6 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
+use raptormq_protocol::collections::DynSort;
+
 /// An address of this machine.
 pub(super) struct Address {
     pub(super) ip: IpAddr,
@@ -19,7 +21,7 @@ pub(super) fn all() -> Vec<Address> {
         .filter(|one| !one.is_loopback() && !one.is_link_local())
         .map(|one| Address { ip: one.ip(), is_unreliable: one.is_p2p || !one.is_oper_up() || is_bridge(&one.name) })
         .collect();
-    addresses.sort_by_key(|address| address.ip.is_ipv6());
+    addresses.dyn_sort_by_key(|address| address.ip.is_ipv6());
     addresses
 }
 

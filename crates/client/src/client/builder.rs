@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raptormq_auth::Credentials;
 use raptormq_protocol::message::id::UniqueIdGenerator;
+use raptormq_remoting::task;
 use raptormq_remoting::{ClientOptions, ClientTls, Signer};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -210,7 +211,7 @@ impl ClientBuilder {
         if !self.lazy {
             shared.name_servers.ping(&shared.remoting).await?;
         }
-        tokio::spawn(maintenance::run(Arc::downgrade(&shared), shared.wakeups.clone(), shared.closed.subscribe()));
+        task::spawn(maintenance::run(Arc::downgrade(&shared), shared.wakeups.clone(), shared.closed.subscribe()));
         Ok(Client { shared })
     }
 }

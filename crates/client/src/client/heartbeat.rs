@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use parking_lot::Mutex;
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::hash::java_hash;
 use raptormq_protocol::header::UnregisterClientRequestHeader;
 use raptormq_protocol::heartbeat::HeartbeatData;
@@ -17,6 +17,7 @@ use raptormq_remoting::{Request, Response};
 
 use super::{Client, Shared};
 use crate::error::{Error, Result};
+use crate::join::join_all;
 use crate::name_server::CALL_TIMEOUT;
 
 /// Fields of a heartbeat response (Java: `MixAll`).
@@ -37,7 +38,7 @@ impl Registrations {
 
     /// The brokers that this client is registered with.
     fn addresses(&self) -> BTreeSet<String> {
-        self.brokers.lock().keys().cloned().collect()
+        self.brokers.lock().keys().cloned().collect_tree()
     }
 }
 

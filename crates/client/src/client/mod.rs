@@ -15,6 +15,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::message::id::UniqueIdGenerator;
 use raptormq_protocol::route::TopicRouteData;
 use raptormq_remoting::{Request, Response};
@@ -212,7 +213,7 @@ impl Client {
     /// The brokers to try in order for data that every broker of a topic has. Hung brokers come last.
     pub(crate) fn brokers_to_query<'r>(&self, route: &'r Route) -> Vec<&'r str> {
         let mut addresses: Vec<&str> = route.readable_brokers().collect();
-        addresses.sort_by_cached_key(|address| self.is_hung(address));
+        addresses.dyn_sort_by_cached_key(|address| self.is_hung(address));
         addresses
     }
 

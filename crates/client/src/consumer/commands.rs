@@ -12,6 +12,7 @@ use raptormq_protocol::body::{
     ResetOffsetBodyForC,
 };
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::command::{Command, Version};
 use raptormq_protocol::header::{
     ConsumeMessageDirectlyResultRequestHeader, GetConsumerRunningInfoRequestHeader, GetConsumerStatusRequestHeader,
@@ -19,6 +20,7 @@ use raptormq_protocol::header::{
 };
 use raptormq_protocol::json;
 use raptormq_protocol::message::MessageExt;
+use raptormq_remoting::task;
 use raptormq_remoting::{Connection, Exchange, Output, Responder, Response};
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -104,7 +106,7 @@ fn reset(request: &Command<'_>) -> Result<(String, GroupCall), String> {
                 let queue = MessageQueue { topic: one.topic, broker_name: one.broker_name, queue_id: one.queue_id };
                 (queue, one.offset)
             };
-            body.offset_table.into_iter().map(entry).collect()
+            body.offset_table.into_iter().map(entry).collect_tree()
         }
     };
     Ok((header.group.to_owned(), GroupCall::ResetOffsets(offsets)))
@@ -132,7 +134,7 @@ pub(super) async fn serve(shared: Arc<Shared>, mut calls: mpsc::Receiver<GroupCa
             Some(GroupCall::RunningInfo(responder)) => respond(responder, &shared.running_info()),
             Some(GroupCall::ConsumeDirectly(message, responder)) => {
                 let shared = shared.clone();
-                tokio::spawn(async move {
+                task::spawn(async move {
                     match shared.consume_directly(*message).await {
                         Some(result) => respond(responder, &result),
                         None => {
@@ -181,7 +183,7 @@ impl Shared {
         let queues = self.queues.lock();
         let of_topic = queues.values().filter(|queue| queue.queue.topic == topic);
         let known = of_topic.filter_map(|queue| Some((queue.queue.clone(), queue.commit_offset()?)));
-        GetConsumerStatusBody { message_queue_table: known.collect(), ..GetConsumerStatusBody::default() }
+        GetConsumerStatusBody { message_queue_table: known.collect_tree(), ..GetConsumerStatusBody::default() }
     }
 
     /// A snapshot of the consumer's state.
@@ -189,7 +191,7 @@ impl Shared {
         let is_ordered = self.settings.ordered;
         let info = |queue: &Arc<ProcessQueue>| (queue.queue.clone(), queue.info(is_ordered));
         ConsumerRunningInfo {
-            mq_table: self.queues.lock().values().map(info).collect(),
+            mq_table: self.queues.lock().values().map(info).collect_tree(),
             properties: self.properties(),
             status_table: self.rates.status(Instant::now()),
             subscription_set: self.subscriptions.values().cloned().collect(),

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use raptormq_protocol::body::{LockBatchRequestBody, LockBatchResponseBody, MessageQueue, UnlockBatchRequestBody};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;
@@ -15,6 +14,7 @@ use raptormq_remoting::Request;
 use super::Shared;
 use super::process_queue::ProcessQueue;
 use crate::error::{Error, Result};
+use crate::join::join_all;
 use crate::name_server::read_body;
 
 /// How often locks are renewed (Java: `rocketmq.client.rebalance.lockInterval`).

@@ -41,6 +41,7 @@ use parking_lot::Mutex;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::heartbeat::{EXPRESSION_TAG, SubscriptionData};
+use raptormq_remoting::task;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
@@ -256,7 +257,7 @@ impl Drop for JoinGuard<'_> {
         // Remove it synchronously, so that the consumer can be started again right away.
         self.client.registry().remove_consumer(self.group);
         let (client, group) = (self.client.clone(), self.group.to_owned());
-        self.client.runtime().spawn(async move { client.unregister(None, Some(&group)).await });
+        task::spawn_on(self.client.runtime(), async move { client.unregister(None, Some(&group)).await });
     }
 }
 
@@ -308,11 +309,11 @@ impl Shared {
                 shutdown: Shutdown::default(),
             });
             if shared.needs_locks() {
-                tokio::spawn(locks::renewal_loop(shared.clone()));
+                task::spawn(locks::renewal_loop(shared.clone()));
             }
-            tokio::spawn(rebalance::rebalance_loop(shared.clone()));
-            tokio::spawn(commit::commit_loop(shared.clone()));
-            tokio::spawn(commands::serve(shared.clone(), called));
+            task::spawn(rebalance::rebalance_loop(shared.clone()));
+            task::spawn(commit::commit_loop(shared.clone()));
+            task::spawn(commands::serve(shared.clone(), called));
             Ok(shared)
         })
     }

@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use parking_lot::Mutex;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::heartbeat::{ConsumeType, EXPRESSION_TAG, SUBSCRIBE_ALL, SubscriptionData};
+use raptormq_remoting::task;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -353,7 +354,7 @@ impl PullConsumer {
         }
         // Run in a task: if it were cancelled midway, it would revoke queues without committing them.
         let shared = self.shared.clone();
-        let assigning = self.shared.client.runtime().spawn(async move {
+        let assigning = task::spawn_on(self.shared.client.runtime(), async move {
             // On failure, the rebalance task retries.
             if !shared.rebalance_all().await {
                 shared.rebalance.notify_one();

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_protocol::body::ConsumeStatus;
+use raptormq_protocol::collections::CollectTree;
 use tokio::time::Instant;
 
 /// The interval between samples.
@@ -105,7 +106,7 @@ impl Rates {
     /// The rates of each topic over the last minute, and the failures of the last hour.
     pub(super) fn status(&self, now: Instant) -> BTreeMap<String, ConsumeStatus> {
         let topics = self.topics.lock();
-        topics.iter().map(|(name, topic)| (name.clone(), topic.status(now))).collect()
+        topics.iter().map(|(name, topic)| (name.clone(), topic.status(now))).collect_tree()
     }
 }
 

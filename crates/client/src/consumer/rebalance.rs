@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use futures_util::future::join_all;
 use raptormq_config::backoff::Backoff;
 use raptormq_protocol::body::MessageQueue;
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use tokio::time::Instant;
 
 use super::process_queue::{ProcessQueue, QueueLimits};
 use super::{ConsumeFrom, Shared, Sink, calls, ordered, pull};
 use crate::error::{Error, ErrorKind, Result};
+use crate::join::join_all;
 use crate::names::RETRY_PREFIX;
 use crate::route::{MASTER_ID, Route};
 
@@ -52,8 +53,10 @@ impl Shared {
         };
         let topics: BTreeSet<String> = match &assigned {
             // Include the topics of queues that are no longer assigned.
-            Some(queues) => queues.iter().chain(self.queues.lock().keys()).map(|queue| queue.topic.clone()).collect(),
-            None => self.subscriptions.keys().cloned().collect(),
+            Some(queues) => {
+                queues.iter().chain(self.queues.lock().keys()).map(|queue| queue.topic.clone()).collect_tree()
+            }
+            None => self.subscriptions.keys().cloned().collect_tree(),
         };
         for topic in &topics {
             if self.is_stopped() {
@@ -74,9 +77,9 @@ impl Shared {
     async fn rebalance(self: &Arc<Self>, topic: &str, assigned: Option<&BTreeSet<MessageQueue>>) -> Result<bool> {
         let Some(route) = self.client.subscribe_route(topic).await? else { return Ok(false) };
         let mine: BTreeSet<MessageQueue> = match assigned {
-            Some(queues) => queues.iter().filter(|queue| queue.topic == topic).cloned().collect(),
-            None if self.settings.broadcast => route.subscribe.iter().cloned().collect(),
-            None => self.share(&route).await?.into_iter().collect(),
+            Some(queues) => queues.iter().filter(|queue| queue.topic == topic).cloned().collect_tree(),
+            None if self.settings.broadcast => route.subscribe.iter().cloned().collect_tree(),
+            None => self.share(&route).await?.into_iter().collect_tree(),
         };
         let mut complete = self.revoke(topic, &mine).await;
         let mut new: Vec<MessageQueue> = {
@@ -123,7 +126,7 @@ impl Shared {
     /// This consumer's share of a topic's queues.
     async fn share(&self, route: &Route) -> Result<Vec<MessageQueue>> {
         let mut members = self.members(route).await?;
-        members.sort();
+        members.dyn_sort();
         // RocketMQ brokers list a client once per connection, including dead connections they have not detected yet.
         members.dedup();
         let known = |queue: &MessageQueue| route.subscribe.binary_search(queue).is_ok();

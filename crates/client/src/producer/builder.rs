@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use raptormq_protocol::message::compress::Compression;
+use raptormq_remoting::task;
 use tokio::sync::Semaphore;
 
 use super::batching::{BatchLimits, Batcher};
@@ -339,7 +340,7 @@ impl Shared {
             client.register_with_all_masters();
         }
         if shared.detects {
-            shared.client.runtime().spawn(detect::run(Arc::downgrade(shared)));
+            task::spawn_on(shared.client.runtime(), detect::run(Arc::downgrade(shared)));
         }
     }
 }

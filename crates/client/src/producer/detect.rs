@@ -5,13 +5,13 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::GetMaxOffsetRequestHeader;
 use raptormq_remoting::Request;
 use tokio::time::Instant;
 
 use super::Shared;
+use crate::join::join_all;
 
 /// The interval between probes of a broker (Java: `detectInterval`).
 const INTERVAL: Duration = Duration::from_secs(2);

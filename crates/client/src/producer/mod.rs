@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use raptormq_protocol::body::MessageQueue;
+use raptormq_remoting::task;
 use tokio::sync::Semaphore;
 
 use self::batching::Batcher;
@@ -205,7 +206,7 @@ impl Drop for Shared {
     fn drop(&mut self) {
         if !self.shutdown.has_begun() && self.client.registry().remove_producer(&self.settings.group) {
             let (client, group) = (self.client.clone(), std::mem::take(&mut self.settings.group));
-            self.client.runtime().spawn(async move { client.unregister(Some(&group), None).await });
+            task::spawn_on(self.client.runtime(), async move { client.unregister(Some(&group), None).await });
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use raptormq_config::{BrokerSettings, ConfigError, Environment, Properties, may_reveal_secret};
+use raptormq_protocol::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 
 use super::Rows;
@@ -199,7 +200,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         ..one.clone()
     };
     let [one, other] = [one, other].map(|machine| BrokerSettings::new(&machine).pairs());
-    one.into_iter().filter(|pair| other.contains(pair)).collect()
+    one.into_iter().filter(|pair| other.contains(pair)).collect_tree()
 }
 
 #[derive(Deserialize)]
@@ -249,7 +250,7 @@ pub(super) async fn configure(call: &Call, request: ConfigureBrokerRequest) -> R
     if applied {
         // Brokers parse the request as a properties file.
         let escaped =
-            rows.iter().map(|row| (row.key.clone(), Properties::escape(&row.to.replace('\\', r"\\")))).collect();
+            rows.iter().map(|row| (row.key.clone(), Properties::escape(&row.to.replace('\\', r"\\")))).collect_tree();
         let response = call.cluster.slow_admin.configure_broker(&server.address, &escaped).await;
         call.cluster.reconfigured();
         remark = response?;

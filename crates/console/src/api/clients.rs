@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use raptormq_client::names::is_system_group;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::command::Version;
 use raptormq_protocol::heartbeat::SubscriptionData;
 use serde::{Deserialize, Serialize};
@@ -114,7 +115,7 @@ pub(super) struct Subscription {
 
 /// Sorted by topic.
 pub(super) fn subscriptions<'s>(all: impl IntoIterator<Item = &'s SubscriptionData>) -> Vec<Subscription> {
-    let by_topic: BTreeMap<_, _> = all.into_iter().map(|data| (&data.topic, data)).collect();
+    let by_topic: BTreeMap<_, _> = all.into_iter().map(|data| (&data.topic, data)).collect_tree();
     let subscriptions = by_topic.values().map(|data| Subscription {
         topic: data.topic.clone(),
         kind: data.expression_type.clone(),

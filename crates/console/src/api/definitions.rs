@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use raptormq_protocol::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -34,7 +35,7 @@ pub(super) async fn export(call: &Call, request: ExportDefinitionsRequest) -> Re
     let (name, snapshot) = (request.cluster.as_deref(), call.cluster.snapshot().await);
     let known = snapshot.nodes.iter().map(|node| &node.server);
     let known = known.filter(|server| name.is_none_or(|name| server.cluster == name));
-    let expected = known.map(|server| server.name.clone()).collect();
+    let expected = known.map(|server| server.name.clone()).collect_tree();
     let text = definitions::export(&call.cluster, name, expected, "or forget it on its page if it is retired").await?;
     Ok(Json(DefinitionsFile { text }))
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use raptormq_client::MessageExt;
 use raptormq_client::state::{self, ConsumeMode, DeliveryState, EventKind, Location, MessageStatus, Reason};
+use raptormq_protocol::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 
 use super::QueueNumber;
@@ -132,7 +133,7 @@ pub(super) async fn state_of(call: &Call, message: &MessageExt) -> Result<Messag
     let waiting = groups.iter().filter(|delivery| delivery.state == DeliveryState::Waiting).take(CAUSES_MAX);
     let names: Vec<String> = waiting.map(|delivery| delivery.group.clone()).collect();
     let causes = concurrently(&names, |group| lag::cause_of(&call.cluster, group)).await;
-    let mut causes: BTreeMap<String, Option<Cause>> = names.into_iter().zip(causes).collect();
+    let mut causes: BTreeMap<String, Option<Cause>> = names.into_iter().zip(causes).collect_tree();
     let groups = groups.into_iter().map(|delivery| GroupDelivery {
         cause: causes.remove(&delivery.group).flatten(),
         group: delivery.group,

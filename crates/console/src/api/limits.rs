@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use raptormq_config::{RateLimits, Value as _};
+use raptormq_protocol::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 
 use super::Rows;
@@ -72,12 +73,12 @@ async fn show(cluster: &Cluster, servers: &[Server], scope: Scope, name: &str) -
         let effective = QUANTITIES.into_iter().zip([all.send(name), all.consume(name)].concat());
         let own_rates = |value: &String| {
             let rates = limits::entries(value).remove(name).unwrap_or_default().split(',');
-            rates.filter_map(|rate| rate.split_once('=')).map(|(key, rate)| (key.into(), rate.into())).collect()
+            rates.filter_map(|rate| rate.split_once('=')).map(|(key, rate)| (key.into(), rate.into())).collect_tree()
         };
         BrokerLimits {
             broker: server.name.clone(),
             rates: value.map(own_rates),
-            effective: effective.filter_map(|(quantity, rate)| Some((quantity, rate?))).collect(),
+            effective: effective.filter_map(|(quantity, rate)| Some((quantity, rate?))).collect_tree(),
             cold_reads: flow.0.as_ref().filter(|_| scope == Scope::Group).map(|info| ColdReads {
                 enabled: config.get("coldDataFlowControlEnable").is_some_and(|value| value == "true"),
                 threshold: info.group_thresholds.get(name).copied(),

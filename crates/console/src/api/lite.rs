@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::lite;
 use serde::{Deserialize, Serialize};
 
@@ -68,7 +69,7 @@ pub(super) async fn of_topic(call: &Call, request: ParentRequest) -> Result<Json
         cluster.query_each(&servers, &mut errors, |address| cluster.admin.parent_topic_info(address, topic)).await;
     let count = errors.is_empty().then(|| parents.iter().map(|(_, info)| i64::from(info.lite_topic_count)).sum());
     let responding: Vec<Server> = parents.iter().map(|(server, _)| Server::clone(server)).collect();
-    let groups = parents.into_iter().flat_map(|(_, info)| info.groups).collect();
+    let groups = parents.into_iter().flat_map(|(_, info)| info.groups).collect_tree();
     let found = match name {
         Some(name) => find(call, &responding, topic, name, &mut errors).await,
         None => Vec::new(),
@@ -145,7 +146,7 @@ pub(super) async fn of_group(call: &Call, request: LiteGroupRequest) -> Result<J
             lag_seconds: age(one.earliest_unconsumed_timestamp),
         }));
     }
-    rows.sort_by_key(|row| Reverse(row.lag));
+    rows.dyn_sort_by_key(|row| Reverse(row.lag));
     rows.truncate(RANKED_COUNT as usize);
     let (lag, lag_seconds) = errors.is_empty().then_some((lag, lag_seconds)).unzip();
     Ok(Json(LiteGroupLag { lag, lag_seconds, rows, errors }))

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use raptormq_client::{MessageExt, TraceKind, TraceRecord};
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::message::properties::name;
 use raptormq_protocol::names;
 use serde::{Deserialize, Serialize};
@@ -203,7 +204,7 @@ pub(super) async fn trace(call: &Call, request: TraceRequest) -> Result<Json<Tra
         }
     }
     failures.into_iter().for_each(|failure| errors.add(snapshot.server_error(failure.into())));
-    chain.sort_by_key(|message| (message.store_timestamp_ms, message.commit_log_offset));
+    chain.dyn_sort_by_key(|message| (message.store_timestamp_ms, message.commit_log_offset));
     let formats = call.console.formats.current();
     Ok(Json(Trace {
         spans: traces::spans(&records).into_iter().map(span).collect(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use raptormq_protocol::body::{MessageRequestMode, SetMessageRequestModeRequestBody};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::names::RETRY_PREFIX;
 use serde::{Deserialize, Serialize};
 
@@ -49,7 +50,8 @@ pub(super) async fn show(call: &Call, request: ModesRequest) -> Result<Json<Rows
     let responses = call.cluster.query_each(&servers, &mut errors, query).await;
     let entries = responses.iter().flat_map(|(_, (modes, _))| &modes.message_request_mode_map);
     let configured = entries.filter(|(_, groups)| groups.contains_key(&group.name)).map(|(topic, _)| topic);
-    let topics: BTreeSet<_> = configured.chain(&group.topics).filter(|name| !name.starts_with(RETRY_PREFIX)).collect();
+    let topics: BTreeSet<_> =
+        configured.chain(&group.topics).filter(|name| !name.starts_with(RETRY_PREFIX)).collect_tree();
     for topic in topics.into_iter().filter_map(|name| snapshot.topics.get(name)) {
         for (server, (modes, config)) in responses.iter().filter(|(server, _)| topic.brokers.contains(&server.name)) {
             let text = |key: &str| config.get(key).map_or("", |value| value.trim());

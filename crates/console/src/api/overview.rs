@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use raptormq_protocol::collections::DynSort;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::health::{self, Finding};
@@ -46,12 +47,12 @@ pub(super) async fn show(call: &Call, _: NoArguments) -> Result<Json<Overview>> 
     let snapshot = call.cluster.snapshot().await;
     let (mut topics, mut groups) = (Vec::from_iter(snapshot.user_topics()), Vec::from_iter(snapshot.user_groups()));
     // Rates are not negative, so their bit patterns sort in numeric order.
-    topics.sort_by_key(|topic| {
+    topics.dyn_sort_by_key(|topic| {
         let (in_rate, messages) =
             topic.at_least.as_ref().map_or((topic.in_rate, topic.messages), |known| (known.in_rate, known.messages));
         Reverse((in_rate.map(f64::to_bits), messages))
     });
-    groups.sort_by_key(|group| Reverse((group.known_lag(), group.out_rate.map(f64::to_bits))));
+    groups.dyn_sort_by_key(|group| Reverse((group.known_lag(), group.out_rate.map(f64::to_bits))));
     let (in_rate, out_rate, lag) = snapshot.totals();
     let handled = dead_letters::handled(call, &snapshot).await;
     let verdicts = recent::verdicts(&call.cluster, &snapshot, Scope::Suspects).await;

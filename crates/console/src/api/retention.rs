@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use raptormq_protocol::attributes::{LiteGroup, RESERVE_TIME};
 use raptormq_protocol::body::TopicConfig;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::heartbeat::MessageModel;
 use serde::{Deserialize, Serialize};
 
@@ -177,7 +178,7 @@ async fn unconsumed(
     let lite_groups = snapshot.groups.values().filter(|group| {
         group.configs.iter().any(|(_, config)| LiteGroup::of(config).is_some_and(|lite| lite.parent == topic))
     });
-    let lite_groups: BTreeSet<_> = lite_groups.map(|group| group.name.clone()).collect();
+    let lite_groups: BTreeSet<_> = lite_groups.map(|group| group.name.clone()).collect_tree();
     let mut names = topics::groups(cluster, servers, topic, &mut errors).await;
     errors.check_empty()?;
     names.retain(|group| !snapshot.is_phantom_group(topic, group) && !lite_groups.contains(group));

@@ -1,6 +1,7 @@
 //! Grants and revokes the role of a producer or a consumer under ACL 2.0.
 
 use raptormq_client::{ClientRole, RoleChange, RolePlan, UserError};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::route::BrokerData;
 use serde::Deserialize;
 
@@ -78,7 +79,7 @@ async fn change_role(call: &Call, change: RoleChange, request: GrantRoleRequest)
     let members = call.cluster.members(&super::targets(request.clusters, request.brokers)?).await?;
     let by_broker = concurrently(members.chunk_by(|one, other| one.name == other.name), |members| async move {
         let broker = BrokerData {
-            broker_addrs: members.iter().map(|member| (member.id, member.address.clone())).collect(),
+            broker_addrs: members.iter().map(|member| (member.id, member.address.clone())).collect_tree(),
             broker_name: members[0].name.clone(),
             cluster: members[0].cluster.clone(),
             ..BrokerData::default()

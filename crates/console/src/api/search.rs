@@ -9,6 +9,8 @@ use axum::response::IntoResponse;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use futures_util::future::BoxFuture;
 use raptormq_client::{Error, MessageExt, MessageQueue};
+use raptormq_protocol::collections::CollectTree;
+use raptormq_remoting::task;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -193,7 +195,7 @@ fn stream(call: &Call, total: Option<i64>, work: impl FnOnce(Events) -> BoxFutur
             tokio::time::sleep(TICK).await;
         }
     };
-    tokio::spawn(async move {
+    task::spawn(async move {
         tokio::select! {
             () = work => {}
             () = sender.closed() => {}
@@ -365,7 +367,7 @@ impl Tail {
             self.servers.push(server);
         }
         let mut ranges = ranges::of_span(&self.cluster, &self.servers, &self.topic, ALL_TIME, errors).await;
-        let known: BTreeSet<_> = self.ends.keys().map(|queue| queue.broker_name.clone()).collect();
+        let known: BTreeSet<_> = self.ends.keys().map(|queue| queue.broker_name.clone()).collect_tree();
         ranges.retain_mut(|Range { queue, offsets, .. }| {
             offsets.start = offsets.start.max(self.ends.insert(queue.clone(), offsets.end).unwrap_or(0));
             known.contains(&queue.broker_name) && !offsets.is_empty()

@@ -8,6 +8,7 @@ use raptormq_protocol::attributes::{
     LITE_EXPIRATION_MINUTES_MAX,
 };
 use raptormq_protocol::body::TopicConfig;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::release;
 use raptormq_protocol::route::TopicRouteData;
 use serde::{Deserialize, Serialize};
@@ -154,7 +155,7 @@ pub(super) async fn show(call: &Call, request: TopicRequest) -> Result<Json<Topi
     let responding: Vec<_> = configs.iter().map(|(server, _)| Server::clone(server)).collect();
     let stats = cluster.query_each(&responding, &mut errors, |address| sizes::measure(&cluster.admin, address, name));
     let (stats, sizes): (Vec<_>, Vec<_>) = stats.await.into_iter().map(|(_, measured)| measured).unzip();
-    let queues: BTreeMap<_, _> = stats.into_iter().flat_map(|stats| stats.offset_table).collect();
+    let queues: BTreeMap<_, _> = stats.into_iter().flat_map(|stats| stats.offset_table).collect_tree();
     let names = topics::groups(cluster, &responding, name, &mut errors).await;
     let inspections =
         concurrently(&names, |group| groups::inspect(cluster, &responding, None, group, Some(name))).await;
@@ -279,7 +280,7 @@ pub(super) async fn save(call: &Call, request: SaveTopicRequest) -> Result<Outco
     });
     let policy = request.compacted.0.then(|| (format!("+{CLEANUP_POLICY}"), COMPACTION.to_owned()));
     let config = TopicConfig {
-        attributes: [expiration, window, policy].into_iter().flatten().collect(),
+        attributes: [expiration, window, policy].into_iter().flatten().collect_tree(),
         topic_name: request.topic,
         read_queue_nums: request.read_queues.0 as i32,
         write_queue_nums: request.write_queues.0 as i32,

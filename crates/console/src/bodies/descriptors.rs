@@ -6,6 +6,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use prost::Message;
 use prost_reflect::DescriptorPool;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet};
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use serde::{Deserialize, Serialize};
 
 const BYTES_MAX: usize = 4 << 20;
@@ -61,7 +62,7 @@ impl DescriptorSet {
         let all = self.pool.all_messages();
         let own = all.filter(|one| !one.is_map_entry() && !one.full_name().starts_with("google.protobuf."));
         let mut names: Vec<_> = own.map(|one| one.full_name().to_owned()).collect();
-        names.sort();
+        names.dyn_sort();
         names
     }
 }
@@ -96,7 +97,8 @@ fn strip_scope(
 fn inline_public_imports(set: &mut FileDescriptorSet) -> Result<(), String> {
     let mut exports = BTreeMap::<String, BTreeSet<String>>::new();
     for file in &mut set.file {
-        let indexes: BTreeSet<_> = file.public_dependency.drain(..).filter_map(|at| usize::try_from(at).ok()).collect();
+        let indexes: BTreeSet<_> =
+            file.public_dependency.drain(..).filter_map(|at| usize::try_from(at).ok()).collect_tree();
         let names = indexes.into_iter().filter_map(|at| file.dependency.get(at).cloned());
         exports.entry(file.name().to_owned()).or_default().extend(names);
     }

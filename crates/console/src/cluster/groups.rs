@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raptormq_client::names::is_system_group;
 use raptormq_client::{Admin, Error, MessageQueue, QueueReset, ResponseCode};
 use raptormq_protocol::body::{ConsumeStats, ConsumerConnection, ConsumerRunningInfo, OffsetWrapper, QueueTimeSpan};
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::header::ResetOffsetRequestHeader;
 use raptormq_protocol::heartbeat::{EXPRESSION_TAG, MessageModel, SubscriptionData};
 use raptormq_protocol::names;
@@ -90,7 +91,7 @@ pub(crate) fn merge(all: &mut ConsumerConnection, more: &ConsumerConnection) {
     let before = std::mem::replace(all, more.clone());
     all.subscription_table.extend(before.subscription_table);
     all.connection_set.extend(before.connection_set);
-    all.connection_set.sort_by(|one, other| one.client_id.cmp(&other.client_id));
+    all.connection_set.dyn_sort_by(|one, other| one.client_id.cmp(&other.client_id));
     all.connection_set.dedup_by(|one, other| one.client_id == other.client_id);
 }
 
@@ -183,7 +184,7 @@ pub(crate) type ClientsByFilter = BTreeMap<Option<String>, Vec<String>>;
 /// The first topic about which clients disagree. Retry topics do not count, because only some clients list them.
 pub(crate) fn first_difference(reports: &BTreeMap<String, ConsumerRunningInfo>) -> Option<(String, ClientsByFilter)> {
     let topics: BTreeSet<_> =
-        reports.values().flat_map(|report| &report.subscription_set).map(|one| &one.topic).collect();
+        reports.values().flat_map(|report| &report.subscription_set).map(|one| &one.topic).collect_tree();
     topics.into_iter().filter(|topic| !topic.starts_with(names::RETRY_PREFIX)).find_map(|topic| {
         let mut clients = ClientsByFilter::new();
         for (client, report) in reports {
@@ -200,7 +201,7 @@ pub(crate) fn filter_of(subscription: &SubscriptionData) -> String {
     if ![EXPRESSION_TAG, ""].contains(&subscription.expression_type.as_str()) {
         return expression.to_owned();
     }
-    let tags: BTreeSet<_> = expression.split("||").map(str::trim).filter(|tag| !tag.is_empty()).collect();
+    let tags: BTreeSet<_> = expression.split("||").map(str::trim).filter(|tag| !tag.is_empty()).collect_tree();
     if tags.is_empty() { "*".to_owned() } else { Vec::from_iter(tags).join(" || ") }
 }
 
@@ -239,7 +240,7 @@ impl Inspection {
         let addresses = &self.addresses;
         let reports = concurrently(addresses, |(client, address)| admin.running_info(address, group, client, false));
         let reports = addresses.keys().zip(reports.await);
-        self.reports = reports.filter_map(|(client, report)| Some((client.clone(), report.ok()?))).collect();
+        self.reports = reports.filter_map(|(client, report)| Some((client.clone(), report.ok()?))).collect_tree();
         for (queue, progress) in &mut self.queues {
             let names = [queue, self.logical_queues.get(queue).unwrap_or(queue)];
             let has = |report: &ConsumerRunningInfo| {

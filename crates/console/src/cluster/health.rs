@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE};
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -155,7 +156,7 @@ pub(crate) fn findings(
     all.extend(of_controller_mode(snapshot));
     of_permissions(snapshot, &mut all);
     all.extend(snapshot.topics.values().filter_map(of_topic));
-    let versions: BTreeSet<_> = snapshot.nodes.iter().filter_map(|node| node.text("brokerVersionDesc")).collect();
+    let versions: BTreeSet<_> = snapshot.nodes.iter().filter_map(|node| node.text("brokerVersionDesc")).collect_tree();
     if versions.len() > 1 {
         all.push(Level::Info.with_detail(Kind::VersionSkew, "", &Vec::from_iter(versions).join(", ")));
     }
@@ -163,12 +164,12 @@ pub(crate) fn findings(
         all.push(Level::Info.with_value(Kind::SingleBroker, "", alone));
     }
     let mut groups: Vec<_> = snapshot.user_groups().collect();
-    groups.sort_by_key(|group| std::cmp::Reverse(group.known_lag()));
+    groups.dyn_sort_by_key(|group| std::cmp::Reverse(group.known_lag()));
     for group in groups {
         all.extend(verdicts.get(&group.name).and_then(|verdict| of_lag(group, verdict)));
         of_group(group, monitors.get(&group.name), handled.get(&group.name).copied().unwrap_or(0), &mut all);
     }
-    all.sort_by_key(|finding| finding.level);
+    all.dyn_sort_by_key(|finding| finding.level);
     all
 }
 
@@ -267,7 +268,7 @@ pub(crate) fn of_controller_mode(snapshot: &Snapshot) -> Vec<Finding> {
         all.extend(controlled.and_then(|controlled| of_sync_state_set(controlled, group.acks)));
         all.extend(group.acks.filter(|_| group.members.len() > 1).and_then(|acks| of_acks(&group.name, acks)));
     }
-    all.sort_by_key(|finding| finding.level);
+    all.dyn_sort_by_key(|finding| finding.level);
     all
 }
 
@@ -337,7 +338,7 @@ fn of_topic(topic: &Topic) -> Option<Finding> {
         0 => Level::Warning.with_value(Kind::UnreadQueues, &topic.name, unread.queues),
         messages => {
             let uncounted = topic.at_least.iter().flat_map(|at_least| &at_least.without);
-            let without = uncounted.filter(|name| unread.brokers.contains(name)).cloned().collect();
+            let without = uncounted.filter(|name| unread.brokers.contains(name)).cloned().collect_tree();
             Finding { without, ..Level::Warning.with_value(Kind::UnreadMessages, &topic.name, messages) }
         }
     };

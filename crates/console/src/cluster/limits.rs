@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use raptormq_client::{Admin, ColdReadInfo, Error};
 use raptormq_config::Properties;
+use raptormq_protocol::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 
 use super::{Cluster, Server};
@@ -44,7 +45,7 @@ impl Scope {
 
 /// A key's value, as the text of each name's rates.
 pub(crate) fn entries(value: &str) -> BTreeMap<&str, &str> {
-    value.split(';').filter_map(|entry| entry.rsplit_once(':')).collect()
+    value.split(';').filter_map(|entry| entry.rsplit_once(':')).collect_tree()
 }
 
 /// Replaces a name's rates at one server; empty ones remove it. The caller holds [`Cluster::editing_limits`].

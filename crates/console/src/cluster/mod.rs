@@ -37,6 +37,7 @@ use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use raptormq_client::{Admin, Client, ClientBuilder, ClientTls, Error};
 use raptormq_config::host_port;
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::route::BrokerData;
 
 use self::cache::ResponseCache;
@@ -104,7 +105,7 @@ impl Server {
     /// The master of each broker, or a slave where there is none.
     pub(crate) fn leading<'b>(brokers: impl IntoIterator<Item = &'b BrokerData>) -> Vec<Server> {
         let mut servers: Vec<_> = brokers.into_iter().filter_map(|broker| Server::members(broker).next()).collect();
-        servers.sort();
+        servers.dyn_sort();
         servers
     }
 
@@ -289,7 +290,22 @@ pub(crate) fn concurrently<'a, I, T: Send + 'a, F: Future<Output = T> + Send + '
     work: impl FnMut(I) -> F,
 ) -> BoxFuture<'a, Vec<T>> {
     let all: Vec<BoxFuture<'a, T>> = items.into_iter().map(work).map(FutureExt::boxed).collect();
-    Box::pin(futures_util::stream::iter(all).buffered(CONCURRENCY_MAX).collect())
+    collect_outputs(all).boxed()
+}
+
+async fn collect_outputs<T: Send>(all: Vec<BoxFuture<'_, T>>) -> Vec<T> {
+    let mut outputs: Vec<_> = all.iter().map(|_| None).collect();
+    let mut storing = Vec::with_capacity(all.len());
+    for (future, output) in all.into_iter().zip(&mut outputs) {
+        storing.push(future.map(|value| *output = Some(value)).boxed());
+    }
+    run_limited(storing).await;
+    outputs.into_iter().flatten().collect()
+}
+
+/// The futures have no output, so that the machinery of `buffered` is compiled once.
+fn run_limited(all: Vec<BoxFuture<'_, ()>>) -> BoxFuture<'_, ()> {
+    futures_util::stream::iter(all).buffered(CONCURRENCY_MAX).collect().boxed()
 }
 
 /// A client of these name servers with the console's account.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use raptormq_protocol::collections::CollectTree;
 use serde::Serialize;
 
 use super::groups::Inspection;
@@ -50,7 +51,7 @@ pub(super) fn add_lower_bounds(snapshot: &mut Snapshot, brokers: &[(Node, Tables
     // A slave has its master's tables, but not its incoming rate.
     let failed_masters = snapshot.nodes.iter().filter(|node| node.server.id == 0 && node.runtime.is_err());
     let without: BTreeSet<_> =
-        failed.iter().map(|(node, _)| node).chain(failed_masters).map(|node| node.server.name.clone()).collect();
+        failed.iter().map(|(node, _)| node).chain(failed_masters).map(|node| node.server.name.clone()).collect_tree();
     if without.is_empty() || responding.is_empty() {
         return;
     }
@@ -67,7 +68,8 @@ pub(super) fn add_lower_bounds(snapshot: &mut Snapshot, brokers: &[(Node, Tables
         let uncounted = failed
             .iter()
             .filter(|(node, tables)| is_host(node) || tables.is_unread() && is_in_cluster(&node.server.cluster));
-        Some(uncounted.map(|(node, _)| node.server.name.clone()).collect::<BTreeSet<_>>()).filter(|all| !all.is_empty())
+        Some(uncounted.map(|(node, _)| node.server.name.clone()).collect_tree::<BTreeSet<_>>())
+            .filter(|all| !all.is_empty())
     };
     for (name, known) in known.topics {
         let Some(topic) = snapshot.topics.get_mut(&name) else { continue };

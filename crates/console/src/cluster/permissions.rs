@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::route::TopicRouteData;
 
 use super::node::Node;
@@ -45,7 +46,7 @@ impl Permissions {
         let doubtful = snapshot.user_topics().filter(|topic| topic.brokers.iter().any(is_restricted));
         let doubtful: Vec<_> = doubtful.map(|topic| topic.name.as_str()).take(ROUTES_MAX).collect();
         let routes = concurrently(&doubtful, |topic| admin.topic_route(topic)).await;
-        let routes: BTreeMap<_, _> = doubtful.into_iter().zip(routes).collect();
+        let routes: BTreeMap<_, _> = doubtful.into_iter().zip(routes).collect_tree();
         for (node, tables) in brokers {
             let broker = &node.server.name;
             let usual = permissions.of_broker(broker);
@@ -68,7 +69,7 @@ impl Permissions {
     /// The brokers at which a topic lacks a permission.
     pub(crate) fn denying(&self, topic: &str, perm: i32) -> BTreeSet<&str> {
         let brokers = self.restricted.get(topic).into_iter().flatten();
-        brokers.filter(|(_, granted)| *granted & perm == 0).map(|(broker, _)| broker.as_str()).collect()
+        brokers.filter(|(_, granted)| *granted & perm == 0).map(|(broker, _)| broker.as_str()).collect_tree()
     }
 }
 

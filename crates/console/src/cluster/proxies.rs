@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use raptormq_config::host_port;
 use raptormq_protocol::body::{ClientOrigin, ProxyInfo, ProxyTable};
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::release;
 use serde::Serialize;
 
@@ -89,7 +90,7 @@ fn merge<'s>(tables: impl Iterator<Item = (&'s Server, Option<ProxyTable>)>) -> 
         clients.insert(client_id, Via::new(origin, address));
     }
     let mut all: Vec<_> = by_id.into_values().collect();
-    all.sort_by(|one, other| one.grpc_address.cmp(&other.grpc_address));
+    all.dyn_sort_by(|one, other| one.grpc_address.cmp(&other.grpc_address));
     Proxies { all, clients, unreported }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use raptormq_protocol::collections::DynSort;
 use serde::Deserialize;
 
 use super::snapshot::Snapshot;
@@ -82,7 +83,7 @@ fn frame(snapshot: &Snapshot, now_ms: i64) -> Frame {
     let mut busy: Vec<_> = topics.chain(groups).filter(|(.., sample)| *sample != [0.0; 3]).collect();
     // Topics are ranked by their two rates, and groups by rate and lag.
     let weight = |sample: &Sample| sample[0].max(0.0) + sample[1].max(0.0);
-    busy.sort_by(|one, other| weight(&other.2).total_cmp(&weight(&one.2)));
+    busy.dyn_sort_by(|one, other| weight(&other.2).total_cmp(&weight(&one.2)));
     series.extend(busy.into_iter().map(|(kind, name, sample)| (kind.key(name), sample)));
     Frame::new(now_ms, snapshot.is_complete, series)
 }

@@ -9,6 +9,7 @@ use raptormq_client::MessageQueue;
 use raptormq_client::names::is_system_group;
 use raptormq_protocol::attributes;
 use raptormq_protocol::body::{ConsumerConnection, SubscriptionGroupConfig};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::command::Version;
 use raptormq_protocol::heartbeat::{ConsumeType, MessageModel};
 use raptormq_protocol::names::{DEAD_LETTER_PREFIX, RETRY_PREFIX, SYSTEM_TOPIC_PREFIX, dead_letter_topic};
@@ -151,9 +152,9 @@ fn join<T: Copy>(total: &mut Option<T>, is_first: bool, part: Option<T>, combine
 impl Snapshot {
     pub(super) fn aggregate(&mut self, brokers: &[&(Node, Tables)]) {
         let unread = brokers.iter().filter(|(_, tables)| tables.is_unread());
-        let uncertain: BTreeSet<_> = unread.map(|(node, _)| &node.server.cluster).collect();
+        let uncertain: BTreeSet<_> = unread.map(|(node, _)| &node.server.cluster).collect_tree();
         self.is_complete = uncertain.is_empty();
-        self.system_topics = brokers.iter().flat_map(|(_, tables)| tables.system_topics.iter().cloned()).collect();
+        self.system_topics = brokers.iter().flat_map(|(_, tables)| tables.system_topics.iter().cloned()).collect_tree();
         for (node, tables) in brokers {
             let current = (tables.failure.is_none() && !uncertain.contains(&node.server.cluster)).then_some(tables);
             self.add_topics(node, tables, current);

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use raptormq_client::{Admin, MessageQueue};
 use raptormq_protocol::body::{ConsumeStats, TopicConfig};
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::names::logical_broker_name;
 use raptormq_protocol::route::{LogicQueueMappingItem, TopicQueueMappingDetail, TopicRouteData};
 use serde::Serialize;
@@ -49,7 +50,7 @@ pub(crate) async fn logical_queues(
 ) -> Vec<LogicalQueue> {
     let responses = cluster.query_each(servers, errors, |address| cluster.admin.topic_mapping(address, topic)).await;
     let mut mappings: Vec<_> = responses.into_iter().filter_map(|(_, both)| both.mapping_detail).collect();
-    mappings.sort_by_key(|mapping| mapping.epoch);
+    mappings.dyn_sort_by_key(|mapping| mapping.epoch);
     let count = mappings.last().map_or(0, |mapping| mapping.total_queues).min(*crate::api::QUEUES.end() as i32);
     let segment = |item: &LogicQueueMappingItem| QueueSegment {
         broker: item.bname.clone().unwrap_or_default(),

@@ -9,6 +9,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raptormq_client::Error;
+use raptormq_protocol::collections::CollectTree;
+use raptormq_remoting::task;
 
 use super::configs::Configs;
 use super::controllers::Controllers;
@@ -62,7 +64,7 @@ impl Surveys {
 pub(super) async fn recent(cluster: &Arc<Cluster>) -> Arc<Snapshot> {
     let last = cluster.surveys.newer_than(AGE_MAX, cluster.surveys.changes.load(Ordering::Relaxed));
     // Spawn a task, so that the survey continues if the caller disconnects.
-    let survey = tokio::spawn(fresh(cluster.clone())).map(|done| done.expect("a survey does not panic"));
+    let survey = task::spawn(fresh(cluster.clone())).map(|done| done.expect("a survey does not panic"));
     match last {
         Some(last) => tokio::time::timeout(WAIT_MAX, survey).await.unwrap_or(last),
         None => survey.await,
@@ -140,7 +142,7 @@ async fn survey(cluster: &Arc<Cluster>, state: &mut SurveyState) -> Snapshot {
         // The errors already indicate that the list may be incomplete.
         snapshot.add_names(cluster.admin.topics().await.unwrap_or_default());
     }
-    state.tables = leading.into_iter().map(|(node, tables)| (node.server.name, tables)).collect();
+    state.tables = leading.into_iter().map(|(node, tables)| (node.server.name, tables)).collect_tree();
     cluster.unresponsive.lock().retain(|address, _| snapshot.errors.0.iter().any(|error| error.address == *address));
     snapshot
 }
@@ -204,7 +206,7 @@ async fn probe<T: Send + 'static>(
         response
     };
     let Err(failure) = responsive else { return Ok(pending.await?) };
-    match tokio::time::timeout(FAST_FAILURE, tokio::spawn(pending)).await {
+    match tokio::time::timeout(FAST_FAILURE, task::spawn(pending)).await {
         Ok(Ok(response)) => Ok(response?),
         _ => Err(failure),
     }

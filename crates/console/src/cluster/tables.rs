@@ -11,6 +11,7 @@ use raptormq_client::{Admin, MessageQueue};
 use raptormq_protocol::body::{
     ConsumeStats, ConsumerConnection, SubscriptionGroupConfig, TopicConfig, TopicStatsTable,
 };
+use raptormq_protocol::collections::{CollectTree, DynSort};
 
 use super::flow::Flow;
 use super::node::Node;
@@ -93,10 +94,10 @@ impl Tables {
 
     async fn read(&mut self, cluster: &Cluster, node: &Node) -> Result<()> {
         let (admin, address) = (&cluster.slow_admin.giving_up(), &node.server.address);
-        self.system_topics = admin.system_topics(address).await?.into_iter().collect();
+        self.system_topics = admin.system_topics(address).await?.into_iter().collect_tree();
         let topics = admin.all_topics_with_mappings(address).await?;
         self.topics = topics.topic_config_table;
-        self.static_topics = topics.topic_queue_mapping_detail_map.into_keys().collect();
+        self.static_topics = topics.topic_queue_mapping_detail_map.into_keys().collect_tree();
         let groups = admin.all_groups(address).await?.subscription_group_table;
         self.groups = groups.into_iter().map(|(name, config)| (name, Arc::new(config))).collect();
         let all = admin.counting_unacked().all_consume_stats(address, false).await?.consume_stats_list;
@@ -156,7 +157,8 @@ async fn correct_static_offsets(
     all: &mut [(String, Vec<ConsumeStats>)],
 ) {
     let queues = all.iter().flat_map(|(_, stats)| stats).flat_map(|stats| &stats.offset_table);
-    let lagging = queues.filter(|(_, offset)| groups::lag(offset) > 0).map(|(queue, _)| queue.topic.clone()).collect();
+    let lagging =
+        queues.filter(|(_, offset)| groups::lag(offset) > 0).map(|(queue, _)| queue.topic.clone()).collect_tree();
     let mappings = &cluster.ordinary_topics.mappings(admin, address, lagging).await;
     if !mappings.is_empty() {
         let each = all.iter_mut().flat_map(|(group, stats)| stats.iter_mut().map(|stats| (group.as_str(), stats)));
@@ -171,7 +173,7 @@ type LastQuery = Option<(Instant, bool)>;
 fn due<'n>(names: impl Iterator<Item = &'n String>, queried: &dyn Fn(&str) -> LastQuery) -> Vec<String> {
     let urgency = |(at, is_busy): (Instant, bool)| at.elapsed() * if is_busy { BUSY_WEIGHT } else { 1 };
     let mut names: Vec<_> = names.collect();
-    names.sort_by_cached_key(|name| std::cmp::Reverse(queried(name).map_or(Duration::MAX, urgency)));
+    names.dyn_sort_by_cached_key(|name| std::cmp::Reverse(queried(name).map_or(Duration::MAX, urgency)));
     names.into_iter().take(QUERIES_PER_SURVEY).cloned().collect()
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use raptormq_client::{Admin, Error, ErrorKind};
 use raptormq_protocol::attributes::{CLEANUP_POLICY, DEDUP_WINDOW, LITE, MESSAGE_TYPE, PRIORITY, is_compacted};
 use raptormq_protocol::body::{TopicConfig, TopicStatsTable};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::route::TopicRouteData;
 use serde::{Deserialize, Deserializer, Serialize, de};
 
@@ -81,7 +82,7 @@ pub(crate) async fn groups(
     errors: &mut Errors,
 ) -> BTreeSet<String> {
     let responses = cluster.query_each(servers, errors, |address| cluster.admin.groups_of_topic(address, topic)).await;
-    responses.into_iter().flat_map(|(_, groups)| groups).collect()
+    responses.into_iter().flat_map(|(_, groups)| groups).collect_tree()
 }
 
 /// Creates or updates a topic. If `kind` is `None`, the topic keeps its message type.
@@ -157,12 +158,12 @@ pub(crate) async fn delete(cluster: &Cluster, servers: &[Server], topic: &str) -
         .await
         .into_result()?;
     let remaining: BTreeSet<_> =
-        route.iter().filter(|server| !targets.contains(server)).map(|server| &server.cluster).collect();
+        route.iter().filter(|server| !targets.contains(server)).map(|server| &server.cluster).collect_tree();
     if remaining.is_empty() {
         return Ok(cluster.admin.delete_topic_in_name_servers(topic, None).await?);
     }
     let emptied: BTreeSet<_> =
-        route.iter().map(|server| &server.cluster).filter(|name| !remaining.contains(name)).collect();
+        route.iter().map(|server| &server.cluster).filter(|name| !remaining.contains(name)).collect_tree();
     for name in emptied {
         cluster.admin.delete_topic_in_name_servers(topic, Some(name)).await?;
     }

@@ -14,6 +14,7 @@ pub(crate) mod work;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::names::{DEAD_LETTER_PREFIX, dead_letter_topic};
 
 use self::list::Counts;
@@ -33,7 +34,7 @@ pub(crate) async fn handled(call: &Call, snapshot: &Snapshot) -> BTreeMap<String
     let groups: BTreeSet<_> =
         topics.filter(has_messages).filter_map(|one| one.strip_prefix(DEAD_LETTER_PREFIX)).collect();
     let counts = concurrently(groups.iter().copied(), |group| count_handled(call, snapshot, group)).await;
-    groups.into_iter().map(str::to_owned).zip(counts).collect()
+    groups.into_iter().map(str::to_owned).zip(counts).collect_tree()
 }
 
 async fn count_handled(call: &Call, snapshot: &Snapshot, group: &str) -> i64 {

@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use raptormq_client::MessageQueue;
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::names::DEAD_LETTER_PREFIX;
 
 use super::marks::{DeadLetterState, Dismissal, Mark, Resend};
@@ -184,7 +185,7 @@ async fn resend_step(
 pub(crate) async fn dismiss(call: &Call, group: &str, mut locations: Vec<MessageLocation>, is_undo: bool) -> Outcomes {
     let _lock = call.console.dead_letters.lock(group).await;
     let (dismissal, mut outcomes) = (dismissal(call), Outcomes::default());
-    locations.sort_by_key(queue_of);
+    locations.dyn_sort_by_key(queue_of);
     for run in locations.chunk_by(|one, next| queue_of(one) == queue_of(next)) {
         let changed = async {
             let mut queue = queue::one(call, &queue_of(&run[0])).await?;

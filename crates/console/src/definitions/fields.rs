@@ -9,6 +9,7 @@ use raptormq_protocol::body::{
     CustomizedRetryPolicy, ExponentialRetryPolicy, GroupRetryPolicy, SetMessageRequestModeRequestBody,
     SubscriptionGroupConfig, TopicConfig,
 };
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -181,7 +182,7 @@ impl Type {
             Type::List(item) => value.as_array()?.iter().map(|value| item.read(value)).collect(),
             Type::Set(item) => {
                 let mut items = value.as_array()?.iter().map(|value| item.read(value)).collect::<Option<Vec<_>>>()?;
-                items.sort_by_key(Value::to_string);
+                items.dyn_sort_by_key(Value::to_string);
                 items.dedup();
                 Some(items.into())
             }
@@ -303,7 +304,7 @@ fn attribute_changes(before: &Settings, after: &Settings) -> BTreeMap<String, St
     let set = set.map(|(name, value)| (format!("+{name}"), text(value)));
     let removed = before.keys().filter(|name| !after.contains_key(*name));
     let removed = removed.map(|name| (format!("-{name}"), String::new()));
-    set.chain(removed).filter(|(name, _)| name.contains('.')).collect()
+    set.chain(removed).filter(|(name, _)| name.contains('.')).collect_tree()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raptormq_protocol::collections::CollectTree;
 use serde_json::{Map, Value};
 
 use super::fields::{self, QUEUES, READ_QUEUES, WRITE_QUEUES};
@@ -132,7 +133,7 @@ impl Parser {
         if names.is_none() {
             self.problems.push(format!("{path}: expected a list such as [broker-a]; omit the key for all brokers"));
         }
-        Some(names?.iter().map(fields::text).collect())
+        Some(names?.iter().map(fields::text).collect_tree())
     }
 
     /// An empty value is not taken for an empty mapping, because the file may have been cut off there.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use raptormq_client::ResponseCode;
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::route::{parse_queue_counts, queue_counts_text};
 use serde::Serialize;
 
@@ -140,7 +141,7 @@ impl Plan {
         }
         reject(problems)?;
         // Deletions come last, so that none is made if anything else fails, and that of a topic after all others.
-        deletions.sort_by_key(|(order, _)| *order);
+        deletions.dyn_sort_by_key(|(order, _)| *order);
         plan.changes = updates;
         (if deletes { &mut plan.changes } else { &mut plan.kept })
             .extend(deletions.into_iter().flat_map(|(_, all)| all));

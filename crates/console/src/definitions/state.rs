@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raptormq_client::names::is_system_group;
 use raptormq_client::{Admin, Error, ResponseCode};
 use raptormq_protocol::body::{MessageRequestMode, SubscriptionGroupConfig, TopicConfig};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::{names, release};
 
 use super::fields::{self, COLD_BYTES};
@@ -97,7 +98,7 @@ impl Member {
     }
 
     async fn read_topics(&mut self, admin: &Admin, address: &str) -> Result<(), Error> {
-        self.system_topics = admin.system_topics(address).await?.into_iter().collect();
+        self.system_topics = admin.system_topics(address).await?.into_iter().collect_tree();
         let all = admin.all_topics_with_mappings(address).await?;
         self.topics = all.topic_config_table.into_iter().filter(|(name, _)| !self.is_internal_topic(name)).collect();
         for (name, topic) in &self.topics {
@@ -148,7 +149,7 @@ impl Member {
 
     async fn read_policies(&mut self, admin: &Admin, address: &str) -> Result<(), Error> {
         let Some(acls) = if_supported(admin.acls(address).await)? else { return Ok(()) };
-        self.users = admin.users(address).await?.into_iter().map(|user| user.username).collect();
+        self.users = admin.users(address).await?.into_iter().map(|user| user.username).collect_tree();
         for acl in &acls {
             let user = acl.subject.split_once(':').map_or(acl.subject.as_str(), |(_, name)| name);
             for policy in &acl.policies {

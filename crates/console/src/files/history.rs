@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use raptormq_protocol::collections::DynSort;
 
 /// For each ring, the milliseconds between its frames and its capacity.
 const RINGS: [(i64, usize); 3] = [(5000, 1440), (60_000, 2880), (900_000, 2880)];
@@ -61,7 +62,7 @@ impl Frame {
     fn mean(time_ms: i64, frames: &[&Arc<Frame>]) -> Frame {
         let keys: BTreeSet<Key> = frames.iter().flat_map(|frame| frame.series.iter().map(|(key, _)| *key)).collect();
         let mut keys = Vec::from_iter(keys);
-        keys.sort_by_cached_key(|key| frames.iter().filter(|frame| frame.find(*key).is_none()).count());
+        keys.dyn_sort_by_cached_key(|key| frames.iter().filter(|frame| frame.find(*key).is_none()).count());
         let mean = |key: Key, column: usize| {
             let known = frames.iter().map(|frame| frame.get(key)[column]).filter(|value| !value.is_nan());
             known.clone().sum::<f32>() / known.count() as f32
@@ -197,7 +198,7 @@ impl History {
                 |at| (from_ms..=to_ms).contains(&at) && covered.as_ref().is_none_or(|span| !span.contains(&at));
             let step_ms = RINGS[ring.max(1)].0;
             chosen.extend(rings[ring].iter().filter(|frame| is_wanted(frame.time_ms)).map(|frame| (frame, step_ms)));
-            chosen.sort_by_key(|(frame, _)| frame.time_ms);
+            chosen.dyn_sort_by_key(|(frame, _)| frame.time_ms);
         }
         let mut frames = Vec::new();
         for (at, &(frame, step_ms)) in chosen.iter().enumerate() {

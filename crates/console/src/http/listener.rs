@@ -12,6 +12,7 @@ use hyper::body::Incoming;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use raptormq_remoting::task;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -65,7 +66,7 @@ impl Listener {
     pub(crate) fn serve(self, router: Router) -> std::io::Result<JoinHandle<()>> {
         let socket = tokio::net::TcpListener::from_std(self.socket)?;
         let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        Ok(tokio::spawn(async move {
+        Ok(task::spawn(async move {
             while let Ok(permit) = permits.clone().acquire_owned().await {
                 let Ok((stream, peer)) = socket.accept().await else {
                     // Usually the process is out of file descriptors.
@@ -73,7 +74,7 @@ impl Listener {
                     continue;
                 };
                 let served = connection(stream, peer, self.tls.clone(), router.clone());
-                tokio::spawn(async move {
+                task::spawn(async move {
                     if let Err(error) = served.await {
                         tracing::debug!(%peer, %error, "console connection closed with an error");
                     }

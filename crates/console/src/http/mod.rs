@@ -20,6 +20,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{Redirect, Response};
 use axum::routing::{MethodFilter, get, on};
 use axum::{Extension, Router};
+use raptormq_remoting::task;
 use serde_json::{Value, json};
 
 use self::call::{Arguments, Call};
@@ -180,7 +181,7 @@ async fn cached(call: &Call, dialect: Dialect, endpoint: &Endpoint) -> Result<Ar
 /// Runs a change in its own task, so that it completes and is audited even if the caller disconnects.
 async fn change(call: Call, endpoint: &'static Endpoint) -> Result<Reply> {
     let permit = call.console.changes.clone().acquire_owned().await;
-    let task = tokio::spawn(async move {
+    let task = task::spawn(async move {
         // Otherwise a caller could pad the arguments to push the target of a change out of its audit entry.
         let reply = match audit::is_within_limit(&call.arguments.0) {
             true => endpoint.call(&call).await,

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use raptormq_client::state::{GroupState, QueueState};
 use raptormq_protocol::body::{ConsumerConnection, PERM_READ};
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::heartbeat::{ConsumeType, MessageModel};
 use raptormq_protocol::names::{RETRY_PREFIX, is_lmq};
 use serde::Serialize;
@@ -169,7 +170,8 @@ impl Subject<'_> {
 
     /// The queues with lag, the longest-waiting first, and how the group reads its topics.
     fn interpret(self, inspection: &mut Inspection, states: &States) -> (Vec<LaggingQueue>, Option<Mode>) {
-        let known: BTreeMap<_, _> = each_queue(states).map(|(at, one)| ((at, &one.topic, one.queue_id), one)).collect();
+        let known: BTreeMap<_, _> =
+            each_queue(states).map(|(at, one)| ((at, &one.topic, one.queue_id), one)).collect_tree();
         let (mut lagging, mut mode, mut queues) = (Vec::new(), None, std::mem::take(&mut inspection.queues));
         for (queue, progress) in &mut queues {
             let facts = QueueFacts {
@@ -186,7 +188,7 @@ impl Subject<'_> {
             lagging.extend((progress.lag > 0).then(|| facts.interpret(progress)));
         }
         inspection.queues = queues;
-        lagging.sort_by_key(|queue| Reverse(queue.head.waiting_seconds));
+        lagging.dyn_sort_by_key(|queue| Reverse(queue.head.waiting_seconds));
         (lagging, mode)
     }
 
@@ -287,5 +289,5 @@ async fn states(cluster: &Cluster, group: &Group, failed: &Errors) -> States {
     servers.retain(|server| failed.0.iter().all(|error| error.address != server.address));
     let ignored = &mut Errors::default();
     let states = cluster.query_each(&servers, ignored, |address| admin.group_state(address, &group.name)).await;
-    states.into_iter().filter_map(|(server, state)| Some((server.name.clone(), state?))).collect()
+    states.into_iter().filter_map(|(server, state)| Some((server.name.clone(), state?))).collect_tree()
 }

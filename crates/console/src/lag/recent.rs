@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use raptormq_client::MessageQueue;
 use raptormq_protocol::body::PERM_READ;
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::release;
 
 use super::cause::{self, Cause, LAG_SECONDS_MIN, Reason};
@@ -138,7 +139,7 @@ impl Recent {
         };
         let outdated = suspects.iter().filter(|(subject, symptoms)| !is_current(subject, symptoms));
         let mut due: Vec<_> = outdated.map(|(subject, _)| *subject).collect();
-        due.sort_by_key(|subject| entries.get(&subject.group.name).map(|entry| entry.at));
+        due.dyn_sort_by_key(|subject| entries.get(&subject.group.name).map(|entry| entry.at));
         due
     }
 

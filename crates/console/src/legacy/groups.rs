@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use raptormq_client::names;
 use raptormq_protocol::body::{Connection, ConsumerConnection, GroupRetryPolicyType, SubscriptionGroupConfig};
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::command::Version;
 use raptormq_protocol::header::ResetOffsetRequestHeader;
 use serde_json::{Value, json};
@@ -35,7 +36,7 @@ pub(super) async fn list(call: &Call) -> Result<Value> {
     let snapshot = call.cluster.snapshot().await;
     snapshot.check_complete()?;
     let mut all: Vec<_> = snapshot.groups.values().collect();
-    all.sort_by_key(|group| Reverse((group.consumers, group.lag)));
+    all.dyn_sort_by_key(|group| Reverse((group.consumers, group.lag)));
     let marked = |group: &Group| match group.kind {
         "SYSTEM" => row(&Group { name: format!("{SYSTEM_MARK}{}", group.name), ..group.clone() }),
         _ => row(group),
@@ -136,7 +137,7 @@ pub(super) fn in_topic(inspection: &Inspection, topic: &str) -> Value {
 
 pub(super) async fn progress(call: &Call) -> Result<Value> {
     let inspection = inspect(call).await?;
-    let topics: BTreeSet<_> = inspection.queues.keys().map(|queue| &queue.topic).collect();
+    let topics: BTreeSet<_> = inspection.queues.keys().map(|queue| &queue.topic).collect_tree();
     Ok(topics.into_iter().map(|topic| in_topic(&inspection, topic)).collect())
 }
 

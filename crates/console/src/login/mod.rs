@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use axum::http::HeaderMap;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use parking_lot::Mutex;
+use raptormq_remoting::task;
 
 use self::oidc::Oidc;
 use crate::cluster::{Cluster, Targets};
@@ -71,7 +72,7 @@ impl Logins {
             );
         }
         if let Some(oidc) = &oidc {
-            tokio::spawn(oidc.clone().probe());
+            task::spawn(oidc.clone().probe());
         }
         Ok(Logins { oidc, users: Mutex::new(all), sessions: Mutex::default(), failures: Mutex::default() })
     }

@@ -2,6 +2,7 @@
 
 use axum::response::IntoResponse;
 use raptormq_client::MessageExt;
+use raptormq_protocol::collections::DynSort;
 use rust_xlsxwriter::{Format, Workbook};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -185,7 +186,7 @@ fn workbook(columns: &[&str], rows: Vec<Value>) -> anyhow::Result<Vec<u8>> {
     for (line, mut row) in (1..).zip(rows) {
         // The column `exception` is written last, because the others may add to it.
         let mut cells: Vec<_> = (0..).zip(columns).collect();
-        cells.sort_by_key(|(_, column)| **column == "exception");
+        cells.dyn_sort_by_key(|(_, column)| **column == "exception");
         for (at, column) in cells {
             if let Some(number) = row[column].as_f64() {
                 sheet.write_number(line, at, number)?;

@@ -3,6 +3,7 @@
 
 use raptormq_client::MessageExt;
 use raptormq_client::state::{BrokerFailure, FoundMessage, Location, MessageSearch, MessageStatus};
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::names::METADATA_TOPIC;
 
 use super::offset_id;
@@ -54,7 +55,7 @@ pub(crate) async fn search(call: &Call, topic: Option<&str>, terms: &[&str], lim
             matches.messages.extend(found?.filter(is_new));
         }
     }
-    matches.messages.sort_by_key(|found| std::cmp::Reverse(found.sent_ms));
+    matches.messages.dyn_sort_by_key(|found| std::cmp::Reverse(found.sent_ms));
     matches.is_truncated |= matches.messages.len() > limit;
     matches.messages.truncate(limit);
     Ok(matches)

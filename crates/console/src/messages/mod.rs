@@ -17,6 +17,7 @@ pub(crate) mod view;
 
 use raptormq_client::state::Location;
 use raptormq_client::{KeyQuery, KeyQueryResult, MessageExt, MessageQueue};
+use raptormq_protocol::collections::DynSort;
 use serde::{Deserialize, Serialize};
 
 use self::ranges::Range;
@@ -77,7 +78,7 @@ pub(crate) async fn by_key(
     let mut found = cluster.fail_fast_admin().query_messages(None, &query, unique).await?;
     // The index stores only hashes of topic and key, and returns a message once for each occurrence of the key.
     found.messages.retain(|message| message.topic == topic);
-    found.messages.sort_by_key(|message| (message.store_timestamp_ms, message.commit_log_offset));
+    found.messages.dyn_sort_by_key(|message| (message.store_timestamp_ms, message.commit_log_offset));
     found.messages.dedup_by(|one, other| one.msg_id == other.msg_id);
     Ok(found)
 }

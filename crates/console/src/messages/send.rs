@@ -7,6 +7,7 @@ use raptormq_client::{
 };
 use raptormq_protocol::body::ConsumeMessageDirectlyResult;
 use raptormq_protocol::header::ConsumeMessageDirectlyResultRequestHeader;
+use raptormq_remoting::task;
 
 use crate::cluster::{self, Cluster};
 use crate::failure::{Code, Result};
@@ -79,7 +80,7 @@ impl Sender {
 
     /// Flushes the traces and unregisters in the background.
     pub(crate) fn close(self) {
-        tokio::spawn(async move {
+        task::spawn(async move {
             match &self.kind {
                 Kind::Plain(producer) => producer.shutdown().await,
                 Kind::Transactional(producer, _) => producer.shutdown().await,

@@ -1,6 +1,7 @@
 //! Message traces, which clients write to a trace topic.
 
 use raptormq_client::{Error, TraceKind, TraceRecord};
+use raptormq_protocol::collections::DynSort;
 
 use super::ALL_TIME;
 use crate::failure::Result;
@@ -39,6 +40,6 @@ pub(crate) fn spans(records: &[TraceRecord]) -> Vec<TraceRecord> {
         }
         spans.push(span);
     }
-    spans.sort_by_key(|span| span.time_ms);
+    spans.dyn_sort_by_key(|span| span.time_ms);
     spans
 }

@@ -6,6 +6,7 @@ use std::io::Read;
 use std::net::SocketAddr;
 
 use raptormq_client::{Compression, MessageExt};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::message::compress::decompress;
 use raptormq_protocol::message::properties::name;
 use raptormq_protocol::names;
@@ -150,7 +151,7 @@ pub(crate) fn show(formats: &Formats, message: &MessageExt, body_bytes_max: usiz
         body_crc: message.body_crc,
         commit_log_offset: message.commit_log_offset,
         store_size: message.store_size,
-        properties: properties(message).map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        properties: properties(message).map(|(name, value)| (name.to_owned(), value.to_owned())).collect_tree(),
         body,
         encoding,
         compression,

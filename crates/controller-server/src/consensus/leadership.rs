@@ -15,6 +15,7 @@ use openraft::type_config::alias::{LogIdOf, VoteOf};
 use openraft::{LogIdOptionExt as _, Membership, RaftMetrics};
 use raptormq_config::TERMINAL;
 use raptormq_config::backoff::Backoff;
+use raptormq_protocol::collections::CollectTree;
 use tokio::time::{Instant, timeout};
 
 use super::hearing::{Deference, Hearing};
@@ -135,8 +136,8 @@ impl Consensus {
 
         let progress = Progress {
             group_id,
-            members: members.nodes().map(|(id, peer)| (*id, peer.name.clone())).collect(),
-            reached: situation.statuses().map(|other| other.node_id).collect(),
+            members: members.nodes().map(|(id, peer)| (*id, peer.name.clone())).collect_tree(),
+            reached: situation.statuses().map(|other| other.node_id).collect_tree(),
             vote: Some(raft.vote),
             last_log_id: self.storage.last_log_id(),
             applied: raft.last_applied.index(),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use openraft::{ChangeMembers, LogIdOptionExt as _};
 use raptormq_config::TERMINAL;
+use raptormq_protocol::collections::CollectTree;
 use tokio::time::{sleep, timeout};
 
 use super::leadership::Situation;
@@ -56,7 +57,7 @@ impl Consensus {
             None if peer.name == roster.me.name => (situation.node_id, peer.clone()),
             None => (absent_id, peer.clone()),
         };
-        let nodes: BTreeMap<NodeId, Peer> = (1..).zip(&roster.peers).map(node).collect();
+        let nodes: BTreeMap<NodeId, Peer> = (1..).zip(&roster.peers).map(node).collect_tree();
         // It fails if another founder's call came first.
         if let Ok(Ok(())) = timeout(CHANGE_TIMEOUT, self.raft.initialize(nodes)).await {
             tracing::info!(members = list(names), "founded a new group of controllers");
@@ -135,19 +136,20 @@ impl Consensus {
         let _changing = self.changing.lock().await;
         let situation = self.situation();
         let members = situation.members();
-        let ids: BTreeSet<NodeId> = members.nodes().filter(|(_, peer)| peer.name == name).map(|(id, _)| *id).collect();
+        let ids: BTreeSet<NodeId> =
+            members.nodes().filter(|(_, peer)| peer.name == name).map(|(id, _)| *id).collect_tree();
         if ids.is_empty() {
-            let names: BTreeSet<&String> = members.nodes().map(|(_, peer)| &peer.name).collect();
+            let names: BTreeSet<&String> = members.nodes().map(|(_, peer)| &peer.name).collect_tree();
             return Err(format!("there is no controller {name:?}; the group has {}", list(names)));
         }
-        let staying: BTreeSet<NodeId> = members.voter_ids().filter(|id| !ids.contains(id)).collect();
+        let staying: BTreeSet<NodeId> = members.voter_ids().filter(|id| !ids.contains(id)).collect_tree();
         let is_up = |id: &&NodeId| **id == situation.node_id || situation.statuses().any(|other| other.node_id == **id);
         if staying.iter().filter(is_up).count() <= staying.len() / 2 {
             return Err(format!(
                 "without {name} no majority of the controllers would be running; add or start one first"
             ));
         }
-        let learners: BTreeSet<NodeId> = members.learner_ids().filter(|id| ids.contains(id)).collect();
+        let learners: BTreeSet<NodeId> = members.learner_ids().filter(|id| ids.contains(id)).collect_tree();
         if !learners.is_empty() {
             self.change(ChangeMembers::RemoveNodes(learners)).await?;
         }
@@ -170,13 +172,13 @@ impl Consensus {
         if let Some(leader) = situation.leader() {
             let Progress { members, reached, .. } = &leader.progress;
             let namesakes: Vec<&NodeId> =
-                members.iter().filter(|(_, member)| *member == name).map(|(id, _)| id).collect();
+                members.iter().filter(|(_, member)| *member == name).map(|(id, _)| id).collect_tree();
             // The leader is about to add a blank controller with its own list, or to replace an unreachable node.
             if namesakes.is_empty() && (own.last_log_id.is_some() || leader.configured != roster.names()) {
                 return Some(format!(
                     "this controller is not a member of its group, which has {}; to add it, run `raptormq controllers \
                      add` with the id {name}",
-                    list(members.values().collect::<BTreeSet<_>>())
+                    list(members.values().collect_tree::<BTreeSet<_>>())
                 ));
             }
             let has_twin = namesakes
@@ -206,7 +208,7 @@ impl Consensus {
             ));
         }
         let members = situation.members();
-        let names: BTreeSet<String> = members.nodes().map(|(_, peer)| peer.name.clone()).collect();
+        let names: BTreeSet<String> = members.nodes().map(|(_, peer)| peer.name.clone()).collect_tree();
         if !own.has_leader && !names.is_subset(&roster.names()) && !situation.has_majority(|_| true) {
             return Some(format!(
                 "the data in {directory} is of a group with the controllers {}, of which no majority is running, but \
@@ -266,7 +268,8 @@ impl Consensus {
     }
 
     fn warn_of_stale_list(&self, members: &[Peer], warned_of: &mut Option<BTreeSet<String>>) {
-        let (roster, names) = (self.roster(), members.iter().map(|peer| peer.name.clone()).collect::<BTreeSet<_>>());
+        let (roster, names) =
+            (self.roster(), members.iter().map(|peer| peer.name.clone()).collect_tree::<BTreeSet<_>>());
         if names != roster.names() && warned_of.as_ref() != Some(&names) {
             let also = if roster.kind == Kind::JRaft { " and jRaftControllerRPCAddr" } else { "" };
             tracing::warn!(
@@ -323,7 +326,10 @@ fn next_change(situation: &Situation, roster: &Roster) -> Option<(Change, String
         (is_learner && has_caught_up).then(|| {
             let others =
                 members.voter_ids().filter(|voter| members.get_node(voter).is_some_and(|peer| peer.name != *name));
-            (ChangeMembers::ReplaceAllVoters(others.chain([id]).collect()), format!("the controller {name} now votes"))
+            (
+                ChangeMembers::ReplaceAllVoters(others.chain([id]).collect_tree()),
+                format!("the controller {name} now votes"),
+            )
         })
     })
 }

@@ -10,6 +10,7 @@ use raptormq_protocol::body::{
     ReplicasInfo,
 };
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::header::{CleanControllerBrokerDataRequestHeader, GetMetaDataResponseHeader};
 use raptormq_protocol::{json, release};
 use raptormq_remoting::{Request, Response};
@@ -64,7 +65,8 @@ impl Controller {
         self.ensure_leader().await?;
         self.report(|| {
             let groups = names.iter().filter_map(|name| self.group(name));
-            let replicas_info_table = groups.map(|group| (group.name.clone(), self.replicas_info(&group))).collect();
+            let replicas_info_table =
+                groups.map(|group| (group.name.clone(), self.replicas_info(&group))).collect_tree();
             success_with(&BrokerReplicasInfo { replicas_info_table })
         })
         .await

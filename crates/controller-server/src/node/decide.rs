@@ -9,6 +9,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::ElectedMasterHeader;
 use raptormq_protocol::json;
 use raptormq_remoting::Request;
+use raptormq_remoting::task;
 use tokio::time::{Instant, timeout};
 
 use super::{Controller, OwnEpoch, system_error};
@@ -91,7 +92,7 @@ impl Controller {
             let election = self.record_of(&before, &decision);
             let group = decision.group().cloned().map(Arc::new);
             // In its own task, so that a commit that comes too late for the request is announced all the same.
-            let commit = tokio::spawn(self.clone().commit(before.clone(), group.clone(), election));
+            let commit = task::spawn(self.clone().commit(before.clone(), group.clone(), election));
             let result = timeout(RESPONSE_TIMEOUT, commit).await.ok().and_then(Result::ok);
             let result = result.unwrap_or_else(|| Err(self.consensus.delay_reason()));
             if result.map_err(|reason| system_error(format!("{reason}; the request may still take effect")))? {
@@ -113,7 +114,7 @@ impl Controller {
         });
         for address in ids.into_iter().filter_map(|id| group.address_of(id)).map(str::to_owned) {
             let (network, request) = (self.network.clone(), request.clone());
-            tokio::spawn(async move {
+            task::spawn(async move {
                 if let Err(error) =
                     timeout(NOTICE_TIMEOUT, network.oneway(&address, request)).await.map_err(Into::into).flatten()
                 {

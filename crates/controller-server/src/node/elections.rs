@@ -6,6 +6,7 @@ use std::time::Duration;
 use raptormq_controller::Epoch;
 use raptormq_protocol::body::{BrokerMemberGroup, ElectMasterResponseBody, ElectionCause};
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::header::ElectMasterRequestHeader;
 use raptormq_remoting::{Request, Response};
 use tokio::time::{Instant, timeout_at};
@@ -40,7 +41,7 @@ impl Controller {
             };
         };
         let broker_member_group = decided.is_changed.then(|| BrokerMemberGroup {
-            broker_addrs: group.replicas.iter().map(|(id, replica)| (*id, replica.address.clone())).collect(),
+            broker_addrs: group.replicas.iter().map(|(id, replica)| (*id, replica.address.clone())).collect_tree(),
             broker_name: group.name.clone(),
             cluster: group.cluster.clone(),
         });

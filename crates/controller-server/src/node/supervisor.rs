@@ -12,6 +12,7 @@ use raptormq_config::TERMINAL;
 use raptormq_controller::Epoch;
 use raptormq_protocol::body::{ElectionCause, EpochEntryCache};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::json;
 use raptormq_remoting::Request;
 use tokio::time::{Instant, sleep};
@@ -143,14 +144,18 @@ impl Controller {
         loop {
             sleep(HOUSEKEEPING_INTERVAL).await;
             let groups = self.groups();
-            let epochs: BTreeMap<&str, Epoch> = groups.iter().map(|group| (&*group.name, group.master_epoch)).collect();
+            let epochs: BTreeMap<&str, Epoch> =
+                groups.iter().map(|group| (&*group.name, group.master_epoch)).collect_tree();
             self.liveness(|liveness| liveness.prune(|name| epochs.get(name).copied().unwrap_or(0)));
             self.epochs.lock().retain(|name, _| epochs.contains_key(name.as_str()));
             if self.consensus.standing().borrow().is_deciding {
                 let mut queries = Vec::new();
                 for group in groups.iter().filter(|group| group.phase == Phase::Recovering) {
                     let java_ids: Vec<_> = self.observe(group, |view, _| {
-                        view.all_alive().filter(|(_, heartbeat)| heartbeat.report.is_none()).map(|(id, _)| id).collect()
+                        view.all_alive()
+                            .filter(|(_, heartbeat)| heartbeat.report.is_none())
+                            .map(|(id, _)| id)
+                            .collect_tree()
                     });
                     let addresses = java_ids.into_iter().filter_map(|id| group.address_of(id));
                     queries.extend(addresses.map(|address| self.query_role(&group.name, address)));

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raptormq_protocol::body::ElectionCause;
+use raptormq_protocol::collections::CollectTree;
 
 use super::eligibility::{
     are_holders_lost, before_unused_epoch, best, candidates, fullest, holders, is_willing, ready, voters,
@@ -191,7 +192,7 @@ fn drop_dead_members(group: &Group, view: &View<'_>, context: Context) -> Option
     if context.epoch_age >= FRESH_EPOCH || !group.sync_state_set.iter().any(|id| view.is_dead(*id)) {
         return None;
     }
-    let set: BTreeSet<_> = group.sync_state_set.iter().copied().filter(|id| !view.is_dead(*id)).collect();
+    let set: BTreeSet<_> = group.sync_state_set.iter().copied().filter(|id| !view.is_dead(*id)).collect_tree();
     // Only the master knows which of them would stay eligible.
     (set.len() >= size_min(view, group.master?)).then(|| Group {
         sync_state_set: set,
@@ -292,7 +293,7 @@ fn elect(group: &Group, view: &View<'_>, winner: BrokerId, cause: ElectionCause)
         let has_followed = view.alive(winner).is_some_and(|heartbeat| heartbeat.epoch == *epoch);
         has_followed && *id != winner && holders(group).contains(id) && size_min(view, winner) > 1
     });
-    let eligible = predecessor.map(|(id, _)| id).into_iter().collect();
+    let eligible = predecessor.map(|(id, _)| id).into_iter().collect_tree();
     let group = Group { eligible, displaced, ..next_epoch(group, view, winner, set) };
     Decision::Elect { group, cause, is_unclean: false }
 }

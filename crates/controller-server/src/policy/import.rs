@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use raptormq_protocol::body::{BrokerGroupStatus, ElectionCause};
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::collections::CollectTree;
 
 use super::registry::{check_cluster, check_text, is_valid_id};
 use super::{Decision, EPOCH_MAX, REPLICAS_MAX, Rejection, reject};
@@ -30,7 +31,7 @@ pub(crate) fn import(group: &Group, imported: &BrokerGroupStatus) -> Result<Deci
     }
     merged.master = imported.master_broker_id.filter(|id| merged.replicas.contains_key(id));
     merged.master_epoch = imported.master_epoch;
-    let set = set_of(imported).into_iter().filter(|id| merged.replicas.contains_key(id)).collect();
+    let set = set_of(imported).into_iter().filter(|id| merged.replicas.contains_key(id)).collect_tree();
     merged = merged.with_set(set, imported.sync_state_set_epoch);
     merged.is_set_inherited = true;
     if group.phase == Phase::Active && group.master_epoch > 0 {
@@ -61,7 +62,7 @@ fn check(imported: &BrokerGroupStatus) -> Result<(), Rejection> {
     check_text("brokerName", &imported.broker_name)?;
     check_text("clusterName", &imported.cluster_name)?;
     imported.replicas.iter().try_for_each(|replica| check_text("brokerAddress", &replica.broker_address))?;
-    let ids: BTreeSet<BrokerId> = imported.replicas.iter().map(|replica| replica.broker_id).collect();
+    let ids: BTreeSet<BrokerId> = imported.replicas.iter().map(|replica| replica.broker_id).collect_tree();
     if ids.len() != imported.replicas.len() || !(1..=REPLICAS_MAX).contains(&ids.len()) {
         return invalid(imported, format!("expected 1 to {REPLICAS_MAX} replicas with different ids"));
     }
@@ -80,7 +81,7 @@ fn check(imported: &BrokerGroupStatus) -> Result<(), Rejection> {
 }
 
 fn set_of(imported: &BrokerGroupStatus) -> BTreeSet<BrokerId> {
-    imported.replicas.iter().filter(|replica| replica.in_sync).map(|replica| replica.broker_id).collect()
+    imported.replicas.iter().filter(|replica| replica.in_sync).map(|replica| replica.broker_id).collect_tree()
 }
 
 fn invalid<T>(imported: &BrokerGroupStatus, reason: String) -> Result<T, Rejection> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use raptormq_controller::MemberId;
 use raptormq_protocol::body::ElectionCause;
+use raptormq_protocol::collections::CollectTree;
 
 use super::election::{command, elect_unclean};
 use super::eligibility::{fullest, voters};
@@ -161,5 +162,5 @@ fn unused_set_epoch(group: &Group, context: Context) -> i32 {
 }
 
 fn ids(members: &BTreeSet<MemberId>) -> BTreeSet<BrokerId> {
-    members.iter().map(|id| BrokerId::from(*id)).collect()
+    members.iter().map(|id| BrokerId::from(*id)).collect_tree()
 }

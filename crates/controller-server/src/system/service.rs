@@ -11,6 +11,7 @@ use raptormq_controller::BoxFuture;
 use raptormq_protocol::body_limit;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
+use raptormq_remoting::task;
 use raptormq_remoting::{Connection, Outcome, Output, RejectionLog, Request, Response, Service};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -107,7 +108,7 @@ impl Loaded {
         }
         let request = command.fields.iter().fold(Request::new(code), |request, (key, value)| request.field(key, value));
         let (response, responder) = (self.handle(peer, request.body(command.body.to_vec())), peer.responder(command));
-        self.runtime.spawn(async move {
+        task::spawn_on(&self.runtime, async move {
             responder.respond_with(&response.await);
             drop(permit);
         });

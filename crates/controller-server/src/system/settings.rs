@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use raptormq_config::file::persist_changes;
 use raptormq_config::{ControllerSettings, Properties};
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_remoting::Response;
 
 use crate::node::Node;
@@ -17,7 +18,7 @@ const BLACK_LIST: [&str; 3] = ["configBlackList", "configStorePath", "rocketmqHo
 
 /// All keys in properties format, sorted.
 pub(super) fn get(settings: &Mutex<ControllerSettings>) -> Response {
-    let pairs: BTreeMap<&str, String> = settings.lock().pairs().into_iter().collect();
+    let pairs: BTreeMap<&str, String> = settings.lock().pairs().into_iter().collect_tree();
     let text: String = pairs.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
     Response::new(ResponseCode::SUCCESS).body(text)
 }

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raptormq_protocol::collections::CollectTree;
+
 use super::addresses::{CONTROLLERS_MAX, is_address};
 use super::problem::Problem;
 use super::view::Vendor;
@@ -63,7 +65,7 @@ impl Links {
 
     /// Adds the leaders that followers name, because `controllerAddr` may list only some controllers.
     pub(super) fn add_named_leaders(&mut self) {
-        let named: BTreeSet<_> = self.up().filter_map(|(_, metadata)| metadata.leader_address.clone()).collect();
+        let named: BTreeSet<_> = self.up().filter_map(|(_, metadata)| metadata.leader_address.clone()).collect_tree();
         let is_down = |link: &Link| matches!(link.status, Some(Status::Down(_) | Status::Wrong(_)));
         self.by_address.retain(|it, link| self.configured.contains(it) || named.contains(it) || !is_down(link));
         for address in named.into_iter().filter(|address| is_address(address)) {

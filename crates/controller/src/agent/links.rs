@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::collections::CollectTree;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::leader::{Links, Status};
@@ -68,7 +69,7 @@ async fn read_addresses(node: &Node) {
     loop {
         let addresses = node.platform.controllers().await;
         node.links.change(|links| {
-            links.address_error = addresses.map(|it| links.configure(it.into_iter().collect())).err();
+            links.address_error = addresses.map(|it| links.configure(it.into_iter().collect_tree())).err();
         });
         if let Some(error) = node.links.read(|links| links.address_error.clone()) {
             node.warn(&Problem::Addresses(error));

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use raptormq_protocol::body::{BrokerReplicasInfo, ReplicaIdentity, SyncStateSet};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::header::{
     AlterSyncStateSetRequestHeader, AlterSyncStateSetResponseHeader, ApplyBrokerIdRequestHeader,
     BrokerHeartbeatRequestHeader, ElectMasterRequestHeader, ElectedMasterHeader, GetMetaDataResponseHeader,
@@ -161,7 +162,7 @@ impl Leader<'_> {
             master_epoch: Some(current.master_epoch),
             invoke_time: self.node.platform.now_ms(),
         };
-        let sync_state_set = members.iter().copied().map(i64::from).collect();
+        let sync_state_set = members.iter().copied().map(i64::from).collect_tree();
         let set = SyncStateSet { sync_state_set, sync_state_set_epoch: current.epoch };
         let mut request = Request::new(RequestCode::CONTROLLER_ALTER_SYNC_STATE_SET).header(&header).body(body(&set));
         if let Some(eligible) = eligible {
@@ -270,7 +271,7 @@ pub(super) async fn metadata(node: &Node, address: &str) -> Result<Metadata, Fai
         vendor: if header.raptormq_version.is_some() { Vendor::RaptorMq } else { Vendor::RocketMq },
         is_leader: header.is_leader,
         leader_address: header.controller_leader_address.filter(|it| !it.is_empty()).map(str::to_owned),
-        peers: header.peers.split_terminator(';').map(str::to_owned).collect(),
+        peers: header.peers.split_terminator(';').map(str::to_owned).collect_tree(),
     })
 }
 

@@ -1,6 +1,7 @@
 //! The members of a group, as the configuration names them.
 
 use raptormq_config::host_port;
+use raptormq_protocol::collections::DynSort;
 
 use crate::{Error, MemberId};
 
@@ -120,7 +121,7 @@ fn parse_peers(list: &str) -> Result<Vec<Peer>, String> {
         }
         peers.push(peer);
     }
-    peers.sort_by_key(|peer| peer.id);
+    peers.dyn_sort_by_key(|peer| peer.id);
     Ok(peers)
 }
 

@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raptormq_protocol::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 
 use crate::dledger::consensus::LogEnd;
@@ -154,7 +155,7 @@ impl View {
             is_named_preferred: group.preferred.contains(&group.me),
             ticks: 0,
             disputed_at: None,
-            others: group.others().map(|peer| (peer.id, RemoteMember::default())).collect(),
+            others: group.others().map(|peer| (peer.id, RemoteMember::default())).collect_tree(),
             majority: group.majority(),
             failure_ticks: FAILURE_TICKS_MIN,
             unusable_ticks: 0,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use raptormq_protocol::collections::CollectTree;
 use serde_json::json;
 
 use super::{Export, MetricChunk};
@@ -9,7 +10,7 @@ use crate::metric::Kind;
 
 pub(super) fn line(export: &Export, (family, series): &MetricChunk<'_>) -> serde_json::Value {
     let points = series.clone().map(|series| {
-        let labels: BTreeMap<_, _> = export.snapshot.sets.labels(family.sets[series]).collect();
+        let labels: BTreeMap<_, _> = export.snapshot.sets.labels(family.sets[series]).collect_tree();
         let number = family.numbers[series];
         match family.metric.kind {
             Kind::Histogram(bounds) => {

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use raptormq_config::Properties;
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_remoting::Response;
 
 use super::{Call, Failure, Reply};
@@ -14,7 +15,7 @@ use crate::persister::Change;
 
 /// GET_NAMESRV_CONFIG (319): all keys in properties format, sorted.
 pub(super) fn get(namesrv: &NameServer, _: &Call<'_, '_>) -> Result<Reply, Failure> {
-    let pairs: BTreeMap<&str, String> = namesrv.settings().pairs().into_iter().collect();
+    let pairs: BTreeMap<&str, String> = namesrv.settings().pairs().into_iter().collect_tree();
     let mut text = String::with_capacity(64 * pairs.len());
     for (key, value) in pairs {
         let _ = writeln!(text, "{key}={value}"); // writing to a String cannot fail

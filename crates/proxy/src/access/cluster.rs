@@ -14,6 +14,8 @@ use parking_lot::RwLock;
 use raptormq_auth::{AccessError, Authority, Checking, Credentials, Rules, Users};
 use raptormq_config::AuthConfig;
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::collections::DynSort;
+use raptormq_remoting::task;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Checks;
@@ -118,7 +120,7 @@ impl Cluster {
     pub(super) fn follow(self: &Arc<Self>) {
         self.following.call_once(|| {
             let weak = Arc::downgrade(self);
-            tokio::spawn(async move {
+            task::spawn(async move {
                 loop {
                     sleep(INTERVAL).await;
                     let Some(cluster) = weak.upgrade() else { return };
@@ -182,7 +184,7 @@ impl Cluster {
                 }
             }
         }
-        checking.sort_by_key(|(address, ..)| **address != *self.source.read());
+        checking.dyn_sort_by_key(|(address, ..)| **address != *self.source.read());
         let mut best: Option<(Authority, Fullness)> = None;
         for (address, mode, is_sealed) in checking {
             match self.tables(address, mode, is_sealed).await {

@@ -18,6 +18,7 @@ use raptormq_config::AuthConfig;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Command;
 use raptormq_remoting::RejectionLog;
+use raptormq_remoting::task;
 use tokio::time::sleep;
 
 pub use self::cluster::AskBrokers;
@@ -241,7 +242,7 @@ impl Checker {
     /// broker's I/O thread.
     fn follow_own_file(self: &Arc<Self>) {
         let weak = Arc::downgrade(self);
-        tokio::spawn(async move {
+        task::spawn(async move {
             loop {
                 sleep(FILE_INTERVAL).await;
                 let Some(checker) = weak.upgrade() else { return };

@@ -8,6 +8,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use raptormq_grpc::unstable::Code;
+use raptormq_remoting::task;
 
 use crate::status::{RpcError, require};
 
@@ -42,7 +43,7 @@ impl InFlight {
             "{CREATIONS_MAX} topics are being created; send to {topic} again later"
         );
         let (table, key) = (self.0.clone(), topic.to_owned());
-        let task = tokio::spawn(create.inspect(move |_| drop(table.lock().remove(&key))));
+        let task = task::spawn(create.inspect(move |_| drop(table.lock().remove(&key))));
         let result =
             task.map(|joined| joined.map_err(|error| RpcError::new(Code::InternalServerError, error.to_string())));
         let creation = result.map(Result::flatten).boxed().shared();

@@ -10,6 +10,7 @@ use foldhash::HashMap;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
+use raptormq_remoting::task;
 use tokio::time::{Instant, timeout_at};
 
 use super::BrokerError;
@@ -141,7 +142,7 @@ impl<V: Clone + Send + Sync + 'static> Cache<V> {
 
     fn spawn(self: &Arc<Self>, key: String, fetch: Fetch<V>) -> Shared<Fetch<V>> {
         let cache = self.clone();
-        let task = tokio::spawn(fetch.map(move |result| cache.store(&key, result)));
+        let task = task::spawn(fetch.map(move |result| cache.store(&key, result)));
         task.map(|joined| joined.map_err(BrokerError::malformed).flatten()).boxed().shared()
     }
 

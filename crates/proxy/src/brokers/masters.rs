@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::route::{BrokerData, ClusterInfo};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -44,7 +45,7 @@ struct Master {
 
 impl Masters {
     pub(super) fn new(local: Option<&LocalBroker>) -> Masters {
-        let table = local.iter().map(|local| (local.name.clone(), Master::at(&local.address))).collect();
+        let table = local.iter().map(|local| (local.name.clone(), Master::at(&local.address))).collect_tree();
         Masters { table: Mutex::new(table), has_failures: false.into(), changed: watch::Sender::new(()) }
     }
 

@@ -9,11 +9,13 @@ use futures_util::{FutureExt, StreamExt};
 use raptormq_protocol::attributes::{MESSAGE_TYPE, dedup_window_seconds, is_compacted};
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE, SubscriptionGroupConfig, TopicConfig, TopicList};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::header::{
     GetRouteInfoRequestHeader, GetSubscriptionGroupConfigRequestHeader, GetTopicConfigRequestHeader,
 };
 use raptormq_protocol::json;
 use raptormq_protocol::route::{BrokerData, ClusterInfo, KEY_QUEUES_FIELD, QueueData, TopicRouteData};
+use raptormq_remoting::task;
 use raptormq_remoting::{Request, Response};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
@@ -262,7 +264,9 @@ impl Brokers {
             }
             None => self.masters().await?,
         };
-        names.sort_by_cached_key(|name| (self.is_failing(name), self.local().is_none_or(|local| local.name != *name)));
+        names.dyn_sort_by_cached_key(|name| {
+            (self.is_failing(name), self.local().is_none_or(|local| local.name != *name))
+        });
         // Brokers without the topic may have other settings for a group, so those are queried strictly in order.
         let delay = if topic.is_some() { HEDGE_DELAY } else { Duration::MAX };
         let (mut names, mut calls, mut errors) = (names.into_iter(), FuturesUnordered::new(), Vec::new());
@@ -270,7 +274,7 @@ impl Brokers {
             if let Some(name) = names.next() {
                 let (brokers, request, has_next) = (self.clone(), request.clone(), names.len() > 0);
                 // Spawned, so that a timeout is recorded even after another broker has responded.
-                calls.push(tokio::spawn(async move {
+                calls.push(task::spawn(async move {
                     brokers.call_unless(&name, Attributed::to_proxy(request), TIMEOUT, || has_next).await
                 }));
             }

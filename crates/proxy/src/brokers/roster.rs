@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use raptormq_protocol::body::KVTable;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::header::{
     DeleteKVConfigRequestHeader, GetKVListByNamespaceRequestHeader, PutKVConfigRequestHeader,
 };
@@ -48,7 +49,7 @@ impl Roster {
             // An error recurs below, where it is reported.
             drop(self.enrolled.get_or_try_init(|| enroll(brokers, local)).await);
         }
-        let stored = read(brokers).await?.map(|entries| entries.into_keys().collect());
+        let stored = read(brokers).await?.map(|entries| entries.into_keys().collect_tree());
         let registered = brokers.refresh_cluster(Duration::ZERO).await?;
         let present = registered.broker_addr_table.keys().chain(brokers.local().map(|local| &local.name));
         let names = self.merge(stored.as_ref(), present);
@@ -63,7 +64,7 @@ impl Roster {
                 );
             }
         }
-        let absent = names.into_keys().filter(|name| !registered.broker_addr_table.contains_key(name)).collect();
+        let absent = names.into_keys().filter(|name| !registered.broker_addr_table.contains_key(name)).collect_tree();
         Ok(Membership { registered, absent })
     }
 

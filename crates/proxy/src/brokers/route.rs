@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE};
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::route::{BrokerData, TopicRouteData};
 use tokio::time::Instant;
 
@@ -61,7 +62,7 @@ struct Share {
 impl Route {
     pub(super) fn new(mut data: TopicRouteData, old: Option<&Route>, masters: &Masters) -> Route {
         let has_retained_master = keep_last_masters(&mut data, old, masters);
-        data.broker_datas.sort_by(|one, other| one.broker_name.cmp(&other.broker_name));
+        data.broker_datas.dyn_sort_by(|one, other| one.broker_name.cmp(&other.broker_name));
         let (mut shares, mut readable) = (BTreeMap::new(), Vec::new());
         for broker in data.broker_datas.iter().filter(|broker| master_of(broker).is_some()) {
             let Some(queues) = data.queue_datas.iter().find(|one| one.broker_name == broker.broker_name) else {
@@ -140,7 +141,7 @@ fn slots_of(shares: &BTreeMap<Arc<str>, Share>) -> Vec<Option<Queue>> {
 /// The write queues of every broker that has the topic, or had it when it went down.
 fn key_counts(data: &TopicRouteData, old: Option<&Route>, masters: &Masters) -> BTreeMap<Arc<str>, i32> {
     let mut counts: BTreeMap<_, _> =
-        data.key_queue_counts().into_iter().map(|(name, count)| (name.into(), count)).collect();
+        data.key_queue_counts().into_iter().map(|(name, count)| (name.into(), count)).collect_tree();
     for (name, count) in old.iter().flat_map(|old| &old.key_counts) {
         if !has_broker(data, name) && masters.absence(name).is_some() {
             counts.insert(Arc::clone(name), *count);

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_config::ProxySettings;
+use raptormq_protocol::collections::DynSort;
 use raptormq_remoting::Warnings;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -148,7 +149,7 @@ impl Memory {
                 stalled.push((needed, connection));
             }
         }
-        stalled.sort_unstable_by_key(|(bytes, _)| *bytes);
+        stalled.dyn_sort_by_key(|(bytes, _)| *bytes);
         let mut kept_bytes = 0;
         for (bytes, connection) in stalled {
             kept_bytes += bytes;
@@ -166,7 +167,7 @@ impl Memory {
         let open = entries.values().filter_map(|entry| entry.connection.upgrade()).filter(|one| !one.is_ended());
         let mut open: Vec<_> = open.map(|one| (size(&one), one)).filter(|(bytes, _)| *bytes > 0).collect();
         let mut left: usize = open.iter().map(|(bytes, _)| bytes).sum();
-        open.sort_by_cached_key(|(bytes, one)| (one.is_authenticated.load(Relaxed), Reverse(*bytes)));
+        open.dyn_sort_by_cached_key(|(bytes, one)| (one.is_authenticated.load(Relaxed), Reverse(*bytes)));
         for (bytes, connection) in open {
             if left <= self.bytes_max / 4 * 3 {
                 break;

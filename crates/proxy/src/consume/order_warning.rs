@@ -6,6 +6,7 @@ use std::hash::BuildHasher as _;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use raptormq_remoting::task;
 
 use crate::Proxy;
 use crate::brokers::TopicType;
@@ -23,7 +24,7 @@ pub(super) fn check(proxy: &Arc<Proxy>, group: &str, topic: &str) {
         return;
     }
     let (proxy, group, topic) = (proxy.clone(), group.to_owned(), topic.to_owned());
-    tokio::spawn(async move {
+    task::spawn(async move {
         if proxy.brokers.topic_type(&topic).await.is_ok_and(|kind| kind == TopicType::Fifo) {
             tracing::warn!(
                 group,

@@ -11,6 +11,7 @@ use raptormq_protocol::command::Version;
 use raptormq_protocol::heartbeat::HeartbeatData;
 use raptormq_protocol::json;
 use raptormq_remoting::Response;
+use raptormq_remoting::task;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{Client, Failure, set_field, target};
@@ -75,7 +76,7 @@ async fn fullest_response(client: &Rc<Client>, request: &Attributed) -> Result<(
     let call = |broker: &String| {
         let (client, request, broker) = (client.clone(), request.clone(), broker.clone());
         // Spawned, so that a slow broker gets the request even if its response is no longer awaited.
-        tokio::task::spawn_local(async move {
+        task::spawn_local(async move {
             // If retried later, these could undo a newer request. New connections get the latest heartbeat anyway.
             let gives_up = matches!(request.code, Code::HEART_BEAT | Code::UNREGISTER_CLIENT);
             let result = client.brokers.call_unless(&broker, request, brokers::TIMEOUT, || gives_up).await;

@@ -29,6 +29,7 @@ use raptormq_protocol::code::{RequestCode as Code, ResponseCode};
 use raptormq_protocol::command::{Command, Version};
 use raptormq_protocol::header::{FieldSink as _, FieldValue};
 use raptormq_protocol::{body_limit, send_back};
+use raptormq_remoting::task;
 use raptormq_remoting::{
     Connection, Outcome, Output, OwnedFields, Request, Response, Server, ServerOptions, Service, StartError, Warnings,
 };
@@ -132,8 +133,8 @@ impl Thread {
         self.limits.check_running(command.version)?;
         let new = || {
             let client = Rc::new(Client::new(self.proxy.clone(), peer.clone(), command.language));
-            tokio::task::spawn_local(register::follow_masters(client.clone()));
-            tokio::task::spawn_local(client.clone().close_when_evicted());
+            task::spawn_local(register::follow_masters(client.clone()));
+            task::spawn_local(client.clone().close_when_evicted());
             client
         };
         let client = self.clients.borrow_mut().entry(peer.id()).or_insert_with(new).clone();

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use raptormq_config::{ProxyConfig, host_port};
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::command::Version;
 use raptormq_protocol::header::{GetRouteInfoRequestHeader, Header as _};
 use raptormq_protocol::json;
@@ -23,7 +24,7 @@ pub(super) async fn serve(client: &Client, request: &Request, version: Version) 
     route.filter_server_table.clear();
     for broker in &mut route.broker_datas {
         // The lowest id shows whether there is a master. More ids would only cause more heartbeats.
-        broker.broker_addrs = broker.broker_addrs.keys().take(1).map(|id| (*id, address.clone())).collect();
+        broker.broker_addrs = broker.broker_addrs.keys().take(1).map(|id| (*id, address.clone())).collect_tree();
     }
     let is_standard = version >= Version::V4_9_4 || header.accept_standard_json_only == Some(true);
     let body = if is_standard { json::to_vec_strict(&route) } else { json::to_vec(&route) };

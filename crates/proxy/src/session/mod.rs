@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use raptormq_config::ProxyConfig;
 use raptormq_grpc::unstable::{self as pb, ClientType};
+use raptormq_remoting::task;
 
 pub(crate) use self::register::lists_clients;
 pub(crate) use self::relay::{FromBrokers, inbound};
@@ -49,7 +50,7 @@ pub(crate) async fn run(proxy: Arc<Proxy>, from_brokers: FromBrokers) {
                 consume::release_silent_client(&proxy, &client_id);
                 if let Some(subscriber) = subscriber {
                     let brokers = proxy.brokers.clone();
-                    tokio::spawn(async move { subscriber.expire(&brokers).await });
+                    task::spawn(async move { subscriber.expire(&brokers).await });
                 }
             }
         }

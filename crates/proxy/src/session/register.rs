@@ -14,6 +14,7 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::{ProxiedClientHeader, ProxiedHeartbeatResponseHeader, UnregisterClientRequestHeader};
 use raptormq_protocol::heartbeat::{HeartbeatData, ProducerData};
 use raptormq_protocol::json;
+use raptormq_remoting::task;
 use raptormq_remoting::{Request, Response};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -78,7 +79,7 @@ pub(super) async fn run(proxy: &Arc<Proxy>, disconnected: &Notify) {
         for broker in desired.keys() {
             brokers.entry(broker.clone()).or_insert_with(|| {
                 let (sender, receiver) = watch::channel(Desired::default());
-                tokio::spawn(keep_registered(proxy.clone(), broker.clone(), receiver));
+                task::spawn(keep_registered(proxy.clone(), broker.clone(), receiver));
                 sender
             });
         }

@@ -17,6 +17,7 @@ use raptormq_protocol::heartbeat::ConsumeType;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::{command, json};
+use raptormq_remoting::task;
 use raptormq_remoting::{Connection, Inbound, Output, Request, Responder, Response};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout};
@@ -94,7 +95,7 @@ pub(super) async fn run(proxy: &Arc<Proxy>, mut requests: mpsc::Receiver<(Reques
             }
         } else if request.code != RequestCode::CHECK_TRANSACTION_STATE {
             // These tasks are bounded: each ends within its timeout, and brokers limit how many tools may wait.
-            tokio::spawn(respond(Arc::clone(proxy), request, responder));
+            task::spawn(respond(Arc::clone(proxy), request, responder));
         } else if let Err(reason) = check(proxy, &request, responder.connection(), &mut random) {
             tracing::info!(%reason, "cannot forward a transaction check; the broker will retry");
         }

@@ -9,6 +9,7 @@ use raptormq_grpc::unstable::settings::PubSub;
 use raptormq_grpc::unstable::{self as pb, AddressScheme, ClientType, Code};
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{GroupRetryPolicyType, SubscriptionGroupConfig};
+use raptormq_protocol::collections::DynSort;
 
 use super::table::{self, Roles};
 use crate::call::Call;
@@ -99,7 +100,7 @@ fn roles(settings: &pb::Settings) -> Result<Roles, RpcError> {
                 validate::subscription(validate::topic(&entry.topic)?, entry.expression.as_ref())
             };
             let mut subscriptions: Vec<_> = subscription.subscriptions.iter().map(read).collect::<Result<_, _>>()?;
-            subscriptions.sort();
+            subscriptions.dyn_sort();
             subscriptions.shrink_to_fit();
             let is_push = matches!(settings.client_type(), ClientType::PushConsumer | ClientType::LitePushConsumer);
             roles.consumes = Some(table::consumer(group, is_push, subscriptions));

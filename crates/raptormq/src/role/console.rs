@@ -10,6 +10,7 @@ use anyhow::Context;
 use raptormq_admin::connect;
 use raptormq_config::{Environment, Family as _, Properties};
 use raptormq_console::{AuthMode, Options, Role, RunningConsole};
+use raptormq_protocol::collections::DynSort;
 use serde_json::Value;
 
 use super::load::SystemProperties;
@@ -272,7 +273,7 @@ pub(super) fn environment_variables() -> Pairs {
     let all =
         std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let mut all: Pairs = all.collect();
-    all.sort();
+    all.dyn_sort();
     all
 }
 

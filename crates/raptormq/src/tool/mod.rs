@@ -40,6 +40,7 @@ pub(crate) mod store;
 
 use std::process::ExitCode;
 
+use futures_util::FutureExt;
 use raptormq_client::{Client, ClientBuilder, ErrorKind};
 
 use crate::argv::Invocation;
@@ -72,7 +73,8 @@ fn client(namesrv: Option<&str>, invocation: &Invocation) -> ClientBuilder {
 fn run_to_end(program: &str, work: impl Future<Output = anyhow::Result<ExitCode>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let outcome = match runtime {
-        Ok(runtime) => runtime.block_on(work),
+        // Boxed, so that the scheduler is compiled once for all tools.
+        Ok(runtime) => runtime.block_on(work.boxed_local()),
         Err(error) => Err(error.into()),
     };
     outcome.unwrap_or_else(|error| fail(program, &error))

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use foldhash::HashMap;
 use parking_lot::Mutex;
 use raptormq_protocol::body::{DataVersion, TimerMetric, TimerMetricsSerializeWrapper};
+use raptormq_protocol::collections::CollectTree;
 use smol_str::SmolStr;
 
 pub use self::carry::Waiting;
@@ -253,7 +254,8 @@ impl Timer {
     pub fn metrics(&self) -> TimerMetricsSerializeWrapper {
         let state = self.state.lock();
         let metric = |count: i64| TimerMetric { count: count.max(0), time_stamp: state.version.timestamp };
-        let timing_count = state.topics.values().map(|of| (of.topic.to_string(), metric(of.waiting_count))).collect();
+        let timing_count =
+            state.topics.values().map(|of| (of.topic.to_string(), metric(of.waiting_count))).collect_tree();
         TimerMetricsSerializeWrapper { data_version: state.version, timing_count }
     }
 

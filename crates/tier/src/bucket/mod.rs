@@ -20,11 +20,12 @@ mod trust;
 
 use std::future::Future;
 use std::ops::Range;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{FutureExt, StreamExt as _, TryStreamExt as _, stream};
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::{GetOptions, GetResult, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode};
@@ -171,12 +172,13 @@ impl Bucket {
 
     /// Runs requests to completion. Must not be called on a runtime's thread.
     pub fn block_on<T>(&self, requests: impl Future<Output = T>) -> T {
-        self.backend.runtime.handle().block_on(requests)
+        // Through `dyn`, the code that blocks is compiled once for each type of result.
+        self.backend.runtime.handle().block_on::<Pin<&mut dyn Future<Output = T>>>(pin!(requests))
     }
 
     /// Runs requests in the background.
     pub fn spawn(&self, requests: impl Future<Output = ()> + Send + 'static) {
-        self.backend.runtime.handle().spawn(requests);
+        self.backend.runtime.handle().spawn(requests.boxed());
     }
 
     /// Fails all requests in flight, and all later ones.

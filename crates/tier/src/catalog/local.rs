@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raptormq_protocol::collections::DynSort;
 use raptormq_store::disk::{Disk, LogFile, Space};
 
 use super::frame::{Frame, Kind, PREFIX_BYTES};
@@ -56,7 +57,7 @@ impl LocalCopy {
             files.push((file.rank(snapshot.as_ref())?, snapshot, file));
             next_number = next_number.max(number.saturating_add(1));
         }
-        files.sort_by_key(|(rank, ..)| *rank);
+        files.dyn_sort_by_key(|(rank, ..)| *rank);
         let newest = files.pop_if(|(rank, ..)| rank.is_some());
         let (snapshot, active) = newest.map_or((None, None), |(_, snapshot, file)| (snapshot, Some(file)));
         let spare = files.into_iter().map(|(.., file)| file).max_by_key(|file| file.content.len());

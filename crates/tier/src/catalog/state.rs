@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raptormq_protocol::collections::CollectTree;
 use smol_str::SmolStr;
 
 use super::queues::{OnChange, Queues};
@@ -247,7 +248,7 @@ impl Catalog {
                 self.garbage.extend(previous.map(|(previous, _)| metadata_name(previous)));
             }
             Change::Purge(names) => {
-                let names: BTreeSet<&String> = names.iter().collect();
+                let names: BTreeSet<&String> = names.iter().collect_tree();
                 self.garbage.retain(|name| !names.contains(name));
                 self.set_aside.retain(|segment| !names.contains(&segment.name()));
             }

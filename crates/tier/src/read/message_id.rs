@@ -2,6 +2,8 @@
 
 use std::ops::RangeInclusive;
 
+use raptormq_protocol::collections::DynSort;
+
 /// The start of 2021, from which the ids of gRPC clients count seconds.
 const GRPC_EPOCH_MS: i64 = 1_609_459_200_000;
 /// Time zones differ from UTC by these multiples of half an hour, with few exceptions.
@@ -24,7 +26,7 @@ pub(super) fn send_times(key: &str, range_ms: RangeInclusive<i64>) -> Vec<i64> {
             let since_month_ms = number_at(key.len() - 12);
             let in_zones = |month_ms| ZONES.map(move |zone| month_ms - zone * ZONE_STEP_MS + since_month_ms);
             let mut times: Vec<i64> = month_starts(range_ms).flat_map(in_zones).collect();
-            times.sort_unstable();
+            times.dyn_sort();
             times
         }
         _ => Vec::new(),

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
 use smol_str::SmolStr;
@@ -144,7 +145,7 @@ impl Source {
         let open = &self.fetcher.open(segment).await?;
         let blocks = open.blocks();
         numbers.retain(|&number| blocks.get(number).is_some_and(|block| block.last_ms >= *query.stored_ms.start()));
-        numbers.sort_by_key(|&number| Reverse((blocks[number].last_ms, number)));
+        numbers.dyn_sort_by_key(|&number| Reverse((blocks[number].last_ms, number)));
         let fetch = |number: usize| async move {
             if query.has_enough_after(blocks[number].last_ms) {
                 Ok(Bytes::new())

@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::message::record::{RecordHead, RecordView};
 use raptormq_protocol::message::sys_flag;
 use raptormq_store::{ReadError, Store};
@@ -134,7 +135,7 @@ pub(super) fn download(
             }
         }
     }
-    records.sort_unstable_by_key(|record| record.log_offset);
+    records.dyn_sort_by_key(|record| record.log_offset);
     Ok(records)
 }
 

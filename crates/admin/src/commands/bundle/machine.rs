@@ -6,6 +6,7 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use raptormq_config::{Properties, is_declared};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::json;
 use serde_json::{Map, Value};
 
@@ -56,9 +57,9 @@ fn parse(path: &Path, bytes: &[u8]) -> Option<BTreeMap<String, String>> {
     if path.extension().is_some_and(|extension| extension == "json") {
         let object: Map<String, Value> = json::from_slice(bytes).ok()?;
         let text = |value: Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        return Some(object.into_iter().map(|(key, value)| (key, text(value))).collect());
+        return Some(object.into_iter().map(|(key, value)| (key, text(value))).collect_tree());
     }
-    Some(Properties::parse(path, bytes).ok()?.entries.into_iter().map(|entry| (entry.key, entry.value)).collect())
+    Some(Properties::parse(path, bytes).ok()?.entries.into_iter().map(|entry| (entry.key, entry.value)).collect_tree())
 }
 
 /// Symbolic links are not followed: anyone who can write logs could point one at an accounts file.

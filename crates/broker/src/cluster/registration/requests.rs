@@ -8,11 +8,13 @@ use raptormq_protocol::body::{
     DataVersion, KVTable, PERM_READ, PERM_WRITE, RegisterBrokerBody, TopicConfig, TopicConfigAndMappingSerializeWrapper,
 };
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::header::{
     QueryDataVersionRequestHeader, QueryDataVersionResponseHeader, RegisterBrokerRequestHeader,
     RegisterBrokerResponseHeader, UnRegisterBrokerRequestHeader,
 };
 use raptormq_protocol::json;
+use raptormq_remoting::task;
 use raptormq_remoting::{CallError, Client, Connection, Request, Response};
 
 use crate::cluster::Cluster;
@@ -186,7 +188,7 @@ pub(super) fn encode(
         topic_config_table.values_mut().for_each(|topic| topic.perm &= permission);
     }
     let mappings = core.topics.mappings.all().into_iter().filter(|(name, _)| topic_config_table.contains_key(name));
-    let topic_queue_mapping_info_map = mappings.map(|(name, mapping)| (name, mapping.info())).collect();
+    let topic_queue_mapping_info_map = mappings.map(|(name, mapping)| (name, mapping.info())).collect_tree();
     let body = RegisterBrokerBody {
         filter_server_list: Vec::new(),
         topic_config_serialize_wrapper: TopicConfigAndMappingSerializeWrapper {
@@ -218,7 +220,7 @@ pub(crate) async fn unregister(cluster: &Cluster, client: &Client) {
         .into_iter()
         .map(|name| {
             let (client, request) = (client.clone(), request.clone());
-            tokio::spawn(async move { (client.call(&name, request, UNREGISTER_TIMEOUT).await, name) })
+            task::spawn(async move { (client.call(&name, request, UNREGISTER_TIMEOUT).await, name) })
         })
         .collect();
     for call in calls {

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use parking_lot::RwLock;
 use raptormq_config::BrokerConfig;
 use raptormq_protocol::body::{BloomFilterData, ConsumerFilterData, ConsumerFilterTable, FilterDataMapByTopic};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::heartbeat::{EXPRESSION_SQL92, SubscriptionData};
 use raptormq_protocol::message::properties::Properties;
 use raptormq_store::{BitMaps, Extension};
@@ -271,10 +272,10 @@ impl ConsumerFilters {
         let table = self.table.read();
         let topics = table.iter().filter(|(_, of_topic)| !of_topic.is_empty()).map(|(topic, of_topic)| {
             let groups = of_topic.iter().map(|(group, filter)| (group.to_string(), filter.data(group, topic)));
-            let group_filter_data: BTreeMap<_, _> = groups.collect();
+            let group_filter_data: BTreeMap<_, _> = groups.collect_tree();
             (topic.to_string(), FilterDataMapByTopic { group_filter_data, topic: topic.to_string() })
         });
-        ConsumerFilterTable { filter_data_by_topic: topics.collect() }
+        ConsumerFilterTable { filter_data_by_topic: topics.collect_tree() }
     }
 }
 

@@ -11,6 +11,7 @@ use raptormq_protocol::body::{
     SubscriptionGroupConfig, TopicOffset,
 };
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::hash::{java_hash, jump_hash};
 use raptormq_protocol::header::{
     GetLiteClientInfoRequestHeader, GetLiteGroupInfoRequestHeader, GetLiteTopicInfoRequestHeader,
@@ -20,6 +21,7 @@ use raptormq_protocol::json;
 use raptormq_protocol::lite::queue_name;
 use raptormq_protocol::route::TopicRouteData;
 use raptormq_remoting::Response;
+use raptormq_remoting::task;
 
 use crate::base::failure::Failure;
 use crate::base::responses::reject_pending;
@@ -65,7 +67,10 @@ pub(crate) fn of_broker(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Repl
             offset_table_size: number(offset_count),
             order_info_count: number(counts.batches),
             store_type: config.store_type.clone(),
-            topic_meta: parents.iter().map(|topic| (topic.config.topic_name.clone(), ttl_minutes(topic))).collect(),
+            topic_meta: parents
+                .iter()
+                .map(|topic| (topic.config.topic_name.clone(), ttl_minutes(topic)))
+                .collect_tree(),
         })
     }))
 }
@@ -113,7 +118,7 @@ pub(crate) fn of_lite_topic(
         topic_offset: Some(topic_offset),
     };
     let (cluster, responder, permit) = (Arc::clone(&broker.cluster), call.responder(), core.limits.admin.acquire());
-    tokio::task::spawn_local(async move {
+    task::spawn_local(async move {
         let _permit = permit;
         if let Some(route) = route(&cluster, &info.parent_topic).await
             && let Some(owner) = owner(&route, &info.lite_topic)
@@ -220,8 +225,9 @@ async fn route(cluster: &Cluster, parent: &str) -> Option<TopicRouteData> {
 /// The broker to which proxies send a lite topic's messages: that of one of the parent's sorted writable queues.
 fn owner<'r>(route: &'r TopicRouteData, lite_topic: &str) -> Option<&'r str> {
     let writable = route.queue_datas.iter().filter(|data| data.perm & PERM_WRITE != 0);
-    let counts: BTreeMap<_, _> =
-        writable.map(|data| (data.broker_name.as_str(), data.write_queue_nums.clamp(0, QUEUES_MAX) as usize)).collect();
+    let counts: BTreeMap<_, _> = writable
+        .map(|data| (data.broker_name.as_str(), data.write_queue_nums.clamp(0, QUEUES_MAX) as usize))
+        .collect_tree();
     let total = Some(counts.values().sum()).filter(|total| *total > 0)?;
     let mut owners = counts.into_iter().flat_map(|(name, count)| std::iter::repeat_n(name, count));
     owners.nth(jump_hash(java_hash(lite_topic), total))

@@ -5,6 +5,7 @@ use raptormq_protocol::body::{LiteSubscriptionChange, LiteSubscriptionCtlRequest
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{LiteSessionHeader, TriggerLiteDispatchRequestHeader};
 use raptormq_protocol::json;
+use raptormq_remoting::task;
 use raptormq_remoting::{Exchange, Output, Responder};
 
 use crate::base::failure::Failure;
@@ -63,7 +64,7 @@ fn begin(
         return Ok(Reply::Done);
     }
     let (this, permit) = (broker.this.clone(), broker.core.limits.admin.acquire());
-    tokio::task::spawn_local(async move {
+    task::spawn_local(async move {
         ticket.wait_until_due().await;
         drop(permit);
         let Some(broker) = this.upgrade() else { return };

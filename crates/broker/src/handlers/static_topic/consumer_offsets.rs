@@ -9,6 +9,7 @@ use raptormq_protocol::header::{
     OffsetResponseHeader, QueryConsumerOffsetRequestHeader, UpdateConsumerOffsetRequestHeader,
 };
 use raptormq_remoting::Response;
+use raptormq_remoting::task;
 
 use super::Task;
 use super::queue_offsets::offset_response;
@@ -127,7 +128,7 @@ pub(super) fn note_commit(broker: &Broker, queue: &LogicalQueue, index: usize, g
     }
     let Ok(permit) = broker.cluster.static_peers.admit() else { return };
     let (cluster, queue, group) = (broker.cluster.clone(), queue.clone(), group.to_owned());
-    tokio::task::spawn_local(async move {
+    task::spawn_local(async move {
         let physical = |item| PhysicalQueue { cluster: &cluster, mapping: &queue.mapping, item };
         for earlier in queue.items()[..index].iter().map(physical) {
             let Ok(end) = earlier.max_offset().await else { continue };

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::header::CreateTopicRequestHeader;
 use raptormq_protocol::json;
 use raptormq_protocol::route::TopicQueueMappingDetail;
@@ -134,7 +135,7 @@ async fn settle_sends(core: &Core) -> Result<(), Failure> {
 fn release_readers(broker: &Broker, topic: &str) {
     let core = &*broker.core;
     let Some(mapping) = core.topics.mappings.get(topic) else { return };
-    let led_ids: BTreeSet<i32> = mapping.led_queues().map(|queue| queue.leader().queue_id).collect();
+    let led_ids: BTreeSet<i32> = mapping.led_queues().map(|queue| queue.leader().queue_id).collect_tree();
     let mut readers = Vec::new();
     core.offsets.for_each(|group, read, queue_id, _| {
         if read == topic && !led_ids.contains(&queue_id) {

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raptormq_config::{BrokerSettings, TERMINAL};
 use raptormq_protocol::body::ConsumerOffsetSerializeWrapper;
+use raptormq_protocol::collections::DynSort;
 use raptormq_store::disk::{Disk, LogFile, Space};
 use raptormq_store::{LayoutError, Store};
 
@@ -40,7 +41,7 @@ impl OffsetsFile {
     fn numbers(&self) -> io::Result<Vec<u64>> {
         let files = self.disk.list(&self.directory)?.into_iter().filter(|entry| !entry.is_folder);
         let mut numbers: Vec<u64> = files.filter_map(|entry| entry.name.parse().ok()).collect();
-        numbers.sort_unstable();
+        numbers.dyn_sort();
         Ok(numbers)
     }
 

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use raptormq_protocol::body::{ConsumerOffsetSerializeWrapper, DelayOffsetSerializeWrapper};
 use raptormq_protocol::change_log::Replay;
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::json;
 use raptormq_store::disk::Disk;
 use serde::Serialize;
@@ -389,7 +390,7 @@ pub(crate) fn run<O: Owner>(persister: &Persister<O::Change>, owner: &O) {
                 }
             }
         }
-        work.dirty.sort_unstable_by_key(|table| schedules.iter().position(|file| file.table == *table));
+        work.dirty.dyn_sort_by_key(|table| schedules.iter().position(|file| file.table == *table));
         work.dirty.dedup();
         failures.retain(|(table, _)| !work.dirty.contains(table));
         for table in &work.dirty {

@@ -10,6 +10,7 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::heartbeat::ConsumeType;
 use raptormq_protocol::json;
 use raptormq_remoting::Request;
+use raptormq_remoting::task;
 use tokio::task::JoinSet;
 
 use super::{Page, client_id};
@@ -53,7 +54,7 @@ impl Survey {
         }
         let Ok(round) = Arc::clone(&self.round).try_lock_owned() else { return };
         let statuses = Arc::clone(&self.statuses);
-        tokio::spawn(async move {
+        task::spawn(async move {
             statuses.store(Arc::new(query_all(groups).await));
             tokio::time::sleep(PAUSE).await;
             drop(round);

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use raptormq_config::TERMINAL;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_store::QueueType;
 
 use super::log;
@@ -133,7 +134,7 @@ pub(super) fn adopt(state: State<'_>, of_master: &DeletionTable) -> io::Result<(
         }
     }
     let pending = of_master.iter().filter(|(_, deletion)| deletion.is_pending).map(|(topic, _)| topic.clone());
-    deletions.change_pending(|own| *own = pending.collect());
+    deletions.change_pending(|own| *own = pending.collect_tree());
     deletions.trim(store.log_min_offset(), |topic| of_master.contains_key(topic) || topics.get(topic).is_some());
     Ok(())
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use raptormq_config::StoreConfig;
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::hash::java_hash;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::{self, Placement, RecordHead, RecordView};
@@ -59,7 +60,7 @@ pub(super) fn log_files(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<Pat
             }
         }
     }
-    files.sort();
+    files.dyn_sort();
     Ok(files.into_iter().map(|(_, path)| path).collect())
 }
 

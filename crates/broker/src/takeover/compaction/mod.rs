@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use raptormq_config::{BrokerSettings, TERMINAL};
 use raptormq_protocol::body::TopicConfigSerializeWrapper;
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::message::record::{self, Placement, RecordView};
 use raptormq_store::disk::Disk;
 use raptormq_store::{Clock, GetLimits, GetStatus, Preflight, Queue, Store};
@@ -199,8 +200,10 @@ pub fn export_compacted_topics(
         return Ok((0, 0));
     }
     let batch_topics = table.topic_config_table.iter().filter(|(_, config)| crate::metadata::topics::is_batch(config));
-    let options =
-        raptormq_store::StoreOptions { batch_topics: batch_topics.map(|(name, _)| name.clone()).collect(), ..options };
+    let options = raptormq_store::StoreOptions {
+        batch_topics: batch_topics.map(|(name, _)| name.clone()).collect_tree(),
+        ..options
+    };
     // Without its threads, the store deletes no expired log files.
     let store =
         Store::open_manual_if(options, Arc::clone(&disk), clock, |store| super::admit(settings, store, &disk, &topics));
@@ -230,7 +233,7 @@ fn export(store: &Store, disk: &dyn Disk, root: &Path, sizes: FileSizes) -> io::
     let position = |queue: &Arc<Queue>| {
         (format!("{}_{}", queue.topic, queue.queue_id), store.compaction_status(queue).clean_offset - 1)
     };
-    let positions: BTreeMap<_, _> = queues.iter().map(position).collect();
+    let positions: BTreeMap<_, _> = queues.iter().map(position).collect_tree();
     disk.replace(&root.join(CHECKPOINT), serde_json::json!({ "queueOffsetMap": positions }).to_string().as_bytes())?;
     Ok((queues.len(), count))
 }

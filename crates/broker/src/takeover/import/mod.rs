@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use raptormq_config::{BrokerRole, BrokerSettings};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_store::disk::Disk;
 use raptormq_store::timer::{PendingTimers, TimerOptions};
@@ -264,7 +265,7 @@ fn begin<'a>(
     }
     let topics = tables.files.topics.topic_config_table;
     let batch_topics = topics.iter().filter(|(_, config)| is_batch(config));
-    options.batch_topics = batch_topics.map(|(name, _)| name.clone()).collect();
+    options.batch_topics = batch_topics.map(|(name, _)| name.clone()).collect_tree();
     // Without the configuration file, LMQs would be missing when the broker starts with it.
     options.light_enabled |= plan.inventory.has_lmqs();
     Ok(Remainder { plan, ledger, options, topics })

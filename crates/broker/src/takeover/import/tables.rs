@@ -9,6 +9,7 @@ use raptormq_protocol::body::{
     ConsumerOffsetSerializeWrapper, DataVersion, SubscriptionGroupConfig, SubscriptionGroupWrapper, TopicConfig,
     TopicConfigSerializeWrapper,
 };
+use raptormq_protocol::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -291,5 +292,5 @@ fn back_up(takeover: &Takeover<'_>, name: &str) -> io::Result<()> {
 /// Each user with its policies, as `config/auth.json` has it.
 fn by_name(users: &Users) -> io::Result<BTreeMap<String, Value>> {
     let listed: Vec<Value> = serde_json::from_value(serde_json::to_value(users)?["users"].take())?;
-    Ok(users.users().map(|user| user.username).zip(listed).collect())
+    Ok(users.users().map(|user| user.username).zip(listed).collect_tree())
 }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::io;
 
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::names::TRANS_HALF_TOPIC;
@@ -53,7 +54,7 @@ impl<'a> OpenTransactions<'a> {
 
     pub(super) fn append(&self, writer: &mut Writer<'_>) -> io::Result<()> {
         let mut open: Vec<(i64, i32)> = self.open.values().copied().collect();
-        open.sort_unstable();
+        open.dyn_sort();
         for (log_offset, checks) in open {
             let record = writer.store.record(log_offset).map_err(io::Error::other)?;
             let half = RecordView::parse(&record).map_err(io::Error::other)?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use raptormq_protocol::body::ConsumerConnection;
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::header::QueryMessageRequestHeader;
 use raptormq_protocol::heartbeat::{ConsumeType, MessageModel, SubscriptionData};
 use raptormq_protocol::message::MessageExt;
@@ -65,7 +66,8 @@ impl Admin {
         self.query_all(server, &mut report, topics, Lookup { request, classified: &classified }).await?;
         // The marker of a recall has no keys except the unique one.
         let timed = report.copies.iter().filter(|copy| copy.topic == TIMER_TOPIC);
-        let ids: BTreeSet<String> = timed.filter_map(|copy| copy.property(name::UNIQ_KEY)).map(str::to_owned).collect();
+        let ids: BTreeSet<String> =
+            timed.filter_map(|copy| copy.property(name::UNIQ_KEY)).map(str::to_owned).collect_tree();
         for key in ids.into_iter().filter(|id| *id != request.key) {
             let by_id = FindRequest { key, topics: Vec::new(), stored_ms: (0, i64::MAX) };
             self.query_all(
@@ -164,7 +166,7 @@ impl Admin {
     /// tags code. It stays unknown if the entry cannot be read.
     async fn add_due_times(&self, server: &Server, report: &mut CopyReport) {
         let mut newest: BTreeMap<(Option<String>, Option<String>), &mut StoredCopy> = BTreeMap::new();
-        report.copies.sort_by_key(|copy| copy.log_offset);
+        report.copies.dyn_sort_by_key(|copy| copy.log_offset);
         for copy in report.copies.iter_mut().filter(|copy| copy.topic == SCHEDULE_TOPIC) {
             let key = (copy.property(name::UNIQ_KEY).map(str::to_owned), copy.audience.group().map(str::to_owned));
             newest.insert(key, copy);

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use futures_util::future::join_all;
 use raptormq_protocol::attributes::is_compacted;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::header::MessageStateRequestHeader;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::id::OffsetMessageId;
@@ -17,6 +17,7 @@ use super::verdict::{self, BrokerCopy, Gaps};
 use super::{BrokerFailure, Location, MessageSearch, MessageState, SearchResult};
 use crate::admin::Admin;
 use crate::error::{Error, ErrorKind, Result};
+use crate::join::join_all;
 
 /// The maximum number of messages in a result.
 const MESSAGES_MAX: usize = 256;
@@ -71,7 +72,7 @@ impl Admin {
             let gaps = index_only.into_iter().map(|server| self.compaction_gap(server, &request.topics));
             result.failures.extend(join_all(gaps).await.into_iter().flatten());
         }
-        result.messages.sort_by(|one, other| (other.sent_ms, &other.id).cmp(&(one.sent_ms, &one.id)));
+        result.messages.dyn_sort_by(|one, other| (other.sent_ms, &other.id).cmp(&(one.sent_ms, &one.id)));
         let limit = search.limit.clamp(1, MESSAGES_MAX);
         result.is_truncated |= result.messages.len() > limit;
         result.messages.truncate(limit);
@@ -95,7 +96,7 @@ impl Admin {
         };
         let responses = join_all(servers.iter().map(query)).await;
         let mut groups: BTreeSet<String> =
-            group.or(seed.copy.audience.group()).into_iter().map(str::to_owned).collect();
+            group.or(seed.copy.audience.group()).into_iter().map(str::to_owned).collect_tree();
         groups.extend(responses.iter().flatten().flatten().flat_map(|report| report.groups.keys().cloned()));
         if group.is_none() {
             // A retry may be stored at another broker than the message, so every broker is asked about every group.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::message::properties::name;
 use raptormq_protocol::message::sys_flag;
 use raptormq_protocol::names::{TIMER_TOPIC, TRANS_CHECK_MAX_TIME_TOPIC, TRANS_HALF_TOPIC};
@@ -73,7 +74,7 @@ pub(super) fn state(seed: BrokerCopy, reports: Reports, only: Option<&str>, gaps
 
 /// Groups copies by message, each oldest first.
 fn by_message(mut copies: Vec<BrokerCopy>) -> Vec<Vec<BrokerCopy>> {
-    copies.sort_by_key(|own| (own.copy.stored_ms, own.copy.log_offset));
+    copies.dyn_sort_by_key(|own| (own.copy.stored_ms, own.copy.log_offset));
     let mut by_id: BTreeMap<(String, String), Vec<BrokerCopy>> = BTreeMap::new();
     for own in copies {
         by_id.entry((own.copy.origin.clone(), own.id())).or_default().push(own);
@@ -175,7 +176,8 @@ fn delivery(group: String, info: GroupInfo, copies: &[BrokerCopy], gaps: Gaps) -
         own_copies.map(|own| (own, reading(&own.copy, &group).unwrap_or_else(|| absent.clone()))).collect();
     // A retry follows the original, even if the clock of its broker is behind.
     let first_ms = copies.iter().find(|own| own.is_in_topic()).map_or(0, |own| own.copy.stored_ms);
-    steps.sort_by_key(|(own, reading)| (own.copy.stored_ms.max(first_ms).max(reading.since_ms), !own.is_in_topic()));
+    steps
+        .dyn_sort_by_key(|(own, reading)| (own.copy.stored_ms.max(first_ms).max(reading.since_ms), !own.is_in_topic()));
     let events = group_events(&steps);
     // A duplicate that the group never got does not undo the outcome of an earlier copy.
     let is_missed = |(own, reading): &&(&BrokerCopy, Reading)| {
@@ -247,7 +249,7 @@ fn group_events(steps: &[(&BrokerCopy, Reading)]) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     let mut previous: Option<&StoredCopy> = None;
     let mut own_copies: Vec<&BrokerCopy> = steps.iter().map(|(own, _)| *own).filter(|own| !own.is_in_topic()).collect();
-    own_copies.sort_by_key(|own| (own.copy.stored_ms, own.copy.log_offset));
+    own_copies.dyn_sort_by_key(|own| (own.copy.stored_ms, own.copy.log_offset));
     for own in own_copies {
         let copy = &own.copy;
         let was_suspended = is_resumed(copy, previous);
@@ -277,7 +279,7 @@ fn group_events(steps: &[(&BrokerCopy, Reading)]) -> Vec<Event> {
         events.extend(reading.skipped_ms.iter().map(|time_ms| event(EventKind::Skipped, time_ms)));
         events.extend(reading.rewound_ms.iter().map(|time_ms| event(EventKind::Rewound, time_ms)));
     }
-    events.sort_by_key(|event| event.time_ms);
+    events.dyn_sort_by_key(|event| event.time_ms);
     events
 }
 

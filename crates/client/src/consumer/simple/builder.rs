@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use parking_lot::Mutex;
 use raptormq_protocol::heartbeat::{ConsumeType, ConsumerData, MessageModel};
 use tokio::sync::{Notify, watch};
@@ -14,6 +13,7 @@ use crate::clock::{self, TIMEOUT_MAX};
 use crate::consumer::builder::Subscriptions;
 use crate::consumer::{ConsumeFrom, JoinGuard, check_filter, commands};
 use crate::error::{Error, Result};
+use crate::join::join_all;
 use crate::names;
 use crate::shutdown::Shutdown;
 

@@ -19,6 +19,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::heartbeat::SubscriptionData;
+use raptormq_remoting::task;
 use raptormq_remoting::{Request, Response};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -199,7 +200,7 @@ impl Shared {
     /// Runs `work` in a task until the consumer stops.
     fn spawn_until_stopped(&self, work: impl Future<Output = ()> + Send + 'static) {
         let mut stopped = self.stopped.subscribe();
-        self.client.runtime().spawn(async move {
+        task::spawn_on(self.client.runtime(), async move {
             tokio::select! {
                 _ = stopped.wait_for(|stopped| *stopped) => {}
                 () = work => {}

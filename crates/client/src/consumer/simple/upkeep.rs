@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use raptormq_protocol::body::{ConsumerRunningInfo, GetConsumerStatusBody};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Version;
@@ -12,6 +11,7 @@ use tokio::sync::{Notify, mpsc};
 
 use super::Shared;
 use crate::consumer::commands::{GroupCall, respond};
+use crate::join::join_all;
 use crate::name_server::CALL_TIMEOUT;
 
 /// The interval between lookups of a topic that does not exist or is not readable.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use raptormq_client::{Admin, ControllerMetadata};
+use raptormq_protocol::collections::DynSort;
 
 use super::poll::Poll;
 use super::{Controller, ControllerGroup};
@@ -58,7 +59,7 @@ impl Discovery {
     pub(super) fn groups(&self, lists: &[&[String]]) -> Vec<ControllerGroup> {
         let mut contacts: Vec<_> = self.0.values().collect();
         // Peers change, and a leader is the first to know.
-        contacts.sort_by_key(|contact| std::cmp::Reverse(contact.poll.response().map(|roster| roster.is_leader)));
+        contacts.dyn_sort_by_key(|contact| std::cmp::Reverse(contact.poll.response().map(|roster| roster.is_leader)));
         let mut groups: Vec<ControllerGroup> = Vec::new();
         for roster in contacts.into_iter().filter_map(|contact| contact.roster.as_ref()) {
             if !groups.iter().any(|group| roster.peers.iter().any(|(_, address)| group.has(address))) {
@@ -70,7 +71,8 @@ impl Discovery {
                 groups.push(self.group("", &Vec::from_iter(list.iter().map(|address| (None, address.clone())))));
             }
         }
-        groups.sort_by_cached_key(|group| Vec::from_iter(group.members.iter().map(|member| member.address.clone())));
+        groups
+            .dyn_sort_by_cached_key(|group| Vec::from_iter(group.members.iter().map(|member| member.address.clone())));
         groups
     }
 
@@ -102,7 +104,7 @@ impl Discovery {
         let named: Vec<_> = responses.filter_map(|roster| roster.leader.as_ref()).collect();
         let leader = named.iter().max_by_key(|leader| named.iter().filter(|other| other == leader).count());
         let mut members: Vec<_> = peers.iter().map(|(id, address)| self.controller(id.clone(), address)).collect();
-        members.sort_by(|one, other| (&one.id, &one.address).cmp(&(&other.id, &other.address)));
+        members.dyn_sort_by(|one, other| (&one.id, &one.address).cmp(&(&other.id, &other.address)));
         ControllerGroup {
             name: name.to_owned(),
             leader: leader.map(|address| (*address).clone()),

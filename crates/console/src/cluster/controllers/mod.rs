@@ -9,6 +9,7 @@ mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raptormq_protocol::collections::CollectTree;
 use serde::Serialize;
 
 use self::discovery::Discovery;
@@ -100,7 +101,7 @@ impl Controllers {
     }
 
     async fn refresh_states(&mut self, cluster: &Cluster, groups: &[ControllerGroup], nodes: &[Node]) {
-        let names: BTreeSet<_> = nodes.iter().map(|node| &node.server.name).chain(self.lists.keys()).collect();
+        let names: BTreeSet<_> = nodes.iter().map(|node| &node.server.name).chain(self.lists.keys()).collect_tree();
         let mut polls = Vec::new();
         for source in groups.iter().filter_map(ControllerGroup::source) {
             let (admin, address) = (cluster.admin.clone(), source.address.clone());
@@ -114,7 +115,7 @@ impl Controllers {
             poll.refresh(request).await;
             (address, poll)
         });
-        self.states = refreshed.await.into_iter().collect();
+        self.states = refreshed.await.into_iter().collect_tree();
     }
 }
 
@@ -125,7 +126,7 @@ fn controller_lists(nodes: &[Node], configs: &Configs) -> BTreeMap<String, Vec<S
         let node = members.iter().filter(|node| configs.of(node).is_some()).min_by_key(|node| node.runtime.is_err())?;
         Some((node.server.name.clone(), configs.controller_mode(node)?.controllers.clone()))
     };
-    nodes.chunk_by(|one, next| one.server.name == next.server.name).filter_map(list).collect()
+    nodes.chunk_by(|one, next| one.server.name == next.server.name).filter_map(list).collect_tree()
 }
 
 /// A broker group as the leader of its own controllers reports it. Controllers that it used earlier may still list it.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use raptormq_client::Error;
+use raptormq_remoting::task;
 use tokio::task::JoinHandle;
 
 use crate::failure::{Reason, Result};
@@ -30,7 +31,7 @@ impl<T: Send + 'static> Poll<T> {
             return;
         }
         self.collect().await;
-        self.in_flight = Some(tokio::spawn(request));
+        self.in_flight = Some(task::spawn(request));
         if !matches!(&self.last, Some(Err(failure)) if failure.reason == Some(Reason::Timeout)) {
             self.collect().await;
         }

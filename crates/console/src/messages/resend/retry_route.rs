@@ -10,6 +10,7 @@ use raptormq_client::state::{ConsumeMode, GroupState};
 use raptormq_client::{Admin, Error, Message, MessageQueue, ResponseCode, SendReceipt};
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{ConsumerConnection, PERM_WRITE};
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::message::id::OffsetMessageId;
 use raptormq_protocol::names::{dead_letter_topic, retry_topic};
 
@@ -73,7 +74,7 @@ pub(super) async fn find(call: &Call, group: &str, broker: &str, topic: &str) ->
         found.map_or(server.name == broker, |queues| queues.perm & PERM_WRITE != 0)
     };
     servers.retain(|server| server.id == 0 && is_writable(server));
-    servers.sort_by_key(|server| server.name != broker);
+    servers.dyn_sort_by_key(|server| server.name != broker);
     let mut first = None;
     for server in servers {
         match check(call, group, topic, server).await {

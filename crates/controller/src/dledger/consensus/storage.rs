@@ -14,6 +14,7 @@ use openraft::{
     Entry, EntryPayload, LogId, LogIdOptionExt as _, LogState, Membership, RaftLogReader, RaftSnapshotBuilder,
     StoredMembership,
 };
+use raptormq_protocol::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 
 use super::Types;
@@ -53,7 +54,7 @@ impl RaftState {
     /// The state that all members of a new group begin with: one entry, which names them.
     pub(crate) fn new(group: &Group) -> RaftState {
         let vote = VoteOf::<Types>::new_committed(0, 0);
-        let voters = group.peers.iter().map(|peer| u64::from(peer.id)).collect();
+        let voters = group.peers.iter().map(|peer| u64::from(peer.id)).collect_tree();
         let payload = EntryPayload::Membership(Membership::new_with_defaults(vec![voters], []));
         let entry = Entry { log_id: LogId::new(vote.leader_id, 0), payload };
         RaftState { vote: Some(vote), log: [(0, entry)].into(), ..RaftState::default() }

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::try_join_all;
+use raptormq_protocol::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -94,7 +95,7 @@ fn has_data(view: &View) -> bool {
 
 /// The connected members, if they may be enough to join.
 fn present(node: &Node, view: &View) -> Option<BTreeSet<MemberId>> {
-    let present: BTreeSet<_> = view.linked().map(|status| status.process.id).collect();
+    let present: BTreeSet<_> = view.linked().map(|status| status.process.id).collect_tree();
     let may_found = view.ticks >= view.disputed_at.unwrap_or(0) + UNDISPUTED_TICKS
         && (present.len() == node.group().peers.len()
             || view.ticks >= WAIT_FOR_ALL_TICKS && !view.is_anyone_starting());

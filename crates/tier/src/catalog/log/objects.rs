@@ -1,5 +1,7 @@
 //! The catalog's objects in the bucket: their names, and reading and writing one of them.
 
+use raptormq_protocol::collections::DynSort;
+
 use super::Log;
 use crate::catalog::codec::Decoder;
 use crate::catalog::frame::{Frame, Kind, Position};
@@ -89,7 +91,7 @@ impl Log {
             let number = object.name.rsplit('/').next().and_then(|number| number.parse().ok());
             found.extend(number.map(|number| Listed { number, modified_ms: object.modified_ms }));
         }))?;
-        found.sort_unstable();
+        found.dyn_sort();
         Ok(found)
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use raptormq_protocol::collections::CollectTree;
 use smol_str::SmolStr;
 
 use super::{Messages, Report};
@@ -35,7 +36,7 @@ impl<'a> Queues<'a> {
                 Cursor { state, offset: state.offsets.start, log_offset: state.live_from, marks: &state.marks };
             ((topic.clone(), queue_id), cursor)
         });
-        Queues { catalog, cursors: cursors.collect(), lost: Vec::new(), rewritten: Vec::new() }
+        Queues { catalog, cursors: cursors.collect_tree(), lost: Vec::new(), rewritten: Vec::new() }
     }
 
     pub(super) fn add(&mut self, segment: &Segment, directory: &Directory, report: &mut Report<'_>) {

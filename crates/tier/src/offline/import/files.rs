@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::json;
 use raptormq_store::disk::{Disk, LogFile};
 use serde::Deserialize;
@@ -76,7 +77,7 @@ pub(super) fn queues(metadata: &[u8], owner: &Owner) -> io::Result<Vec<JavaQueue
         let entries = listing.consume_queue_file_segment_table.remove(&key).unwrap_or_default();
         queues.push(JavaQueue { topic: topic.to_owned(), queue_id, records, entries });
     }
-    queues.sort_by(|one, other| (&one.topic, one.queue_id).cmp(&(&other.topic, other.queue_id)));
+    queues.dyn_sort_by(|one, other| (&one.topic, one.queue_id).cmp(&(&other.topic, other.queue_id)));
     Ok(queues)
 }
 
@@ -108,14 +109,14 @@ impl<'a> Stream<'a> {
     fn open(disk: &'a dyn Disk, directory: PathBuf, listed: &ListedFiles) -> io::Result<Stream<'a>> {
         let found = disk.list(&directory)?;
         let found: BTreeMap<u64, _> =
-            found.iter().filter_map(|entry| Some((entry.name.get(HASH_LEN..)?.parse().ok()?, entry))).collect();
+            found.iter().filter_map(|entry| Some((entry.name.get(HASH_LEN..)?.parse().ok()?, entry))).collect_tree();
         let file = |listed: &ListedFile| {
             let start = listed.base_offset.min(POSITION_MAX);
             let (name, len) = found.get(&start).map_or((format!("*{start:020}"), 0), |at| (at.name.clone(), at.len));
             (start..start + listed.size.max(len).min(POSITION_MAX), directory.join(name))
         };
         let mut files: Vec<_> = listed.values().map(file).filter(|(range, _)| !range.is_empty()).collect();
-        files.sort_by_key(|(range, _)| range.start);
+        files.dyn_sort_by_key(|(range, _)| range.start);
         Ok(Stream { disk, directory, files, open: None, window: Vec::new(), window_start: 0 })
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use futures_util::{StreamExt as _, stream};
+use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_store::{CompactedImport, CompactionOptions, Store};
 
@@ -32,10 +33,10 @@ impl<'a> Source<'a> {
     /// Returns the topics that may lack keys.
     pub(super) fn fill(&self, store: &Store, queues: &Queues) -> Result<BTreeSet<String>> {
         let copies: BTreeMap<_, _> =
-            self.index.copies.iter().map(|copy| ((&*copy.topic, copy.queue_id), copy)).collect();
+            self.index.copies.iter().map(|copy| ((&*copy.topic, copy.queue_id), copy)).collect_tree();
         let compacted = || queues.iter().filter(|(_, queue)| queue.is_compacted);
         let copied_end = |name| (name, copies.get(&name).map_or(0, |copy| copy.end));
-        let mut blocks = self.blocks(&compacted().map(|((topic, id), _)| copied_end((topic, *id))).collect())?;
+        let mut blocks = self.blocks(&compacted().map(|((topic, id), _)| copied_end((topic, *id))).collect_tree())?;
         let mut incomplete = BTreeSet::new();
         for ((topic, queue_id), queue) in compacted() {
             let name = (topic.as_str(), *queue_id);

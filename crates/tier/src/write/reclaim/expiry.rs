@@ -1,5 +1,7 @@
 //! When the runs of a segment die, and when that is worth a rewrite.
 
+use raptormq_protocol::collections::DynSort;
+
 use super::ReclaimOptions;
 use crate::catalog::{Catalog, DEFAULT_SCOPE};
 use crate::segment::{Run, Segment};
@@ -79,7 +81,7 @@ impl Deaths {
     /// within that time, then only at that point, since a removal copies nothing.
     pub(super) fn due_ms(&self, wait_ms: i64) -> i64 {
         let mut runs = self.runs.clone();
-        runs.sort_unstable_by_key(|run| run.at_ms);
+        runs.dyn_sort_by_key(|run| run.at_ms);
         let (Some(first), Some(last)) = (runs.first(), runs.last()) else { return i64::MIN };
         let deadline_ms = first.at_ms.saturating_add(wait_ms);
         if last.at_ms <= deadline_ms {

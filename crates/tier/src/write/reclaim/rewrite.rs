@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use raptormq_protocol::collections::DynSort;
 
 use crate::Result;
 use crate::bucket::Bucket;
@@ -109,7 +110,7 @@ fn copy(bucket: &Bucket, inputs: &[Input<'_>], range_bytes: usize) -> Result<Bui
         runs.extend(input.kept().map(|(run, blocks)| (run, blocks, index)));
     }
     // The sort is stable, so the runs of a queue stay in the order of the log.
-    runs.sort_by_key(|(run, ..)| run.queue());
+    runs.dyn_sort_by_key(|(run, ..)| run.queue());
     let mut builder = Builder::new(runs.iter().map(|(run, ..)| run.bytes as usize).sum());
     for of_queue in runs.chunk_by(|one, other| one.0.queue() == other.0.queue()) {
         let run = of_queue[0].0;
