@@ -271,7 +271,7 @@ impl Liveness {
         let live = sessions().filter(|session| session.is_alive(now)).map(|session| &session.sender);
         View {
             replicas: group.replicas.iter().map(|(&id, replica)| (id, observe(id, replica))).collect_tree(),
-            unregistered: live.filter(|sender| !group.replicas.contains_key(&sender.id)).collect_tree(),
+            unregistered: live.filter(|sender| !group.replicas.contains_key(&sender.id)).collect(),
             heard_for: all.map_or(Duration::ZERO, |all| now - all.first_heard_at),
         }
     }

@@ -123,7 +123,7 @@ fn list_own_topics(cluster: &Cluster) -> Result<Vec<String>, String> {
     let compacted = listing.entries.iter().map(|topic| &topic.config).filter(|config| is_compacted(config));
     let topics = compacted.map(|config| config.topic_name.clone()).filter(|name| !is_recreated(name)).collect();
     await_only(core, awaited, &topics)?;
-    Ok(topics.into_iter().collect_tree())
+    Ok(topics.into_iter().collect())
 }
 
 /// Limits the awaited topics to `all` that the group has.

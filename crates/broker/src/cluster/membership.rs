@@ -120,7 +120,7 @@ async fn poll_members(cluster: &Arc<Cluster>, client: &Client) {
     }
 }
 
-/// The group's members, from the first name server that responds.
+/// The group's members, from the name server that responded last, or else from another.
 pub(super) async fn members_of(cluster: &Cluster, client: &Client) -> Result<BrokerMemberGroup, String> {
     let attempt = |name| async move {
         members_at(&cluster.core, client, name, TIMEOUT).await.map_err(|reason| format!("{name}: {reason}"))

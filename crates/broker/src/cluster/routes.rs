@@ -80,8 +80,8 @@ async fn read(cluster: &Cluster, client: &Client, topic: &str) -> RouteLookup {
     }
 }
 
-/// The route from the first name server that responds: `Some(None)` if the topic does not exist, `None` if none
-/// responds.
+/// The route from the name server that responded last, or else from another: `Some(None)` if the topic does not
+/// exist, `None` if none responds.
 pub(crate) async fn route_of(cluster: &Cluster, client: &Client, topic: &str) -> Option<Option<TopicRouteData>> {
     let names = cluster.registrar.names();
     cluster.registrar.failover.call(&names, |name_server| route_at(client, name_server, topic)).await?.ok()

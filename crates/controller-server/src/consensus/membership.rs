@@ -172,7 +172,7 @@ impl Consensus {
         if let Some(leader) = situation.leader() {
             let Progress { members, reached, .. } = &leader.progress;
             let namesakes: Vec<&NodeId> =
-                members.iter().filter(|(_, member)| *member == name).map(|(id, _)| id).collect_tree();
+                members.iter().filter(|(_, member)| *member == name).map(|(id, _)| id).collect();
             // The leader is about to add a blank controller with its own list, or to replace an unreachable node.
             if namesakes.is_empty() && (own.last_log_id.is_some() || leader.configured != roster.names()) {
                 return Some(format!(

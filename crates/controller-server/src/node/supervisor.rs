@@ -152,10 +152,7 @@ impl Controller {
                 let mut queries = Vec::new();
                 for group in groups.iter().filter(|group| group.phase == Phase::Recovering) {
                     let java_ids: Vec<_> = self.observe(group, |view, _| {
-                        view.all_alive()
-                            .filter(|(_, heartbeat)| heartbeat.report.is_none())
-                            .map(|(id, _)| id)
-                            .collect_tree()
+                        view.all_alive().filter(|(_, heartbeat)| heartbeat.report.is_none()).map(|(id, _)| id).collect()
                     });
                     let addresses = java_ids.into_iter().filter_map(|id| group.address_of(id));
                     queries.extend(addresses.map(|address| self.query_role(&group.name, address)));

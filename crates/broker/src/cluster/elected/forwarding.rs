@@ -7,7 +7,6 @@ use std::time::Duration;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{OffsetResponseHeader, QueryConsumerOffsetRequestHeader};
 use raptormq_protocol::send_back;
-use raptormq_remoting::task;
 use raptormq_remoting::{Client, Request, Response};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -61,7 +60,7 @@ pub(crate) fn try_forward(cluster: &Cluster, call: Incoming<'_, '_>, failure: &F
     let (fallback_response, ignores_errors) =
         (fallback_response(&cluster.core, call), send_back::ignores_errors(call.request));
     let own_address = needs_check.then(|| cluster.registrar.broker_addr());
-    task::spawn_local(async move {
+    tokio::task::spawn_local(async move {
         let master = if is_allowed && capacity.is_some() { elected.forwarder.master().await } else { None };
         // RocketMQ would check the permissions of this broker instead of the sender's.
         let reply = match master

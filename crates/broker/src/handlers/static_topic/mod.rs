@@ -9,7 +9,6 @@ mod update;
 use std::sync::Arc;
 
 use raptormq_protocol::route::LogicQueueMappingItem as Item;
-use raptormq_remoting::task;
 use raptormq_remoting::{Responder, Response};
 use tokio::sync::oneshot;
 
@@ -59,7 +58,7 @@ impl Task {
         let permit = broker.cluster.static_peers.admit()?;
         let broker = broker.this.upgrade().ok_or_else(|| Failure::system("the broker is shutting down"))?;
         let mut task = Task { broker, responder: Some(call.responder()) };
-        task::spawn_local(async move {
+        tokio::task::spawn_local(async move {
             match (work(&mut task).await, task.responder) {
                 (Ok(response), Some(responder)) => responder.respond_with(&response),
                 (Err(failure), Some(responder)) => reject_pending(responder, &failure),
