@@ -90,7 +90,7 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
             current.grown(total, &brokers)?
         }
     };
-    let known: BTreeSet<_> = topic
+    let known: BTreeSet<&i32> = topic
         .copies
         .values()
         .flat_map(|copy| &copy.mapping_detail)
