@@ -277,7 +277,7 @@ mod tests {
             r#"{"list":[1, 3000000000 ]}"#,
             "{\n\"flag\":true,\n\"flag\":false}",
             r#"{"rate":1e999}"#,
-            r#"{"addresses":{"1":"\ud800"}}"#,
+            r#"{"addresses":{"1":[]}}"#,
             r#"{"addresses":7}"#,
         ] {
             let expected = JsonError::from(serde_json::from_str::<Body>(text).unwrap_err()).with_line(text.as_bytes());
