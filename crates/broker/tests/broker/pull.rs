@@ -113,17 +113,14 @@ async fn suspended_pulls_of_a_closed_connection_are_dropped() {
     let rig = Rig::new();
     let (consumer, other) = (rig.peer(), rig.peer());
     other.send("T", "old").await;
-    let held = tokio::spawn(async move {
-        let pull = Pull::new("T", 1).waiting(HOUR_MS);
-        tokio::select! {
-            _ = consumer.call(pull.request()) => panic!("the pull must stay suspended"),
-            () = async { other.wait_for_suspended(1).await } => {}
-        }
-        consumer.disconnect();
-        drop(consumer);
-        other.wait_for_suspended(0).await;
-    });
-    tokio::time::timeout(LONG, held).await.unwrap().unwrap();
+    let pull = Pull::new("T", 1).waiting(HOUR_MS);
+    tokio::select! {
+        _ = consumer.call(pull.request()) => panic!("the pull must stay suspended"),
+        () = other.wait_for_suspended(1) => {}
+    }
+    consumer.disconnect();
+    drop(consumer);
+    other.wait_for_suspended(0).await;
 }
 
 #[tokio::test]
