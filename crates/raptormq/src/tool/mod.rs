@@ -105,7 +105,7 @@ async fn connect_with(builder: ClientBuilder, invocation: &Invocation) -> anyhow
     builder.connect().await.map_err(|error| match error.kind() {
         ErrorKind::Unreachable | ErrorKind::Timeout => anyhow::anyhow!(
             "{}; start a name server there (`raptormq standalone` starts a complete cluster), or specify another one \
-             with -n HOST:PORT",
+             with -n HOST:PORT; if it requires TLS, add -Dtls.enable=true",
             error.text()
         ),
         _ => error.into(),
