@@ -24,6 +24,11 @@ pub(crate) fn script(home: &Path, name: &str) -> Command {
     command
 }
 
+/// The lines of a server's stderr, without the notice of an unoptimized build.
+pub(crate) fn warnings(stderr: &str) -> impl Iterator<Item = &str> {
+    stderr.lines().filter(|line| !line.contains("unoptimized build"))
+}
+
 /// Runs the binary to completion.
 pub(crate) fn run(home: &Path, words: &[&str]) -> Exit {
     process::run(raptormq(home).args(words))

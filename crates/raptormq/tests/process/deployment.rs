@@ -221,7 +221,7 @@ fn the_controller_guide_starts_its_servers_and_stops_no_others() {
           sh bin/controller/$script.sh stop
           echo "$script leaves $(servers)"
         done
-        grep warning ../logs/rocketmqlogs/fast-try/namesrv*.log ../logs/rocketmqlogs/fast-try/controller*.log
+        grep warning ../logs/rocketmqlogs/fast-try/namesrv*.log ../logs/rocketmqlogs/fast-try/controller*.log | grep -v unoptimized
     "#;
     let Some(ended) = in_namespaces(home.path(), lines) else { return };
     for script in ["fast-try", "fast-try-namesrv-plugin", "fast-try-independent-deployment"] {

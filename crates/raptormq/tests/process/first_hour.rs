@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use raptormq_testkit::process::{self, Process, Server};
 use raptormq_testkit::{TIMEOUT, free_broker_port, free_port_offset, skip, until_blocking};
 
-use crate::common::{raptormq, run, script, standalone, standalone_with};
+use crate::common::{raptormq, run, script, standalone, standalone_with, warnings};
 
 /// A broker whose file begins with `lines`, and its port.
 fn broker(home: &Path, lines: &str) -> (Command, u16) {
@@ -33,7 +33,7 @@ fn a_broker_reports_its_registration_with_each_name_server() {
     until_blocking("the route has its zone", || route().contains("east"));
     let stderr = server.stop("TERM").stderr;
     assert!(
-        stderr.contains(&dead) && stderr.contains("start mqnamesrv there") && stderr.lines().count() == 1,
+        stderr.contains(&dead) && stderr.contains("start mqnamesrv there") && warnings(&stderr).count() == 1,
         "{stderr}"
     );
     let log = fs::read_to_string(home.path().join("logs/rocketmqlogs/broker.log")).unwrap();

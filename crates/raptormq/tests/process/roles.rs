@@ -9,7 +9,7 @@ use std::time::Duration;
 use raptormq_testkit::process::{Exit, Server};
 use raptormq_testkit::{free_broker_port, free_port_offset, skip};
 
-use crate::common::{raptormq, run, start_role};
+use crate::common::{raptormq, run, start_role, warnings};
 
 /// Writes a broker's file: its own port, everything else in `home`.
 fn broker_conf(home: &Path, port: u16, more: &str) {
@@ -114,7 +114,7 @@ fn a_broker_logs_the_failure_and_the_result_of_its_address_server_once() {
     }
     let ended = server.stop("TERM");
     assert_eq!(ended.status, Some(0), "{ended:?}");
-    assert!(ended.stderr.lines().all(|line| line.contains("is not registered with the name server")), "{ended:?}");
+    assert!(warnings(&ended.stderr).all(|line| line.contains("is not registered with the name server")), "{ended:?}");
     let log = log_of(home.path(), "broker");
     let failed = format!("the address server http://{address}/rocketmq/here responded with status 404");
     assert_eq!(log.matches(&failed).count(), 1, "{log}");
