@@ -1,9 +1,11 @@
 import java.util.*;
 import org.apache.rocketmq.client.consumer.DefaultLitePullConsumer;
 import org.apache.rocketmq.client.exception.MQBrokerException;
+import org.apache.rocketmq.client.exception.MQClientException;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.client.producer.selector.SelectMessageQueueByHash;
 import org.apache.rocketmq.common.message.*;
+import org.apache.rocketmq.remoting.exception.RemotingException;
 
 /** Uses the compacted topic Prices as a table. Arguments: the name server, and write or read. */
 public class Compacted {
@@ -44,13 +46,25 @@ public class Compacted {
     consumer.start();
     Collection<MessageQueue> queues = consumer.fetchMessageQueues(TOPIC);
     consumer.assign(queues);
-    for (MessageQueue queue : queues) consumer.seekToBegin(queue);
+    for (MessageQueue queue : queues) seekToBegin(consumer, queue);
     Map<String, Set<String>> found = new TreeMap<>(), expected = new TreeMap<>();
     for (int key = 0; key < KEYS; key++) expected.put("key" + key, Set.of(key == 0 ? "deleted" : "value" + ROUNDS));
     for (long end = System.nanoTime() + 120_000_000_000L; found.size() < KEYS && System.nanoTime() < end; )
       for (MessageExt message : consumer.poll(200))
         found.computeIfAbsent(message.getKeys(), key -> new TreeSet<>()).add(new String(message.getBody()));
     check(found.equals(expected), "seekToBegin finds only the last message of each key: " + found);
+  }
+
+  /** A seek interrupts the client's pull thread, which may then close the connection under the next seek. */
+  static void seekToBegin(DefaultLitePullConsumer consumer, MessageQueue queue) throws Exception {
+    for (int attempt = 1; ; attempt++) {
+      try {
+        consumer.seekToBegin(queue);
+        return;
+      } catch (MQClientException e) {
+        if (attempt == 3 || !(e.getCause() instanceof RemotingException)) throw e;
+      }
+    }
   }
 
   public static void main(String[] args) throws Exception {

@@ -84,8 +84,15 @@ impl Servers {
         servers
     }
 
-    /// Runs a command that must succeed, and returns its output.
+    /// Runs a command that must succeed, and returns its output. It is repeated after mqadmin's fixed timeout, which a
+    /// busy machine can exceed.
     pub(super) async fn mqadmin(&self, line: &str) -> String {
+        for _ in 0..5 {
+            match self.try_mqadmin(line).await {
+                Err(error) if error.contains("timed out after") => eprintln!("repeating {error}"),
+                result => return result.unwrap(),
+            }
+        }
         self.try_mqadmin(line).await.unwrap()
     }
 
