@@ -11,8 +11,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 TOKENS_PER_CORE = 10
-# Jobs round their share up, so the cores are overbooked by a tenth.
-TOKENS = (TOKENS_PER_CORE + 1) * len(os.sched_getaffinity(0))
+TOKENS = TOKENS_PER_CORE * len(os.sched_getaffinity(0))
 POLL_INTERVAL_S = 0.5
 
 
