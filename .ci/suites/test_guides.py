@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from runner import CACHE, RAPTORMQ, ROOT
 from runner.machine import until
+from runner.page import BLOCK
 from runner.result import Failure, is_rpc_timeout
 
 PAGES = [*(f"developing/{name}" for name in ["ordered", "delayed", "transactions", "retries"]), "concepts/from-kafka"]
@@ -24,7 +25,7 @@ mvn() {
 
 def blocks(page: Path) -> list[tuple[str, str]]:
     """The language and the text of each code block."""
-    return re.findall(r"^```(\w+)\n(.*?)^```", page.read_text(), re.S | re.M)
+    return [(language, text) for language, _, text in BLOCK.findall(page.read_text())]
 
 
 def is_excerpt(excerpt: str, program: Path) -> bool:

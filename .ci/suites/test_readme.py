@@ -5,6 +5,7 @@ import subprocess
 
 import pytest
 from runner import CACHE, ROOT
+from runner.page import BLOCK
 from runner.result import Failure
 
 # The jobs `build` and `workspace` run these.
@@ -24,7 +25,7 @@ COMPILED_TWICE = {"regex-automata", "regex-syntax"}
 
 
 def blocks(page, language):
-    return re.findall(rf"^```{language}\n(.*?)^```", (ROOT / page).read_text(), re.S | re.M)
+    return [text for found, _, text in BLOCK.findall((ROOT / page).read_text()) if found == language]
 
 
 def commands(page):
