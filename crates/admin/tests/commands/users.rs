@@ -1,5 +1,7 @@
 //! Roles, and changes of users and policies that have no effect.
 
+use std::time::Duration;
+
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
 use raptormq_testkit::{Cluster, Peer, until};
@@ -68,6 +70,25 @@ async fn a_role_reaches_slaves_and_a_broker_that_fails_does_not_stop_the_others(
     until_prints(&cluster, "clusterList", |out| !out.contains(&master)).await;
     assert!(rejected(&cluster, &grant).await.contains("has no master"));
     warns(&cluster, &format!("deleteUser {ALL} -u app"), "has no master").await;
+}
+
+#[tokio::test]
+async fn a_role_waits_for_a_slave_that_does_not_have_the_new_user_yet() {
+    let cluster = with_user().await;
+    let slave = cluster.slave(1, &[USER_STORE]).await.unwrap();
+    until_prints(&cluster, "clusterList", |out| out.contains(&slave.addr())).await;
+    until_prints(&cluster, &format!("listUser -b {}", slave.addr()), |out| out.contains("app")).await;
+    let create_at = |address: &str| format!("createUser -b {address} -u new -p secret");
+    ok(&cluster, &create_at(cluster.broker_addr())).await;
+
+    let lagging_copy = async {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        // This fails if the slave has copied its master's users in the meantime.
+        call(&cluster, &create_at(&slave.addr())).await;
+    };
+    let grant = format!("grantRole {ALL} -u new -r producer -t Orders");
+    let (granted, ()) = tokio::join!(ok(&cluster, &grant), lagging_copy);
+    assert!(granted.contains(&format!("grant role to {} success", slave.addr())), "{granted}");
 }
 
 #[tokio::test]

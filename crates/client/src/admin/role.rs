@@ -1,11 +1,21 @@
 //! Granting and revoking a [`ClientRole`], using only requests that RocketMQ brokers also support.
 
+use std::time::Duration;
+
+use raptormq_auth::AclInfo;
 pub use raptormq_auth::{ClientRole, RoleChange, RolePlan, UserError};
+use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::route::BrokerData;
+use tokio::time::{Instant, sleep};
 
 use super::Admin;
 use crate::error::{Error, Result};
 use crate::route::MASTER_ID;
+
+/// In DLedger and controller mode, a slave forwards the creation of a user to its master, and responds before it has
+/// the user itself. This is how long a group's slaves may take to catch up.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Admin {
     /// Plans a role change from the user's policies on each member of a broker group, without changing anything.
@@ -36,8 +46,9 @@ impl Admin {
             Err(error) => return Ok(vec![(master.clone(), Err(error))]),
         };
         let mut plans = vec![(master.clone(), Ok(plan.clone()))];
+        let deadline = Instant::now() + REPLICATION_TIMEOUT;
         for (_, slave) in broker.broker_addrs.iter().filter(|(id, _)| **id != MASTER_ID) {
-            let acl = self.acl(slave, &subject).await;
+            let acl = self.replicated_acl(slave, &subject, deadline).await;
             plans.push((slave.clone(), acl.and_then(|acl| plan.for_slave(&acl.unwrap_or_default()).map_err(invalid))));
         }
         Ok(plans)
@@ -54,6 +65,18 @@ impl Admin {
             self.delete_acl(address, &subject, Some(("Custom", resource))).await?;
         }
         Ok(())
+    }
+
+    /// The policies of a user that the master has. Waits until `deadline` for a slave that does not know the user.
+    async fn replicated_acl(&self, slave: &str, subject: &str, deadline: Instant) -> Result<Option<AclInfo>> {
+        loop {
+            match self.acl(slave, subject).await {
+                Err(error) if error.code() == Some(ResponseCode::NO_PERMISSION) && Instant::now() < deadline => {
+                    sleep(POLL_INTERVAL).await;
+                }
+                result => return result,
+            }
+        }
     }
 }
 
