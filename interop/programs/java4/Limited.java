@@ -37,6 +37,8 @@ public class Limited {
         producer.setNamesrvAddr(namesrv);
         producer.setSendMsgTimeout(TIMEOUT_MS);
         producer.setMqClientApiTimeout(TIMEOUT_MS);
+        // If the first query for a route fails on a busy machine, the producer assumes this many queues.
+        producer.setDefaultTopicQueueNums(1);
         producer.start();
         System.out.println("by default: " + isStored(producer, topic + "Full", 0));
         producer.addRetryResponseCode(FLOW_CONTROL);
