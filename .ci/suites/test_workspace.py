@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from runner import CACHE, IS_LONG, ROOT, TARGET, kits, libtest
+from runner.artifacts import cached, dependencies, own_libraries
 from runner.result import Failure
 
 TOOLS = ["bench/loadgen", "interop/storecheck"]
@@ -29,8 +30,9 @@ cp -al "$1"/deps/lib* "$2/deps"
 
 @pytest.mark.job(cores=2, minutes=12)
 def test_build(job):
-    job.succeeds(job.start("quickstart", "cargo", "dev", "quickstart", "--brief", "--data", job.directory / "data"))
-    job.succeeds(job.start("cargo", "cargo", "test", "--workspace", "--locked", "--no-run"))
+    with cached(job, TARGET / "debug", dependencies("debug")):
+        job.succeeds(job.start("quickstart", "cargo", "dev", "quickstart", "--brief", "--data", job.directory / "data"))
+        job.succeeds(job.start("cargo", "cargo", "test", "--workspace", "--locked", "--no-run"))
 
 
 @pytest.mark.job(cores=0, minutes=18)
@@ -53,7 +55,8 @@ def test_release(job):
     if binary := os.environ.get("RAPTORMQ_BIN"):
         job.check(os.access(binary, os.X_OK), Failure(f"RAPTORMQ_BIN={binary} is not executable; use an absolute path"))
     else:
-        job.succeeds(job.start("cargo", "nice", "-n5", "cargo", "build", "--release", "--locked"))
+        with cached(job, TARGET / "release", dependencies("release"), own_libraries("release-libraries")):
+            job.succeeds(job.start("cargo", "nice", "-n5", "cargo", "build", "--release", "--locked"))
 
 
 @pytest.mark.job(cores=0.7, minutes=2, needs=["release"])
@@ -66,13 +69,14 @@ def test_clippy(job):
     """Runs at a low priority, on the CPU time that other jobs leave while they wait."""
     # Cargo locks its target directory, so sharing one would block other jobs.
     target = TARGET / "clippy"
-    if not target.exists():
-        job.succeeds(job.start("seed", "sh", "-ec", SEED_TARGET, "sh", TARGET / "debug", target / "debug"))
-    for project in [".", *TOOLS]:
-        manifest = f"--manifest-path={project}/Cargo.toml"
-        job.succeeds(job.start("fmt", "cargo", "fmt", manifest, "--all", "--check"))
-        options = ["--workspace", "--all-targets", "--keep-going", "--message-format=short", f"--target-dir={target}"]
-        job.succeeds(job.start("clippy", "nice", "-n15", "cargo", "clippy", "-q", manifest, *options, "--", "-D", "warnings"))
+    clippy = ["nice", "-n15", "cargo", "clippy", "-q", "--workspace", "--all-targets", "--keep-going", "--message-format=short"]
+    with cached(job, target / "debug", dependencies("clippy")):
+        if not target.exists():
+            job.succeeds(job.start("seed", "sh", "-ec", SEED_TARGET, "sh", TARGET / "debug", target / "debug"))
+        for project in [".", *TOOLS]:
+            manifest = f"--manifest-path={project}/Cargo.toml"
+            job.succeeds(job.start("fmt", "cargo", "fmt", manifest, "--all", "--check"))
+            job.succeeds(job.start("clippy", *clippy, manifest, f"--target-dir={target}", "--", "-D", "warnings"))
 
 
 @pytest.mark.job(cores=0.1, minutes=0.1, needs=["build"])
