@@ -15,12 +15,12 @@ KIT = INTEROP / "exchange"
 JAVA = {"JAVA_LIB": JARS, "CLIENT_LIB": CACHE / "java-5.3.3/lib", "JAVA_HEAP": "320m"}
 JAVA["CLIENT_ARCHIVE"] = CACHE / "exchange-archive/client.jsa"
 BROKERS = {"ours": shlex.join([*OURS, "{home}/ours", "broker", "-c", "{conf}"]), "java": ""}
-# Every run has each direction and each mode.
-PAIRS = variants("java-ours-async", "ours-java-sync", "ours-ours-late", long_only=["ours-java-async", "java-ours-sync"])
+# In every run, `replication_5_5` has both directions too.
+PAIRS = variants("java-ours-async", "ours-ours-late", long_only=["ours-java-sync", "ours-java-async", "java-ours-sync"])
 
 
 @pytest.mark.job(cores=0.3, minutes=4)
-@pytest.mark.parametrize("variant", variants("ours-clean", "ours-kill", "java-kill", long_only=["java-clean"]))
+@pytest.mark.parametrize("variant", variants("ours-clean", "java-kill", long_only=["ours-kill", "java-clean"]))
 def test_store(job, variant):
     """The first broker, and how it stops. After a clean stop the store is handed back, which covers both directions."""
     first, stop = variant.split("-")

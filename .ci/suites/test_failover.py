@@ -1,10 +1,10 @@
-"""Follows docs/operating/failover.md with the shipped files, and runs Java, Go and C++ clients through ten failovers."""
+"""Follows docs/operating/failover.md with the shipped files, and runs Java, Go and C++ clients through failovers."""
 
 import re
 from functools import partial
 
 import pytest
-from runner import INTEROP, RAPTORMQ
+from runner import INTEROP, IS_LONG, RAPTORMQ
 from runner.cluster import booted
 from runner.guide import NAMESRV, Installation, check_all_received, reported, wait_for_more
 from runner.job import Job
@@ -13,6 +13,7 @@ from runner.machine import until
 from runner.result import Failure
 
 PORTS = [30911, 30921, 30931]
+SWITCHES = 10 if IS_LONG else 4
 
 
 class Guide(Installation):
@@ -46,7 +47,7 @@ class Guide(Installation):
 
 
 @pytest.mark.interop
-@pytest.mark.job(cores=0.2, minutes=5, needs=["release", "kits"])
+@pytest.mark.job(cores=0.2, minutes=3, needs=["release", "kits"], has_long_form=True)
 def test_dledger(job: Job) -> None:
     guide = Guide(job)
     guide.master({0, 1, 2})
@@ -65,7 +66,7 @@ def test_dledger(job: Job) -> None:
     until("a topic is created", partial(is_created, "cpp_retried", 2))
     clients = [job.start(name, *program, NAMESRV, name, f"{name}_ordered") for name, program in programs.items()]
     wait_for_more(clients, "got")
-    for number in range(1, 11):
+    for number in range(1, SWITCHES + 1):
         guide.switch("TERM" if number % 4 == 0 else "KILL")
         wait_for_more(clients, "sent")
         # Go and C++ consumers take up to 30 s to find a master.

@@ -12,7 +12,7 @@ from functools import cached_property, partial
 from http import HTTPStatus
 
 import pytest
-from runner import ROOT, kits
+from runner import IS_LONG, ROOT, kits
 from runner.cluster import NO_FAST_FAILURE
 from runner.image import UnpackedImage
 from runner.kubelet import DNS_CACHE_S, DOMAIN, Node
@@ -72,7 +72,7 @@ def test_helm_kit(job):
     job.result.passed += 1
 
 
-@pytest.mark.job(cores=0.5, minutes=4, needs=["release", "kits", "helm_kit"])
+@pytest.mark.job(cores=0.5, minutes=4, needs=["release", "kits", "helm_kit"], has_long_form=True)
 def test_helm(job):
     # The controllers that `grow_and_open` starts before it adds them.
     job.expected_errors.append("to add it, run `raptormq controllers add`")
@@ -333,12 +333,15 @@ def cluster(chart):
     with producer.is_undisturbed("drain a node"):
         drain_node(chart)
     chart.console_shows("mq-console-0", passwords["console-password"], "Orders")
-    with producer.is_undisturbed("rotate the secrets"):
-        auth = switch_secrets(chart)
+    values = VALUES
+    if IS_LONG:
+        with producer.is_undisturbed("rotate the secrets"):
+            values = VALUES | {"auth": switch_secrets(chart)}
     # To save a rollout, this is also the last one of the rotation.
     with producer.is_undisturbed("upgrade"):
-        upgrade(chart, VALUES | {"auth": auth})
-        retire_secrets(chart, passwords)
+        upgrade(chart, values)
+        if IS_LONG:
+            retire_secrets(chart, passwords)
     producer.container.kill()
     chart.uninstall()
     assert chart.passwords() == passwords

@@ -40,6 +40,8 @@ def test_api(job):
         pool.wait_for_release(clippy)
     nice, target = ["nice", "-n15"], f"--target-dir={CHECK_TARGET}"
     job.succeeds(job.start("released", *nice, ".ci/api/check.py", target, *([] if IS_LONG else ["--short"])))
+    if not IS_LONG:
+        return
     # In that workspace, and with --examples, dependencies get the same features and are not compiled again.
     packages = [f"--manifest-path={CHECK_TARGET}/released-api/Cargo.toml", "--workspace", "--exclude=released-*-testkit"]
     doc = ["cargo", "doc", "-q", *packages, "--no-deps", "--lib", "--examples", "--keep-going", target]

@@ -22,13 +22,18 @@ const ALL_LOOKS = [
   ["en", "light", 1280, "axe"],
 ] as const;
 
-/** Without `.ci/run --long`, there are only two opposite variants, and axe checks the default. */
+/** Without `.ci/run --long`, a page gets two opposite variants, and axe checks the default. */
 const SHORT_LOOKS = [
   ["zh", "dark", 390],
   ["en", "light", 1280, "axe"],
 ] as const;
 
-const LOOKS = process.env.RAPTORMQ_LONG || process.env.PICTURES_OF ? ALL_LOOKS : SHORT_LOOKS;
+const IS_LONG = process.env.RAPTORMQ_LONG || process.env.PICTURES_OF;
+const PAGE_LOOKS: readonly Look[] = IS_LONG ? ALL_LOOKS : SHORT_LOOKS;
+/** For the dialogs and states that the other cases pass through. */
+const STATE_LOOKS: readonly Look[] = IS_LONG ? ALL_LOOKS : [["en", "light", 1280]];
+
+type Look = readonly [language: "en" | "zh", theme: "light" | "dark", width: number, axe?: "axe"];
 
 export const picture = (name: string) =>
   page.screenshot({ path: `${process.env.PICTURES ?? tmpdir()}/${name}.png`, fullPage: true, caret: "initial" });
@@ -61,10 +66,10 @@ function layoutProblems(): string[] {
   return [...tooWide.map((box) => `too wide: ${box.tagName} ${box.textContent.slice(0, 40)}`), ...leaked];
 }
 
-export async function looksRight(name: string) {
+export async function looksRight(name: string, looks = STATE_LOOKS) {
   await loaded();
   const found = [];
-  for (const [language, theme, width, withAxe] of LOOKS) {
+  for (const [language, theme, width, withAxe] of looks) {
     await setAppearance(language, theme, width);
     const look = `${name}-${language}-${theme}-${width}`;
     const problems = [...(await page.evaluate(layoutProblems)), ...(withAxe ? await violations() : [])];
@@ -97,7 +102,7 @@ export const looks: Cases = {
       async () => {
         await visit(path);
         await sees(text, page.locator("main"));
-        await looksRight(name);
+        await looksRight(name, PAGE_LOOKS);
       },
     ]),
   ),
@@ -106,17 +111,17 @@ export const looks: Cases = {
     await visit("messageTrace?topic=orders&key=order-207");
     await rows("messages").first().getByRole("button").click();
     await sees("expired");
-    await looksRight("message");
+    await looksRight("message", PAGE_LOOKS);
     await page.locator("dialog").getByRole("link", { name: "Message trace" }).click();
     await sees("Succeeded", rows("steps", "checkout"));
     await sees("Failed", rows("steps", "billing").nth(1));
     await sees("%DLQ%billing", rows("chain"));
-    await looksRight("trace");
+    await looksRight("trace", PAGE_LOOKS);
   },
 
   async "look-send"() {
     await visit("message?tab=tail");
     await press("send.message");
-    await looksRight("send");
+    await looksRight("send", PAGE_LOOKS);
   },
 };
