@@ -3,7 +3,7 @@
 import en from "../src/locales/en.json";
 import { confirm, press, rows, sees, visit } from "./browser";
 import type { Cases } from "./cluster";
-import { looksRight } from "./looks";
+import { looksRight, PAGE_LOOKS } from "./looks";
 import { withCluster } from "./servers";
 
 export const controllers: Cases = {
@@ -36,7 +36,7 @@ export const controllers: Cases = {
       await sees(en["finding.singleCopy"]);
       await sees(en["replica.silent"], rows("controller.replicas", second.address));
       await rows("elections", en["election.cause.connectionClosed"]).waitFor();
-      await looksRight("controller-failover");
+      await looksRight("controller-failover", PAGE_LOOKS);
 
       await controller.kill();
       await cluster.returns("controllers", "noControllerLeader");

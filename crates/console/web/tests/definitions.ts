@@ -5,7 +5,7 @@ import { readFile } from "node:fs/promises";
 import en from "../src/locales/en.json";
 import { button, field, ignoreErrors, page, press, sees, visit } from "./browser";
 import { BROKER, createTopic, mqadmin, raptormq, type Cases } from "./cluster";
-import { looksRight } from "./looks";
+import { looksRight, PAGE_LOOKS } from "./looks";
 
 const upload = (buffer: Buffer) =>
   page.locator("input[type=file]").setInputFiles({ name: "production.yaml", mimeType: "text/plain", buffer });
@@ -28,7 +28,7 @@ export const definitions: Cases = {
     await upload(Buffer.from(`\uFEFF${FILE.replaceAll("\n", "\r\n")}`, "utf16le"));
     await sees(en["definitions.loss.retention"]);
     assert.ok(await button("definitions.apply").isDisabled());
-    await looksRight("definitions");
+    await looksRight("definitions", PAGE_LOOKS);
 
     mqadmin(`updateTopic -b ${BROKER} -t redefined -r 3 -w 3`);
     await field("definitions.acceptLoss").check();

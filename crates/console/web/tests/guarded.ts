@@ -17,7 +17,7 @@ import {
   type Key,
 } from "./browser";
 import { GUARDED, type Cases } from "./cluster";
-import { looksRight } from "./looks";
+import { looksRight, PAGE_LOOKS } from "./looks";
 
 async function logIn(user: string, path: string) {
   await page.goto("about:blank");
@@ -46,7 +46,7 @@ export const guarded: Cases = {
     await fill({ user: "operator", password: "wrong" });
     await press("logIn");
     await sees("Incorrect username or password");
-    await looksRight("login");
+    await looksRight("login", PAGE_LOOKS);
     await fill({ password: "secret" });
     await press("logIn");
     await button("send.message").waitFor();
@@ -97,7 +97,7 @@ export const guarded: Cases = {
     await visit("audit", GUARDED);
     await sees("shipping", rows("audit", "delete"));
     assert.doesNotMatch(await front().innerText(), /not-to-be-shown/);
-    await looksRight("audit");
+    await looksRight("audit", PAGE_LOOKS);
   },
 
   async "acl-2"() {
@@ -114,7 +114,7 @@ export const guarded: Cases = {
     await fill({ subject: "User:alice", resource: "Topic:orders*", sourceIps: "192.0.2.0/24" });
     await confirm("save");
     await sees("Topic:orders*", rows("policies"));
-    await looksRight("acl");
+    await looksRight("acl", PAGE_LOOKS);
     await press("acl.copy");
     await front().getByLabel("broker-users", { exact: true }).check();
     await press("copy");

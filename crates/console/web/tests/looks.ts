@@ -29,7 +29,7 @@ const SHORT_LOOKS = [
 ] as const;
 
 const IS_LONG = process.env.RAPTORMQ_LONG || process.env.PICTURES_OF;
-const PAGE_LOOKS: readonly Look[] = IS_LONG ? ALL_LOOKS : SHORT_LOOKS;
+export const PAGE_LOOKS: readonly Look[] = IS_LONG ? ALL_LOOKS : SHORT_LOOKS;
 /** For the dialogs and states that the other cases pass through. */
 const STATE_LOOKS: readonly Look[] = IS_LONG ? ALL_LOOKS : [["en", "light", 1280]];
 

@@ -9,7 +9,7 @@ import en from "../src/locales/en.json";
 import { hostOf, isAddressList, seenFrom } from "../src/pages/start/addresses";
 import { field, fill, page, sees, visit, type Key } from "./browser";
 import { until, type Cases } from "./cluster";
-import { looksRight } from "./looks";
+import { looksRight, PAGE_LOOKS } from "./looks";
 
 const EXAMPLES = process.env.RAPTORMQ_EXAMPLES ?? "../../../examples";
 const FILES = {
@@ -79,7 +79,7 @@ export const start: Cases = {
     await open("start.spring");
     assert.equal(await field("nameServer").inputValue(), "127.0.0.1:9876");
     await page.getByText(en["start.troubles"]).click();
-    await looksRight("start-spring");
+    await looksRight("start-spring", PAGE_LOOKS);
   },
 
   async "start-without-proxy"() {
