@@ -16,57 +16,59 @@ from pathlib import Path
 from runner import CACHE, ROOT
 from runner.job import Job
 
-# Where Cargo keeps the files of a compilation unit. Each has the unit's hash in its name, after the last dash.
-PARTS = [".fingerprint", "build", "deps"]
+# Where Cargo keeps the files of a compilation unit. Each has the unit's hash in its name, after the last dash. The
+# fingerprints come last, so that Cargo does not trust the files of an interrupted copy.
+PARTS = ["build", "deps", ".fingerprint"]
 SETTINGS = ["Cargo.lock", "Cargo.toml", ".cargo/config.toml"]
+LIBRARY_SOURCES = ["crates", ":!crates/raptormq/", ":!crates/console/web/", ":(exclude,glob)crates/*/tests/**"]
 
 
-class Artifacts:
+@contextmanager
+def cached(job: Job, directory: Path, name: str, with_libraries: bool = False) -> Iterator[None]:
+    """Fills a missing directory of Cargo's, such as target/release, from the cache. Updates the cache if the job passes.
+
+    That covers the packages from the registry, and optionally the libraries of crates/ as long as none of them changes.
+    """
+    is_new = not directory.exists()
+    foreign = {package["name"] for package in locked_packages() if "source" in package}
+    snapshots = [Snapshot(name, foreign, SETTINGS)]
+    # A used directory may have libraries from older sources. A library only links with the very build of its dependencies.
+    if with_libraries and is_new:
+        libraries = {package["name"] for package in locked_packages() if package["name"].startswith("raptormq-")}
+        snapshots.insert(0, Snapshot(f"{name}-libraries", foreign | libraries, SETTINGS + LIBRARY_SOURCES))
+    if is_new and (found := next(filter(Snapshot.exists, snapshots), None)):
+        found.restore(directory)
+    yield
+    if not job.result.failures:
+        for snapshot in snapshots:
+            snapshot.save(directory)
+
+
+class Snapshot:
     """The compiled files of some packages. They are valid while the files that match `inputs` stay the same."""
 
     def __init__(self, name: str, packages: set[str], inputs: list[str]) -> None:
-        self._packages, self._inputs = packages, inputs
+        self._packages, self._inputs, self._digest = packages, inputs, digest(inputs)
         self._cache = CACHE / "artifacts" / name
-        self._stamp = self._cache / digest(inputs)
+        self._stamp = self._cache / "stamp"
 
-    def restore(self, directory: Path, modified_ns: int) -> None:
-        if self._stamp.exists():
-            copy_files((path for part in PARTS for path in (self._cache / part).iterdir()), directory, modified_ns)
+    def exists(self) -> bool:
+        return self._stamp.exists() and self._stamp.read_text() == self._digest
+
+    def restore(self, directory: Path) -> None:
+        copy_files((path for part in PARTS for path in (self._cache / part).iterdir()), directory)
 
     def save(self, directory: Path) -> None:
         """Saves nothing if an input has changed during the build."""
-        if self._stamp.exists() or self._stamp.name != digest(self._inputs):
+        if self.exists() or self._digest != digest(self._inputs):
             return
+        self._stamp.unlink(missing_ok=True)
         shutil.rmtree(self._cache, ignore_errors=True)
         units = [path.name.rpartition("-") for path in (directory / ".fingerprint").iterdir()]
         hashes = {unit_hash for package, _, unit_hash in units if package in self._packages}
         paths = [path for part in PARTS for path in (directory / part).iterdir()]
-        copy_files((path for path in paths if path.name.rpartition("-")[2].partition(".")[0] in hashes), self._cache, 0)
-        self._stamp.touch()
-
-
-@contextmanager
-def cached(job: Job, directory: Path, *kept: Artifacts) -> Iterator[None]:
-    """Fills a missing directory of Cargo's, such as target/release, from the cache. Updates the cache if the job passes."""
-    if not directory.exists():
-        now_ns = time.time_ns()
-        for artifacts in kept:
-            artifacts.restore(directory, now_ns)
-    yield
-    if not job.result.failures:
-        for artifacts in kept:
-            artifacts.save(directory)
-
-
-def dependencies(name: str) -> Artifacts:
-    """The packages from the registry."""
-    return Artifacts(name, {package["name"] for package in locked_packages() if "source" in package}, SETTINGS)
-
-
-def own_libraries(name: str) -> Artifacts:
-    """The libraries of crates/, as long as none of them has changed. The binary embeds the commit, so it is left out."""
-    packages = {package["name"] for package in locked_packages() if package["name"].startswith("raptormq-")}
-    return Artifacts(name, packages, [*SETTINGS, "crates", ":!crates/raptormq/", ":(exclude,glob)crates/*/tests/**"])
+        copy_files((path for path in paths if path.name.rpartition("-")[2].partition(".")[0] in hashes), self._cache)
+        self._stamp.write_text(self._digest)
 
 
 def locked_packages() -> list[dict[str, str]]:
@@ -84,12 +86,13 @@ def digest(pathspecs: list[str]) -> str:
     return total.hexdigest()
 
 
-def copy_files(paths: Iterable[Path], directory: Path, modified_ns: int) -> None:
+def copy_files(paths: Iterable[Path], directory: Path) -> None:
     """Cargo rebuilds a unit that is older than its sources or than a dependency, so all copies get the same time."""
+    now_ns = time.time_ns()
 
     def copy(source: str | Path, target: str | Path) -> None:
         shutil.copy(source, target)
-        os.utime(target, ns=(modified_ns, modified_ns))
+        os.utime(target, ns=(now_ns, now_ns))
 
     for part in PARTS:
         (directory / part).mkdir(parents=True, exist_ok=True)

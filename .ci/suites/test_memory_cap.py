@@ -131,7 +131,7 @@ class GoodClient:
     INVISIBLE_S = 60
 
     def __init__(self):
-        self._sent = set()
+        self._sent_hashes = set()
         self._begun_count = self._ended_count = 0
         self._has_ended_round = asyncio.Event()
 
@@ -173,7 +173,7 @@ class GoodClient:
 
         await call("QueryRoute", route(name))
         await call("Heartbeat", proto(group_1=named(name), client_type_2=3))
-        self._sent.add(body)
+        self._sent_hashes.add(hash(body))
         await call("SendMessage", message(name, body))
         # A broker closes the connection of a proxy that falls behind with reading. The proxy then repeats its requests, so a
         # message may be stored twice, or be delivered only after its invisible time.
@@ -182,7 +182,7 @@ class GoodClient:
             parts = await call("ReceiveMessage", receive(name, name, invisible_s=self.INVISIBLE_S))
             for received in (one for part in parts for one in values(part, 2)):
                 [system], [delivered] = values(received, 3), values(received, 4)
-                assert delivered in self._sent, f"it received {delivered[:16]}, which it has not sent"
+                assert hash(delivered) in self._sent_hashes, f"it received {delivered[:16]}, which it has not sent"
                 bodies.append(delivered)
                 entry = proto(id_1=values(system, 3), handle_2=values(system, 12))
                 await call("AckMessage", proto(group_1=named(name), topic_2=named(name), entries_3=entry))

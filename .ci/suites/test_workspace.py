@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from runner import CACHE, IS_LONG, ROOT, TARGET, kits, libtest
-from runner.artifacts import cached, dependencies, own_libraries
+from runner.artifacts import cached
 from runner.result import Failure
 
 TOOLS = ["bench/loadgen", "interop/storecheck"]
@@ -30,7 +30,7 @@ cp -al "$1"/deps/lib* "$2/deps"
 
 @pytest.mark.job(cores=2, minutes=12)
 def test_build(job):
-    with cached(job, TARGET / "debug", dependencies("debug")):
+    with cached(job, TARGET / "debug", "debug"):
         job.succeeds(job.start("quickstart", "cargo", "dev", "quickstart", "--brief", "--data", job.directory / "data"))
         job.succeeds(job.start("cargo", "cargo", "test", "--workspace", "--locked", "--no-run"))
 
@@ -55,7 +55,7 @@ def test_release(job):
     if binary := os.environ.get("RAPTORMQ_BIN"):
         job.check(os.access(binary, os.X_OK), Failure(f"RAPTORMQ_BIN={binary} is not executable; use an absolute path"))
     else:
-        with cached(job, TARGET / "release", dependencies("release"), own_libraries("release-libraries")):
+        with cached(job, TARGET / "release", "release", with_libraries=True):
             job.succeeds(job.start("cargo", "nice", "-n5", "cargo", "build", "--release", "--locked"))
 
 
@@ -70,7 +70,7 @@ def test_clippy(job):
     # Cargo locks its target directory, so sharing one would block other jobs.
     target = TARGET / "clippy"
     clippy = ["nice", "-n15", "cargo", "clippy", "-q", "--workspace", "--all-targets", "--keep-going", "--message-format=short"]
-    with cached(job, target / "debug", dependencies("clippy")):
+    with cached(job, target / "debug", "clippy"):
         if not target.exists():
             job.succeeds(job.start("seed", "sh", "-ec", SEED_TARGET, "sh", TARGET / "debug", target / "debug"))
         for project in [".", *TOOLS]:

@@ -4,52 +4,65 @@ import subprocess
 
 import pytest
 from runner import artifacts
-from runner.artifacts import Artifacts, cached
 from runner.job import Job
 from runner.result import Failure, Result
 
-LIBRARY = [".fingerprint/my-lib-0a/lib-my_lib", "deps/libmy_lib-0a.rlib"]
-LIBRARY += [".fingerprint/my-lib-0b/run-build-script", "build/my-lib-0b/out/table.rs"]
-OTHERS = [".fingerprint/my-0c/bin-my", "deps/my-0c"]
+LOCK = """package = [{ name = "serde", source = "registry" }, { name = "raptormq-store" }, { name = "raptormq" }]"""
+DEPENDENCY = {".fingerprint/serde-0a/lib-serde", "deps/libserde-0a.rlib", ".fingerprint/serde-0b/run", "build/serde-0b/out/a.rs"}
+LIBRARY = {".fingerprint/raptormq-store-0c/lib-raptormq_store", "deps/libraptormq_store-0c.rlib"}
+BINARY = {".fingerprint/raptormq-0d/bin-raptormq", "deps/raptormq-0d"}
 
 
 @pytest.fixture
-def run(tmp_path, monkeypatch):
-    """Runs a job in a new clone, and returns the files that it found in its target directory."""
+def source(tmp_path, monkeypatch):
     root = tmp_path / "clone"
+    (root / "crates/store").mkdir(parents=True)
     subprocess.check_call(["git", "init", "-q", root])
-    (root / "lib.rs").write_text("first")
+    (root / "Cargo.lock").write_text(LOCK)
+    (root / "crates/store/lib.rs").write_text("first")
     monkeypatch.setattr(artifacts, "ROOT", root)
     monkeypatch.setattr(artifacts, "CACHE", tmp_path / "cache")
+    return root / "crates/store/lib.rs"
 
-    def run(name, during=lambda job: None):
-        job, target = Job(tmp_path / name, Result(name), []), tmp_path / name / "target"
-        with cached(job, target, Artifacts("test", {"my-lib"}, ["lib.rs"])):
-            found = {str(path.relative_to(target)) for path in target.rglob("*") if path.is_file()}
-            for file in LIBRARY + OTHERS:
+
+@pytest.fixture
+def build(tmp_path, source):
+    """Runs a job with the target directory `name`. Returns the files that it found there, with the build that made each."""
+
+    def build(name, during=lambda job: None):
+        job, target = Job(tmp_path / f"job-{name}", Result(name), []), tmp_path / name
+        with artifacts.cached(job, target, "release", with_libraries=True):
+            found = {str(path.relative_to(target)): path.read_text() for path in target.rglob("*") if path.is_file()}
+            for file in (DEPENDENCY | LIBRARY | BINARY) - found.keys():
                 (target / file).parent.mkdir(parents=True, exist_ok=True)
-                (target / file).touch()
+                (target / file).write_text(name)
             during(job)
         job.end()
         return found
 
-    return run
+    return build
 
 
-def test_the_next_clone_gets_only_the_named_packages(run):
-    assert run("first") == set()
-    assert run("second") == set(LIBRARY)
+def test_the_next_clone_gets_all_but_the_binary(build):
+    assert build("first") == {}
+    assert build("second") == dict.fromkeys(DEPENDENCY | LIBRARY, "first")
 
 
-def test_a_changed_source_is_compiled_again(run):
-    run("first")
-    (artifacts.ROOT / "lib.rs").write_text("second")
-    assert run("second") == set()
+def test_a_changed_library_is_compiled_again(build, source):
+    build("first")
+    source.write_text("second")
+    assert build("second").keys() == DEPENDENCY
+    assert build("third") == dict.fromkeys(DEPENDENCY, "first") | dict.fromkeys(LIBRARY, "second")
 
 
-def test_nothing_is_kept_of_a_build_that_failed_or_whose_source_changed_meanwhile(run):
-    source = artifacts.ROOT / "lib.rs"
-    run("failed", lambda job: job.check(False, Failure("it does not compile")))
-    assert run("edited", lambda job: source.write_text("second")) == set()
+def test_a_used_directory_provides_only_dependencies(build, tmp_path):
+    (tmp_path / "used").mkdir()
+    build("used")
+    assert build("next").keys() == DEPENDENCY
+
+
+def test_a_build_that_failed_or_whose_source_changed_meanwhile_provides_no_library(build, source):
+    build("failed", lambda job: job.check(False, Failure("it does not compile")))
+    assert build("edited", lambda job: source.write_text("second")) == {}
     source.write_text("first")
-    assert run("next") == set()
+    assert build("next").keys() == DEPENDENCY
