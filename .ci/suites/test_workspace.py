@@ -59,9 +59,12 @@ def test_release(job):
             job.succeeds(job.start("cargo", "nice", "-n5", "cargo", "build", "--release", "--locked"))
 
 
-@pytest.mark.job(cores=0.7, minutes=2, needs=["release"])
+@pytest.mark.job(cores=1, minutes=2, needs=["release"])
 def test_instructions(job):
-    job.succeeds(job.start("instructions", "bench/instructions"))
+    """The gRPC rows include the servers' timers, which add up to 2 % on a busy machine. So a failure is retried alone."""
+    counting = job.run("instructions", "bench/instructions")
+    has_counted = "Reduce these counts" in counting.output
+    job.check(counting.status == 0, Failure(counting.ending(), is_final=not has_counted))
 
 
 @pytest.mark.job(cores=0, minutes=25, needs=["build"])
