@@ -282,9 +282,12 @@ def busy_cores(seconds):
 
 
 def wait_for_quiet():
-    for _ in range(60):
-        if busy_cores(1) < 0.1:
+    """Gives up when the load has not fallen for three seconds: on a slow machine, an idle Java broker is not quiet."""
+    lowest, steady_s = float("inf"), 0
+    while steady_s < 3:
+        if (cores := busy_cores(1)) < 0.1:
             return
+        lowest, steady_s = (cores, 0) if cores < 0.9 * lowest else (lowest, steady_s + 1)
     print("the machine does not get quiet; figures of this run are disturbed", file=sys.stderr)
 
 
