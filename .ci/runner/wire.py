@@ -178,14 +178,14 @@ class Grpc(Peer):
         self.write(header_frames(headers, streams))
         self._upload()
 
-    async def call(self, headers: bytes, request: bytes) -> list[bytes]:
-        """Returns the messages of a response, whose status must be OK, or that of a receive that found no message."""
+    async def call(self, headers: bytes, request: bytes, codes: tuple[int, ...] = (20_000,)) -> list[bytes]:
+        """Returns the messages of a response, whose status must have one of these codes."""
         self.start(headers, prefixed(request))
         await self.answered()
         assert self.is_answered(), "the server closed the connection"
         messages = list(split(self._last))
         statuses = [status for message in messages for status in values(message, 1)]
-        assert [values(status, 1) for status in statuses] in ([[20_000]], [[40_401]]), f"the statuses are {statuses}"
+        assert [values(status, 1) for status in statuses] in [[[code]] for code in codes], f"the statuses are {statuses}"
         return messages
 
     def is_answered(self) -> bool:

@@ -43,7 +43,7 @@ TIMEOUT_S = 120
 ADMIN, GOOD, GREEDY = tuple(users.ROOT.values()), ("good", "good-secret"), ("greedy", "greedy-secret")
 SEND, PULL, CREATE_TOPIC, HEARTBEAT, LOCK, CREATE_GROUP, SEND_BATCH = 10, 11, 17, 34, 41, 200, 320
 CREATE_USER, CREATE_ACL, POP, LITE_SUBSCRIPTIONS, BATCH_ACK = 3001, 3006, 200050, 200071, 200151
-OK, BAD_REQUEST, ILLEGAL_TOPIC = 20_000, 40_000, 40_002
+OK, BAD_REQUEST, ILLEGAL_TOPIC, MESSAGE_NOT_FOUND = 20_000, 40_000, 40_002, 40_401
 # The limits that are not configured above. An input stays just below them, unless its name says otherwise.
 CALLS_MAX, ENTRIES_MAX, ACKS_MAX, FIELDS_BYTES_MAX, FILTER_BYTES_MAX = 4096, 200_000, 4096, 4 * MIB, 64 << 10
 JSON_OBJECTS_MAX, JSON_ENTRIES_MAX, SUBSCRIPTIONS_MAX, BODY_BYTES_MAX = 250_000, 2_000_000, 65_536, 4 * MIB
@@ -168,8 +168,8 @@ class GoodClient:
             raise AssertionError(f"another client's call failed at the {port} port: {reason}") from None
 
     async def _grpc_round(self, peer, name, body):
-        async def call(method, request):
-            return await peer.call(headers(method, GOOD, name), request)
+        async def call(method, request, codes=(OK,)):
+            return await peer.call(headers(method, GOOD, name), request, codes)
 
         await call("QueryRoute", route(name))
         await call("Heartbeat", proto(group_1=named(name), client_type_2=3))
@@ -179,7 +179,7 @@ class GoodClient:
         # message may be stored twice, or be delivered only after its invisible time.
         bodies = []
         while body not in bodies:
-            parts = await call("ReceiveMessage", receive(name, name, invisible_s=self.INVISIBLE_S))
+            parts = await call("ReceiveMessage", receive(name, name, invisible_s=self.INVISIBLE_S), (OK, MESSAGE_NOT_FOUND))
             for received in (one for part in parts for one in values(part, 2)):
                 [system], [delivered] = values(received, 3), values(received, 4)
                 assert hash(delivered) in self._sent_hashes, f"it received {delivered[:16]}, which it has not sent"
