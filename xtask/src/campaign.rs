@@ -43,7 +43,8 @@ fn parts(minutes: u64, seed: u64) -> Vec<String> {
         harness("failover", 15),
         harness("controller", 15),
         harness("degraded", 4),
-        harness("schedules", 30),
+        harness("mishaps", 10),
+        harness("schedules", 20),
         harness("proxy", 15),
         harness("upgrade", 4),
         format!(

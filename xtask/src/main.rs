@@ -62,6 +62,7 @@ fn run(task: &Task) -> anyhow::Result<()> {
         Task::Failover(options) => harness::run(root, Preset::Failover, options),
         Task::Controller(options) => harness::run(root, Preset::Controller, options),
         Task::Degraded(options) => harness::run(root, Preset::Degraded, options),
+        Task::Mishaps(options) => harness::run(root, Preset::Mishaps, options),
         Task::Pair(options) => harness::run(root, Preset::Pair, options),
         Task::Cluster(options) => harness::run(root, Preset::Cluster, options),
         Task::Proxy(options) => harness::run(root, Preset::Proxy, options),

@@ -93,6 +93,8 @@ pub enum Task {
     Controller(ScheduleOptions),
     /// Run schedules with lost writes, hung disks, partial networks and stale DNS
     Degraded(ScheduleOptions),
+    /// Run schedules in which an operator's procedure goes wrong
+    Mishaps(ScheduleOptions),
     /// Run schedules with one master and its slave
     Pair(ScheduleOptions),
     /// Run schedules with two masters and their slaves

@@ -7,7 +7,9 @@ use raptormq_testkit::Random;
 
 use super::Draw as _;
 use super::archive::FirstRetention;
-use super::event::{ABSENCES, CONVERT, DEGRADED, EVENTS, Event, MIGRATE, OTHER_RETENTION, RETENTION, UPGRADE};
+use super::event::{
+    ABSENCES, CONVERT, DEGRADED, EVENTS, Event, MIGRATE, MISHAPS, Mishap, OTHER_RETENTION, RETENTION, UPGRADE,
+};
 use super::topology::{Shape, Topology, broker_name};
 use super::workload::Workload;
 
@@ -24,6 +26,8 @@ pub(crate) enum Preset {
     Controller,
     /// One broker name, mostly in controller mode, with the events of [`DEGRADED`].
     Degraded,
+    /// One of [`MISHAPS`], followed by another event.
+    Mishaps,
     /// One master with its slave.
     Pair,
     /// Two masters with a slave each.
@@ -35,11 +39,12 @@ pub(crate) enum Preset {
 }
 
 impl Preset {
-    const ALL: [Preset; 8] = [
+    const ALL: [Preset; 9] = [
         Preset::Any,
         Preset::Failover,
         Preset::Controller,
         Preset::Degraded,
+        Preset::Mishaps,
         Preset::Pair,
         Preset::Cluster,
         Preset::Proxy,
@@ -56,6 +61,7 @@ impl Preset {
             Preset::Failover => "failover",
             Preset::Controller => "controller",
             Preset::Degraded => "degraded",
+            Preset::Mishaps => "mishaps",
             Preset::Pair => "pair",
             Preset::Cluster => "cluster",
             Preset::Proxy => "proxy",
@@ -64,7 +70,7 @@ impl Preset {
     }
 
     /// The seeds that CI runs. A test below checks that together they cover every event and every dimension. `upgrade` has
-    /// none, because it needs a build of the last release, and `proxy`, because its clients take too much CPU.
+    /// none, because it needs a build of the last release, and `proxy` and `mishaps`, because they take too much CPU.
     pub(super) fn fixed_seeds(self) -> &'static [u64] {
         match self {
             Preset::Any => &[2422, 2632, 2718, 4370, 5858],
@@ -73,7 +79,7 @@ impl Preset {
             Preset::Degraded => &[0, 3],
             Preset::Pair => &[7418, 7511],
             Preset::Cluster => &[8091],
-            Preset::Proxy | Preset::Upgrade => &[],
+            Preset::Mishaps | Preset::Proxy | Preset::Upgrade => &[],
         }
     }
 
@@ -95,6 +101,11 @@ impl Preset {
                 [Controlled].into_iter().chain(second).collect()
             }
             Preset::Degraded => vec![if seed % 7 == 6 { Group } else { Controlled }],
+            Preset::Mishaps => {
+                let Mishap { event, neighbor, .. } = mishap_of(seed);
+                let first = event.shapes[seed as usize / MISHAPS.len() % event.shapes.len()];
+                [first].into_iter().chain(*neighbor).collect()
+            }
             Preset::Pair => vec![Pair],
             Preset::Cluster => vec![Pair, Pair],
             Preset::Upgrade => {
@@ -104,6 +115,11 @@ impl Preset {
             }
         }
     }
+}
+
+/// Consecutive seeds take the mishaps in turn, and each round takes their next shapes.
+fn mishap_of(seed: u64) -> &'static Mishap {
+    &MISHAPS[seed as usize % MISHAPS.len()]
 }
 
 pub(super) struct Schedule {
@@ -132,6 +148,9 @@ impl Schedule {
         if preset == Preset::Upgrade {
             topology.control.iter_mut().for_each(|control| control.converted_from = None);
             events.push((&UPGRADE, 0));
+        } else if preset == Preset::Mishaps {
+            topology.control.iter_mut().for_each(|control| control.converted_from = None);
+            events.push((&mishap_of(seed).event, 0));
         } else if let Some(control) = topology.control.as_mut().filter(|_| preset == Preset::Degraded) {
             (control.controller_count, control.is_in_name_server, control.converted_from) = (3, false, None);
             control.voter_count = random.pick(&[2, 3, 3]);
@@ -141,7 +160,11 @@ impl Schedule {
         } else if topology.first_shape(0) != topology.shapes[0] {
             events.push((&CONVERT, 0));
         }
-        let count = if preset == Preset::Upgrade { EVENTS_PER_ABSENCE + 1 } else { 3 + random.below(3) };
+        let count = match preset {
+            Preset::Upgrade => EVENTS_PER_ABSENCE + 1,
+            Preset::Mishaps => 1,
+            _ => 3 + random.below(3),
+        };
         // Consecutive seeds take the events in turn, so that a short campaign has every one.
         let in_turn = random.below(count);
         for number in 0..count {
@@ -173,13 +196,16 @@ impl Schedule {
         let mut schedule = Schedule { topology, workload, steps };
         if preset == Preset::Degraded {
             schedule.draw_degraded(seed);
-        } else if preset == Preset::Upgrade || random.one_in(4) {
+        } else if preset == Preset::Upgrade || preset != Preset::Mishaps && random.one_in(4) {
             schedule.draw_absence(random);
         } else if schedule.topology.is_tiered && schedule.steps[0].event.weight > 0 && random.one_in(3) {
             schedule.draw_retention(random);
         }
         // Earlier releases have no implicit groups.
         schedule.topology.has_sessions = preset != Preset::Upgrade && random.one_in(2);
+        if preset == Preset::Mishaps {
+            (mishap_of(seed).prepare)(&mut schedule.topology, &mut schedule.workload);
+        }
         schedule
     }
 

@@ -31,6 +31,8 @@ use super::recreated::RecreatedTopics;
 use super::replicas::Replicas;
 use super::stage::Stage;
 use super::topology::Shape::{self, Controlled, Group, Pair, Single};
+use super::topology::Topology;
+use super::workload::Workload;
 use super::{Draw as _, timeout, until};
 
 pub(super) struct Event {
@@ -42,6 +44,15 @@ pub(super) struct Event {
     /// It needs stores on block devices.
     pub(super) needs_device: bool,
     pub(super) run: fn(&mut Scene<'_>) -> Result<()>,
+}
+
+/// An event that happens at the first broker name, in a schedule that is adapted to it.
+pub(super) struct Mishap {
+    pub(super) event: Event,
+    /// The shape of a second broker name, if the event needs one.
+    pub(super) neighbor: Option<Shape>,
+    /// Switches on the features that the event needs, and off those that it excludes.
+    pub(super) prepare: fn(&mut Topology, &mut Workload),
 }
 
 const ANY: &[Shape] = &[Single, Pair, Group, Controlled];
@@ -128,6 +139,9 @@ pub(super) static DEGRADED: [Event; 6] = [
     event("servers move while DNS has their old addresses", CONTROLLED, 1, degraded::roll_out),
 ];
 
+/// The events of the preset `mishaps`: procedures of the manual in which one thing goes wrong.
+pub(super) static MISHAPS: &[Mishap] = &[];
+
 /// These can only be a schedule's first event.
 pub(super) static MIGRATE: Event = event("a single broker becomes a group", &[Group], 0, operator::migrate);
 pub(super) static CONVERT: Event = event("the brokers move to controller mode", CONTROLLED, 0, controller::convert);
@@ -145,6 +159,20 @@ const fn event(
 impl Event {
     const fn on_device(self) -> Event {
         Event { needs_device: true, ..self }
+    }
+}
+
+const fn mishap(name: &'static str, shapes: &'static [Shape], run: fn(&mut Scene<'_>) -> Result<()>) -> Mishap {
+    Mishap { event: event(name, shapes, 0, run), neighbor: None, prepare: |_, _| () }
+}
+
+impl Mishap {
+    const fn beside(self, neighbor: Shape) -> Mishap {
+        Mishap { neighbor: Some(neighbor), ..self }
+    }
+
+    const fn with(self, prepare: fn(&mut Topology, &mut Workload)) -> Mishap {
+        Mishap { prepare, ..self }
     }
 }
 
