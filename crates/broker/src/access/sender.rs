@@ -29,6 +29,11 @@ impl Sender {
         self.0.name()
     }
 
+    /// The user or account, unless it may do everything.
+    pub(crate) fn restricted(&self) -> Option<&Principal> {
+        self.0.is_restricted().then_some(&self.0)
+    }
+
     /// Whether the sender may see secrets, which would let it impersonate a broker.
     pub(crate) fn is_admin(&self) -> bool {
         self.0.is_admin()

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock};
+use raptormq_auth::{Authority, Principal, Want};
 use raptormq_protocol::body::ClientOrigin;
 use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::command::{Language, Version};
@@ -59,6 +60,8 @@ pub(crate) struct Member {
     origin: Option<Box<ClientOrigin>>,
     /// The time of the last heartbeat.
     last_update_ms: AtomicI64,
+    /// Who signed a producer's last heartbeat, if its permissions are checked.
+    restricted: Mutex<Option<Box<Principal>>>,
     _reservation: Reservation,
 }
 
@@ -66,6 +69,12 @@ impl Member {
     /// The time of its last heartbeat.
     pub(crate) fn last_update_ms(&self) -> i64 {
         self.last_update_ms.load(Ordering::Relaxed)
+    }
+
+    /// Whether this producer may send to the topic now. Anybody may join a producer group.
+    pub(crate) fn may_publish(&self, authority: &Authority, topic: &str) -> bool {
+        let may = |principal: &Principal| authority.renew(principal)?.may(Want::publish(topic));
+        self.restricted.lock().as_deref().is_none_or(|principal| may(principal).is_ok())
     }
 }
 
@@ -82,6 +91,8 @@ pub(crate) struct Caller<'a> {
     pub(crate) now_ms: i64,
     /// The fingerprint of its subscriptions; 0 from clients that do not send one.
     pub(crate) fingerprint: i32,
+    /// A producer's user or account, if its permissions are checked.
+    pub(crate) restricted: Option<&'a Principal>,
 }
 
 impl Caller<'_> {
@@ -94,6 +105,7 @@ impl Caller<'_> {
             version: self.version,
             origin: self.origin.cloned().map(Box::new),
             last_update_ms: AtomicI64::new(self.now_ms),
+            restricted: Mutex::new(self.restricted.cloned().map(Box::new)),
             _reservation: reservation,
         })
     }
@@ -112,6 +124,7 @@ impl Members {
             && member.origin.as_deref() == caller.origin
         {
             member.last_update_ms.store(caller.now_ms, Ordering::Relaxed);
+            *member.restricted.lock() = caller.restricted.cloned().map(Box::new);
             return Ok(false);
         }
         let origin_bytes = caller.origin.map_or(0, |origin| {

@@ -20,6 +20,7 @@ use serde::de::DeserializeOwned;
 
 use super::call::{Call, Reply};
 use crate::access;
+use crate::access::sender::Sender;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::consume::clients::{Caller, HeartbeatChange, Member, MemberKey};
@@ -64,6 +65,7 @@ pub(crate) fn heartbeat(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Repl
         origin: origin.as_ref(),
         now_ms: broker.core.now_ms(),
         fingerprint: data.heartbeat_fingerprint,
+        restricted: None,
     };
     let with_subscriptions = !data.without_sub;
     let mut is_wanted = data.heartbeat_fingerprint == 0;
@@ -80,6 +82,8 @@ pub(crate) fn heartbeat(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Repl
     // While transactions are accepted, producers must be registered so that they can receive transaction checks.
     let config = &broker.core.settings().broker;
     let takes_new = config.enable_register_producer || !config.reject_transaction_message;
+    let sender = Sender::of(&broker.core, call.incoming())?;
+    let caller = Caller { restricted: sender.restricted(), ..caller };
     for producer in &data.producer_data_set {
         if takes_new || broker.consumers.clients.is_producer(&producer.group_name, caller.key) {
             broker.consumers.clients.produce(&producer.group_name, &caller)?;

@@ -99,6 +99,29 @@ async fn the_response_to_a_transaction_check_needs_pub_on_the_real_topic_only() 
 }
 
 #[tokio::test]
+async fn a_transaction_check_goes_only_to_a_producer_that_may_send_to_its_topic() {
+    let rig = Rig::with(|settings| {
+        checking(settings);
+        (settings.broker.transaction_check_interval, settings.broker.transaction_time_out) = (50, 50);
+        settings.broker.transaction_check_max = 10_000;
+    });
+    let (root, app) = (rig.peer(), rig.peer());
+    ok(&root, ROOT, CREATE_APP).await;
+    ok(&root, ROOT, &allow("Topic:mine", "Pub", "127.0.0.0/8")).await;
+    ok(&app, APP, r#"34 body={"clientID":"app","producerDataSet":[{"groupName":"p"}]}"#).await;
+    let now_ms = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis();
+    for topic in ["theirs", "mine"] {
+        let half = format!("310 a=p c=TBW102 d=4 e=0 f=0 g={now_ms} h=0 b={topic} body=for-{topic}");
+        ok(&root, ROOT, &format!("{half} i=TRAN_MSG\u{1}true\u{2}PGROUP\u{1}p")).await;
+    }
+    // A round checks the half messages in their order.
+    for _ in 0..2 {
+        let check = String::from_utf8_lossy(&app.next_request().await.body).into_owned();
+        assert!(check.contains("for-mine"), "{check}");
+    }
+}
+
+#[tokio::test]
 async fn a_body_that_looks_like_a_record_is_no_message() {
     /// The positions of the log offset and of the body within a record.
     const OFFSET_AT: usize = 28;

@@ -423,7 +423,10 @@ impl Checker {
             broker_name: Some(&deferred.core.settings().broker.broker_name),
         };
         let request = Request::new(RequestCode::CHECK_TRANSACTION_STATE).header(&header).body(body);
-        let producers = deferred.consumers.clients.producers(group);
+        // A check contains the message, and only those who may send to its topic can respond.
+        let (authority, topic) = (deferred.core.access.control.authority(), properties.get(name::REAL_TOPIC));
+        let mut producers = deferred.consumers.clients.producers(group);
+        producers.retain(|producer| producer.may_publish(&authority, topic.unwrap_or_default()));
         self.producer_index = self.producer_index.wrapping_add(1);
         let (group, producer_index) = (group.to_owned(), self.producer_index);
         // The producer's reply names a log offset, which the next master must not reuse for another half message.
