@@ -34,7 +34,7 @@ use std::thread::JoinHandle;
 use tokio::sync::oneshot;
 
 use self::console::Console;
-pub use self::files::users::{Role, add_user};
+pub use self::files::users::{Role, add_user, permissions_of};
 use self::http::listener::Listener;
 pub use self::options::{AuthMode, Options};
 

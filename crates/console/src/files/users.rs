@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use argon2::Argon2;
 use argon2::password_hash::phc::PasswordHash;
 use argon2::password_hash::{PasswordHasher, PasswordVerifier};
@@ -136,11 +136,26 @@ pub(crate) fn load(directory: &Path, is_optional: bool) -> (Vec<Arc<User>>, Vec<
     (users, problems)
 }
 
+/// The role and the patterns that a user has in the file of a data directory; `None` for a new user.
+///
+/// # Errors
+/// The file cannot be read, or the user's line is invalid.
+#[doc(hidden)]
+pub fn permissions_of(directory: &Path, name: &str) -> anyhow::Result<Option<(Role, Vec<String>)>> {
+    let file = match Properties::load(&directory.join(FILE)) {
+        Err(ConfigError::Read { reason, .. }) if reason.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file?,
+    };
+    let Some(entry) = file.entries.iter().rfind(|entry| entry.key == name) else { return Ok(None) };
+    let user = User::parse(name, &entry.value).map_err(|problem| anyhow!("{}: {problem}", file.origin(entry)))?;
+    Ok(Some((user.role, user.resources)))
+}
+
 /// Adds a user to the file in a data directory, replacing any user with the same name, and returns the file's path.
 /// If root creates the file in another user's directory, the file belongs to that user, whose console must read it.
 ///
 /// # Errors
-/// The name or the password is invalid, or the file cannot be written.
+/// The name, the password or a pattern is invalid, or the file cannot be written.
 pub fn add_user(
     directory: &Path,
     name: &str,
@@ -151,6 +166,10 @@ pub fn add_user(
     let is_plain = name.chars().all(|character| character.is_alphanumeric() || "._-@".contains(character));
     ensure!(is_plain && !name.is_empty(), "invalid user name {name:?}: expected letters, digits and ._-@");
     ensure!(!password.is_empty(), "the password is empty");
+    // A line without patterns permits everything.
+    if let Some(pattern) = resources.iter().find(|pattern| pattern.split_whitespace().count() != 1) {
+        bail!("invalid resource {pattern:?}: expected names such as pay*,billing, or * for all topics and groups");
+    }
     let hash: PasswordHash = Argon2::default()
         .hash_password_with_salt(password.as_bytes(), crate::login::token().as_bytes())
         .map_err(|error| anyhow!("cannot hash the password: {error}"))?;

@@ -62,10 +62,10 @@ struct Flags {
     /// Save this user, reading the password from standard input, and exit
     #[arg(long, value_name = "NAME")]
     add_user: Option<String>,
-    /// The user's role: viewer, operator or admin [default: viewer]
+    /// The user's role: viewer, operator or admin [default: unchanged, or viewer for a new user]
     #[arg(long, requires = "add_user")]
     role: Option<Role>,
-    /// Topics and groups that the user may access, such as pay*,billing [default: all]
+    /// Topics and groups that the user may access, such as pay*,billing [default: unchanged, or * for a new user]
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',', requires = "add_user")]
     resources: Vec<String>,
 }
@@ -140,8 +140,8 @@ fn add_user(flags: &Flags, name: &str, data_dir: &Path) -> anyhow::Result<()> {
     }
     let password = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
     let is_guessed = data_dir == Options::default().data_dir && flags.data_dir.is_none() && !data_dir.exists();
-    let role = flags.role.unwrap_or(Role::Viewer);
-    let path = raptormq_console::add_user(data_dir, name, &password, role, &flags.resources)?;
+    let (role, resources) = permissions(flags, name, data_dir)?;
+    let path = raptormq_console::add_user(data_dir, name, &password, role, &resources)?;
     super::print(&format!("saved user {name} to {}\n", std::path::absolute(path)?.display()));
     if is_guessed {
         eprintln!(
@@ -151,6 +151,18 @@ fn add_user(flags: &Flags, name: &str, data_dir: &Path) -> anyhow::Result<()> {
         );
     }
     Ok(())
+}
+
+/// A new password must not change what a user may do, so an existing user keeps whatever the flags leave out.
+fn permissions(flags: &Flags, name: &str, data_dir: &Path) -> anyhow::Result<(Role, Vec<String>)> {
+    let given_resources = (!flags.resources.is_empty()).then(|| flags.resources.clone());
+    if let (Some(role), Some(resources)) = (flags.role, &given_resources) {
+        return Ok((role, resources.clone()));
+    }
+    let known = raptormq_console::permissions_of(data_dir, name)
+        .context("cannot keep the user's permissions; correct the file, or pass both --role and --resources")?;
+    let (role, resources) = known.unwrap_or((Role::Viewer, Vec::new()));
+    Ok((flags.role.unwrap_or(role), given_resources.unwrap_or(resources)))
 }
 
 /// Gives a console without an account that of `conf/tools.yml`, like the other tools, unless the console verifies

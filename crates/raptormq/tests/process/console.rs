@@ -132,3 +132,24 @@ fn a_file_that_asks_for_a_login_never_starts_an_open_console() {
         assert!(!format!("{ended:?}").contains("hush"), "{ended:?}");
     }
 }
+
+#[test]
+fn a_new_password_keeps_the_role_and_the_resources() {
+    let home = tempfile::tempdir().unwrap();
+    let (password, users) = (home.path().join("password"), home.path().join("users.properties"));
+    std::fs::write(&password, "secret\n").unwrap();
+    for (flags, is_saved, ending) in [
+        (&["--role=operator", "--resources=pay*,billing"][..], true, ",operator,pay*,billing"),
+        (&[], true, ",operator,pay*,billing"),
+        (&["--role=viewer"], true, ",viewer,pay*,billing"),
+        (&["--resources="], false, ",viewer,pay*,billing"),
+        (&["--resources=*"], true, ",viewer,*"),
+    ] {
+        let mut command = raptormq(home.path());
+        command.args(["console", "--add-user=ann", "-d"]).arg(home.path()).args(flags);
+        let ended = command.stdin(std::fs::File::open(&password).unwrap()).output().unwrap();
+        assert_eq!(ended.status.success(), is_saved, "{flags:?}: {ended:?}");
+        let text = std::fs::read_to_string(&users).unwrap();
+        assert!(text.trim_end().ends_with(ending), "{flags:?}: {text}");
+    }
+}
