@@ -14,6 +14,10 @@ use crate::signature::{INNER_KEYS, login};
 use crate::want::{Action, Kind};
 
 impl Users {
+    /// How many users a broker's settings can create.
+    #[doc(hidden)]
+    pub const INITIAL_COUNT_MAX: usize = 2;
+
     /// The Super users of `initAuthenticationUser` and `innerClientAuthenticationCredentials`.
     ///
     /// # Errors
@@ -31,6 +35,13 @@ impl Users {
             }
         }
         Ok(all)
+    }
+
+    /// Whether these may be just the users of [`Users::of_settings`], as at a broker that started with an empty store.
+    #[doc(hidden)]
+    pub fn may_be_initial(&self) -> bool {
+        self.0.len() <= Users::INITIAL_COUNT_MAX
+            && self.0.values().all(|user| user.is_super() && user.policies.is_empty())
     }
 
     /// A user for each account of access control 1.0. Address whitelists have no equivalent.

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use axum::http::HeaderMap;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use parking_lot::Mutex;
+use raptormq_auth::Users;
 use raptormq_remoting::task;
 
 use self::oidc::Oidc;
@@ -37,6 +38,8 @@ const TOKEN_BYTES: usize = 24;
 pub(crate) struct Logins {
     pub(crate) oidc: Option<Arc<Oidc>>,
     users: Mutex<Vec<Arc<User>>>,
+    /// With `authMode=acl`, the name of the broker that has provided the users.
+    source: Mutex<String>,
     sessions: Mutex<HashMap<String, Session>>,
     failures: Mutex<Vec<(Instant, IpAddr, String)>>,
 }
@@ -74,7 +77,13 @@ impl Logins {
         if let Some(oidc) = &oidc {
             task::spawn(oidc.clone().probe());
         }
-        Ok(Logins { oidc, users: Mutex::new(all), sessions: Mutex::default(), failures: Mutex::default() })
+        Ok(Logins {
+            oidc,
+            users: Mutex::new(all),
+            source: Mutex::default(),
+            sessions: Mutex::default(),
+            failures: Mutex::default(),
+        })
     }
 
     pub(crate) fn begin(&self, user: Arc<User>) -> Session {
@@ -207,36 +216,48 @@ async fn reload(console: &Console) -> Result<Vec<String>> {
     let (users, problems) = match options.auth_mode {
         AuthMode::File => console.files.run(move || Ok(users::load(&directory, has_oidc))).await?,
         AuthMode::Acl => {
-            (users_of(options, &*console.cluster(options.name_servers.first().map(String::as_str))?).await?, Vec::new())
+            (users_of(console, &*console.cluster(options.name_servers.first().map(String::as_str))?).await?, Vec::new())
         }
     };
     *console.logins.users.lock() = users;
     Ok(problems)
 }
 
-/// The users of the first broker that proves its membership of the cluster by listing the console's own account and
-/// password. Anyone who can write to the name servers can impersonate a broker.
-async fn users_of(options: &Options, cluster: &Cluster) -> Result<Vec<Arc<User>>> {
+/// The users of a broker that proves its membership of the cluster by listing the console's own account and password.
+/// Anyone who can write to the name servers can impersonate a broker.
+///
+/// It is the same broker as before, or else the first by name. One that was just added has only the users of its
+/// settings, and is passed over while another has more.
+async fn users_of(console: &Console, cluster: &Cluster) -> Result<Vec<Arc<User>>> {
+    let (options, source) = (&console.options, console.logins.source.lock().clone());
     let is_own = |user: &Arc<User>| user.name == options.access_key && user.secret == options.secret_key;
-    let mut result = Ok(Vec::new());
-    for server in cluster.brokers(&Targets::default()).await? {
-        result = match cluster.check_responsive(&server) {
+    let mut servers = cluster.brokers(&Targets::default()).await?;
+    if let Some(at) = servers.iter().position(|server| server.name == source) {
+        servers[..=at].rotate_right(1);
+    }
+    let (mut initial, mut failure) = (None, None);
+    for server in servers {
+        let result = match cluster.check_responsive(&server) {
             Ok(()) => users_at(cluster, &server.address).await,
             Err(failure) => Err(failure),
         };
-        match &result {
-            Ok(users) if options.access_key.is_empty() || users.iter().any(is_own) => break,
-            Ok(_) => {
-                result = Err(Code::Cluster.because(format!(
+        match result {
+            Ok(users) if !options.access_key.is_empty() && !users.iter().any(is_own) => {
+                failure = Some(Code::Cluster.because(format!(
                     "{} does not list the console's account with its password; rocketmq.config.accessKey must name a Super \
                      user or an admin account",
                     server.address
                 )));
             }
-            Err(_) => {}
+            Ok(users) if users.len() > Users::INITIAL_COUNT_MAX || server.name == source => {
+                *console.logins.source.lock() = server.name;
+                return Ok(users);
+            }
+            Ok(users) => drop(initial.get_or_insert(users)),
+            Err(error) => failure = Some(error),
         }
     }
-    result
+    initial.map(Ok).or(failure.map(Err)).unwrap_or(Ok(Vec::new()))
 }
 
 /// Cluster administrators become console admins. Other users cannot read messages, because the console reads with its

@@ -1,6 +1,7 @@
 //! A peer that impersonates a broker can neither supply console users nor reuse the console's signatures.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use raptormq_auth::Credentials;
 use raptormq_console::AuthMode;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{Request, Response};
@@ -26,6 +27,32 @@ async fn users_of_an_impostor_cannot_log_in() {
         assert_eq!(caller.request("topics", None).await.status_code, status, "{login}");
     }
     impostor.received(RequestCode::AUTH_LIST_USER, 1).await;
+}
+
+#[tokio::test]
+async fn a_broker_that_was_just_added_does_not_replace_the_users() {
+    let inner = r#"{"accessKey":"console","secretKey":"12345678"}"#;
+    let builder = |name| {
+        let builder = Cluster::builder().set("brokerName", name).set("authenticationEnabled", "true");
+        builder.set("innerClientAuthenticationCredentials", inner)
+    };
+    let cluster = builder("broker-b").start().await.unwrap();
+    for name in ["ann", "bob"] {
+        let create =
+            Request::new(RequestCode::AUTH_CREATE_USER).field("username", name).body(r#"{"password":"secret"}"#);
+        let signature = Credentials::new("console", "12345678").sign(create.fields.iter(), &create.body);
+        let create = signature.into_iter().fold(create, |request, (key, value)| request.field(key, &value));
+        Peer::new(cluster.broker_addr()).ok(create).await;
+    }
+    let _added = builder("broker-a").set("namesrvAddr", cluster.namesrv_addr()).start().await.unwrap();
+    let route = Peer::new(cluster.namesrv_addr()).ok(Request::new(RequestCode::GET_BROKER_CLUSTER_INFO)).await;
+    assert!(String::from_utf8_lossy(&route.body).contains("broker-a"));
+    let site = TestConsole::start(&cluster, |options| {
+        (options.login_required, options.auth_mode) = (true, AuthMode::Acl);
+        (options.access_key, options.secret_key) = ("console".into(), "12345678".into());
+    });
+    let caller = site.caller().with("authorization", &format!("Basic {}", BASE64_STANDARD.encode("ann:secret")));
+    assert_eq!(caller.request("topics", None).await.status_code, 200);
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 use raptormq_auth::Credentials;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
+use raptormq_testkit::peer::send_header;
 use raptormq_testkit::{Cluster, Peer};
 
 use crate::common::until;
@@ -14,8 +15,13 @@ const CHECKING: &[(&str, &str)] = &[
 ];
 
 fn by(user: &str, code: RequestCode, body: &'static str) -> Request {
-    let request =
-        Request::new(code).field("username", "app").field("subject", "User:app").body(body.as_bytes().to_vec());
+    signed(
+        user,
+        Request::new(code).field("username", "app").field("subject", "User:app").body(body.as_bytes().to_vec()),
+    )
+}
+
+fn signed(user: &str, request: Request) -> Request {
     let signature = Credentials::new(user, "secret").sign(request.fields.iter(), &request.body);
     signature.into_iter().fold(request, |request, (key, value)| request.field(key, &value))
 }
@@ -51,4 +57,27 @@ async fn a_slave_follows_the_users_of_its_master_and_keeps_them_without_it() {
     until("the user is deleted", async || !is_admitted(slave.addr()).await).await;
     let replaced = std::fs::read_to_string(slave.store_directory().join("config/auth.json.replaced")).unwrap();
     assert!(replaced.contains(r#""app""#), "{replaced}");
+}
+
+#[tokio::test]
+async fn a_slave_keeps_its_users_if_the_master_has_lost_its_store() {
+    let builder = CHECKING.iter().fold(Cluster::builder(), |builder, (key, value)| builder.set(key, value));
+    let mut cluster = builder.set("brokerRole", "SYNC_MASTER").start().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    master.ok(by("brokers", RequestCode::AUTH_CREATE_USER, r#"{"password":"secret"}"#)).await;
+    let mut slave = cluster.slave(1, CHECKING).await.unwrap();
+    let get_user = by("brokers", RequestCode::AUTH_GET_USER, "");
+    let has_user = async |address| !Peer::new(address).ok(get_user.clone()).await.body.is_empty();
+    until("the user is copied", async || has_user(slave.addr()).await).await;
+    let send = signed("brokers", Request::new(RequestCode::SEND_MESSAGE_V2).header(&send_header("p", "T")).body("x"));
+    until("the slave has a message", async || master.call(send.clone()).await.is_success()).await;
+
+    slave.stop().await;
+    cluster.stop_broker().await;
+    std::fs::remove_dir_all(cluster.store_directory()).unwrap();
+    cluster.restart_broker().await.unwrap();
+    slave.start().await.unwrap();
+    let checks = || slave.broker().unwrap().health().to_string();
+    until("the slave rejects the master's users", async || checks().contains("only the users of its settings")).await;
+    assert!(has_user(slave.addr()).await);
 }
