@@ -1,7 +1,8 @@
 //! Detects policy changes that a broker accepts but that do not have the apparent effect. Brokers report success for
 //! them, as RocketMQ's do, so tools check beforehand.
 
-use raptormq_protocol::names::RETRY_PREFIX;
+use raptormq_protocol::lite::QUEUE_PREFIX;
+use raptormq_protocol::names::{LMQ_PREFIX, RETRY_PREFIX};
 
 use super::policy::{self, Decision, Entry, PolicyType, Resource};
 use super::{AclInfo, Result, UserError};
@@ -32,9 +33,12 @@ impl AclInfo {
     /// Returns warnings about adding the entries of `new` to these policies.
     pub fn check_addition(&self, new: &AclInfo) -> Vec<String> {
         let (Ok(entries), Ok(new)) = (policy::entries_of(self), policy::entries_of(new)) else { return Vec::new() };
-        new.iter()
-            .filter_map(|entry| never_matches(&entry.resource).or_else(|| leaves_default(&entries, entry)))
-            .collect()
+        let warning = |entry: &Entry| {
+            never_matches(&entry.resource)
+                .or_else(|| leaves_default(&entries, entry))
+                .or_else(|| replaces_other_actions(&entries, entry))
+        };
+        new.iter().filter_map(warning).collect()
     }
 }
 
@@ -59,6 +63,16 @@ fn never_matches(resource: &Resource) -> Option<String> {
         {
             "a retry topic counts as its group, so name Group:NAME"
         }
+        Resource::Literal(Kind::Topic, name) | Resource::Prefixed(Kind::Topic, name)
+            if name.starts_with(QUEUE_PREFIX) =>
+        {
+            "a lite topic counts as its parent, so name that"
+        }
+        Resource::Literal(Kind::Topic | Kind::Group, name) | Resource::Prefixed(Kind::Topic | Kind::Group, name)
+            if !name.starts_with(LMQ_PREFIX) && name.contains(|it: char| it == ':' || !it.is_ascii_graphic()) =>
+        {
+            "a name has no spaces, colons or characters outside ASCII; separate resources with a comma"
+        }
         Resource::Literal(_, name) if name.contains('*') => "* is a wildcard only at the end of a name",
         _ => return None,
     };
@@ -72,4 +86,12 @@ fn leaves_default(entries: &[Entry], new: &Entry) -> Option<String> {
         !new.source_ips.is_empty() || policy::ACTIONS.into_iter().any(|action| default.has(action) && !new.has(action));
     (new.policy_type == PolicyType::Custom && default.decision == Decision::Allow && allows_more)
         .then(|| format!("{default} still applies where the Custom entry does not match"))
+}
+
+/// An entry with the same decision and other actions looks like an addition, but a resource has only one entry.
+fn replaces_other_actions(entries: &[Entry], new: &Entry) -> Option<String> {
+    let old = policy::find(entries, new.policy_type, &new.resource).filter(|old| old.decision == new.decision)?;
+    let has_more = |one: &Entry, other: &Entry| policy::ACTIONS.into_iter().any(|it| one.has(it) && !other.has(it));
+    (has_more(old, new) && has_more(new, old))
+        .then(|| format!("this replaces {old}; to keep those actions, repeat the command with all of them"))
 }

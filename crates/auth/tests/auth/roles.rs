@@ -229,6 +229,13 @@ fn a_change_with_less_effect_than_it_seems_to_have_is_pointed_out() {
         ("Default Allow Topic:* Sub", 0),
         ("Custom Deny Topic:%RETRY%g Sub", 1),
         ("Custom Deny Topic:a*b Sub", 1),
+        ("Custom Deny Topic:a，Topic:b Sub", 1),
+        ("Custom Deny Topic:a;Topic:b Sub", 1),
+        ("Custom Deny Group:\u{a0}g Sub", 1),
+        ("Custom Deny Topic:%LMQ%$parent$name Sub", 1),
+        ("Custom Deny Topic:%LMQ%devices:客厅 Sub", 0),
+        ("Custom Allow Topic:t Get,Update", 1),
+        ("Custom Allow Topic:t Pub,Get", 0),
     ] {
         assert_eq!(known.check_addition(&acl(&[entry])).len(), count, "{entry}");
     }
