@@ -6,6 +6,7 @@
 //! and the disks before it returns. Servers that it leaves down are started afterwards.
 
 mod absence;
+mod access;
 mod clock;
 mod controller;
 mod degraded;
@@ -140,7 +141,9 @@ pub(super) static DEGRADED: [Event; 6] = [
 ];
 
 /// The events of the preset `mishaps`: procedures of the manual in which one thing goes wrong.
-pub(super) static MISHAPS: &[Mishap] = &[];
+pub(super) static MISHAPS: &[Mishap] =
+    &[mishap("the master starts without its volume and its users", &[Pair], access::start_without_volume)
+        .with(access::with_users)];
 
 /// These can only be a schedule's first event.
 pub(super) static MIGRATE: Event = event("a single broker becomes a group", &[Group], 0, operator::migrate);
