@@ -38,6 +38,12 @@ pub trait Host: Send + Sync + 'static {
     /// Promises durably to write, copy and acknowledge nothing for masters of epochs below `epoch`.
     fn fence(&self, epoch: Epoch) -> BoxFuture<'_, io::Result<()>>;
 
+    /// Durably marks its log as [filling](Replica::is_filling).
+    #[doc(hidden)]
+    fn mark_filling(&self) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Takes over a connection that another member opened with [`Member::connect`](crate::Member::connect).
     fn accept(&self, from: MemberId, connection: Box<dyn Connection>);
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::dledger::consensus::LogEnd;
 use crate::dledger::election::{Election, Process};
-use crate::{Coverage, Epoch, Group, MemberId, Role, Space};
+use crate::{Coverage, Epoch, Group, MemberId, Position, Role, Space};
 
 /// The heartbeat interval. Timeouts count ticks, so a member that was paused itself does not suspect the others.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
@@ -69,6 +69,9 @@ pub(crate) struct Status {
     /// Whether it started with messages or with an earlier broker's metadata.
     #[serde(default)]
     pub has_data: bool,
+    /// Where its log ended when it started.
+    #[serde(default)]
+    pub log_at_start: Position,
 }
 
 impl Status {
@@ -134,6 +137,8 @@ pub(crate) struct View {
     pub ticks: u64,
     /// The tick at which a broker last showed another configuration or history of this group.
     pub disputed_at: Option<u64>,
+    /// This member has found that its log comes from another group, and never joins.
+    pub has_foreign_log: bool,
     others: BTreeMap<MemberId, RemoteMember>,
     majority: usize,
     failure_ticks: u32,
@@ -155,6 +160,7 @@ impl View {
             is_named_preferred: group.preferred.contains(&group.me),
             ticks: 0,
             disputed_at: None,
+            has_foreign_log: false,
             others: group.others().map(|peer| (peer.id, RemoteMember::default())).collect_tree(),
             majority: group.majority(),
             failure_ticks: FAILURE_TICKS_MIN,
@@ -298,6 +304,14 @@ impl View {
         self.living().flat_map(|status| &status.hears).any(|heard| heard.id == me.id && *heard != me)
     }
 
+    /// Before this member's first role: a member whose log has no epochs and is longer than all that have. It has run as
+    /// a single broker since, and would lose the election to the older logs.
+    pub(crate) fn member_ahead_of_group(&self) -> Option<MemberId> {
+        let all = || std::iter::once(&self.me).chain(self.living()).filter(|_| self.last_role.is_none());
+        let group_end = all().map(|it| it.log_at_start).filter(|log| log.epoch > 0).map(|log| log.end).max()?;
+        all().find(|it| it.log_at_start.epoch == 0 && it.log_at_start.end > group_end).map(|it| it.process.id)
+    }
+
     /// The epoch to elect a master for, if a majority wants one. Concurrent attempts fence for the same epoch,
     /// so they do not undo each other's work.
     pub(crate) fn vacancy(&self) -> Option<Epoch> {
@@ -305,7 +319,9 @@ impl View {
         // A master that is linked with a minority only cannot detect by itself that it is unusable.
         let is_stranded = |status: &Status| !status.has_majority && self.master() == Some(status);
         let agrees = |status: &&Status| status.epoch() == epoch && (status.wants_election || is_stranded(status));
-        let is_wanted = self.me.wants_election && self.voters().filter(agrees).count() >= self.majority;
+        let is_wanted = self.me.wants_election
+            && self.voters().filter(agrees).count() >= self.majority
+            && self.member_ahead_of_group().is_none();
         is_wanted.then(|| self.voters().map(|status| status.fence).fold(epoch.saturating_add(1), Epoch::max))
     }
 

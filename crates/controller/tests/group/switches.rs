@@ -204,3 +204,81 @@ fn members_are_added_and_removed_by_deleting_the_group_file_on_all() {
         }
     });
 }
+
+#[test]
+fn members_without_their_group_files_wait_for_the_one_that_has_the_last_messages() {
+    check(5, async |world| {
+        running(world).await;
+        world.kill(0).await;
+        world.kill(1).await;
+        sleep(ms(500)).await;
+        world.served().await;
+        for machine in 2..5 {
+            world.kill(machine).await;
+        }
+        let before = epoch_count(world);
+        world.machines[2].hardware.lock().refuses_votes = true;
+        for machine in 0..3 {
+            world.machines[machine].hardware.lock().saved = None;
+            world.machines[machine].options = options(machine, 3);
+            world.start(machine);
+        }
+        sleep(ms(3000)).await;
+        assert_eq!(epoch_count(world), before);
+        world.machines[2].hardware.lock().refuses_votes = false;
+        world.verify().await;
+    });
+}
+
+#[test]
+fn a_longer_log_of_another_group_with_the_same_epoch_is_never_elected() {
+    check(3, async |world| {
+        world.machines[0].options = options(0, 1);
+        world.start(0);
+        world.until("n0 has a long log", |world| world.ledger.lock().acks.len() > 300).await;
+        world.kill(0).await;
+        world.machines[0].hardware.lock().saved = None;
+        world.machines[0].options = options(0, 3);
+        let first = std::mem::take(&mut world.ledger);
+        world.start(1);
+        world.start(2);
+        let master = world.served().await;
+        let second = std::mem::replace(&mut world.ledger, first.clone());
+        world.start(0);
+        world.ledger = second;
+        sleep(ms(300)).await;
+        let [own, masters] = [0, master].map(|machine| world.broker(machine).store.position());
+        assert!(own.epoch == masters.epoch && own.end > masters.end, "{own:?} {masters:?}");
+        world.kill(master).await;
+        world.start(master);
+        world.served().await;
+        let is_explained = |(_, line): &(usize, String)| line.contains("created without this broker's log");
+        world.until("n0 reports why it stays out", |_| first.lock().warnings.iter().any(is_explained)).await;
+        assert_eq!((world.broker(0).role(), world.broker(0).store.position()), (Role::None, own));
+    });
+}
+
+#[test]
+fn old_members_elect_no_master_beside_a_longer_log_of_a_single_broker() {
+    check(3, async |world| {
+        running(world).await;
+        for machine in 0..3 {
+            world.kill(machine).await;
+        }
+        world.wipe(0).await;
+        world.ledger = Default::default();
+        world.give_store(0, 500);
+        // Their consumers read other messages than n0's.
+        let single = std::mem::take(&mut world.ledger);
+        world.start(1);
+        world.start(2);
+        let old = std::mem::replace(&mut world.ledger, single);
+        world.start(0);
+        let is_explained = |(_, line): &(usize, String)| line.contains("n0 has a longer log from outside the group");
+        world.until("the members report it", |_| old.lock().warnings.iter().any(is_explained)).await;
+        assert!(world.brokers().all(|(_, broker)| broker.role() == Role::None));
+        world.wipe(1).await;
+        world.wipe(2).await;
+        assert_eq!(running(world).await, 0);
+    });
+}

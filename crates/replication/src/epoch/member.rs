@@ -146,7 +146,13 @@ pub(crate) fn replicate<H: MemberHost, M: Mode<H>>(
     })
 }
 
-type Fence = (Epoch, oneshot::Sender<io::Result<()>>);
+/// A durable change of the fence.
+enum FenceChange {
+    Raise(Epoch),
+    MarkFilling,
+}
+
+type Fence = (FenceChange, oneshot::Sender<io::Result<()>>);
 
 /// The handle through which the elector's thread reaches the log.
 struct Log<H, M> {
@@ -168,6 +174,14 @@ impl<H: MemberHost, M: Mode<H>> Log<H, M> {
             self.probe.notify_one();
         }
         health
+    }
+
+    async fn change_fence(&self, change: FenceChange) -> io::Result<()> {
+        let (done, changed) = oneshot::channel();
+        // There is no response during shutdown, which must not count as a disk failure.
+        let _ = self.fence.send((change, done)).await;
+        let Ok(changed) = changed.await else { return pending().await };
+        changed
     }
 
     fn is_master(&self) -> bool {
@@ -210,13 +224,11 @@ impl<H: MemberHost, M: Mode<H>> raptormq_controller::Host for Log<H, M> {
     }
 
     fn fence(&self, epoch: Epoch) -> BoxFuture<'_, io::Result<()>> {
-        Box::pin(async move {
-            let (done, fenced) = oneshot::channel();
-            // There is no response during shutdown, which must not count as a disk failure.
-            let _ = self.fence.send((epoch, done)).await;
-            let Ok(fenced) = fenced.await else { return pending().await };
-            fenced
-        })
+        Box::pin(self.change_fence(FenceChange::Raise(epoch)))
+    }
+
+    fn mark_filling(&self) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(self.change_fence(FenceChange::MarkFilling))
     }
 
     fn accept(&self, from: MemberId, connection: Box<dyn Connection>) {
@@ -280,10 +292,14 @@ impl<H: MemberHost, M: Mode<H>> raptormq_controller::Host for Log<H, M> {
 }
 
 async fn apply_fences(host: &impl Host, mut fences: mpsc::Receiver<Fence>) {
-    while let Some((epoch, done)) = fences.recv().await {
+    while let Some((change, done)) = fences.recv().await {
+        let changed = match change {
+            FenceChange::Raise(epoch) => host.store().fence(epoch).map(drop),
+            FenceChange::MarkFilling => host.store().mark_filling(),
+        };
         // The caller may have been cancelled.
-        let _ = done.send(match host.store().fence(epoch) {
-            Ok(_) | Err(EpochError::Fenced { .. }) => Ok(()),
+        let _ = done.send(match changed {
+            Ok(()) | Err(EpochError::Fenced { .. }) => Ok(()),
             Err(EpochError::Io(error)) => Err(error),
             Err(error) => Err(io::Error::other(error)),
         });

@@ -173,6 +173,13 @@ impl Store {
         Ok(self.position())
     }
 
+    /// Durably marks the store as [filling](LogPosition::is_filling), until it has caught up with a master or become one.
+    #[doc(hidden)]
+    pub fn mark_filling(&self) -> Result<(), EpochError> {
+        let epochs = self.shared.epochs()?;
+        Ok(epochs.set_filling(&epochs.files.lock(), true)?)
+    }
+
     /// Writes the fence again, and syncs it if `syncs` is set. An idle disk shows only then that it hangs.
     pub fn probe_disk(&self, syncs: bool) -> Result<(), EpochError> {
         let epochs = self.shared.epochs()?;

@@ -48,12 +48,25 @@ fn problem(group: &Group, view: &View) -> Option<String> {
             "another broker runs with dLegerSelfId={me}, so this one does not join the group; give each a unique id"
         ));
     }
+    if view.has_foreign_log {
+        return Some(format!(
+            "the group {} was created without this broker's log, so this broker does not join it; decide whose messages to \
+             keep, stop all members, and empty the other stores",
+            group.name
+        ));
+    }
     if view.me.has_joined && !view.me.wants_election && view.master().is_some_and(|master| master.has_majority) {
         return None;
     }
     let missing = group.names(|id| view.link(id).is_none());
     let filling = group.names(|id| view.link(id).is_some_and(|status| status.is_filling || !status.has_joined));
-    let reason = if missing.is_empty() {
+    let reason = if let Some(ahead) = view.member_ahead_of_group() {
+        format!(
+            "{} has a longer log from outside the group; to keep its messages, stop the other members and empty their \
+             stores, or else stop it and move its store away",
+            group.name_of(ahead)
+        )
+    } else if missing.is_empty() {
         "all members are connected, but no election completes; check their logs and disks".to_owned()
     } else if view.linked().count() < group.majority() {
         format!("it needs {} of {} members; start or reconnect {missing}", group.majority(), group.peers.len())

@@ -3,6 +3,9 @@
 //! An emptied member has forgotten votes, Raft entries and fences that others count on. Each of them was a promise to
 //! some member, which has it too. So before it participates it queries *every* member that has ever joined, and adopts
 //! the highest vote, the longest Raft log and the highest fence. In a new group the same steps find nothing to adopt.
+//!
+//! Its log, if it has one, may be a backup, or come from a group with other members, whose majority had more. So it
+//! counts as filling, like an empty one.
 
 use std::collections::BTreeSet;
 
@@ -49,6 +52,13 @@ pub(super) async fn run(node: &Node) {
         // Retry after the timeout, or as soon as a member connects or disconnects.
         let _ = timeout(5 * TICK, node.shared.view.until(|view| view.linked().count() != present.len())).await;
     };
+    if is_foreign(node, &present, &responses) {
+        node.shared.change(|view| view.has_foreign_log = true);
+        return std::future::pending().await;
+    }
+    if !node.host.replica().is_filling {
+        node.retry_write(&|| node.host.mark_filling()).await;
+    }
     if let Some(fence @ 1..) = responses.iter().map(|join_response| join_response.fence).max() {
         node.fence_host(fence).await;
     }
@@ -59,6 +69,15 @@ pub(super) async fn run(node: &Node) {
         responses.into_iter().for_each(|join_response| saved.raft.merge(join_response.raft));
     });
     node.shared.persister.save().await;
+}
+
+/// Whether this log continues the running master's epoch beyond that master's own log. It then comes from another group,
+/// but would win the next election. A log of a later epoch cannot: its member may not begin the epoch of its own fence.
+fn is_foreign(node: &Node, present: &BTreeSet<MemberId>, responses: &[JoinResponse]) -> bool {
+    let own = node.host.replica().log;
+    let master = node.shared.view.read(|view| Some(view.master().filter(|it| it.epoch() == own.epoch)?.process.id));
+    let mut others = present.iter().filter(|id| **id != node.group().me).zip(responses);
+    others.any(|(id, JoinResponse { log, .. })| Some(*id) == master && log.epoch == own.epoch && log.end < own.end)
 }
 
 /// Records that a member has joined.
@@ -103,7 +122,8 @@ fn present(node: &Node, view: &View) -> Option<BTreeSet<MemberId>> {
     (is_enough && (may_found || view.voters().next().is_some())).then_some(present)
 }
 
-/// The responses of all present members. `None` if they show that an absent member must be queried too.
+/// The responses of all present members in their order, with this one's last. `None` if they show that an absent member
+/// must be queried too.
 async fn gather(node: &Node, present: &BTreeSet<MemberId>) -> Option<Vec<JoinResponse>> {
     let others = present.iter().filter(|id| **id != node.group().me);
     let requests: Vec<_> = others.map(|id| node.shared.request::<JoinResponse>(*id, Call::Join)).collect();

@@ -95,8 +95,9 @@ impl Member {
         if let Some(bytes) = host.log_file_bytes() {
             shared.log_file_bytes.get_or_init(|| bytes);
         }
-        let has_data = host.expects_log() || host.replica().log != Position::default();
-        shared.change(|view| view.me.has_data = has_data);
+        let log = host.replica().log;
+        let has_data = host.expects_log() || log != Position::default();
+        shared.change(|view| (view.me.has_data, view.me.log_at_start) = (has_data, log));
         let node = Node { shared, host, consensus: OnceLock::new(), greeted, warned: Mutex::default() };
         Box::pin(async move {
             if let Some(line) = node.group().warning() {
@@ -301,11 +302,15 @@ impl Node {
     }
 
     async fn fence_host(&self, epoch: Epoch) {
-        while let Err(error) = self.host.fence(epoch).await {
+        self.retry_write(&|| self.host.fence(epoch)).await;
+        self.shared.change(|view| view.fenced = epoch);
+    }
+
+    async fn retry_write<'a>(&self, write: &(dyn Fn() -> BoxFuture<'a, io::Result<()>> + Sync)) {
+        while let Err(error) = write().await {
             self.warn(format!("this broker cannot join its group until its store can be written: {error}"));
             sleep(5 * TICK).await;
         }
-        self.shared.change(|view| view.fenced = epoch);
     }
 
     /// Saves which group of this name the member belongs to, once that is decided and the host has a fence.

@@ -304,6 +304,10 @@ impl controller::Host for Observed {
         })
     }
 
+    fn mark_filling(&self) -> BoxFuture<'_, io::Result<()>> {
+        self.log.mark_filling()
+    }
+
     fn accept(&self, from: MemberId, connection: Box<dyn Connection>) {
         self.log.accept(from, connection);
     }
