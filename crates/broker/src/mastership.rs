@@ -72,6 +72,7 @@ impl Terms {
         let Pops { core, deferred, .. } = &*self.lite.pops;
         assert_eq!(quorum.is_some(), core.role.is_elected(), "a master has a quorum if and only if it was elected");
         deferred.has_own_offsets.store(quorum.is_some(), Ordering::Release);
+        deferred.schedule.add_unconfigured(&core.store);
         let mut mastership = Mastership::new(&self.lite);
         let term = || Arc::clone(&mastership.term);
         let transactions = Arc::new(TransactionTerm::new(deferred, term()));

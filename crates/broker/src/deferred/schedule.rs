@@ -2,11 +2,14 @@
 //! equally long, so the queue is ordered by due time. A due message is stored again in its destination queue.
 //! One that must leave its commit log file earlier becomes a timer message, because a copy would wait again.
 //!
+//! A level that is no longer configured, or only at another replica, gets no new messages but delivers those that it has.
+//!
 //! The progress of each level is persisted in `config/delayOffset.json`. Java: `schedule/ScheduleMessageService.java`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::iter::successors;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -32,11 +35,15 @@ const STEP_COUNT_MAX: usize = 64;
 const STEP_BYTES_MAX: usize = 256 << 10;
 /// The delay before a retry.
 const RETRY_MS: i64 = 1_000;
+/// Stands for the delay of a level that is not configured. It is so long that only the times in the queue entries count.
+const UNKNOWN_DELAY_MS: i64 = 365 * 86_400_000;
 
 /// The levels and their progress.
 #[derive(Debug)]
 pub(crate) struct Schedule {
     levels: Vec<Level>,
+    /// The first of the levels that have messages but are not configured.
+    unconfigured: OnceLock<Box<Level>>,
     version: Mutex<DataVersion>,
     /// Offset updates since the start. As in RocketMQ, the version advances every `version_step` updates.
     moves: AtomicU64,
@@ -61,9 +68,26 @@ struct Level {
     arrivals: Mutex<Arrivals>,
     /// Whether the level is in the file. RocketMQ writes a level from its first message on.
     is_persisted: AtomicBool,
+    /// Continues the list of [`Schedule::unconfigured`], which only grows, so that readers need no lock.
+    next: OnceLock<Box<Level>>,
 }
 
 impl Level {
+    /// A level at its persisted offset, as far as that is within the queue.
+    fn new(queue: Arc<Queue>, delay_ms: i64, persisted: Option<i64>) -> Level {
+        let offset = persisted.unwrap_or_default().clamp(queue.min_offset(), queue.max_offset());
+        Level {
+            number: queue.queue_id.saturating_add(1),
+            delay_ms,
+            queue,
+            offset: offset.into(),
+            durable: Mutex::new(DurableOffset { offset, next: None, last: None }),
+            arrivals: Mutex::default(),
+            is_persisted: persisted.is_some().into(),
+            next: OnceLock::new(),
+        }
+    }
+
     /// When the message at `offset` is due; `None` if it already is. That is the time in its queue entry, or its
     /// arrival plus the delay if that is earlier.
     fn waits_until(&self, store: &Store, offset: i64, entry: &QueueEntry, now_ms: i64) -> Option<i64> {
@@ -149,7 +173,8 @@ impl Schedule {
         let level = |(number, delay_ms): (i32, i64)| -> Result<Level, QueueNameError> {
             let queue = store.queue_or_create(names::SCHEDULE_TOPIC, number - 1)?;
             let offset = persisted.offset_table.get(&number).copied();
-            let corrected = offset.unwrap_or_default().clamp(queue.min_offset(), queue.max_offset());
+            let level = Level::new(queue, delay_ms, offset);
+            let corrected = level.offset.load(Ordering::Relaxed);
             if let Some(offset) = offset.filter(|offset| *offset != corrected) {
                 tracing::error!(
                     level = number,
@@ -159,17 +184,7 @@ impl Schedule {
                 );
                 was_corrected = true;
             }
-            let durable = Mutex::new(DurableOffset { offset: corrected, next: None, last: None });
-            let is_persisted = offset.is_some().into();
-            Ok(Level {
-                number,
-                delay_ms,
-                queue,
-                offset: corrected.into(),
-                durable,
-                arrivals: Mutex::default(),
-                is_persisted,
-            })
+            Ok(level)
         };
         let levels: Vec<Level> = (1..).zip(delays).map(level).collect::<Result<_, _>>()?;
         let count = levels.len();
@@ -178,15 +193,42 @@ impl Schedule {
         if version.timestamp == 0 {
             version.timestamp = now_ms;
         }
-        Ok(Schedule {
+        let schedule = Schedule {
             levels,
+            unconfigured: OnceLock::new(),
             version: Mutex::new(version),
             moves: AtomicU64::new(0),
             version_step: settings.broker.delay_offset_update_version_step.max(1),
             dirty: was_corrected.into(),
             others: persisted.offset_table.into_iter().filter(|(number, _)| is_other(*number)).collect(),
             pending: Mutex::default(),
-        })
+        };
+        schedule.add_unconfigured(store);
+        Ok(schedule)
+    }
+
+    /// Adds the levels that have messages in the store but are not configured. A slave gets them from a master with a
+    /// longer `messageDelayLevel`, so it calls this before it adopts offsets, and when it is promoted.
+    pub(crate) fn add_unconfigured(&self, store: &Store) {
+        let is_unconfigured =
+            |queue: &Arc<Queue>| queue.queue_id as usize >= self.levels.len() && queue.max_offset() > 0;
+        for queue in store.queues_of(names::SCHEDULE_TOPIC).into_iter().filter(is_unconfigured) {
+            let new = || {
+                self.dirty.store(true, Ordering::Release);
+                let persisted = self.others.iter().find(|(number, _)| number - 1 == queue.queue_id);
+                Box::new(Level::new(Arc::clone(&queue), UNKNOWN_DELAY_MS, persisted.map(|(_, offset)| *offset)))
+            };
+            let mut level = self.unconfigured.get_or_init(new);
+            while level.queue.queue_id != queue.queue_id {
+                level = level.next.get_or_init(new);
+            }
+        }
+    }
+
+    /// All levels that may have messages.
+    fn all(&self) -> impl Iterator<Item = &Level> {
+        let unconfigured = successors(self.unconfigured.get(), |level| level.next.get());
+        self.levels.iter().chain(unconfigured.map(|level| &**level))
     }
 
     /// The level with that number, capped at the highest one; `None` for no delay.
@@ -204,20 +246,20 @@ impl Schedule {
 
     /// For each level that has had messages: its number, its first undelivered offset, and the end of its queue.
     pub(crate) fn progress(&self) -> impl Iterator<Item = (i32, i64, i64)> {
-        let used = self.levels.iter().filter(|level| level.is_persisted.load(Ordering::Relaxed));
+        let used = self.all().filter(|level| level.is_persisted.load(Ordering::Relaxed));
         used.map(|level| (level.number, level.offset.load(Ordering::Relaxed), level.queue.max_offset()))
     }
 
     /// The queue of each level, and its first undelivered offset.
     pub(crate) fn undelivered(&self) -> impl Iterator<Item = (&Arc<Queue>, i64)> {
-        self.levels.iter().map(|level| (&level.queue, level.offset.load(Ordering::Acquire)))
+        self.all().map(|level| (&level.queue, level.offset.load(Ordering::Acquire)))
     }
 
     /// The progress of the levels, as far as it is durable with the log flushed up to `flushed`.
     pub(crate) fn snapshot(&self, flushed: i64) -> DelayOffsetSerializeWrapper {
         let data_version = Some(*self.version.lock());
         let mut offset_table: BTreeMap<i32, i64> = self.others.iter().copied().collect_tree();
-        for level in self.levels.iter().filter(|level| level.is_persisted.load(Ordering::Relaxed)) {
+        for level in self.all().filter(|level| level.is_persisted.load(Ordering::Relaxed)) {
             let mut durable = level.durable.lock();
             durable.advance(flushed);
             if durable.last.is_some() {
@@ -247,7 +289,7 @@ impl Schedule {
     }
 
     fn copy_from_master(&self, master: &DelayOffsetSerializeWrapper) {
-        for level in &self.levels {
+        for level in self.all() {
             let Some(offset) = master.offset_table.get(&level.number) else { continue };
             let is_moved = level.offset.swap(*offset, Ordering::AcqRel) != *offset;
             *level.durable.lock() = DurableOffset { offset: *offset, next: None, last: None };
@@ -262,7 +304,7 @@ impl Schedule {
 
     /// Sets each level to the offset that `offset_of` returns for its number, or to 0 for `None`.
     pub(crate) fn replace(&self, offset_of: impl Fn(i32) -> Option<i64>) {
-        for level in &self.levels {
+        for level in self.all() {
             let known = offset_of(level.number);
             let offset = known.unwrap_or_default();
             level.offset.store(offset, Ordering::Release);
@@ -274,7 +316,7 @@ impl Schedule {
 
     /// Clamps the levels to the ends of their queues: a slave may have offsets of messages that it lacks.
     pub(crate) fn clamp_to_queues(&self) {
-        for level in &self.levels {
+        for level in self.all() {
             let offset = level.queue.max_offset();
             if level.offset.fetch_min(offset, Ordering::AcqRel) > offset {
                 *level.durable.lock() = DurableOffset { offset, next: None, last: None };
@@ -286,7 +328,7 @@ impl Schedule {
 
     /// Merges a slave's deliveries from while the master was down. Offsets never move backwards.
     pub(crate) fn merge_from_slave(&self, slave: &DelayOffsetSerializeWrapper) {
-        for level in &self.levels {
+        for level in self.all() {
             let Some(offset) = slave.offset_table.get(&level.number).copied() else { continue };
             let offset = offset.min(level.queue.max_offset());
             if level.offset.fetch_max(offset, Ordering::AcqRel) < offset {
@@ -303,7 +345,7 @@ impl Schedule {
         let (store, now_ms, mut due) = (&core.store, core.now_ms(), Vec::new());
         let must_stay =
             |record: &[u8]| RecordView::parse(record).is_ok_and(|view| repeats::is_for_compacted_topic(core, &view));
-        for level in &self.levels {
+        for level in self.all() {
             let from = level.offset.load(Ordering::Acquire).max(level.queue.min_offset());
             level.arrivals.lock().note(level.queue.max_offset(), now_ms, level.delay_ms);
             let entries = match store.entries(&level.queue, from, STEP_COUNT_MAX) {
@@ -333,7 +375,7 @@ impl Schedule {
 
     /// Records that a due message was sent to another broker, so its delivery does not depend on the local log.
     pub(crate) fn sent(&self, due: &Due, now_ms: i64) {
-        if let Some(level) = self.levels.iter().find(|level| level.number == due.level) {
+        if let Some(level) = self.all().find(|level| level.number == due.level) {
             self.move_to(level, due.offset + 1, 0, now_ms);
         }
     }
@@ -377,7 +419,7 @@ impl Deliverer {
 
     /// Delivers a batch of due messages from each level. Returns when to call again, which is `now_ms` if more are due.
     pub(crate) fn step(&mut self, deferred: &Deferred, now_ms: i64) -> i64 {
-        let levels = deferred.schedule.levels.iter();
+        let levels = deferred.schedule.all();
         levels.map(|level| self.step_level(deferred, level, now_ms)).min().unwrap_or(i64::MAX)
     }
 

@@ -32,6 +32,7 @@ pub(super) const DELAY_OFFSETS: Declaration = Declaration {
         read: |state| encode(state.deferred.schedule.progress().map(|(level, offset, _)| (level.to_string(), offset))),
         apply: |state, rows| {
             let table = decode(rows)?;
+            state.deferred.schedule.add_unconfigured(&state.core.store);
             state.deferred.schedule.replace(|level| table.get(&level.to_string()).copied());
             Ok(())
         },
@@ -114,6 +115,7 @@ async fn copy_delays(Master { state, client, address: master, .. }: Master<'_>) 
     let log_end =
         if delays.offset_table.iter().all(is_known) { 0 } else { log_end_of(state.core, client, master).await? };
     wait_for_log(state.core, log_end).await;
+    state.deferred.schedule.add_unconfigured(&state.core.store);
     state.deferred.schedule.follow_master(delays, log_end, state.core.settled_log_end());
     Ok(())
 }

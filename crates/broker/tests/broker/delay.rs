@@ -159,3 +159,26 @@ async fn timer_messages_are_rejected_without_the_wheel() {
     let remark = "accurate timer message is not enabled, timerWheelEnable is false";
     assert_rejected(&rejected, ResponseCode::SYSTEM_ERROR, remark);
 }
+
+#[tokio::test]
+async fn a_level_that_is_no_longer_configured_delivers_its_messages_once_and_on_time() {
+    let clock = still_clock();
+    let mut rig = Rig::with_clock(clock.clone(), |settings| settings.store.message_delay_level = "1s 1m 1h".into());
+    let send = async |peer: &Peer, level: &str, body: &str| {
+        assert!(peer.call(Message::new("T").property("DELAY", level).request(body)).await.is_success());
+    };
+    let has = async |peer: &Peer, expected: &[&str]| {
+        until("the due messages are delivered", async || bodies(&peer.pull(Pull::new("T", 0)).await) == expected).await;
+    };
+    send(&rig.peer(), "2", "done").await;
+    clock.advance(60_000);
+    has(&rig.peer(), &["done"]).await;
+    send(&rig.peer(), "3", "waits").await;
+    rig.settings.store.message_delay_level = "1s".into();
+    rig.restart().await;
+    send(&rig.peer(), "3", "capped").await;
+    clock.advance(60_000);
+    has(&rig.peer(), &["done", "capped"]).await;
+    clock.advance(3_600_000);
+    has(&rig.peer(), &["done", "capped", "waits"]).await;
+}
