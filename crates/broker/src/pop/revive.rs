@@ -47,6 +47,12 @@ pub(crate) fn topic(config: &BrokerConfig) -> String {
     format!("{REVIVE_TOPIC_PREFIX}{}", config.broker_cluster_name)
 }
 
+/// Whether this is the revive topic of any cluster name. A store has another one than [`topic`] if `brokerClusterName`
+/// was changed, or differs from that of an earlier master.
+pub(super) fn is_topic(name: &str) -> bool {
+    name.starts_with(REVIVE_TOPIC_PREFIX)
+}
+
 /// Clamps offsets that refer to records which this store lacks, before new records reuse those offsets.
 pub(crate) fn clamp_offsets(config: &BrokerConfig, store: &Store, offsets: &Offsets, now_ms: i64) {
     let topic = topic(config);

@@ -45,7 +45,10 @@ pub(super) struct Worker {
     /// The end of the log after the last write or revival.
     log_end: i64,
     commits: VecDeque<Commit>,
-    revivers: BTreeMap<i32, Reviver>,
+    /// By topic and queue id.
+    revivers: BTreeMap<(String, i32), Reviver>,
+    /// Whether the revive topics of other cluster names have their revivers. They get no new records in a term.
+    has_other_revivers: bool,
     /// The due time up to which this round revives; `None` once it has finished.
     revives_until_ms: Option<i64>,
     /// The version of the rules that suspended requests were last woken for.
@@ -62,8 +65,8 @@ pub(super) struct Worker {
 struct Commit {
     log_end: i64,
     of_groups: Vec<(Arc<Cursor>, Settled)>,
-    /// Revive queue and offset.
-    revived: Vec<QueueOffset>,
+    /// Revive topic, queue and offset.
+    revived: Vec<(String, QueueOffset)>,
 }
 
 /// Does a bounded amount of due work, and returns when to call again.
@@ -142,8 +145,13 @@ impl Worker {
             if is_crowded { 0 } else { config.pop_ck_stay_buffer_time.min(config.flush_consumer_offset_interval) };
         self.write(pops, i64::try_from(stay_ms).unwrap_or(i64::MAX))?;
         self.revivers.retain(|_, reviver| !reviver.queue.is_deleted());
-        for queue in pops.core.store.queues_of(&revive::topic(config)) {
-            self.revivers.entry(queue.queue_id).or_insert_with(|| Reviver::new(&pops.core, queue));
+        let queues = match std::mem::replace(&mut self.has_other_revivers, true) {
+            true => pops.core.store.queues_of(&revive::topic(config)),
+            false => pops.core.store.queues(),
+        };
+        for queue in queues.into_iter().filter(|queue| revive::is_topic(&queue.topic)) {
+            let key = (queue.topic.to_string(), queue.queue_id);
+            self.revivers.entry(key).or_insert_with(|| Reviver::new(&pops.core, queue));
         }
         self.revives_until_ms = Some(until_ms);
         pull_retries::move_all(pops, &mut self.log_end)
@@ -206,7 +214,7 @@ impl Worker {
     /// hold up the others.
     fn revive(&mut self, pops: &PopTerm, until_ms: i64, pause_ms: &mut u64) -> Result<(), String> {
         let (mut revived, mut outcome) = (Vec::new(), Ok(()));
-        for (queue_id, reviver) in &mut self.revivers {
+        for ((topic, queue_id), reviver) in &mut self.revivers {
             let before = reviver.settled();
             match reviver.step(pops, until_ms) {
                 Ok(Some(after_ms)) => (self.revives_until_ms, *pause_ms) = (Some(until_ms), after_ms.min(*pause_ms)),
@@ -214,7 +222,7 @@ impl Worker {
                 Err(reason) => outcome = Err(reason),
             }
             if reviver.settled() != before {
-                revived.push(QueueOffset::new(*queue_id, reviver.settled()));
+                revived.push((topic.clone(), QueueOffset::new(*queue_id, reviver.settled())));
             }
         }
         if !revived.is_empty() {
@@ -226,9 +234,9 @@ impl Worker {
 
     fn commit(&mut self, core: &Core, safe_end: i64) {
         while let Some(commit) = self.commits.pop_front_if(|commit| commit.log_end <= safe_end) {
-            let (topic, now_ms) = (revive::topic(&core.settings().broker), core.now_ms());
+            let now_ms = core.now_ms();
             commit.of_groups.iter().for_each(|(cursor, settled)| cursor.commit(&core.offsets, *settled, now_ms));
-            commit.revived.iter().for_each(|place| core.offsets.commit(revive::GROUP, &topic, *place, now_ms));
+            commit.revived.iter().for_each(|(topic, place)| core.offsets.commit(revive::GROUP, topic, *place, now_ms));
         }
     }
 

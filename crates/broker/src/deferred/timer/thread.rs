@@ -212,6 +212,12 @@ impl Destination for Shared<'_> {
     fn queue(&self, topic: &str, queue_id: i32) -> Option<Arc<Queue>> {
         match topic {
             names::TRANS_HALF_TOPIC | names::SCHEDULE_TOPIC => None,
+            // A pop checkpoint from before `brokerClusterName` was changed must meet the acks that came after.
+            _ if topic.starts_with(names::REVIVE_TOPIC_PREFIX) => {
+                let core = &*self.deferred.core;
+                let own = [names::REVIVE_TOPIC_PREFIX, &core.settings().broker.broker_cluster_name].concat();
+                redelivery::destination(core, &own, queue_id)
+            }
             _ => redelivery::destination(&self.deferred.core, topic, queue_id),
         }
     }

@@ -102,3 +102,16 @@ async fn a_suspension_does_not_count_as_a_retry_even_after_a_restart() {
     let facts: Vec<_> = retries.iter().map(|retry| (retry.reconsume_times, retry.property("ORIGIN_GROUP"))).collect();
     assert_eq!(facts, [(0, Some("g")), (1, Some("g"))]);
 }
+
+#[tokio::test]
+async fn checkpoints_are_revived_after_the_cluster_was_renamed() {
+    let mut popper = Popper::new(3, |settings| settings.broker.revive_queue_num = 1).await;
+    // This checkpoint is in the old revive topic at the restart, and the next one in the timer.
+    pop(&popper.peer, PopMessageRequestHeader { invisible_time: 0, ..wanted(1) }).await;
+    let waiting = popper.pop(2).await;
+    popper.rig.settings.broker.broker_cluster_name = "Renamed".into();
+    popper.restart().await;
+    popper.ack(&waiting[0]).await;
+    until("the ack is written", async || popper.end_of(TIMER).await == 2).await;
+    assert_eq!(names(&popper.after(INVISIBLE_MS).await), "0 2");
+}
