@@ -115,6 +115,11 @@ impl OrderInfo {
         self.distances.first().copied().into_iter().chain(others).take(MESSAGES_MAX)
     }
 
+    /// Whether the pop has a message at or after this offset.
+    pub(super) fn reaches(&self, offset: i64) -> bool {
+        self.offsets().any(|popped| popped >= offset)
+    }
+
     /// The unacknowledged offsets, starting at the group's offset `from`. The persisted entry may be older than that
     /// offset.
     pub(crate) fn open(&self, from: i64) -> impl Iterator<Item = i64> {

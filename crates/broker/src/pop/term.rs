@@ -66,6 +66,11 @@ impl PopTerm {
             worker: Mutex::default(),
         };
         for (GroupQueue { group, topic, queue_id }, info) in layer.order.lock().iter() {
+            // A power loss has taken its messages. New ones will get their offsets, and a late ack would skip those.
+            if info.reaches(pops.core.store.max_possible_offset(topic, queue_id)) {
+                pops.order_changed();
+                continue;
+            }
             pops.cursor(&pops.core.offsets, group, topic, queue_id).with(|state| state.order = Some(info.clone()));
         }
         pops

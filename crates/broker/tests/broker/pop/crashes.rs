@@ -197,3 +197,23 @@ async fn a_cold_disk_is_read_and_a_full_one_bounds_the_checkpoints_and_loses_non
     popper.clock.advance(2 * INVISIBLE_MS);
     until("all are revived", async || popper.end_of(RETRY).await == count).await;
 }
+
+#[tokio::test]
+async fn late_acks_of_ordered_messages_that_a_power_loss_took_skip_no_new_ones() {
+    let ordered = || PopMessageRequestHeader { order: true, ..wanted(32) };
+    let mut before = Popper::new(2, |_| ()).await;
+    let held = pop(&before.peer, ordered()).await;
+    before.rig.stop().await;
+    // The table of FIFO locks was on disk, and the log only up to the first message.
+    let mut after = Popper::at(Rig::with_clock(before.clock.clone(), quick), before.clock.clone(), 1).await;
+    after.rig.stop().await;
+    let [from, to] = [&before, &after].map(|popper| popper.rig.store_path("config/consumerOrderInfo.json"));
+    std::fs::copy(from, to).unwrap();
+    after.rig.start();
+    after.peer = after.rig.peer();
+    assert!(after.peer.send("T", "new").await.is_success());
+    for got in &held {
+        after.ack(got).await;
+    }
+    assert_eq!(names(&pop(&after.peer, ordered()).await), "0 new");
+}
