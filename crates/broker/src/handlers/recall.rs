@@ -26,6 +26,8 @@ use crate::deferred::timer;
 use crate::metadata::names;
 
 const MARKER_TAG: &str = "_RECALL_TAG_";
+/// Every `timerPrecisionMs` is a multiple of this.
+const PRECISION_MS_MIN: i64 = 100;
 const NOT_AVAILABLE: &str = "broker service not available";
 
 /// Returns the recall handle of the timer message that was just appended at `log_offset`.
@@ -54,7 +56,10 @@ pub(crate) fn recall(
     if deduplicated.as_ref().is_some_and(|topic| idempotent::must_wait(broker, call.turn, topic)) {
         return Ok(Reply::Hold(Awaited::DedupTables));
     }
-    let routing = timer::routing(&broker.deferred, header.topic, 0, broker.deferred.timer.options.slot_ms(deliver_ms));
+    // A handle names its message's slot, which may stem from a finer `timerPrecisionMs` than the present one.
+    let named_ms = Some(deliver_ms - 1).filter(|slot_ms| slot_ms % PRECISION_MS_MIN == 0);
+    let slot_ms = named_ms.unwrap_or_else(|| broker.deferred.timer.options.slot_ms(deliver_ms));
+    let routing = timer::routing(&broker.deferred, header.topic, 0, slot_ms);
     let (queue, routing) =
         routing.filter(|_| broker.core.settings().store.timer_wheel_enable).ok_or_else(not_stored)?;
     let has_topic = broker.core.settings().store.append_topic_for_timer_delete_key;

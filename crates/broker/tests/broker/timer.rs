@@ -115,6 +115,22 @@ async fn a_recall_is_stored_in_the_form_of_each_rocketmq_version_and_counted_onc
 }
 
 #[tokio::test]
+async fn a_recall_finds_a_message_that_was_sent_with_another_precision() {
+    let (mut rig, clock) = rig_at(START_MS, |settings| {
+        (settings.broker.recall_message_enable, settings.store.timer_precision_ms) = (true, 100);
+    });
+    let sent = send(&rig.peer(), "recalled", "TIMER_DELAY_MS", 5550).await;
+    send(&rig.peer(), "kept", "TIMER_DELAY_MS", 5550).await;
+    rig.settings.store.timer_precision_ms = 1000;
+    rig.restart().await;
+    let (peer, recall_handle) = (rig.peer(), sent.fields.get("recallHandle").unwrap());
+    let header = RecallMessageRequestHeader { producer_group: None, topic: "T", recall_handle };
+    assert!(peer.get(RequestCode::RECALL_MESSAGE, &header).await.is_success());
+    clock.advance(6000);
+    assert_eq!(delivered(&peer, 4, &clock).await, ["kept"]);
+}
+
+#[tokio::test]
 async fn a_full_slot_rejects_and_a_stopped_timer_shows_its_lag() {
     let (rig, clock) = rig_at(START_MS, |settings| {
         settings.store.timer_precision_ms = 100;
