@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::hash::java_hash;
 use raptormq_protocol::header::{EndTransactionRequestHeader, ResumeCheckHalfMessageRequestHeader};
 use raptormq_protocol::message::id::OffsetMessageId;
 use raptormq_protocol::message::properties::{self, Properties, name};
@@ -61,6 +62,7 @@ pub(crate) fn end_transaction(
         log_offset: header.commit_log_offset,
         half_offset: header.tran_state_table_offset,
         producer_group: header.producer_group,
+        key_hashes: named_keys(&header),
         from_transaction_check: header.from_transaction_check,
         is_commit,
     };
@@ -123,6 +125,18 @@ fn missing() -> Failure {
     Failure::system("Find prepared transaction message failed")
 }
 
+/// The hashes of the ids in a request, one of which must be the half message's unique key. The offsets are not enough:
+/// after a power loss or a promotion, another transaction may have those of a lost one.
+///
+/// `None` if the request has no such id. That includes the reply to a check, so that a client that sends other ids
+/// still ends its transactions.
+fn named_keys(header: &EndTransactionRequestHeader<'_>) -> Option<[i32; 2]> {
+    let names_offset = |id: &str| id.parse().is_ok_and(|id: OffsetMessageId| id.log_offset == header.commit_log_offset);
+    let id =
+        header.transaction_id.filter(|id| !(id.is_empty() || header.from_transaction_check || names_offset(id)))?;
+    Some([id, header.msg_id].map(java_hash))
+}
+
 /// A producer's decision about a half message.
 struct EndRequest<'a> {
     transactions: Arc<TransactionTerm>,
@@ -131,6 +145,8 @@ struct EndRequest<'a> {
     log_offset: i64,
     half_offset: i64,
     producer_group: &'a str,
+    /// See [`named_keys`].
+    key_hashes: Option<[i32; 2]>,
     from_transaction_check: bool,
     is_commit: bool,
 }
@@ -215,6 +231,15 @@ fn check(
     }
     if half.queue_offset != request.half_offset {
         return Err(Failure::system("The transaction state table offset wrong"));
+    }
+    if let (Some(hashes), Some(key)) = (request.key_hashes, half_properties.get(name::UNIQ_KEY))
+        && !hashes.contains(&java_hash(key))
+    {
+        return Err(Failure::system(format!(
+            "the half message at log offset {} belongs to another transaction; this one was lost in a crash or a \
+             failover, so send its message again",
+            request.log_offset
+        )));
     }
     Ok(())
 }

@@ -102,6 +102,24 @@ async fn a_half_message_is_visible_after_commit_and_never_after_rollback() {
     assert_eq!(ops, [("1,".to_owned(), Some("d")), ("0,".to_owned(), Some("d"))]);
 }
 
+/// After a power loss, a new half message can have the offsets of one whose producer has yet to decide.
+#[tokio::test]
+async fn the_decision_about_a_lost_transaction_does_not_end_another_one_at_its_offsets() {
+    let rig = Rig::new();
+    let peer = rig.peer();
+    let sent = send_half(&peer, "new").await;
+    let end_as = async |id, what| {
+        let header = EndTransactionRequestHeader { msg_id: id, transaction_id: Some(id), ..end_of(&sent, what) };
+        peer.get(RequestCode::END_TRANSACTION, &header).await
+    };
+    for what in [sys_flag::TRANSACTION_ROLLBACK, sys_flag::TRANSACTION_COMMIT] {
+        assert!(end_as("lost", what).await.remark.unwrap().contains("belongs to another transaction"));
+    }
+    assert!(at(&peer, "T", 2).await.is_empty());
+    assert!(end_as("new", sys_flag::TRANSACTION_COMMIT).await.is_success());
+    assert_eq!(at(&peer, "T", 2).await.len(), 1);
+}
+
 #[tokio::test]
 async fn invalid_commits_get_rocketmq_remarks() {
     let rig = Rig::new();
