@@ -8,6 +8,7 @@
 
 mod disk;
 pub(crate) mod dry_run;
+mod elections;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -115,6 +116,7 @@ impl LoadedState {
         let identity = Identity::new(settings)?;
         let group = dledger::group(settings)?;
         controlled::check(settings)?;
+        elections::check(settings, &**disk)?;
         let ha_tls = HaTls::new(settings)?;
         let access = Access::open(settings, Arc::clone(disk), now_ms)?;
         let root = settings.store.store_path_root_dir.as_ref();

@@ -8,7 +8,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Language;
 use raptormq_remoting::Request;
 
-use crate::group::{Group, about, commit, create, log_offset, send_back};
+use crate::group::{Group, Mode, about, commit, create, leave_dledger_mode, log_offset, send_back};
 use crate::metrics;
 use crate::support::*;
 
@@ -135,13 +135,29 @@ async fn metadata_survives_joining_and_leaving_a_group_and_no_client_writes_it()
     group.ok(create("Inside")).await;
     group.response_with(ResponseCode::NO_PERMISSION, Message::new("rmq_sys_GROUP_METADATA").request("{}")).await;
     let rig = &mut group.rigs[0];
-    rig.settings.store.enable_dleger_commit_log = false;
-    rig.restart().await;
+    rig.stop().await;
+    leave_dledger_mode(rig);
+    rig.start();
     assert!(rig.peer().call(create("Outside")).await.is_success());
     rig.settings.store.enable_dleger_commit_log = true;
     rig.restart().await;
     for topic in ["Inside", "Outside"] {
         group.ok(about(RequestCode::GET_TOPIC_CONFIG, topic)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_member_does_not_start_without_elections() {
+    for mode in [Mode::Dledger, Mode::Controller] {
+        let mut group = Group::in_mode(mode, 1, |_| ());
+        group.ok(Message::new("T").request("kept")).await;
+        group.rigs[0].stop().await;
+        let mut settings = group.rigs[0].settings.clone();
+        (settings.store.enable_dleger_commit_log, settings.broker.enable_controller_mode) = (false, false);
+        let error = raptormq_broker::start(settings).err().unwrap().to_string();
+        assert!(error.contains("raptormq.fence: expected enableDLegerCommitLog=true or"), "{error}");
+        group.rigs[0].start();
+        assert_eq!(group.bodies("T", 0).await, ["kept"]);
     }
 }
 

@@ -146,6 +146,14 @@ impl Group {
     }
 }
 
+/// Turns a stopped member of a DLedger group into a single broker.
+pub(crate) fn leave_dledger_mode(rig: &mut Rig) {
+    rig.settings.store.enable_dleger_commit_log = false;
+    for name in ["epochFileCheckpoint", "raptormq.fence", "raptormq.group"] {
+        std::fs::remove_file(rig.store_path(name)).unwrap();
+    }
+}
+
 pub(crate) fn create(topic: &str) -> Request {
     topic_request(&TopicConfig {
         topic_name: topic.into(),

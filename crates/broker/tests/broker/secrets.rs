@@ -9,7 +9,7 @@ use raptormq_protocol::code::ResponseCode;
 use raptormq_testkit::rejections;
 
 use crate::acl::{call, request};
-use crate::group::Group;
+use crate::group::{Group, leave_dledger_mode};
 use crate::support::{Rig, repeat_until, until};
 use crate::users::{APP, CREATE_APP, ROOT, SEND, allow, checking, ok, rejected, rig};
 
@@ -72,7 +72,7 @@ async fn outside_a_group_only_a_slave_gets_the_record_even_if_topics_json_lists_
     rig.stop().await;
     let topics = format!("{{topicConfigTable:{{{METADATA}:{{readQueueNums:2,writeQueueNums:2,perm:6}}}}}}");
     fs::write(rig.directory.path().join("store/config/topics.json"), topics).unwrap();
-    rig.settings.store.enable_dleger_commit_log = false;
+    leave_dledger_mode(&mut rig);
     rig.start();
     let peer = rig.peer();
     ok(&peer, INNER, "33 offset=0").await;
@@ -143,7 +143,7 @@ async fn a_start_closes_the_log_and_the_users_to_others_and_leaves_the_group_its
         fs::set_permissions(path, Permissions::from_mode(0o775)).unwrap();
     }
     // The passwords stay in the log when the broker has neither a group nor users any more.
-    rig.settings.store.enable_dleger_commit_log = false;
+    leave_dledger_mode(&mut rig);
     rig.settings.auth = Rig::new().settings.auth.clone();
     rig.start();
     assert!(before.iter().chain(&others).all(|path| mode(path) == 0o770));
