@@ -118,3 +118,37 @@ async fn a_slave_takes_delay_and_revive_offsets_only_with_the_deliveries() {
     slave.stop().await;
     cluster.shutdown().await;
 }
+
+#[tokio::test]
+async fn a_delayed_message_keeps_its_expired_file_until_it_is_delivered() {
+    const FILE_BYTES: usize = 65_536;
+    let clock = still_clock();
+    let rig = Rig::with_clock(clock.clone(), |settings| {
+        let store = &mut settings.store;
+        (store.message_delay_level, store.mapped_file_size_commit_log) = ("7d".into(), FILE_BYTES as u64);
+        (store.clean_file_forcibly_enable, store.delete_commit_log_files_interval) = (false, 0);
+    });
+    let (peer, large) = (rig.peer(), "x".repeat(FILE_BYTES * 2 / 3));
+    // The message is in the second of three files.
+    for _ in 0..2 {
+        assert!(peer.send("Other", &large).await.is_success());
+    }
+    assert!(peer.call(Message::new("T").property("DELAY", "1").request("waits")).await.is_success());
+    assert!(peer.send("Other", &large).await.is_success());
+    for entry in std::fs::read_dir(rig.store_path("commitlog")).unwrap() {
+        let file = std::fs::File::options().write(true).open(entry.unwrap().path()).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH).unwrap();
+    }
+    let expire = async || {
+        let request = Request::new(RequestCode::DELETE_EXPIRED_COMMITLOG);
+        assert!(peer.call(request).await.is_success());
+        peer.runtime().await["commitLogMinOffset"].parse::<usize>().unwrap() / FILE_BYTES
+    };
+    until("the first file is deleted", async || expire().await > 0).await;
+    for _ in 0..20 {
+        assert_eq!(expire().await, 1);
+    }
+    clock.advance(7 * 86_400_000);
+    until("it is delivered", async || bodies(&peer.pull(Pull::new("T", 0)).await) == ["waits"]).await;
+    until("its file is deleted", async || expire().await == 2).await;
+}

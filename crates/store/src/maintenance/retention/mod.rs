@@ -30,7 +30,7 @@ mod topics;
 
 use archive::DeletionLimit;
 use compaction::AwaitedCompaction;
-use pending::{PendingCounts, PendingGuard, Verdict};
+use pending::{PendingCounts, PendingGuard, PendingKind, Verdict};
 pub use policy::{CleanOptions, Hours, HoursError};
 use policy::{Full, Need, Used};
 pub use queues::DoomedQueues;
@@ -322,7 +322,8 @@ impl Shared {
                 true => pending.is_referenced(next_start) && !need.is_scarce,
                 false => self.clean.is_kept(next_start),
             };
-            let is_due = is_old && !is_kept || options.is_forcible && need.is_scarce && !may_hand_over;
+            let is_forced = options.is_forcible && need.is_scarce && !may_hand_over;
+            let is_due = is_old && !is_kept || is_forced;
             if !is_due {
                 self.clean.limit.stop_waiting();
                 match pending.keeps() && options.is_forcible && need.reclaim {
@@ -339,6 +340,13 @@ impl Shared {
                 return Ok(Outcome::AwaitsCompaction);
             }
             let lost = match pending.judge(next_start, self.clean.limit.may_lose(need), self.clean.is_full()) {
+                // Like a timer message, one that waits for its delay level does not expire. The next round asks again.
+                Verdict::Delete(lost)
+                    if !is_forced && !pending.keeps() && lost.is_none_or(|lost| lost.of(PendingKind::Delayed) > 0) =>
+                {
+                    pending.withdraw();
+                    return Ok(Outcome::NotDue);
+                }
                 Verdict::Delete(lost) => lost,
                 Verdict::Wait => return Ok(Outcome::AwaitsAnswer),
                 Verdict::Keep(counts) => {
