@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use raptormq_protocol::message::properties::{Properties, name};
+use raptormq_protocol::message::record::RecordView;
 use raptormq_store::{Queue, Staging};
 
 use super::Deferred;
 use crate::consume::long_polling;
 use crate::core::Core;
+use crate::metadata::names::RETRY_PREFIX;
 
 /// The queue for a message that was accepted for `queue_id` earlier. If that queue is no longer readable or writable,
 /// one that producers and consumers still use is chosen: no lag has shown the operator that the message was waiting.
@@ -29,6 +32,14 @@ pub(crate) fn destination(core: &Core, topic: &str, queue_id: i32) -> Option<Arc
 /// have been promoted before it copied the topic.
 pub(crate) fn is_deleted(core: &Core, topic: &str) -> bool {
     core.topics.get(topic).is_none() && core.deleted_topics.contains(topic)
+}
+
+/// Whether a delayed, timer or half message was stored before its topic was deleted, so that a later topic with that
+/// name must not get it. Retries are exempt: a group that is created again may continue at its offsets, and needs them.
+pub(crate) fn is_of_earlier_topic(core: &Core, waiting: &RecordView<'_>) -> bool {
+    let text = waiting.properties();
+    let topic = Properties(&text).get(name::REAL_TOPIC).filter(|topic| !topic.starts_with(RETRY_PREFIX));
+    topic.is_some_and(|topic| core.deletions.is_of_earlier_topic(topic, waiting.log_offset))
 }
 
 /// Appends messages that were staged outside of a turn, and resumes the pulls that wait for them.

@@ -503,6 +503,9 @@ impl Deliverer {
             }
         };
         let staged = RecordView::parse(&record).map_err(|error| error.to_string()).and_then(|view| {
+            if redelivery::is_of_earlier_topic(core, &view) {
+                return Ok(Step::Skipped);
+            }
             match self.earlier.contains(core, &view, None) {
                 Ok(false) => {}
                 Ok(true) => return Ok(Step::Skipped),

@@ -17,6 +17,7 @@ use raptormq_store::{NewMessage, PutError, PutStatus, Queue, Slot, Staging};
 
 use super::call::{Awaited, Call, Reply};
 use super::offset::disk_failure;
+use super::send_back::fits_turn;
 use super::turn::StagedResponse;
 use crate::access::sender::Sender;
 use crate::base::failure::{Failure, not_master};
@@ -73,7 +74,9 @@ pub(crate) fn end_transaction(
         false => Ok(None),
     };
     let record = match cached {
-        Ok(Some(record)) if !request.may_repeat_commit(&broker.core, &record) => record,
+        Ok(Some(record)) if !request.may_repeat_commit(&broker.core, &record) && fits_turn(&broker.core, &record) => {
+            record
+        }
         Ok(_) => {
             let group = header.producer_group.to_owned();
             broker.consumers.read_pools.ends.run(&broker.this, call.responder(), move |broker, responder| {
@@ -102,7 +105,7 @@ pub(crate) fn end_transaction(
 /// The slow path, on a thread that may wait for the disk.
 fn read_and_end(broker: &Broker, request: &EndRequest<'_>, responder: Responder) {
     request.transactions.wait_until_recovered();
-    let mut staging = broker.core.store.staging();
+    let mut staging = broker.core.store.staging().for_stored();
     let record = broker.core.store.local_record(request.log_offset).map_err(|_| missing());
     let ended = request.transactions.term.step(|| {
         let ending = request.carry_out(broker, &record?, |queue, message| staging.put(queue, message))?;
@@ -184,7 +187,7 @@ impl EndRequest<'_> {
             && self.transactions.earlier.contains(&broker.core, &half, waits_in).map_err(disk_failure)?;
         let Some(mut half_offsets) = self.transactions.claim(half.queue_offset) else { return Ok(None) };
         let end = |half_offsets, slot| End { transactions: Arc::clone(&self.transactions), half_offsets, slot };
-        if is_repeat {
+        if is_repeat || redelivery::is_of_earlier_topic(&broker.core, &half) {
             return Ok(Some(Ending { end: end(half_offsets, None), due_ms: None }));
         }
         if !self.is_commit {

@@ -68,7 +68,7 @@ pub(crate) fn send_back(
     };
     let (store, pools) = (&broker.core.store, &broker.consumers.read_pools);
     let record = match store.record_cached(back.log_offset) {
-        Ok(Some(record)) if back.log_offset >= store.log_min_offset() => record,
+        Ok(Some(record)) if back.log_offset >= store.log_min_offset() && fits_turn(&broker.core, &record) => record,
         _ => {
             let may_expire = header.origin_topic.is_some_and(|topic| store.reserve_time(topic).is_some());
             let pool = pools.for_record(store, back.log_offset, &pools.send_backs);
@@ -88,6 +88,11 @@ pub(crate) fn send_back(
     Ok(Reply::Turn(StagedResponse::SendBack(StagedSendBack { to: call.exchange(), staged })))
 }
 
+/// Whether a turn can store this record again. It applies `maxMessageSize`, which may have been lowered since.
+pub(super) fn fits_turn(core: &Core, record: &[u8]) -> bool {
+    record.len() <= core.settings().store.max_message_size as usize
+}
+
 fn missing(log_offset: i64) -> Failure {
     Failure::system(format!("look message by offset failed, {log_offset}"))
 }
@@ -105,7 +110,7 @@ fn read_and_store(broker: &Broker, back: &SendBack, may_expire: bool, responder:
         Err(ReadError::Io(error)) if is_archive_error(&error) => Err(Failure::archive(error)),
         Err(_) => Err(missing(back.log_offset)),
     };
-    let mut staging = store.staging();
+    let mut staging = store.staging().for_stored();
     let staged =
         record.and_then(|record| back.stage(broker, &record, Wait::Yes, |queue, message| staging.put(queue, message)));
     match staged {

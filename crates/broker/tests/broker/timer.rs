@@ -252,6 +252,26 @@ async fn messages_for_a_deleted_topic_do_not_create_its_queue_again() {
 }
 
 #[tokio::test]
+async fn a_recreated_topic_gets_no_waiting_message_of_the_deleted_one() {
+    let (rig, clock) = rig_at(START_MS, |settings| settings.store.timer_roll_window_slot = 6);
+    let peer = rig.peer();
+    let commit = send_deferred(&peer).await;
+    assert!(
+        peer.call(Message::new("T").queue(2).property("TIMER_DELAY_SEC", "9").request("rolled")).await.is_success()
+    );
+    assert!(peer.get(RequestCode::DELETE_TOPIC_IN_BROKER, &DeleteTopicRequestHeader { topic: "T" }).await.is_success());
+    set_queues(&peer, 4, 4).await;
+    assert!(peer.get(RequestCode::END_TRANSACTION, &commit).await.is_success());
+    for (name, value) in [("TIMER_DELAY_SEC", "10"), ("DELAY", "1")] {
+        assert!(peer.call(Message::new("T").queue(2).property(name, value).request("new")).await.is_success());
+    }
+    clock.advance(10_000);
+    let found = async || bodies(&peer.pull(Pull { queue_id: 2, ..Pull::new("T", 0) }).await);
+    until("the new ones are delivered", async || found().await.iter().filter(|body| *body == "new").count() == 2).await;
+    assert_eq!(found().await, ["new"; 2]);
+}
+
+#[tokio::test]
 async fn a_broker_without_write_permission_makes_dead_letters() {
     let rig = Rig::new();
     let (java, go) = (rig.peer(), Peer::speaking(rig.settings.server.listen_port, Language(9)));

@@ -121,6 +121,20 @@ async fn the_decision_about_a_lost_transaction_does_not_end_another_one_at_its_o
 }
 
 #[tokio::test]
+async fn a_stored_message_is_committed_and_sent_back_after_max_message_size_was_lowered() {
+    let rig = Rig::new();
+    let peer = rig.peer();
+    assert!(peer.call(half("large").request(&"x".repeat(5000))).await.is_success());
+    let log_offset = at(&peer, HALF, 0).await[0].commit_log_offset;
+    assert!(peer.call(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("maxMessageSize=2048")).await.is_success());
+    assert!(end(&peer, &Sent { queue_offset: 0, log_offset }, sys_flag::TRANSACTION_COMMIT).await.is_success());
+    let offset = at(&peer, "T", 2).await[0].commit_log_offset;
+    let header = ConsumerSendMsgBackRequestHeader { group: "g", offset, delay_level: -1, ..Default::default() };
+    assert!(peer.get(RequestCode::CONSUMER_SEND_MSG_BACK, &header).await.is_success());
+    assert_eq!(at(&peer, "%DLQ%g", 0).await.len(), 1);
+}
+
+#[tokio::test]
 async fn invalid_commits_get_rocketmq_remarks() {
     let rig = Rig::new();
     let peer = rig.peer();

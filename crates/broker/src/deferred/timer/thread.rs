@@ -228,6 +228,10 @@ impl Destination for Shared<'_> {
 
     fn is_repeat(&self, record: &RecordView<'_>) -> io::Result<bool> {
         let core = &*self.deferred.core;
+        // This is also asked before a roll, whose record would no longer show which topic it belongs to.
+        if redelivery::is_of_earlier_topic(core, record) {
+            return Ok(true);
+        }
         self.earlier.get_or_init(|| EarlierDeliveries::new(core)).contains(core, record, None)
     }
 

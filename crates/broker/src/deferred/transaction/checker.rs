@@ -27,7 +27,7 @@ use crate::consume::clients::Member;
 use crate::consume::long_polling;
 use crate::core::Core;
 use crate::core::quorum::{self, Scope};
-use crate::deferred::Deferred;
+use crate::deferred::{Deferred, redelivery};
 use crate::metadata::names;
 use crate::metadata::offsets::QueueOffset;
 
@@ -351,7 +351,8 @@ impl Checker {
         let text = view.properties();
         // A copy from an earlier run may have been ended under its first offset.
         let first = Properties(&text).get(name::TRAN_PREPARED_QUEUE_OFFSET).and_then(|text| text.parse().ok());
-        if first.is_some_and(|first| self.transactions.is_ended(first)) {
+        let is_ended = first.is_some_and(|first| self.transactions.is_ended(first));
+        if is_ended || redelivery::is_of_earlier_topic(&deferred.core, &view) {
             return Inspection::Skipped;
         }
         let verdict = match self.is_carrying() {
