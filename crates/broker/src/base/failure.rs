@@ -138,6 +138,13 @@ impl Failure {
         Failure::new(ResponseCode::SYSTEM_BUSY, remark)
     }
 
+    /// SYSTEM_BUSY (2) for a pull at a slave whose offsets are not those of its master.
+    #[cold]
+    pub(crate) fn slave_has_diverged() -> Failure {
+        let remark = "[REJECTREQUEST]this slave's commit log has diverged from its master's; see its log";
+        Failure::new(ResponseCode::SYSTEM_BUSY, remark)
+    }
+
     /// SYSTEM_BUSY (2): too many requests are already queued.
     pub(crate) fn overload() -> Failure {
         Failure::new(ResponseCode::SYSTEM_BUSY, "[OVERLOAD]system busy, start flow control for a while")

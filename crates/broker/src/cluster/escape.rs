@@ -73,7 +73,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
     let mut route_cache = RouteCache::default();
     let mut last_logged = String::new();
     loop {
-        if !cluster.core.members.is_acting_master() {
+        if !cluster.core.members.is_acting_master() || cluster.core.role.has_diverged() {
             route_cache.known.clear();
             tokio::time::sleep(POLL_INTERVAL).await;
             continue;

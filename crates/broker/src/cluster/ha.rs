@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use super::elected::opening::Candidacy;
 use super::replica::Replica;
 use super::role_change::{NextRole, act_for_master, transition};
-use super::{Cluster, bucket_master, bucket_slave, compacted_ends, elected, escape, group_clients, slave};
+use super::{Cluster, bucket_master, bucket_slave, compacted_ends, elected, escape, group_clients, group_logs, slave};
 use crate::core::role;
 use crate::error::StartError;
 use crate::journal::handover;
@@ -123,7 +123,7 @@ async fn follow_configured_role(replica: Arc<Replica>) {
         } else if cluster.tiering.tier().is_some() {
             following.spawn(bucket_master::lead(Arc::clone(cluster)));
         } else {
-            handover::end(&cluster.core);
+            following.spawn(group_logs::lead(Arc::clone(&replica)));
         }
         let _done = cluster.core.role.configured().await;
         following.shutdown().await;
@@ -144,7 +144,10 @@ async fn follow_configured_role(replica: Arc<Replica>) {
                     tracing::warn!(%error, "cannot read the last master's consumer offsets; messages may be repeated");
                 }
                 compacted_ends::adopt_from_group(cluster, client).await;
-                let may_append = bucket_master::promote(cluster).await;
+                let may_append = match cluster.tiering.tier() {
+                    Some(_) => bucket_master::promote(cluster).await,
+                    None => group_logs::promote(cluster, client).await,
+                };
                 transition(cluster, if may_append { NextRole::Master(None) } else { NextRole::WaitingMaster });
             }
             _ => {}

@@ -19,12 +19,25 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause after a failed disk read.
 const READ_PAUSE: Duration = Duration::from_secs(5);
 
+/// Such a master rejects sends, so the slave's messages are still the group's.
+const MASTER_IS_EMPTY: &str = "the master's log ends at offset 0; it has lost its store";
+
 /// Compares the last local record with the master's record at the same offset. A record includes its time and origin,
 /// so two logs that agree on it agree on everything before it. Returns `false` if they could not be compared.
 ///
 /// The exception is a master that has copied a part of its log from its bucket. It would reuse the queue offsets of the
 /// delayed and half messages that it lacks, so the last record that is not uploaded is compared too.
 pub(super) async fn compare_logs(cluster: &Cluster, client: &Client) -> Result<bool, String> {
+    let result = compare_last_records(cluster, client).await;
+    match &result {
+        Ok(false) => {}
+        Ok(true) => cluster.core.role.set_diverged(false),
+        Err(reason) => cluster.core.role.set_diverged(reason != MASTER_IS_EMPTY),
+    }
+    result
+}
+
+async fn compare_last_records(cluster: &Cluster, client: &Client) -> Result<bool, String> {
     let store = &cluster.core.store;
     let Some(log_offset) = store.last_record_offset() else { return Ok(false) };
     let Some(master) = cluster.registrar.log_master_addr() else { return Ok(false) };
@@ -85,6 +98,9 @@ async fn check_missing_record(cluster: &Cluster, client: &Client, master: &str, 
     let Ok(info) = json::from_slice::<KVTable>(&response.body) else { return Ok(()) };
     let value = |key| info.table.get(key).and_then(|value: &String| value.parse::<i64>().ok());
     let (Some(min), Some(max)) = (value("commitLogMinOffset"), value("commitLogMaxOffset")) else { return Ok(()) };
+    if max == 0 {
+        return Err(MASTER_IS_EMPTY.to_owned());
+    }
     if own.end > max {
         return Err(format!(
             "the master's log ends at offset {max} and this slave's at {}; the master may have lost messages",

@@ -8,6 +8,7 @@
 //! Java: `BrokerController.java` (`syncBrokerMemberGroup`, `updateMinBroker`), `BrokerPreOnlineService.java`.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use raptormq_protocol::body::{BrokerMemberGroup, GetBrokerMemberGroupResponseBody};
@@ -23,10 +24,13 @@ use tokio::time::MissedTickBehavior;
 use super::Cluster;
 use crate::core::Core;
 use crate::core::members::MASTER_ID;
+use crate::core::role::Admission;
 use crate::tables::{offset_sync, peer};
 
 /// The timeout for requests to name servers and other brokers. Java: `BrokerOuterAPI.java`.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout of [`others_at_any`], by which a name server that hangs delays a master's start.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a master waits for a slave to connect. Java: `HAConnectionStateNotificationService`.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// How often to check whether it has connected.
@@ -120,14 +124,38 @@ async fn poll_members(cluster: &Arc<Cluster>, client: &Client) {
     }
 }
 
-/// The group's members, from the name server that responded last, or else from another.
+/// The group's members, from the name server that responded last, or else from another. One that lists none may have just
+/// started, so the others are queried too.
 pub(super) async fn members_of(cluster: &Cluster, client: &Client) -> Result<BrokerMemberGroup, String> {
+    let has_responded = &AtomicBool::new(false);
     let attempt = |name| async move {
-        members_at(&cluster.core, client, name, TIMEOUT).await.map_err(|reason| format!("{name}: {reason}"))
+        let group = members_at(&cluster.core, client, name, TIMEOUT).await;
+        let group = group.map_err(|reason| format!("{name}: {reason}"))?;
+        has_responded.store(true, Ordering::Relaxed);
+        if group.broker_addrs.is_empty() { Err(String::new()) } else { Ok(group) }
     };
     let names = cluster.registrar.names();
-    let group = cluster.registrar.failover.call(&names, attempt).await;
-    group.unwrap_or_else(|| Err("no name server is configured".to_owned()))
+    match cluster.registrar.failover.call(&names, attempt).await {
+        Some(Err(_)) if has_responded.load(Ordering::Relaxed) => Ok(BrokerMemberGroup::default()),
+        group => group.unwrap_or_else(|| Err("no name server is configured".to_owned())),
+    }
+}
+
+/// The ids and addresses of the group's other brokers, from the first name server that lists any. All are queried at once.
+pub(super) async fn others_at_any(cluster: &Cluster, client: &Client) -> Vec<(i64, String)> {
+    let (own, mut queries) = (cluster.registrar.broker_addr(), tokio::task::JoinSet::new());
+    for name in cluster.registrar.names() {
+        let (core, client) = (Arc::clone(&cluster.core), client.clone());
+        queries.spawn(async move { members_at(&core, &client, &name, LISTING_TIMEOUT).await });
+    }
+    while let Some(result) = queries.join_next().await {
+        let Ok(Ok(group)) = result else { continue };
+        let others = Vec::from_iter(group.broker_addrs.into_iter().filter(|(_, addr)| *addr != own));
+        if !others.is_empty() {
+            return others;
+        }
+    }
+    Vec::new()
 }
 
 /// The group's members, from one name server. Name servers before 5.0 do not respond to request 901, so with
@@ -172,7 +200,7 @@ async fn ha_address_of(client: &Client, master: &str) -> Result<String, String> 
 
 /// Catches up with the other members. Returns the group's smallest broker id and its address.
 async fn prepare(cluster: &Arc<Cluster>, client: &Client) -> Result<(i64, String), String> {
-    let own_id = cluster.core.members.own_id;
+    let own_id = cluster.core.members.own_id();
     if cluster.registrar.waits_for_names() {
         return Err("no name server list from the address server or DNS yet".to_owned());
     }
@@ -211,6 +239,8 @@ async fn prepare(cluster: &Arc<Cluster>, client: &Client) -> Result<(i64, String
 
 /// At a returning master: makes a slave replicate from this broker again, then merges the slave's offsets.
 async fn merge_from_slave(cluster: &Arc<Cluster>, client: &Client, slave: &str) -> Result<(), String> {
+    cluster.core.role.checked().await;
+    let has_whole_log = cluster.core.role.admission() == Admission::Open;
     let request = Request::new(RequestCode::EXCHANGE_BROKER_HA_INFO).header(&ExchangeHAInfoRequestHeader {
         master_ha_address: Some(&cluster.registrar.ha_server_addr()),
         master_flush_offset: Some(cluster.core.store.log_max_offset()),
@@ -222,8 +252,17 @@ async fn merge_from_slave(cluster: &Arc<Cluster>, client: &Client, slave: &str) 
     }
     let addresses = raptormq_remoting::resolve(slave).await.map_err(|error| error.to_string())?;
     let ips: Vec<_> = addresses.iter().map(|address| address.ip()).collect();
-    connected(|| cluster.core.slaves.status(0).iter().any(|connected| ips.contains(&connected.address.ip()))).await?;
-    offset_sync::merge_from_slave(cluster.tables(), client, slave).await
+    match connected(|| cluster.core.slaves.status(0).iter().any(|connected| ips.contains(&connected.address.ip())))
+        .await
+    {
+        Ok(()) => offset_sync::merge_from_slave(cluster.tables(), client, slave).await,
+        // A slave that has diverged, or is too far behind, never connects.
+        Err(reason) if has_whole_log => {
+            tracing::warn!(slave, reason, "going online without this slave's offsets; messages may be repeated");
+            Ok(())
+        }
+        Err(reason) => Err(reason),
+    }
 }
 
 async fn connected(mut is_so: impl FnMut() -> bool) -> Result<(), String> {

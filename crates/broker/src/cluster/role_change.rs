@@ -1,6 +1,7 @@
 //! Carries out every change of the [role](crate::core::role): at the start, by `brokerRole`, and after an election.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::Cluster;
 use crate::consume::start_log;
@@ -13,7 +14,7 @@ use crate::pop::{acting_master, revive};
 pub(crate) enum NextRole {
     /// With a quorum if it was elected.
     Master(Option<Arc<Quorum>>),
-    /// A master that has no term until it has caught up with its bucket.
+    /// A master that has no term until it has caught up with its bucket or its group.
     WaitingMaster,
     /// A slave that serves pops in place of its master.
     ActingMaster,
@@ -50,11 +51,15 @@ pub(crate) fn transition(cluster: &Cluster, next: NextRole) {
             core.role.set_broker_id(broker_id);
             if !was_slave {
                 cluster.tiering.demote();
+                cluster.registrar.is_replaced.store(false, Ordering::Release);
                 core.role.set_admission(Admission::Open);
             }
         }
     }
     if core.role.broker_id() != old_id {
+        if !core.role.is_elected() {
+            core.members.set_own_id(core.role.broker_id());
+        }
         cluster.registrar.topics_changed();
     }
 }
@@ -64,7 +69,8 @@ pub(super) async fn act_for_master(cluster: Arc<Cluster>) {
     let core = &*cluster.core;
     while core.settings().broker.enable_slave_acting_master {
         let pops = cluster.pops.current.get();
-        match (pops.inspect(|pops| acting_master::store_offsets(pops)), core.members.is_acting_master()) {
+        let acts = core.members.is_acting_master() && !core.role.has_diverged();
+        match (pops.inspect(|pops| acting_master::store_offsets(pops)), acts) {
             (None, true) => transition(&cluster, NextRole::ActingMaster),
             (Some(_), false) => transition(&cluster, NextRole::Slave(core.role.broker_id())),
             _ => {}

@@ -1,7 +1,7 @@
 //! What this broker knows about the other brokers with the same `brokerName`: how many are alive, and which one acts as
 //! master. The cluster layer keeps it up to date.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use raptormq_config::BrokerSettings;
@@ -15,7 +15,7 @@ pub(crate) const MASTER_ID: i64 = 0;
 pub(crate) struct Members {
     /// A slave may act as master, so the broker sends heartbeats to the name servers and queries them every second.
     pub(crate) is_used: bool,
-    pub(crate) own_id: i64,
+    own_id: AtomicI64,
     /// This broker has caught up with the others, and is registered.
     pub(crate) online: watch::Sender<bool>,
     /// The smallest live broker id, and its address.
@@ -39,11 +39,21 @@ impl Members {
         let waits = broker.enable_slave_acting_master && replicas > 1 && !broker.skip_pre_online;
         Members {
             is_used: broker.enable_slave_acting_master,
-            own_id: broker.broker_id,
+            own_id: broker.broker_id.into(),
             online: watch::Sender::new(!waits && !settings.elects_master()),
             smallest: Mutex::new((MASTER_ID, String::new())),
             alive: AtomicUsize::new(replicas as usize),
         }
+    }
+
+    pub(crate) fn own_id(&self) -> i64 {
+        self.own_id.load(Ordering::Relaxed)
+    }
+
+    /// Called when the configured role changes. As after a start, a master is assumed until the name servers show none.
+    pub(crate) fn set_own_id(&self, id: i64) {
+        *self.smallest.lock() = (MASTER_ID, String::new());
+        self.own_id.store(id, Ordering::Relaxed);
     }
 
     /// The number of live brokers, including this one; `totalReplicas` before the name servers were queried.
@@ -70,15 +80,15 @@ impl Members {
 
     /// Whether this is a slave that acts as master.
     pub(crate) fn is_acting_master(&self) -> bool {
-        self.is_used && self.is_slave() && self.is_online() && self.smallest.lock().0 == self.own_id
+        self.is_used && self.is_slave() && self.is_online() && self.smallest.lock().0 == self.own_id()
     }
 
     fn is_slave(&self) -> bool {
-        self.own_id != MASTER_ID
+        self.own_id() != MASTER_ID
     }
 
     pub(crate) fn count(&self, group: &BrokerMemberGroup) {
-        let is_listed = group.broker_addrs.contains_key(&self.own_id);
+        let is_listed = group.broker_addrs.contains_key(&self.own_id());
         self.alive.store(group.broker_addrs.len() + usize::from(!is_listed), Ordering::Relaxed);
     }
 
@@ -99,7 +109,7 @@ impl Members {
             old_addr,
             id,
             addr,
-            acts = id == self.own_id,
+            acts = id == self.own_id(),
             "the smallest broker id of the group changed"
         );
         Some(Change {

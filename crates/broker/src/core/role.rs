@@ -22,11 +22,11 @@ const UNWRITABLE: u8 = 1;
 /// A bit of [`Role::obstacles`]: the admission is not open.
 const UNADMITTED: u8 = 2;
 
-/// Whether tiered storage lets a master accept sends.
+/// Whether its bucket, or else the logs of its group, let a master accept sends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
     Open,
-    /// Sends are held until the log has been compared with the bucket.
+    /// Sends are held until the log has been compared with them.
     Checking,
     /// Sends are rejected for this reason.
     Closed(String),
@@ -43,6 +43,7 @@ pub(crate) struct Role {
     admission: watch::Sender<Admission>,
     /// Sends may have to wait for slaves.
     is_sync: AtomicBool,
+    has_diverged: AtomicBool,
     broker_id: AtomicI64,
     changed_at: Mutex<Instant>,
     /// Empty at a slave, even if it acts as master.
@@ -62,6 +63,7 @@ impl Role {
             obstacles: UNWRITABLE.into(),
             admission: watch::Sender::new(Admission::Open),
             is_sync: is_sync(settings).into(),
+            has_diverged: false.into(),
             broker_id: settings.broker.broker_id.into(),
             changed_at: Mutex::new(Instant::now()),
             master: TermSlot::default(),
@@ -86,6 +88,17 @@ impl Role {
 
     pub(crate) fn is_sync(&self) -> bool {
         self.is_sync.load(Ordering::Relaxed)
+    }
+
+    /// Whether this slave has other messages than its master at the same offsets. A consumer that read them would skip
+    /// the master's.
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.has_diverged.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_diverged(&self, has_diverged: bool) {
+        // An elected master's slave truncates its log instead.
+        self.has_diverged.store(has_diverged && !self.is_elected, Ordering::Relaxed);
     }
 
     /// Whether the broker currently accepts writes.
@@ -118,7 +131,8 @@ impl Role {
         let _ = self.admission.subscribe().wait_for(|admission| *admission != Admission::Checking).await;
     }
 
-    /// Whether the broker is to be the master, but must not append until its log has caught up with the bucket.
+    /// Whether the broker is to be the master, but must not append until its log has caught up with the bucket, or
+    /// with its group.
     pub(crate) fn awaits_bucket(&self) -> bool {
         self.obstacles.load(Ordering::Acquire) & UNADMITTED != 0 && self.master.get().is_none()
     }
@@ -155,6 +169,7 @@ impl Role {
         let is_slave = broker_id != MASTER_ID;
         if self.is_slave.swap(is_slave, Ordering::AcqRel) != is_slave {
             *self.changed_at.lock() = Instant::now();
+            self.set_diverged(false);
         }
         self.broker_id.store(broker_id, Ordering::Relaxed);
     }

@@ -1,6 +1,7 @@
 //! The broker's own addresses, its master's, and the state of its registration at each name server.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -43,6 +44,8 @@ pub(crate) struct Registrar {
     log_master_addr: Mutex<Option<String>>,
     /// The master with the same name, if a name server rejected this broker because of it.
     pub(crate) other_master: Mutex<Option<String>>,
+    /// That master has other messages, so this broker must not take its place when it stops.
+    pub(crate) is_replaced: AtomicBool,
     /// The master's replication address is not configured, so it comes from the name servers.
     learns_ha_address: bool,
     pub(crate) period: Duration,
@@ -91,6 +94,7 @@ impl Registrar {
             master_addr: Mutex::new(None),
             log_master_addr: Mutex::new(None),
             other_master: Mutex::new(None),
+            is_replaced: false.into(),
             learns_ha_address: !names_master(settings) && !settings.elects_master(),
             period: Duration::from_millis(broker.register_name_server_period).clamp(PERIOD_MIN, PERIOD_MAX),
             changes,

@@ -197,7 +197,7 @@ impl<'a> Pass<'a> {
             if source.cursor.progress.note_popped() {
                 self.note_first_pop(queue, source.cursor.with(|state| state.next));
             }
-            if self.pops.is_acting && self.repeat(source)? {
+            if self.pops.is_acting && (self.repeat(source)? || self.lacks_next(source)) {
                 return Ok(());
             }
         }
@@ -374,6 +374,13 @@ impl<'a> Pass<'a> {
             false => self.poll_again(1),
         }
         Ok(is_taken)
+    }
+
+    /// At an acting master: whether the group is before the start of the local queue. A new slave lacks messages that its
+    /// master has, so the group waits for the master, as one that pulls does.
+    #[cold]
+    fn lacks_next(&self, Source { queue, cursor }: &Source<'_>) -> bool {
+        cursor.with(|state| state.next).is_some_and(|next| next < queue.min_offset())
     }
 
     /// Whether messages may be popped from the queue now.

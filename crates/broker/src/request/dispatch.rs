@@ -271,8 +271,11 @@ fn admit(broker: &Broker, call: &Call<'_, '_>, class: RequestClass, requirement:
         RequestClass::Send if core.limits.sends.is_full() => Err(Failure::overload().into()),
         RequestClass::Reply if core.limits.replies.is_full() => Err(Failure::overload().into()),
         RequestClass::Admin if core.limits.admin.is_full() => Err(Failure::overload().into()),
-        RequestClass::Pull if core.is_slave() && !core.settings().broker.slave_read_enable => {
-            Err(Failure::slave_not_readable().into())
+        RequestClass::Pull
+            if core.is_slave() && (!core.settings().broker.slave_read_enable || core.role.has_diverged()) =>
+        {
+            Err(if core.role.has_diverged() { Failure::slave_has_diverged() } else { Failure::slave_not_readable() }
+                .into())
         }
         RequestClass::Pull | RequestClass::Pop if call.peer.listener() == VIP_LISTENER => {
             Err(Failure::not_supported(call.request.code).into())

@@ -1,4 +1,4 @@
-//! Holds sends while a new master compares its log with the bucket, or loads the tables of topics with a deduplication
+//! Holds sends while a new master compares its log with the bucket or its group, or loads the tables of topics with a deduplication
 //! window.
 //!
 //! Rejecting them would send retries, which are most common just after a failover, to another broker.
@@ -60,7 +60,7 @@ impl HeldSends {
         let bytes = self.bytes.get() + command.body.len() + fields.map(|(_, value)| value.len()).sum::<usize>();
         if bytes > BYTES_MAX {
             let remark = match self.awaited {
-                Awaited::Bucket => "this master is comparing its commit log with its bucket; try again",
+                Awaited::Bucket => "this master is comparing its commit log with its bucket or its group; try again",
                 Awaited::DedupTables => {
                     "the broker is loading the message ids of the topics with dedup.window.seconds; try again"
                 }

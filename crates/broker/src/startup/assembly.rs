@@ -1,14 +1,17 @@
 //! Builds a [`Broker`] from the result of the preflight, one layer after the other.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use raptormq_config::BrokerSettings;
 use raptormq_controller::PeerPort;
 use raptormq_protocol::body::DelayOffsetSerializeWrapper;
+use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::names::is_lmq;
 use raptormq_replication::Slaves;
 use raptormq_store::disk::Disk;
-use raptormq_store::{BitMaps, Clock, StoreOptions};
+use raptormq_store::{BitMaps, Clock, Store, StoreOptions};
 use tokio::sync::watch;
 
 use crate::base::budget::Budget;
@@ -21,7 +24,7 @@ use crate::cluster::{Cluster, ha};
 use crate::compaction::Compaction;
 use crate::consume::Consumers;
 use crate::consume::filter::registry::ConsumerFilters;
-use crate::core::members::Members;
+use crate::core::members::{MASTER_ID, Members};
 use crate::core::role::{Admission, Role};
 use crate::core::term::TermSlot;
 use crate::core::{Core, SharedSettings};
@@ -56,7 +59,7 @@ impl Broker {
     ) -> Result<Arc<Broker>, StartError> {
         let state = LoadedState::load(&settings, &disk, clock.now_ms())?;
         let (broker, _) = Broker::open(settings, state, disk, clock)?;
-        // No thread will read the bucket.
+        // No thread will read the bucket or query the group.
         if broker.core.role.awaits_bucket() {
             transition(&broker.cluster, NextRole::Master(None));
             broker.core.role.set_admission(Admission::Open);
@@ -106,7 +109,14 @@ impl Broker {
         let fingerprints = history_files::fingerprints(&offsets);
         let consumer_offsets = Offsets::new(offsets, settings.broker.consumer_offset_update_version_step, now_ms);
         history_files::load(&persister, &consumer_offsets.histories, fingerprints, now_ms);
-        if !store.recovered().was_clean && consumer_offsets.clamp_to(|topic, id| store.max_possible_offset(topic, id)) {
+        let was_clean = store.recovered().was_clean;
+        // A slave copies offsets that its log may not have reached. Queues may also continue in a bucket, and LMQs are
+        // removed without their offsets, so neither is judged after a clean stop.
+        let is_promoted =
+            settings.broker.broker_id == MASTER_ID && bucket.is_none() && ends_with_copy(&store, identity.store_host);
+        let end_of =
+            |topic: &str, id| if was_clean && is_lmq(topic) { i64::MAX } else { store.max_possible_offset(topic, id) };
+        if (!was_clean || is_promoted) && consumer_offsets.clamp_to(end_of) {
             // New messages may soon have these offsets, so the file must no longer contain them.
             persister.persist_offsets_now(consumer_offsets.snapshot());
         }
@@ -181,11 +191,12 @@ impl Broker {
         let cluster = Cluster::new(lite, Arc::clone(&tiering), registrar, elected, ha_tls);
         let cluster =
             Arc::new(cluster.map_err(LaunchError::already_checked).inspect_err(|_| drop(core.store.close()))?);
-        match tiering.tier() {
+        let has_group = !cluster.registrar.names().is_empty() || cluster.registrar.waits_for_names();
+        match has_group || tiering.tier().is_some() {
             _ if core.is_slave() => {}
             // The thread `broker-ha` begins the term.
-            Some(_) => core.role.set_admission(Admission::Checking),
-            None => transition(&cluster, NextRole::Master(None)),
+            true => core.role.set_admission(Admission::Checking),
+            false => transition(&cluster, NextRole::Master(None)),
         }
         let broker = Arc::new_cyclic(|this| Broker {
             compaction: Arc::new(Compaction::new(Arc::clone(&core))),
@@ -203,4 +214,10 @@ impl Broker {
         });
         Ok((broker, candidacy))
     }
+}
+
+/// Whether another broker has stored the last record, so that this is the store of a slave.
+fn ends_with_copy(store: &Store, own_host: SocketAddr) -> bool {
+    let last = store.last_record_offset().and_then(|log_offset| store.local_record(log_offset).ok());
+    last.is_some_and(|record| RecordView::parse(&record).is_ok_and(|view| view.store_host != own_host))
 }

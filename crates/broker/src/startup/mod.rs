@@ -39,7 +39,7 @@ use crate::request::service::BrokerService;
 
 /// How long a stopping broker waits for its slaves to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
-/// How long a start waits for a master's first check of its bucket, and how often it looks.
+/// How long a start waits for a master's first check of its bucket or its group, and how often it looks.
 const CHECK_WAIT_MAX: Duration = Duration::from_secs(3);
 const CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -149,11 +149,11 @@ fn launch(
     };
     if let Some(tier) = broker.tiering.tier() {
         tier.start().map_err(|source| LaunchError::thread("broker-tier", source))?;
-        // Sends are held meanwhile, but pops need the term.
-        let deadline = Instant::now() + CHECK_WAIT_MAX;
-        while broker.core.role.admission() == Admission::Checking && Instant::now() < deadline {
-            std::thread::sleep(CHECK_INTERVAL);
-        }
+    }
+    // Sends are held meanwhile, but pops need the term.
+    let deadline = Instant::now() + CHECK_WAIT_MAX;
+    while broker.core.role.admission() == Admission::Checking && Instant::now() < deadline {
+        std::thread::sleep(CHECK_INTERVAL);
     }
     monitor.serving(&broker, server.probe());
     Ok(RunningBroker {

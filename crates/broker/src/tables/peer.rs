@@ -44,7 +44,7 @@ pub(crate) trait Link: Sync {
 
     fn client(&self) -> &Client;
 
-    /// `None` while no master is known.
+    /// `None` while no master is known, or its log may be another.
     fn master_address(&self) -> Option<String>;
 
     /// Whether the local log is proven to be a part of the master's.

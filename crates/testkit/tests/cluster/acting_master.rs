@@ -341,3 +341,72 @@ async fn an_acting_master_redelivers_a_message_of_its_master_without_rewinding_t
     peer.ok(acks[&3].clone()).await;
     until("the stored offset advances", async || stored(&peer).await == Some(4)).await;
 }
+
+#[tokio::test]
+async fn a_demoted_master_acts_for_its_successor() {
+    let cluster = builder().start().await.unwrap();
+    let former = Peer::new(cluster.broker_addr());
+    former.create_topic("T", 1).await;
+    former.send("T", 0, "m").await;
+    let mut slave = cluster.slave(1, ACTING).await.unwrap();
+    let peer = Peer::new(slave.addr());
+    until("the slave has the message", async || peer.pull("T", 0, 0).await.messages.len() == 1).await;
+    update_settings(&former, "brokerId=2\nbrokerRole=SLAVE\n").await;
+    update_settings(&peer, "brokerRole=ASYNC_MASTER\n").await;
+    slave.stop().await;
+    until("the former master serves pops", async || !pop(&former, 60_000).await.is_empty()).await;
+}
+
+#[tokio::test]
+async fn pops_at_an_acting_master_skip_no_backlog_that_only_its_master_has() {
+    const SMALL_FILES: (&str, &str) = ("mappedFileSizeCommitLog", "65536");
+    let mut cluster = builder().set(SMALL_FILES.0, SMALL_FILES.1).start().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    master.create_topic("T", 1).await;
+    for _ in 0..4 {
+        master.send("T", 0, "m".repeat(30_000)).await;
+    }
+    master.join("client", "readers", "T", "*").await;
+    commit(&master, 1).await;
+    let slave = cluster.slave(1, &[ACTING, &[SMALL_FILES]].concat()).await.unwrap();
+    let peer = Peer::new(slave.addr());
+    until("the slave has the last file and the offset", async || {
+        peer.max_offset("T", 0).await == 4 && peer.consumer_offset("readers", "T", 0).await == Some(1)
+    })
+    .await;
+
+    cluster.stop_broker().await;
+    let header =
+        PopMessageRequestHeader { consumer_group: "readers", topic: "T", max_msg_nums: 3, ..Default::default() };
+    let request = Request::new(RequestCode::POP_MESSAGE).header(&header);
+    until("the slave acts", async || peer.call(request.clone()).await.code != ResponseCode::SLAVE_NOT_AVAILABLE).await;
+    assert!(pop(&peer, 60_000).await.is_empty());
+    cluster.restart_broker().await.unwrap();
+    assert_eq!(pop(&Peer::new(cluster.broker_addr()), 60_000).await.keys().next(), Some(&1));
+}
+
+#[tokio::test]
+async fn a_diverged_slave_serves_no_consumer_and_does_not_keep_its_master_offline() {
+    let mut cluster = builder().start().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    master.create_topic("T", 1).await;
+    master.send("T", 0, "first").await;
+    let restore = back_up_store(&mut cluster).await;
+    let mut slave = cluster.slave(1, &[ACTING, &[("skipPreOnline", "true")]].concat()).await.unwrap();
+    Peer::new(cluster.broker_addr()).send("T", 0, "only at the slave").await;
+    let peer = Peer::new(slave.addr());
+    until("the slave has both", async || peer.pull("T", 0, 0).await.messages.len() == 2).await;
+    slave.stop().await;
+    cluster.stop_broker().await;
+    restore();
+    cluster.restart_broker().await.unwrap();
+    Peer::new(cluster.broker_addr()).send("T", 0, "only at the master").await;
+
+    slave.start().await.unwrap();
+    let peer = Peer::new(slave.addr());
+    until("pulls are rejected", async || peer.pull("T", 0, 1).await.code == ResponseCode::SYSTEM_BUSY).await;
+    cluster.stop_broker().await;
+    assert_eq!(peer.pull("T", 0, 1).await.code, ResponseCode::SYSTEM_BUSY);
+    cluster.restart_broker().await.unwrap();
+    assert_eq!(Peer::new(cluster.broker_addr()).pull("T", 0, 1).await.texts(), ["only at the master"]);
+}

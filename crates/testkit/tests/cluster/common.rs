@@ -136,3 +136,17 @@ pub(crate) async fn assert_consumed(cluster: &Cluster, group: &str, topic: &str,
         assert_eq!(at.unwrap_or(0), end, "group {group} in queue {queue_id} of {topic}");
     }
 }
+
+/// Changes a broker's settings.
+pub(crate) async fn update_settings(peer: &Peer, lines: &'static str) {
+    peer.ok(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(lines)).await;
+}
+
+/// Stops the broker, copies its store and starts it again. Returns a function that puts the copy back.
+pub(crate) async fn back_up_store(cluster: &mut Cluster) -> impl FnOnce() + use<> {
+    cluster.stop_broker().await;
+    let (store, copy) = (cluster.store_directory(), cluster.directory().join("backup"));
+    assert!(std::process::Command::new("cp").arg("-R").args([&store, &copy]).status().unwrap().success());
+    cluster.restart_broker().await.unwrap();
+    move || std::fs::remove_dir_all(&store).and_then(|()| std::fs::rename(copy, store)).unwrap()
+}

@@ -425,3 +425,129 @@ async fn a_promoted_slave_delivers_only_the_pending_timer_messages() {
     until("nothing waits", async || runtime_info(&slave, "timerCongestNum").await == "0").await;
     assert_eq!(slave.pull("T", 0, 0).await.texts(), ["done", "waits"]);
 }
+
+const PROMOTION: &str = "brokerRole=ASYNC_MASTER\n";
+
+/// A master with one message in the topic `T`.
+async fn master_with_message() -> Cluster {
+    let cluster = Cluster::start().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    master.create_topic("T", 1).await;
+    master.send("T", 0, "first").await;
+    cluster
+}
+
+/// Waits until a broker serves exactly these messages of `T`.
+async fn serves(peer: &Peer, texts: &[&str]) {
+    until("the broker has the messages", async || peer.pull("T", 0, 0).await.texts() == texts).await;
+}
+
+#[tokio::test]
+async fn a_master_that_has_lost_the_end_of_its_log_copies_it_from_its_slave() {
+    let mut cluster = master_with_message().await;
+    let restore = back_up_store(&mut cluster).await;
+    let slave = cluster.slave(1, READS).await.unwrap();
+    let peer = Peer::new(slave.addr());
+    Peer::new(cluster.broker_addr()).send("T", 0, "second").await;
+    serves(&peer, &["first", "second"]).await;
+
+    cluster.stop_broker().await;
+    restore();
+    cluster.restart_broker().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    until("sends are accepted", async || send_code(&master, "T", "third").await == ResponseCode::SUCCESS).await;
+    for peer in [master, peer] {
+        serves(&peer, &["first", "second", "third"]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_promoted_slave_copies_what_another_slave_has_more() {
+    let mut cluster = master_with_message().await;
+    let (mut shorter, longer) = (cluster.slave(1, READS).await.unwrap(), cluster.slave(2, READS).await.unwrap());
+    serves(&Peer::new(shorter.addr()), &["first"]).await;
+    shorter.stop().await;
+    Peer::new(cluster.broker_addr()).send("T", 0, "second").await;
+    serves(&Peer::new(longer.addr()), &["first", "second"]).await;
+    cluster.stop_broker().await;
+
+    shorter.start().await.unwrap();
+    let promoted = Peer::new(shorter.addr());
+    update_settings(&promoted, PROMOTION).await;
+    until("sends are accepted", async || send_code(&promoted, "T", "third").await == ResponseCode::SUCCESS).await;
+    serves(&promoted, &["first", "second", "third"]).await;
+}
+
+#[tokio::test]
+async fn an_empty_master_rejects_sends_and_its_slave_keeps_its_topics() {
+    let mut cluster = master_with_message().await;
+    let slave = cluster.slave(1, READS).await.unwrap();
+    let peer = Peer::new(slave.addr());
+    serves(&peer, &["first"]).await;
+    cluster.stop_broker().await;
+    std::fs::remove_dir_all(cluster.store_directory()).unwrap();
+    cluster.restart_broker().await.unwrap();
+    assert_eq!(send_code(&Peer::new(cluster.broker_addr()), "T", "lost").await, ResponseCode::SERVICE_NOT_AVAILABLE);
+    let health = || format!("{:?}", slave.broker().unwrap().health());
+    until("the slave has declined to copy the tables", async || health().contains("it has lost its store")).await;
+    assert_eq!(peer.pull("T", 0, 0).await.texts(), ["first"]);
+
+    cluster.stop_broker().await;
+    update_settings(&peer, PROMOTION).await;
+    assert_eq!(peer.send("T", 0, "second").await, 1);
+}
+
+#[tokio::test]
+async fn a_replaced_master_rejects_sends_and_does_not_take_over_when_its_successor_stops() {
+    let mut cluster = master_with_message().await;
+    let mut successor = cluster.slave(1, READS).await.unwrap();
+    let (peer, names) = (Peer::new(successor.addr()), Peer::new(cluster.namesrv_addr()));
+    let listing = async || names.ok(Request::new(RequestCode::GET_BROKER_CLUSTER_INFO)).await.body;
+    let is_listed = async |entry: String| String::from_utf8_lossy(&listing().await).contains(&entry);
+    serves(&peer, &["first"]).await;
+    cluster.stop_broker().await;
+    update_settings(&peer, PROMOTION).await;
+    peer.send("T", 0, "second").await;
+    until("the successor is registered", async || is_listed(format!("0:\"{}", successor.addr())).await).await;
+
+    cluster.restart_broker().await.unwrap();
+    let former = Peer::new(cluster.broker_addr());
+    assert_eq!(send_code(&former, "T", "stray").await, ResponseCode::SERVICE_NOT_AVAILABLE);
+    successor.stop().await;
+    // Each response waits up to a second for the next attempt to register, and those are three seconds apart.
+    for queues in 2..6 {
+        former.create_topic("T", queues).await;
+    }
+    assert!(!is_listed(cluster.broker_addr().to_owned()).await);
+}
+
+#[tokio::test]
+async fn a_master_that_starts_on_the_store_of_a_lagging_slave_skips_no_new_message() {
+    let mut cluster = master_with_message().await;
+    // Like an offset that the slave has copied before the messages.
+    commit(&Peer::new(cluster.broker_addr()), "readers", 5).await;
+    let mut slave = cluster.slave(1, READS).await.unwrap();
+    let peer = Peer::new(slave.addr());
+    serves(&peer, &["first"]).await;
+    until("offsets are copied", async || peer.consumer_offset("readers", "T", 0).await == Some(5)).await;
+    slave.stop().await;
+    cluster.stop_broker().await;
+
+    let store = slave.store_directory();
+    let promoted = Cluster::builder().set("storePathRootDir", store.to_str().unwrap()).start().await.unwrap();
+    assert_eq!(Peer::new(promoted.broker_addr()).consumer_offset("readers", "T", 0).await, Some(1));
+}
+
+#[tokio::test]
+async fn a_promoted_slave_serves_a_queue_that_was_added_after_its_last_copy_of_the_topics() {
+    let mut cluster = master_with_message().await;
+    let slave = cluster.slave(1, READS).await.unwrap();
+    let (master, peer) = (Peer::new(cluster.broker_addr()), Peer::new(slave.addr()));
+    serves(&peer, &["first"]).await;
+    master.create_topic("T", 2).await;
+    master.send("T", 1, "second").await;
+    caught_up(&master, &peer).await;
+    cluster.stop_broker().await;
+    update_settings(&peer, PROMOTION).await;
+    assert_eq!(peer.pull("T", 1, 0).await.texts(), ["second"]);
+}

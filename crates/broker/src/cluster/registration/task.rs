@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raptormq_remoting::{Client, Connection};
@@ -46,6 +47,10 @@ struct Task {
 /// Keeps the broker registered with the name server at `index`, until the future is dropped.
 pub(super) async fn run(cluster: Arc<Cluster>, client: Client, index: usize, name_server: String) {
     cluster.core.members.online().await;
+    if cluster.tiering.tier().is_none() {
+        // A master first finds out whether another has replaced it.
+        cluster.core.role.checked().await;
+    }
     let mut changes = cluster.registrar.changes.subscribe();
     let mut task = Task {
         cluster: Arc::clone(&cluster),
@@ -112,6 +117,7 @@ impl Task {
         if cause == Cause::Period && !self.cluster.core.is_slave() {
             self.warn_if_replaced().await;
         }
+        self.check_not_replaced().await?;
         self.give_way().await?;
         self.check_not_superseded().await?;
         let outcome = self.send_topics(cause).await;
@@ -141,6 +147,25 @@ impl Task {
             self.registered.register(server).await?;
         }
         Ok(is_whole)
+    }
+
+    /// A master that has been replaced registers only to be rejected, which makes the name server report the conflict.
+    async fn check_not_replaced(&self) -> Result<(), NotRegistered> {
+        let registrar = &self.cluster.registrar;
+        if !registrar.is_replaced.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        let other = registrar.other_master.lock().clone();
+        if let Some(other) = other
+            && self.members().await.map_err(NotRegistered::Unreachable)?.get(&MASTER_ID) == Some(&other)
+            && membership::is_alive(&self.client, &other).await
+        {
+            return Ok(());
+        }
+        Err(NotRegistered::Rejected(
+            "another master of this brokerName had other messages; restart this broker if it is to replace that one"
+                .into(),
+        ))
     }
 
     /// Name servers of 4.x do not compare epochs, so an elected master without a quorum must not take id 0 back

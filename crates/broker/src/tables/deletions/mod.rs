@@ -50,7 +50,7 @@ pub(super) const DELETIONS: Declaration = Declaration {
 /// [carries it out](carry_out) once a quorum knows of it. A successor can then finish it.
 pub(super) fn request(state: State<'_>, topic: &str) -> io::Result<()> {
     if state.core.role.awaits_bucket() {
-        return Err(io::Error::other("this master has not caught up with its bucket; see /readyz"));
+        return Err(io::Error::other("this master has not caught up with its bucket or its group; see /readyz"));
     } else if !state.core.role.is_elected() {
         return apply::delete_now(state, topic);
     }
