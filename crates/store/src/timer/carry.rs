@@ -174,8 +174,9 @@ impl Timer {
                 continue;
             };
             if !self.successors.lock().take(view, text, &timed) {
-                let stamps = Stamps { now_ms, roll_times: timed.roll_times, is_roll: true, carried_to };
                 let record = DueRecord { view: *view, text, enqueue_ms: view.store_timestamp_ms };
+                let first_offset = record.first_offset(&timed);
+                let stamps = Stamps { now_ms, roll_times: timed.roll_times, is_roll: true, first_offset, carried_to };
                 slots.push(record.stage(staging, &self.queue, stamps).map_err(io::Error::other)?);
             }
         }

@@ -9,17 +9,17 @@ use foldhash::HashMap;
 use raptormq_protocol::message::properties::{self, name};
 use raptormq_protocol::message::record::RecordView;
 
-use super::Timer;
 use super::carry::BegunSlot;
 use super::format::TimerEntry;
 use super::records::{Records, Timed};
+use super::{FIRST_OFFSET_PROPERTY, Timer};
 use crate::{NewMessage, PutError, PutStatus, Queue, Slot, Staging, Store};
 
 /// Maximum messages and bytes appended in one step. Sends can use the log between steps.
 pub(super) const STEP_COUNT_MAX: usize = 128;
 pub(super) const STEP_BYTES_MAX: usize = 256 << 10;
 /// Maximum length of the properties that a copy gains.
-const STAMPS_BYTES_MAX: usize = 128;
+const STAMPS_BYTES_MAX: usize = 160;
 
 /// The destination of due messages.
 pub trait Destination {
@@ -31,7 +31,7 @@ pub trait Destination {
         false
     }
 
-    /// Whether this record of the timer topic was delivered before, and must not be delivered again.
+    /// Whether this record of the timer topic must be dropped, for example because it was delivered before.
     fn is_repeat(&self, _record: &RecordView<'_>) -> io::Result<bool> {
         Ok(false)
     }
@@ -72,7 +72,7 @@ struct Due {
     last_position: i64,
     /// The remaining entries, in reverse order of handling. Recalls are handled first.
     entries: Vec<TimerEntry>,
-    /// The log offset of the last recall of each topic and unique key.
+    /// The [first offset](DueRecord::first_offset) of the last recall of each topic and unique key.
     recalled: HashMap<(String, String), i64>,
     /// Log offset of the record that was handled last.
     last: i64,
@@ -84,15 +84,13 @@ impl Due {
         BegunSlot { slot_ms: self.slot_ms, handled_to: next.map_or(0, |entry| entry.log_offset) }
     }
 
-    /// Whether a recall cancels this message. It spares one that was sent after it, but a roll hides when that was.
-    fn is_recalled(&self, DueRecord { view, text, .. }: &DueRecord<'_>, timed: &Timed<'_>) -> bool {
+    /// Whether a recall cancels this message. It spares one that was sent after it.
+    fn is_recalled(&self, record: &DueRecord<'_>, timed: &Timed<'_>) -> bool {
         if self.recalled.is_empty() {
             return false;
         }
-        // A copy lacks the number of rolls if its properties have no space for it.
-        let may_be_copy = timed.roll_times > 0 || text.len() + STAMPS_BYTES_MAX > properties::BYTES_MAX;
         let recall = self.recalled.get(&(timed.topic.into(), timed.unique_key.into()));
-        recall.is_some_and(|log_offset| may_be_copy || view.log_offset < *log_offset)
+        recall.is_some_and(|log_offset| record.first_offset(timed) < *log_offset)
     }
 }
 
@@ -111,6 +109,8 @@ pub(super) struct Stamps {
     /// The record's rolls, and whether the copy is another one.
     pub(super) roll_times: u32,
     pub(super) is_roll: bool,
+    /// See [`DueRecord::first_offset`].
+    pub(super) first_offset: i64,
     /// See [`carried_to`](super::carry::carried_to); 0 unless the record is carried forward.
     pub(super) carried_to: i64,
 }
@@ -280,7 +280,8 @@ impl<'a> Dequeue<'a> {
         let queue = if is_roll {
             Arc::clone(&self.timer.queue)
         } else if let Some(key) = timed.recalls {
-            due.recalled.insert((timed.topic.into(), key.into()), view.log_offset);
+            let last = due.recalled.entry((timed.topic.into(), key.into())).or_default();
+            *last = record.first_offset(&timed).max(*last);
             return Ok(None);
         } else if due.is_recalled(record, &timed) {
             return Ok(None);
@@ -291,12 +292,23 @@ impl<'a> Dequeue<'a> {
                 None => return Err(format!("sending to topic {} is not allowed", timed.topic)),
             }
         };
-        let stamps = Stamps { now_ms, roll_times: timed.roll_times, is_roll, carried_to: 0 };
+        let first_offset = record.first_offset(&timed);
+        let stamps = Stamps { now_ms, roll_times: timed.roll_times, is_roll, first_offset, carried_to: 0 };
         record.stage(&mut self.staging, &queue, stamps).map(Some).map_err(|error| error.to_string())
     }
 }
 
 impl DueRecord<'_> {
+    /// The log offset at which the message or the recall was stored first. RocketMQ and earlier releases roll a record
+    /// without noting that. Such a message then counts as early, and such a recall as late, so that the recall holds.
+    pub(super) fn first_offset(&self, timed: &Timed<'_>) -> i64 {
+        let own = self.view.log_offset;
+        // A copy lacks the number of rolls if its properties have no space for it.
+        let may_be_copy = timed.roll_times > 0 || self.text.len() + STAMPS_BYTES_MAX > properties::BYTES_MAX;
+        let noted = timed.first_offset.filter(|offset| timed.roll_times > 0 && (0..own).contains(offset));
+        noted.unwrap_or(if may_be_copy && timed.recalls.is_none() { 0 } else { own })
+    }
+
     /// Stages a copy of the record.
     pub(super) fn stage(&self, staging: &mut Staging, queue: &Arc<Queue>, stamps: Stamps) -> Result<Slot, PutError> {
         let (DueRecord { view, text, enqueue_ms }, Stamps { now_ms, is_roll, carried_to, .. }) = (self, stamps);
@@ -307,6 +319,7 @@ impl DueRecord<'_> {
             (name::TIMER_ENQUEUE_MS, enqueue_ms),
             (name::TIMER_DEQUEUE_MS, now_ms),
             (name::TIMER_ROLL_TIMES, roll_times),
+            (FIRST_OFFSET_PROPERTY, if is_roll { stamps.first_offset } else { 0 }),
         ];
         let mut added = String::with_capacity(STAMPS_BYTES_MAX);
         for (name, value) in stamps.iter().filter(|(_, value)| *value > 0) {

@@ -56,6 +56,9 @@ pub const REFERENCE_PROPERTY: &str = "REFERENCED_LOG_OFFSET";
 /// name the message differently, and each honors only its own form.
 pub const RECALL_ALIAS_PROPERTY: &str = "TIMER_DEL_ALIAS";
 
+/// In a rolled record: the log offset of its first one, which shows whether a message was sent before or after a recall.
+const FIRST_OFFSET_PROPERTY: &str = "TIMER_FIRST_OFFSET";
+
 /// Maximum bytes of unflushed entries; beyond that, enqueuing pauses.
 const UNWRITTEN_BYTES_MAX: usize = 64 << 20;
 /// Entries that are handled while the lock is held once.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
 
-use super::{RECALL_ALIAS_PROPERTY, REFERENCE_PROPERTY, TOPIC};
+use super::{FIRST_OFFSET_PROPERTY, RECALL_ALIAS_PROPERTY, REFERENCE_PROPERTY, TOPIC};
 use crate::commit_log::check_record;
 use crate::{ReadError, Store};
 
@@ -70,6 +70,8 @@ pub(super) struct Timed<'a> {
     /// See [`RECALL_ALIAS_PROPERTY`].
     pub(super) is_alias: bool,
     pub(super) roll_times: u32,
+    /// See [`FIRST_OFFSET_PROPERTY`].
+    pub(super) first_offset: Option<i64>,
     /// See [`REFERENCE_PROPERTY`].
     pub(super) reference: Option<i64>,
 }
@@ -85,6 +87,7 @@ impl<'a> Timed<'a> {
             recalls: None,
             is_alias: false,
             roll_times: 0,
+            first_offset: None,
             reference: None,
         };
         for (name, value) in Properties(text).iter() {
@@ -96,6 +99,7 @@ impl<'a> Timed<'a> {
                 name::TIMER_DEL_UNIQKEY => timed.recalls = Some(value),
                 RECALL_ALIAS_PROPERTY => timed.is_alias = true,
                 name::TIMER_ROLL_TIMES => timed.roll_times = value.parse().unwrap_or(0),
+                FIRST_OFFSET_PROPERTY => timed.first_offset = value.parse().ok(),
                 REFERENCE_PROPERTY => timed.reference = value.parse().ok(),
                 _ => {}
             }

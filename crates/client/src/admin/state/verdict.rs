@@ -127,7 +127,7 @@ fn waiting_status(waiting: &StoredCopy, copies: &[BrokerCopy]) -> MessageStatus 
     let recalls = |own: &BrokerCopy| {
         own.copy.is_recall()
             && own.copy.property(name::TIMER_OUT_MS) == waiting.property(name::TIMER_OUT_MS)
-            && (own.copy.log_offset > waiting.log_offset || waiting.property(name::TIMER_ROLL_TIMES).is_some())
+            && first_log_offset(&own.copy) > first_log_offset(waiting)
     };
     match (waiting.topic.as_str(), waiting.is_open) {
         (TRANS_HALF_TOPIC, Some(true)) => MessageStatus::Open,
@@ -137,6 +137,16 @@ fn waiting_status(waiting: &StoredCopy, copies: &[BrokerCopy]) -> MessageStatus 
         (TIMER_TOPIC, _) if copies.iter().any(recalls) => MessageStatus::Recalled,
         _ => MessageStatus::Scheduled,
     }
+}
+
+/// Where a timer message or a recall was stored before its rolls. As in the timer, a message counts as the earliest if
+/// the broker that rolled it has not noted that.
+fn first_log_offset(copy: &StoredCopy) -> i64 {
+    if copy.property(name::TIMER_ROLL_TIMES).is_none() {
+        return copy.log_offset;
+    }
+    let noted = copy.property("TIMER_FIRST_OFFSET").and_then(|text| text.parse().ok());
+    noted.unwrap_or(if copy.is_recall() { copy.log_offset } else { 0 })
 }
 
 /// The timeline up to the topic.

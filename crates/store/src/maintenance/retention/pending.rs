@@ -2,7 +2,7 @@
 //!
 //! Only the broker knows which they are, so retention opens an [`Inquiry`] about its oldest file before it deletes it.
 //! A store that [keeps them](Preflight::keep_pending) waits for the answer that there are none, and meanwhile lets the
-//! broker *carry them forward*: append them again. Any other store only counts what it deletes.
+//! broker *carry them forward*: append them again. Any other store counts what it deletes, and lets no delayed message expire.
 
 use std::fmt;
 use std::path::Path;
@@ -26,7 +26,7 @@ const LAP_GAIN_DIVISOR: u64 = 32;
 const LAP_PAUSE: Duration = Duration::from_secs(600);
 /// What the copies of a timer or half message take beyond their original: properties, and entries in the queues, the
 /// index and the timer log.
-const GROWTH_BYTES: f64 = 128.0;
+const GROWTH_BYTES: f64 = 160.0;
 
 /// What a pending message waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -151,6 +151,25 @@ fn a_recall_cancels_only_what_was_sent_before_it() {
 }
 
 #[test]
+fn a_message_that_is_sent_again_after_its_recall_comes_whichever_of_them_are_rolled() {
+    let rig = Rig::on(&MemoryDisk::default(), 0);
+    for key in ["both", "recall", "twice"] {
+        rig.send(key, 40_000);
+        rig.recall(key, 40_000);
+    }
+    rig.send("both", 40_000);
+    rig.send("twice", 40_000);
+    rig.recall("twice", 40_000);
+    let timer = rig.load();
+    assert_eq!(rig.run(&timer, 13_000), "");
+    // It is never rolled, and precedes the last roll of its recall.
+    rig.clock.set(START_MS + 35_000);
+    rig.send("recall", 40_000);
+    assert_eq!(rig.run(&timer, 40_000), "recall both");
+    assert!(rig.messages("T").iter().all(|message| message.property("TIMER_FIRST_OFFSET").is_none()));
+}
+
+#[test]
 fn after_the_clock_went_back_messages_are_neither_early_nor_held_up() {
     let rig = Rig::on(&MemoryDisk::default(), 0);
     rig.send("a", 5000);
