@@ -24,6 +24,7 @@ pub(crate) mod record;
 pub(crate) mod request;
 pub(crate) mod retry;
 pub(crate) mod revive;
+mod stranded_retries;
 mod term;
 mod turns;
 pub(crate) mod withdrawal;

@@ -42,7 +42,7 @@ impl Poppers {
     }
 
     /// Returns the groups that have popped since the last call, or are still waiting.
-    fn take(&self, now_ms: i64) -> Vec<Box<str>> {
+    pub(super) fn take(&self, now_ms: i64) -> Vec<Box<str>> {
         let groups = self.0.pin();
         let all = groups.keys().cloned().collect();
         // The upper limit is for a clock that was set back.
@@ -54,19 +54,19 @@ impl Poppers {
 
 /// Runs one round. `log_end` is advanced to the offset up to which the log must be durable before the new offsets are
 /// stored. A queue that fails does not hold up the others.
-pub(super) fn move_all(pops: &PopTerm, log_end: &mut i64) -> Result<(), String> {
+pub(super) fn move_all(pops: &PopTerm, poppers: &[Box<str>], log_end: &mut i64) -> Result<(), String> {
     let mut outcome = Ok(());
-    for group in pops.poppers.take(pops.core.now_ms()) {
-        let name = names::retry_topic(&group);
+    for group in poppers {
+        let name = names::retry_topic(group);
         let Some(topic) = pops.core.topics.get(&name).filter(|topic| topic.is_readable()) else { continue };
-        if pops.consumers.clients.consumer_group(&group).is_some_and(|members| members.subscription(&name).is_some()) {
+        if pops.consumers.clients.consumer_group(group).is_some_and(|members| members.subscription(&name).is_some()) {
             continue;
         }
         for queue in (0..topic.queue_count()).filter_map(|queue_id| pops.core.store.queue(&name, queue_id)) {
             // A group's subscriptions are those of its last heartbeat. A long poll shows an older member that still
             // pulls.
             if queue.holds.load(Ordering::Relaxed) == 0 {
-                outcome = move_queue(pops, &group, &queue, log_end).and(outcome);
+                outcome = move_queue(pops, group, &queue, log_end).and(outcome);
             }
         }
     }
@@ -179,7 +179,7 @@ impl Destination {
 
 /// The first records of the range, up to the limits of a round; `None` for a deleted record. They end before an
 /// archived one that is not in memory, which a later round reads.
-fn read(core: &Core, queue: &Arc<Queue>, range: Range<i64>) -> Result<Vec<Option<Bytes>>, String> {
+pub(super) fn read(core: &Core, queue: &Arc<Queue>, range: Range<i64>) -> Result<Vec<Option<Bytes>>, String> {
     let (mut records, mut bytes) = (Vec::new(), 0);
     for offset in (range.start..range.end.min(queue.max_offset())).take(ROUND_COUNT_MAX) {
         let record = match core.store.record_of(queue, offset, Wait::No) {

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raptormq_config::BrokerConfig;
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::record::{self, Placement, RecordParts, RecordView};
 use raptormq_protocol::message::sys_flag;
@@ -19,11 +20,16 @@ use crate::metadata::topics::{QUEUES_MAX, Topic};
 const SPENT: [&str; 5] =
     [name::DELAY, name::ORIGIN_GROUP, name::INNER_MULTI_DISPATCH, name::INNER_MULTI_QUEUE_OFFSET, name::INNER_NUM];
 
+/// Whether pops read the retry topics with V1 names.
+pub(super) fn reads_v1(config: &BrokerConfig) -> bool {
+    !config.enable_retry_topic_v2 || config.retrieve_message_from_pop_retry_topic_v1
+}
+
 /// The existing retry queues of a group for a topic.
 pub(super) fn queues(pops: &PopTerm, group: &str, origin: &str) -> Vec<Arc<Queue>> {
     let core = &*pops.core;
     let config = &core.settings().broker;
-    let reads_v1 = !config.enable_retry_topic_v2 || config.retrieve_message_from_pop_retry_topic_v1;
+    let reads_v1 = reads_v1(config);
     let names = [V1, V2].into_iter().filter(|kind| *kind == V2 || reads_v1).map(|kind| topic(kind, group, origin));
     // A crash may have left the messages without their topic.
     let there = names.filter(|name| core.store.queue(name, 0).is_some() || core.topics.get(name).is_some());

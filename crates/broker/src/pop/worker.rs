@@ -15,6 +15,7 @@ use raptormq_store::{PutStatus, Slot, Staging};
 use super::cursor::{Buffer, Cursor, Settled};
 use super::record::Record;
 use super::revive::{self, Reviver};
+use super::stranded_retries::StrandedRetries;
 use super::{PopTerm, Pops, pull_retries};
 use crate::consume::start_log;
 use crate::core::Core;
@@ -49,6 +50,7 @@ pub(super) struct Worker {
     revivers: BTreeMap<(String, i32), Reviver>,
     /// Whether the revive topics of other cluster names have their revivers. They get no new records in a term.
     has_other_revivers: bool,
+    stranded_retries: StrandedRetries,
     /// The due time up to which this round revives; `None` once it has finished.
     revives_until_ms: Option<i64>,
     /// The version of the rules that suspended requests were last woken for.
@@ -154,7 +156,9 @@ impl Worker {
             self.revivers.entry(key).or_insert_with(|| Reviver::new(&pops.core, queue));
         }
         self.revives_until_ms = Some(until_ms);
-        pull_retries::move_all(pops, &mut self.log_end)
+        let poppers = pops.poppers.take(pops.core.now_ms());
+        let moved = pull_retries::move_all(pops, &poppers, &mut self.log_end);
+        self.stranded_retries.move_all(pops, &poppers, &mut self.log_end).and(moved)
     }
 
     /// Writes all acks, and the checkpoints that were in memory for `stay_ms`. A checkpoint that the log rejects holds

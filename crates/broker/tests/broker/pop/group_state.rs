@@ -242,6 +242,50 @@ async fn retries_of_a_topic_that_the_group_pulls_stay_until_it_pops_that_topic()
 }
 
 #[tokio::test]
+async fn a_group_that_pulls_again_gets_its_unacknowledged_pops_as_retries() {
+    let popper = Popper::new(2, |_| ()).await;
+    popper.ack(&popper.pop(2).await[0]).await;
+    popper.peer.heartbeat("puller", &[("g", &[("T", "*"), (PULL_RETRY, "*")])]).await;
+    for (queue_id, offset) in [(0, 2), (1, 0), (2, 0), (3, 0)] {
+        let pull = PullMessageRequestHeader { consumer_group: "g", queue_id, ..Pull::new("T", offset).header() };
+        popper.peer.get(RequestCode::PULL_MESSAGE, &pull).await;
+    }
+    repeat_until("the retry is moved", async || {
+        popper.clock.advance(1000);
+        popper.peer.heartbeat("puller", &[("g", &[("T", "*"), (PULL_RETRY, "*")])]).await;
+        popper.end_of(PULL_RETRY).await > 0
+    })
+    .await;
+    let retries = messages(&popper.peer.pull(Pull::new(PULL_RETRY, 0)).await);
+    let facts = Vec::from_iter(retries.iter().map(|it| (&it.body[..], it.property("RETRY_TOPIC"), it.reconsume_times)));
+    assert_eq!(facts, [(&b"1"[..], Some("T"), 1)]);
+    assert_eq!(names(&popper.pop(32).await), "");
+}
+
+#[tokio::test]
+async fn own_retries_follow_a_group_when_v1_names_are_no_longer_read() {
+    let popper = Popper::new(1, |_| ()).await;
+    popper.pop(1).await;
+    repeat_until("the retry is stored", async || {
+        popper.clock.advance(1000);
+        popper.end_of(RETRY).await == 1
+    })
+    .await;
+    // A retry of the pulling group `g_T`.
+    assert!(popper.peer.call(Message::new(RETRY).property("RETRY_TOPIC", "U").request("other")).await.is_success());
+    let keys = "enableRetryTopicV2=true\nretrieveMessageFromPopRetryTopicV1=false";
+    assert!(popper.peer.call(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(keys)).await.is_success());
+    let mut got = Vec::new();
+    repeat_until("it is popped", async || {
+        popper.clock.advance(1000);
+        got = popper.pop(32).await;
+        !got.is_empty()
+    })
+    .await;
+    assert_eq!(names(&got), "0");
+}
+
+#[tokio::test]
 async fn a_deleted_topic_gets_no_timer_message_after_an_unrelated_group_is_deleted() {
     let popper = Popper::new(1, |_| ()).await;
     assert!(popper.peer.call(Message::new("U").property("TIMER_DELAY_SEC", "5").request("old")).await.is_success());

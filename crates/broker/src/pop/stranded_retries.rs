@@ -1,0 +1,168 @@
+//! Moves messages out of the pop retry topics that their group no longer reads.
+//!
+//! That happens when the group pulls their topic again, and with V1 names when `retrieveMessageFromPopRetryTopicV1` is
+//! turned off. Retries keep arriving there until the last pop's invisible time has ended. [`pull_retries`] moves messages
+//! the other way, but never while a member pulls.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use raptormq_protocol::message::properties::{self, Properties, name};
+use raptormq_protocol::message::record::RecordView;
+use raptormq_store::{NewMessage, Queue, Slot, Staging};
+
+use super::record::PopId;
+use super::{PopTerm, pull_retries, retry, worker};
+use crate::core::Core;
+use crate::deferred::redelivery;
+use crate::metadata::names;
+use crate::metadata::retry_topics::{self, V1, V2};
+
+/// The interval between searches for such topics.
+const SEARCH_INTERVAL_MS: u64 = 10_000;
+
+#[derive(Default)]
+pub(super) struct StrandedRetries {
+    searched_ms: i64,
+    /// The groups that have popped since the last search. Only recorded while V1 names are not read.
+    poppers: BTreeSet<Box<str>>,
+    /// The groups and pop retry topics that may have messages to move.
+    found: BTreeMap<(String, String), Destination>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Destination {
+    PullRetries,
+    PopRetriesV2,
+}
+
+impl StrandedRetries {
+    /// Runs one round, like [`pull_retries::move_all`].
+    pub(super) fn move_all(&mut self, pops: &PopTerm, poppers: &[Box<str>], log_end: &mut i64) -> Result<(), String> {
+        let core = &*pops.core;
+        if !retry::reads_v1(&core.settings().broker) {
+            self.poppers.extend(poppers.iter().cloned());
+        }
+        if core.now_ms().abs_diff(self.searched_ms) >= SEARCH_INTERVAL_MS {
+            self.searched_ms = core.now_ms();
+            self.search(pops);
+        }
+        let mut outcome = Ok(());
+        self.found.retain(|(group, name), to| {
+            let mut has_moved = false;
+            for queue in core.store.queues_of(name) {
+                match move_queue(pops, (group, &queue), *to, log_end) {
+                    Ok(count) => has_moved |= count > 0,
+                    Err(reason) => outcome = Err(reason),
+                }
+            }
+            has_moved
+        });
+        outcome
+    }
+
+    fn search(&mut self, pops: &PopTerm) {
+        let core = &*pops.core;
+        self.found.clear();
+        for group in std::mem::take(&mut self.poppers) {
+            let is_v1 = |name: &String| retry_topics::kind_of(name) == V1 && retry_topics::origin(name, &group) != name;
+            for name in core.offsets.topics_of(&group).into_iter().filter(is_v1) {
+                self.found.insert((group.to_string(), name), Destination::PopRetriesV2);
+            }
+        }
+        for (group, members) in pops.consumers.clients.all_consumers() {
+            let pull_retries = names::retry_topic(&group);
+            if members.subscription(&pull_retries).is_none() || core.topics.get(&pull_retries).is_none() {
+                continue;
+            }
+            for subscription in members.subscriptions() {
+                let topic = subscription.data.topic.as_str();
+                for name in [V1, V2].map(|kind| retry_topics::topic(kind, &group, topic)) {
+                    // A Java consumer that is switched while it runs subscribes to the pop retry topic by itself.
+                    let is_unread = core.offsets.has_any(&group, &name) && members.subscription(&name).is_none();
+                    if is_unread && only_pulls(core, &group, topic) {
+                        self.found.insert((group.to_string(), name), Destination::PullRetries);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Whether the group has pulled the topic at this broker, and has popped none of its queues since.
+fn only_pulls(core: &Core, group: &str, topic: &str) -> bool {
+    let count = core.topics.get(topic).map_or(0, |topic| topic.config.read_queue_nums);
+    let (mut is_pulled, mut is_popped) = (false, false);
+    core.offsets.for_each_of(group, topic, |queue_id, progress| {
+        is_pulled |= queue_id < count && progress.pulled_max().is_some();
+        is_popped |= queue_id < count && progress.is_popped();
+    });
+    is_pulled && !is_popped
+}
+
+/// Moves some of the group's unread messages, and returns how many it has passed.
+fn move_queue(
+    pops: &PopTerm,
+    (group, queue): (&str, &Arc<Queue>),
+    to: Destination,
+    log_end: &mut i64,
+) -> Result<usize, String> {
+    let core = &*pops.core;
+    // Without an offset, the queue may be that of another group whose names yield the same retry topic.
+    let has_unread = core.offsets.get(group, &queue.topic, queue.queue_id).is_some_and(|at| at < queue.max_offset());
+    if !has_unread || to == Destination::PopRetriesV2 && retry::reads_v1(&core.settings().broker) {
+        return Ok(0);
+    }
+    let cursor = pops.cursor(&core.offsets, group, &queue.topic, queue.queue_id);
+    let Some(from) = cursor.with(|state| state.next) else { return Ok(0) };
+    let first = from.max(queue.min_offset());
+    let end = core.store.visible_end(queue).map_err(|error| error.to_string())?;
+    let records = pull_retries::read(core, queue, first..end)?;
+    let (mut staging, mut slots) = (core.store.staging().for_stored(), Vec::new());
+    for record in records.iter().flatten() {
+        slots.extend(stage(pops, &mut staging, (group, queue), record, to)?);
+    }
+    if !slots.is_empty() {
+        worker::append(pops, &mut staging, &slots)?;
+        *log_end = core.store.log_max_offset();
+    }
+    cursor.with(|state| {
+        if state.next == Some(from) {
+            state.move_to(first + records.len() as i64);
+        }
+    });
+    Ok(records.len())
+}
+
+/// Stages a message of the queue `source`, unless it is known to be another group's.
+fn stage(
+    pops: &PopTerm,
+    staging: &mut Staging,
+    (group, source): (&str, &Queue),
+    record: &[u8],
+    to: Destination,
+) -> Result<Option<Slot>, String> {
+    let core = &*pops.core;
+    let view = RecordView::parse(record).map_err(|error| error.to_string())?;
+    let text = view.properties();
+    let is_own = match [name::ORIGIN_GROUP, name::FIRST_POP_TIME, name::RETRY_TOPIC].map(|it| Properties(&text).get(it))
+    {
+        [Some(owner), ..] => owner == group,
+        // Only the retries of a pulling group name their topic and were never popped.
+        [None, first_pop, first_topic] => first_pop.is_some() || first_topic.is_none(),
+    };
+    if !is_own {
+        return Ok(None);
+    }
+    let topic = retry_topics::origin(&source.topic, group);
+    if to == Destination::PopRetriesV2 {
+        let (topic, group, queue_id) = (topic.to_owned(), group.to_owned(), source.queue_id);
+        let id = PopId { topic, group, queue_id, start_offset: 0, pop_time_ms: core.now_ms() };
+        return retry::stage(pops, staging, &id, &view, false).map(Some);
+    }
+    let queue = redelivery::destination(core, &names::retry_topic(group), 0).ok_or("the retry topic was deleted")?;
+    let named = properties::changed(&text, &[(name::RETRY_TOPIC, Some(topic))]);
+    let mut put = |text: &str| staging.put(&queue, &NewMessage::again(&view, &[text]));
+    // If the properties become too long, the consumer gets the message under the name of the retry topic.
+    put(&named).or_else(|_| put(&text)).map(Some).map_err(|error| error.to_string())
+}
