@@ -40,6 +40,12 @@ impl NameServerFailover {
         addresses.get(self.position(addresses))
     }
 
+    /// Makes `address` the current one.
+    #[doc(hidden)]
+    pub fn prefer(&self, address: &str) {
+        address.clone_into(&mut self.last.lock());
+    }
+
     fn position(&self, addresses: &[String]) -> usize {
         let last = self.last.lock();
         addresses.iter().position(|address| *address == *last).unwrap_or(0)

@@ -256,7 +256,7 @@ impl Brokers {
                 futures_util::future::join_all(silent.iter().map(|(name, address)| self.probe(name, address))).await;
             }
         };
-        tokio::join!(query, probe, self.leave_former_masters());
+        tokio::join!(query, probe, self.leave_former_masters(), self.watch_name_servers());
     }
 
     /// Closes this handle's connection to each master that has been replaced. This moves the calls still waiting there
@@ -277,12 +277,17 @@ impl Brokers {
         }
     }
 
-    /// Checks whether the broker is back, so that no client's call has to find out. Any response counts.
+    /// Checks whether the broker is back, so that no client's call has to find out.
     async fn probe(&self, broker: &str, address: &str) {
-        let heartbeat = Request::new(RequestCode::HEART_BEAT).body(r#"{"clientID":"rmq-proxy-producer-client"}"#);
-        if self.call_at(address, Attributed::to_proxy(heartbeat), TIMEOUT).await.is_ok() {
+        if self.responds(address).await {
             self.shared.masters.record_recovery(broker);
         }
+    }
+
+    /// Any response counts.
+    pub(super) async fn responds(&self, address: &str) -> bool {
+        let heartbeat = Request::new(RequestCode::HEART_BEAT).body(r#"{"clientID":"rmq-proxy-producer-client"}"#);
+        self.call_at(address, Attributed::to_proxy(heartbeat), TIMEOUT).await.is_ok()
     }
 }
 

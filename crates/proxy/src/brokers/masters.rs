@@ -24,15 +24,26 @@ const AVOID_TIME: Duration = Duration::from_secs(10);
 /// server that has just started with an empty table does not stop acks.
 pub(super) struct Masters {
     table: Mutex<BTreeMap<String, Master>>,
-    /// Whether any master may be failing. Written only under the lock of `table`.
+    /// Whether any master may be degraded or failing. Written only under the lock of `table`.
     has_failures: AtomicBool,
     changed: watch::Sender<()>,
+}
+
+/// How suitable a broker is for a message that may go to any, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum SendHealth {
+    Healthy,
+    /// It serves consumers, but has recently failed to flush or replicate a send.
+    Degraded,
+    Failing,
 }
 
 #[derive(Default)]
 struct Master {
     address: Option<Arc<str>>,
     failed_at: Option<Instant>,
+    /// When it last could not flush or replicate a send.
+    degraded_at: Option<Instant>,
     /// When a call timed out, if no probe has had a response since.
     silent_since: Option<Instant>,
     /// When calls first and last found no working master.
@@ -80,7 +91,8 @@ impl Masters {
                 master.vacant_since.get_or_insert_with(Instant::now);
             }
         }
-        self.has_failures.store(table.values().any(Master::is_failing), Ordering::Relaxed);
+        let has_failures = table.values().any(|master| master.send_health() != SendHealth::Healthy);
+        self.has_failures.store(has_failures, Ordering::Relaxed);
     }
 
     pub(super) fn address(&self, broker: &str) -> Result<Arc<str>, BrokerError> {
@@ -137,6 +149,20 @@ impl Masters {
         });
     }
 
+    pub(super) fn record_degraded(&self, broker: &str) {
+        if let Some(master) = self.table.lock().get_mut(broker) {
+            master.degraded_at = Some(Instant::now());
+            self.has_failures.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn send_health(&self, broker: &str) -> SendHealth {
+        match self.has_failures.load(Ordering::Relaxed) {
+            true => self.table.lock().get(broker).map_or(SendHealth::Healthy, Master::send_health),
+            false => SendHealth::Healthy,
+        }
+    }
+
     /// Records that a call found no working master. Returns whether the outage is recent enough to suspend the call.
     pub(super) fn record_outage(&self, broker: &str, address: &str) -> bool {
         let now = Instant::now();
@@ -185,6 +211,14 @@ impl Masters {
 impl Master {
     fn at(address: &str) -> Master {
         Master { address: Some(address.into()), ..Master::default() }
+    }
+
+    fn send_health(&self) -> SendHealth {
+        match self.degraded_at {
+            _ if self.is_failing() => SendHealth::Failing,
+            Some(at) if at.elapsed() < AVOID_TIME => SendHealth::Degraded,
+            _ => SendHealth::Healthy,
+        }
     }
 
     fn is_failing(&self) -> bool {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use raptormq_protocol::attributes::{MESSAGE_TYPE, dedup_window_seconds, is_compacted};
+use raptormq_protocol::attributes::{LiteGroup, MESSAGE_TYPE, dedup_window_seconds, is_compacted};
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE, SubscriptionGroupConfig, TopicConfig, TopicList};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::collections::DynSort;
@@ -18,7 +18,7 @@ use raptormq_protocol::route::{BrokerData, ClusterInfo, KEY_QUEUES_FIELD, QueueD
 use raptormq_remoting::task;
 use raptormq_remoting::{Request, Response};
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::cache::{Cache, CacheLimits, SHORT_REFRESH};
 use super::masters::master_of;
@@ -26,6 +26,8 @@ use super::{Attributed, BrokerError, Brokers, BrokersOptions, LocalBroker, Route
 
 /// How long one broker of a topic has to respond before the next one is queried too.
 const HEDGE_DELAY: Duration = Duration::from_millis(100);
+/// How long the other brokers of a topic have to report that a group is ordered.
+const ORDER_WAIT: Duration = Duration::from_secs(1);
 
 /// A topic's attribute `message.type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,6 +147,23 @@ impl Brokers {
         self.shared.metadata.types.get(topic, fetch).await
     }
 
+    /// Whether the topic is a parent of lite topics at this broker, which may differ from its other brokers.
+    pub(crate) async fn is_lite_parent_at(&self, broker: &str, topic: &str) -> Result<bool, BrokerError> {
+        // No topic has a slash in its name.
+        let (types, key) = (&self.shared.metadata.types, [topic, broker].join("/"));
+        let fetch = |_| {
+            let (brokers, broker, request) = (self.clone(), broker.to_owned(), topic_request(topic));
+            async move { body(brokers.call(&broker, Attributed::to_proxy(request), TIMEOUT).await?).map(TopicTraits::of) }
+                .boxed()
+        };
+        if types.get(&key, fetch).await?.kind == TopicType::Lite {
+            return Ok(true);
+        }
+        // The operator may have just corrected it.
+        types.expire(&key);
+        Ok(types.get(&key, fetch).await?.kind == TopicType::Lite)
+    }
+
     /// Like [`Brokers::topic_traits`], but `None` if the topic is yet to be created, its brokers are too old, or the
     /// proxy's account may not read it. The last two are cached, so that they do not cost each send a request.
     pub(crate) async fn optional_topic_traits(&self, topic: &str) -> Result<Option<TopicTraits>, BrokerError> {
@@ -165,21 +184,34 @@ impl Brokers {
     }
 
     /// A subscription group's config from a broker of `topic`, or else from any broker. The query creates the group on
-    /// brokers with `autoCreateSubscriptionGroup`.
+    /// brokers with `autoCreateSubscriptionGroup`, without order. So a broker at which it is ordered takes precedence.
     pub(crate) async fn group(
         &self,
         group: &str,
         topic: Option<&str>,
     ) -> Result<Option<Arc<SubscriptionGroupConfig>>, BrokerError> {
-        let fetch = |_| {
+        let fetch = |old: Option<Arc<SubscriptionGroupConfig>>| {
             let header = GetSubscriptionGroupConfigRequestHeader { group };
             let request = Request::new(RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG).header(&header);
             let (brokers, topic) = (self.clone(), topic.map(str::to_owned));
             async move {
-                match brokers.clone().query_any(topic, request.clone()).await {
-                    Err(BrokerError::NoRoute(_)) => brokers.query_any(None, request).await,
-                    result => result,
+                let first: Arc<SubscriptionGroupConfig> =
+                    match brokers.clone().query_any(topic.clone(), request.clone()).await {
+                        Err(BrokerError::NoRoute(_)) => return brokers.query_any(None, request).await,
+                        result => result?,
+                    };
+                let Some(topic) = topic.filter(|_| LiteGroup::of(&first).is_none()) else { return Ok(first) };
+                // An ordinary pop would give a lite consumer the messages of all lite topics.
+                if brokers.is_spread_parent(&topic).await
+                    && let Some(bound) =
+                        brokers.group_where(&topic, &request, old.clone(), |it| LiteGroup::of(it).is_some()).await
+                {
+                    return Ok(bound);
                 }
+                if first.consume_message_orderly {
+                    return Ok(first);
+                }
+                Ok(brokers.group_where(&topic, &request, old, |it| it.consume_message_orderly).await.unwrap_or(first))
             }
             .boxed()
         };
@@ -187,6 +219,40 @@ impl Brokers {
             Err(error) if error.is_missing() => Ok(None),
             result => result.map(Some),
         }
+    }
+
+    /// Whether this is a parent of lite topics with several brokers.
+    async fn is_spread_parent(&self, topic: &str) -> bool {
+        self.route(topic).await.is_ok_and(|route| route.data.broker_datas.len() > 1)
+            && self.optional_topic_traits(topic).await.ok().flatten().is_some_and(|it| it.kind == TopicType::Lite)
+    }
+
+    /// The config of a group at a broker of `topic` where it has a setting. One that had it keeps it while any broker
+    /// fails to respond.
+    async fn group_where(
+        &self,
+        topic: &str,
+        request: &Request,
+        old: Option<Arc<SubscriptionGroupConfig>>,
+        has_setting: fn(&SubscriptionGroupConfig) -> bool,
+    ) -> Option<Arc<SubscriptionGroupConfig>> {
+        let route = self.route(topic).await.ok().filter(|route| route.data.broker_datas.len() > 1)?;
+        let names = route.data.broker_datas.iter().map(|broker| &broker.broker_name);
+        let mut calls = FuturesUnordered::new();
+        for name in names.filter(|name| !self.shared.masters.is_hung(name)) {
+            let (brokers, name, request) = (self.clone(), name.clone(), Attributed::to_proxy(request.clone()));
+            // Spawned, so that a timeout is recorded.
+            calls.push(task::spawn(async move { brokers.call_unless(&name, request, TIMEOUT, || true).await }));
+        }
+        let (deadline, mut without_count) = (Instant::now() + ORDER_WAIT, 0);
+        while let Ok(Some(joined)) = timeout_at(deadline, calls.next()).await {
+            match joined.map_err(BrokerError::malformed).flatten().and_then(body::<SubscriptionGroupConfig>) {
+                Ok(config) if has_setting(&config) => return Some(Arc::new(config)),
+                Ok(_) => without_count += 1,
+                Err(error) => without_count += usize::from(error.is_missing()),
+            }
+        }
+        old.filter(|old| has_setting(old) && without_count < route.data.broker_datas.len())
     }
 
     /// All brokers registered with the name servers. Cached for a second.

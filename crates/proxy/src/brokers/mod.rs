@@ -3,7 +3,7 @@
 //! Local mode is cluster mode with one address that is reached through memory instead of a socket, and without
 //! leaving the thread if that is one of the broker's I/O threads. [`masters`] tracks the master of each broker,
 //! [`metadata`] fetches routes, topic types and groups, and [`cache`] stores them. [`failover`] follows a change of
-//! master, and [`roster`] remembers the brokers that are down.
+//! master, [`name_servers`] leaves a name server that has lost brokers, and [`roster`] remembers those that are down.
 
 mod attributed;
 mod cache;
@@ -11,6 +11,7 @@ mod error;
 mod failover;
 mod masters;
 mod metadata;
+mod name_servers;
 pub(crate) mod own_cluster;
 mod roster;
 mod route;
@@ -32,7 +33,7 @@ pub(crate) use self::error::{BrokerError, success};
 pub(crate) use self::failover::REPEATABLE;
 pub(crate) use self::failover::{is_master_failure, with_poll_time};
 use self::masters::Masters;
-pub(crate) use self::masters::{master_of, serving_address};
+pub(crate) use self::masters::{SendHealth, master_of, serving_address};
 use self::metadata::Metadata;
 pub(crate) use self::metadata::{TopicTraits, TopicType};
 pub(crate) use self::roster::{Membership, ROSTER_NAMESPACE, Roster};
@@ -193,6 +194,15 @@ impl Brokers {
     /// Whether the broker's master has failed recently, so that another broker is preferable.
     pub(crate) fn is_failing(&self, broker: &str) -> bool {
         self.shared.masters.is_failing(broker)
+    }
+
+    pub(crate) fn send_health(&self, broker: &str) -> SendHealth {
+        self.shared.masters.send_health(broker)
+    }
+
+    /// Records that the broker could not flush or replicate a send.
+    pub(crate) fn record_degraded(&self, broker: &str) {
+        self.shared.masters.record_degraded(broker);
     }
 
     /// Signals each new master.

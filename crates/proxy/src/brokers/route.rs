@@ -28,6 +28,9 @@ pub(crate) struct Route {
     /// The queues that message groups are hashed to, with `None` for each queue of a broker that temporarily accepts no
     /// messages. This keeps the message groups of other brokers on their queues.
     pub(crate) slots: Vec<Option<Queue>>,
+    /// The `slots`, including the queues of those unavailable brokers that the topic's order configuration lists. Sends
+    /// to them fail instead of moving their message groups. Empty if there is no such broker.
+    pub(crate) pinned_slots: Vec<Option<Queue>>,
     /// The queues that the keys of a compacted topic are hashed to, whether they are available or not. Empty while they
     /// equal `slots`.
     pub(crate) key_queues: Vec<Queue>,
@@ -87,18 +90,37 @@ impl Route {
                 shares.entry(name.clone()).or_insert(Share { reserved_since: Some(since), ..*share });
             }
         }
-        let (mut slots, key_counts) = (slots_of(&shares), key_counts(&data, old, masters));
+        let pinned = pinned_counts(&data, masters);
+        for (name, count) in &pinned {
+            shares.entry(Arc::from(*name)).or_insert(Share { count: *count, reserved_since: Some(Instant::now()) });
+        }
+        let (mut slots, key_counts) = (slots_of(&shares, |_| false), key_counts(&data, old, masters));
+        let mut pinned_slots = slots_of(&shares, |name| pinned.contains_key(name));
+        if pinned_slots == slots {
+            pinned_slots = Vec::new();
+        }
         let mut writable: Vec<_> = slots.iter().flatten().cloned().collect();
         let mut key_queues: Vec<_> = key_counts.iter().flat_map(|(name, count)| queues_of(name, *count)).collect();
         if let Some(logical) = writable.first().and_then(|any| logical_queues(&data, old, any)) {
             (slots, key_queues) = (logical.iter().cloned().map(Some).collect(), Vec::new());
-            writable = logical;
+            (writable, pinned_slots) = (logical, Vec::new());
         }
         if key_queues.iter().map(Some).eq(slots.iter().map(Option::as_ref)) {
             key_queues = Vec::new();
         }
         let sends = AtomicUsize::new(RandomState::new().hash_one(()) as usize);
-        Route { data, writable, slots, key_queues, readable, sends, shares, key_counts, has_retained_master }
+        Route {
+            data,
+            writable,
+            slots,
+            pinned_slots,
+            key_queues,
+            readable,
+            sends,
+            shares,
+            key_counts,
+            has_retained_master,
+        }
     }
 
     fn is_static(&self) -> bool {
@@ -130,12 +152,30 @@ fn queues_of(broker: &Arc<str>, count: i32) -> impl Iterator<Item = Queue> {
     (0..count.min(QUEUES_MAX)).map(|id| Queue { broker: broker.clone(), id })
 }
 
-fn slots_of(shares: &BTreeMap<Arc<str>, Share>) -> Vec<Option<Queue>> {
+fn slots_of(shares: &BTreeMap<Arc<str>, Share>, is_pinned: impl Fn(&str) -> bool) -> Vec<Option<Queue>> {
     let mut slots = Vec::new();
     for (name, share) in shares {
-        slots.extend(queues_of(name, share.count).map(|queue| share.reserved_since.is_none().then_some(queue)));
+        let is_used = share.reserved_since.is_none() || is_pinned(name);
+        slots.extend(queues_of(name, share.count).map(|queue| is_used.then_some(queue)));
     }
     slots
+}
+
+/// The queue counts of the brokers that the order configuration lists. That configuration outlives its topic, so it counts
+/// only if it lists a broker of the route, and not for a running broker that lacks the topic.
+fn pinned_counts<'d>(data: &'d TopicRouteData, masters: &Masters) -> BTreeMap<&'d str, i32> {
+    let listed = data.ordered_queue_counts().unwrap_or_default();
+    if !listed.iter().any(|(name, _)| has_broker(data, name)) {
+        return BTreeMap::new();
+    }
+    let is_down = |name: &str| masters.address(name).is_err() || masters.absence(name).is_some();
+    let mut counts = data.key_queue_counts();
+    counts.retain(|name, _| {
+        listed.iter().any(|(other, _)| other == name)
+            && !data.is_marked_not_writable(name)
+            && (has_broker(data, name) || is_down(name))
+    });
+    counts
 }
 
 /// The write queues of every broker that has the topic, or had it when it went down.

@@ -4,23 +4,30 @@ use std::sync::atomic::Ordering;
 
 use raptormq_protocol::hash::jump_hash;
 
-use crate::brokers::{Brokers, Queue, Route};
+use crate::brokers::{Brokers, Queue, Route, SendHealth};
 
-/// A message group or lite topic stays on its queue as long as the route has it, even while that broker is failing.
-/// Other messages are distributed round-robin, skipping failing brokers. The route must have a writable queue.
+/// A message group or lite topic stays on its queue as long as the route has it or pins it, even while that broker is
+/// failing. Other messages are distributed round-robin among the healthiest brokers. The route must have a writable queue.
 pub(super) fn choose<'r>(brokers: &Brokers, route: &'r Route, group_hash: Option<i32>) -> &'r Queue {
     let queues = &route.writable;
     if let Some(hash) = group_hash {
-        let own = route.slots[jump_hash(hash, route.slots.len())].as_ref();
-        return own.unwrap_or_else(|| &queues[jump_hash(hash, queues.len())]);
+        return by_hash(route, if route.pinned_slots.is_empty() { &route.slots } else { &route.pinned_slots }, hash);
     }
     let turn = route.sends.fetch_add(1, Ordering::Relaxed);
     let next = &queues[turn % queues.len()];
-    if !brokers.is_failing(&next.broker) {
+    if brokers.send_health(&next.broker) == SendHealth::Healthy {
         return next;
     }
-    let working: Vec<_> = queues.iter().filter(|queue| !brokers.is_failing(&queue.broker)).collect();
-    turn.checked_rem(working.len()).map_or(next, |index| working[index])
+    let healths: Vec<_> = queues.iter().map(|queue| brokers.send_health(&queue.broker)).collect();
+    let best = healths.iter().min();
+    let choices: Vec<_> = queues.iter().zip(&healths).filter(|(_, health)| Some(*health) == best).collect();
+    choices[turn % choices.len()].0
+}
+
+/// The queue in the slot of a hash, or else a writable one.
+pub(super) fn by_hash<'r>(route: &'r Route, slots: &'r [Option<Queue>], hash: i32) -> &'r Queue {
+    let own = slots[jump_hash(hash, slots.len())].as_ref();
+    own.unwrap_or_else(|| &route.writable[jump_hash(hash, route.writable.len())])
 }
 
 #[cfg(test)]

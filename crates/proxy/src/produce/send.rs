@@ -92,6 +92,13 @@ async fn store(
     }
     if messages.iter().any(|message| message.has_lite_topic) {
         check_lite_parent(proxy, topic).await?;
+        if route.data.broker_datas.len() > 1 && !route.writable.is_empty() {
+            for message in messages.iter().filter(|message| message.has_lite_topic) {
+                let queue = queue::choose(&proxy.brokers, &route, message.group_hash);
+                // Boxed, so that the future of an ordinary send stays small.
+                Box::pin(check_lite_parent_at(proxy, &queue.broker, topic)).await?;
+            }
+        }
     }
     require!(!route.writable.is_empty(), Code::Forbidden, "no writable queue");
     if messages.iter().any(|message| message.kind == TopicType::Transaction) {
@@ -130,6 +137,17 @@ async fn store(
     Ok(pb::SendMessageResponse { status: Some(status), entries })
 }
 
+/// A broker at which the topic was created without its type would acknowledge the message, and put it in no lite topic.
+async fn check_lite_parent_at(proxy: &Proxy, broker: &str, topic: &str) -> Result<(), RpcError> {
+    require!(
+        proxy.brokers.is_lite_parent_at(broker, topic).await?,
+        Code::MessagePropertyConflictWithType,
+        "topic {topic} has no lite topics at {broker}, unlike at other brokers; run mqadmin updateTopic there with \
+         -a +message.type=LITE"
+    );
+    Ok(())
+}
+
 /// If the broker has no working master and the client is still waiting, messages without a message group are
 /// immediately sent to another broker.
 async fn send_batch<'r>(
@@ -146,6 +164,10 @@ async fn send_batch<'r>(
         let may_move = || is_first && batch[0].group_hash.is_none() && route.writable.iter().any(is_alternative);
         let request = call.on_behalf(send_request(topic, queue, batch));
         let response = brokers.call_unless(&queue.broker, &request, call.timeout(TIMEOUT), may_move).await;
+        if response.as_ref().is_ok_and(|response| !response.is_success() && lacks_durability(response)) {
+            // Otherwise the client's immediate retries would reach the next queues of the same broker.
+            brokers.record_degraded(&queue.broker);
+        }
         if !(is_master_failure(request.code, &response) && call.has_time_left() && may_move()) {
             return (queue, response);
         }
@@ -181,7 +203,7 @@ async fn send_by_id<'r>(
     batch: &[PreparedMessage<'_>],
 ) -> (&'r Queue, Result<Response, BrokerError>) {
     let (brokers, hash) = (&proxy.brokers, java_hash(batch[0].message_id));
-    let own = queue::choose(brokers, route, Some(hash));
+    let own = queue::by_hash(route, &route.slots, hash);
     let request = call.on_behalf(send_request(topic, own, batch));
     if let Some(response) = brokers.call_while_reachable(&own.broker, &request, call.timeout(TIMEOUT)).await {
         return (own, response);
@@ -269,6 +291,13 @@ fn durability_failure(code: ResponseCode) -> Option<pb::Status> {
         _ => return None,
     };
     Some(pb::Status::new(code, format!("send message failed, sendStatus={name}")))
+}
+
+/// Whether the broker cannot flush or replicate sends at the moment. The remark is RocketMQ's.
+#[cold]
+fn lacks_durability(response: &Response) -> bool {
+    durability_failure(response.code).is_some()
+        || response.remark.as_deref().is_some_and(|remark| remark.starts_with("in-sync replicas not enough"))
 }
 
 fn with_remark(status: pb::Status, remark: Option<&str>) -> pb::Status {

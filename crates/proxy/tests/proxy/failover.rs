@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use raptormq_grpc::unstable as pb;
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::hash::{java_hash, jump_hash};
 use raptormq_protocol::json;
 use raptormq_protocol::route::{ClusterInfo, TopicRouteData};
 use raptormq_remoting::Request;
@@ -308,4 +309,55 @@ async fn a_consumer_continues_at_the_slave_that_acts_for_its_master() {
         [20000; 2]
     );
     crate::health::is_ready(&crate::support::proxy(&cluster, Mode::Cluster, &[])).await;
+}
+
+#[tokio::test]
+async fn a_name_server_that_lacks_a_running_broker_is_left() {
+    let (fixture, mut empty) = (Fixture::start().await, Cluster::start().await.unwrap());
+    empty.stop_broker().await;
+    let names = format!("{};{}", empty.namesrv_addr(), fixture.cluster.namesrv_addr());
+    let proxy = proxy(&fixture.cluster, Mode::Cluster, &[("namesrvAddr", &names)]);
+    let client = Client::new(&proxy, "c");
+    until("a send", async || code(client.send([plain("T", "a")]).await.status) == 20000).await;
+}
+
+#[tokio::test]
+async fn a_retry_avoids_a_master_that_has_no_slave_to_confirm_it() {
+    let fixture = Fixture::with(Mode::Cluster, &[], &[]).await;
+    let keys = [("brokerRole", "SYNC_MASTER"), ("brokerName", "broker-b")];
+    let alone = fixture.cluster.slave(0, &keys).await.unwrap();
+    Peer::new(alone.addr()).create_topic("T", 4).await;
+    route_is(&fixture.cluster, |route| route.queue_datas.len() == 2).await;
+    let client = fixture.client("c");
+    until("a failure", async || code(client.send([plain("T", "a")]).await.status) == 50002).await;
+    for _ in 0..2 {
+        client.sent(plain("T", "retry")).await;
+    }
+}
+
+#[tokio::test]
+async fn a_group_is_ordered_if_it_is_at_any_broker_of_the_topic() {
+    let fixture = Fixture::with(Mode::Local, &[], &[]).await;
+    let (_running, second) = second_broker(&fixture, 1).await;
+    let group = r#"{"groupName":"G","consumeMessageOrderly":true}"#;
+    second.ok(Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).body(group)).await;
+    let (_stream, settings) = fixture.client("c").exchange_settings(consumer("G", "T", "*")).await;
+    assert!(matches!(settings.pub_sub, Some(pb::settings::PubSub::Subscription(it)) if it.fifo == Some(true)));
+}
+
+#[tokio::test]
+async fn an_order_configuration_keeps_message_groups_at_a_broker_that_is_down() {
+    let cluster = Cluster::builder().set_namesrv("orderMessageEnable", "true").start().await.unwrap();
+    let (names, broker) = (Peer::new(cluster.namesrv_addr()), Peer::new(cluster.broker_addr()));
+    let order = Request::new(RequestCode::PUT_KV_CONFIG).field("namespace", "ORDER_TOPIC_CONFIG").field("key", "T");
+    names.ok(order.field("value", "broker-a:1;broker-b:1")).await;
+    broker.create_topic("T", 1).await;
+    route_is(&cluster, |route| route.queue_datas.len() == 1).await;
+    let proxy = proxy(&cluster, Mode::Cluster, &[("enableTopicMessageTypeCheck", "false")]);
+    let client = Client::new(&proxy, "c");
+    for group in (0..10).map(|number| format!("order-{number}")) {
+        let sent = client.send([message("T", &group, |system| system.message_group = Some(group.clone()))]).await;
+        assert_eq!(code(sent.status) == 20000, jump_hash(java_hash(&group), 2) == 0, "{group}");
+        client.sent(plain("T", "without a message group")).await;
+    }
 }
