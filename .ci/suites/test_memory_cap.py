@@ -66,13 +66,13 @@ def message(topic, body, encoding=1):
     return proto(messages_1=proto(topic_1=named(topic), system_3=system, body_4=body))
 
 
-def receive(topic, group, expression="*", invisible_s=3600):
+def receive(topic, group, expression="*"):
     return proto(
         group_1=named(group),
         queue_2=proto(topic_1=named(topic), id_2=-1, broker_4=proto(name_1="broker-a")),
         filter_3=proto(type_1=1, expression_2=expression),
         batch_size_4=32,
-        invisible_5=proto(seconds_1=invisible_s),
+        invisible_5=proto(seconds_1=3600),
         polling_7=proto(seconds_1=20),
     )
 
@@ -128,10 +128,8 @@ class GoodClient:
     # Small messages take the short paths of the servers, and large ones need their budgets.
     BODY_BYTES = [16, 140 << 10]
     PAUSE_S = 0.1
-    INVISIBLE_S = 60
 
     def __init__(self):
-        self._sent_hashes = set()
         self._begun_count = self._ended_count = 0
         self._has_ended_round = asyncio.Event()
 
@@ -173,19 +171,17 @@ class GoodClient:
 
         await call("QueryRoute", route(name))
         await call("Heartbeat", proto(group_1=named(name), client_type_2=3))
-        self._sent_hashes.add(hash(body))
         await call("SendMessage", message(name, body))
-        # A broker closes the connection of a proxy that falls behind with reading. The proxy then repeats its requests, so a
-        # message may be stored twice, or be delivered only after its invisible time.
-        bodies = []
-        while body not in bodies:
-            parts = await call("ReceiveMessage", receive(name, name, invisible_s=self.INVISIBLE_S), (OK, MESSAGE_NOT_FOUND))
-            for received in (one for part in parts for one in values(part, 2)):
-                [system], [delivered] = values(received, 3), values(received, 4)
-                assert hash(delivered) in self._sent_hashes, f"it received {delivered[:16]}, which it has not sent"
-                bodies.append(delivered)
-                entry = proto(id_1=values(system, 3), handle_2=values(system, 12))
-                await call("AckMessage", proto(group_1=named(name), topic_2=named(name), entries_3=entry))
+        # While a broker waits for the proxy to read, a receive may end without messages.
+        received = []
+        while not received:
+            parts = await call("ReceiveMessage", receive(name, name), (OK, MESSAGE_NOT_FOUND))
+            received = [one for part in parts for one in values(part, 2)]
+        bodies = [body for one in received for body in values(one, 4)]
+        assert bodies == [body], f"it sent {body[:16]} and received {[body[:16] for body in bodies]}"
+        [system] = values(received[0], 3)
+        entry = proto(id_1=values(system, 3), handle_2=values(system, 12))
+        await call("AckMessage", proto(group_1=named(name), topic_2=named(name), entries_3=entry))
 
     async def _remoting_round(self, peer, name, body):
         await peer.call(heartbeat(GOOD, name, compact([{"topic": name, "subString": "*", "subVersion": 1}])))

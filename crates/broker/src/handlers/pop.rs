@@ -130,6 +130,9 @@ fn run(
                     let responder = call.responder();
                     tokio::task::spawn_local(async move {
                         safe.await;
+                        if let Err(failure) = waiting_pop::admit_response(responder.connection()).await {
+                            return responses::reject_pending(responder, &failure);
+                        }
                         responder.write_response(|to, out| {
                             PopResponse { request: &pop.request, popped, is_full: false }.write(to, out)
                         });

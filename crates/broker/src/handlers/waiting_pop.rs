@@ -1,4 +1,4 @@
-//! Pops and lite pops that have to wait: for a rate limit, the disk, the archive or messages.
+//! Pops and lite pops that have to wait: for a rate limit, the disk, the archive, messages or a slow peer.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -34,6 +34,11 @@ const GRID_DIVISOR: u64 = 50;
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often it then checks whether they have arrived.
 const ARCHIVE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a pop waits for a congested connection before it ends without messages. Short, because it may have been
+/// woken in place of another consumer's pop.
+const CONGESTED_PASS_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long messages that have been popped wait for it. After that they return when their invisible time ends.
+const CONGESTED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A request that makes passes over its queues until one finds messages.
 pub(super) trait WaitingPop: Send + Sized + 'static {
@@ -113,6 +118,12 @@ async fn respond_later<P: WaitingPop>(
     }
     let mut archive_deadline = None;
     while !responder.connection().is_closed() {
+        let takes_messages = pop.kind() != Kind::Notification && waited.as_ref().is_none_or(Result::is_ok);
+        if takes_messages && responder.connection().is_congested() {
+            let admitted = Box::pin(uncongested(responder.connection(), CONGESTED_PASS_TIMEOUT));
+            waited = Some(unless_abandoned(admitted, responder.connection(), withdrawn).await);
+            continue;
+        }
         let (topic, group) = pop.names();
         let allowed =
             waited.map_or(Ok(()), |waited| waited.and_then(|()| pop.reader().recheck(&broker.core, topic, group)));
@@ -132,6 +143,12 @@ async fn respond_later<P: WaitingPop>(
                 let (topic, group) = pop.names();
                 if let Some(safe) = start_log::pending(&broker.consumers, group, topic) {
                     safe.await;
+                }
+                if status == Status::Served
+                    && pop.kind() != Kind::Notification
+                    && let Err(failure) = admit_response(responder.connection()).await
+                {
+                    return reject_pending(responder, &failure);
                 }
                 return responder.write_response(|to, out| pop.write(popped, is_full, to, out));
             }
@@ -156,6 +173,22 @@ async fn respond_later<P: WaitingPop>(
         };
         waited = Some(unless_abandoned(std::pin::pin!(next_pass), responder.connection(), withdrawn).await);
     }
+}
+
+/// Waits until the connection can take a deferred response with messages. All clients of a proxy share one connection,
+/// which the responses for one of them must not overflow.
+pub(super) async fn admit_response(connection: &Connection) -> Result<(), Failure> {
+    match connection.is_congested() {
+        true => Box::pin(uncongested(connection, CONGESTED_RESPONSE_TIMEOUT)).await,
+        false => Ok(()),
+    }
+}
+
+async fn uncongested(connection: &Connection, timeout: Duration) -> Result<(), Failure> {
+    tokio::time::timeout(timeout, connection.wait_until_uncongested()).await.map_err(|_| {
+        let remark = "the connection has too many unread responses; read them faster, or raise outboxBytesMax";
+        Failure::new(ResponseCode::POLLING_TIMEOUT, remark)
+    })
 }
 
 /// Waits for `event`. Fails if the request is withdrawn, and ends early if its connection closes.

@@ -179,3 +179,31 @@ async fn thousands_of_calls_in_small_frames_do_not_close_the_connection() {
         assert_eq!(code(pb::HeartbeatResponse::decode(&encoded[5..]).unwrap().status), 20000);
     }
 }
+
+#[tokio::test]
+async fn a_burst_of_large_deliveries_does_not_close_the_connection_to_the_broker() {
+    let fixture = Fixture::with(Mode::Cluster, &[("outboxBytesMax", "64KiB")], &[]).await;
+    let client = fixture.client("c");
+    let groups: Vec<_> = (0..24).map(|number| format!("G{number}")).collect();
+    for group in &groups {
+        fixture.broker.join("creator", group, "T", "*").await;
+    }
+    let receive = async |group: &String| {
+        until("the message", async || !fixture.client(group).receive(group, "T").await.1.is_empty()).await;
+    };
+    let send = async {
+        for group in &groups {
+            let fields = [("consumerGroup", group.as_str()), ("topic", "T"), ("queueId", "-1")];
+            let request = raptormq_remoting::Request::new(raptormq_protocol::code::RequestCode::POLLING_INFO);
+            let request = fields.iter().fold(request, |request, (key, value)| request.field(key, value));
+            until("a waiting pop", async || {
+                fixture.broker.ok(request.clone()).await.fields.get("pollingNum") == Some("1")
+            })
+            .await;
+        }
+        client.sent(pb::Message { body: vec![0; 200_000].into(), ..plain("T", "large") }).await;
+    };
+    // A response that is lost with the connection would be repeated only after ten minutes.
+    tokio::join!(futures_util::future::join_all(groups.iter().map(&receive)), send);
+    assert_eq!(fixture.broker.max_offset("T", 0).await, 1);
+}

@@ -97,7 +97,7 @@ impl Link {
             self.has_yielded = true;
             return pin!(tokio::task::yield_now()).poll(context).map(|()| unreachable!("it yields before it is ready"));
         }
-        match self.connection.collect(&mut self.output) {
+        match self.connection.collect(&mut self.output, false) {
             Some(close) if close.immediate => return Poll::Ready(close.reason),
             Some(close) => drop(self.closing.get_or_insert(close.reason)),
             None => {}

@@ -142,7 +142,7 @@ pub(crate) struct Close {
 }
 
 /// While this much output is pending, the outbox is not collected, so that its limit takes effect.
-const COLLECT_BYTES_MAX: usize = 1 << 20;
+pub(crate) const COLLECT_BYTES_MAX: usize = 1 << 20;
 
 /// A per-connection limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -459,13 +459,13 @@ impl Connection {
         }
     }
 
-    /// Appends the outbox to `output`, unless `output` is already too large. Returns the close request, if there is
-    /// one.
-    pub(crate) fn collect(&self, output: &mut Output) -> Option<Close> {
+    /// Appends the outbox to `output`, unless `output` is already too large and that is not `is_forced`. Returns the
+    /// close request, if there is one.
+    pub(crate) fn collect(&self, output: &mut Output, is_forced: bool) -> Option<Close> {
         if !self.is_notified() {
             return None;
         }
-        let has_capacity = output.len() < COLLECT_BYTES_MAX;
+        let has_capacity = is_forced || output.len() < COLLECT_BYTES_MAX;
         if has_capacity {
             self.peer.notified.swap(false, Ordering::AcqRel);
         }

@@ -1,4 +1,4 @@
-//! Calls that wait in FIFO order for capacity on a connection.
+//! Calls and large responses that wait in FIFO order for capacity on a connection.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -7,6 +7,10 @@ use tokio::sync::{Notify, Semaphore};
 use super::{Connection, EnqueueError, Limit};
 use crate::Request;
 use crate::calls::{ResponseFuture, Timing};
+
+/// A connection is congested once its outbox has this fraction of its limit. The rest is for the last large response,
+/// and for small ones, which do not wait.
+const CONGESTION_DIVISOR: usize = 4;
 
 /// The calls of one connection that are waiting for capacity. Their total size is limited to that of an outbox.
 pub(super) struct WaitQueue {
@@ -44,6 +48,25 @@ impl Drop for Counted<'_> {
 }
 
 impl Connection {
+    /// Whether a large deferred response should [wait](Connection::wait_until_uncongested) for the peer to read. Otherwise
+    /// a burst of them can overflow the outbox, which closes the connection.
+    #[doc(hidden)]
+    pub fn is_congested(&self) -> bool {
+        self.peer.outbox.lock().output.len() > self.peer.settings.outbox_bytes_max / CONGESTION_DIVISOR
+    }
+
+    /// Waits until the peer has read enough, or the connection has closed. Waiters proceed one at a time.
+    #[doc(hidden)]
+    pub async fn wait_until_uncongested(&self) {
+        let waiting = &self.peer.waiting;
+        let counted = Counted(waiting, 1);
+        waiting.bytes.fetch_add(counted.1, Ordering::Relaxed);
+        let _front = waiting.front.acquire().await;
+        while self.is_congested() {
+            waiting.capacity_freed.notified().await;
+        }
+    }
+
     /// Like [`Connection::begin`], but waits until the call's deadline while one of `limits` is reached.
     pub(crate) async fn begin_or_wait(
         &self,

@@ -18,7 +18,7 @@ use super::thread::{Phase, Thread};
 use super::{Outcome, Service};
 use crate::Output;
 use crate::acceptor::HTTP2_PREFACE_START;
-use crate::connection::Connection;
+use crate::connection::{COLLECT_BYTES_MAX, Connection};
 use crate::inbox::{Flow, Inbox};
 use crate::socket::Socket;
 use crate::tls::Session;
@@ -52,6 +52,8 @@ struct State<T> {
     waker: Option<Waker>,
     /// Whether reading stopped early, so that the inbox may still contain complete frames.
     has_backlog: bool,
+    /// Whether the output has been small enough to take the outbox since the last attempt, however large it is now.
+    is_outbox_due: bool,
     end: Option<End>,
     /// Whether the final read before shutdown has been done.
     last_pass: bool,
@@ -106,6 +108,7 @@ impl<S: Service> Conn<S> {
             pending_responses: Vec::new(),
             waker: None,
             has_backlog: false,
+            is_outbox_due: false,
             end: None,
             last_pass: false,
         };
@@ -178,7 +181,11 @@ impl<S: Service> Conn<S> {
             state.waker = Some(context.waker().clone());
         }
         if state.end.is_none() && !state.last_pass {
-            if state.output.len() < thread.common.options.output_bytes_max {
+            // Requests and the outbox get their turns together. Otherwise immediate responses could keep the output
+            // full, and deferred ones would wait until the outbox overflows.
+            let is_low = state.output.len() < COLLECT_BYTES_MAX;
+            state.is_outbox_due |= is_low;
+            if state.output.len() < thread.common.options.output_bytes_max && (is_low || !self.public.is_notified()) {
                 self.read(thread, state, context);
                 state.last_pass = thread.phase.get() == Phase::Closing;
             } else {
@@ -356,7 +363,7 @@ impl<S: Service> Conn<S> {
 
     /// Moves the outbox into the output and applies any close request.
     fn collect(&self, thread: &Thread<S>, state: &mut State<S::Ticket>) {
-        if let Some(close) = self.public.collect(&mut state.output) {
+        if let Some(close) = self.public.collect(&mut state.output, std::mem::take(&mut state.is_outbox_due)) {
             if close.immediate {
                 tracing::warn!(peer = %self.public.peer_addr(), reason = close.reason, "connection closed");
                 state.end = Some(End::Broken);

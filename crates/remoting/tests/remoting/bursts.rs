@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::command::Head;
+use raptormq_protocol::command::{CommandWriter, Head};
+use raptormq_protocol::frame::Serialization;
+use raptormq_protocol::header::{FieldSink as _, FieldValue};
 use raptormq_remoting::{Client, ClientOptions, Request, Response};
 
 use crate::support::*;
@@ -56,6 +58,27 @@ async fn a_burst_of_responses_may_exceed_the_outbox_and_releases_the_overflow_bu
         }
         raw.round_trip().await;
     }
+    server.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_deferred_response_does_not_wait_for_a_stream_of_immediate_ones() {
+    let (server, seen) = server(|_| {});
+    let (mut raw, mut requests) = (Raw::served(&server).await, request(Head::request(LATER, 1), b""));
+    for _ in 0..100 {
+        let mut writer = CommandWriter::new(&mut requests, Serialization::Json, Head::request(BIG, 2));
+        writer.field("bytes", FieldValue::Integer(1 << 20));
+        writer.finish(&[]);
+    }
+    raw.send(&requests).await;
+    raw.read().await.unwrap();
+    seen.deferred.lock().pop().unwrap().respond(ResponseCode::SUCCESS, None);
+    let mut overtaken = 0;
+    while raw.read().await.unwrap().opaque != 1 {
+        overtaken += 1;
+    }
+    assert!(overtaken < 80, "{overtaken}");
+    drop(raw);
     server.shutdown().await;
 }
 
