@@ -30,6 +30,7 @@ pub(crate) async fn query_route(
     call.caller.may(Want::route(topic))?;
     let mut template = template(proxy, &request.topic, request.endpoints)?;
     let route = auto_create::route_or_planned(proxy, topic).await?;
+    proxy.sessions.record_route_query(call, topic);
     // Clients cache this list and reject messages by it. If no broker reports the type, or the topic is yet to be
     // created, the check on each send must suffice.
     let types = proxy.brokers.topic_type(topic).await.map_or_else(|_| known_to(call), accepted);

@@ -66,10 +66,11 @@ pub(crate) async fn heartbeat(
     request: pb::HeartbeatRequest,
 ) -> Result<pb::HeartbeatResponse, RpcError> {
     settings::check_type(request.client_type)?;
-    if request.client_type() != ClientType::Producer {
+    let is_producer = request.client_type() == ClientType::Producer;
+    if !is_producer {
         check_group(call, &request.group)?;
     }
-    proxy.sessions.heartbeat(call)?;
+    proxy.sessions.heartbeat(call, is_producer)?;
     Ok(pb::HeartbeatResponse { status: Some(pb::Status::ok()) })
 }
 

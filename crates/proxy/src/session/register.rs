@@ -131,15 +131,16 @@ async fn members_by_broker(
     routes: &mut HashMap<String, Option<Arc<Route>>>,
 ) -> HashMap<String, Members> {
     let clients = proxy.sessions.clients();
-    let topics: HashSet<&String> = clients.iter().flat_map(|client| groups(client)).map(|(topic, _)| topic).collect();
+    let topics: HashSet<&String> =
+        clients.iter().flat_map(|(client, has_stream)| groups(client, *has_stream)).map(|(topic, _)| topic).collect();
     routes.retain(|topic, _| topics.contains(topic));
     let new: Vec<String> = topics.into_iter().filter(|topic| !routes.contains_key(*topic)).cloned().collect();
     let fetched = stream::iter(new).map(|topic| async move { (topic.clone(), proxy.brokers.route(&topic).await.ok()) });
     routes.extend(fetched.buffer_unordered(CONCURRENT_REQUESTS_MAX).collect::<Vec<_>>().await);
 
     let mut desired = HashMap::<String, Members>::new();
-    for client in &clients {
-        for (topic, group) in groups(client) {
+    for (client, has_stream) in &clients {
+        for (topic, group) in groups(client, *has_stream) {
             for broker in routes[topic].iter().flat_map(|route| &route.data.broker_datas) {
                 let members = desired.entry(broker.broker_name.clone()).or_default();
                 members.insert((Some(Arc::clone(&client.id)), group.clone()), Arc::clone(client));
@@ -149,12 +150,14 @@ async fn members_by_broker(
     desired
 }
 
-/// A client's topics, each with the group in which it uses it.
-fn groups(client: &Client) -> impl Iterator<Item = (&String, Group)> {
+/// A client's topics, each with the group in which it uses it. Without a stream it does not count as a producer: it would
+/// use up transaction checks that cannot reach it. The Python client replaces a stream only after minutes.
+fn groups(client: &Client, has_stream: bool) -> impl Iterator<Item = (&String, Group)> {
     let consumed = client.roles.consumes.iter().flat_map(|consumer| {
         consumer.subscription_data_set.iter().map(|one| (&one.topic, Group::Consumers(consumer.group_name.clone())))
     });
-    client.roles.publishes.iter().map(|topic| (topic, Group::Producers(topic.clone()))).chain(consumed)
+    let published = client.roles.publishes.iter().filter(move |_| has_stream);
+    published.map(|topic| (topic, Group::Producers(topic.clone()))).chain(consumed)
 }
 
 impl Registered {

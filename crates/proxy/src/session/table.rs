@@ -61,6 +61,8 @@ struct Session {
     last_call_at: Instant,
     /// When the client's last stream ended. Cleared when it opens another.
     streamless_since: Option<Instant>,
+    /// Whether its last heartbeat was a producer's.
+    is_producer: bool,
     /// Set for a lite consumer.
     subscriber: Option<Arc<Subscriber>>,
 }
@@ -138,6 +140,18 @@ impl Sessions {
             roles.publishes.insert(topic.to_owned());
             Some(roles)
         })
+    }
+
+    /// Takes the topics of a producer from its route queries until its settings arrive. After a restart of the proxy, the
+    /// Python client sends those only when its open transactions have run out of checks.
+    pub(crate) fn record_route_query(&self, call: &Call, topic: &str) {
+        let lacks_settings = self.with(&call.client_id, |session| {
+            session.is_producer && session.expires.is_some() && !session.streams.iter().any(|one| one.has_settings())
+        });
+        if lacks_settings == Some(true) && call.caller.has(Want::publish(topic)) {
+            // A limit on the roles must not fail the query.
+            drop(self.record_publish(call, topic));
+        }
     }
 
     /// Records a call of a lite consumer, and returns its subscriptions. The caller must have checked the permissions.
@@ -218,12 +232,14 @@ impl Sessions {
     }
 
     /// A consumer needs the permission for its group, whichever client type its heartbeat claims.
-    pub(super) fn heartbeat(&self, call: &Call) -> Result<(), RpcError> {
+    pub(super) fn heartbeat(&self, call: &Call, is_producer: bool) -> Result<(), RpcError> {
         if let Some((client, streams)) = self.find(&call.client_id) {
             client.roles.consumes.iter().try_for_each(|consumer| call.caller.may(Want::group(&consumer.group_name)))?;
             streams.iter().for_each(|stream| stream.repeat_settings());
         }
-        self.update(call, |_| None)
+        self.update(call, |_| None)?;
+        self.with(&call.client_id, |session| session.is_producer = is_producer);
+        Ok(())
     }
 
     /// Returns the subscriptions of a lite consumer.
@@ -248,6 +264,9 @@ impl Sessions {
         };
         let is_continued =
             streamless_since.take().map_or(!streams.is_empty(), |since| since.elapsed() <= STREAM_GAP_MAX);
+        if streams.is_empty() {
+            self.changed.notify_one();
+        }
         streams.push(stream);
         streams.drain(..streams.len().saturating_sub(STREAMS_MAX));
         Ok(is_continued)
@@ -257,6 +276,7 @@ impl Sessions {
         self.with(client_id, |session| {
             session.streams.retain(|stream| !stream.is_closed());
             if session.streams.is_empty() {
+                self.changed.notify_one();
                 session.streamless_since = Some(Instant::now());
                 session.expires = session.expires.min(Some(Instant::now() + STREAMLESS_TIMEOUT));
             }
@@ -285,9 +305,9 @@ impl Sessions {
         silent
     }
 
-    /// All live clients.
-    pub(super) fn clients(&self) -> Vec<Arc<Client>> {
-        self.table.lock().alive().map(|session| Arc::clone(&session.client)).collect()
+    /// All live clients, each with whether it has a stream.
+    pub(super) fn clients(&self) -> Vec<(Arc<Client>, bool)> {
+        self.table.lock().alive().map(|session| (Arc::clone(&session.client), !session.streams.is_empty())).collect()
     }
 
     /// A client with its streams, the newest last.
@@ -324,6 +344,7 @@ impl Sessions {
                     streams: Vec::new(),
                     last_call_at: now,
                     streamless_since: None,
+                    is_producer: false,
                     subscriber: None,
                 })
             }

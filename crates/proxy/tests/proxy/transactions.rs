@@ -102,3 +102,24 @@ async fn a_check_is_resolved_with_pub_on_the_topic_and_by_no_other_user() {
     let end = fixture.admin(Request::new(RequestCode::GET_MAX_OFFSET).field("topic", "T").field("queueId", "0")).await;
     assert_eq!(end.fields.get("offset"), Some("1"));
 }
+
+#[tokio::test]
+async fn a_producer_gets_checks_without_settings_and_is_registered_only_while_it_has_a_stream() {
+    let fixture =
+        Fixture::with(Mode::Local, &[("transactionCheckInterval", "100"), ("transactionCheckMax", "1000")], &[]).await;
+    let is_registered = async || {
+        let request = Request::new(RequestCode::GET_PRODUCER_CONNECTION_LIST).field("producerGroup", "T");
+        fixture.broker.call(request).await.is_success()
+    };
+    begin(&fixture.client("gone"), "open").await;
+    // All that a restarted proxy sees of the Python client.
+    let client = fixture.client("producer");
+    call!(client.heartbeat(pb::HeartbeatRequest { client_type: pb::ClientType::Producer.into(), group: None }));
+    let addresses = vec![pb::Address { host: "proxy".into(), port: 1 }];
+    let endpoints = Some(pb::Endpoints { scheme: pb::AddressScheme::DomainName.into(), addresses });
+    call!(client.query_route(pb::QueryRouteRequest { topic: pb::resource("T"), endpoints }));
+    let mut stream = client.telemetry().await;
+    assert!(matches!(stream.command().await, Command::RecoverOrphanedTransactionCommand(_)));
+    drop(stream);
+    until("no producer", async || client.heartbeat().await == 20000 && !is_registered().await).await;
+}
