@@ -122,6 +122,9 @@ impl Consensus {
         let (members, group_id) = (situation.members(), self.read(|state| state.group_id));
         let is_committed_voter = raft.committed_membership_config.voter_ids().any(|id| id == *node_id);
         let is_voter = members.voter_ids().any(|id| id == *node_id);
+        // While a vote passes to this node, the group still needs a majority of the old voters.
+        let configurations = raft.committed_membership_config.get_joint_config().iter();
+        let has_joined = configurations.chain(members.get_joint_config()).all(|voters| voters.contains(node_id));
         // A lone controller with a failing disk can at least respond to queries.
         let is_able = raft.running_state.is_ok() && (self.storage.failure().is_none() || members.nodes().count() == 1);
         // Of two groups, each would elect a master of its own.
@@ -168,7 +171,7 @@ impl Consensus {
             leader: leader.cloned(),
             is_leader,
             is_deciding: is_leader && is_current && group_id.is_some(),
-            is_member: is_voter && is_committed_voter && group_id.is_some() && is_listed,
+            is_member: is_voter && is_committed_voter && has_joined && group_id.is_some() && is_listed,
             is_in_step: is_leader || situation.leader().is_some_and(follows),
             term,
             reachable_count: voters.iter().filter(is_reachable).count(),

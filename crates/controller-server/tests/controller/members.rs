@@ -137,6 +137,22 @@ async fn a_wiped_controller_does_not_vote_until_it_has_caught_up() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_leader_can_be_replaced_as_soon_as_the_previous_replacement_is_ready() {
+    let world = World::three().await;
+    world.pair(Broker::ours).await;
+    world.with(|hosts| hosts.delay = Duration::from_millis(50));
+    let mut last = world.leader().await;
+    for _ in 0..6 {
+        let leader = world.leader().await;
+        last = if leader == last { others(&leader)[0].to_owned() } else { leader };
+        world.wipe(&last);
+        world.start(&last, THREE).await;
+        world.ready(&[&last]).await;
+    }
+    assert_eq!(world.roles().await, (Some(1), 1, vec![1, 2]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_wiped_majority_founds_no_second_group() {
     let world = World::three().await;
     for host in ["n0", "n1"] {

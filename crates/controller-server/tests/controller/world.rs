@@ -130,8 +130,6 @@ impl World {
                 timeout(Duration::from_secs(30), until(host, async || node.health().is_ready().then_some(()))).await;
             assert!(is_ready.is_ok(), "{host}:\n{}", node.health());
         }
-        // A new controller is ready once Raft's joint configuration is committed. Leaving that takes another round trip.
-        sleep(Duration::from_millis(10)).await;
     }
 
     /// Sends a request to the leader.
