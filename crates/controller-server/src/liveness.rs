@@ -95,6 +95,8 @@ pub(crate) struct View<'a> {
     pub unregistered: Vec<&'a Sender>,
     /// The time since the group's first heartbeat.
     pub heard_for: Duration,
+    /// The epoch and the last confirm offset of a RaptorMQ master, unless an unclean election has followed.
+    pub confirmed: Option<(Epoch, i64)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -173,7 +175,8 @@ impl Liveness {
         }
         let blank = || Sessions { list: Vec::new(), first_heard_at: now, confirmed: None };
         let sessions = self.groups.entry(name.to_owned()).or_insert_with(blank);
-        let required_offset = sessions.confirmed.map_or(0, |(_, offset)| offset);
+        let confirmed = sessions.confirmed.max(group.and_then(|group| group.confirmed));
+        let required_offset = confirmed.map_or(0, |(_, offset)| offset);
         let old = index.map(|index| &sessions.list[index]);
         // The broker has moved to a newer connection, and this heartbeat was delayed.
         if old.is_some_and(|old| old.connection > connection && old.is_alive(now)) {
@@ -244,7 +247,7 @@ impl Liveness {
         let all = self.groups.get(&group.name);
         let sessions =
             || all.iter().flat_map(|all| &all.list).filter(|session| session.sender.cluster == group.cluster);
-        let confirmed = all.and_then(|all| all.confirmed);
+        let confirmed = all.and_then(|all| all.confirmed).max(group.confirmed);
         let confirmed = confirmed.filter(|(epoch, _)| (group.unclean_epoch..=group.master_epoch).contains(epoch));
         let timeout = sessions().map(|session| session.heartbeat.timeout).max().unwrap_or(DEFAULT_TIMEOUT);
         let unheard = match now < (self.started_at + timeout.max(DISCOVERY)).max(self.led_at + DISCOVERY) {
@@ -273,6 +276,7 @@ impl Liveness {
             replicas: group.replicas.iter().map(|(&id, replica)| (id, observe(id, replica))).collect_tree(),
             unregistered: live.filter(|sender| !group.replicas.contains_key(&sender.id)).collect(),
             heard_for: all.map_or(Duration::ZERO, |all| now - all.first_heard_at),
+            confirmed,
         }
     }
 

@@ -62,6 +62,9 @@ pub(crate) struct Group {
     /// The last master and its epoch, if it is a RaptorMQ broker that was elected with a minimum above one: under
     /// SYNC_FLUSH, any other sends records that it can still lose. Unlike `master`, it stays when that is gone.
     pub last_master: Option<(BrokerId, Epoch)>,
+    /// While there is no master: the epoch and the confirm offset that the last one reported. A store that ends before
+    /// it is an older copy, also to a controller that has restarted since.
+    pub confirmed: Option<(Epoch, i64)>,
     /// Whether the set comes from earlier controllers, so that the master may know a newer one.
     pub is_set_inherited: bool,
 }

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use raptormq_controller::Epoch;
 use raptormq_protocol::body::ElectionCause;
 use raptormq_protocol::collections::CollectTree;
 
@@ -51,11 +52,21 @@ pub(crate) fn elect_first(group: &Group, view: &View<'_>, asker: BrokerId) -> Re
     if own.reports(|report| report.is_learner) {
         return Err("a learner is never elected".to_owned());
     }
-    if own.reports(|report| report.defers_first_election) {
+    let defers = |heartbeat: &Heartbeat| heartbeat.reports(|report| report.defers_first_election);
+    // An empty broker is not the master that a slave with a log is waiting for.
+    if defers(own) || own.max_offset == 0 && voters(view).any(|(_, other)| defers(other) && other.max_offset > 0) {
         return Err("the group is waiting for its running master to restart in controller mode".to_owned());
     }
     let fuller = voters(view).filter(|(_, other)| other.position() > own.position());
     let winner = fuller.max_by_key(|(id, other)| (other.position(), Reverse(*id))).map_or(asker, |(id, _)| id);
+    let majority = voters(view).map(|(_, other)| other.condition.earlier_majority).max().unwrap_or(0);
+    if voters(view).filter(|(_, other)| other.epoch > 0).count() < majority {
+        return Err(format!(
+            "the group comes from DLedger mode, so {majority} of the brokers in dLegerPeers must run; start them, or to \
+             accept that messages may be lost, run: {}",
+            command(group, winner)
+        ));
+    }
     Ok(elect(group, view, winner, ElectionCause::FirstMaster))
 }
 
@@ -98,6 +109,9 @@ pub(crate) fn designate(group: &Group, view: &View<'_>, context: Context, id: Br
     }
     let is_holder = holders(group).contains(&id);
     let better = ready(group, view).next().map(|(other, _)| other);
+    if are_holders_lost(group, view) && !context.allows_unclean {
+        check_fullest(view, heartbeat, group.master_epoch)?;
+    }
     if context.allows_unclean
         || are_holders_lost(group, view)
         || is_holder && heartbeat.condition.has_crashed && better.is_none()
@@ -108,6 +122,19 @@ pub(crate) fn designate(group: &Group, view: &View<'_>, context: Context, id: Br
         _ if !is_holder => Err(format!("broker {id} is not in the sync state set")),
         Some(other) => Err(format!("broker {id} has crashed and is catching up with broker {other}; try again")),
         None => Err(format!("broker {id} has lost data, and another member of the sync state set may have it")),
+    }
+}
+
+/// Rejects an operator's choice if a running replica has records that it lacks. A log beyond `epoch_max` is another
+/// group's.
+pub(super) fn check_fullest(view: &View<'_>, chosen: &Heartbeat, epoch_max: Epoch) -> Result<(), String> {
+    let fuller = view.all_alive().filter(|(_, it)| it.epoch <= epoch_max && it.position() > chosen.position());
+    match fullest(fuller) {
+        None => Ok(()),
+        Some(id) if view.is_learner(id) => {
+            Err(format!("broker {id} has a fuller log; restart it without asyncLearner and elect it, or stop it first"))
+        }
+        Some(id) => Err(format!("broker {id} has a fuller log; elect it, or stop it first")),
     }
 }
 
@@ -134,11 +161,16 @@ pub(super) fn elect_unclean(group: &Group, view: &View<'_>, winner: BrokerId, ca
 }
 
 /// Ends the master's epoch without a successor. Who is eligible stays so.
-pub(super) fn vacate(group: &Group, cause: ElectionCause) -> Decision {
-    let master_epoch = group.master_epoch + 1;
-    let displaced = BTreeSet::new();
-    let group =
-        Group { phase: Phase::Active, master: None, master_boot: None, master_epoch, displaced, ..group.clone() };
+pub(super) fn vacate(group: &Group, view: &View<'_>, cause: ElectionCause) -> Decision {
+    let group = Group {
+        phase: Phase::Active,
+        master: None,
+        master_boot: None,
+        master_epoch: group.master_epoch + 1,
+        displaced: BTreeSet::new(),
+        confirmed: view.confirmed,
+        ..group.clone()
+    };
     Decision::Elect { group, cause, is_unclean: false }
 }
 
@@ -216,7 +248,7 @@ fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: Elect
         return Ok(elect_unclean(group, view, winner, cause));
     }
     if group.master.is_some() {
-        return Ok(vacate(group, cause));
+        return Ok(vacate(group, view, cause));
     }
     let Some(fullest) = fullest(voters(view)) else { return Ok(Decision::Keep) };
     let crashed = crashed_holders(group, view).next().map(|(id, _)| id);
@@ -311,6 +343,7 @@ fn next_epoch(group: &Group, view: &View<'_>, master: BrokerId, sync_state_set: 
         master_boot,
         master_epoch,
         last_master: (master_boot.is_some() && size_min(view, master) > 1).then_some((master, master_epoch)),
+        confirmed: None,
         is_set_inherited: false,
         ..group
     }

@@ -5,11 +5,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raptormq_controller::MemberId;
+use raptormq_controller::{Epoch, MemberId};
 use raptormq_protocol::body::ElectionCause;
 use raptormq_protocol::collections::CollectTree;
 
-use super::election::{command, elect_unclean};
+use super::election::{check_fullest, command, elect_unclean};
 use super::eligibility::{fullest, voters};
 use super::{Context, Decision};
 use crate::liveness::{DEFAULT_TIMEOUT, Heartbeat, View};
@@ -90,10 +90,15 @@ pub(super) fn designate(
     (id, heartbeat): (BrokerId, &Heartbeat),
 ) -> Result<Decision, String> {
     let newer = || voters(view).find(|(_, other)| other.epoch > heartbeat.epoch).map(|(other, _)| other);
-    match running_master(view).or_else(newer).filter(|other| *other != id && !context.allows_unclean) {
-        Some(other) => Err(format!("broker {other} was the master later than broker {id}; elect it, or stop it first")),
-        None => Ok(force(group, view, context, (id, ElectionCause::Operator))),
+    match running_master(view).or_else(newer) {
+        _ if context.allows_unclean => {}
+        Some(other) if other == id => {}
+        Some(other) => {
+            return Err(format!("broker {other} was the master later than broker {id}; elect it, or stop it first"));
+        }
+        None => check_fullest(view, heartbeat, Epoch::MAX)?,
     }
+    Ok(force(group, view, context, (id, ElectionCause::Operator)))
 }
 
 /// The group with the master's set, if the earlier controllers changed that after it was imported or adopted.

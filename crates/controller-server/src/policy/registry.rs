@@ -83,7 +83,7 @@ pub(crate) fn register(
     moved.replicas.entry(id).and_modify(|replica| replica.has_moved = true);
     // Two processes must never be master in one epoch.
     Ok(match group.master == Some(id) {
-        true => election::vacate(&moved, ElectionCause::MasterResigned),
+        true => election::vacate(&moved, view, ElectionCause::MasterResigned),
         false => Decision::Update(moved),
     })
 }
@@ -130,7 +130,7 @@ pub(crate) fn clean(
         );
         return reject(INVALID, remark);
     }
-    Ok(election::vacate(&cleaned, ElectionCause::Operator))
+    Ok(election::vacate(&cleaned, view, ElectionCause::Operator))
 }
 
 /// The group with the running brokers that it lacks. RocketMQ's register again only if their whole group is unknown.

@@ -56,6 +56,9 @@ pub struct Condition {
     pub missed_epoch: Option<Epoch>,
     /// `minInSyncReplicas`. As a master it confirms no new records under a smaller sync state set.
     pub sync_state_size_min: usize,
+    /// The size of a majority of the DLedger group that its log comes from, or 0. Only so many members together are
+    /// sure to have every acknowledged record, which matters in the first election.
+    pub earlier_majority: usize,
 }
 
 impl Condition {

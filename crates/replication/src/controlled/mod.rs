@@ -51,6 +51,12 @@ pub trait ControlledHost: MemberHost {
     fn sync_state_size_min(&self) -> usize {
         1
     }
+
+    /// See [`Condition::earlier_majority`].
+    #[doc(hidden)]
+    fn earlier_majority(&self) -> usize {
+        0
+    }
 }
 
 /// Where and how a master serves slaves.
@@ -181,6 +187,7 @@ impl<H: ControlledHost> Mode<H> for Controlled<H> {
     fn condition(&self) -> Condition {
         let mut condition = Condition::default();
         condition.sync_state_size_min = self.host.sync_state_size_min();
+        condition.earlier_majority = self.host.earlier_majority();
         condition.missed_epoch = *self.missed_epoch.lock();
         condition
     }

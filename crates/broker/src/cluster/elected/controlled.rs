@@ -11,6 +11,7 @@ use raptormq_config::{BrokerRole, BrokerSettings};
 use raptormq_controller::agent::{self, AgentOptions, BoundAgent};
 use raptormq_controller::{Epoch, Error, Running};
 use raptormq_protocol::header::ExchangeHAInfoResponseHeader;
+use raptormq_protocol::message::record::RecordView;
 use raptormq_replication::{ControlledHost, ControlledOptions, MasterEndpoint, replicate_controlled};
 use raptormq_store::OpenError;
 use tokio::sync::watch;
@@ -21,7 +22,7 @@ use super::{master_address, rocketmq_master};
 use crate::cluster::membership;
 use crate::cluster::replica::Replica;
 use crate::core::members::MASTER_ID;
-use crate::core::replicas;
+use crate::core::{Core, replicas};
 use crate::error::StartError;
 use crate::journal::floor::Floor;
 use crate::peers::client;
@@ -112,7 +113,7 @@ pub(super) async fn join(
     bound: BoundAgent,
     listeners: Vec<TcpListener>,
 ) -> Result<(Running, impl Future<Output = ()>), Error> {
-    let defers_first_election = joins_running_master(&replica).await;
+    let defers_first_election = defers_to_master(&replica).await;
     let settings = Arc::clone(&replica.cluster.core.settings());
     let store = &settings.store;
     let options = ControlledOptions {
@@ -126,23 +127,31 @@ pub(super) async fn join(
     Ok((bound.start(host, defers_first_election)?, replicating))
 }
 
-/// Whether another master of this name may be running. If it does not use the controllers yet, it must be their
-/// first choice when it does, because it has the newest messages.
-async fn joins_running_master(replica: &Replica) -> bool {
+/// Whether the group may have a master that does not use the controllers yet, running or not. That must be their first
+/// choice when it does, because it has the newest messages.
+async fn defers_to_master(replica: &Replica) -> bool {
     let Replica { cluster, client, .. } = replica;
+    let (core, address) = (&cluster.core, cluster.registrar.broker_addr());
+    let (is_new, has_log) = (!identity_path(&core.settings()).exists(), core.store.log_max_offset() > 0);
+    let was_slave = has_log && core.settings().store.broker_role == BrokerRole::Slave;
+    // A former master would have been elected at its first start. RocketMQ's samples make every broker a slave, so that
+    // key alone proves nothing.
+    if has_log && !is_new || was_slave && core.store.position().epoch == 0 && !wrote_last_record(core) {
+        return true;
+    }
     // A broker that the controllers know must not be delayed by a name server that is down.
-    let is_new = !identity_path(&cluster.core.settings()).exists();
     let timeout = if is_new { Duration::MAX } else { NAME_SERVER_TIMEOUT };
     match tokio::time::timeout(timeout, membership::members_of(cluster, client)).await {
         Ok(Ok(group)) => {
-            group.broker_addrs.get(&MASTER_ID).is_some_and(|master| *master != cluster.registrar.broker_addr())
+            group.broker_addrs.iter().any(|(id, other)| *other != address && (*id == MASTER_ID || !has_log))
         }
-        // No name server can tell. A former master would have been elected at its first start.
-        _ => {
-            let was_slave = !is_new || cluster.core.settings().store.broker_role == BrokerRole::Slave;
-            was_slave && cluster.core.store.log_max_offset() > 0
-        }
+        _ => was_slave,
     }
+}
+
+fn wrote_last_record(core: &Core) -> bool {
+    let record = core.store.last_record_offset().and_then(|log_offset| core.store.local_record(log_offset).ok());
+    record.is_some_and(|record| RecordView::parse(&record).is_ok_and(|it| it.store_host == core.identity.store_host))
 }
 
 impl ControlledHost for Replica {
@@ -173,5 +182,11 @@ impl ControlledHost for Replica {
 
     fn sync_state_size_min(&self) -> usize {
         replicas::sync_state_size_min(&self.cluster.core.settings())
+    }
+
+    fn earlier_majority(&self) -> usize {
+        let core = &self.cluster.core;
+        let count = core.settings().store.dleger_peers.split(';').filter(|peer| !peer.trim().is_empty()).count();
+        if count > 0 && core.store.position().epoch > 0 { count / 2 + 1 } else { 0 }
     }
 }

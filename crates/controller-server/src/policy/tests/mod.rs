@@ -267,6 +267,38 @@ fn an_old_heartbeat_is_no_short_log_but_one_after_a_restart_is() {
 }
 
 #[test]
+fn a_restarted_controller_tells_an_older_copy_from_the_last_masters_store() {
+    for (max_offset, expected) in [(100, Some(1)), (99, None)] {
+        let mut leader = Leader::running(&[1]);
+        leader.hear(1, master(&[1], &[]));
+        leader.kill(1);
+        leader.settle();
+        leader.liveness = Liveness::new(leader.now);
+        leader.hear(1, Heartbeat { max_offset, ..ours(|report| report.boot = 2) });
+        assert_eq!(leader.roles().0, expected);
+    }
+}
+
+#[test]
+fn an_operator_cannot_elect_a_shorter_log_than_a_running_replica_has() {
+    for has_record in [true, false] {
+        let mut leader = Leader::running(&[1]);
+        if !has_record {
+            leader.lose_data();
+        }
+        leader.hear(1, Heartbeat { max_offset: 10, ..ours(|report| (report.is_filling, report.resigned) = (true, 5)) });
+        leader.hear(3, Heartbeat { max_offset: 101, ..ours(|report| report.is_learner = true) });
+        leader.settle();
+        assert!(
+            leader.designate(2).unwrap_err().contains("broker 3 has a fuller log; restart it without asyncLearner")
+        );
+        leader.kill(3);
+        assert!(leader.designate(1).unwrap_err().starts_with("broker 2 has a fuller log"));
+        leader.designate(2).unwrap();
+    }
+}
+
+#[test]
 fn a_master_without_a_confirm_offset_does_not_erase_the_last_one() {
     let mut leader = Leader::running(&[1]);
     leader.hear(1, master(&[1], &[]));
@@ -354,6 +386,25 @@ fn the_first_master_is_the_asker_or_a_fuller_broker() {
     assert_eq!(first(&leader, 2), Some((Some(2), 6)));
     leader.hear(1, Heartbeat { max_offset: 101, ..java() });
     assert_eq!(first(&leader, 2), Some((Some(1), 6)));
+}
+
+#[test]
+fn the_first_election_waits_for_the_earlier_master_or_a_majority_of_a_dledger_group() {
+    let mut leader = Leader::new(&[]);
+    (leader.group.master, leader.group.master_epoch) = (None, 0);
+    let first = |leader: &Leader, asker| election::elect_first(&leader.group, &leader.view(), asker);
+    leader.hear(1, Heartbeat { epoch: 0, ..ours(|report| report.defers_first_election = true) });
+    leader.hear(2, Heartbeat { epoch: 0, max_offset: 0, ..ours(|_| {}) });
+    assert!(first(&leader, 2).unwrap_err().contains("waiting for its running master"));
+
+    let mut member = ours(|_| {});
+    member.condition.earlier_majority = 2;
+    leader.hear(1, member.clone());
+    for asker in [1, 2] {
+        assert!(first(&leader, asker).unwrap_err().contains("2 of the brokers in dLegerPeers must run"));
+    }
+    leader.hear(3, Heartbeat { max_offset: 101, ..member });
+    assert_eq!(first(&leader, 1).unwrap().group().unwrap().master, Some(3));
 }
 
 #[test]
