@@ -1,15 +1,19 @@
 //! Controller mode: the sync state set, its settings, and the broker's part of the protocol.
 
 use std::path::Path;
+use std::sync::Arc;
 
-use raptormq_config::{BrokerRole, BrokerSettings, Properties};
+use raptormq_config::{BrokerRole, BrokerSettings, FlushDiskType, Properties};
 use raptormq_protocol::body::EpochEntryCache;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::*;
 use raptormq_protocol::json;
 use raptormq_remoting::Request;
 use raptormq_store::Clock as _;
-use raptormq_testkit::Controllers;
+use raptormq_store::disk::faulty::FaultyDisk;
+use raptormq_store::disk::memory::MemoryDisk;
+use raptormq_testkit::{Cluster, Controllers};
+use tempfile::TempDir;
 
 use crate::group::{Group, Mode, about, commit, create};
 use crate::metrics;
@@ -69,6 +73,26 @@ async fn an_operators_election_moves_current_offsets_and_locks() {
     elect(&group, 1 - master).await;
     assert_eq!(offset(&group.ok(about(RequestCode::QUERY_CONSUMER_OFFSET, "T")).await), 2);
     assert!(!group.is_locked_for("second").await);
+}
+
+#[tokio::test]
+async fn an_idle_master_does_not_hand_over_to_a_slave_that_no_longer_responds() {
+    let mut group = Group::in_mode(Mode::Controller, 1, |settings| {
+        (settings.store.flush_disk_type, settings.store.ha_max_time_slave_not_catchup) =
+            (FlushDiskType::SyncFlush, 300);
+    });
+    group.ok(Message::new("T").request("first")).await;
+    let (directory, disk) = (TempDir::new().unwrap(), FaultyDisk::new(MemoryDisk::default(), None));
+    let mut settings = group.rigs[0].settings.clone();
+    (settings.server.listen_port, settings.store.ha_listen_port) = (free_port(), 0);
+    settings.store.store_path_broker_identity = directory.path().join("brokerIdentity").to_str().unwrap().into();
+    group.rigs.push(Rig::on_with_clock(settings, Arc::new(disk.clone()), group.clock.clone()));
+    elect(&group, 0).await;
+    disk.hang(true);
+    group.rigs[0].stop().await;
+    let set = group.replicas().await.unwrap().in_sync_replicas;
+    disk.hang(false);
+    assert_eq!(Vec::from_iter(set.iter().map(|replica| replica.broker_id)), [1]);
 }
 
 #[tokio::test]
@@ -168,6 +192,37 @@ async fn a_converted_slave_that_reaches_no_name_server_leaves_the_first_election
         rig.restart().await;
         metrics::probe(&rig, "/readyz", 503, "in controller mode").await;
     }
+}
+
+#[tokio::test]
+async fn a_converted_slave_waits_for_a_master_that_is_down() {
+    let (controllers, mut names) = (Controllers::start(1).unwrap(), Cluster::start().await.unwrap());
+    names.stop_broker().await;
+    let join = |settings: &mut BrokerSettings| settings.broker.namesrv_addr = names.namesrv_addr().to_owned();
+    let mut master = Rig::with(join);
+    assert!(master.peer().send("T", "first").await.is_success());
+    let mut slave = Rig::with(|settings| {
+        join(settings);
+        metrics::serve(settings);
+        (settings.store.broker_role, settings.broker.broker_id) = (BrokerRole::Slave, 1);
+    });
+    until("the slave has the message", async || slave.peer().runtime().await["commitLogMaxOffset"] != "0").await;
+    slave.stop().await;
+    assert!(master.peer().send("T", "second").await.is_success());
+    master.stop().await;
+    for BrokerSettings { broker, store, .. } in [&mut master.settings, &mut slave.settings] {
+        // RocketMQ's samples for controller mode give every broker this role.
+        store.broker_role = BrokerRole::Slave;
+        (broker.enable_controller_mode, broker.controller_addr) = (true, controllers.addresses());
+    }
+    slave.start();
+    metrics::probe(&slave, "/readyz", 503, "in controller mode").await;
+    slave.settings.store.broker_role = BrokerRole::AsyncMaster;
+    slave.restart().await;
+    metrics::probe(&slave, "/readyz", 503, "in controller mode").await;
+    master.start();
+    let group = Group { rigs: vec![master, slave], clock: still_clock(), controllers: Some(controllers) };
+    assert_eq!(group.bodies("T", 0).await, ["first", "second"]);
 }
 
 /// Restarts a broker on a store as RocketMQ leaves it: with changed files in `config/`, and no `raptormq.fence`. The

@@ -16,6 +16,9 @@ use crate::{Epoch, MemberId, Role};
 /// The time for the host's last appends, and for the slaves to copy them. The controller waits 2 s for an operator's
 /// handover. If the time is too short, the successor still has all that was acknowledged.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The same for a healthy master that is stopping. It leaves the set with the election, so it must not hand over to a
+/// member that has just died. Within this time it removes such a member.
+const STOP_DRAIN_TIMEOUT: Duration = Duration::from_millis(3500);
 /// The same for a master that is stalled or below `minInSyncReplicas`, and will not get a confirmation.
 const SHORT_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 /// The same without a successor, when no client waits for it.
@@ -107,7 +110,8 @@ async fn hand_over(node: &Node, epoch: Epoch, wanted: Option<MemberId>) -> Resul
     }
     let mut result = Err("no other member of the sync state set is alive".to_owned());
     if !successors.is_empty() {
-        drain(node, epoch, DRAIN_TIMEOUT).await;
+        let is_planned_stop = node.view().read(|view| view.is_leaving && view.is_writable());
+        drain(node, epoch, if is_planned_stop { STOP_DRAIN_TIMEOUT } else { DRAIN_TIMEOUT }).await;
     }
     for successor in successors {
         result = leader.hand_over(epoch, successor).await.map_err(|failure| failure.to_string());

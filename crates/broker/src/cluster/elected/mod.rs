@@ -36,6 +36,10 @@ impl MemberHost for Replica {
         {
             elected.forwarder.hold();
             self.cluster.terms.drain();
+            // Only a new record shows that the members of an idle sync state set still respond. The caller waits for it.
+            if self.cluster.controlled().is_some() && self.cluster.core.slaves.sync_state_size() > 1 {
+                drop(Arc::clone(&quorum).confirm_term(&self.cluster.core));
+            }
             quorum.has_metadata().await;
         }
     }

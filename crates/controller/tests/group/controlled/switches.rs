@@ -69,6 +69,22 @@ fn a_planned_stop_or_an_operators_election_leaves_no_send_unacknowledged() {
 }
 
 #[test]
+fn a_stopping_master_does_not_hand_over_to_a_slave_that_has_just_died() {
+    for delay_ms in [0, 250, 750] {
+        check(Vendor::RaptorMq(3), 2, async |world| {
+            world.send_period = ms(5);
+            let master = running(world).await;
+            sleep(ms(delay_ms)).await;
+            world.isolate(1 - master);
+            world.broker(master).elector.leave().await;
+            world.kill(master).await;
+            world.start(master);
+            assert_eq!(world.served().await, master);
+        });
+    }
+}
+
+#[test]
 fn a_full_master_does_not_hand_over_to_a_full_slave() {
     for vendor in VENDORS {
         check(vendor, 2, async |world| {
