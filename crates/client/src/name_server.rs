@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::GetRouteInfoRequestHeader;
 use raptormq_protocol::json;
-use raptormq_protocol::route::{BrokerData, ClusterInfo, KEY_QUEUES_FIELD, TopicRouteData};
+use raptormq_protocol::route::{BrokerData, ClusterInfo, KEY_OUTAGE_ADVICE, KEY_QUEUES_FIELD, TopicRouteData};
 use raptormq_remoting::{NameServerFailover, Request, Response, parse_addresses, query_address_server};
 
 use crate::client::Signing;
@@ -113,13 +113,29 @@ impl NameServers {
         remoting: &raptormq_remoting::Client,
         topic: &str,
     ) -> Result<Option<TopicRouteData>> {
-        let header = GetRouteInfoRequestHeader { topic, accept_standard_json_only: None };
-        let request = Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).header(&header).field(KEY_QUEUES_FIELD, "true");
-        let response = self.call(remoting, request).await?;
+        self.read_route(&self.call(remoting, route_request(topic)).await?)
+    }
+
+    /// Like [`NameServers::route`], for a caller that would create a missing topic. Fails for a compacted one whose brokers
+    /// are down, because an ordinary topic at another broker would take its keys for good.
+    pub(crate) async fn route_to_send(
+        &self,
+        remoting: &raptormq_remoting::Client,
+        topic: &str,
+    ) -> Result<Option<TopicRouteData>> {
+        let response = self.call(remoting, route_request(topic)).await?;
+        if let Some(queues) = response.fields.get(KEY_QUEUES_FIELD) {
+            let text = format!("the compacted topic {topic} has the queues {queues}, and none has a writable master");
+            return Err(Error::new(ErrorKind::NoRoute, text).with_advice(KEY_OUTAGE_ADVICE));
+        }
+        self.read_route(&response)
+    }
+
+    fn read_route(&self, response: &Response) -> Result<Option<TopicRouteData>> {
         if response.code == ResponseCode::TOPIC_NOT_EXIST {
             return Ok(None);
         }
-        let route: TopicRouteData = read_body(&response, &self.current_address(), "a route")?;
+        let route: TopicRouteData = read_body(response, &self.current_address(), "a route")?;
         self.learn(&route.broker_datas);
         Ok(Some(route))
     }
@@ -174,6 +190,11 @@ pub(crate) fn namespace_of(text: &str) -> Option<String> {
         |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     let (first, second) = rest.split_once('_')?;
     (is_word(first) && is_word(second)).then(|| instance.to_owned())
+}
+
+fn route_request(topic: &str) -> Request {
+    let header = GetRouteInfoRequestHeader { topic, accept_standard_json_only: None };
+    Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).header(&header).field(KEY_QUEUES_FIELD, "true")
 }
 
 #[cfg(test)]

@@ -3,7 +3,8 @@
 //! Senders hash a key over the queues of a route, so a route without one of its brokers would move keys to other
 //! queues. Masters report their compacted topics when they register, and the queue counts are stored in the KV namespace
 //! [`COMPACTED_TOPICS`]. While a broker is unavailable, the route lists them as its order configuration, if the request
-//! asks for that. At other times it does not, because some clients sort the brokers differently with it.
+//! asks for that or comes from Java. At other times it does not, because some clients sort the brokers differently
+//! with it.
 //!
 //! A change takes effect at once, and the [persister](crate::persister) saves it later, so no registration waits for the
 //! disk.
@@ -125,6 +126,20 @@ pub(crate) fn order_during_outage(namesrv: &NameServer, topic: &str, route: &Top
     }
     let is_partial = (1..entries.len()).contains(&available);
     is_partial.then(|| queue_counts_text(entries.iter().map(|(name, count)| (&**name, *count))))
+}
+
+/// The remembered queues of a compacted topic that has no route because a broker is down. If all its brokers run, this
+/// name server has only missed its deletion.
+pub(crate) fn order_while_down(namesrv: &NameServer, topic: &str) -> Option<String> {
+    let remembered = namesrv.kv_config.read().get(COMPACTED_TOPICS, topic)?.to_owned();
+    let routes = namesrv.routes.read();
+    let has_master = |name| routes.has_master(name);
+    if parse_queue_counts(&remembered).all(|(name, _)| has_master(name)) {
+        return None;
+    }
+    let mark = |(name, count)| (format!("{name}{}", if has_master(name) { NOT_WRITABLE } else { "" }), count);
+    let entries: Vec<_> = parse_queue_counts(&remembered).map(mark).collect();
+    Some(queue_counts_text(entries.iter().map(|(name, count)| (&**name, *count))))
 }
 
 /// The remembered number of write queues on each broker.

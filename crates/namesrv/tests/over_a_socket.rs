@@ -13,7 +13,7 @@ use raptormq_config::{Environment, NamesrvSettings};
 use raptormq_namesrv::{RunningNamesrv, StartError, check_settings, start};
 use raptormq_protocol::body::{RegisterBrokerBody, TopicConfig, TopicList};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::command::Command;
+use raptormq_protocol::command::{Command, Language};
 use raptormq_protocol::header::{
     NotifyMinBrokerIdChangeRequestHeader, RegisterBrokerRequestHeader, RegisterBrokerResponseHeader,
 };
@@ -456,7 +456,7 @@ async fn a_read_only_master_keeps_its_keys_of_a_compacted_topic_but_gets_none() 
     // With brokerPermission=4, RocketMQ omits the attributes.
     peer.ok(registration_of_topics("b", false, 4)).await;
     assert_eq!(order().await.as_deref(), Some("a:2;b(not-writable):2"));
-    // RocketMQ's proxy does not ask for the list, and could not read a route with it.
+    // Go's client does not ask for the list, and would sort the brokers differently with it.
     assert_eq!(peer.route("A").await.unwrap().order_topic_conf, None);
     // No key can move.
     peer.ok(registration_of_topics("a", true, 4)).await;
@@ -464,6 +464,30 @@ async fn a_read_only_master_keeps_its_keys_of_a_compacted_topic_but_gets_none() 
     // The topic was created again as an ordinary one.
     peer.ok(registration_of_topics("a", false, 6)).await;
     assert_eq!(order().await, None);
+    namesrv.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_java_client_gets_all_queues_of_a_compacted_topic_while_brokers_are_down() {
+    let directory = tempfile::tempdir().unwrap();
+    let namesrv = run(settings(directory.path()));
+    let peer = Peer::new(&namesrv);
+    let client = Client::new(ClientOptions { language: Language::JAVA, ..ClientOptions::default() }, Arc::new(()));
+    let java = Peer { client, ..Peer::new(&namesrv) };
+    for broker in ["a", "b"] {
+        peer.ok(registration_of_topics(broker, true, 6)).await;
+    }
+    assert_eq!(java.route("A").await.unwrap().order_topic_conf, None);
+    for (broker, left_count) in [("a", 1), ("b", 0)] {
+        let fields = [("brokerName", broker), ("brokerAddr", broker), ("clusterName", "C"), ("brokerId", "0")];
+        let leave = Request::new(RequestCode::UNREGISTER_BROKER);
+        peer.ok(fields.iter().fold(leave, |request, (name, value)| request.field(name, value))).await;
+        let route = java.route("A").await.unwrap();
+        assert_eq!((route.broker_datas.len(), route.order_topic_conf.as_deref()), (left_count, Some("a:2;b:2")));
+    }
+    assert!(peer.route("A").await.is_none());
+    peer.ok(Request::new(RequestCode::DELETE_TOPIC_IN_NAMESRV).field("topic", "A")).await;
+    assert!(java.route("A").await.is_none());
     namesrv.shutdown().await;
 }
 

@@ -280,7 +280,7 @@ impl Client {
             return Ok(route);
         }
         let (servers, remoting) = (&self.shared.name_servers, &self.shared.remoting);
-        let (route, data) = match servers.route(remoting, topic).await? {
+        let (route, data) = match servers.route_to_send(remoting, topic).await? {
             Some(data) => (self.shared.route_of(topic, &data), data),
             None => match servers.route(remoting, AUTO_CREATE_TOPIC).await? {
                 Some(data) => (self.shared.with_send_addresses(Route::of_default(topic, &data, queue_count_max)), data),

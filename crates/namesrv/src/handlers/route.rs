@@ -1,7 +1,7 @@
 //! Route and cluster queries, which every client sends.
 
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::command::Version;
+use raptormq_protocol::command::{Language, Version};
 use raptormq_protocol::header::GetRouteInfoRequestHeader;
 use raptormq_protocol::json;
 use raptormq_protocol::route::{KEY_QUEUES_FIELD, TopicRouteData};
@@ -29,12 +29,8 @@ pub(super) fn route(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Reply, 
     }
     let header: GetRouteInfoRequestHeader<'_> = call.request.header()?;
     let settings = namesrv.settings();
-    let Some(mut route) = namesrv.routes.read().route(header.topic, settings.namesrv.support_acting_master) else {
-        return Err(Failure {
-            code: ResponseCode::TOPIC_NOT_EXIST,
-            remark: format!("No topic route info in name server for the topic: {}{FAQ}", header.topic),
-        });
-    };
+    let route = namesrv.routes.read().route(header.topic, settings.namesrv.support_acting_master);
+    let Some(mut route) = route else { return without_route(namesrv, call, &header) };
     if settings.namesrv.order_message_enable {
         route.order_topic_conf = namesrv.kv_config.read().get(ORDER_TOPIC_CONFIG, header.topic).map(str::to_owned);
     }
@@ -42,7 +38,7 @@ pub(super) fn route(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Reply, 
     let zone = call.request.fields.get(ZONE_NAME).filter(|zone| is_zone_mode && !zone.trim().is_empty());
     if let Some(zone) = zone {
         filter_by_zone(&mut route, zone);
-    } else if route.order_topic_conf.is_none() && call.request.fields.get(KEY_QUEUES_FIELD) == Some("true") {
+    } else if route.order_topic_conf.is_none() && (asks_for_key_queues(call) || is_java(call)) {
         route.order_topic_conf = key_queues::order_during_outage(namesrv, header.topic, &route);
     }
     if let Some(adapter) = Adapter::of(namesrv, call) {
@@ -50,6 +46,42 @@ pub(super) fn route(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Reply, 
     }
     let body = encode(&route, call.request.version, header.accept_standard_json_only == Some(true))?;
     Ok(Reply::Now(Response::new(ResponseCode::SUCCESS).body(body)))
+}
+
+/// A producer that finds no route creates an ordinary topic at any broker. That must not happen to a compacted topic whose
+/// brokers are all down.
+fn without_route(
+    namesrv: &NameServer,
+    call: &Call<'_, '_>,
+    header: &GetRouteInfoRequestHeader<'_>,
+) -> Result<Reply, Failure> {
+    let missing = Failure {
+        code: ResponseCode::TOPIC_NOT_EXIST,
+        remark: format!("No topic route info in name server for the topic: {}{FAQ}", header.topic),
+    };
+    match key_queues::order_while_down(namesrv, header.topic) {
+        Some(order) if asks_for_key_queues(call) => {
+            Ok(Reply::Now(missing.into_response().field(KEY_QUEUES_FIELD, &order)))
+        }
+        // Java's client would create the topic after any error.
+        Some(order) if is_java(call) => {
+            let route = TopicRouteData { order_topic_conf: Some(order), ..TopicRouteData::default() };
+            let body = encode(&route, call.request.version, header.accept_standard_json_only == Some(true))?;
+            Ok(Reply::Now(Response::new(ResponseCode::SUCCESS).body(body)))
+        }
+        _ => Err(missing),
+    }
+}
+
+fn asks_for_key_queues(call: &Call<'_, '_>) -> bool {
+    call.request.fields.get(KEY_QUEUES_FIELD) == Some("true")
+}
+
+/// Java's client cannot ask for the key queues, but orders them as it does a whole route, unlike the Go and C++ clients.
+/// RocketMQ's proxy looks the same and fails on such a route, so it keeps its last one. That ends with the outage, while
+/// a key that has moved stays wrong.
+fn is_java(call: &Call<'_, '_>) -> bool {
+    call.request.language == Language::JAVA
 }
 
 /// Older non-Java clients can parse only unquoted integer keys; newer ones read standard JSON.
