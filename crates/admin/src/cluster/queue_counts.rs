@@ -4,7 +4,7 @@
 use raptormq_client::{ErrorKind, ResponseCode};
 use raptormq_protocol::attributes::{CLEANUP_POLICY, is_compacted};
 use raptormq_protocol::body::TopicConfig;
-use raptormq_protocol::route::TopicRouteData;
+use raptormq_protocol::route::{COMPACTED_TOPICS, TopicRouteData};
 
 use super::targets::{self, MASTER_ID};
 use crate::failure::{Failure, Result};
@@ -15,6 +15,8 @@ use crate::session::Session;
 pub(crate) struct GivenCounts {
     pub(crate) read: bool,
     pub(crate) write: bool,
+    /// Whether they are for a named broker, and not for a whole cluster.
+    pub(crate) broker: bool,
 }
 
 /// What the cluster has of a topic before an update.
@@ -36,7 +38,10 @@ impl ExistingTopic {
                 return ExistingTopic { is_compacted: is_compacted(&config), route };
             }
         }
-        ExistingTopic { route, is_compacted: false }
+        // A compacted topic whose brokers are all down has no route.
+        let is_missing = route.as_ref().is_some_and(|route| route.broker_datas.is_empty());
+        let is_compacted = is_missing && session.admin.kv_config(COMPACTED_TOPICS, name).await.is_ok();
+        ExistingTopic { route, is_compacted }
     }
 
     /// The settings for the master at `address`. A count that is not `given` is a default, which only raises that of an
@@ -68,10 +73,12 @@ impl ExistingTopic {
             },
         };
         let Some((read, write)) = old else {
-            if self.is_compacted && !wanted.attributes.contains_key(&format!("+{CLEANUP_POLICY}")) {
+            // The command that created the topic also has the policy, and may be repeated in a larger cluster.
+            if self.is_compacted && !(given.broker && sets_policy(wanted)) {
                 session.report_failure(&Failure::argument(format!(
                     "{address} does not have the compacted topic {name} and was skipped, because more queues would move \
-                     its keys; to add the broker anyway, give -b and -a +cleanup.policy=COMPACTION"
+                     its keys; to add the broker anyway, give -b and -a +cleanup.policy=COMPACTION. If the topic's brokers \
+                     are gone for good, run deleteKvConfig -s {COMPACTED_TOPICS} -k {name}"
                 )));
                 return Ok(None);
             }
@@ -86,6 +93,11 @@ impl ExistingTopic {
         }
         Ok(Some(topic))
     }
+}
+
+/// Whether an update sets the cleanup policy.
+pub(crate) fn sets_policy(update: &TopicConfig) -> bool {
+    update.attributes.contains_key(&format!("+{CLEANUP_POLICY}"))
 }
 
 /// The read and write queue counts of the master at `address`. It may be registered under another address, so without a

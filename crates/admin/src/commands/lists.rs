@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::cluster::queue_counts::{ExistingTopic, GivenCounts};
+use crate::cluster::queue_counts::{ExistingTopic, GivenCounts, sets_policy};
 use crate::cluster::{settings, targets};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::commons_cli;
@@ -48,10 +48,13 @@ async fn topics(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     topics.iter().filter_map(settings::unread_queues).for_each(|warning| session.report(&warning));
     let (addresses, wanted, mut existing) = (targets_of(session, arguments).await?, topics, Vec::new());
     for (topic, written) in wanted.iter().zip(&written) {
-        let given =
-            GivenCounts { read: written.contains_key("readQueueNums"), write: written.contains_key("writeQueueNums") };
+        let given = GivenCounts {
+            read: written.contains_key("readQueueNums"),
+            write: written.contains_key("writeQueueNums"),
+            broker: arguments.has("b"),
+        };
         // A complete entry needs no query, which matters for a list of thousands.
-        let is_complete = given.read && given.write;
+        let is_complete = given.read && given.write && !sets_policy(topic);
         existing.push(if is_complete {
             None
         } else {

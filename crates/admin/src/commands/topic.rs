@@ -138,7 +138,8 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         order: is_order,
         ..TopicConfig::default()
     };
-    let (name, given) = (&topic.topic_name, GivenCounts { read: arguments.has("r"), write: arguments.has("w") });
+    let name = &topic.topic_name;
+    let given = GivenCounts { read: arguments.has("r"), write: arguments.has("w"), broker: arguments.has("b") };
     let existing = ExistingTopic::read(session, name).await;
     if let Some(route) = existing.route.as_ref().filter(|route| static_topics::is_static(route)) {
         return update_static(session, arguments, topic, route).await;

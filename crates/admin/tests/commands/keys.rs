@@ -37,6 +37,27 @@ async fn an_update_keeps_the_queues_that_it_does_not_name() {
 }
 
 #[tokio::test]
+async fn a_compacted_topic_reaches_another_broker_only_by_its_name() {
+    let (cluster, mut second) = two_brokers().await;
+    let admin = Client::connect(cluster.namesrv_addr()).await.unwrap().admin();
+    ok(&cluster, &format!("updateTopic -b {} -t Table -r 2 -w 2 {COMPACTED}", second.broker_addr())).await;
+    let is_skipped = async |options: &str| {
+        let outcome = call(&cluster, &format!("updateTopic -c DefaultCluster -t Table -r 2 -w 2 {options}")).await;
+        assert!(outcome.status == 1 && outcome.errors.contains("was skipped"), "{outcome:?}");
+        assert!(admin.topic_config(cluster.broker_addr(), "Table").await.is_err());
+    };
+    is_skipped(COMPACTED).await;
+
+    second.stop_broker().await;
+    until("the topic has no route", async || admin.topic_route("Table").await.is_err()).await;
+    let producer = admin.client().producer("writers").timeout(TIMEOUT).start().await.unwrap();
+    let error = producer.send(Message::new("Table", "value").key("a")).ordering_key("a").await.unwrap_err();
+    assert!(error.kind() == ErrorKind::NoRoute && error.to_string().contains("broker-b:2"), "{error}");
+    is_skipped("-p 6").await;
+    ok(&cluster, &format!("updateTopic -b {} -t Table -r 2 -w 2 {COMPACTED}", cluster.broker_addr())).await;
+}
+
+#[tokio::test]
 async fn a_command_sends_to_the_queue_that_has_the_key_or_else_as_the_proxy_does() {
     // Without the index, the key is as hard to find as one that has left the commit log.
     for is_indexed in ["true", "false"] {

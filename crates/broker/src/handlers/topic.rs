@@ -9,6 +9,7 @@ use raptormq_protocol::body::{
     TopicConfigAndQueueMapping, TopicFilterType, TopicList, TopicOffset, TopicStatsTable,
 };
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::command::Language;
 use raptormq_protocol::header::{
     CreateTopicRequestHeader, DeleteTopicRequestHeader, FieldSink, FieldValue, GetAllTopicConfigRequestHeader,
     GetTopicConfigRequestHeader, GetTopicStatsInfoRequestHeader,
@@ -35,6 +36,8 @@ use crate::tables;
 
 /// The shortened retentions that one response describes.
 const REMARKS_MAX: usize = 20;
+/// The number of queues that RocketMQ's `mqadmin updateTopic` requests if it is given none.
+const TOOL_DEFAULT_QUEUE_COUNT: i32 = 8;
 
 /// UPDATE_AND_CREATE_TOPIC (17).
 pub(crate) fn create(
@@ -50,8 +53,27 @@ pub(crate) fn create(
         .map_err(|failure| check_own(core, header.topic).err().unwrap_or(failure))?;
     core.topics.exclusively(|| {
         let config = validated(core, config, &changes)?;
+        if call.request.language == Language::JAVA {
+            reject_default_counts(core, &config)?;
+        }
         Ok(put_all(broker, call, vec![(config, sets_reserve_time(&changes))], timing))
     })
+}
+
+/// Keeps an update that was meant for something else from moving the keys of a compacted topic, or hiding its queues.
+fn reject_default_counts(core: &Core, config: &TopicConfig) -> Result<(), Failure> {
+    let Some(known) = core.topics.get(&config.topic_name).filter(|known| known.policy.is_compacted) else {
+        return Ok(());
+    };
+    let TopicConfig { topic_name, read_queue_nums: read, write_queue_nums: write, .. } = &known.config;
+    let becomes_default = |old: i32, new: i32| new != old && new == TOOL_DEFAULT_QUEUE_COUNT;
+    if becomes_default(*read, config.read_queue_nums) || becomes_default(*write, config.write_queue_nums) {
+        return Err(Failure::invalid(format!(
+            "{topic_name} is a compacted topic, and the default of {TOOL_DEFAULT_QUEUE_COUNT} queues would move its keys; \
+             give -r {read} -w {write}, or change the counts with RaptorMQ's mqadmin"
+        )));
+    }
+    Ok(())
 }
 
 /// The settings that a request names, without the attributes.

@@ -3,6 +3,7 @@
 use std::fs;
 
 use raptormq_broker::{Broker, restore_store};
+use raptormq_protocol::command::Language;
 use raptormq_store::disk::real::RealDisk;
 use tempfile::TempDir;
 
@@ -19,6 +20,17 @@ async fn the_metrics_describe_the_compacted_logs() {
     until("the tombstone is compacted", async || names.map(value) == [[4], [1], [5], [0], [0], [0]]).await;
     assert!((1..value("written_bytes_total")[0]).contains(&value("size_bytes")[0]));
     assert_eq!(value("awaited_queues"), [0]);
+}
+
+#[tokio::test]
+async fn the_default_counts_of_the_java_tool_do_not_change_a_compacted_topic() {
+    let rig = Rig::new();
+    let update = |count: &str| crate::group::create("T").field("readQueueNums", count).field("writeQueueNums", count);
+    ok(&rig.peer(), update("16").field("attributes", COMPACTION)).await;
+    let java = Peer::speaking(rig.settings.server.listen_port, Language::JAVA);
+    assert!(java.call(update("8")).await.remark.unwrap_or_default().contains("give -r 16 -w 16"));
+    ok(&java, update("16")).await;
+    ok(&rig.peer(), update("8")).await;
 }
 
 #[tokio::test]
