@@ -19,7 +19,7 @@ use crate::output::{self, text};
 use crate::session::{Session, line};
 use crate::static_topic::apply::{Brokers, apply, required_brokers};
 use crate::static_topic::file;
-use crate::static_topic::layout::{Chain, Copies, Layout, QUEUES_MAX};
+use crate::static_topic::layout::{Chain, Copies, Layout, QUEUES_MAX, broker_of};
 
 /// The maximum size of a mapping file.
 const FILE_BYTES_MAX: u64 = 256 << 20;
@@ -248,8 +248,20 @@ impl<'a, 'o> Topic<'a, 'o> {
         Ok(())
     }
 
+    /// Unless it is forced, this rejects a broker that has segments but not the topic, as after a start without its volume.
+    /// With a copy of the mapping it would report them as empty, so consumers would pass them and they would be dropped.
     fn layout(&self) -> Result<Layout> {
-        Layout::merge(self.name, &self.copies)
+        let layout = Layout::merge(self.name, &self.copies)?;
+        let is_empty = |broker: &&str| self.masters.contains_key(*broker) && !self.copies.contains_key(*broker);
+        let empty = layout.queues.values().flat_map(Chain::segments).map(broker_of).find(is_empty);
+        if let Some(broker) = empty.filter(|_| !self.is_forced) {
+            return Err(Failure::argument(format!(
+                "broker {broker} has segments of topic {} but does not know the topic; start it with the right store. \
+                 If that is lost, give up its messages with updateStaticTopic -qn {} -fr true",
+                self.name, layout.total
+            )));
+        }
+        Ok(layout)
     }
 
     fn with_file(&self, file: Layout) -> Result<Layout> {

@@ -135,6 +135,21 @@ async fn a_static_topic_grows_follows_files_and_is_deleted() {
 }
 
 #[tokio::test]
+async fn a_broker_that_has_lost_its_segments_gets_the_mapping_only_by_force() {
+    let (cluster, _second) = two_brokers().await;
+    let files = TempDir::new().unwrap();
+    change(&cluster, &files, "Lost", "updateStaticTopic -b broker-a -qn 1").await;
+    change(&cluster, &files, "Lost", "remappingStaticTopic -b broker-b").await;
+    Peer::new(cluster.broker_addr()).ok(Request::new(RequestCode::DELETE_TOPIC_IN_BROKER).field("topic", "Lost")).await;
+    for command in ["remappingStaticTopic", "updateStaticTopic -qn 2"] {
+        let error = rejected(&cluster, &format!("{command} -t Lost -b broker-b")).await;
+        assert!(error.contains("broker-a has segments of topic Lost"), "{error}");
+    }
+    change(&cluster, &files, "Lost", "updateStaticTopic -b broker-b -qn 1 -fr true").await;
+    change(&cluster, &files, "Lost", "remappingStaticTopic -b broker-b").await;
+}
+
+#[tokio::test]
 async fn a_broker_that_joins_gets_the_attributes() {
     let (cluster, files) = (Cluster::start().await.unwrap(), TempDir::new().unwrap());
     let properties = BTreeMap::from([("java.io.tmpdir".to_owned(), files.path().display().to_string())]);

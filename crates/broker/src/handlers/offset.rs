@@ -20,7 +20,7 @@ use super::static_topic::{self, consumer_offsets, queue_offsets};
 use crate::base::failure::Failure;
 use crate::base::responses;
 use crate::broker::Broker;
-use crate::cluster::static_topics::UNEXPIRED_FIELD;
+use crate::cluster::static_topics::{FINAL_FIELD, UNEXPIRED_FIELD};
 use crate::consume::recreated_topics;
 use crate::consume::start_log;
 use crate::core::Core;
@@ -205,6 +205,9 @@ pub(crate) fn max_offset(
 ) -> Result<Reply, Failure> {
     if let Some(queue) = static_topic::queue_of(broker, call, header.topic, header.queue_id)? {
         return queue_offsets::max(broker, call, queue);
+    }
+    if call.request.fields.get(FINAL_FIELD).is_some() {
+        queue_offsets::require_final_end(broker, header.topic)?;
     }
     super::compaction::require_same_topic(&broker.core, call, header.topic, header.queue_id)?;
     super::compaction::require_end(&broker.core, header.topic, header.queue_id)?;

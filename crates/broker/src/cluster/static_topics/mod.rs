@@ -24,6 +24,9 @@ pub(crate) const REWOUND_FIELD: &str = "rewound";
 /// The field of a query for the minimum offset that also excludes the messages which are past their retention but still
 /// stored. RocketMQ ignores it.
 pub(crate) const UNEXPIRED_FIELD: &str = "unexpired";
+/// The field of a query for the maximum offset that only a master with the topic may respond to. A slave can lack messages,
+/// and an item that seems empty is dropped. RocketMQ ignores it.
+pub(crate) const FINAL_FIELD: &str = "final";
 /// The consumer offset that means "none".
 pub(crate) const NO_OFFSET: i64 = -1;
 
@@ -63,7 +66,7 @@ impl PhysicalQueue<'_> {
             let end = store.queue(self.mapping.topic(), self.item.queue_id).map(|queue| store.visible_end(&queue));
             return end.unwrap_or(Ok(0)).map_err(|error| Failure::system(format!("cannot read the store: {error}")));
         }
-        self.offset_from(self.request(RequestCode::GET_MAX_OFFSET)).await
+        self.offset_from(self.request(RequestCode::GET_MAX_OFFSET).field(FINAL_FIELD, "true")).await
     }
 
     /// The group's stored offset. It is negative after a reset into an earlier item.

@@ -26,6 +26,14 @@ pub(in crate::handlers) fn max(broker: &Broker, call: &Call<'_, '_>, queue: Logi
     })
 }
 
+/// Fails unless this broker knows where the topic's physical queues end, for a leader that relies on it.
+pub(in crate::handlers) fn require_final_end(broker: &Broker, topic: &str) -> Result<(), Failure> {
+    match broker.core.is_slave() || broker.core.topics.get(topic).is_none() {
+        true => Err(Failure::system(format!("only a master that has the topic {topic} knows where its queues end"))),
+        false => Ok(()),
+    }
+}
+
 /// GET_MIN_OFFSET (31).
 pub(in crate::handlers) fn min(broker: &Broker, call: &Call<'_, '_>, queue: LogicalQueue) -> Result<Reply, Failure> {
     Task::spawn(broker, call, async move |task| {

@@ -44,6 +44,23 @@ async fn earlier_messages_and_offsets_outlive_the_master_of_their_broker(mode: M
 }
 
 #[tokio::test]
+async fn a_slave_that_acts_as_master_does_not_decide_where_an_item_ends() {
+    let pair = Pair::new().await;
+    let slave = Rig::with(|settings| {
+        (settings.store.broker_role, settings.broker.broker_id) = (raptormq_config::BrokerRole::Slave, 1);
+    });
+    // Name servers show an acting master with the id 0.
+    let _connection =
+        register_as_master(&pair, "acting", &format!("127.0.0.1:{}", slave.settings.server.listen_port)).await;
+    let items = [Item { bname: Some("acting".into()), ..item(0, A, 0, 0) }, item(1, B, 0, 10_000)];
+    let leader = &pair.peers[B];
+    ok(leader, update(&detail(B, &items))).await;
+    // The cleanup takes the same end for that of the item, and would drop it as empty.
+    let response = leader.call(about(RequestCode::SEARCH_OFFSET_BY_TIMESTAMP).field("timestamp", "0")).await;
+    assert!(response.remark.unwrap_or_default().contains("only a master that has the topic"));
+}
+
+#[tokio::test]
 async fn a_group_that_pops_from_the_end_skips_nothing_at_the_new_broker() {
     let mut pair = Pair::with(|settings| settings.broker.init_pop_offset_by_check_msg_in_mem = false).await;
     let header = PopMessageRequestHeader { init_mode: 1, ..pop_header() };
@@ -120,20 +137,7 @@ async fn a_silent_broker_fails_only_the_requests_for_its_messages() {
     let pair = Pair::with(|settings| settings.broker.forward_timeout = 100).await;
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
-    let header = RegisterBrokerRequestHeader {
-        broker_name: "silent",
-        broker_addr: &address,
-        cluster_name: "DefaultCluster",
-        ..RegisterBrokerRequestHeader::default()
-    };
-    let mut body = RegisterBrokerBody::default();
-    // A first registration needs more than one topic.
-    let topics =
-        [TOPIC, "Other"].map(|name| (name.into(), TopicConfig { topic_name: name.into(), ..Default::default() }));
-    body.topic_config_serialize_wrapper.topic_config_table.extend(topics);
-    let name_server = pair.name_server();
-    ok(&name_server, Request::new(RequestCode::REGISTER_BROKER).header(&header).body(json::to_vec(&body).unwrap()))
-        .await;
+    let _connection = register_as_master(&pair, "silent", &address).await;
 
     let items = [Item { bname: Some("silent".into()), ..item(0, A, 0, 0) }, item(1, B, 0, 10_000)];
     let leader = &pair.peers[B];
@@ -147,4 +151,23 @@ async fn a_silent_broker_fails_only_the_requests_for_its_messages() {
     assert_eq!(bodies(&leader.pull(pull(10_000)).await), ["new"]);
     ok(leader, commit(10_001)).await;
     assert_eq!(offset(&leader.call(about(RequestCode::QUERY_CONSUMER_OFFSET)).await), 10_001);
+}
+
+/// Adds an address to the route of the topic, for as long as the returned connection is open.
+async fn register_as_master(pair: &Pair, broker_name: &str, broker_addr: &str) -> Peer {
+    let header = RegisterBrokerRequestHeader {
+        broker_name,
+        broker_addr,
+        cluster_name: "DefaultCluster",
+        ..RegisterBrokerRequestHeader::default()
+    };
+    let mut body = RegisterBrokerBody::default();
+    // A first registration needs more than one topic.
+    let topics =
+        [TOPIC, "Other"].map(|name| (name.into(), TopicConfig { topic_name: name.into(), ..Default::default() }));
+    body.topic_config_serialize_wrapper.topic_config_table.extend(topics);
+    let name_server = pair.name_server();
+    ok(&name_server, Request::new(RequestCode::REGISTER_BROKER).header(&header).body(json::to_vec(&body).unwrap()))
+        .await;
+    name_server
 }
