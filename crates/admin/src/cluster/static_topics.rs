@@ -113,7 +113,14 @@ impl Progress {
             let queue = logical_queue(layout, id);
             let leader = targets::address_in(route, topic, chain.leader())?;
             // The statistics show a missing offset as 0, so only the leader can tell which segment the group is in.
-            let committed = session.admin.committed_offset(leader, group, &queue).await?.unwrap_or(0);
+            let committed = match session.admin.committed_offset(leader, group, &queue).await {
+                // For a group that pops, the leader needs the brokers of all segments, and some may be down.
+                Err(_) if pops => {
+                    rows(layout, chain, &physical).last().map(|(segment, row)| logical(segment, row.consumer_offset))
+                }
+                committed => committed?,
+            };
+            let committed = committed.unwrap_or(0);
             let (mut end, mut lag) = (0, 0);
             for (segment, range) in rows(layout, chain, &ranges) {
                 end = logical(segment, range.max_offset);

@@ -2,12 +2,14 @@
 //!
 //! An offset is stored as a physical one at the broker of the item that contains it, and the newest item that has one
 //! counts. After a reset into an earlier item, the leader has the offset relative to its own start, so it is negative.
-//! That offset still counts after the queue has moved on.
+//! That offset still counts after the queue has moved on. A group that pops has a position in each item, and the oldest
+//! unfinished one counts when it begins to pull.
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{
     OffsetResponseHeader, QueryConsumerOffsetRequestHeader, UpdateConsumerOffsetRequestHeader,
 };
+use raptormq_protocol::state::ConsumeMode;
 use raptormq_remoting::Response;
 use raptormq_remoting::task;
 
@@ -29,12 +31,16 @@ pub(in crate::handlers) fn query(
 ) -> Result<Reply, Failure> {
     let (group, leader) = (header.consumer_group, queue.leader());
     let stored = broker.core.offsets.get(group, header.topic, leader.queue_id).filter(|offset| *offset != NO_OFFSET);
-    if let Some(stored) = stored.filter(|_| leader.logic_offset >= 0) {
+    let pops = queue.items().len() > 1 && has_popped(broker, &queue, group);
+    if let Some(stored) = stored.filter(|stored| leader.logic_offset >= 0 && (*stored < 0 || !pops)) {
         return Ok(call.success_with(&OffsetResponseHeader { offset: stored.saturating_add(offset_delta(leader)) }));
     }
     let (group, set_zero_if_not_found) = (group.to_owned(), header.set_zero_if_not_found);
     Task::spawn(broker, call, async move |task| {
         let items = queue.decided_items()?;
+        if pops && let Some(offset) = first_unpopped(task, &queue, &group).await? {
+            return Ok(offset_response(offset));
+        }
         for item in items.iter().skip(1).rev() {
             if let Some(offset) = logical_offset(task.physical(&queue, item), &group).await? {
                 return Ok(offset_response(offset));
@@ -55,6 +61,28 @@ pub(in crate::handlers) fn query(
             || Failure::new(ResponseCode::QUERY_NOT_FOUND, "Not found, maybe this group consumer boot first");
         start.map(|offset| offset_response(to_logical(first.item, offset))).ok_or_else(not_found)
     })
+}
+
+/// Whether the group's offset at the leader may stem from pops.
+fn has_popped(broker: &Broker, queue: &LogicalQueue, group: &str) -> bool {
+    let (offsets, topic) = (&broker.core.offsets, queue.mapping.topic());
+    offsets.progress(group, topic, queue.leader().queue_id).is_some_and(|progress| progress.is_popped())
+        || offsets.histories.mode(group, topic) == Some(ConsumeMode::Pop)
+}
+
+/// The logical offset of the first message before the leader's item that a popping group has yet to consume.
+async fn first_unpopped(task: &Task, queue: &LogicalQueue, group: &str) -> Result<Option<i64>, Failure> {
+    for item in &queue.items()[..queue.items().len() - 1] {
+        let physical = task.physical(queue, item);
+        // Pops read all of a queue that has moved to their broker.
+        let start = (item.generation > 0).then_some(item.logic_offset);
+        if let Some(offset) = logical_offset(physical, group).await?.or(start)
+            && offset < to_logical(item, physical.max_offset().await?)
+        {
+            return Ok(Some(offset));
+        }
+    }
+    Ok(None)
 }
 
 /// The negative offset in a physical queue, if the group has one and a leader asks for it.
@@ -99,12 +127,9 @@ pub(in crate::handlers) fn update(
     let index = queue.index_of(offset)?;
     let item = &queue.items()[index];
     let physical_offset = to_physical(item, offset).max(item.start_offset);
-    // Offsets in newer items would hide this one.
-    for newer in queue.items()[index + 1..].iter().filter(|item| queue.mapping.is_local(item)) {
-        if let Some(progress) = offsets.progress(group, topic, newer.queue_id) {
-            offsets.unset(&progress);
-        }
-    }
+    // Offsets in newer items would hide this one. A negative one stays until this commit has succeeded, because it hides
+    // those at other brokers, which a reset has moved to the start of their items.
+    unset_local_after(broker, &queue, index, group, |offset| offset >= 0);
     if index + 1 == queue.items().len() {
         note_commit(broker, &queue, index, group);
         return offset::commit(broker, call, header, item.queue_id, physical_offset);
@@ -115,8 +140,21 @@ pub(in crate::handlers) fn update(
         for newer in queue.items()[index + 1..].iter().filter(|item| !queue.mapping.is_local(item)) {
             task.physical(&queue, newer).commit(&group, NO_OFFSET).await?;
         }
+        unset_local_after(&task.broker, &queue, index, &group, |offset| offset < 0);
         Ok(Response::new(ResponseCode::SUCCESS))
     })
+}
+
+/// Removes the chosen offsets of a group from the local items after `index`.
+fn unset_local_after(broker: &Broker, queue: &LogicalQueue, index: usize, group: &str, is_chosen: fn(i64) -> bool) {
+    let (offsets, topic) = (&broker.core.offsets, queue.mapping.topic());
+    for newer in queue.items()[index + 1..].iter().filter(|item| queue.mapping.is_local(item)) {
+        if offsets.get(group, topic, newer.queue_id).is_some_and(is_chosen)
+            && let Some(progress) = offsets.progress(group, topic, newer.queue_id)
+        {
+            offsets.unset(&progress);
+        }
+    }
 }
 
 /// Before a group's first commit in the local item `index`: moves its offsets in the earlier items to their ends, so that

@@ -150,3 +150,30 @@ async fn a_reset_into_an_earlier_item_outlives_further_moves_and_a_restart() {
     pair.peers[A] = pair.rigs[A].peer();
     assert_eq!(committed(&pair).await, 0);
 }
+
+#[tokio::test]
+async fn a_commit_that_fails_at_an_earlier_broker_does_not_undo_a_reset() {
+    let (mut pair, start_ms) = moved_twice().await;
+    pair.fill_and_move().await;
+    reset_to(&pair, start_ms + 1_000).await;
+    assert_eq!(bodies(&pair.at_leader(pull(1).request()).await), ["0.1", "0.2"]);
+    pair.rigs[A].stop().await;
+    assert_eq!(pair.at_leader(commit(2)).await.code, ResponseCode::SYSTEM_ERROR);
+    assert_eq!(committed(&pair).await, 1);
+}
+
+#[tokio::test]
+async fn a_group_that_has_popped_pulls_from_its_oldest_unfinished_item() {
+    let (pair, _) = moved_twice().await;
+    assert_eq!(bodies(&pair.peers[A].call(pop(false)).await).len(), 4);
+    let commit_physical = async |broker: usize, queue_id: &str, offset| {
+        ok(&pair.peers[broker], commit(offset).field("lo", "false").field("queueId", queue_id)).await;
+    };
+    commit_physical(A, "0", 3).await;
+    commit_physical(A, "1", 1).await;
+    assert_eq!(committed(&pair).await, 10_000);
+    commit_physical(B, "0", 2).await;
+    assert_eq!(committed(&pair).await, 10_002);
+    commit_physical(B, "0", 3).await;
+    assert_eq!(committed(&pair).await, 20_001);
+}
