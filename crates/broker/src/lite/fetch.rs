@@ -181,7 +181,7 @@ impl Pass<'_> {
             });
             let Some((may_receive, queue)) = next else { return Ok(Outcome::Empty) };
             let from = match lite.position(&request.group, &queue) {
-                _ if !may_receive => continue,
+                _ if !may_receive || lite.is_acting && lite.lacks_next(&request.group, &queue) => continue,
                 Some(from) => from,
                 None if self.mode == ReadMode::Memory => {
                     self.put_back(queue);

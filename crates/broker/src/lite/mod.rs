@@ -67,6 +67,8 @@ pub(crate) struct Lite {
 pub(crate) struct LiteTerm {
     core: Arc<Core>,
     pub(crate) pops: Arc<PopTerm>,
+    /// The term is that of a slave that acts as master.
+    is_acting: bool,
     /// Taken before the lock of a group.
     groups: RwLock<Groups>,
     /// Pairs of client and lite topic, in all groups.
@@ -138,6 +140,7 @@ impl LiteTerm {
     pub(crate) fn new(pops: Arc<PopTerm>) -> LiteTerm {
         LiteTerm {
             core: Arc::clone(&pops.core),
+            is_acting: pops.core.is_slave(),
             pops,
             groups: RwLock::default(),
             subscription_count: Arc::default(),
@@ -261,6 +264,14 @@ impl LiteTerm {
     /// The offset at which the group's next batch begins; `None` if it must be [searched for](LiteTerm::find_position).
     fn position(&self, group: &str, queue: &Queue) -> Option<i64> {
         Some(self.core.lite_offsets.known(group, queue)?.max(queue.min_offset()))
+    }
+
+    /// At an acting master: whether the group may be before the first local message. A new slave lacks messages that its
+    /// master has, so the lite topic waits for the master.
+    #[cold]
+    fn lacks_next(&self, group: &str, queue: &Queue) -> bool {
+        let offsets = self.core.lite_offsets.existing_group(group);
+        queue.min_offset() > 0 && !offsets.is_some_and(|offsets| offsets.has_reached_start(queue))
     }
 
     /// Turns the group's start into an offset in a lite topic that it begins to read. May wait for the disk.

@@ -77,6 +77,11 @@ impl GroupOffsets {
         row.offset_in(queue).filter(|_| end > 0).map(|offset| offset.min(queue.max_offset()))
     }
 
+    /// Whether the stored offset is at or after the first message that this store has.
+    pub(crate) fn has_reached_start(&self, queue: &Queue) -> bool {
+        self.shard(&queue.topic).lock().rows.get(&queue.topic).is_some_and(|row| row.offset >= queue.min_offset())
+    }
+
     /// Stores an offset, which may move backwards but not beyond what consumers can see. Does nothing if the lite topic
     /// was deleted.
     pub(crate) fn commit(&self, store: &Store, queue: &Queue, offset: i64) {
@@ -146,7 +151,8 @@ impl GroupOffsets {
         } else {
             let Some(queue) = store.find(queue_name) else { return };
             let Some(offset) = row.offset_in(&queue) else { return };
-            (queue.topic.clone(), offset.min(queue.max_offset()))
+            // Never raised to this store's first message: a returning master, which has earlier ones, would adopt that.
+            (queue.topic.clone(), offset.min(row.offset).min(queue.max_offset()))
         };
         let row = Row { offset: offset.max(0), ..row };
         let mut shard = self.shard(queue_name).lock();

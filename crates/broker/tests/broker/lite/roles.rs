@@ -83,25 +83,66 @@ async fn a_master_that_becomes_a_slave_ends_its_pops_and_forgets_its_clients() {
     assert_eq!(fixture.consume("c").await, "a0");
 }
 
+const ACTING: [(&str, &str); 6] = [
+    ("enableSlaveActingMaster", "true"),
+    ("totalReplicas", "2"),
+    ("slaveReadEnable", "true"),
+    ("syncBrokerMemberGroupPeriod", "100"),
+    ("brokerHeartbeatInterval", "100"),
+    ("mappedFileSizeCommitLog", "65536"),
+];
+
+async fn cluster_with_acting_masters() -> Cluster {
+    let builder = ACTING.iter().fold(Cluster::builder(), |builder, (key, value)| builder.set(key, value));
+    let builder = builder.set_namesrv("supportActingMaster", "true").set_namesrv("notifyMinBrokerIdChanged", "true");
+    builder.start().await.unwrap()
+}
+
+fn peer_at(address: &str) -> Peer {
+    Peer::new(address.rsplit(':').next().unwrap().parse().unwrap())
+}
+
+#[tokio::test]
+async fn a_new_slave_moves_no_group_past_the_messages_that_it_lacks() {
+    let mut cluster = cluster_with_acting_masters().await;
+    let master = peer_at(cluster.broker_addr());
+    let sends = ["a0", "a1", "b0"].map(|body| message(&body[..1]).request(body));
+    for request in [create_parent("P"), create_group("g", &[])].into_iter().chain(sends) {
+        assert!(master.call(request).await.is_success());
+    }
+    assert!(master.call(subscribe("c", CompleteAdd, "a")).await.is_success());
+    assert!(master.call(deliveries(&master.call(pop("c", 1)).await)[0].ack()).await.is_success());
+    let filler = || Message::new("Filler").request(&"x".repeat(40_000));
+    for request in [filler(), filler(), message("a").request("a2"), message("b").request("b1")] {
+        assert!(master.call(request).await.is_success());
+    }
+    let slave = cluster.slave(1, &ACTING).await.unwrap();
+    let peer = peer_at(&slave.addr());
+    until("the slave has the offset", async || {
+        let offsets = peer.call(Request::new(RequestCode::GET_ALL_CONSUMER_OFFSET)).await.body;
+        String::from_utf8_lossy(&offsets).contains("$P$a@g")
+    })
+    .await;
+    cluster.stop_broker().await;
+
+    until("the slave acts", async || peer.call(subscribe("c", CompleteAdd, "a b")).await.is_success()).await;
+    assert_eq!(peer.call(pop("c", 32)).await.code, ResponseCode::POLLING_TIMEOUT);
+
+    cluster.restart_broker().await.unwrap();
+    let master = peer_at(cluster.broker_addr());
+    assert!(master.call(subscribe("c", CompleteAdd, "a b")).await.is_success());
+    assert_eq!(names_in(&master.call(pop("c", 32)).await), "a1 a2 b0 b1");
+}
+
 #[tokio::test]
 async fn an_acting_master_delivers_and_the_returning_master_continues_from_its_offsets() {
-    let acting = [
-        ("enableSlaveActingMaster", "true"),
-        ("totalReplicas", "2"),
-        ("slaveReadEnable", "true"),
-        ("syncBrokerMemberGroupPeriod", "100"),
-        ("brokerHeartbeatInterval", "100"),
-    ];
-    let builder = acting.iter().fold(Cluster::builder(), |builder, (key, value)| builder.set(key, value));
-    let builder = builder.set_namesrv("supportActingMaster", "true").set_namesrv("notifyMinBrokerIdChanged", "true");
-    let mut cluster = builder.start().await.unwrap();
-    let peer_at = |address: &str| Peer::new(address.rsplit(':').next().unwrap().parse().unwrap());
+    let mut cluster = cluster_with_acting_masters().await;
     let master = peer_at(cluster.broker_addr());
     for request in [create_parent("P"), create_group("g", &[]), message("a").request("a0"), message("a").request("a1")]
     {
         assert!(master.call(request).await.is_success());
     }
-    let slave = cluster.slave(1, &acting).await.unwrap();
+    let slave = cluster.slave(1, &ACTING).await.unwrap();
     let peer = peer_at(&slave.addr());
     let has_group = Request::new(RequestCode::TRIGGER_LITE_DISPATCH).field("group", "g");
     until("the slave has everything", async || {
