@@ -16,7 +16,7 @@ use raptormq_store::{Boundary, Queue};
 
 use super::group::State;
 use super::sessions::{ANONYMOUS, Origin};
-use super::subscriptions::{Client, Subscription};
+use super::subscriptions::{Client, Subscription, Takeover};
 use super::{LiteTerm, validation};
 use crate::base::failure::Failure;
 use crate::core::Core;
@@ -150,18 +150,27 @@ impl<'a> Change<'a> {
         let moved = new.iter().filter(|name| state.is_exclusive && state.subscribers.contains_key(**name)).count();
         self.check_total(new.len() - moved)?;
         self.subscribe(state, &new)?;
+        let takeover = Takeover { requested_ms: self.header.version / 1000, applied_ms: self.lite.core.now_ms() };
         for name in self.names.clone() {
             let queue = self.lite.queue(self.parent, name);
             if state.is_exclusive {
-                let others = state.take_over(self.client_id, name, queue.as_ref());
+                let others = state.take_over(self.client_id, name, queue.as_ref(), takeover);
                 others.iter().for_each(|other| self.notify(state, other, name));
+                if others.iter().any(|other| **other == *self.client_id) {
+                    self.names.remove(name);
+                    continue;
+                }
                 if let Some(queue) = queue.as_ref().filter(|_| settings.resets_on_takeover && !others.is_empty()) {
                     self.reset(state, queue, 0);
                 }
             }
             self.offer(state, queue);
         }
-        starts.iter().for_each(|start| self.reset(state, &start.queue, start.offset));
+        for Start { queue, offset } in starts {
+            if queue.lite_topic().is_some_and(|(_, name)| self.names.contains(name)) {
+                self.reset(state, queue, *offset);
+            }
+        }
         Ok(())
     }
 
@@ -342,8 +351,16 @@ impl<'a> Change<'a> {
 
     /// Tells a client that it has lost a lite topic. Any of its proxies may have its stream, or a copy with the name.
     fn notify(&mut self, state: &State, client_id: &str, name: &str) {
-        for session in state.clients.get(client_id).into_iter().flat_map(|client| client.sessions.all()) {
-            self.notices.push((session.connection.clone(), self.notice(client_id, name)));
+        let Some(client) = state.clients.get(client_id) else { return };
+        let version = client.lost.get(name).map_or(0, |(version, _)| *version);
+        for session in client.sessions.all() {
+            let notice = match session.id {
+                ANONYMOUS => self.notice(client_id, name),
+                id => {
+                    self.notice(client_id, name).header(&LiteSessionHeader { session: id, version, has_expired: false })
+                }
+            };
+            self.notices.push((session.connection.clone(), notice));
         }
     }
 
@@ -379,8 +396,10 @@ impl Start {
             OffsetOptionType::TailN => end - value,
             OffsetOptionType::Timestamp => store.offset_by_time(&queue, value, Boundary::Lower)?,
         };
+        // An acting master may lack earlier messages that its master has.
+        let min = if lite.is_acting { 0 } else { queue.min_offset() };
         // An offset beyond the end would skip messages that are not even sent yet.
-        Ok(Start { offset: offset.max(queue.min_offset()).min(end), queue })
+        Ok(Start { offset: offset.max(min).min(end), queue })
     }
 }
 

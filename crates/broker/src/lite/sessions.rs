@@ -64,6 +64,11 @@ impl Sessions {
         was_open && self.open.is_empty()
     }
 
+    /// The version of the latest change.
+    pub(super) fn version(&self) -> i64 {
+        self.version
+    }
+
     /// The version of the latest change that has not come through this session; 0 if there is none.
     pub(super) fn foreign_version(&self, id: i64) -> i64 {
         if id == self.author { self.earlier_version } else { self.version }

@@ -19,6 +19,9 @@ const CLIENT_BYTES: usize = 1024;
 /// The memory of a subscription, including its entry in a ready list.
 const SUBSCRIPTION_BYTES: usize = 320;
 
+/// Takeovers that a broker applies within this time may have waited together, and are ordered by their proxies' clocks.
+const REORDER_MS: i64 = 2000;
+
 pub(super) type ClientId = Arc<str>;
 
 /// A client that has subscribed or popped.
@@ -26,7 +29,8 @@ pub(super) struct Client {
     pub(super) id: ClientId,
     pub(super) subscriptions: HashMap<SmolStr, Subscription>,
     /// The lite topics that another member of an exclusive group has taken over, until the client stops naming them.
-    pub(super) lost: HashMap<SmolStr, Reservation>,
+    /// Each has the version of the client's latest change at that time.
+    pub(super) lost: HashMap<SmolStr, (i64, Reservation)>,
     /// Whether it has sent its complete set here. That also makes it a member of a wildcard group.
     pub(super) is_synced: bool,
     pub(super) list: ReadyList,
@@ -56,6 +60,26 @@ pub(super) struct Subscribers {
     /// Only the first client receives messages: it has taken the lite topic over, or was the first to restore it in an
     /// exclusive group. The others have restored an older subscription since, and succeed it in this order.
     has_owner: bool,
+    last_takeover: Takeover,
+}
+
+/// The times of a takeover.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Takeover {
+    /// By the clock of its proxy; 0 if that is unknown.
+    pub(super) requested_ms: i64,
+    pub(super) applied_ms: i64,
+}
+
+impl Takeover {
+    /// Whether this has overtaken the `next` one to be applied. After a stall, a broker reads its connections in any
+    /// order. If it then disagreed with the other brokers, both clients would be told that they have lost.
+    fn has_overtaken(self, next: Takeover) -> bool {
+        let is_clock_ahead = self.requested_ms > self.applied_ms.saturating_add(REORDER_MS);
+        (1..self.requested_ms).contains(&next.requested_ms)
+            && (0..REORDER_MS).contains(&next.applied_ms.saturating_sub(self.applied_ms))
+            && !is_clock_ahead
+    }
 }
 
 impl Subscription {
@@ -132,17 +156,30 @@ impl State {
         true
     }
 
-    /// Makes a subscriber the only one of a lite topic, and returns those who lose it.
-    pub(super) fn take_over(&mut self, client_id: &str, name: &str, queue: Option<&Arc<Queue>>) -> Vec<ClientId> {
+    /// Makes a subscriber the only one of a lite topic, and returns those who lose it. If the owner has requested its
+    /// takeover later, the owner stays and the subscriber is among them.
+    pub(super) fn take_over(
+        &mut self,
+        client_id: &str,
+        name: &str,
+        queue: Option<&Arc<Queue>>,
+        takeover: Takeover,
+    ) -> Vec<ClientId> {
         let Some(subscribers) = self.subscribers.get_mut(name) else { return Vec::new() };
-        let others: Vec<_> = subscribers.clients.iter().filter(|id| ***id != *client_id).cloned().collect();
-        subscribers.clients.retain(|id| **id == *client_id);
+        let owner = if subscribers.has_owner && subscribers.last_takeover.has_overtaken(takeover) {
+            Arc::clone(&subscribers.clients[0])
+        } else {
+            subscribers.last_takeover = takeover;
+            client_id.into()
+        };
+        let others: Vec<_> = subscribers.clients.iter().filter(|id| **id != owner).cloned().collect();
+        subscribers.clients.retain(|id| *id == owner);
         subscribers.has_owner = !subscribers.clients.is_empty();
         for id in &others {
             let Some(client) = self.clients.get_mut(id) else { continue };
             queue.into_iter().for_each(|queue| client.list.remove(queue));
             if let Some((name, subscription)) = client.subscriptions.remove_entry(name) {
-                client.lost.insert(name, subscription.reservation);
+                client.lost.insert(name, (client.sessions.version(), subscription.reservation));
             }
         }
         others

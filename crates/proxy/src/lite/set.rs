@@ -6,7 +6,7 @@
 //! A version is the time of a change in microseconds, or more than any version that this session has seen. A broker
 //! that has restarted between two changes does not rely on it: see `liteCopy` in `docs/internals/formats.md`.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use raptormq_protocol::body::{LiteSubscriptionAction as Action, OffsetOption, OffsetOptionType};
@@ -23,7 +23,8 @@ const MISSED_BYTES: usize = 256;
 const AT_END: OffsetOption = OffsetOption { kind: OffsetOptionType::Policy, value: 2 };
 
 pub(super) struct Set {
-    names: BTreeSet<Box<str>>,
+    /// Each with the version of its last addition through this session, or 0.
+    names: BTreeMap<Box<str>, i64>,
     extent: Extent,
     /// Of the latest change that this session knows of.
     version: i64,
@@ -70,7 +71,7 @@ impl Change {
 impl Set {
     pub(super) fn new(limits: &Limits) -> Set {
         Set {
-            names: BTreeSet::new(),
+            names: BTreeMap::new(),
             extent: Extent::Partial,
             version: 0,
             base_version: 0,
@@ -100,24 +101,30 @@ impl Set {
 
     /// The size of the set if these names were added.
     pub(super) fn count_with(&self, names: &[String]) -> usize {
-        self.names.len() + names.iter().filter(|name| !self.names.contains(name.as_str())).count()
+        self.names.len() + names.iter().filter(|name| !self.names.contains_key(name.as_str())).count()
     }
 
     /// Returns `false` if the names do not fit into memory. They are then all forgotten.
     pub(super) fn apply(&mut self, change: &Change, version: i64) -> bool {
         let (Change { action, names, .. }, mut bytes) = (change, self.memory.bytes);
+        let mut before = BTreeMap::new();
         match action {
-            Action::CompleteAdd => (self.names, self.extent, bytes) = (BTreeSet::new(), Extent::Complete, 0),
-            Action::CompleteRemove => (self.names, self.extent, bytes) = (BTreeSet::new(), Extent::Ended, 0),
+            Action::CompleteAdd => {
+                (before, self.extent, bytes) = (std::mem::take(&mut self.names), Extent::Complete, 0)
+            }
+            Action::CompleteRemove => (self.names, self.extent, bytes) = (BTreeMap::new(), Extent::Ended, 0),
             Action::PartialAdd if self.extent == Extent::Ended => self.extent = Extent::Partial,
             Action::PartialAdd | Action::PartialRemove => {}
         }
         for name in names {
+            let added = if change.is_partial() { version } else { before.get(name.as_str()).copied().unwrap_or(0) };
             match action {
-                Action::PartialAdd | Action::CompleteAdd if self.names.insert(name.as_str().into()) => {
+                Action::PartialAdd | Action::CompleteAdd
+                    if self.names.insert(name.as_str().into(), added).is_none() =>
+                {
                     bytes += NAME_BYTES + name.len();
                 }
-                Action::PartialRemove if self.names.remove(name.as_str()) => bytes -= NAME_BYTES + name.len(),
+                Action::PartialRemove if self.names.remove(name.as_str()).is_some() => bytes -= NAME_BYTES + name.len(),
                 _ => {}
             }
         }
@@ -127,7 +134,7 @@ impl Set {
         }
         let fits = self.memory.resize(bytes);
         if !fits {
-            (self.names, self.extent) = (BTreeSet::new(), Extent::Partial);
+            (self.names, self.extent) = (BTreeMap::new(), Extent::Partial);
         }
         for missed in self.missed.values_mut() {
             if change.is_partial() {
@@ -135,8 +142,9 @@ impl Set {
                     missed.remove(name);
                 }
             } else {
-                missed
-                    .retain(|name, (action, _)| (*action == Action::PartialAdd) == self.names.contains(name.as_str()));
+                missed.retain(|name, (action, _)| {
+                    (*action == Action::PartialAdd) == self.names.contains_key(name.as_str())
+                });
             }
         }
         self.charge_missed();
@@ -150,7 +158,7 @@ impl Set {
             Action::PartialRemove => Action::PartialAdd,
             Action::CompleteAdd | Action::CompleteRemove => return None,
         };
-        let is_affected = |name: &&String| self.names.contains(name.as_str()) == (action == Action::PartialAdd);
+        let is_affected = |name: &&String| self.names.contains_key(name.as_str()) == (action == Action::PartialAdd);
         Some(Change::new(action, change.names.iter().filter(is_affected).cloned().collect()))
     }
 
@@ -179,13 +187,25 @@ impl Set {
         self.charge_missed();
     }
 
+    /// Whether the client has added a name again that a broker reports as lost at this version. The broker then gets the
+    /// addition with its next restoration, in case it has missed it.
+    pub(super) fn has_regained(&mut self, broker: &str, name: &str, lost_version: i64) -> bool {
+        let has_regained = lost_version > 0 && self.names.get(name).is_some_and(|added| *added > lost_version);
+        if has_regained {
+            self.missed.entry(broker.into()).or_default().entry(name.to_owned()).or_insert((Action::PartialAdd, None));
+            self.miss_count += 1;
+            self.charge_missed();
+        }
+        has_regained
+    }
+
     pub(super) fn is_behind(&self, broker: &str) -> bool {
         self.missed.contains_key(broker)
     }
 
     /// The changes that give a broker this set; `None` if it has ended.
     pub(super) fn restoration(&self, broker: &str, is_exclusive: bool) -> Option<Vec<Change>> {
-        let names = || self.names.iter().map(|name| name.to_string()).collect();
+        let names = || self.names.keys().map(|name| name.to_string()).collect();
         let copy = match self.extent {
             // With names, it would take the lite topics away from any client that has subscribed since.
             Extent::Partial if is_exclusive => Change::new(Action::PartialAdd, Vec::new()),

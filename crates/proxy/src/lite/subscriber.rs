@@ -99,6 +99,12 @@ impl Subscriber {
         self.apply(&Change::new(Action::PartialRemove, vec![name.to_owned()]), 0);
     }
 
+    /// Whether a broker's report of a takeover is outdated, because the client has since taken the lite topic back at
+    /// the other brokers.
+    pub(crate) fn has_regained(&self, broker: &str, name: &str, report: &LiteSessionHeader) -> bool {
+        self.set.lock().has_regained(broker, name, report.version)
+    }
+
     /// Applies a broker's report of the client's latest change through another session.
     pub(crate) fn note_foreign_change(&self, report: &LiteSessionHeader) {
         if report.session == self.session {

@@ -90,7 +90,7 @@ pub(super) async fn run(proxy: &Arc<Proxy>, mut requests: mpsc::Receiver<(Reques
     let mut random = fastrand::Rng::with_seed(0);
     while let Some((request, responder)) = requests.recv().await {
         if request.code == RequestCode::NOTIFY_UNSUBSCRIBE_LITE {
-            if let Err(reason) = unsubscribe(proxy, &request) {
+            if let Err(reason) = unsubscribe(proxy, &request, responder.connection()) {
                 tracing::debug!(%reason, "cannot report a lost lite topic; the broker will repeat it at the next sync");
             }
         } else if request.code != RequestCode::CHECK_TRANSACTION_STATE {
@@ -128,13 +128,17 @@ fn check(proxy: &Proxy, request: &Request, from: &Connection, random: &mut fastr
     }
 }
 
-fn unsubscribe(proxy: &Proxy, request: &Request) -> Result<(), Failure> {
+fn unsubscribe(proxy: &Proxy, request: &Request, from: &Connection) -> Result<(), Failure> {
     const GONE: &str = "the client is no longer connected to the proxy";
     let NotifyUnsubscribeLiteRequestHeader { client_id, consumer_group, lite_topic } =
         Header::decode(request.fields.iter())?;
     let subscriber = proxy.sessions.subscriber(client_id, consumer_group).ok_or(GONE)?;
+    let report = LiteSessionHeader::decode(request.fields.iter())?;
     if lite_topic.is_empty() {
-        subscriber.note_foreign_change(&LiteSessionHeader::decode(request.fields.iter())?);
+        subscriber.note_foreign_change(&report);
+        return Ok(());
+    }
+    if proxy.brokers.name_of(from).is_some_and(|broker| subscriber.has_regained(&broker, lite_topic, &report)) {
         return Ok(());
     }
     subscriber.lose(lite_topic);

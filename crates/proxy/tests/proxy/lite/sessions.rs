@@ -150,3 +150,59 @@ async fn a_broker_that_has_missed_a_takeover_or_a_removal_gets_it_before_the_nex
     synced(&old, PartialAdd, &[&name]).await;
     assert_eq!(consume(&old).await, ["skipped:1", "wanted:1"]);
 }
+
+/// A takeover of `alice` through another proxy, which has requested it at this time.
+fn takeover(client_id: &str, requested_ms: i64) -> Request {
+    let body = format!(
+        r#"{{"subscriptionSet":[{{"action":"PARTIAL_ADD","clientId":"{client_id}","group":"G","topic":"T",
+        "liteTopicSet":["alice"]}}]}}"#
+    );
+    let header = LiteSessionHeader { session: 2, version: 1000 * requested_ms, has_expired: false };
+    Request::new(RequestCode::LITE_SUBSCRIPTION_CTL).header(&header).body(body)
+}
+
+#[tokio::test]
+async fn takeovers_that_arrive_together_apply_in_the_order_of_their_requests() {
+    let fixture = lite_fixture(Mode::Local, &[("lite.sub.model", "Exclusive")], &[]).await;
+    let (broker, now_ms) = (&fixture.broker, now_ms());
+    tokio::join!(biased; broker.ok(takeover("later", now_ms)), broker.ok(takeover("earlier", now_ms - 1000)));
+    assert_eq!((subscription_count(broker, "later").await, subscription_count(broker, "earlier").await), (1, 0));
+}
+
+#[tokio::test]
+async fn a_client_that_has_taken_a_lite_topic_back_ignores_a_late_report_of_its_loss() {
+    let exclusive = [("lite.sub.model", "Exclusive")];
+    let fixture = lite_fixture(Mode::Cluster, &exclusive, &[("topicRouteServiceCacheRefreshSeconds", "1")]).await;
+    let second = fixture.cluster.slave(0, &[("brokerRole", "ASYNC_MASTER"), ("brokerName", "broker-b")]).await.unwrap();
+    let (peer, client) = (Peer::new(second.addr()), fixture.client("c"));
+    set_up(&peer, &exclusive).await;
+    route_is(&fixture.cluster, |route| route.queue_datas.len() == 2).await;
+    synced(&client, PartialAdd, &["alice"]).await;
+    let taken_ms = now_ms() + 1;
+    let with_perm = |perm| {
+        peer::topic_request(&TopicConfig {
+            topic_name: "T".into(),
+            read_queue_nums: 1,
+            write_queue_nums: 1,
+            perm,
+            ..Default::default()
+        })
+    };
+    // The second broker misses the next addition, and only then applies a takeover that came before it.
+    peer.ok(with_perm(2)).await;
+    let is_absent = async || {
+        let queues = route(&client, "T").await.message_queues;
+        queues.iter().any(|queue| queue.permission() == pb::Permission::Write)
+    };
+    until("the broker is not readable", is_absent).await;
+    synced(&client, PartialAdd, &["alice"]).await;
+    peer.ok(takeover("other", taken_ms)).await;
+    assert_eq!(subscription_count(&peer, "c").await, 0);
+    peer.ok(with_perm(6)).await;
+    let has_subscription = async || {
+        assert_nothing_arrives(&client).await;
+        subscription_count(&peer, "c").await == 1
+    };
+    until("the broker has the subscription again", has_subscription).await;
+    assert_eq!(subscription_count(&peer, "other").await, 0);
+}
