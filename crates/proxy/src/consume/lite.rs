@@ -54,7 +54,7 @@ impl LiteConsumer {
         filter: &SubscriptionData,
         polling: Duration,
     ) -> Result<Arc<LiteConsumer>, RpcError> {
-        let config = lite::bound_group(proxy, group, &filter.topic).await?;
+        let config = lite::bound_group(proxy, call, group, &filter.topic).await?;
         require!(
             filter.expression_type == EXPRESSION_TAG,
             Code::IllegalFilterExpression,

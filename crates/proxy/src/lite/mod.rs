@@ -20,15 +20,17 @@ pub(crate) use self::limits::Limits;
 pub(crate) use self::subscriber::Subscriber;
 pub(crate) use self::sync::sync;
 use crate::Proxy;
-use crate::brokers::BrokerError;
+use crate::brokers::{BrokerError, TopicType};
+use crate::call::Call;
 use crate::status::{RpcError, require};
 
 /// Ends the errors that older brokers can cause.
 pub(crate) const BROKER_ADVICE: &str = "which needs brokers with lite topics (RocketMQ 5.5, or RaptorMQ after 0.2)";
 
-/// The config of a group that must be bound to `parent`.
+/// The config of a lite consumer's group, which must be bound to `parent`. The caller has checked the permissions.
 pub(crate) async fn bound_group(
     proxy: &Proxy,
+    call: &Call,
     group: &str,
     parent: &str,
 ) -> Result<Arc<SubscriptionGroupConfig>, RpcError> {
@@ -40,7 +42,14 @@ pub(crate) async fn bound_group(
         // The operator may have just followed the advice in the error.
         Err(RpcError { code: Code::IllegalConsumerGroup | Code::IllegalTopic, .. }) => {
             proxy.brokers.expire_group(group);
-            fetch().await
+            let result = fetch().await;
+            if result.as_ref().is_err_and(|error| error.code == Code::IllegalConsumerGroup)
+                && proxy.brokers.topic_type(parent).await.is_ok_and(|kind| kind == TopicType::Lite)
+            {
+                // Marks the client as a lite consumer. Otherwise its receives would be ordinary pops of the parent.
+                drop(proxy.sessions.subscribe_lite(proxy, call, group, parent));
+            }
+            result
         }
         result => result,
     }

@@ -26,7 +26,7 @@ pub(crate) async fn sync(
 ) -> Result<pb::SyncLiteSubscriptionResponse, RpcError> {
     let (parent, group) = (validate::topic(&request.topic)?, validate::group(&request.group)?);
     call.caller.may_consume(group, parent)?;
-    let config = super::bound_group(proxy, group, parent).await?;
+    let config = super::bound_group(proxy, call, group, parent).await?;
     let is_wildcard = LiteGroup::of(&config).is_some_and(|group| group.is_wildcard);
     let mut change = Change { action: action(request.action)?, names: request.lite_topic_set, offset_option: None };
     match change.action {

@@ -35,7 +35,7 @@ pub(super) async fn exchange(proxy: &Proxy, call: &Call, mut settings: pb::Setti
         let mut group = group_config(proxy, name, topic.as_deref()).await?;
         if is_lite {
             let parent = topic.as_deref().or(LiteGroup::of(&group).map(|group| group.parent)).unwrap_or_default();
-            let bound = lite::bound_group(proxy, name, parent).await?;
+            let bound = lite::bound_group(proxy, call, name, parent).await?;
             call.caller.may_consume(name, parent)?;
             proxy.sessions.subscribe_lite(proxy, call, name, parent)?;
             group = bound;

@@ -1,5 +1,6 @@
 //! Lite topics of the parent `T`, consumed in the group `G`.
 
+mod added_broker;
 mod failover;
 mod sessions;
 
