@@ -5,7 +5,9 @@ use std::time::Duration;
 use raptormq_config::{BrokerRole, BrokerSettings};
 use raptormq_protocol::body::{ConsumerOffsetSerializeWrapper, LmqConsumerOffsetSerializeWrapper};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::header::EndTransactionRequestHeader;
 use raptormq_protocol::json;
+use raptormq_protocol::message::sys_flag;
 use raptormq_remoting::{Request, Response};
 
 use crate::compaction::replicas::name_server;
@@ -390,6 +392,35 @@ async fn a_master_without_the_ends_rejects_messages_for_unknown_lmqs() {
     std::fs::remove_file(rig.store_path("raptormq.incomplete")).unwrap();
     rig.start();
     ok(&rig.peer(), publish("%LMQ%other", "m")).await;
+}
+
+#[tokio::test]
+async fn a_transaction_enters_its_lmq_once_it_is_committed_and_the_end_is_known() {
+    let mut rig = Rig::with(with_lmqs);
+    // As a message that was consumed from the LMQ, and is sent on with all its properties.
+    let half = crate::transactions::half("k").property("INNER_MULTI_DISPATCH", LAMP);
+    let half = half.property("INNER_MULTI_QUEUE_OFFSET", "0");
+    let sent = ok(&rig.peer(), half.request("m")).await;
+    assert!(read(&rig.peer(), LAMP, 0).await.is_empty(), "a half message is in no LMQ");
+    let commit = Request::new(RequestCode::END_TRANSACTION).header(&EndTransactionRequestHeader {
+        producer_group: "producers",
+        commit_log_offset: i64::from_str_radix(&sent.fields.get("msgId").unwrap()[16..], 16).unwrap(),
+        commit_or_rollback: sys_flag::TRANSACTION_COMMIT,
+        msg_id: "k",
+        ..Default::default()
+    });
+    rig.stop().await;
+    // The queues are rebuilt from the log.
+    std::fs::remove_dir_all(rig.store_path("consumequeue")).unwrap();
+    std::fs::write(rig.store_path("raptormq.incomplete"), "%LMQ% ends\n").unwrap();
+    rig.start();
+    assert_eq!(rig.peer().call(commit.clone()).await.code, ResponseCode::SERVICE_NOT_AVAILABLE);
+    assert!(read(&rig.peer(), LAMP, 0).await.is_empty());
+    rig.stop().await;
+    std::fs::remove_file(rig.store_path("raptormq.incomplete")).unwrap();
+    rig.start();
+    ok(&rig.peer(), commit).await;
+    assert_eq!(read(&rig.peer(), LAMP, 0).await, ["m"]);
 }
 
 async fn sessions_survive_an_election(mode: Mode) {

@@ -18,6 +18,7 @@ use super::lite::{self, table::LiteTable};
 use super::lmq_ends::LmqEnds;
 use super::policy::Policy;
 use super::{Puts, Queue, QueueType, Tail, WrittenTail};
+use crate::compaction::awaited::Lack;
 use crate::options::limits::Limits;
 
 /// Longest topic: it is the name of a directory.
@@ -149,6 +150,20 @@ impl QueueTable {
     /// Where a queue continues, if it is an LMQ that was removed. It has no files for the offsets before that.
     pub(crate) fn continued_at(&self, queue: &Queue) -> Option<i64> {
         is_removable_lmq(queue).then(|| self.lmq_ends.get(&queue.topic)).filter(|end| *end > 0)
+    }
+
+    /// Whether this LMQ has no messages here, while the group may know where it ended.
+    #[inline]
+    pub(crate) fn awaits_end_of(&self, lmq: &Queue) -> bool {
+        lmq.min_offset() == lmq.max_offset() && self.policy.awaited.read().lacks_lmq_ends
+    }
+
+    /// A queue that is not in the table, and rejects appends as if its end were unknown.
+    #[cold]
+    pub(crate) fn without_end(&self, topic: &str) -> Queue {
+        let queue = self.detached(topic);
+        queue.set_awaited(Some(Lack::End));
+        queue
     }
 
     /// The LMQs that `is_chosen` selects, without lite topics, in no particular order.

@@ -11,7 +11,7 @@ use raptormq_protocol::message::record;
 use smallvec::SmallVec;
 
 use crate::consume_queue::Queue;
-use crate::consume_queue::lite::table::LiteTable;
+use crate::consume_queue::table::QueueTable;
 use crate::write::staging::Staging;
 
 /// Digits of the largest offset.
@@ -83,13 +83,15 @@ impl OffsetProperty {
     }
 
     /// Takes the current offsets of the LMQs, and returns whether the value may have changed. A lite topic that was
-    /// deleted since staging is replaced by its next generation.
-    fn refresh(&mut self, lite_topics: &LiteTable) -> bool {
+    /// deleted since staging is replaced by its next generation. Sets `lacks_end` if the offset in an LMQ is unknown.
+    fn refresh(&mut self, queues: &QueueTable, lacks_end: &mut bool) -> bool {
         let mut has_changed = self.lmqs.is_empty();
         for slot in &mut self.lmqs {
             let Some(queue) = &mut slot.queue else { continue };
-            if queue.is_lite() && queue.is_deleted() {
-                *queue = lite_topics.get_or_create(&queue.topic);
+            if !queue.is_lite() {
+                *lacks_end |= queues.awaits_end_of(queue);
+            } else if queue.is_deleted() {
+                *queue = queues.lite.get_or_create(&queue.topic);
             }
             let offset = queue.next_offset.load(Ordering::Relaxed);
             has_changed |= slot.offset.replace(offset) != Some(offset);
@@ -118,12 +120,13 @@ impl Staging {
         let put = &self.puts[position];
         let mut next = put.queue.next_offset.load(Ordering::Relaxed);
         let (records, is_batch) = (put.records.clone(), put.records.len() > 1);
+        let mut lacks_end = false;
         for number in records.clone() {
             let record = &mut self.records[number];
             let queue_offset = next;
             next += record.taken();
             let Some(offset_property) = &mut record.offset_property else { continue };
-            let has_changed = offset_property.refresh(&self.queues.lite);
+            let has_changed = offset_property.refresh(&self.queues, &mut lacks_end);
             if is_batch {
                 // The next record may have the same LMQ.
                 offset_property.take_offsets(1);
@@ -146,6 +149,10 @@ impl Staging {
         if is_batch {
             let properties = self.records[records].iter().filter_map(|record| record.offset_property.as_ref());
             properties.for_each(|offset_property| offset_property.take_offsets(-1));
+        }
+        if lacks_end {
+            // The append then rejects the put like any other whose queue lacks its end, and needs no further test.
+            self.puts[position].queue = Arc::new(self.queues.without_end(&self.puts[position].queue.topic));
         }
     }
 

@@ -644,6 +644,10 @@ impl Staging {
             }
             let Some(queue) = self.lmq(name, topic, facts, was_accepted)? else {
                 lmqs.push(LmqSlot { queue: None, offset: None });
+                // An empty value counts as absent, so a replay would take the offset that the message has brought along.
+                if facts.multi_offsets.is_some() && name.len() == names.len() {
+                    lmqs.push(LmqSlot { queue: None, offset: None });
+                }
                 continue;
             };
             let offset = Some(queue.next_offset.load(Ordering::Relaxed));
@@ -666,7 +670,7 @@ impl Staging {
         let (queues, has_lmqs) = (&self.queues, self.options.light_enabled);
         let known = queues.lite.get(name);
         if known.is_none() && lite::split_queue_name(name).is_none() {
-            if !has_lmqs || !is_lmq(name) {
+            if !has_lmqs || !is_lmq(name) || lite_names::is_uncommitted(topic) {
                 return Ok(None);
             }
             if !was_accepted && queues.has_reached_lmq_quota(&self.limits) && queues.get(name, 0).is_none() {

@@ -30,8 +30,13 @@ pub(crate) fn feeds(name: &str, topic: &str, facts: &DispatchProperties<'_>, has
     (has_lmqs || begins_with_own(name, topic))
         && facts.inner_base.is_none()
         && !topic.starts_with(DEAD_LETTER_PREFIX)
-        && !topic.starts_with(TRANSACTION_TOPIC_PREFIX)
-        && topic != TRANS_CHECK_MAX_TIME_TOPIC
+        && !is_uncommitted(topic)
+}
+
+/// Whether a topic holds half messages, which no reader of an LMQ may see.
+#[inline]
+pub(crate) fn is_uncommitted(topic: &str) -> bool {
+    topic.starts_with(TRANSACTION_TOPIC_PREFIX) || topic == TRANS_CHECK_MAX_TIME_TOPIC
 }
 
 /// The lite topics of a record in the log, with its offsets there.
