@@ -202,7 +202,7 @@ fn wait_until_confirmed(node: &Node, offset: u64) -> Result<()> {
 }
 
 /// Removes the log files from an offset on, or else the whole store.
-fn lose_log(node: &Node, from: Option<u64>) -> Result<()> {
+pub(super) fn lose_log(node: &Node, from: Option<u64>) -> Result<()> {
     let Some(from) = from else { return Ok(fs::remove_dir_all(node.store())?) };
     let files = (from..).step_by(LOG_FILE_BYTES as usize).map(|offset| node.log_file(offset));
     Ok(files.take_while(|file| file.exists()).try_for_each(fs::remove_file)?)

@@ -57,7 +57,7 @@ fn set_role(scene: &mut Scene<'_>, member: usize, master: usize) -> Result<()> {
     scene.replicas().configure(member, keys)
 }
 
-fn has_record_at(node: &Node, offset: u64) -> Result<bool> {
+pub(super) fn has_record_at(node: &Node, offset: u64) -> Result<bool> {
     let (Ok(file), mut size) = (File::open(node.log_file(offset)), [0; 4]) else { return Ok(false) };
     file.read_exact_at(&mut size, offset % LOG_FILE_BYTES)?;
     Ok(size != [0; 4])
