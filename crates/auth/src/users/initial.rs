@@ -37,13 +37,6 @@ impl Users {
         Ok(all)
     }
 
-    /// Whether these may be just the users of [`Users::of_settings`], as at a broker that started with an empty store.
-    #[doc(hidden)]
-    pub fn may_be_initial(&self) -> bool {
-        self.0.len() <= Users::INITIAL_COUNT_MAX
-            && self.0.values().all(|user| user.is_super() && user.policies.is_empty())
-    }
-
     /// A user for each account of access control 1.0. Address whitelists have no equivalent.
     pub fn of_accounts(rules: &Rules) -> Users {
         let users = rules.configs.iter().filter_map(|config| {

@@ -134,8 +134,7 @@ fn following(broker: &Broker) -> Finding {
 /// Checks the tables copied from the master. Passes without a master, which the `replication` check reports.
 fn tables(broker: &Broker, sample: &StallSample) -> Finding {
     if !broker.core.is_slave() || !broker.cluster.following.status().is_connected {
-        let copies = &broker.cluster.table_copies;
-        let failure = copies.tables.failure().or_else(|| copies.users.failure()).filter(|_| broker.core.is_slave());
+        let failure = broker.cluster.table_copies.tables.failure().filter(|_| broker.core.is_slave());
         let cause = failure.map(|failure| format!(": {failure}")).unwrap_or_default();
         return (Status::Ok, format!("no master to copy from{cause}"));
     }

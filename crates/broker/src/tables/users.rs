@@ -40,11 +40,6 @@ pub(super) const USERS: Declaration = Declaration {
 enum CopyError {
     #[error("the master does not manage users, so this slave uses its own; set authenticationEnabled=true there too")]
     NoUsers,
-    #[error(
-        "the master has only the users of its settings, and its commit log does not match this slave's, so this slave \
-         keeps its own; if the master has lost its store, promote this slave"
-    )]
-    LostStore,
     #[error("{0}")]
     Failed(String),
 }
@@ -57,11 +52,7 @@ async fn run(link: &dyn Link) {
             tokio::time::sleep(INTERVAL_SHORT).await;
             continue;
         };
-        let fetched = match fetch(access, link.client(), &master).await {
-            Ok(of_master) if has_lost_store(link, &before, &of_master).await => Err(CopyError::LostStore),
-            fetched => fetched,
-        };
-        let copied = fetched.map(|of_master| {
+        let copied = fetch(access, link.client(), &master).await.map(|of_master| {
             access.file.follow(&access.control, |users| {
                 // `mqadmin -c` changes slaves too, and may have done so since the master responded.
                 if *users == *before {
@@ -84,14 +75,6 @@ async fn run(link: &dyn Link) {
         last_logged = copied.err();
         tokio::time::sleep(INTERVAL).await;
     }
-}
-
-/// Whether the master may lack the users because it started with an empty store, and not because they were deleted.
-async fn has_lost_store(link: &dyn Link, own: &Users, of_master: &Users) -> bool {
-    of_master.may_be_initial()
-        && !own.may_be_initial()
-        && link.state().core.store.log_max_offset() > 0
-        && !link.has_same_log().await
 }
 
 /// The master's users. Its address comes from a name server, so it must prove that it knows this broker's password.
