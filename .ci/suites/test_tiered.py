@@ -97,6 +97,7 @@ def test_tiered_faults(job):
 
 def outages(broker):
     proxy = broker.proxy
+    start_without_bucket(broker)
     with proxy.fault(Effect.DROP) as outage:
         broker.start()
         broker.send("Orders")
@@ -117,6 +118,13 @@ def outages(broker):
     with proxy.fault(Effect.HANG):
         broker.check_unreadable("Orders", 0, "while the server hangs")
     broker.check_readable("Orders", "after the outages")
+
+
+def start_without_bucket(broker, **settings):
+    """Gives the store a message, because an empty one accepts none until it has read its bucket."""
+    broker.start(**settings | {"tieredStoreUrl": "", "tieredStoreEndpoint": ""})
+    broker.send("Filler", 1)
+    broker.cluster.stop("a")
 
 
 def check_outage(broker, outage, start):
@@ -179,6 +187,7 @@ def wrong_settings(broker):
         broker.sent.clear()
         broker.offsets.clear()
         job.env |= s3.CREDENTIALS | credentials
+        start_without_bucket(broker, **settings)
         logged = len((broker.home / "stderr").read_text())
         broker.start(**settings)
         broker.fill_file()

@@ -56,6 +56,9 @@ fn update(broker: &Broker, changes: &Properties) -> Result<Option<String>, Failu
     {
         return Err(invalid(format!("{key} is empty: expected an address or a host name")));
     }
+    if broker.core.is_slave() && is_changed("brokerRole") && !settings.elects_master() {
+        broker.tiering.check_promotion().map_err(invalid)?;
+    }
     let mut remarks = Vec::from_iter(
         persist_changes(&settings.broker.broker_config_path, changes, &changed).map_err(Failure::system)?,
     );

@@ -83,6 +83,12 @@ pub trait Host: Send + Sync + 'static {
         String::new()
     }
 
+    /// Whether the group has messages in tiered storage that this broker cannot read. Must not block.
+    #[doc(hidden)]
+    fn lacks_archive(&self) -> bool {
+        false
+    }
+
     /// Negotiates TLS for [`serve`] and [`follow`]. `None` means plaintext only.
     fn tls(&self) -> Option<&dyn Tls> {
         None

@@ -26,9 +26,8 @@ const FULL_INTERVAL: Duration = Duration::from_secs(1);
 const COMPARISON_MAX: Duration = Duration::from_secs(30);
 const COMPARISON_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Tells the tier which catalog the master uses, until the future is dropped.
+/// Learns whether the master has a bucket, and which catalog it uses, until the future is dropped.
 pub(super) async fn compare_catalogs(cluster: Arc<Cluster>, client: Client) {
-    let Some(tier) = cluster.tiering.tier() else { return };
     let client = group_clients::group_client(&cluster, &client, true);
     let mut asked: Option<(String, Instant)> = None;
     loop {
@@ -42,6 +41,13 @@ pub(super) async fn compare_catalogs(cluster: Arc<Cluster>, client: Client) {
             continue;
         }
         let info = runtime_info(&client, &master).await;
+        let Some(tier) = cluster.tiering.tier() else {
+            if !info.table.is_empty() {
+                cluster.tiering.note_master(info.table.contains_key(UPLOADED_OFFSET_FIELD));
+            }
+            asked = Some((master, Instant::now() + KNOWN_INTERVAL));
+            continue;
+        };
         let id = field(&info, CATALOG_ID_FIELD);
         // Release 0.3.0 reports no id.
         let has_catalog = id.is_some() || field::<i64>(&info, UPLOADED_OFFSET_FIELD) > Some(0);

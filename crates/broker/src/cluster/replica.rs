@@ -55,6 +55,10 @@ impl Host for Replica {
         self.cluster.core.settings().store.ha_alternate_shared_secret.clone()
     }
 
+    fn lacks_archive(&self) -> bool {
+        self.cluster.tiering.lacks_bucket()
+    }
+
     fn tls(&self) -> Option<&dyn Tls> {
         self.cluster.ha_tls.as_deref().map(|tls| tls as _)
     }

@@ -8,7 +8,7 @@ use raptormq_tier::Tier;
 
 use super::server::USED;
 use crate::broker::Broker;
-use crate::tiering::{CATALOG_ID_FIELD, UPLOADED_OFFSET_FIELD, UPLOADER_FIELD};
+use crate::tiering::{CATALOG_ID_FIELD, LACKS_BUCKET, UPLOADED_OFFSET_FIELD, UPLOADER_FIELD};
 
 const UP: Metric = Metric::gauge("raptormq_tiered_store_up", "1 if the last use of the bucket succeeded, else 0.");
 const UPLOADER: Metric = Metric::gauge("raptormq_tiered_store_uploader", "1 at the master that uploads, else 0.");
@@ -71,7 +71,13 @@ fn storage_labels(tier: &Tier) -> [(&'static str, &'static str); 2] {
 
 /// An outage passes the check, because the broker still serves and a load balancer must keep sending to it.
 pub(super) fn check(broker: &Broker, health: &mut Health) {
-    let Some(status) = broker.tiering.tier().map(Tier::status) else { return };
+    let Some(status) = broker.tiering.tier().map(Tier::status) else {
+        // It must not stop the rolling restart that turns tiered storage on or off.
+        if broker.core.is_slave() && broker.tiering.lacks_bucket() {
+            health.note("tier", Status::Ok, LACKS_BUCKET.to_owned());
+        }
+        return;
+    };
     let lag = format!("{} bytes are not uploaded to {} yet", status.lag_bytes, status.url);
     match &status.error {
         Some(error) if !status.is_healthy() => health.note("tier", Status::NotReady, error.to_string()),

@@ -11,9 +11,10 @@ mod reserve_times;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use raptormq_config::{BrokerSettings, Properties};
+use raptormq_config::{BrokerSettings, Properties, TERMINAL, TieredStorageLevel};
 use raptormq_store::disk::Disk;
 use raptormq_tier::bucket::Bucket;
 use raptormq_tier::catalog::Owner;
@@ -30,12 +31,19 @@ pub(crate) const CATALOG_ID_FIELD: &str = "tieredStoreCatalogId";
 pub(crate) const UPLOADED_OFFSET_FIELD: &str = "tieredStoreUploadedOffset";
 pub(crate) const UPLOADER_FIELD: &str = "tieredStoreUploader";
 
+/// Why a replica without a bucket should not replace a master that has one.
+pub(crate) const LACKS_BUCKET: &str = "this broker has no tieredStoreUrl, but its master has; as master, it would make \
+                                       consumers skip the messages that are only in the bucket. Restart it with the \
+                                       master's URL, or with tieredStorageLevel=DISABLE to give up those messages";
+
 /// The broker's tiered storage and retention per topic.
 pub(crate) struct Tiering {
     host: Arc<BrokerHost>,
     /// `None` without a bucket.
     tier: Option<Tier>,
     reserve_times: Mutex<ReserveTimes>,
+    /// At a broker without a bucket: whether its last master had one.
+    master_has_bucket: AtomicBool,
 }
 
 impl Tiering {
@@ -67,7 +75,7 @@ impl Tiering {
             }
         };
         let tier = bucket.map(open).transpose().map_err(failed)?;
-        let tiering = Tiering { host, tier, reserve_times: Mutex::default() };
+        let tiering = Tiering { host, tier, reserve_times: Mutex::default(), master_has_bucket: false.into() };
         tiering.apply_settings(&settings);
         Ok(tiering)
     }
@@ -75,6 +83,27 @@ impl Tiering {
     /// `None` without a bucket.
     pub(crate) fn tier(&self) -> Option<&Tier> {
         self.tier.as_ref()
+    }
+
+    /// At a slave without a bucket: notes whether its master has one.
+    pub(crate) fn note_master(&self, has_bucket: bool) {
+        let is_missed = has_bucket && self.host.core.settings().tier.storage_level != TieredStorageLevel::Disable;
+        if !self.master_has_bucket.swap(is_missed, Ordering::Relaxed) && is_missed {
+            tracing::warn!(target: TERMINAL, "{LACKS_BUCKET}");
+        }
+    }
+
+    /// Whether the group's bucket may have messages that this broker cannot serve. Does not block.
+    pub(crate) fn lacks_bucket(&self) -> bool {
+        match &self.tier {
+            Some(tier) => tier.lacks_catalog(),
+            None => self.master_has_bucket.load(Ordering::Relaxed) && self.host.core.store.log_min_offset() > 0,
+        }
+    }
+
+    /// Rejects the promotion of a slave that would pass over the messages in its master's bucket.
+    pub(crate) fn check_promotion(&self) -> Result<(), &'static str> {
+        if self.tier.is_none() && self.lacks_bucket() { Err(LACKS_BUCKET) } else { Ok(()) }
     }
 
     /// Applies changed, validated settings.

@@ -265,7 +265,7 @@ impl<H: MemberHost, M: Mode<H>> raptormq_controller::Host for Log<H, M> {
     }
 
     fn lacks_compacted(&self) -> bool {
-        self.host.store().awaits_topics()
+        self.host.store().awaits_topics() || self.host.lacks_archive()
     }
 
     fn can_refill(&self, from: i64) -> bool {

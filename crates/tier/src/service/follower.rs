@@ -1,11 +1,13 @@
 //! Tells the store what the catalog has of its log: where queues start and continue, and which files may be deleted.
 //! This uses only the local disk.
 
+use std::sync::atomic::Ordering;
+
 use raptormq_store::{QueueType, Store};
 use smol_str::SmolStr;
 
 use super::shared::Shared;
-use super::{Host, agreement, clock, retention};
+use super::{Host, agreement, clock, retention, takeover};
 use crate::catalog::{Catalog, QueueState};
 use crate::state::State;
 use crate::{Error, ErrorKind, Result};
@@ -97,8 +99,10 @@ pub(super) fn update(shared: &Shared, host: &dyn Host) -> Result<()> {
         continued = publish(shared, host, inputs, std::mem::take(&mut follower.changed));
         follower.published = continued.is_ok().then_some(inputs);
     }
+    let fits_catalog = state.fits_catalog(shared.catalog_id());
+    shared.lacks_catalog.store(!fits_catalog || takeover::has_skipped(shared, store, &state), Ordering::Relaxed);
     // Without the master's catalog, only a log that has lost no file is complete.
-    let has_catalog = state.fits_catalog(shared.catalog_id()) || store.log_min_offset() == 0;
+    let has_catalog = fits_catalog || store.log_min_offset() == 0;
     let is_complete = has_catalog && is_complete(&follower, store, &state, &shared.catalog.read());
     shared.set_complete(is_complete);
     store.set_archive_known(is_complete);

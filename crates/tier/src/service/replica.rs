@@ -1,6 +1,7 @@
 //! What a broker asks the tier about its place in the group: as a master, whether it may append; as a slave, whether
 //! it shares its master's bucket, and whether that has its log.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use smol_str::SmolStr;
@@ -69,6 +70,12 @@ impl Tier {
     /// Identifies the catalog; `None` until one has been read or created.
     pub fn catalog_id(&self) -> Option<u64> {
         self.shared.catalog_id()
+    }
+
+    /// Whether this replica has yet to read its group's catalog, without which it could not serve as master. Does not block.
+    #[doc(hidden)]
+    pub fn lacks_catalog(&self) -> bool {
+        self.shared.lacks_catalog.load(Ordering::Relaxed)
     }
 
     /// The address of the last master that is known to have taken the catalog over.

@@ -6,12 +6,13 @@
 
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::names::SELF_TEST_TOPIC;
+use raptormq_store::Store;
 
 use super::worker::Session;
-use crate::Result;
-use crate::catalog::{Change, Progress};
+use crate::catalog::{Catalog, Change, Progress};
 use crate::segment::{Fingerprint, Run, Segment};
 use crate::write::is_uploaded;
+use crate::{Error, ErrorKind, Result, gap};
 
 /// Called before a master's first upload. Does nothing unless the gaps of its store are unrecorded.
 pub(super) fn record_gaps(session: &mut Session) -> Result<()> {
@@ -53,4 +54,28 @@ fn additions(session: &mut Session) -> Option<Vec<Change>> {
     let id = session.log.next_id();
     let segment = Segment { id, log, first_ms: last_ms, last_ms, bytes: 0, table_at: 0, directory_at: 0, last_record };
     Some(vec![Change::Add(segment, runs), Change::Advance(progress)])
+}
+
+/// The gaps that a restored copy has recorded from a log offset on, and that this store's queues do not have. A rewind
+/// must drop them. Otherwise each replica would jump over a gap when its own last message of that queue is deleted.
+pub(super) fn foreign_gaps(store: &Store, catalog: &Catalog, log_offset: i64) -> Result<Vec<Run>> {
+    let mut gaps = Vec::new();
+    for (topic, queue_id, archived) in catalog.queues().filter(|(.., queue)| queue.last_log_offset >= log_offset) {
+        let Some(queue) = store.queue(topic, queue_id) else { continue };
+        let unreadable = |error| Error::new(ErrorKind::Local, format!("cannot read the queue {queue:?}: {error}"));
+        let end = store.offsets_in_log(&queue, 0, log_offset..i64::MAX).map_err(unreadable)?.start;
+        if archived.offsets.end - end > gap::OFFSETS / 2 {
+            gaps.push(Run {
+                topic: topic.clone(),
+                queue_id,
+                queue_type: archived.queue_type,
+                offsets: end..archived.offsets.end,
+                first_log_offset: log_offset,
+                last_log_offset: log_offset,
+                last_ms: archived.last_ms,
+                bytes: 0,
+            });
+        }
+    }
+    Ok(gaps)
 }

@@ -34,6 +34,8 @@ pub(super) struct Shared {
     pub(super) report: Mutex<Report>,
     /// Whether the broker never begins a term. The catalog then continues with another log than its own.
     pub(super) is_read_only: AtomicBool,
+    /// See [`Tier::lacks_catalog`](super::Tier::lacks_catalog).
+    pub(super) lacks_catalog: AtomicBool,
     pub(super) gate: Gate,
     /// The range of the log that was last compared with the segments in this role, and the result.
     pub(super) last_overlap: Mutex<Option<(Range<i64>, Overlap)>>,
@@ -82,6 +84,7 @@ impl Shared {
             follower: Mutex::default(),
             report: Mutex::default(),
             is_read_only: AtomicBool::new(false),
+            lacks_catalog: AtomicBool::new(false),
             gate: Gate::default(),
             last_overlap: Mutex::default(),
             inquiry: Mutex::default(),

@@ -15,7 +15,8 @@ pub enum Standing {
     Checking,
     /// The log has every uploaded message, as far as the catalog could be read.
     Agreed,
-    /// The log ends before the uploaded messages do. Nothing may be appended, so that it can still continue after them.
+    /// The log ends before the uploaded messages do, or the queues may. Nothing may be appended, so that they can still
+    /// continue after them.
     Behind(String),
     /// The log and the bucket have different messages. The broker serves its own, and must reject sends.
     Diverged(String),
@@ -72,6 +73,11 @@ impl Gate {
             (*at, *count) = (Instant::now(), response_count);
         }
         (at.elapsed() >= check.timeout).then_some(check.term)
+    }
+
+    /// Whether the catalog has been read in the current term.
+    pub(super) fn is_read(&self) -> bool {
+        self.check.lock().as_ref().is_some_and(|check| check.is_read)
     }
 
     pub(super) fn note_read(&self, term: Term) {

@@ -2,11 +2,11 @@
 
 use raptormq_store::Store;
 
-use super::local::Term;
+use super::local::{MissingDeletions, Term};
 use super::overlap::{self, Overlap};
 use super::shared::Shared;
 use super::worker::Session;
-use super::{Standing, catch_up};
+use super::{Standing, catch_up, restored};
 use crate::catalog::{Catalog, Change, Progress, QueueState};
 use crate::segment::Fingerprint;
 use crate::state::{DIRECTORY, State};
@@ -85,15 +85,31 @@ pub(super) fn align(session: &mut Session, term: Term) -> Result<()> {
     // Only records that are not uploaded differ, so no message is given up.
     if log_offset < overlap::messages_end(&catalog) {
         // No segment is set aside. This lets the queues end earlier than expired messages or a restore have left them.
-        session.commit(vec![Change::Rewind { to: progress, dropped: Vec::new() }])?;
+        let dropped = restored::foreign_gaps(session.host.store(), &catalog, log_offset)?;
+        session.commit(vec![Change::Rewind { to: progress, dropped }])?;
     } else if progress != catalog.progress() {
         session.commit(vec![Change::Advance(progress)])?;
     } else if is_behind {
         session.publish()?;
     }
+    repeat_lost_deletions(session);
     session.shared.local.took_over(term);
     session.shared.gate.set(term, Standing::Agreed);
     Ok(())
+}
+
+/// A bucket from a backup has the topics that were deleted after its last upload.
+fn repeat_lost_deletions(session: &Session) {
+    let (mut uncommitted, catalog) = (session.host.deletions(), session.shared.catalog.read());
+    uncommitted.retain(|deletion| {
+        let is_deleted = |queue: &QueueState| !queue.offsets.is_empty() && queue.last_log_offset < deletion.log_end;
+        deletion.log_end >= catalog.progress().log_offset
+            && catalog.queues_of(&deletion.topic).any(|(_, queue)| is_deleted(queue))
+    });
+    drop(catalog);
+    if !uncommitted.is_empty() {
+        session.shared.local.add_deletions(MissingDeletions { uncommitted, unread: Vec::new() });
+    }
 }
 
 /// The error of a master that another one has replaced. It accepts sends until that one uploads a message.
@@ -134,8 +150,31 @@ pub(super) fn presumed(shared: &Shared, store: &Store) -> Standing {
     } else if shared.verified_to() < end && shared.follower.lock().has_diverged {
         Standing::Diverged(diverged(shared, "their last records differ"))
     } else {
-        Standing::Agreed
+        awaiting_catalog(shared, store).unwrap_or(Standing::Agreed)
     }
+}
+
+/// The standing of a master that only the catalog can tell where its queues end. A send could reuse an offset.
+fn awaiting_catalog(shared: &Shared, store: &Store) -> Option<Standing> {
+    let is_blank = store.log_min_offset() == store.log_max_offset() && shared.catalog.read().version() == 0;
+    let reason = match shared.gate.is_read() {
+        false if is_blank => "this store is empty",
+        false if has_skipped(shared, store, &shared.local.state()) => "this store lacks the start of the commit log",
+        _ => return None,
+    };
+    Some(Standing::Behind(format!(
+        "{reason}, and cannot read {} to learn where its queues end; sends are accepted when it can, so see the health \
+         check tier, or promote another replica",
+        shared.bucket.url()
+    )))
+}
+
+/// Whether a replica has skipped a part of the log whose queues its copy of the catalog does not know yet.
+pub(super) fn has_skipped(shared: &Shared, store: &Store, state: &State) -> bool {
+    // With that key, it may have had the part and deleted it.
+    !shared.options.load().deletes_unuploaded
+        && state.was_slave
+        && store.log_min_offset() > state.verified.log_offset.max(state.first_log_start)
 }
 
 /// The standing of a master that has yet to copy so many bytes.

@@ -283,3 +283,78 @@ async fn a_master_on_an_old_copy_that_is_elected_before_it_has_read_the_catalog_
     group.ok(Message::new("T").request("after the outage")).await;
     until("the message is uploaded", async || bucket.contains("after the outage")).await;
 }
+
+#[tokio::test]
+async fn a_master_that_does_not_know_where_its_queues_end_waits_for_the_catalog() {
+    let (mut master, _) = Tiered::with_archived(3).await;
+    master.bucket.disconnect();
+    let mut slave = slave_of(&master).await;
+    master.rig.kill();
+    slave.stop().await;
+    make_master(&mut slave);
+    slave.start();
+    let peer = slave.peer();
+    rejected_with(&peer, "lacks the start of the commit log").await;
+
+    let mut empty = Rig::with_clock(master.clock.clone(), |settings| master.bucket.configure(settings));
+    rejected_with(&empty.peer(), "this store is empty, and cannot read").await;
+    empty.kill();
+
+    master.bucket.connect();
+    until("a send is accepted", async || peer.call(numbered(3)).await.is_success()).await;
+    assert_eq!(read_all(&peer).await, numbers(0..4));
+}
+
+#[tokio::test]
+async fn a_bucket_from_a_backup_is_continued_without_the_topics_that_were_deleted_since() {
+    let (mut tiered, backup) = (Tiered::new(|_| ()), Backup::new());
+    let (objects, copy) = (tiered.bucket.0.path().join("objects"), backup.0.path().join("objects"));
+    ok(&tiered.peer, Message::new("Gone").request("deleted")).await;
+    tiered.send(0..3).await;
+    tiered.rig.stop().await;
+    copy_directory(&objects, &copy);
+    tiered.rig.start();
+    tiered.peer = tiered.rig.peer();
+    until("a send is accepted", async || tiered.peer.call(filler()).await.is_success()).await;
+    ok(&tiered.peer, about(RequestCode::DELETE_TOPIC_IN_BROKER, "Gone")).await;
+    tiered.send(3..5).await;
+    tiered.evict().await;
+    tiered.rig.stop().await;
+    std::fs::remove_dir_all(&objects).unwrap();
+    copy_directory(&copy, &objects);
+
+    for file in std::fs::read_dir(tiered.rig.store_path("raptormq.tier")).unwrap().flatten() {
+        if file.file_name().to_string_lossy().starts_with("catalog.") {
+            std::fs::remove_file(file.path()).unwrap();
+        }
+    }
+    tiered.rig.start();
+    let peer = tiered.rig.peer();
+    until("a send is accepted", async || peer.call(numbered(5)).await.is_success()).await;
+    uploaded(&peer).await;
+    assert_eq!(read_all(&peer).await, ["0", "1", "2", "5"]);
+    ok(&peer, Message::new("Gone").request("new")).await;
+    let start = offset(&peer.call(about(RequestCode::GET_MIN_OFFSET, "Gone")).await);
+    assert_eq!(bodies(&peer.pull(Pull::new("Gone", start)).await), ["new"]);
+}
+
+#[tokio::test]
+async fn a_member_with_another_bucket_leaves_the_master_role_to_the_others() {
+    let (bucket, other) = (Bucket::new(), Bucket::new());
+    let mut group = Group::new(3, |settings| bucket.configure(settings));
+    group.ok(numbered(0)).await;
+    let master = group.settled().await;
+    uploaded(&group.rigs[master].peer()).await;
+    // Among equal logs, the lowest id is elected.
+    let odd = usize::from(master == 0);
+    group.rigs[odd].stop().await;
+    std::fs::remove_dir_all(group.rigs[odd].store_path("raptormq.tier")).unwrap();
+    other.configure(&mut group.rigs[odd].settings);
+    group.rigs[odd].start();
+    let peer = group.rigs[odd].peer();
+    until("it knows that", async || peer.runtime().await.contains_key("tieredStoreFailure")).await;
+    assert_eq!(group.settled().await, master);
+    group.rigs[master].stop().await;
+    group.ok(numbered(1)).await;
+    assert_ne!(group.settled().await, odd);
+}

@@ -98,10 +98,10 @@ async fn a_full_disk_rejects_sends_and_keeps_what_is_not_uploaded() {
             Usage { total_bytes: 100 << 30, used_bytes: percent << 30, free_bytes: (100 - percent) << 30 },
         );
     };
-    bucket.disconnect();
     let rig = Rig::on_with_clock(settings, disk.clone(), clock.clone());
     let peer = rig.peer();
     ok(&peer, numbered(0)).await;
+    bucket.disconnect();
     let end = roll(&peer).await;
     set_used(99);
     repeat_until("sends are rejected", async || {

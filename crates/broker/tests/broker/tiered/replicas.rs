@@ -144,3 +144,28 @@ async fn a_promoted_slave_commits_a_deletion_that_its_master_could_not() {
     delete_to(&peer, &master.clock, roll(&peer).await).await;
     assert_eq!(read_all(&peer).await, numbers(7..8));
 }
+
+#[tokio::test]
+async fn a_new_slave_copies_what_is_not_uploaded_yet() {
+    let (mut master, _) = Tiered::with_archived(3).await;
+    master.bucket.disconnect();
+    master.send(3..5).await;
+    roll(&master.peer).await;
+    let slave = slave_of(&master).await;
+    master.rig.kill();
+    master.bucket.connect();
+    assert_eq!(read_all(&promote(&slave).await).await, numbers(0..5));
+}
+
+#[tokio::test]
+async fn a_slave_without_its_masters_bucket_is_not_promoted() {
+    let (names, master, mut slave) = registered_pair(|settings| settings.tier.url.clear()).await;
+    delete_to(&slave.peer(), &master.clock, roll(&master.peer).await).await;
+    crate::metrics::probe(&slave, "/readyz", 200, "no tieredStoreUrl").await;
+    let request = Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("brokerRole=ASYNC_MASTER\nbrokerId=0");
+    assert!(slave.peer().call(request).await.remark.unwrap().contains("tieredStorageLevel=DISABLE"));
+    slave.settings.tier.storage_level = raptormq_config::TieredStorageLevel::Disable;
+    slave.restart().await;
+    promote(&slave).await;
+    names.shutdown().await;
+}

@@ -106,7 +106,10 @@ impl Log {
         let mut message = format!("{} {problem}; check tieredStoreUrl and tieredStoreEndpoint", self.bucket.url());
         if let Some(local) = &self.local {
             let directory = local.directory.display();
-            message += &format!(", or, to give up the messages that it lacks, stop the broker and delete {directory}");
+            message += &format!(
+                ", or, to give up the messages that it lacks, stop the broker and delete {directory}; if the bucket was \
+                 restored from a backup, delete only the files catalog.* there"
+            );
         }
         Error::new(ErrorKind::Foreign, message)
     }
