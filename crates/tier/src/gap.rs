@@ -1,11 +1,22 @@
 //! The offsets that a restore leaves out of each queue. Consumers may have seen messages that were never uploaded, and
 //! would skip new ones with the same offsets.
 
+use raptormq_protocol::message::record::RECORD_BYTES_MIN;
+
 use crate::catalog::QueueState;
 
 /// More messages than a queue can have waiting for the upload. A queue that was empty continues right after the start
 /// of a file of the default size, which therefore stays sparse. The store has the same value, as `RESTORE_GAP`.
 pub(crate) const OFFSETS: i64 = 4000 * 300_000 + 1;
+
+/// Where all LMQs continue in a log that is restored at `log_start`. The bucket does not have their ends, so this exceeds
+/// the number of all messages. Every restored master begins a generation, so it also exceeds what followed an earlier
+/// restore. It is the start of a file of the default size.
+pub(crate) fn lmq_start(generation: u64, log_start: i64) -> i64 {
+    let gap = OFFSETS - 1;
+    let count = generation.cast_signed().saturating_mul(2).saturating_add(log_start / RECORD_BYTES_MIN as i64 / gap);
+    count.saturating_mul(gap)
+}
 
 /// How many of the offsets between two places of a queue were given to messages.
 pub(crate) fn used_between(from: i64, to: i64) -> u64 {

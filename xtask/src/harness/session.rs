@@ -64,17 +64,13 @@ impl Session {
         let acknowledged = self.sequence.finish()?;
         let has_last = || acknowledged.last().is_none_or(|last| self.received.lock().contains(last));
         until("the device has its last message", || Ok(has_last().then_some(())))?;
-        let (has_gaps, is_restored) = {
-            let record = replicas.witness.record.lock();
-            (record.has_gaps, record.is_restored)
-        };
+        let has_gaps = replicas.witness.record.lock().has_gaps;
         let lost: Vec<_> = acknowledged.iter().filter(|number| !self.received.lock().contains(number)).collect();
         replicas.expect(lost.is_empty() || has_gaps, Kind::Lost, format!("the device has missed {lost:?}"));
 
         replicas.command(&publish_to_idle_lmq())?;
         let end = offset(&replicas.command(&about(RequestCode::GET_MAX_OFFSET, IDLE_LMQ))?).context("no offset")?;
-        // The bucket has no LMQs.
-        replicas.expect(end > 1 || is_restored, Kind::Lost, format!("{IDLE_LMQ} has reused an offset"));
+        replicas.expect(end > 1, Kind::Lost, format!("{IDLE_LMQ} has reused an offset"));
         Ok(())
     }
 }

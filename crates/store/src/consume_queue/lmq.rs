@@ -4,7 +4,7 @@
 
 use raptormq_protocol::names::{RETRY_PREFIX, SCHEDULE_TOPIC, SYSTEM_TOPIC_PREFIX, is_lmq};
 
-pub(crate) use super::lmq_ends::{hash, keep_greatest};
+pub(crate) use super::lmq_ends::{ALL, hash, keep_greatest};
 
 /// Maximum number of LMQs per message. Each needs an offset assigned under the log's lock.
 pub(crate) const NAMES_MAX: usize = 1024;

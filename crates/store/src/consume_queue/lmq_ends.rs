@@ -2,7 +2,7 @@
 //!
 //! An LMQ that is used again continues there. If it began at 0, a reader that still has its earlier offset would skip
 //! messages, and a replica that still has the queue would get offsets twice. A replica that has skipped a part of the
-//! log adds the ends that it copies from its group.
+//! log adds the ends that it copies from its group. A restored store knows no name, and has one end for [`ALL`].
 
 use std::io;
 use std::path::Path;
@@ -17,6 +17,9 @@ const HEADER: &[u8; 12] = b"RaptorLE\0\0\0\x01";
 const END_BYTES: usize = 16;
 /// Maximum number of ends, which take 256 MiB. Further LMQs are not removed.
 const ENDS_MAX: usize = 1 << 24;
+
+/// In place of a hash: every LMQ begins at or after this end.
+pub(crate) const ALL: u64 = 0;
 
 /// The hash of an LMQ's name, and the offset after its last message.
 pub(crate) type End = (u64, i64);
@@ -56,7 +59,8 @@ impl LmqEnds {
 
     fn of_hash(&self, key: u64) -> i64 {
         let ends = self.ends.read();
-        ends.binary_search_by_key(&key, |(key, _)| *key).map_or(0, |at| ends[at].1)
+        let of_all = ends.first().filter(|(key, _)| *key == ALL).map_or(0, |(_, end)| *end);
+        ends.binary_search_by_key(&key, |(key, _)| *key).map_or(of_all, |at| ends[at].1.max(of_all))
     }
 
     /// Up to `count_max` ends, from this hash on.

@@ -41,6 +41,9 @@ const PASSED_OVER_MAX: i64 = 1 << 16;
 const RESTORE_GAP: i64 = 4000 * 300_000 + 1;
 /// How many such gaps may precede a queue's first entry.
 const RESTORE_GAPS_MAX: i64 = 1000;
+/// The same for LMQs, which continue after two gaps for each master that the bucket has had; see `gap::lmq_start`.
+const LMQ_GAP: i64 = RESTORE_GAP - 1;
+const LMQ_GAPS_MAX: i64 = 1 << 22;
 
 /// The context for loading queues.
 pub(crate) struct Loading<'a> {
@@ -424,8 +427,9 @@ impl Queue {
             Some(_) if self.is_continued() => new.queue_offset.saturating_sub(self.max_offset()),
             Some(_) => 0,
         };
-        let gaps = (skipped / RESTORE_GAP).clamp(0, RESTORE_GAPS_MAX);
-        self.has_space(&NewEntry { queue_offset: new.queue_offset - gaps * RESTORE_GAP, ..*new }, last)
+        let (gap, count_max) = if self.is_lmq { (LMQ_GAP, LMQ_GAPS_MAX) } else { (RESTORE_GAP, RESTORE_GAPS_MAX) };
+        let gaps = (skipped / gap).clamp(0, count_max);
+        self.has_space(&NewEntry { queue_offset: new.queue_offset - gaps * gap, ..*new }, last)
     }
 
     /// Whether the log between the queue's last entry and the new one could hold the messages in between.

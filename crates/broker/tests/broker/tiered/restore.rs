@@ -1,6 +1,7 @@
 //! A broker whose store was restored from the bucket: alone, with a slave, and as the first member of a group.
 
 use raptormq_broker::{Broker, restore_store};
+use raptormq_config::BrokerRole;
 use raptormq_store::disk::real::RealDisk;
 use raptormq_tier::offline::restore::Restored;
 
@@ -302,4 +303,55 @@ async fn a_store_that_was_restored_before_the_last_upload_rejects_sends() {
     copy.settings.tier.read_only = false;
     copy.restart().await;
     super::agreement::rejected_with(&copy.peer(), "since this store was restored").await;
+}
+
+#[tokio::test]
+async fn the_gaps_of_a_copy_that_was_started_by_mistake_are_taken_back() {
+    let mut tiered = Tiered::new(|_| ());
+    tiered.send(0..3).await;
+    tiered.rig.stop().await;
+    let (mut copy, _) = restored(&tiered.bucket, &tiered.clock, |_| ());
+    let peer = copy.peer();
+    until("the gaps are recorded", async || {
+        peer.runtime().await["tieredStoreUploadedOffset"].parse::<i64>().unwrap() > log_start(&peer).await
+    })
+    .await;
+    copy.stop().await;
+
+    (tiered.rig.settings.store.broker_role, tiered.rig.settings.broker.broker_id) = (BrokerRole::Slave, 1);
+    tiered.rig.start();
+    tiered.peer = promote(&tiered.rig).await;
+    tiered.evict().await;
+    (tiered.rig.settings.store.broker_role, tiered.rig.settings.broker.broker_id) = (BrokerRole::AsyncMaster, 0);
+    tiered.restart().await;
+    assert_eq!(queue_offset(&ok(&tiered.peer, numbered(3)).await), 3);
+}
+
+#[tokio::test]
+async fn lmqs_continue_after_every_earlier_offset_at_a_restored_master_and_its_slave() {
+    const LMQ: &str = "%LMQ%lamp";
+    let with_lmqs = |settings: &mut BrokerSettings| {
+        (settings.store.enable_lmq, settings.store.enable_multi_dispatch) = (true, true);
+    };
+    let publish = |body| Message::new("T").property("INNER_MULTI_DISPATCH", LMQ).request(body);
+    let bound = async |peer: &Peer, code| offset(&peer.call(about(code, LMQ)).await);
+    let Tiered { mut rig, bucket, clock, .. } = Tiered::new(with_lmqs);
+    ok(&rig.peer(), publish("old")).await;
+    for _ in 0..2 {
+        let end = bound(&rig.peer(), RequestCode::GET_MAX_OFFSET).await;
+        until("the log is uploaded", async || rig.peer().runtime().await["tieredStoreLagBytes"] == "0").await;
+        rig.kill();
+        rig = restored(&bucket, &clock, with_lmqs).0;
+        ok(&rig.peer(), publish("new")).await;
+        assert!(bound(&rig.peer(), RequestCode::GET_MIN_OFFSET).await >= end);
+    }
+    let start = bound(&rig.peer(), RequestCode::GET_MIN_OFFSET).await;
+    let slave = Rig::with_clock(clock, |settings| {
+        bucket.configure(settings);
+        with_lmqs(settings);
+        (settings.store.broker_role, settings.broker.broker_id) = (BrokerRole::Slave, 1);
+        settings.store.ha_master_address = format!("127.0.0.1:{}", rig.settings.store.ha_listen_port);
+    });
+    let peer = slave.peer();
+    until("the slave has the LMQ", async || bound(&peer, RequestCode::GET_MAX_OFFSET).await == start + 1).await;
 }

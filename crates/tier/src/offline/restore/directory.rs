@@ -14,7 +14,7 @@ pub const UNFINISHED_FILE: &str = "raptormq.restoring";
 
 /// What a restore writes to the root, besides the commit log and the files in `config`.
 const DIRECTORIES: [&str; 5] = ["consumequeue", "batchconsumequeue", "compacted", "index", state::DIRECTORY];
-const FILES: [&str; 3] = ["abort", "checkpoint", "raptormq.queues"];
+const FILES: [&str; 4] = ["abort", "checkpoint", "raptormq.queues", "raptormq.lmqs"];
 
 /// Rejects a store that has data of its own. Users may be there already, since they are not restored.
 pub(super) fn check(disk: &dyn Disk, options: &StoreOptions) -> io::Result<()> {

@@ -159,6 +159,7 @@ fn begin_queues(store: &Store, catalog: &Catalog, queues: &Queues) -> io::Result
     for ((topic, queue_id), queue) in queues {
         store.continue_queue_at(topic, *queue_id, queue.queue_type, queue.start())?;
     }
+    store.continue_all_lmqs(gap::lmq_start(catalog.generation(), log_start))?;
     Ok(log_start)
 }
 
