@@ -177,15 +177,21 @@ pub(super) fn wait_for_upload(replicas: &mut Replicas) -> Result<()> {
     })
 }
 
-/// Fills the current log file, and has the members delete it as expired. Returns whether all did so in time.
-pub(super) fn evict(replicas: &mut Replicas, limit: Duration) -> Result<bool> {
-    replicas.witness.record.lock().has_gaps = true;
+/// Fills the current log file, and returns where the next one begins.
+pub(super) fn fill_file(replicas: &mut Replicas) -> Result<u64> {
     let filler = Request::new(RequestCode::SEND_MESSAGE_V2).header(&send_header(witness::GROUP, FILLER));
     let filler = filler.body(vec![0; LOG_FILE_BYTES as usize / 4]);
     let goal = (replicas.log_end(replicas.master)? + 1).next_multiple_of(LOG_FILE_BYTES);
     while replicas.log_end(replicas.master)? <= goal {
         replicas.command(&filler)?;
     }
+    Ok(goal)
+}
+
+/// Fills the current log file, and has the members delete it as expired. Returns whether all did so in time.
+pub(super) fn evict(replicas: &mut Replicas, limit: Duration) -> Result<bool> {
+    replicas.witness.record.lock().has_gaps = true;
+    let goal = fill_file(replicas)?;
     wait_for_upload(replicas)?;
     let deleted = within(limit, || {
         let mut has_deleted = true;

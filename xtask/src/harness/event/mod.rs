@@ -7,15 +7,23 @@
 
 mod absence;
 mod access;
+mod bucket;
 mod clock;
+mod controlled_mishaps;
 mod controller;
 mod degraded;
 mod disk;
+mod lite;
+mod membership;
 mod network;
 mod operator;
 mod process;
 mod retention;
+mod returning;
+mod routing;
+mod topics;
 mod upgrade;
+mod waiting;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -141,9 +149,48 @@ pub(super) static DEGRADED: [Event; 6] = [
 ];
 
 /// The events of the preset `mishaps`: procedures of the manual in which one thing goes wrong.
-pub(super) static MISHAPS: &[Mishap] =
-    &[mishap("the master starts without its volume and its users", &[Pair], access::start_without_volume)
-        .with(access::with_users)];
+pub(super) static MISHAPS: &[Mishap] = &[
+    mishap("the master starts without its volume and its users", &[Pair], access::start_without_volume)
+        .with(access::with_users),
+    mishap(
+        "a master restarts without its last file, without its store, and after it was replaced",
+        &[Pair],
+        returning::restart_unfit_master,
+    )
+    .with(returning::prepare),
+    mishap("a member starts without the key of its mode", ELECTING, membership::start_without_elections),
+    mishap("a group is created again with a backup and a stale log", &[Group], membership::regroup_with_stale_logs),
+    mishap(
+        "the master restarts just after its slave fell silent",
+        CONTROLLED,
+        controlled_mishaps::stop_beside_silent_slave,
+    )
+    .with(controlled_mishaps::with_two_replicas),
+    mishap("the last master returns with an older copy of its store", CONTROLLED, controlled_mishaps::start_older_copy)
+        .with(controlled_mishaps::with_two_replicas),
+    mishap(
+        "a converted slave restarts while its master is down",
+        CONTROLLED,
+        controlled_mishaps::restart_waiting_slave,
+    )
+    .with(controlled_mishaps::with_pair_to_convert),
+    mishap("settings and the cluster's name change while messages wait", &[Pair], waiting::change_settings)
+        .with(waiting::prepare),
+    mishap("a proxy fails over to a name server that has no brokers", &[Single], routing::strand_at_empty_name_server)
+        .with(routing::with_grpc_producer),
+    mishap("a parent of lite topics lacks its type at one broker", &[Single], lite::omit_type)
+        .beside(Single)
+        .with(lite::with_proxies),
+    mishap("a delayed message is due while the ends of LMQs are unknown", &[Single], lite::lack_lmq_ends)
+        .with(lite::with_lmqs),
+    mishap("a broker name with compacted and static topics is down", ANY, topics::stop_broker_name).beside(Single),
+    mishap("an empty store and a restored copy are started by mistake", &[Single], bucket::start_other_stores)
+        .with(bucket::with_archive),
+    mishap("a member has another bucket, and the master stops", &[Group], bucket::mistype_url)
+        .with(bucket::with_archive),
+    mishap("the slave is replaced before an upload", &[Pair], bucket::replace_slave_before_upload)
+        .with(bucket::with_archive),
+];
 
 /// These can only be a schedule's first event.
 pub(super) static MIGRATE: Event = event("a single broker becomes a group", &[Group], 0, operator::migrate);
