@@ -1,0 +1,108 @@
+//! Procedures of controller mode in which the wrong replica could become the master.
+
+use std::fs;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::header::ElectMasterRequestHeader;
+use raptormq_remoting::Request;
+
+use super::Scene;
+use super::controller::convert;
+use super::process::restart;
+use crate::harness::oracle::Kind;
+use crate::harness::topology::{CLUSTER, Shape, Topology, broker_name};
+use crate::harness::until;
+use crate::harness::workload::Workload;
+
+/// Two replicas, either of which serves alone.
+pub(super) fn with_two_replicas(topology: &mut Topology, _: &mut Workload) {
+    for control in topology.control.iter_mut() {
+        (control.voter_count, control.has_learner, control.min_in_sync_replicas) = (2, false, 1);
+    }
+}
+
+pub(super) fn with_pair_to_convert(topology: &mut Topology, workload: &mut Workload) {
+    with_two_replicas(topology, workload);
+    topology.control.iter_mut().for_each(|control| control.converted_from = Some(Shape::Pair));
+}
+
+/// The master must not hand over to the slave, or the group would wait for that alone.
+pub(super) fn stop_beside_silent_slave(scene: &mut Scene<'_>) -> Result<()> {
+    scene.allow_crash();
+    let (master, slave) = (scene.master, scene.slave());
+    scene.pause_with_full_set(&[slave])?;
+    scene.member(master).stop()?;
+    scene.member(master).start()?;
+    scene.replicas().serves_without(slave)?;
+    scene.member(slave).signal("CONT")
+}
+
+/// All servers stop, and the last master returns with an older copy of its store. Neither the controllers nor the
+/// operator may elect it.
+pub(super) fn start_older_copy(scene: &mut Scene<'_>) -> Result<()> {
+    let (first, last) = (scene.master, scene.slave());
+    let store = scene.member(last).store();
+    let [copy, original] = ["copy", "original"].map(|extension| store.with_extension(extension));
+    restart(scene, last, |_| {
+        let status = Command::new("cp").args(["-a", "--sparse=always"]).args([&store, &copy]).status()?;
+        ensure!(status.success(), "cannot copy {}", store.display());
+        Ok(())
+    })?;
+    scene.allow_crash();
+    scene.member(first).stop()?;
+    scene.replicas().serves_without(first)?;
+    scene.member(last).stop()?;
+    let (controllers, broker) = (scene.controllers()?, scene.broker);
+    until("the group has no master", || Ok(controllers.group(broker).filter(|it| it.master_broker_id.is_none())))?;
+    scene.stage.controller_nodes().iter_mut().try_for_each(|node| node.kill())?;
+    fs::rename(&store, &original)?;
+    fs::rename(&copy, &store)?;
+    scene.stage.start_controllers()?;
+    scene.replicas().start_all()?;
+    expect_no_master(scene, "an older copy of a store")?;
+
+    let header = ElectMasterRequestHeader {
+        cluster_name: CLUSTER,
+        broker_name: broker_name(broker),
+        broker_id: scene.replicas().wait_for_id(last)?,
+        designate_elect: true,
+        ..Default::default()
+    };
+    let request = Request::new(RequestCode::CONTROLLER_ELECT_MASTER).header(&header);
+    controllers.command(&request, |it| it.is_success() || it.code == ResponseCode::CONTROLLER_ELECT_MASTER_FAILED)?;
+    expect_no_master(scene, "a shorter log than a running replica has")?;
+    scene.member(last).stop()?;
+    fs::remove_dir_all(&store)?;
+    Ok(fs::rename(&original, &store)?)
+}
+
+/// A slave that waits for its master's conversion is restarted while the master is down.
+pub(super) fn restart_waiting_slave(scene: &mut Scene<'_>) -> Result<()> {
+    scene.allow_crash();
+    let (master, slave) = (scene.master, scene.slave());
+    scene.member(slave).stop()?;
+    scene.member(slave).role_keys = scene.stage.controlled_keys(slave)?;
+    scene.member(slave).start()?;
+    scene.replicas().wait_for_id(slave)?;
+    scene.member(master).stop()?;
+    scene.member(slave).stop()?;
+    scene.member(slave).start()?;
+    expect_no_master(scene, "a slave whose master is down")?;
+    scene.member(master).start()?;
+    convert(scene)
+}
+
+/// Waits until the controllers hear the running members, and gives them the time for an election.
+fn expect_no_master(scene: &mut Scene<'_>, candidate: &str) -> Result<()> {
+    let (controllers, broker) = (scene.controllers()?, scene.broker);
+    let running_count = scene.members().iter().filter(|member| member.is_running()).count();
+    let heard =
+        || controllers.group(broker).filter(|it| it.replicas.iter().filter(|it| it.alive).count() == running_count);
+    until("the controllers hear the brokers", || Ok(heard()))?;
+    scene.wait(2_000..3_000);
+    let master = until("the controllers hear the brokers", || Ok(heard()))?.master_broker_id;
+    scene.replicas().expect(master.is_none(), Kind::Lost, format!("the controllers have elected {candidate}"));
+    Ok(())
+}
