@@ -9,8 +9,9 @@ use tokio::time::sleep;
 
 use super::consumer::{Client, Popper};
 use super::grpc::Grpc;
+use super::producer::Outgoing;
 use super::remoting::Subscription;
-use super::{Load, Path};
+use super::{Load, MessageKind, Path};
 use crate::harness::ledger::{Takeover, Time};
 
 const LITE_TOPIC_COUNT: usize = 12;
@@ -138,4 +139,21 @@ impl Member {
             }
         }
     }
+}
+
+/// Sends one message through a proxy to a lite topic outside the workload. Returns its queue's name, if it is acknowledged.
+pub(in crate::harness) async fn send_one(load: &Load, parent: &str, lite_topic: usize) -> Option<String> {
+    // Beyond the numbers of the workload, whose messages are looked up by id.
+    let number = usize::MAX / 2 + lite_topic;
+    let outgoing = Outgoing {
+        topic: parent.to_owned(),
+        kind: MessageKind::Lite,
+        numbers: number..number + 1,
+        delay: Duration::ZERO,
+        delay_level: 0,
+        key: 0,
+        destination: lite_topic,
+    };
+    let acknowledged = Grpc::producer(load, parent).send(&outgoing).await;
+    acknowledged.map(|()| raptormq_protocol::lite::queue_name(parent, &name(lite_topic)))
 }

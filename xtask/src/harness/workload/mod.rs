@@ -23,7 +23,7 @@ use raptormq_testkit::Random;
 use super::Draw as _;
 use super::ledger::{Ledger, Position, Time};
 use super::topology::{APPLICATION, Topology};
-pub(super) use lite::Sharing;
+pub(super) use lite::{Sharing, send_one as send_lite};
 use push::PushClient;
 use remoting::{Remoting, Subscription};
 
