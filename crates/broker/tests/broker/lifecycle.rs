@@ -238,12 +238,14 @@ async fn the_broker_is_registered_with_every_name_server_and_leaves_them() {
     let listen = Listen { address: "127.0.0.1:0".parse().unwrap(), key: "listenPort" };
     let options = ServerOptions { listen: vec![listen], io_threads: 1, ..ServerOptions::default() };
     let name_server = Server::start(options, move |_| NameServer(sender.clone())).unwrap();
-    // A name server that accepts connections and never responds must not delay the other.
+    // A name server that accepts connections and never responds must not keep the broker from the other.
     let dead = TcpListener::bind("127.0.0.1:0").unwrap();
     let addresses = format!("{};{}", dead.local_addr().unwrap(), name_server.local_addrs()[0]);
     let mut rig = Rig::with(|settings| settings.broker.namesrv_addr = addresses);
 
     let mut next = async || tokio::time::timeout(LONG, received.recv()).await.unwrap().unwrap();
+    // A master first looks for the other brokers of its group.
+    assert_eq!(next().await.0, RequestCode::GET_BROKER_CLUSTER_INFO);
     let (code, fields, body) = next().await;
     assert_eq!(code, RequestCode::REGISTER_BROKER);
     let field = |name: &str| fields.iter().find(|(key, _)| key == name).unwrap().1.clone();

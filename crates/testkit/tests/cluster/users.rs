@@ -78,6 +78,6 @@ async fn a_slave_keeps_its_users_if_the_master_has_lost_its_store() {
     cluster.restart_broker().await.unwrap();
     slave.start().await.unwrap();
     let checks = || slave.broker().unwrap().health().to_string();
-    until("the slave rejects the master's users", async || checks().contains("only the users of its settings")).await;
+    until("the slave rejects the master's tables", async || checks().contains("it has lost its store")).await;
     assert!(has_user(slave.addr()).await);
 }
