@@ -138,13 +138,14 @@ async fn traces_use_rocketmqs_record_format() {
         half.commit().await.unwrap();
         traced.shutdown().await;
         let mut reader = client.reader(topic).from(ConsumeFrom::First).open().await.unwrap();
-        let mut text = String::new();
+        let (mut text, mut keys) = (String::new(), Vec::new());
+        // On a slow machine, the records are in several messages.
         while !text.contains("EndTransaction") {
             let message = tokio::time::timeout(TIMEOUT, reader.next()).await.unwrap().unwrap();
-            let keys: Vec<&str> = message.keys().collect();
-            assert!(keys.contains(&receipt.message_id.as_str()) && keys.contains(&"k1"), "{keys:?}");
+            keys.extend(message.keys().map(str::to_owned));
             text.push_str(std::str::from_utf8(message.body()).unwrap());
         }
+        assert!(keys.contains(&receipt.message_id) && keys.contains(&"k1".to_owned()), "{keys:?}");
         let records: Vec<Vec<&str>> =
             text.split_terminator('\u{2}').map(|record| record.split('\u{1}').collect()).collect();
         let [sent, begun, ended] = &records[..] else { panic!("{records:?}") };
