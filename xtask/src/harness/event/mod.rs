@@ -1,5 +1,6 @@
 //! The events: faults of [`process`]es, the [`network`], [`disk`]s, [`clock`]s and [`controller`]s, and an [`operator`]'s
 //! commands, also in a member's [`absence`], changes of the [`retention`], the [`upgrade`], and servers that are [`degraded`].
+//! The other modules have the [`MISHAPS`].
 //!
 //! An event starts when every server runs and every slave has caught up. It first declares what the documentation
 //! allows to happen because of it, and never destroys more copies than the topology can lose. It repairs the network
