@@ -133,8 +133,9 @@ async fn serve_slave<H: Host>(
 pub(crate) fn start_offset(store: &raptormq_store::Store, has: i64) -> Result<i64, Rejection> {
     let (min, max) = (store.log_min_offset(), store.log_max_offset());
     match has {
-        // An empty slave starts at the last file, as in RocketMQ. With tiered storage it also gets what is not uploaded
-        // yet, because after its promotion the upload would skip that.
+        // Any file may have pending messages, which no bucket has.
+        0 if store.keeps_pending() => Ok(min),
+        // An empty slave starts at the last file, as in RocketMQ. It also gets what an archive is still waiting for.
         0 => {
             let start = store.log_last_file_start().min(store.archived_to());
             Ok((start - start % store.log_file_bytes() as i64).max(min))
