@@ -7,7 +7,9 @@ use std::time::Duration;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use raptormq_protocol::attributes::{LiteGroup, MESSAGE_TYPE, dedup_window_seconds, is_compacted};
-use raptormq_protocol::body::{PERM_READ, PERM_WRITE, SubscriptionGroupConfig, TopicConfig, TopicList};
+use raptormq_protocol::body::{
+    PERM_READ, PERM_WRITE, SubscriptionGroupConfig, TopicConfig, TopicConfigAndQueueMapping, TopicList,
+};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::header::{
@@ -294,7 +296,9 @@ impl Brokers {
             self.shared.masters.learn(&data.broker_datas);
         });
         let data = match (registered, self.local()) {
-            (Err(error), Some(local)) if old.is_none() || error.is_missing() => self.local_route(local, &topic).await,
+            (Err(error), Some(local)) if old.is_none() || error.is_missing() => {
+                self.local_route(local, &topic, &error).await
+            }
             (registered, _) => registered,
         };
         let data = match data {
@@ -310,10 +314,24 @@ impl Brokers {
         if route.data.broker_datas.is_empty() { Err(BrokerError::NoRoute(topic)) } else { Ok(Arc::new(route)) }
     }
 
-    /// A route with only the in-process broker, for a topic that no name server reports.
-    async fn local_route(&self, local: &LocalBroker, topic: &str) -> Result<TopicRouteData, BrokerError> {
-        let TopicConfig { perm, read_queue_nums, write_queue_nums, topic_sys_flag, .. } =
-            body(self.call_at(&local.address, Attributed::to_proxy(topic_request(topic)), TIMEOUT).await?)?;
+    /// A route with only the in-process broker, for a topic that no name server reports. It would move the keys of a
+    /// compacted or static topic to other queues, so those keep their last route, or have none.
+    async fn local_route(
+        &self,
+        local: &LocalBroker,
+        topic: &str,
+        cause: &BrokerError,
+    ) -> Result<TopicRouteData, BrokerError> {
+        let request = Attributed::to_proxy(topic_request(topic).field("lo", "true"));
+        let TopicConfigAndQueueMapping { topic: config, mapping_detail } =
+            body(self.call_at(&local.address, request, TIMEOUT).await?)?;
+        if (is_compacted(&config) || mapping_detail.is_some()) && !matches!(cause, BrokerError::NoNameServer) {
+            let remark = format!(
+                "no name server reports the brokers of the compacted or static topic {topic}; retry when one does"
+            );
+            return Err(BrokerError::Rejected { code: ResponseCode::SERVICE_NOT_AVAILABLE, remark });
+        }
+        let TopicConfig { perm, read_queue_nums, write_queue_nums, topic_sys_flag, .. } = config;
         let (broker_name, broker_addrs) = (local.name.clone(), [(0, local.address.clone())].into());
         Ok(TopicRouteData {
             broker_datas: vec![BrokerData { broker_name: broker_name.clone(), broker_addrs, ..BrokerData::default() }],

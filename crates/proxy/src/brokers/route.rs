@@ -212,6 +212,12 @@ fn keep_last_masters(data: &mut TopicRouteData, old: Option<&Route>, masters: &M
                 data.broker_datas.push(broker.clone());
                 data.queue_datas
                     .extend(old.queue_datas.iter().find(|one| one.broker_name == broker.broker_name).cloned());
+                // Without it, the ids of a static topic's physical queues would be sent as logical ones.
+                let mapping = old.topic_queue_mapping_by_broker.as_ref().and_then(|all| all.get(&broker.broker_name));
+                if let Some(mapping) = mapping {
+                    let mappings = data.topic_queue_mapping_by_broker.get_or_insert_default();
+                    mappings.insert(broker.broker_name.clone(), mapping.clone());
+                }
                 has_retained_master = true;
             }
         }

@@ -2,7 +2,9 @@
 
 use raptormq_grpc::unstable as pb;
 use raptormq_protocol::body::TopicConfig;
-use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::json;
+use raptormq_protocol::route::TopicRouteData;
 use raptormq_remoting::Request;
 use raptormq_testkit::peer::{self, Pulled};
 use raptormq_testkit::{Peer, Slave, until};
@@ -78,4 +80,40 @@ async fn remoting_requests_for_a_logical_queue_reach_its_leader() {
     };
     assert!(String::from_utf8_lossy(&client.ok(lock("first")).await.body).contains(LOGICAL));
     assert!(!String::from_utf8_lossy(&peer.ok(lock("second")).await.body).contains(LOGICAL));
+}
+
+/// A name server that has just restarted lists no broker either.
+#[tokio::test]
+async fn a_route_whose_brokers_have_just_left_stays_static() {
+    let (mut fixture, mut other, _) = two_brokers().await;
+    let proxy = crate::ports::proxy(fixture.cluster.namesrv_addr(), &[]);
+    let client = Peer::new(proxy.remoting_address().unwrap().to_string());
+    let query = Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).field("topic", "T");
+    client.ok(query.clone()).await;
+    other.stop().await;
+    fixture.cluster.stop_broker().await;
+    until("the proxy gives up the route", async || {
+        let response = client.call(query.clone()).await;
+        if response.is_success() {
+            let route: TopicRouteData = json::from_slice(&response.body).unwrap();
+            assert!(route.topic_queue_mapping_by_broker.is_some(), "{route:?}");
+        }
+        response.code == ResponseCode::TOPIC_NOT_EXIST
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_local_proxy_does_not_guess_the_queues_of_a_static_or_compacted_topic() {
+    let (mut fixture, _other, _) = two_brokers().await;
+    let config = TopicConfig { topic_name: "C".into(), read_queue_nums: 1, write_queue_nums: 1, ..Default::default() };
+    fixture.broker.ok(peer::topic_request(&config).field("attributes", "+cleanup.policy=COMPACTION")).await;
+    fixture.cluster.stop_name_server().await;
+    let proxy = proxy(&fixture.cluster, Mode::Local, &[]);
+    let client = Client::new(&proxy, "c");
+    for topic in ["T", "C"] {
+        let keyed = message(topic, "x", |system| system.keys = vec!["k".to_owned()]);
+        let status = client.send([keyed]).await.status.unwrap();
+        assert!(status.message.contains("no name server reports the brokers"), "{status:?}");
+    }
 }
