@@ -231,6 +231,13 @@ impl LogicalQueue {
         Ok(self.decided_items()?.iter().rposition(|item| item.logic_offset <= offset).unwrap_or(0))
     }
 
+    /// Like [`to_logical`], but at most the start of the next item. A physical queue can end far beyond that, because a
+    /// restore from tiered storage adds a gap to it.
+    pub(crate) fn offset_in(&self, item: &Item, physical: i64) -> i64 {
+        let next = self.items().iter().find(|next| next.generation > item.generation && next.logic_offset >= 0);
+        to_logical(item, physical).min(next.map_or(i64::MAX, |next| next.logic_offset))
+    }
+
     /// The error for a request that needs the leader's logical offsets before it has any.
     pub(crate) fn undecided(&self) -> Failure {
         Failure::system(format!(

@@ -14,7 +14,7 @@ use super::PhysicalQueue;
 use crate::base::failure::Failure;
 use crate::cluster::Cluster;
 use crate::metadata::persister::Table;
-use crate::metadata::queue_mappings::{LogicalQueue, Mapping, offset_delta, to_logical};
+use crate::metadata::queue_mappings::{LogicalQueue, Mapping, offset_delta};
 
 /// How often the hour is compared with `deleteWhen`.
 const INTERVAL: Duration = Duration::from_secs(300);
@@ -124,7 +124,7 @@ async fn group_behind(
         let pops = cluster.core.offsets.histories.mode(&group, queue.mapping.topic()) == Some(ConsumeMode::Pop);
         for item in if pops { &items[..=index] } else { items }.iter().rev() {
             match physical(item).consumer_offset(&group).await? {
-                Some(own) if own.saturating_add(offset_delta(item)) < to_logical(&items[index], end) => {
+                Some(own) if own.saturating_add(offset_delta(item)) < queue.offset_in(&items[index], end) => {
                     return Ok(Some(group));
                 }
                 Some(_) => break,

@@ -4,7 +4,7 @@ use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::PullMessageResponseHeader;
 
 use crate::base::failure::Failure;
-use crate::metadata::queue_mappings::{LogicalQueue, offset_delta, to_logical, to_physical};
+use crate::metadata::queue_mappings::{LogicalQueue, offset_delta, to_physical};
 
 /// Where a pull reads in a logical queue.
 pub(crate) struct Position {
@@ -52,10 +52,10 @@ impl Position {
         }
         header.next_begin_offset = match is_reset {
             true => header.next_begin_offset.saturating_add(offset_delta(item)),
-            false => to_logical(item, header.next_begin_offset),
+            false => self.queue.offset_in(item, header.next_begin_offset),
         };
-        header.min_offset = to_logical(item, header.min_offset);
-        header.max_offset = to_logical(item, header.max_offset).max(self.queue.leader().logic_offset);
+        header.min_offset = self.queue.offset_in(item, header.min_offset);
+        header.max_offset = self.queue.offset_in(item, header.max_offset).max(self.queue.leader().logic_offset);
         header.offset_delta = Some(offset_delta(item));
         code
     }

@@ -20,7 +20,7 @@ use crate::broker::Broker;
 use crate::cluster::static_topics::{NO_OFFSET, PhysicalQueue, REWOUND_FIELD};
 use crate::handlers::call::{Call, Reply};
 use crate::handlers::offset;
-use crate::metadata::queue_mappings::{LogicalQueue, offset_delta, to_logical, to_physical};
+use crate::metadata::queue_mappings::{LogicalQueue, offset_delta, to_physical};
 
 /// QUERY_CONSUMER_OFFSET (14).
 pub(in crate::handlers) fn query(
@@ -42,13 +42,13 @@ pub(in crate::handlers) fn query(
             return Ok(offset_response(offset));
         }
         for item in items.iter().skip(1).rev() {
-            if let Some(offset) = logical_offset(task.physical(&queue, item), &group).await? {
+            if let Some(offset) = logical_offset(&queue, task.physical(&queue, item), &group).await? {
                 return Ok(offset_response(offset));
             }
         }
         // A new group starts in the first item by the rule for ordinary queues.
         let first = task.physical(&queue, &items[0]);
-        if let Some(offset) = logical_offset(first, &group).await? {
+        if let Some(offset) = logical_offset(&queue, first, &group).await? {
             return Ok(offset_response(offset));
         }
         let (consumer_group, topic, queue_id) = (&*group, queue.mapping.topic(), first.item.queue_id);
@@ -59,7 +59,7 @@ pub(in crate::handlers) fn query(
         };
         let not_found =
             || Failure::new(ResponseCode::QUERY_NOT_FOUND, "Not found, maybe this group consumer boot first");
-        start.map(|offset| offset_response(to_logical(first.item, offset))).ok_or_else(not_found)
+        start.map(|offset| offset_response(queue.offset_in(first.item, offset))).ok_or_else(not_found)
     })
 }
 
@@ -76,8 +76,8 @@ async fn first_unpopped(task: &Task, queue: &LogicalQueue, group: &str) -> Resul
         let physical = task.physical(queue, item);
         // Pops read all of a queue that has moved to their broker.
         let start = (item.generation > 0).then_some(item.logic_offset);
-        if let Some(offset) = logical_offset(physical, group).await?.or(start)
-            && offset < to_logical(item, physical.max_offset().await?)
+        if let Some(offset) = logical_offset(queue, physical, group).await?.or(start)
+            && offset < queue.offset_in(item, physical.max_offset().await?)
         {
             return Ok(Some(offset));
         }
@@ -96,7 +96,7 @@ pub(in crate::handlers) fn rewound(
 }
 
 /// The logical offset that the group has committed in this item.
-async fn logical_offset(queue: PhysicalQueue<'_>, group: &str) -> Result<Option<i64>, Failure> {
+async fn logical_offset(logical: &LogicalQueue, queue: PhysicalQueue<'_>, group: &str) -> Result<Option<i64>, Failure> {
     let Some(offset) = queue.consumer_offset(group).await? else { return Ok(None) };
     if offset < 0 {
         return Ok(Some(offset.saturating_add(offset_delta(queue.item))));
@@ -106,10 +106,10 @@ async fn logical_offset(queue: PhysicalQueue<'_>, group: &str) -> Result<Option<
     if offset_delta(queue.item) != 0 && offset >= queue.item.logic_offset {
         let end = queue.max_offset().await?;
         if offset > end {
-            return Ok(Some(offset.min(to_logical(queue.item, end))));
+            return Ok(Some(offset.min(logical.offset_in(queue.item, end))));
         }
     }
-    Ok(Some(to_logical(queue.item, offset)))
+    Ok(Some(logical.offset_in(queue.item, offset)))
 }
 
 /// UPDATE_CONSUMER_OFFSET (15) of the logical offset `offset`.

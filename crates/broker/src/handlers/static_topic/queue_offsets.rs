@@ -16,13 +16,13 @@ use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::handlers::call::{Call, Reply};
 use crate::handlers::offset::{disk_failure, find_queue};
-use crate::metadata::queue_mappings::{LogicalQueue, Mapping, offset_delta, to_logical};
+use crate::metadata::queue_mappings::{LogicalQueue, Mapping, offset_delta};
 
 /// GET_MAX_OFFSET (30).
 pub(in crate::handlers) fn max(broker: &Broker, call: &Call<'_, '_>, queue: LogicalQueue) -> Result<Reply, Failure> {
     Task::spawn(broker, call, async move |task| {
         let last = &queue.items()[queue.index_of(i64::MAX)?];
-        Ok(offset_response(to_logical(last, task.physical(&queue, last).max_offset().await?)))
+        Ok(offset_response(queue.offset_in(last, task.physical(&queue, last).max_offset().await?)))
     })
 }
 
@@ -38,7 +38,7 @@ pub(in crate::handlers) fn require_final_end(broker: &Broker, topic: &str) -> Re
 pub(in crate::handlers) fn min(broker: &Broker, call: &Call<'_, '_>, queue: LogicalQueue) -> Result<Reply, Failure> {
     Task::spawn(broker, call, async move |task| {
         let first = &queue.decided_items()?[0];
-        Ok(offset_response(to_logical(first, task.physical(&queue, first).min_offset().await?)))
+        Ok(offset_response(queue.offset_in(first, task.physical(&queue, first).min_offset().await?)))
     })
 }
 
@@ -127,10 +127,10 @@ async fn first_since(task: &mut Task, queue: &LogicalQueue, timestamp_ms: i64) -
         let stored = physical.min_offset().await?..physical.max_offset().await?;
         let offset = search_in(task, queue, item, timestamp_ms, Boundary::Lower).await?.max(stored.start);
         if stored.contains(&offset) {
-            return Ok(to_logical(item, offset));
+            return Ok(queue.offset_in(item, offset));
         }
     }
-    Ok(to_logical(&last[0], search_in(task, queue, &last[0], timestamp_ms, Boundary::Lower).await?))
+    Ok(queue.offset_in(&last[0], search_in(task, queue, &last[0], timestamp_ms, Boundary::Lower).await?))
 }
 
 /// The offset of the last message that was stored at that time or earlier, or else the start of the queue.
@@ -143,7 +143,7 @@ async fn last_until(task: &mut Task, queue: &LogicalQueue, timestamp_ms: i64) ->
             break;
         }
     }
-    Ok(to_logical(found, search_in(task, queue, found, timestamp_ms, Boundary::Upper).await?))
+    Ok(queue.offset_in(found, search_in(task, queue, found, timestamp_ms, Boundary::Upper).await?))
 }
 
 async fn search_in(

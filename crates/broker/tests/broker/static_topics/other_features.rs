@@ -133,6 +133,38 @@ async fn earlier_messages_that_are_only_in_a_bucket_are_read() {
 }
 
 #[tokio::test]
+async fn the_gap_of_a_restored_broker_does_not_reach_into_the_next_item() {
+    let buckets = tempfile::TempDir::new().unwrap();
+    let mut pair = Pair::with(|settings| {
+        settings.tier.url = format!("file://{}//{}", buckets.path().display(), settings.broker.broker_name);
+        settings.tier.upload_interval_ms = 1;
+    })
+    .await;
+    pair.fill_and_move().await;
+    assert_eq!(pair.send("1.0").await, 10_000);
+    ok(&pair.peers[B], commit(3)).await;
+    until("the log is uploaded", async || pair.peers[A].runtime().await["tieredStoreLagBytes"] == "0").await;
+    pair.rigs[A].stop().await;
+    std::fs::remove_dir_all(pair.rigs[A].store_path("")).unwrap();
+    let (settings, disk) = (pair.rigs[A].settings.clone(), std::sync::Arc::new(raptormq_store::disk::real::RealDisk));
+    std::thread::spawn(move || raptormq_broker::restore_store(&settings, disk)).join().unwrap().unwrap();
+    pair.rigs[A].start();
+
+    let (mut next, mut all) = (0, Vec::new());
+    repeat_until("the end of the queue", async || {
+        let response = pair.at_leader(pull(next).request()).await;
+        if let Ok(header) = response.header::<PullMessageResponseHeader>() {
+            next = header.next_begin_offset;
+            all.extend(bodies(&response));
+        }
+        next > 10_000
+    })
+    .await;
+    assert_eq!(all, ["0.0", "0.1", "0.2", "1.0"]);
+    assert!(offset(&pair.at_leader(about(RequestCode::QUERY_CONSUMER_OFFSET)).await) <= 10_000);
+}
+
+#[tokio::test]
 async fn a_silent_broker_fails_only_the_requests_for_its_messages() {
     let pair = Pair::with(|settings| settings.broker.forward_timeout = 100).await;
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
