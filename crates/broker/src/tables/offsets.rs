@@ -6,11 +6,11 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;
 
 use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Periodic, Polling};
-use super::offset_sync;
 use super::rows::{Feed, RowAccess, decode, decode_keys, encode};
+use super::{State, offset_sync};
 use crate::consume::start_log;
 use crate::metadata::history_files;
-use crate::metadata::offsets::row_keys;
+use crate::metadata::offsets::{row_keys, split_key};
 use crate::metadata::persister::Table;
 
 const REPEATS_RESET: &str = "a late copy would repeat a reset";
@@ -53,10 +53,7 @@ pub(crate) const OFFSETS: Declaration = Declaration {
     polling: Polling::Request(RequestCode::GET_ALL_CONSUMER_OFFSET, |master, session| {
         Box::pin(offset_sync::copy(master, session))
     }),
-    bucket: Bucket::File(|state| {
-        // Idle consumers advance the version by committing the same offsets.
-        json::to_pretty(&ConsumerOffsetSerializeWrapper { data_version: None, ..state.core.offsets.snapshot() })
-    }),
+    bucket: Bucket::File(|state| json::to_pretty(&for_restore(state))),
     topic_deleted: OnDeletion::Change("removed", |state, topic| state.core.offsets.remove_topic(topic)),
     group_deleted: OnDeletion::Change("removed with `cleanOffset`", |state, group| {
         if group.with_offsets {
@@ -66,6 +63,22 @@ pub(crate) const OFFSETS: Declaration = Declaration {
         }
     }),
 };
+
+/// Pop checkpoints are not uploaded, so a restored group continues at its oldest unacknowledged message.
+fn for_restore(state: State<'_>) -> ConsumerOffsetSerializeWrapper {
+    let offsets = &state.core.offsets;
+    let mut offset_table = offsets.snapshot().offset_table;
+    for (key, queues) in &mut offset_table {
+        let Some((topic, group)) = split_key(key) else { continue };
+        for (queue_id, offset) in queues {
+            let position = offsets.view(group, topic, *queue_id).and_then(|progress| state.pops.position(&progress));
+            *offset =
+                position.and_then(|position| position.oldest_unacked).map_or(*offset, |oldest| oldest.min(*offset));
+        }
+    }
+    // Idle consumers advance the version by committing the same offsets.
+    ConsumerOffsetSerializeWrapper { data_version: None, offset_table }
+}
 
 pub(crate) const HISTORY: Declaration = Declaration {
     name: "history",

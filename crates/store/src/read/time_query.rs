@@ -41,9 +41,15 @@ impl Store {
             Boundary::Lower => first_at_or_after(timestamp_ms),
             Boundary::Upper => {
                 let behind = first_at_or_after(timestamp_ms.saturating_add(1))?;
+                let is_gone = |offset| {
+                    io::Result::Ok(offset < min || self.is_bounded(queue) && self.timestamp_at(queue, offset)? < 0)
+                };
                 let last = self.offset_before(queue, behind)?;
-                let is_gone = last < min || self.is_bounded(queue) && self.timestamp_at(queue, last)? < 0;
-                Ok(if is_gone { 0 } else { last })
+                if !is_gone(last)? {
+                    return Ok(last);
+                }
+                let last = self.archived_before(queue, last)?;
+                Ok(if is_gone(last)? { 0 } else { last })
             }
             Boundary::Nearest => {
                 let after = first_at_or_after(timestamp_ms)?;
@@ -91,7 +97,24 @@ impl Store {
             return queue.offset_at(&self.shared.files, position - 1);
         }
         let Some(archived) = self.shared.archived(queue) else { return Ok(-1) };
-        Ok(archived.record(offset - 1, i64::MIN, Wait::Yes)?.map_or(-1, |(first, _)| first))
+        let previous = archived.record(offset - 1, i64::MIN, Wait::Yes)?;
+        previous.map_or_else(|| self.archived_before(queue, offset), |(first, _)| Ok(first))
+    }
+
+    /// The first offset of the archive's last record before an offset; -1 if there is none. A restore leaves a gap
+    /// between the two.
+    fn archived_before(&self, queue: &Queue, offset: i64) -> io::Result<i64> {
+        let Some(archived) = self.shared.archived(queue) else { return Ok(-1) };
+        let (mut low, mut high, mut found) = (queue.min_offset(), offset.min(queue.local_min_offset()), -1);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let next = archived.read(middle, i64::MIN, Wait::Yes)?.map_or(Ok(None), |mut block| block.next_record())?;
+            match next.filter(|record| record.offsets.start < offset) {
+                Some(record) => (found, low) = (record.offsets.start, record.offsets.end),
+                None => high = middle,
+            }
+        }
+        Ok(found)
     }
 
     /// The offset of the first unexpired message before `end` that was stored at or after a time, or else `end`.

@@ -355,3 +355,47 @@ async fn lmqs_continue_after_every_earlier_offset_at_a_restored_master_and_its_s
     let peer = slave.peer();
     until("the slave has the LMQ", async || bound(&peer, RequestCode::GET_MAX_OFFSET).await == start + 1).await;
 }
+
+#[tokio::test]
+async fn the_compacted_copy_of_a_store_that_was_started_by_mistake_hides_no_later_value() {
+    let mut tiered = compacting(0);
+    create_compacted(&tiered.peer).await;
+    put_and_expire(&tiered, "key=old").await;
+    tiered.rig.stop().await;
+    let (mut copy, _) = restored(&tiered.bucket, &tiered.clock, |_| ());
+    until("it has copied the queue", async || tiered.bucket.contains(&format!("\"end\":{}", GAP + 1))).await;
+    copy.stop().await;
+
+    (tiered.rig.settings.store.broker_role, tiered.rig.settings.broker.broker_id) = (BrokerRole::Slave, 1);
+    tiered.rig.start();
+    tiered.peer = promote(&tiered.rig).await;
+    put(&tiered.peer, "key=new").await;
+    until("a copy has the value", async || directories_with(&tiered.bucket, "key=new").contains(&"compacted".into()))
+        .await;
+    tiered.rig.stop().await;
+    let (rig, _) = restored(&tiered.bucket, &tiered.clock, |_| ());
+    assert_eq!(read_all(&rig.peer()).await.last().unwrap(), "key=new");
+}
+
+#[tokio::test]
+async fn a_restore_repeats_the_pops_that_were_not_acknowledged() {
+    let mut tiered = Tiered::new(|_| ());
+    tiered.send(0..3).await;
+    let popped = pop_all(&tiered.peer, 3).await;
+    ok(&tiered.peer, Request::new(RequestCode::ACK_MESSAGE).header(&popped[0].header(None))).await;
+    tiered.rig.stop().await;
+    assert!(tiered.rig.persisted("consumerOffset.json").contains("T@g"));
+    let (rig, _) = restored(&tiered.bucket, &tiered.clock, |_| ());
+    assert_eq!(names(&pop_all(&rig.peer(), 2).await), "1 2");
+}
+
+#[tokio::test]
+async fn a_search_by_time_finds_the_last_message_before_the_gap() {
+    let (bucket, clock) = abandoned().await;
+    let (rig, _) = restored(&bucket, &clock, |_| ());
+    let header =
+        SearchOffsetRequestHeader { topic: "T", queue_id: 0, timestamp: clock.now_ms(), boundary_type: Some("UPPER") };
+    clock.advance(1000);
+    ok(&rig.peer(), numbered(3)).await;
+    assert_eq!(offset(&rig.peer().get(RequestCode::SEARCH_OFFSET_BY_TIMESTAMP, &header).await), 2);
+}
