@@ -43,8 +43,8 @@ pub(crate) fn add_logical_offsets(layout: &Layout, stats: &mut TopicStatsTable) 
         let Some(&(last, end)) = known.last() else { continue };
         let first = known.iter().find(|(_, row)| row.min_offset < row.max_offset).unwrap_or(&(last, end)).to_owned();
         let row = TopicOffset {
-            min_offset: logical(first.0, first.1.min_offset),
-            max_offset: logical(last, end.max_offset),
+            min_offset: logical(chain, first.0, first.1.min_offset),
+            max_offset: logical(chain, last, end.max_offset),
             last_update_timestamp: known.iter().map(|(_, row)| row.last_update_timestamp).max().unwrap_or(0),
         };
         stats.offset_table.insert(logical_queue(layout, id), row);
@@ -115,27 +115,27 @@ impl Progress {
             // The statistics show a missing offset as 0, so only the leader can tell which segment the group is in.
             let committed = match session.admin.committed_offset(leader, group, &queue).await {
                 // For a group that pops, the leader needs the brokers of all segments, and some may be down.
-                Err(_) if pops => {
-                    rows(layout, chain, &physical).last().map(|(segment, row)| logical(segment, row.consumer_offset))
-                }
+                Err(_) if pops => rows(layout, chain, &physical)
+                    .last()
+                    .map(|(segment, row)| logical(chain, segment, row.consumer_offset)),
                 committed => committed?,
             };
             let committed = committed.unwrap_or(0);
             let (mut end, mut lag) = (0, 0);
             for (segment, range) in rows(layout, chain, &ranges) {
-                end = logical(segment, range.max_offset);
+                end = logical(chain, segment, range.max_offset);
                 // A group that pops reads all segments at once, and has a position in each.
                 let own = rows(layout, chain, &physical)
                     .find(|(other, row)| pops && *other == segment && row.consumer_offset >= 0);
-                let position = own.map_or(committed, |(_, row)| logical(segment, row.consumer_offset));
-                lag += (end - position.max(logical(segment, range.min_offset))).max(0);
+                let position = own.map_or(committed, |(_, row)| logical(chain, segment, row.consumer_offset));
+                lag += (end - position.max(logical(chain, segment, range.min_offset))).max(0);
             }
             let current =
                 rows(layout, chain, &physical).filter(|(segment, _)| segment.logic_offset <= committed).last();
             let row = OffsetWrapper {
                 broker_offset: end,
                 consumer_offset: committed,
-                pull_offset: current.map_or(committed, |(segment, row)| logical(segment, row.pull_offset)),
+                pull_offset: current.map_or(committed, |(segment, row)| logical(chain, segment, row.pull_offset)),
                 last_timestamp: current.map_or(0, |(_, row)| row.last_timestamp),
             };
             self.logical.insert(queue.clone(), LogicalProgress { lag, leader: chain.leader().to_owned() });
@@ -157,8 +157,11 @@ fn rows<'a, T>(
     })
 }
 
-fn logical(segment: &Segment, physical_offset: i64) -> i64 {
-    segment.logic_offset.saturating_add(physical_offset.saturating_sub(segment.start_offset).max(0))
+/// A segment ends where the next begins, even if a restore from tiered storage has moved its physical end beyond that.
+fn logical(chain: &Chain, segment: &Segment, physical_offset: i64) -> i64 {
+    let next = chain.segments().map(|other| other.logic_offset).find(|start| *start > segment.logic_offset);
+    let offset = segment.logic_offset.saturating_add(physical_offset.saturating_sub(segment.start_offset).max(0));
+    offset.min(next.unwrap_or(i64::MAX))
 }
 
 pub(crate) fn logical_queue(layout: &Layout, queue_id: i32) -> MessageQueue {

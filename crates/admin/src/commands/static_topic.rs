@@ -98,10 +98,9 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         .collect_tree();
     // A file may complete an interrupted command, whose queues the brokers have already. Those have never moved.
     let may_be_new = |chain: &Chain| arguments.has("mf") && chain.last.generation == 0;
-    let added = layout.queues.iter().filter(|(id, chain)| !known.contains(id) || may_be_new(chain));
-    let added: Vec<_> = added.map(|(id, chain)| (logical_queue(&layout, *id), chain.leader().to_owned())).collect();
+    let starts = topic.starts(&layout, |id, chain| !known.contains(&id) || may_be_new(chain));
     topic.change(layout, "new", |after| format!("complete the change with -mf {after}")).await?;
-    topic.start_groups_in(&added).await.map_err(|failure| {
+    topic.start_groups_in(&starts).await.map_err(|failure| {
         with_advice(
             failure,
             "the queues were added, but groups may start at their ends; repeat this with -mf and the .after file",
@@ -135,8 +134,12 @@ async fn remap(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
             topic.layout()?.spread(&topic.targets)?
         }
     };
+    let starts = topic.starts(&layout, |_, _| false);
     // RocketMQ calls both files old.
-    topic.change(layout, "old", |_| again.to_owned()).await
+    topic.change(layout, "old", |_| again.to_owned()).await?;
+    topic.start_groups_in(&starts).await.map_err(|failure| {
+        with_advice(failure, "the file was applied, but groups may start at the ends of its queues; repeat this")
+    })
 }
 
 fn read_map_file(arguments: &Arguments) -> Result<Option<Layout>> {
@@ -168,6 +171,14 @@ fn with_advice(failure: Failure, advice: &str) -> Failure {
         None if matches!(failure, Failure::Output(_)) => failure,
         None => Failure::argument(format!("{failure}; {advice}")),
     }
+}
+
+/// Where a group that has no offset in a logical queue continues.
+struct Start {
+    queue: MessageQueue,
+    /// The name of the broker that leads the queue.
+    leader: String,
+    offset: i64,
 }
 
 /// A topic as the brokers have it now.
@@ -281,10 +292,24 @@ impl<'a, 'o> Topic<'a, 'o> {
         self.apply(layout).await.map(drop).map_err(|failure| with_advice(failure, &advice(&after)))
     }
 
-    /// Gives the topic's groups an offset in these new queues, each with its leader's name. A RaptorMQ broker does that
-    /// itself, but only for the groups that have read from it.
-    async fn start_groups_in(&self, queues: &[(MessageQueue, String)]) -> Result<()> {
-        if queues.is_empty() || self.session.is_dry_run() {
+    /// The queues in which a group may lack an offset: new ones, and those whose first segments a forced file omits,
+    /// since offsets are stored with their segments.
+    fn starts(&self, layout: &Layout, is_new: impl Fn(i32, &Chain) -> bool) -> Vec<Start> {
+        let start = |(&id, chain): (&i32, &Chain)| {
+            let first = chain.sealed.first().unwrap_or(&chain.last);
+            (is_new(id, chain) || (self.is_forced && first.generation > 0)).then(|| Start {
+                queue: logical_queue(layout, id),
+                leader: chain.leader().to_owned(),
+                offset: first.logic_offset,
+            })
+        };
+        layout.queues.iter().filter_map(start).collect()
+    }
+
+    /// Gives the topic's groups an offset in these queues. A RaptorMQ broker does that itself, but only in new queues, and
+    /// for the groups that have read from it.
+    async fn start_groups_in(&self, starts: &[Start]) -> Result<()> {
+        if starts.is_empty() || self.session.is_dry_run() {
             return Ok(());
         }
         let (admin, mut groups) = (&self.session.admin, BTreeMap::new());
@@ -296,14 +321,14 @@ impl<'a, 'o> Topic<'a, 'o> {
                 groups.extend(readers.iter().filter_map(|name| all.remove_entry(name)));
             }
         }
-        for (queue, leader) in queues {
+        for &Start { ref queue, ref leader, offset: start } in starts {
             let address = self.master(leader)?;
             for (name, config) in &groups {
-                // Without an offset, a broker responds with 0 as long as the first message is in memory.
-                if admin.committed_offset(address, name, queue).await?.is_some_and(|offset| offset > 0) {
+                // Without an offset, a broker responds with the start as long as the first message is in memory.
+                if admin.committed_offset(address, name, queue).await?.is_some_and(|offset| offset > start) {
                     continue;
                 }
-                match admin.commit_offset(address, name, queue, 0).await {
+                match admin.commit_offset(address, name, queue, start).await {
                     Err(error) if error.code() == Some(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST) => {
                         admin
                             .put_group(
@@ -314,7 +339,7 @@ impl<'a, 'o> Topic<'a, 'o> {
                                 },
                             )
                             .await?;
-                        admin.commit_offset(address, name, queue, 0).await?;
+                        admin.commit_offset(address, name, queue, start).await?;
                     }
                     committed => committed?,
                 }

@@ -274,3 +274,58 @@ async fn the_lag_of_a_group_that_pops_includes_the_earlier_segments() {
     let progress = ok(&cluster, "consumerProgress -g g -t Popped").await;
     assert!(progress.contains("Diff Total: 6\n"), "{progress}");
 }
+
+#[tokio::test]
+async fn a_group_keeps_its_place_when_a_file_omits_the_segment_with_its_offset() {
+    let (cluster, second) = two_brokers().await;
+    let files = TempDir::new().unwrap();
+    change(&cluster, &files, "Cut", "updateStaticTopic -b broker-a -qn 1").await;
+    let (old, new) = (Peer::new(cluster.broker_addr()), Peer::new(second.broker_addr()));
+    let about =
+        |code, group| Request::new(code).field("consumerGroup", group).field("topic", "Cut").field("queueId", "0");
+    ok(&cluster, &format!("updateSubGroup -b {} -g behind", cluster.broker_addr())).await;
+    old.ok(about(RequestCode::UPDATE_CONSUMER_OFFSET, "behind").field("commitOffset", "0")).await;
+    change(&cluster, &files, "Cut", "remappingStaticTopic -b broker-b").await;
+    new.send("Cut", 0, "x").await;
+    ok(&cluster, "updateSubGroup -c DefaultCluster -g ahead").await;
+    new.ok(about(RequestCode::UPDATE_CONSUMER_OFFSET, "ahead").field("commitOffset", "10001")).await;
+
+    let path = change(&cluster, &files, "Cut", "remappingStaticTopic -b broker-b").await;
+    let mut file: serde_json::Value = raptormq_protocol::json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    for copy in file["brokerConfigMap"].as_object_mut().unwrap().values_mut() {
+        copy["mappingDetail"]["hostedQueues"]["0"].as_array_mut().unwrap().remove(0);
+    }
+    std::fs::write(&path, file.to_string()).unwrap();
+    change(&cluster, &files, "Cut", &format!("remappingStaticTopic -b broker-b -mf {path} -fr true")).await;
+    for (group, offset) in [("behind", 10_000), ("ahead", 10_001)] {
+        let query = about(RequestCode::QUERY_CONSUMER_OFFSET, group).field("setZeroIfNotFound", "false");
+        assert_eq!(new.offset(query).await, Some(offset), "{group}");
+    }
+}
+
+/// A restore from tiered storage moves the end of a physical queue that far.
+#[tokio::test]
+async fn a_segment_that_ends_after_the_start_of_the_next_adds_no_lag() {
+    let (cluster, second) = two_brokers().await;
+    let files = TempDir::new().unwrap();
+    change(&cluster, &files, "Long", "updateStaticTopic -b broker-a -qn 1").await;
+    let (old, new) = (cluster.broker_addr(), second.broker_addr());
+    for _ in 0..3 {
+        Peer::new(old).send("Long", 0, "x").await;
+    }
+    let admin = Client::connect(cluster.namesrv_addr()).await.unwrap().admin();
+    let mut moved = admin.topic_mapping(old, "Long").await.unwrap();
+    for (name, address) in [("broker-a", old), ("broker-b", new)] {
+        let mapping = moved.mapping_detail.as_mut().unwrap();
+        let chain = mapping.hosted_queues.get_mut(&0).unwrap();
+        chain.resize(2, chain[0].clone());
+        (chain[1].generation, chain[1].bname, chain[1].logic_offset) = (1, Some("broker-b".into()), 1);
+        (mapping.bname, mapping.epoch) = (Some(name.into()), mapping.epoch + 1);
+        admin.put_static_topic(address, &moved, false).await.unwrap();
+    }
+    ok(&cluster, "updateSubGroup -c DefaultCluster -g g").await;
+    let commit = Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).field("consumerGroup", "g").field("topic", "Long");
+    Peer::new(new).ok(commit.field("queueId", "0").field("commitOffset", "1")).await;
+    let progress = ok(&cluster, "consumerProgress -g g -t Long").await;
+    assert!(progress.contains("__syslo__global__") && progress.contains("Diff Total: 0\n"), "{progress}");
+}
