@@ -30,6 +30,8 @@ pub(super) struct TieredStorage {
     pub(super) metadata: Vec<u8>,
     /// The number of their files, in words.
     files: String,
+    /// Whether RaptorMQ has run without them, and RocketMQ has not used its tier since.
+    pub(super) is_given_up: bool,
 }
 
 impl TieredStorage {
@@ -45,7 +47,9 @@ impl TieredStorage {
             Ok(count) => counted(count as u64, "file"),
             Err(_) => "files".to_owned(),
         };
-        let tier = TieredStorage { metadata, files };
+        let used_ms = takeover.modified_ms(&format!("config/{TIERED_FILE}"))?.unwrap_or(0);
+        let is_given_up = takeover.has_run_last() || takeover.has_run_after(used_ms);
+        let tier = TieredStorage { metadata, files, is_given_up };
         Ok((takeover.ledger.imported_tier != Some(tier.fingerprint())).then_some(tier))
     }
 

@@ -57,6 +57,12 @@ impl Inventory {
         (files.keeps_lite_topics, files.has_all_topics) = (store.has_shared_lite_files()?, all_topics.is_some());
         let Some(ends) = database else { return Ok(files) };
 
+        // A later message alone does not prove it: double write begins without the existing queues, and RocketMQ 5.3.3
+        // deletes a topic only from the files at first. After a power failure, either copy can be ahead.
+        let is_abandoned = |files: &Listing| outset.was_clean && files.is_behind(ends);
+        // A database that alone has the queues lists no deleted one after a clean stop, whereas the table may be outdated.
+        let is_exact = outset.was_clean && files.ordinary.queues.is_empty() || is_abandoned(&files.ordinary);
+        let all_topics = all_topics.filter(|_| !is_exact);
         let mut database = Inventory::complete_until(ends.dispatched);
         for ((topic, queue_id), last) in &ends.queues {
             // The database has no write-ahead log, so a kill undoes deletions. RocketMQ repeats them after its start.
@@ -65,9 +71,6 @@ impl Inventory {
                 database.add(topic, *queue_id, Some(last.log_offset));
             }
         }
-        // A later message alone does not show that: double write begins without the existing queues, and RocketMQ 5.3.3
-        // deletes a topic only from the files at first. After a power failure, either copy can be ahead.
-        let is_abandoned = |files: &Listing| outset.was_clean && files.is_behind(ends);
         if store.served_until().is_some() {
             // A start without an import can miss LMQs.
             files.lmqs.queues.extend(database.lmqs.queues);

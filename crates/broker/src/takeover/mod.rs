@@ -101,14 +101,20 @@ pub(crate) fn check(
             "timerStopEnqueue=true is ignored beside timerRocksDBEnable=true, because RaptorMQ has only the timer wheel; \
              remove both lines"
         );
+    } else if settings.store.timer_stop_enqueue {
+        tracing::warn!(
+            target: TERMINAL,
+            "with timerStopEnqueue=true, new timer messages and retries of popped messages are not delivered; remove the \
+             line if it is left from RocketMQ's timers in RocksDB"
+        );
     }
     let is_ignored = settings.system.ignore_unsupported_store_data;
     let has_run = store.served_until().is_some();
     let searched = Takeover::new(settings, store, disk, root).and_then(|takeover| {
         root::warn_of_unknown_entries(&takeover)?;
-        Ok((TieredStorage::find(&takeover)?.map(|tier| tier.describe(settings)), unimported::search(&takeover)?))
+        Ok((TieredStorage::find(&takeover)?, unimported::search(&takeover)?))
     });
-    let (unsupported, unimported) = match searched {
+    let (tier, unimported) = match searched {
         Ok(found) => found,
         Err(error) if !is_ignored && !has_run => return Err(LayoutError::Io { path: root.to_owned(), error }),
         Err(error) => {
@@ -116,8 +122,8 @@ pub(crate) fn check(
             return Ok(());
         }
     };
-    let is_accepted = is_ignored || has_run && unimported.is_none();
-    let found = unsupported.into_iter().chain(unimported).collect::<Vec<_>>().join(", and ");
+    let is_accepted = is_ignored || tier.as_ref().is_none_or(|tier| tier.is_given_up) && unimported.is_none();
+    let found = tier.iter().map(|tier| tier.describe(settings)).chain(unimported).collect::<Vec<_>>().join(", and ");
     if found.is_empty() {
         return Ok(());
     }
@@ -171,8 +177,12 @@ impl<'a> Takeover<'a> {
 
     /// Whether RaptorMQ has run after RocketMQ last opened these databases.
     fn has_run_since(&self, source: &Source) -> bool {
-        let is_later = || self.modified_ms("raptormq.queues").is_ok_and(|ms| ms >= Some(source.opened_ms));
-        self.has_run_last() || self.store.served_until().is_some() && !self.was_imported(source) && is_later()
+        self.has_run_last() || !self.was_imported(source) && self.has_run_after(source.opened_ms)
+    }
+
+    /// Whether the times of the files show that RaptorMQ has run at or after this time.
+    fn has_run_after(&self, time_ms: i64) -> bool {
+        self.store.served_until().is_some() && self.modified_ms("raptormq.queues").is_ok_and(|ms| ms >= Some(time_ms))
     }
 
     /// Whether an earlier state of these databases was imported.

@@ -41,7 +41,7 @@ use super::rocksdb::messages::{Messages, Uses};
 use super::rocksdb::pop::{self, Pops};
 use super::rocksdb::queues::QueueEnds;
 use super::rocksdb::{self, Part, Source};
-use super::{Takeover, counted, lite};
+use super::{Takeover, compaction, counted, lite};
 use crate::error::StartError;
 use crate::metadata::topics::is_batch;
 use crate::options;
@@ -150,7 +150,7 @@ fn find_tier(takeover: &Takeover<'_>) -> io::Result<Option<TieredStorage>> {
     // After the import, the broker would take this store for one that it has run on, and only warn.
     if let Some(unsupported) = unsupported
         && !settings.system.ignore_unsupported_store_data
-        && takeover.store.served_until().is_none()
+        && !unsupported.is_given_up
     {
         let found = unsupported.describe(settings);
         return Err(io::Error::other(format!(
@@ -253,6 +253,8 @@ fn begin<'a>(
     let merged = plan.sources.iter().filter(|source| matches!(source.part, Part::Metadata | Part::Users));
     ledger.imported.extend(merged.map(|source| (source.part, source.fingerprint.clone())));
     ledger.write(disk, root)?;
+    // For the same reason, the next start would not look at what RocketMQ has done to the compacted topics.
+    compaction::prepare(takeover.store, disk, root, &compaction::compacted_topics(&tables.files.topics))?;
     if plan.queues.is_some() || plan.rebuilds_index() {
         takeover.store.outdate_queues()?;
     }

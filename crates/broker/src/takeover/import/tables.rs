@@ -10,6 +10,7 @@ use raptormq_protocol::body::{
     TopicConfigSerializeWrapper,
 };
 use raptormq_protocol::collections::CollectTree;
+use raptormq_protocol::names::is_system_topic;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -175,6 +176,9 @@ impl Tables {
         let continues = |file: DataVersion, database: Option<DataVersion>| {
             is_rocketmqs && database.is_some_and(|of| file.timestamp > of.timestamp && file.counter > of.counter)
         };
+        if is_rocketmqs && database.topics.version.is_some_and(|of| topics_ms > of.timestamp) {
+            check_not_outdated(takeover, topics, &database)?;
+        }
         let offsets_age = age(Table::Offsets, offsets_ms, database.offsets.version)?;
         if continues(topics.data_version, database.topics.version) {
             base.topics.clone_from(&database.topics.entries);
@@ -244,6 +248,27 @@ impl Tables {
         }
         self.base.users = database;
         Ok(())
+    }
+}
+
+/// Rejects a later file that lacks a topic of the database although its queues exist. A deletion removes both, so RocketMQ
+/// has been started on a file from before the database.
+fn check_not_outdated(
+    takeover: &Takeover<'_>,
+    file: &TopicConfigSerializeWrapper,
+    database: &Metadata,
+) -> io::Result<()> {
+    let has_messages = |topic: &str| takeover.store.queues_of(topic).iter().any(|queue| queue.max_offset() > 0);
+    let is_missing = |topic: &&String| {
+        !file.topic_config_table.contains_key(*topic) && !is_system_topic(topic) && has_messages(topic)
+    };
+    match database.topics.entries.keys().find(is_missing) {
+        Some(topic) if !takeover.settings.system.ignore_unsupported_store_data => Err(io::Error::other(format!(
+            "config/topics.json is newer than the topics in RocksDB but lacks {topic}, which has messages, so RocketMQ has \
+             run on an outdated file; move it and its .bak away to import those topics, or set \
+             ignoreUnsupportedStoreData=true to prefer the file"
+        ))),
+        _ => Ok(()),
     }
 }
 

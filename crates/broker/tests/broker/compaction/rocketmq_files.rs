@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use raptormq_broker::{Broker, export_compacted_topics};
+use raptormq_broker::{Broker, ImportOptions, export_compacted_topics, import_store};
 use raptormq_store::disk::real::RealDisk;
 
 use super::*;
@@ -32,6 +32,18 @@ impl Compacted {
         self.rig.stop().await;
         fs::remove_file(self.path("raptormq.queues")).unwrap();
         self.start();
+    }
+
+    /// Runs `store import` after RocketMQ 5.5, which always leaves a database.
+    fn import_rocksdb(&self) {
+        let archive = fs::File::open(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/stores/5.5-v1-stopped.tar.gz"));
+        let recorded = self.rig.directory.path().join("recorded");
+        tar::Archive::new(flate2::read::GzDecoder::new(archive.unwrap())).unpack(&recorded).unwrap();
+        for name in ["rocksdbstore", "config/users"] {
+            fs::rename(recorded.join("store").join(name), self.path(name)).unwrap();
+        }
+        fs::remove_file(self.path("raptormq.queues")).unwrap();
+        import_store(&self.rig.settings, ImportOptions::default(), Arc::new(RealDisk), self.clock.clone()).unwrap();
     }
 
     fn log_files(&self) -> [PathBuf; 2] {
@@ -72,6 +84,28 @@ async fn a_topic_that_rocketmq_has_deleted_does_not_come_back() {
     broker.restart_as_copy().await;
     broker.send(&["e=1"]).await;
     assert_eq!(content(&broker.peer).await, "0:e=1");
+}
+
+#[tokio::test]
+async fn the_files_are_imported_after_an_export_and_an_import_of_rocksdb() {
+    let mut broker = Compacted::of_rocketmq().await;
+    fs::write(broker.path("compaction/raptormq.imported"), "").unwrap();
+    broker.import_rocksdb();
+    broker.start();
+    assert_eq!(content(&broker.peer).await, LATEST);
+}
+
+#[tokio::test]
+async fn a_topic_that_rocketmq_has_deleted_does_not_come_back_after_an_import_of_rocksdb() {
+    let mut broker = Compacted::of_rocketmq().await;
+    fs::remove_dir_all(broker.path("consumequeue/T")).unwrap();
+    fs::remove_dir_all(broker.path("config")).unwrap();
+    fs::create_dir(broker.path("config")).unwrap();
+    broker.import_rocksdb();
+    broker.start();
+    ok(&broker.peer, create(COMPACTION)).await;
+    broker.restart().await;
+    assert_eq!(content(&broker.peer).await, "");
 }
 
 #[tokio::test]

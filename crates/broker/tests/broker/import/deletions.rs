@@ -73,6 +73,16 @@ fn a_broker_whose_topics_may_be_outdated_keeps_the_queues_of_unknown_ones() {
     }
 }
 
+#[test]
+fn an_outdated_file_of_topics_deletes_no_queue_that_rocksdb_lists() {
+    let store = unpack("v1", "stopped");
+    fs::remove_dir_all(store.path("config")).unwrap();
+    fs::create_dir(store.path("config")).unwrap();
+    fs::write(store.path("config/topics.json"), r#"{"topicConfigTable":{"Old":{"topicName":"Old"}}}"#).unwrap();
+    store.import();
+    assert_eq!(revived(&store), [""; 0]);
+}
+
 /// The stores are from `interop/exchange/java_unlisted.py`.
 #[test]
 fn a_queue_that_rocksdb_has_never_listed_is_kept() {

@@ -110,6 +110,21 @@ fn a_topic_that_rocketmq_has_deleted_after_going_back_to_files_does_not_return()
 }
 
 #[test]
+fn a_later_file_that_lacks_a_topic_with_messages_is_rejected() {
+    let (exported, store) = (JavaStore::unpack("5.5-v1-stopped"), JavaStore::unpack("5.5-v1-stopped"));
+    exported.import();
+    let mut file = json::parse_value(&fs::read(exported.path("config/topics.json")).unwrap()).unwrap();
+    file["topicConfigTable"].as_object_mut().unwrap().remove("MetadataA").unwrap();
+    fs::write(store.path("config/topics.json"), file.to_string()).unwrap();
+    fs::rename(exported.path("consumequeue/MetadataA"), store.path("consumequeue/MetadataA")).unwrap();
+    assert!(store.import_error().contains("lacks MetadataA"));
+
+    fs::remove_file(store.path("config/topics.json")).unwrap();
+    store.import();
+    assert_eq!(queue_counts(&store, &["MetadataA"]), [3]);
+}
+
+#[test]
 fn users_that_were_copied_and_then_deleted_do_not_return() {
     let store = JavaStore::unpack("5.3.3-v1-killed");
     fs::write(store.path("config/auth.json"), r#"{"users":[]}"#).unwrap();

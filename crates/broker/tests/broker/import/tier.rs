@@ -109,3 +109,22 @@ fn damaged_or_missing_files_are_skipped_only_on_request() {
     store.settings.system.ignore_unsupported_store_data = true;
     assert!(store.import().contains("skipped 6 tiered messages as damaged"));
 }
+
+#[tokio::test]
+async fn a_tier_that_rocketmq_has_used_since_raptormq_ran_prevents_the_start() {
+    let mut store = unpack("5.3.3");
+    store.settings.broker.message_store_plug_in.clear();
+    store.settings.system.ignore_unsupported_store_data = true;
+    store.start().stop().await;
+    store.settings.system.ignore_unsupported_store_data = false;
+    // RocketMQ rewrites the lock at each start.
+    fs::write(store.path("lock"), "lock").unwrap();
+    store.start().stop().await;
+
+    fs::write(store.path("lock"), "lock").unwrap();
+    let later = std::time::SystemTime::now() + std::time::Duration::from_secs(60);
+    File::open(store.path("config/tieredStoreMetadata.json")).unwrap().set_modified(later).unwrap();
+    for error in [store.rejection(), store.import_error()] {
+        assert!(error.contains("of messages in tiered storage"), "{error}");
+    }
+}
