@@ -98,7 +98,10 @@ async fn change_perm(session: &Session<'_>, arguments: &Arguments, adds: bool) -
         && !known.contains_key(broker)
     {
         let names: Vec<_> = known.keys().map(String::as_str).collect();
-        return Err(Failure::argument(format!("unknown broker {broker}; registered brokers: {}", names.join(", "))));
+        let has_ended = adds && !session.is_dry_run() && end_drain(session, broker).await?;
+        let drain = if has_ended { "; if it is stopped and was drained, that drain has ended" } else { "" };
+        let names = names.join(", ");
+        return Err(Failure::argument(format!("unknown broker {broker}; registered brokers: {names}{drain}")));
     }
     let verb = if adds { "add" } else { "wipe" };
     for server in &servers(session)? {
@@ -126,6 +129,18 @@ async fn change_perm(session: &Session<'_>, arguments: &Arguments, adds: bool) -
         }
     }
     Ok(())
+}
+
+/// Name servers keep the drain of a broker that is not registered. Returns whether all of them were told to end it.
+async fn end_drain(session: &Session<'_>, broker: &str) -> Result<bool> {
+    let mut has_ended = true;
+    for server in &servers(session)? {
+        if let Err(error) = session.admin.add_write_permission(server, broker).await {
+            session.report_failure(&error.into());
+            has_ended = false;
+        }
+    }
+    Ok(has_ended)
 }
 
 async fn get_config(session: &Session<'_>) -> Result<()> {

@@ -346,6 +346,18 @@ async fn a_dry_run_says_what_would_be_done_and_does_nothing() {
 }
 
 #[tokio::test]
+async fn the_drain_of_a_stopped_broker_can_be_ended() {
+    let mut cluster = Cluster::start().await.unwrap();
+    let name = cluster.broker_name().to_owned();
+    ok(&cluster, &format!("wipeWritePerm -b {name}")).await;
+    cluster.stop_broker().await;
+    until("the broker is unregistered", async || !call(&cluster, "clusterList").await.out.contains(&name)).await;
+    let error = rejected(&cluster, &format!("addWritePerm -b {name}")).await;
+    assert!(error.contains("that drain has ended"), "{error}");
+    cluster.shutdown().await;
+}
+
+#[tokio::test]
 async fn a_setting_that_is_rejected_for_missing_credentials_says_so() {
     let writers = r#"{"accessKey":"servers","secretKey":"12345678"}"#;
     let builder = Cluster::builder().set("innerClientAuthenticationCredentials", writers);
