@@ -1,6 +1,7 @@
 //! Queries the brokers of the proxy's own cluster for their users and permissions, on behalf of access control.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Once, OnceLock};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -23,6 +24,9 @@ pub(crate) struct ClusterName {
     /// Whether the name was configured, or a cluster with this name has been seen. The default name is often left
     /// unchanged even though the cluster has another one.
     is_confirmed: AtomicBool,
+    /// The first cluster that was used in place of an unconfirmed name.
+    substitute: OnceLock<String>,
+    ambiguity_warning: Once,
 }
 
 impl OwnCluster {
@@ -59,7 +63,12 @@ impl AskBrokers for OwnCluster {
 
 impl ClusterName {
     pub(crate) fn new(name: &str) -> ClusterName {
-        ClusterName { name: name.to_owned(), is_confirmed: AtomicBool::new(!matches!(name, "" | "DefaultCluster")) }
+        ClusterName {
+            name: name.to_owned(),
+            is_confirmed: AtomicBool::new(!matches!(name, "" | "DefaultCluster")),
+            substitute: OnceLock::new(),
+            ambiguity_warning: Once::new(),
+        }
     }
 
     /// One address for each broker of this cluster.
@@ -68,12 +77,25 @@ impl ClusterName {
     }
 
     /// The brokers of this cluster, sorted by name. Until the name is confirmed, falls back to the only registered
-    /// cluster.
+    /// cluster. That one remains the fallback when others register, or all clients would be rejected.
     pub(crate) fn members<'a>(&self, all: &'a ClusterInfo) -> Result<Vec<&'a BrokerData>, String> {
         let clusters = &all.cluster_addr_table;
         let own = clusters.get(&self.name);
         let is_confirmed = self.is_confirmed.fetch_or(own.is_some(), Ordering::Relaxed);
-        let names = own.or(clusters.values().next().filter(|_| !is_confirmed && clusters.len() == 1));
+        let only = clusters.iter().next().filter(|_| own.is_none() && !is_confirmed && clusters.len() == 1);
+        if let Some((name, _)) = only {
+            self.substitute.get_or_init(|| name.clone());
+        }
+        let substitute = self.substitute.get().and_then(|name| clusters.get(name));
+        if substitute.is_some() && clusters.len() > 1 {
+            self.ambiguity_warning.call_once(|| {
+                tracing::warn!(
+                    cluster = self.substitute.get(),
+                    "a second cluster has registered; set rocketMQClusterName to the proxy's cluster before the next start"
+                );
+            });
+        }
+        let names = own.or(substitute).or(only.map(|(_, names)| names));
         let names = names.ok_or_else(|| format!("no broker of rocketMQClusterName {:?} is registered", self.name))?;
         let brokers = all.broker_addr_table.iter().filter(|(name, _)| names.contains(*name));
         Ok(brokers.map(|(_, broker)| broker).collect())
@@ -100,9 +122,18 @@ mod tests {
         assert_eq!(ClusterName::new("B").addresses(&clusters(&["A", "B"])).unwrap(), ["B"]);
         assert!(ClusterName::new("B").addresses(&clusters(&["A"])).is_err());
         let default = ClusterName::new("DefaultCluster");
-        assert_eq!(default.addresses(&clusters(&["A"])).unwrap(), ["A"]);
         assert!(default.addresses(&clusters(&["A", "B"])).is_err());
         assert_eq!(default.addresses(&clusters(&["A", "DefaultCluster"])).unwrap(), ["DefaultCluster"]);
         assert!(default.addresses(&clusters(&["A"])).is_err());
+    }
+
+    #[test]
+    fn the_only_cluster_stays_in_use_when_others_come_and_go() {
+        let default = ClusterName::new("DefaultCluster");
+        for (registered, used) in
+            [(&["B"][..], "B"), (&["A", "B"], "B"), (&["B", "DefaultCluster"], "DefaultCluster"), (&["B"], "B")]
+        {
+            assert_eq!(default.addresses(&clusters(registered)).unwrap(), [used]);
+        }
     }
 }

@@ -261,3 +261,15 @@ accounts:
         }
     }
 }
+
+/// Access control finds the proxy's cluster in the same way, but takes a minute to show a failure.
+#[tokio::test]
+async fn a_cluster_with_another_name_than_the_default_stays_in_use_when_a_second_registers() {
+    let fixture = Fixture::with(Mode::Cluster, &[("brokerClusterName", "Shop")], &[ENABLED]).await;
+    let client = fixture.client("producer");
+    assert_eq!(send(&client, "First", "NORMAL").await, pb::Status::ok());
+    let keys = [("brokerRole", "ASYNC_MASTER"), ("brokerName", "broker-b"), ("brokerClusterName", "Logs")];
+    let other = fixture.cluster.slave(0, &keys).await.unwrap();
+    assert_eq!(send(&client, "Second", "NORMAL").await, pb::Status::ok());
+    assert_eq!(config(&Peer::new(other.addr()), "Second").await, None);
+}
