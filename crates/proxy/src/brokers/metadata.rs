@@ -192,17 +192,21 @@ impl Brokers {
         group: &str,
         topic: Option<&str>,
     ) -> Result<Option<Arc<SubscriptionGroupConfig>>, BrokerError> {
+        let Some(topic) = topic else { return Box::pin(self.uncached_group(group, None)).await };
         let fetch = |old: Option<Arc<SubscriptionGroupConfig>>| {
-            let header = GetSubscriptionGroupConfigRequestHeader { group };
-            let request = Request::new(RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG).header(&header);
-            let (brokers, topic) = (self.clone(), topic.map(str::to_owned));
+            let (brokers, topic, request) = (self.clone(), topic.to_owned(), group_request(group));
             async move {
                 let first: Arc<SubscriptionGroupConfig> =
-                    match brokers.clone().query_any(topic.clone(), request.clone()).await {
-                        Err(BrokerError::NoRoute(_)) => return brokers.query_any(None, request).await,
+                    match brokers.clone().query_any(Some(topic.clone()), request.clone()).await {
+                        // The brokers of the topic may be down.
+                        Err(error @ BrokerError::NoRoute(_)) => {
+                            return old.filter(|old| old.consume_message_orderly).ok_or(error);
+                        }
                         result => result?,
                     };
-                let Some(topic) = topic.filter(|_| LiteGroup::of(&first).is_none()) else { return Ok(first) };
+                if LiteGroup::of(&first).is_some() {
+                    return Ok(first);
+                }
                 // An ordinary pop would give a lite consumer the messages of all lite topics.
                 if brokers.is_spread_parent(&topic).await
                     && let Some(bound) =
@@ -218,6 +222,22 @@ impl Brokers {
             .boxed()
         };
         match self.shared.metadata.groups.get(group, fetch).await {
+            // The fetch may have been another caller's, for another topic.
+            Err(BrokerError::NoRoute(missing)) => {
+                Box::pin(self.uncached_group(group, Some(topic).filter(|topic| *topic != missing))).await
+            }
+            Err(error) if error.is_missing() => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    /// A broker that lacks the group's topics may have just created it with defaults, which must not apply to pops.
+    async fn uncached_group(
+        &self,
+        group: &str,
+        topic: Option<&str>,
+    ) -> Result<Option<Arc<SubscriptionGroupConfig>>, BrokerError> {
+        match self.clone().query_any(topic.map(str::to_owned), group_request(group)).await {
             Err(error) if error.is_missing() => Ok(None),
             result => result.map(Some),
         }
@@ -373,6 +393,10 @@ impl Brokers {
         let error = errors.into_iter().min_by_key(BrokerError::is_missing);
         Err(error.unwrap_or_else(|| BrokerError::UnknownBroker("with a master".to_owned())))
     }
+}
+
+fn group_request(group: &str) -> Request {
+    Request::new(RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG).header(&GetSubscriptionGroupConfigRequestHeader { group })
 }
 
 fn topic_request(topic: &str) -> Request {
