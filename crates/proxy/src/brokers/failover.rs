@@ -226,7 +226,7 @@ impl Brokers {
                 return last.result;
             }
             // A master that restarts or regains its majority has the same address.
-            let address = next.unwrap_or(last.address);
+            let Some(address) = next.or_else(|| masters.address(broker).ok()) else { continue };
             let (request, left) = (addressed(shortened(request, began.elapsed()), broker), deadline - Instant::now());
             last = Attempt {
                 result: self.client(&address).call(&address, request, self.extended_timeout(left)).await,

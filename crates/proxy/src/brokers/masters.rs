@@ -21,7 +21,7 @@ pub(super) const OUTAGE_MAX: Duration = Duration::from_secs(10);
 const AVOID_TIME: Duration = Duration::from_secs(10);
 
 /// Has an entry for each broker name that a name server has ever reported. The last master is retained, so a name
-/// server that has just started with an empty table does not stop acks.
+/// server that has just started with an empty table does not stop acks, until another broker has its address.
 pub(super) struct Masters {
     table: Mutex<BTreeMap<String, Master>>,
     /// Whether any master may be degraded or failing. Written only under the lock of `table`.
@@ -89,6 +89,12 @@ impl Masters {
         for (name, master) in table.iter_mut() {
             if !cluster.broker_addr_table.contains_key(name) {
                 master.vacant_since.get_or_insert_with(Instant::now);
+            }
+            if master.vacant_since.is_some() {
+                // Containers exchange addresses. The other broker would apply this one's offsets to its own queues.
+                let others = cluster.broker_addr_table.iter().filter(|(other, _)| *other != name);
+                let mut taken = others.flat_map(|(_, other)| other.broker_addrs.values());
+                master.address.take_if(|address| taken.any(|other| **other == **address));
             }
         }
         let has_failures = table.values().any(|master| master.send_health() != SendHealth::Healthy);

@@ -361,3 +361,40 @@ async fn an_order_configuration_keeps_message_groups_at_a_broker_that_is_down() 
         client.sent(plain("T", "without a message group")).await;
     }
 }
+
+#[tokio::test]
+async fn a_group_stays_ordered_after_a_broker_without_its_topic_was_asked_for_it() {
+    let fixture = Fixture::with(Mode::Cluster, &[], &[]).await;
+    let keys = [("brokerRole", "ASYNC_MASTER"), ("brokerName", "broker-b")];
+    let second = fixture.cluster.slave(0, &keys).await.unwrap();
+    let (broker, client) = (Peer::new(second.addr()), fixture.client("c"));
+    broker.create_topic("U", 1).await;
+    until("the route", async || code(crate::routes::route(&client, "U").await.status) == 20000).await;
+    for (group, subscription_count) in [("Unsubscribed", 0), ("Unrouted", 1)] {
+        let config = format!(r#"{{"groupName":"{group}","consumeMessageOrderly":true}}"#);
+        broker.ok(Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).body(config)).await;
+        let mut first = consumer(group, "Missing", "*");
+        if let Some(pb::settings::PubSub::Subscription(subscription)) = &mut first.pub_sub {
+            subscription.subscriptions.truncate(subscription_count);
+        }
+        client.exchange_settings(first).await;
+        let (_stream, settings) = client.exchange_settings(consumer(group, "U", "*")).await;
+        assert!(matches!(settings.pub_sub, Some(pb::settings::PubSub::Subscription(it)) if it.fifo == Some(true)));
+    }
+}
+
+#[tokio::test]
+async fn requests_for_an_absent_broker_do_not_go_to_the_one_that_has_taken_its_address() {
+    let (fixture, standby) = (Fixture::with(Mode::Cluster, &[], &[]).await, Cluster::start().await.unwrap());
+    let peer = Peer::new(fixture.proxy.remoting_address().unwrap().to_string());
+    let is_served = async |broker: &str| {
+        let request = Request::new(RequestCode::GET_MAX_OFFSET).field("topic", "T").field("queueId", "0");
+        peer.call(request.field("bname", broker)).await.is_success()
+    };
+    let registration = register(&fixture.cluster, "former", standby.broker_addr()).await;
+    until("the former broker", async || is_served("former").await).await;
+    registration.leave();
+    route_is(&fixture.cluster, |route| route.broker_datas.len() == 1).await;
+    let _registration = register(&fixture.cluster, "next", standby.broker_addr()).await;
+    until("only the next broker", async || is_served("next").await && !is_served("former").await).await;
+}
