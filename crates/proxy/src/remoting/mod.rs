@@ -200,15 +200,23 @@ struct Requester {
 impl Requester {
     fn of(command: &Command<'_>) -> Requester {
         let (code, version) = (Code(command.code), command.version);
-        Requester { code, version, is_oneway: command.is_oneway(), ignores_errors: send_back::ignores_errors(command) }
+        // The 4.x clients for Java and C++ take any error for a missing offset, and skip to the end of the queue. Without
+        // a response, they ask again.
+        let skips_backlog =
+            code == Code::QUERY_CONSUMER_OFFSET && version < Version::V5_0_0 && command.language.name() != "GO";
+        let ignores_errors = skips_backlog || send_back::ignores_errors(command);
+        Requester { code, version, is_oneway: command.is_oneway(), ignores_errors }
     }
 
     /// The response to send, if any. A failure that cannot be reported to the client is logged.
     fn response(self, result: Result<Response, Failure>, peer: &Connection, warnings: &Warnings) -> Option<Response> {
-        // Of the proxy's own failures, only a missing permission is final.
+        // Of the proxy's own failures, only a missing permission is final, and an ambiguous broker for an offset query.
         let is_withheld = self.ignores_errors
             && match &result {
                 Ok(response) => send_back::is_temporary(response.code) || response.code == ResponseCode::GO_AWAY,
+                Err(Failure { code: ResponseCode::VERSION_NOT_SUPPORTED, .. }) => {
+                    self.code != Code::QUERY_CONSUMER_OFFSET
+                }
                 Err(failure) => failure.code != ResponseCode::NO_PERMISSION,
             };
         let response = result.unwrap_or_else(Response::from);

@@ -20,8 +20,9 @@ use crate::support;
 
 const GO_VERSION: i32 = 317;
 
-/// A connection whose requests have the language and version of the Go client 2.1.
+/// A connection whose requests have the language and version of the Go client 2.1, unless `sender` is changed.
 struct Go {
+    sender: (&'static str, i32),
     stream: TcpStream,
     input: Vec<u8>,
     opaque: i32,
@@ -30,6 +31,7 @@ struct Go {
 impl Go {
     async fn connect(proxy: &RunningProxy) -> Go {
         Go {
+            sender: ("GO", GO_VERSION),
             stream: TcpStream::connect(proxy.remoting_address().unwrap()).await.unwrap(),
             input: Vec::new(),
             opaque: 0,
@@ -42,7 +44,8 @@ impl Go {
         let fields: serde_json::Map<_, _> =
             request.fields.iter().map(|(key, value)| (key.into(), value.into())).collect();
         let header = serde_json::json!({
-            "code": request.code.0, "language": "GO", "version": GO_VERSION, "opaque": self.opaque, "flag": 0, "extFields": fields,
+            "code": request.code.0, "language": self.sender.0, "version": self.sender.1, "opaque": self.opaque, "flag": 0,
+            "extFields": fields,
         });
         self.stream.write_all(&raw::frame(header.to_string().as_bytes(), &request.body)).await.unwrap();
     }
@@ -175,4 +178,18 @@ async fn the_response_to_a_check_finds_its_broker_on_another_connection() {
     other.oneway(&commit(check.field("tranStateTableOffset").unwrap(), check.field("commitLogOffset").unwrap())).await;
     let broker = Peer::new(second.addr());
     support::until("the commit", async || broker.max_offset("U", 0).await == 1).await;
+}
+
+#[tokio::test]
+async fn a_failed_offset_query_is_not_reported_to_a_client_that_would_skip_its_backlog() {
+    let (_cluster, proxy) = started(&[]).await;
+    let (mut old, new) = (Go { sender: ("JAVA", 409), ..Go::connect(&proxy).await }, client(&proxy));
+    let query = |topic: &str, broker: &str| {
+        let request = Request::new(Code::QUERY_CONSUMER_OFFSET).field("consumerGroup", "G").field("queueId", "0");
+        request.field("topic", topic).field("bname", broker)
+    };
+    old.begin(&query("T", "unknown")).await;
+    assert_eq!(new.rejected(query("T", "unknown")).await.0, ResponseCode::SYSTEM_ERROR);
+    assert_eq!(old.call(query("T", "broker-a")).await.code, ResponseCode::SUCCESS);
+    assert_eq!(old.call(query("Missing", "broker-a")).await.code, ResponseCode::QUERY_NOT_FOUND);
 }
