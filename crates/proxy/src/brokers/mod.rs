@@ -48,6 +48,10 @@ const BROKER_FIELD: &str = "bname";
 /// space too.
 const FIELD_BYTES_MAX: usize = (HEADER_BYTES_MAX - (64 << 10)) / 6;
 
+/// The size of a broker's response that is accepted even with a lower `frameBytesMax`: a pop of 32 messages of 4 MiB. A
+/// larger one closes the connection, at each redelivery and for all clients that share it.
+const RESPONSE_BYTES_MAX: usize = 132 << 20;
+
 /// The broker in the proxy's own process.
 #[derive(Clone)]
 pub struct LocalBroker {
@@ -140,7 +144,8 @@ impl Brokers {
         let unsigned = ClientOptions { signer: None, ..options.clone() };
         let in_process =
             shared.local.as_ref().map(|local| Client::in_process(local.door.clone(), unsigned, inbound.clone()));
-        Brokers { shared, sockets: Client::new(options, inbound), in_process }
+        let in_process = in_process.map(|client| client.receiving_up_to(RESPONSE_BYTES_MAX));
+        Brokers { shared, sockets: Client::new(options, inbound).receiving_up_to(RESPONSE_BYTES_MAX), in_process }
     }
 
     /// Sends a one-way request to the master of `broker`.

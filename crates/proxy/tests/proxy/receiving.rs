@@ -519,3 +519,10 @@ async fn a_connection_that_does_not_read_blocks_only_itself() {
     drop(unread);
     until("free capacity", async || begin().await.0 == 20000).await;
 }
+
+#[tokio::test]
+async fn a_pop_may_be_larger_than_the_frames_that_the_proxy_accepts_from_clients() {
+    let fixture = fixture(Mode::Cluster, &[("frameBytesMax", "65536")]).await;
+    fixture.broker.send("T", 0, vec![b'x'; 100_000]).await;
+    assert_eq!(fixture.client("c").received(1).await[0].body.len(), 100_000);
+}

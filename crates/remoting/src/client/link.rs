@@ -159,7 +159,7 @@ impl Link {
         let Link { connection, inbox, input, output, pool, address, .. } = self;
         let mut decode_error = None;
         let mut scratch = Vec::new();
-        let max = pool.options.frame_bytes_max;
+        let max = pool.options.frame_bytes_max.max(pool.received_bytes_max.load(Ordering::Relaxed));
         let drained = inbox.drain(&input[..count], max, &mut |bytes: &[u8], frame: &Frame| {
             let mut command = Command::empty();
             if let Err(error) = command.read(bytes, frame, &mut scratch) {

@@ -166,6 +166,13 @@ impl Client {
         self
     }
 
+    /// Accepts frames of up to this size from servers, even if [`ClientOptions::frame_bytes_max`] is lower.
+    #[doc(hidden)]
+    pub fn receiving_up_to(self, frame_bytes: usize) -> Client {
+        self.shared.pool.received_bytes_max.store(frame_bytes, Ordering::Relaxed);
+        self
+    }
+
     /// Sends a request if that needs no waiting, connecting or signing. Otherwise nothing is sent, and the caller uses
     /// [`Client::call`], which also reports any error. After GO_AWAY, the caller decides whether to retry.
     ///

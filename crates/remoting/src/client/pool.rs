@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use foldhash::HashMap;
@@ -34,6 +34,8 @@ pub(super) struct Pool {
     pub(super) server: Option<InProcess>,
     /// See [`Client::coalescing_writes`](super::Client::coalescing_writes).
     pub(super) coalesces_writes: AtomicBool,
+    /// See [`Client::receiving_up_to`](super::Client::receiving_up_to). Zero unless that was called.
+    pub(super) received_bytes_max: AtomicUsize,
     next_id: AtomicU64,
     state: Mutex<State>,
 }
@@ -70,6 +72,7 @@ impl Pool {
             inbound,
             server: None,
             coalesces_writes: false.into(),
+            received_bytes_max: 0.into(),
             next_id: AtomicU64::new(1),
             state: Mutex::default(),
         }
