@@ -1,6 +1,7 @@
 //! Fetches the brokers' access control for a proxy in cluster mode. Their settings determine the kind of access
 //! control, and one of the brokers that have one provides the tables: the same as last time, or else the first by name.
-//! A group that was just added has no users but those of its configuration, and is passed over while another has more.
+//! A group that was just added, or has lost its store, has no users but those of its configuration, and is passed over
+//! while another has more.
 //!
 //! Anyone who can write to the name servers can pose as a broker. So a proxy with credentials accepts tables only with
 //! proof that the sender knows its password: they are either sealed or contain the password.
@@ -190,7 +191,7 @@ impl Cluster {
             match self.tables(address, mode, is_sealed).await {
                 Ok(authority) => {
                     let fullness = self.fullness(&authority);
-                    if fullness == FULL || *address == *self.source.read() {
+                    if fullness == FULL {
                         self.source.write().clone_from(address);
                         return Ok(authority);
                     }

@@ -116,3 +116,36 @@ async fn a_client_that_is_admitted_because_a_broker_claims_to_be_open_gets_no_si
     until("a send", async || peer.call(send("broker-a")).await.is_success()).await;
     assert_eq!(impostor.received(Code::SEND_MESSAGE_V2, 1).await.fields.get("Signature"), None);
 }
+
+#[tokio::test]
+async fn a_broker_that_has_lost_its_users_no_longer_provides_those_of_the_proxy() {
+    let cluster = checking().await;
+    let checks = [INNER, ("authenticationEnabled", "true"), ("authorizationEnabled", "true")];
+    let keys = [&checks[..], &[("brokerRole", "ASYNC_MASTER"), ("brokerName", "broker-b")]].concat();
+    let second = cluster.slave(0, &keys).await.unwrap();
+    let brokers = [Peer::new(cluster.broker_addr()), Peer::new(second.addr())];
+    let as_inner = |request| signed("inner", Receiver::AnyBroker, request);
+    let (users, acl) = (
+        ["shop", "billing"],
+        r#"{"subject":"User:shop","policies":[{"entries":[{"resource":"*","actions":["Get"],"decision":"Allow"}]}]}"#,
+    );
+    for broker in &brokers {
+        for user in users {
+            let body = format!(r#"{{"password":"{user}-secret"}}"#);
+            broker.ok(as_inner(Request::new(Code::AUTH_CREATE_USER).field("username", user).body(body))).await;
+        }
+        broker.ok(as_inner(Request::new(Code::AUTH_CREATE_ACL).body(acl))).await;
+    }
+    let proxy = proxy(cluster.namesrv_addr(), &[INNER]);
+    let (peer, at_second) = (client(&proxy), Receiver::Broker("broker-b"));
+    let query = Request::new(Code::GET_MAX_OFFSET).field("topic", "T").field("queueId", "0").field("bname", "broker-b");
+    let is_served = async |user: &str| peer.call(signed(user, at_second, query.clone())).await.is_success();
+    raptormq_testkit::until("the users", async || is_served("shop").await).await;
+
+    for user in users {
+        brokers[0].ok(as_inner(Request::new(Code::AUTH_DELETE_USER).field("username", user))).await;
+    }
+    // A rejection makes the proxy fetch the users.
+    assert!(!is_served("unknown").await);
+    assert!(is_served("shop").await);
+}
