@@ -4,12 +4,15 @@
 //! unused fields (12), length of the record (4), the record. Magic -1 ends a file. A commit log that the broker had
 //! before the mode was switched on is in front of the first file. Java: `store/dledger/DLedgerCommitLog.java`.
 
+use std::collections::HashMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Buf as _;
+use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::{self, Placement, RecordView};
+use raptormq_protocol::names::is_system_topic;
 
 use crate::commit_log::BLANK_BYTES_MIN;
 use crate::commit_log::recover::Step;
@@ -122,8 +125,9 @@ impl<'a> DledgerLog<'a> {
         self.walk(|_, _| Ok(()))
     }
 
-    /// Writes the records as the commit log of a new store, durably. Log offsets change and queue offsets do not. The
-    /// first start builds queues and index, with the broker's settings.
+    /// Writes the records as the commit log of a new store, durably, except those that are known to belong to deleted
+    /// topics. Log offsets change and queue offsets do not. The first start builds queues and index, with the broker's
+    /// settings.
     pub fn convert(&self, disk: Arc<dyn Disk>, root: &Path) -> io::Result<DledgerSummary> {
         let old = self.store;
         let log_min = old.log.segment_starts_from_last().pop().unwrap_or(i64::MAX).min(self.files[0].0);
@@ -131,7 +135,9 @@ impl<'a> DledgerLog<'a> {
         disk.create_folder(&directory)?;
         let written = log_min - log_min % file_bytes;
         let mut writer = Writer { disk: &*disk, directory, file_bytes, file: None, written, pending: Vec::new() };
-        let summary = self.walk(|view, bytes| writer.push(view, bytes))?;
+        let deleted = DeletedRecords::of(old)?;
+        let summary =
+            self.walk(|view, bytes| if deleted.contains(view) { Ok(()) } else { writer.push(view, bytes) })?;
         writer.end_file()?;
         let options = StoreOptions { queue_file_bytes: old.options.queue_file_bytes, ..StoreOptions::new(root) };
         let (files, queues) = (QueueFiles::new(disk.clone(), &options), QueueTable::default());
@@ -212,6 +218,43 @@ fn entry(bytes: &[u8], position: i64, before: Option<(i64, i64)>) -> Option<((i6
 
 fn damaged(path: &Path, at: i64) -> io::Error {
     io::Error::other(LayoutError::wrong(path, format!("the next message at byte {at}"), "none".into(), OTHER_MEMBER))
+}
+
+/// The records that the queue files prove to belong to deleted topics. The log records no deletions, so the new store
+/// would deliver them.
+#[derive(Default)]
+struct DeletedRecords {
+    /// Each earlier record was added to its queue.
+    dispatched_until: i64,
+    /// By topic and queue id: the log offset of the message at queue offset 0, or 0 if that is unknown.
+    starts: HashMap<String, HashMap<i32, i64>>,
+}
+
+impl DeletedRecords {
+    fn of(store: &Offline) -> io::Result<DeletedRecords> {
+        let mut deleted = DeletedRecords::default();
+        // A crash can lose queue files, and those beside RocksDB may be outdated.
+        let has_database = |name: &str| store.disk.modified_ms(&store.options.root.join(name).join("CURRENT")).is_ok();
+        if store.has_abort || has_database("consumequeue") || has_database("consumequeue_rocksdb") {
+            return Ok(deleted);
+        }
+        for queue in store.queues.all() {
+            let last = queue.last_entry(&store.files)?;
+            deleted.dispatched_until = deleted.dispatched_until.max(last.map_or(0, |last| last.log_offset));
+            let first = if queue.min_offset() == 0 { queue.entry(&store.files, 0)? } else { None };
+            let start = first.filter(|first| !first.is_blank()).map_or(0, |first| first.log_offset);
+            deleted.starts.entry(queue.topic.to_string()).or_default().insert(queue.queue_id, start);
+        }
+        Ok(deleted)
+    }
+
+    fn contains(&self, record: &RecordView<'_>) -> bool {
+        let start = self.starts.get(record.topic).and_then(|queues| queues.get(&record.queue_id));
+        record.log_offset < start.copied().unwrap_or(self.dispatched_until)
+            && !is_system_topic(record.topic)
+            // An LMQ outlasts the topic that has its messages.
+            && Properties(&record.properties()).get(name::INNER_MULTI_DISPATCH).is_none()
+    }
 }
 
 /// Writes records as a commit log.

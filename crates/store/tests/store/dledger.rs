@@ -70,6 +70,26 @@ fn queues_whose_messages_have_expired_keep_their_offsets() {
 }
 
 #[test]
+fn the_messages_of_deleted_topics_do_not_return_after_a_clean_stop() {
+    for was_clean in [true, false] {
+        let old = disk_of(&vector());
+        old.remove_folder(Path::new("/store/consumequeue/Other")).unwrap();
+        // As if this queue had been deleted, and had got its first new message in DLedger mode.
+        old.damage(Path::new("/store/consumequeue/Plain/1/00000000000000000000"), |bytes| {
+            bytes[..8].copy_from_slice(&(16_384_i64 + 48).to_be_bytes());
+            bytes[20..].fill(0);
+        });
+        if !was_clean {
+            old.replace(Path::new("/store/abort"), &[]).unwrap();
+        }
+        let store = open_with(options(), &convert(&old).unwrap().0, &clock());
+        let end = |topic, queue_id| store.queue(topic, queue_id).map_or(0, |queue| queue.max_offset());
+        assert_eq!([end("Other", 0) == 0, end("Plain", 1) == 0], [was_clean; 2]);
+        assert_eq!(bodies(&store, "Plain", 0).len(), 50);
+    }
+}
+
+#[test]
 fn damage_is_named_unless_it_comes_after_what_was_committed() {
     let damaged = |path: &str, at: usize| {
         let old = disk_of(&vector());
