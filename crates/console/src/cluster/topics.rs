@@ -6,7 +6,7 @@ use raptormq_client::{Admin, Error, ErrorKind};
 use raptormq_protocol::attributes::{CLEANUP_POLICY, DEDUP_WINDOW, LITE, MESSAGE_TYPE, PRIORITY, is_compacted};
 use raptormq_protocol::body::{TopicConfig, TopicStatsTable};
 use raptormq_protocol::collections::CollectTree;
-use raptormq_protocol::route::TopicRouteData;
+use raptormq_protocol::route::{COMPACTED_TOPICS, TopicRouteData};
 use serde::{Deserialize, Deserializer, Serialize, de};
 
 use super::snapshot::Snapshot;
@@ -109,10 +109,16 @@ async fn check_compacted(
     config: &TopicConfig,
 ) -> Result<()> {
     let topic = &config.topic_name;
-    let is_creation = config.attributes.contains_key(&format!("+{CLEANUP_POLICY}"));
+    // A compacted topic whose brokers are all down has no route.
+    if route.broker_datas.is_empty() && cluster.admin.kv_config(COMPACTED_TOPICS, topic).await.is_ok() {
+        return Err(Code::Invalid.because(format!(
+            "{topic} is a compacted topic whose brokers are down; start them. If they are gone for good, run mqadmin \
+             deleteKvConfig -s {COMPACTED_TOPICS} -k {topic}"
+        )));
+    }
     let changes_queues = |server: &&Server| match route.queue_datas.iter().find(|it| it.broker_name == server.name) {
         Some(old) => (old.read_queue_nums, old.write_queue_nums) != (config.read_queue_nums, config.write_queue_nums),
-        None => !is_creation,
+        None => true,
     };
     let Some(Server { name, .. }) = servers.iter().find(changes_queues) else { return Ok(()) };
     let (owners, mut errors) = (Server::leading(&route.broker_datas), Errors::default());

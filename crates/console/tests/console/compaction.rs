@@ -1,7 +1,7 @@
 //! Compacted topics.
 
 use raptormq_client::{Client, Message, MessageQueue};
-use raptormq_testkit::Cluster;
+use raptormq_testkit::{Cluster, until};
 use serde_json::json;
 
 use crate::support::{TestConsole, column, row, with_topic};
@@ -69,4 +69,20 @@ async fn a_key_is_sent_to_its_queue_and_the_queues_cannot_change() {
         let sent = caller.done("message/send", json!({ "topic": "C", "body": "x", "keys": key, mode: value })).await;
         assert_eq!(sent["rows"][0]["queueId"], queue_id, "{key} with {mode}");
     }
+}
+
+#[tokio::test]
+async fn a_compacted_topic_is_not_extended_to_another_broker() {
+    let (mut cluster, _site, caller) = with_topic().await;
+    let mut topic = json!({ "topic": "C", "readQueues": 1, "writeQueues": 1, "perm": 6, "compacted": true });
+    caller.done("topic/save", topic.clone()).await;
+    caller.until("topic?topic=C", |detail| detail["queues"].is_array()).await;
+    let _other = cluster.slave(0, &[("brokerRole", "ASYNC_MASTER"), ("brokerName", "broker-b")]).await.unwrap();
+    topic["brokers"] = json!(["broker-b"]);
+    let save = async || caller.post("topic/save", topic.clone()).await.to_string();
+    until("the change is rejected", async || save().await.contains("would move its keys")).await;
+    cluster.stop_broker().await;
+    let admin = Client::connect(cluster.namesrv_addr()).await.unwrap().admin();
+    until("the topic has no route", async || admin.topic_route("C").await.is_err()).await;
+    assert!(save().await.contains("whose brokers are down"));
 }
