@@ -51,9 +51,20 @@ pub(crate) fn reset(
 ) -> Result<Reply, Failure> {
     let core = &*broker.core;
     let is_on_broker = core.settings().broker.use_server_side_reset_offset
+        || only_pops(core, header.group, header.topic)
         || core.topics.mappings.get(header.topic).is_some()
         || core.groups.get(header.group).is_some_and(|config| LiteGroup::of(&config).is_some());
     if is_on_broker { change::at_master(broker, call, "reset offset", begin_reset) } else { begin_reset(broker, call) }
+}
+
+/// Whether the group pops the topic, and no member pulls it. Its clients then have no offsets that they could reset.
+fn only_pops(core: &Core, group: &str, topic: &str) -> bool {
+    let (mut is_popped, mut is_pulled) = (false, false);
+    core.offsets.for_each_of(group, topic, |_, progress| {
+        is_popped |= progress.is_popped();
+        is_pulled |= progress.pulled_max().is_some();
+    });
+    is_popped && !is_pulled
 }
 
 fn begin_reset(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
@@ -83,7 +94,9 @@ fn begin_reset(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failur
         if let Some(settings) = config.as_deref().and_then(LiteGroup::of).filter(|settings| settings.parent == parent) {
             return Ok(ResetOffsetBody { offset_table: in_lite_topics(broker, &header, &settings)? });
         }
-        let offset_table = match broker.core.settings().broker.use_server_side_reset_offset {
+        let is_on_broker =
+            broker.core.settings().broker.use_server_side_reset_offset || only_pops(&broker.core, &group, &topic);
+        let offset_table = match is_on_broker {
             true => on_broker(broker, &header, BTreeMap::new())?,
             false => through_clients(broker, language, &header)?,
         };

@@ -19,10 +19,11 @@ use raptormq_protocol::message::record::{RECORD_BYTES_MIN, RecordView};
 use raptormq_store::{Filter, GetLimits, GetResult, GetStatus, Queue, QueueType};
 
 use super::cursor::{Cursor, State};
+use super::order::OrderInfo;
 use super::record::{ORDER_QUEUE_ID, Receipt};
 use super::request::{Pop, Selector};
 use super::turns::Reader;
-use super::{PopTerm, retry};
+use super::{PopTerm, inspect, retry};
 use crate::base::failure::Failure;
 use crate::base::location::{Location, locate};
 use crate::consume::filter::TagFilter;
@@ -432,6 +433,8 @@ impl<'a> Pass<'a> {
         let get =
             |filter: Filter<'_>| reader::read(&self.pops.core.store, (queue, from), &remaining, filter, self.mode);
         let result = match &self.pop.selector {
+            // The name of a retry topic is longer than that of its topic.
+            _ if queue.topic.len() != self.pop.request.target.topic.len() => self.read_retries(queue, from, remaining),
             Selector::Tags(tags) => {
                 get(Filter { by_tags: &mut |code| tags.matches(code), by_extension: None, by_record: None })
             }
@@ -453,7 +456,29 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Makes the messages invisible; `false` when another pop has taken them.
+    /// Like [`Pass::read`] in a retry topic, where it leaves out the retries of other groups.
+    #[cold]
+    fn read_retries(&self, queue: &Arc<Queue>, from: i64, remaining: GetLimits) -> Option<GetResult> {
+        let (core, Pop { request, selector, .. }) = (&*self.pops.core, self.pop);
+        let mut by_tags = |code| match selector {
+            Selector::Tags(tags) => tags.matches(code),
+            Selector::Sql(_) => true,
+        };
+        let mut wants = |record: &[u8]| {
+            RecordView::parse(record).is_ok_and(|view| {
+                let text = view.properties();
+                let is_selected = match selector {
+                    Selector::Tags(_) => true,
+                    Selector::Sql(expression) => expression.matches(Properties(&text)),
+                };
+                is_selected && !retry::is_of_other_group(core, &request.target, &queue.topic, Properties(&text))
+            })
+        };
+        let filter = Filter { by_tags: &mut by_tags, by_extension: None, by_record: Some(&mut wants) };
+        reader::read(&core.store, (queue, from), &remaining, filter, self.mode)
+    }
+
+    /// Makes the messages invisible; `false` when another pop has taken them, or the cursor has moved past them.
     fn claim(&mut self, state: &mut State, batch: &mut Batch, next_offset: i64) -> bool {
         if state.next != Some(batch.start_offset) || !self.is_open(state) {
             return false;
@@ -463,11 +488,22 @@ impl<'a> Pass<'a> {
         if batch.offsets.is_empty() {
             state.move_to(next_offset);
         } else if request.is_order {
-            let info =
+            // An ack moves the cursor by one offset, which is still within the record if that is a batch.
+            let first = batch.offsets[0];
+            let is_acked = |info: &OrderInfo| matches!(info.popped(first), Some(inspect::Popped::AckedInOrder));
+            if first < batch.start_offset && state.order.as_ref().is_some_and(is_acked) {
+                state.move_to(batch.offsets.get(1).copied().unwrap_or(next_offset));
+                return false;
+            }
+            let mut info =
                 state.order.take().unwrap_or_default().next(receipt, &batch.offsets, request.attempt_id.as_deref());
+            // In a group without retries, any count makes a message a dead letter.
+            if self.pop.allowed.group.retry_max_times <= 0 {
+                info.counts.retain(|offset, _| *offset == first);
+            }
             batch.counts = info.counts.clone();
             state.order = Some(info);
-            state.move_to(batch.offsets[0]);
+            state.move_to(first);
             pops.order_changed();
         } else {
             state.pop(&pops.buffer, receipt, batch.offsets.clone(), next_offset);

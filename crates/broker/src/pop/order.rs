@@ -89,9 +89,15 @@ pub(crate) struct OrderInfo {
 
 impl OrderInfo {
     /// Builds the entry for the next pop. `offsets` is not empty.
+    ///
+    /// A consumer that keeps the order stops at its first failure. So a message uses up its retries only while it is the
+    /// first of a pop; until then its count only says that it was delivered before.
     pub(crate) fn next(&self, receipt: Receipt, offsets: &[i64], attempt_id: Option<&str>) -> OrderInfo {
         let more = i32::from(!self.is_attempt(attempt_id) && !self.is_suspended);
-        let count = |offset: i64| (offset, self.counts.get(&offset).unwrap_or(&0).saturating_add(more));
+        let count = |offset: i64| {
+            let count = self.counts.get(&offset).unwrap_or(&0).saturating_add(more);
+            (offset, if self.distances.first() == Some(&offset) { count } else { count.min(1) })
+        };
         let again = self.offsets().filter(|offset| offsets.contains(offset));
         OrderInfo {
             attempt_id: attempt_id.map(str::to_owned),

@@ -45,7 +45,7 @@ fn message(topic: &str, id: &str) -> Message {
 }
 
 /// A batch of messages whose bodies are their ids. An empty id is left out, as the Go client does.
-fn batch_of(topic: &str, queue_id: i32, ids: &[&str]) -> Request {
+pub(crate) fn batch_of(topic: &str, queue_id: i32, ids: &[&str]) -> Request {
     let mut body = Vec::new();
     for id in ids {
         let properties = if id.is_empty() { String::new() } else { format!("UNIQ_KEY\u{1}{id}\u{2}") };

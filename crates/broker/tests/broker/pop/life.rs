@@ -206,3 +206,75 @@ async fn a_slave_that_becomes_master_continues_with_the_log_and_the_offsets() {
         .await;
     assert_eq!(names(&slave.after(INVISIBLE_MS).await), "2 3");
 }
+
+#[tokio::test]
+async fn an_ordered_message_uses_no_retries_while_it_waits_behind_a_failing_one() {
+    let popper = Popper::new(3, |_| ()).await;
+    let header = PopMessageRequestHeader { order: true, ..wanted(32) };
+    let counts = async || {
+        popper.clock.advance(INVISIBLE_MS);
+        let response = popper.peer.get(RequestCode::POP_MESSAGE, &header).await;
+        response.fields.get("orderCountInfo").unwrap().to_owned()
+    };
+    counts().await;
+    counts().await;
+    assert_eq!(counts().await, "0 qo0%0 2;0 qo0%1 1;0 qo0%2 1;0 0 1");
+    popper.clock.advance(INVISIBLE_MS);
+    popper.ack(&pop(&popper.peer, header.clone()).await[0]).await;
+    assert_eq!(counts().await, "0 qo0%1 1;0 qo0%2 1;0 0 1");
+    assert_eq!(counts().await, "0 qo0%1 2;0 qo0%2 1;0 0 1");
+
+    let update = Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP);
+    assert!(popper.peer.call(update.body("{groupName:'g',retryMaxTimes:0}")).await.is_success());
+    assert_eq!(counts().await, "0 qo0%1 3;0 0 0");
+}
+
+#[tokio::test]
+async fn an_ordered_pop_continues_after_an_acknowledged_batch() {
+    let popper = Popper::new(0, |_| ()).await;
+    let create = crate::group::create("Batched").field("attributes", "+queue.type=BatchCQ");
+    assert!(popper.peer.call(create).await.is_success());
+    let header = PopMessageRequestHeader { topic: "Batched", order: true, ..wanted(32) };
+    for (offset, ids) in [(0, ["a", "b", "c"]), (3, ["d", "e", "f"])] {
+        assert!(popper.peer.call(crate::dedup::batch_of("Batched", 0, &ids)).await.is_success());
+        let got = pop(&popper.peer, header.clone()).await;
+        assert_eq!(Vec::from_iter(got.iter().map(|got| got.offset)), [offset]);
+        popper.ack(&PoppedMessage { topic: "Batched", ..got[0].clone() }).await;
+    }
+    assert!(pop(&popper.peer, header).await.is_empty());
+}
+
+#[tokio::test]
+async fn a_pop_leaves_out_the_retries_of_groups_that_share_its_retry_topic() {
+    let popper = Popper::new(0, |_| ()).await;
+    let of = |consumer_group, topic| PopMessageRequestHeader { consumer_group, topic, ..wanted(32) };
+    popper.peer.heartbeat("puller", &[("a_b_c", &[("T", "*")])]).await;
+    let pulled = Message::new("%RETRY%a_b_c").property("RETRY_TOPIC", "T");
+    assert!(popper.peer.call(pulled.request("pulled")).await.is_success());
+    let popping = [("a", "b_c"), ("a_b", "c")];
+    for (group, topic) in popping {
+        popper.peer.send(topic, topic).await;
+        assert_eq!(names(&pop(&popper.peer, of(group, topic)).await), topic);
+    }
+    repeat_until("both retries are stored", async || {
+        popper.clock.advance(1000);
+        popper.end_of("%RETRY%a_b_c").await == 3
+    })
+    .await;
+    for (group, topic) in popping {
+        assert_eq!(names(&pop(&popper.peer, of(group, topic)).await), topic);
+    }
+}
+
+#[tokio::test]
+async fn a_group_that_pops_is_reset_although_resets_are_left_to_clients() {
+    let popper = Popper::new(2, |settings| settings.broker.use_server_side_reset_offset = false).await;
+    popper.peer.heartbeat("client", &[("g", &[("T", "*")])]).await;
+    for got in popper.pop(32).await {
+        popper.ack(&got).await;
+    }
+    popper
+        .call(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, "group=g topic=T queueId=-1 timestamp=1 isForce=true")
+        .await;
+    assert_eq!(names(&popper.pop(32).await), "0 1");
+}
