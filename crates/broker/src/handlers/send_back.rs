@@ -45,15 +45,20 @@ pub(crate) fn send_back(
     header: ConsumerSendMsgBackRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     let group = broker.core.group_or_create(header.group).ok_or_else(|| Failure::no_group_to_retry(header.group))?;
-    if group.retry_queue_nums <= 0 {
+    // A group without retry queues still keeps its dead letters: a consumer that pops acknowledges the original next.
+    if group.retry_queue_nums <= 0 && header.delay_level >= 0 {
         call.responder().write_response(responses::write_success);
         return Ok(Reply::Done);
     }
     let topic_name = names::retry_topic(header.group);
     let sys_flag = if header.unit_mode { UNIT_SUB } else { 0 };
-    let (topic, _) = broker.core.group_topic(&topic_name, group.retry_queue_nums, sys_flag)?;
-    if !topic.is_writeable() {
-        return Err(Failure::forbidden(format!("the topic[{topic_name}] sending message is forbidden")));
+    let mut queue_id = 0;
+    if group.retry_queue_nums > 0 {
+        let (topic, _) = broker.core.group_topic(&topic_name, group.retry_queue_nums, sys_flag)?;
+        if !topic.is_writeable() {
+            return Err(Failure::forbidden(format!("the topic[{topic_name}] sending message is forbidden")));
+        }
+        queue_id = call.turn.random_below(group.retry_queue_nums.min(topic.queue_count()) as u32) as i32;
     }
     let back = SendBack {
         sender: Sender::of(&broker.core, call.incoming())?,
@@ -62,7 +67,7 @@ pub(crate) fn send_back(
         delay_level: header.delay_level,
         max_reconsume_times: header.max_reconsume_times.filter(|_| call.request.version >= Version::V3_4_9),
         attempts: call.request.fields.get(ATTEMPTS_FIELD).and_then(|text| text.parse().ok()).filter(|count| *count > 0),
-        queue_id: call.turn.random_below(group.retry_queue_nums.min(topic.queue_count()) as u32) as i32,
+        queue_id,
         group,
         retry_topic: topic_name,
     };

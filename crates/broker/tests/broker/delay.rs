@@ -128,7 +128,7 @@ async fn invalid_send_backs_get_rocketmq_remarks() {
         let rejected = send_back(&peer, &other, "g", 0).await;
         assert_rejected(&rejected, ResponseCode::SYSTEM_ERROR, &format!("look message by offset failed, {offset}"));
     }
-    // For a group without retry queues, the request succeeds and stores nothing.
+    // For a group without retry queues, the request succeeds and stores nothing, unless it asks for a dead letter.
     let group = SubscriptionGroupConfig {
         group_name: "none".into(),
         retry_queue_nums: 0,
@@ -136,8 +136,11 @@ async fn invalid_send_backs_get_rocketmq_remarks() {
     };
     let request = Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).body(json::to_vec(&group).unwrap());
     assert_eq!(peer.call(request).await.code, ResponseCode::SUCCESS);
-    assert_eq!(send_back(&peer, &message, "none", -1).await.code, ResponseCode::SUCCESS);
+    assert_eq!(send_back(&peer, &message, "none", 0).await.code, ResponseCode::SUCCESS);
     assert_eq!(peer.pull(Pull::new("%DLQ%none", 0)).await.code, ResponseCode::TOPIC_NOT_EXIST);
+    assert_eq!(send_back(&peer, &message, "none", -1).await.code, ResponseCode::SUCCESS);
+    assert_eq!(messages(&peer.pull(Pull::new("%DLQ%none", 0)).await).len(), 1);
+    assert_eq!(peer.pull(Pull::new("%RETRY%none", 0)).await.code, ResponseCode::TOPIC_NOT_EXIST);
 
     let rig = Rig::with(|settings| settings.broker.auto_create_subscription_group = false);
     let peer = rig.peer();
