@@ -131,12 +131,10 @@ fn missing() -> Failure {
 /// The hashes of the ids in a request, one of which must be the half message's unique key. The offsets are not enough:
 /// after a power loss or a promotion, another transaction may have those of a lost one.
 ///
-/// `None` if the request has no such id. That includes the reply to a check, so that a client that sends other ids
-/// still ends its transactions.
+/// `None` if the request has no such id.
 fn named_keys(header: &EndTransactionRequestHeader<'_>) -> Option<[i32; 2]> {
     let names_offset = |id: &str| id.parse().is_ok_and(|id: OffsetMessageId| id.log_offset == header.commit_log_offset);
-    let id =
-        header.transaction_id.filter(|id| !(id.is_empty() || header.from_transaction_check || names_offset(id)))?;
+    let id = header.transaction_id.filter(|id| !(id.is_empty() || names_offset(id)))?;
     Some([id, header.msg_id].map(java_hash))
 }
 
@@ -235,7 +233,10 @@ fn check(
     if half.queue_offset != request.half_offset {
         return Err(Failure::system("The transaction state table offset wrong"));
     }
-    if let (Some(hashes), Some(key)) = (request.key_hashes, half_properties.get(name::UNIQ_KEY))
+    // A client that sends other ids still ends its transactions when they are checked.
+    let is_reply = request.from_transaction_check && half_properties.get(name::TRANSACTION_CHECK_TIMES).is_some();
+    if !is_reply
+        && let (Some(hashes), Some(key)) = (request.key_hashes, half_properties.get(name::UNIQ_KEY))
         && !hashes.contains(&java_hash(key))
     {
         return Err(Failure::system(format!(

@@ -115,6 +115,12 @@ async fn the_decision_about_a_lost_transaction_does_not_end_another_one_at_its_o
     for what in [sys_flag::TRANSACTION_ROLLBACK, sys_flag::TRANSACTION_COMMIT] {
         assert!(end_as("lost", what).await.remark.unwrap().contains("belongs to another transaction"));
     }
+    let reply = EndTransactionRequestHeader {
+        transaction_id: Some("lost"),
+        from_transaction_check: true,
+        ..end_of(&sent, sys_flag::TRANSACTION_COMMIT)
+    };
+    assert!(!peer.get(RequestCode::END_TRANSACTION, &reply).await.is_success());
     assert!(at(&peer, "T", 2).await.is_empty());
     assert!(end_as("new", sys_flag::TRANSACTION_COMMIT).await.is_success());
     assert_eq!(at(&peer, "T", 2).await.len(), 1);
@@ -234,6 +240,52 @@ async fn an_unanswered_transaction_is_discarded_after_max_checks_and_delays_no_o
     let open = Sent { queue_offset: message.queue_offset, log_offset: message.commit_log_offset };
     assert_eq!(end(&peer, &open, sys_flag::TRANSACTION_COMMIT).await.code, ResponseCode::SUCCESS);
     assert_eq!(at(&peer, "T", 2).await.len(), 1);
+}
+
+#[tokio::test]
+async fn a_transaction_uses_no_checks_while_its_group_has_no_producer() {
+    let rig = Rig::with(|settings| {
+        (settings.broker.transaction_check_interval, settings.broker.transaction_time_out) = (10, 0);
+        settings.broker.transaction_check_max = 2;
+    });
+    let peer = rig.peer();
+    let late = send_half(&peer, "late").await;
+    send_half(&peer, "open").await;
+    let count = async || offset(&peer.call(crate::group::about(RequestCode::GET_MAX_OFFSET, HALF)).await);
+    until("many rounds have passed", async || count().await > 100).await;
+    assert!(end(&peer, &late, sys_flag::TRANSACTION_COMMIT).await.is_success());
+    let listed = bodies(&peer.pull(Pull::new(OP, 0)).await).remove(0);
+    assert!(listed.starts_with("0,") && listed.matches(',').count() == 33, "{listed}");
+
+    peer.heartbeat("p1", &[]).await;
+    let (message, _) = MessageExt::decode(&peer.next_request().await.body, 1 << 20).unwrap();
+    assert_eq!((message.property("TRANSACTION_CHECK_TIMES"), &message.body[..]), (Some("1"), &b"open"[..]));
+}
+
+#[tokio::test]
+async fn half_messages_that_are_old_or_large_are_discarded_without_a_producer() {
+    let rig = Rig::with(|settings| {
+        (settings.broker.transaction_check_interval, settings.broker.transaction_time_out) = (10, 0);
+        settings.broker.transaction_check_max = 1;
+    });
+    let peer = rig.peer();
+    assert!(peer.call(Message { born_timestamp_ms: 1, ..half("old") }.request("old")).await.is_success());
+    assert!(peer.call(half("large").request(&"x".repeat(1 << 20))).await.is_success());
+    let count = async || offset(&peer.call(crate::group::about(RequestCode::GET_MAX_OFFSET, GIVEN_UP)).await);
+    until("both are discarded", async || count().await == 2).await;
+}
+
+#[tokio::test]
+async fn a_half_message_that_is_older_than_the_retention_is_checked_before_it_is_discarded() {
+    let rig = Rig::with(|settings| {
+        (settings.broker.transaction_check_interval, settings.broker.transaction_check_max) = (10, 1000);
+    });
+    let peer = rig.peer();
+    peer.heartbeat("p1", &[]).await;
+    assert!(peer.call(Message { born_timestamp_ms: 1, ..half("old") }.request("old")).await.is_success());
+    assert_eq!(bodies(&peer.next_request().await), ["old"]);
+    until("it is discarded", async || has(&peer, GIVEN_UP, b"old").await).await;
+    assert_eq!(at(&peer, GIVEN_UP, 0).await[0].property("TRANSACTION_CHECK_TIMES"), Some("15"));
 }
 
 #[tokio::test]

@@ -69,7 +69,10 @@ fn recreate_topic(replicas: &mut Replicas) -> Result<()> {
 /// Commits a transaction after the rollback of a lost one, which had the same offsets.
 fn commit_after_lost_transaction(replicas: &mut Replicas) -> Result<()> {
     let half = send_half(replicas, "half")?;
-    replicas.call_master(end(&half, "lost", sys_flag::TRANSACTION_ROLLBACK)?);
+    for is_reply in ["false", "true"] {
+        replicas
+            .call_master(end(&half, "lost", sys_flag::TRANSACTION_ROLLBACK)?.field("fromTransactionCheck", is_reply));
+    }
     replicas.command(&end(&half, "half", sys_flag::TRANSACTION_COMMIT)?).map(drop)
 }
 

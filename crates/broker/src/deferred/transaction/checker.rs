@@ -2,8 +2,9 @@
 //!
 //! Every `transactionCheckInterval`, a round scans the half messages from the first one that is not done, skipping the
 //! ended ones. One that is old enough is appended to the queue again, and its producer is sent a check. One that was
-//! checked too often, or is older than the log's retention, moves to TRANS_CHECK_MAX_TIME_TOPIC. The round ends at the
-//! first one that is too young. It runs in steps, so that it does not block delayed messages.
+//! checked too often moves to TRANS_CHECK_MAX_TIME_TOPIC. While its group has no producer, it is appended without a
+//! check, until it is older than the log's retention. The round ends at the first one that is too young. It runs in
+//! steps, so that it does not block delayed messages.
 //!
 //! When retention waits for half messages, an extra round carries them forward: it appends them again, without a check.
 
@@ -43,6 +44,11 @@ const RETRY_MS: i64 = 1_000;
 const PRODUCERS_TRIED: usize = 3;
 /// With tiered storage `fileReservedTime` only sizes the disk, so a transaction may stay open for at least its default.
 const TIERED_OPEN_HOURS_MIN: i64 = 72;
+/// How often a half message is checked before its age can discard it. That age may stem from an outage or a wrong clock.
+const OVERAGE_CHECK_COUNT: i64 = 15;
+/// How much a round appends again for groups without a producer, which can go on for days and must not fill the disk.
+/// The checks of further half messages count, although nobody gets them.
+const UNCHECKED_BYTES_MAX: usize = 1 << 20;
 
 /// Runs the rounds. A term has one.
 pub(crate) struct Checker {
@@ -76,11 +82,20 @@ struct Round {
     is_carrying: bool,
     /// With tiered storage, the log offset at which it ends.
     log_limit: Option<i64>,
+    /// See [`UNCHECKED_BYTES_MAX`].
+    unchecked_bytes: usize,
 }
 
 impl Round {
     fn new(started_ms: i64, offsets: Range<i64>, is_carrying: bool) -> Round {
-        Round { started_ms, end: offsets.end, position: offsets.start, is_carrying, log_limit: None }
+        Round {
+            started_ms,
+            end: offsets.end,
+            position: offsets.start,
+            is_carrying,
+            log_limit: None,
+            unchecked_bytes: 0,
+        }
     }
 
     /// How much it may still append. Checks leave half of the disk's space to the commits that they cause.
@@ -311,6 +326,9 @@ impl Checker {
                 let placed = self.staging.placed(one.slot);
                 if placed.status == PutStatus::PutOk {
                     state.copied(one.position, placed.queue_offset);
+                    if one.check.is_none() {
+                        state.shorten_chain(placed.queue_offset);
+                    }
                 }
             }
         }
@@ -362,6 +380,9 @@ impl Checker {
         let (text, is_checked) = match verdict {
             Verdict::Young => return Inspection::Stop,
             Verdict::Discard => return self.discard(&deferred.core, &view, &text, position),
+            Verdict::Check(_) if self.awaits_producer(deferred, &view, Properties(&text)) => {
+                (unchecked(Properties(&text)), false)
+            }
             Verdict::Check(text) => (text, true),
             Verdict::Postpone(text) => (text, false),
         };
@@ -377,6 +398,19 @@ impl Checker {
                 self.discard(&deferred.core, &view, &text, position)
             }
         }
+    }
+
+    /// Whether a half message waits for a producer of its group instead of using up a check.
+    fn awaits_producer(&mut self, deferred: &Deferred, half: &RecordView<'_>, half_properties: Properties<'_>) -> bool {
+        let Some(round) = &mut self.round else { return false };
+        let waits = round.unchecked_bytes + half.size <= UNCHECKED_BYTES_MAX
+            && half_properties.get(name::PGROUP).is_some()
+            && !is_overage(&deferred.core, half)
+            && producers_of(deferred, half_properties).is_empty();
+        if waits {
+            round.unchecked_bytes += half.size;
+        }
+        waits
     }
 
     /// Moves a half message to the topic for discarded transactions.
@@ -424,10 +458,7 @@ impl Checker {
             broker_name: Some(&deferred.core.settings().broker.broker_name),
         };
         let request = Request::new(RequestCode::CHECK_TRANSACTION_STATE).header(&header).body(body);
-        // A check contains the message, and only those who may send to its topic can respond.
-        let (authority, topic) = (deferred.core.access.control.authority(), properties.get(name::REAL_TOPIC));
-        let mut producers = deferred.consumers.clients.producers(group);
-        producers.retain(|producer| producer.may_publish(&authority, topic.unwrap_or_default()));
+        let producers = producers_of(deferred, properties);
         self.producer_index = self.producer_index.wrapping_add(1);
         let (group, producer_index) = (group.to_owned(), self.producer_index);
         // The producer's reply names a log offset, which the next master must not reuse for another half message.
@@ -455,6 +486,15 @@ impl Checker {
             self.pending_offsets = Some(PendingOffsets { half: round.position, op, log_end });
         }
     }
+}
+
+/// The producers that may get the check of a half message. It contains the message, and only those who may send to its
+/// topic can respond.
+fn producers_of(deferred: &Deferred, half_properties: Properties<'_>) -> Vec<Arc<Member>> {
+    let (authority, topic) = (deferred.core.access.control.authority(), half_properties.get(name::REAL_TOPIC));
+    let mut producers = deferred.consumers.clients.producers(half_properties.get(name::PGROUP).unwrap_or_default());
+    producers.retain(|producer| producer.may_publish(&authority, topic.unwrap_or_default()));
+    producers
 }
 
 /// Sends the check to the producer at `producer_index`, or to a following one if that fails.
@@ -560,8 +600,8 @@ fn decide(core: &Core, half: &RecordView<'_>, message_properties: Properties<'_>
         None => 1,
     };
     let age_ms = now_ms.saturating_sub(half.born_timestamp_ms);
-    let hours_min = if core.store.keeps_pending() { TIERED_OPEN_HOURS_MIN } else { 0 };
-    if age_ms > i64::from(settings.store.file_reserved_time).max(hours_min) * 3_600_000 {
+    let is_overage = is_overage(core, half);
+    if is_overage && times > OVERAGE_CHECK_COUNT {
         return Verdict::Discard;
     }
     if half.queue_offset >= round_end {
@@ -572,7 +612,7 @@ fn decide(core: &Core, half: &RecordView<'_>, message_properties: Properties<'_>
     let checked = [(name::TRANSACTION_CHECK_TIMES, Some(times.as_str())), (name::WAIT, None)];
     let changed = properties::changed(message_properties.0, &checked);
     match message_properties.get(name::CHECK_IMMUNITY_TIME_IN_SECONDS) {
-        Some(text) if age_ms < requested_immunity_ms(text).unwrap_or(timeout_ms) => {
+        Some(text) if !is_overage && age_ms < requested_immunity_ms(text).unwrap_or(timeout_ms) => {
             let first = message_properties.get(name::TRAN_PREPARED_QUEUE_OFFSET);
             if first.is_some_and(|first| first.parse::<i64>().is_err()) {
                 return Verdict::Check(changed);
@@ -584,6 +624,19 @@ fn decide(core: &Core, half: &RecordView<'_>, message_properties: Properties<'_>
         None if (0..timeout_ms).contains(&age_ms) => Verdict::Young,
         _ => Verdict::Check(changed),
     }
+}
+
+/// Whether a half message is older than the log's retention, by its producer's clock.
+fn is_overage(core: &Core, half: &RecordView<'_>) -> bool {
+    let hours_min = if core.store.keeps_pending() { TIERED_OPEN_HOURS_MIN } else { 0 };
+    let hours = i64::from(core.settings().store.file_reserved_time).max(hours_min);
+    core.now_ms().saturating_sub(half.born_timestamp_ms) > hours * 3_600_000
+}
+
+/// The properties of a half message that no producer could be asked about. Its count, even 0, marks it as a copy.
+fn unchecked(message_properties: Properties<'_>) -> String {
+    let times = message_properties.get(name::TRANSACTION_CHECK_TIMES).unwrap_or("0");
+    properties::changed(message_properties.0, &[(name::TRANSACTION_CHECK_TIMES, Some(times)), (name::WAIT, None)])
 }
 
 /// The properties of a half message that is appended again without a check. They name its first offset.

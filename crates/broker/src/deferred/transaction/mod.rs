@@ -38,6 +38,8 @@ const OP_TAGS: &str = "d";
 const OP_SEPARATOR: char = ',';
 /// Maximum number of tracked copies, and of retries. Beyond that, a producer may have to end a transaction twice.
 const COPIES_MAX: usize = 1 << 18;
+/// How many copies of one half message are tracked while it gets no checks, which can go on for thousands of rounds.
+const CHAIN_COPIES_MAX: usize = 32;
 /// The number of done half messages for which it is remembered whether they were ended (128 KiB of bits), because a
 /// repeated commit may arrive late.
 const DONE_RETAINED_COUNT: i64 = 1 << 20;
@@ -334,6 +336,19 @@ impl State {
             self.copies.insert(half_offset, copy_offset);
             self.origins.insert(copy_offset, half_offset);
         }
+    }
+
+    /// Forgets the oldest copies that lead to this newest one. The first half message stays, because its producer may
+    /// still end it.
+    fn shorten_chain(&mut self, newest: i64) {
+        let chain = Vec::from_iter(successors(Some(newest), |offset| self.origins.get(offset).copied()));
+        let Some([kept, forgotten @ .., first]) = chain.get(CHAIN_COPIES_MAX - 1..) else { return };
+        for offset in forgotten {
+            self.copies.remove(offset);
+            self.origins.remove(offset);
+        }
+        self.copies.insert(*first, *kept);
+        self.origins.insert(*kept, *first);
     }
 
     /// Marks all half messages before `half_offset` as done. Returns the first op message from `op_offset` on that is
