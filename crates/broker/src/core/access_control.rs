@@ -1,6 +1,6 @@
 //! The broker's accounts, users and policies. The `access` layer checks requests against them.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use raptormq_auth::{AccessControl, AccessError, Credentials, PlainAcl};
 use raptormq_config::{BrokerSettings, TERMINAL};
@@ -22,6 +22,7 @@ pub(crate) struct Access {
     pub(crate) control: Arc<AccessControl>,
     pub(crate) file: UserFile,
     pub(crate) rejections: RejectionLog,
+    unchecked_warning: Once,
 }
 
 impl Access {
@@ -38,6 +39,7 @@ impl Access {
             control,
             file,
             rejections: RejectionLog::default(),
+            unchecked_warning: Once::new(),
         })
     }
 
@@ -68,6 +70,19 @@ impl Access {
         }
         if !self.is_on {
             tracing::warn!(target: TERMINAL, "without authenticationEnabled, whoever reaches this broker can read and change its users");
+        }
+    }
+
+    /// Called when the log of an elected group has users. Warns once if this member ignores them.
+    pub(crate) fn note_group_users(&self) {
+        if !self.is_on && self.control.users().is_none() {
+            self.unchecked_warning.call_once(|| {
+                tracing::warn!(
+                    target: TERMINAL,
+                    "the group's log has users, but this member serves everybody; unless access control was turned off, set \
+                     authenticationEnabled and the other keys as at the other members"
+                );
+            });
         }
     }
 

@@ -21,6 +21,7 @@ pub(super) const USERS: Declaration = Declaration {
             for all in decode(rows)?.into_values() {
                 access.file.follow(&access.control, |users| *users = all);
                 access.file.note_initial(&access.control);
+                access.note_group_users();
             }
             Ok(())
         },
