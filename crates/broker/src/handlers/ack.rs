@@ -12,7 +12,7 @@ use super::call::{Call, Reply};
 use crate::access::sender::Sender;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
-use crate::metadata::retry_topics;
+use crate::metadata::{names, retry_topics};
 use crate::pop::ack::{Acker, Change};
 use crate::pop::record::Receipt;
 use crate::pop::{PopTerm, not_master_to_ack};
@@ -59,7 +59,36 @@ pub(crate) fn ack(
     if let Some(name) = super::lite::named_in(call) {
         return super::lite::ack(broker, call, &header, name);
     }
+    if names::is_lmq(header.topic) {
+        return ack_in_lmq(broker, call, &header);
+    }
     acker(broker, broker.pops.current.load().as_deref(), call, &header)?.ack(header.extra_info, header.offset)?;
+    Ok(call.success())
+}
+
+/// The MQTT gateway names the LMQ even for a redelivered message, so only the handle says that it is in a retry topic.
+#[inline(never)]
+fn ack_in_lmq(
+    broker: &Broker,
+    call: &mut Call<'_, '_>,
+    header: &AckMessageRequestHeader<'_>,
+) -> Result<Reply, Failure> {
+    let core = &*broker.core;
+    let kind = header.extra_info.split(' ').nth(4).and_then(|kind| kind.parse::<u8>().ok()).filter(|kind| *kind > 0);
+    let retry_topic = kind.and_then(|kind| {
+        // With a `+` in the LMQ's name, both retry topics look like the second kind.
+        let kinds = match core.settings().broker.enable_retry_topic_v2 {
+            true => [retry_topics::V2, retry_topics::V1],
+            false => [retry_topics::V1, retry_topics::V2],
+        };
+        let mut all = kinds.into_iter().map(|kind| retry_topics::topic(kind, header.consumer_group, header.topic));
+        all.find(|name| retry_topics::kind_of(name) == kind && core.topics.get(name).is_some())
+    });
+    Sender::of(core, call.incoming())?.may_consume(core, header.topic, header.consumer_group)?;
+    let pops = broker.pops.current.get().ok_or_else(|| not_master_to_ack(core))?;
+    let topic = retry_topic.as_deref().unwrap_or(header.topic);
+    let acker = Acker::new(&pops, header.consumer_group, topic, header.queue_id, call.peer.peer_addr())?;
+    acker.ack(header.extra_info, header.offset)?;
     Ok(call.success())
 }
 

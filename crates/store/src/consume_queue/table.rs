@@ -390,9 +390,10 @@ fn has_directory(topic: &str) -> bool {
 }
 
 /// Whether a topic is safe as a directory name, that is, cannot be interpreted as a path. Only LMQs, whose names come from
-/// MQTT topics, may have a backslash.
+/// MQTT topics, and their pop retry topics may have a backslash.
 pub(crate) fn is_directory_name(topic: &str) -> bool {
-    let may_have_backslash = || names::is_lmq(topic) && split_queue_name(topic).is_none();
+    let is_lmq_retry = || topic.starts_with(names::RETRY_PREFIX) && topic.contains(names::LMQ_PREFIX);
+    let may_have_backslash = || names::is_lmq(topic) && split_queue_name(topic).is_none() || is_lmq_retry();
     !topic.is_empty()
         && topic.len() <= TOPIC_BYTES_MAX
         && topic != "."
