@@ -77,6 +77,8 @@ pub(crate) struct Shared {
     pub(crate) damaged_until: AtomicI64,
     /// See [`Store::is_timer_outdated`].
     pub(crate) is_timer_outdated: AtomicBool,
+    /// Messages of LMQs were copied while those were disabled, in this run or an earlier one.
+    pub(crate) has_skipped_lmqs: AtomicBool,
     pub(crate) clean: Clean,
     pub(crate) compaction: Compaction,
     pub(crate) expiry: Mutex<Expiry>,

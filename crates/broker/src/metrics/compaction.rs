@@ -95,6 +95,11 @@ pub(super) fn check(broker: &Broker, health: &mut Health) {
     if broker.core.store.awaited_topics().lacks_lmq_ends {
         health.note("lmqs", Status::NotReady, format!("the ends of the LMQs are not copied yet; {REMEDY}"));
     }
+    // The operator may be disabling them at one broker after the other, so this must not stop a rolling restart.
+    if broker.core.store.has_disabled_lmqs() {
+        let detail = "the store has messages of LMQs; to serve them, set enableLmq=true and enableMultiDispatch=true";
+        health.note("lmqKeys", Status::Ok, detail.to_owned());
+    }
     let set_aside = broker.core.store.compacted_logs_set_aside();
     // The broker serves its present queues correctly, so this must not stop a rolling restart.
     if let Some(first) = set_aside.first() {

@@ -482,3 +482,89 @@ async fn a_gateway_needs_the_permissions_that_the_manual_names() {
         users::ok(&peer, users::APP, text).await;
     }
 }
+
+#[tokio::test]
+async fn a_waiting_message_with_an_illegal_lmq_is_rejected_or_delivered() {
+    let clock = still_clock();
+    let mut rig = Rig::with_clock(clock.clone(), |_| ());
+    let waiting = |list: &str| {
+        let plain = || Message::new("T");
+        [plain().property("DELAY", "1"), plain().property("TIMER_DELAY_MS", "2000"), crate::transactions::half("k")]
+            .map(|message| message.property("INNER_MULTI_DISPATCH", list).request("m"))
+    };
+    let with_slash = format!("{LAMP},%LMQ%home/door");
+    // Without LMQs, the names are not checked.
+    for request in waiting(&with_slash).into_iter().take(2) {
+        ok(&rig.peer(), request).await;
+    }
+    (rig.settings.store.enable_lmq, rig.settings.store.enable_multi_dispatch) = (true, true);
+    rig.restart().await;
+    let peer = rig.peer();
+    for list in [with_slash, format!("%LMQ%{}", "x".repeat(251)), ["%LMQ%a"; 1025].join(",")] {
+        for request in waiting(&list) {
+            assert_eq!(peer.call(request).await.code, ResponseCode::MESSAGE_ILLEGAL);
+        }
+    }
+    clock.advance(5000);
+    until("the messages are in their other LMQ", async || read(&peer, LAMP, 0).await.len() == 2).await;
+}
+
+#[tokio::test]
+async fn a_shared_subscription_gets_a_message_again_until_the_gateway_acknowledges_it() {
+    let clock = still_clock();
+    let rig = Rig::with_clock(clock.clone(), |settings| {
+        (settings.store.enable_lmq, settings.store.enable_multi_dispatch) = (true, true);
+        settings.broker.revive_interval = 10;
+    });
+    let peer = rig.peer();
+    for lmq in ["%LMQ%home%a\\b%", "%LMQ%home%+%"] {
+        for body in ["acked", "open"] {
+            ok(&peer, publish(lmq, body)).await;
+        }
+        let fields = [("maxMsgNums", "32"), ("invisibleTime", "5000"), ("initMode", "0"), ("pollTime", "0")];
+        let pop = about(RequestCode::POP_MESSAGE, lmq, "shared").field("bornTime", "0");
+        let pop = fields.into_iter().fold(pop, |pop, (key, value)| pop.field(key, value));
+        assert_eq!(bodies(&peer.call(pop.clone()).await), ["acked", "open"]);
+        let mut again = Vec::new();
+        repeat_until("the open message returns three times", async || {
+            clock.advance(500);
+            let response = peer.call(pop.clone()).await;
+            for (body, message) in bodies(&response).into_iter().zip(messages(&response)) {
+                if body == "acked" {
+                    let handle = message.property("POP_CK").unwrap();
+                    let ack = about(RequestCode::ACK_MESSAGE, lmq, "shared").field("extraInfo", handle);
+                    ok(&peer, ack.field("offset", handle.rsplit(' ').next().unwrap())).await;
+                }
+                again.push(body);
+            }
+            again.iter().filter(|body| *body == "open").count() == 3
+        })
+        .await;
+        assert_eq!(again.iter().filter(|body| *body == "acked").count(), 1, "{lmq}");
+    }
+}
+
+#[tokio::test]
+async fn a_replica_without_the_keys_rejects_messages_for_lmqs_and_catches_up_once_it_has_them() {
+    let names = name_server().await;
+    let (mut master, mut slave) = (member(names.namesrv_addr(), 0), member(names.namesrv_addr(), 1));
+    ok(&master.peer(), publish(LAMP, "a")).await;
+    until("the slave has the LMQ", async || read(&slave.peer(), LAMP, 0).await == ["a"]).await;
+    slave.settings.store.enable_multi_dispatch = false;
+    slave.restart().await;
+    ok(&master.peer(), publish(&format!("{LAMP},%LMQ%new"), "b")).await;
+    let marker = slave.store_path("raptormq.lmqs-skipped");
+    until("the slave has copied the message", async || marker.exists()).await;
+    master.kill();
+    let rejected = promote(&slave).await.call(publish(LAMP, "rejected")).await;
+    assert!(rejected.remark.unwrap().contains("enableMultiDispatch=true"));
+
+    slave.settings.store.enable_multi_dispatch = true;
+    (slave.settings.store.broker_role, slave.settings.broker.broker_id) = (BrokerRole::AsyncMaster, 0);
+    slave.restart().await;
+    let peer = slave.peer();
+    until("the master accepts messages", async || peer.call(publish(LAMP, "c")).await.is_success()).await;
+    assert_eq!(read(&peer, LAMP, 0).await, ["a", "b", "c"]);
+    assert_eq!(read(&peer, "%LMQ%new", 0).await, ["b"]);
+    assert!(!marker.exists());
+}

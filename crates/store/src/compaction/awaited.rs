@@ -59,7 +59,7 @@ impl Store {
 
     /// Whether any compacted topic or LMQ is or may be awaited. Does not block.
     pub fn awaits_topics(&self) -> bool {
-        !self.shared.queues.policy.awaited.read().is_empty()
+        !self.shared.queues.policy.awaited.read().is_empty() || self.shared.skips_lmqs()
     }
 
     /// The compacted topics that are awaited. Does not block.

@@ -22,6 +22,7 @@ use crate::startup::preflight::Preflight;
 use crate::store::{Shared, Store};
 use crate::timer::discard::OUTDATED_FILE;
 use crate::watermark::Watermark;
+use crate::write::lmqs::SKIPPED_FILE;
 use parking_lot::Mutex;
 use std::io;
 use std::path::PathBuf;
@@ -123,6 +124,7 @@ impl Store {
         })?;
         shared.release_reserve_if_needed();
         let recovered = shared.recover(&found).map_err(|error| OpenError::Io { root: root.clone(), error })?;
+        shared.add_skipped_lmqs().map_err(|error| OpenError::Io { root: root.clone(), error })?;
         shared.begin_cleaning();
         shared.log_earliest_time();
         let store = Store { shared: Arc::new(shared), background: Mutex::new(None), recovered };
@@ -203,6 +205,7 @@ impl Shared {
             epochs: OnceLock::new(),
             damaged_until: AtomicI64::new(0),
             is_timer_outdated: AtomicBool::new(root.iter().any(|entry| entry.name == OUTDATED_FILE)),
+            has_skipped_lmqs: AtomicBool::new(root.iter().any(|entry| entry.name == SKIPPED_FILE)),
             clean,
             compaction,
             expiry: Mutex::default(),

@@ -6,6 +6,7 @@
 
 mod append;
 pub(crate) mod dispatch;
+pub(crate) mod lmqs;
 pub(crate) mod offset_property;
 pub(crate) mod properties;
 pub(crate) mod replication;

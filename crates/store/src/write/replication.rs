@@ -499,6 +499,7 @@ impl Shared {
         });
         if facts.multi_dispatch.is_some() {
             self.lite_replay().record(&view, &facts, &mut dispatch.lite, placed);
+            self.note_copied_lmqs(&view, &facts);
         }
     }
 
@@ -534,7 +535,7 @@ impl Shared {
     /// Adds an entry to its queue. On failure the record remains in the log but not in the queue. Returns whether the
     /// queue may contain it.
     #[inline(always)]
-    fn push_copied(&self, dispatch: &mut Dispatch, queue: &Arc<Queue>, new: &NewEntry<'_>) -> bool {
+    pub(super) fn push_copied(&self, dispatch: &mut Dispatch, queue: &Arc<Queue>, new: &NewEntry<'_>) -> bool {
         let is_reused = new.queue_offset < queue.max_offset();
         let replayed = queue.replay(&self.files, new, false);
         if is_reused && matches!(replayed, Ok(Replayed::Added | Replayed::Gap)) {

@@ -639,7 +639,7 @@ impl Staging {
         let was_accepted = self.is_for_stored || message.prepared_transaction_offset != 0;
         let mut lmqs = LmqSlots::new();
         for name in lmq::split(names) {
-            if lmqs.len() == lmq::NAMES_MAX {
+            if lmqs.len() == lmq::NAMES_MAX && !was_accepted {
                 return Err(PutError::MessageIllegal);
             }
             let Some(queue) = self.lmq(name, topic, facts, was_accepted)? else {
@@ -659,7 +659,7 @@ impl Staging {
     }
 
     /// The LMQ that a name in a message of `topic` stands for; `None` if the message is not added to it. No
-    /// quota applies to a message that was accepted earlier.
+    /// quota applies to a message that was accepted earlier, and an illegal name does not cost it its other queues.
     fn lmq(
         &self,
         name: &str,
@@ -676,14 +676,15 @@ impl Staging {
             if !was_accepted && queues.has_reached_lmq_quota(&self.limits) && queues.get(name, 0).is_none() {
                 return Err(PutError::LightQueuesExceeded);
             }
-            return queues.get_or_create(name, 0).map(Some).map_err(|_| PutError::MessageIllegal);
+            let queue = queues.get_or_create(name, 0).ok();
+            return if queue.is_some() || was_accepted { Ok(queue) } else { Err(PutError::MessageIllegal) };
         }
         if !lite_names::feeds(name, topic, facts, has_lmqs) {
             return Ok(None);
         }
         match known {
             Some(queue) => Ok(Some(queue)),
-            None if !lite_names::is_lite(name) => Err(PutError::MessageIllegal),
+            None if !lite_names::is_lite(name) => was_accepted.then_some(None).ok_or(PutError::MessageIllegal),
             None if !was_accepted && queues.reached_lite_quota(&self.limits).is_some() => {
                 Err(PutError::LightQueuesExceeded)
             }

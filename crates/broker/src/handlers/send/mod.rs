@@ -147,7 +147,7 @@ fn accept(broker: &Broker, call: &Call<'_, '_>, send: Send<'_>) -> Result<Reply,
 /// With LMQs, the messages of a batch could name the queues of another topic's lite topics.
 #[inline(always)]
 fn may_name_lmqs(core: &Core, send: &Send<'_>, parsed: &SendProperties<'_>) -> bool {
-    parsed.names_lmqs || (send.is_batch && core.topics.is_lmq_enabled)
+    parsed.is_directed || (send.is_batch && core.topics.is_lmq_enabled)
 }
 
 /// The properties to store for a reply, after the same checks as those of a send.

@@ -23,6 +23,8 @@ pub(super) struct SendProperties<'a> {
     pub(super) lite_topic: Option<&'a str>,
     /// The producer has listed LMQs for the message.
     pub(super) names_lmqs: bool,
+    /// The message has a lite topic or LMQs.
+    pub(super) is_directed: bool,
     /// The properties that the store needs, including the keys.
     pub(super) facts: DispatchProperties<'a>,
     /// Some properties must be removed before the message is stored.
@@ -41,8 +43,8 @@ impl<'a> SendProperties<'a> {
                 name::DELAY => parsed.delay_level = value.parse().unwrap_or(0),
                 name::TIMER_DELAY_MS | name::TIMER_DELAY_SEC | name::TIMER_DELIVER_MS => parsed.is_timed = true,
                 name::TIMER_OUT_MS => parsed.was_timed = true,
-                name::LITE_TOPIC => parsed.lite_topic = Some(value),
-                name::INNER_MULTI_DISPATCH => parsed.names_lmqs = true,
+                name::LITE_TOPIC => (parsed.lite_topic, parsed.is_directed) = (Some(value), true),
+                name::INNER_MULTI_DISPATCH => (parsed.names_lmqs, parsed.is_directed) = (true, true),
                 name::CLUSTER | name::MSG_REGION | name::TRACE_ON | name::POP_CK => parsed.needs_rewrite = true,
                 name if name.starts_with(name::TRANSIENT_PREFIX) => parsed.needs_rewrite = true,
                 _ => {}

@@ -1,6 +1,7 @@
 //! Sends whose properties select a destination: a lite topic of a LITE topic, or a level of a PRIORITY topic. In a topic
-//! of another type these properties are stored like any other and have no effect.
+//! of another type these properties select nothing, but a [parent that lacks its type](may_be_parent) keeps lite topics.
 
+use raptormq_protocol::lite;
 use raptormq_protocol::message::batch;
 use raptormq_protocol::message::properties::{self, Properties, name};
 
@@ -12,7 +13,7 @@ use crate::access::Incoming;
 use crate::base::failure::Failure;
 use crate::core::Core;
 use crate::metadata::names;
-use crate::metadata::policy::TopicKind;
+use crate::metadata::policy::{Feature, TopicKind};
 
 /// What is stored instead of a request's properties and body.
 pub(super) struct Directed<'a> {
@@ -52,13 +53,23 @@ pub(super) fn direct<'a>(
 fn rewrite<'a>(
     core: &Core,
     call: Incoming<'_, '_>,
-    Message { send, body, .. }: Message<'_>,
+    Message { send, parsed: sent, body }: Message<'_>,
     target: &mut Target,
     text: &'a mut String,
 ) -> Result<Directed<'a>, Failure> {
     *text = client_properties::validate(core, call, target, send.properties, None)?;
     if core.topics.is_lmq_enabled && core.store.awaits_topics() {
         check_lmq_ends(core, text, send.is_batch.then_some(body))?;
+    }
+    if sent.names_lmqs && !names::is_group_topic(&target.topic.config.topic_name) {
+        check_lmqs(core, text, sent.is_deferred())?;
+    }
+    // A message that names its queue was consumed from a lite topic, and is sent on.
+    if let Some(lite_topic) = sent.lite_topic.filter(|name| lite::is_valid_name(name))
+        && !(send.is_batch || sent.names_lmqs)
+        && may_be_parent(core, target)
+    {
+        append_destination(text, &target.topic.config.topic_name, lite_topic);
     }
     if target.topic.policy.kind == TopicKind::Priority && !send.is_batch {
         target.queue_id = level(target, text)?.unwrap_or(target.queue_id);
@@ -78,12 +89,52 @@ fn rewrite<'a>(
     Ok(Directed { properties: text, parsed, body })
 }
 
+/// Whether the topic may be a parent that has its type only at other brokers, which a broker cannot know. The message
+/// then waits in its lite topic until the type is added here.
+fn may_be_parent(core: &Core, target: &Target) -> bool {
+    let (name, policy) = (&target.topic.config.topic_name, &target.topic.policy);
+    policy.kind == TopicKind::Ordinary
+        && !(policy.is_static || policy.is_compacted)
+        && !(names::is_group_topic(name) || names::is_lmq(name) || core.topics.system.contains(name))
+        && policy.check_message(name, Feature::LiteMessage).is_ok()
+}
+
+/// Rejects a message that would be acknowledged, and then not be added to the LMQs that it names.
+fn check_lmqs(core: &Core, text: &str, is_deferred: bool) -> Result<(), Failure> {
+    if core.topics.is_lmq_enabled && !is_deferred {
+        // The store checks them.
+        return Ok(());
+    }
+    let Some(list) = Properties(text).get(name::INNER_MULTI_DISPATCH) else { return Ok(()) };
+    if core.topics.is_lmq_enabled && !core.store.accepts_lmqs(list, text.len()) {
+        return Err(illegal(format!(
+            "the LMQs {:?} in the property {} are illegal: expected up to 1024 names of up to 255 bytes without '/', \
+             which fit in the properties together with their offsets",
+            quoted(list),
+            name::INNER_MULTI_DISPATCH
+        )));
+    }
+    let is_ordinary = |name: &str| names::is_lmq(name) && lite::split_queue_name(name).is_none();
+    // A message with offsets was consumed from its LMQs, and is sent on.
+    if core.store.has_disabled_lmqs()
+        && list.split(',').any(is_ordinary)
+        && Properties(text).get(name::INNER_MULTI_QUEUE_OFFSET).is_none()
+    {
+        return Err(Failure::system(
+            "the message names LMQs, which are disabled at this broker although its store has messages of some; set \
+             enableLmq=true and enableMultiDispatch=true. To give them up instead, run mqadmin cleanUnusedTopic, delete \
+             raptormq.lmqs-skipped in the store, and restart the broker",
+        ));
+    }
+    Ok(())
+}
+
 /// Rejects a message for an LMQ whose end this replica [has yet to learn](raptormq_store::AwaitedTopics).
 #[cold]
 fn check_lmq_ends(core: &Core, text: &str, batch_body: Option<&[u8]>) -> Result<(), Failure> {
     let is_unknown = |name: &str| {
         names::is_lmq(name)
-            && raptormq_protocol::lite::split_queue_name(name).is_none()
+            && lite::split_queue_name(name).is_none()
             && core.store.queue(name, 0).is_none_or(|queue| queue.min_offset() == queue.max_offset())
     };
     let names_unknown = |text: &str| {

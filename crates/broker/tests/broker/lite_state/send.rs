@@ -156,3 +156,16 @@ async fn an_lmq_that_is_only_named_like_a_lite_topic_works_as_before() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_message_waits_in_its_lite_topic_until_the_parent_has_its_type() {
+    let mut rig = Rig::new();
+    ok(&rig.peer(), create("P")).await;
+    ok(&rig.peer(), to("a").request("a0")).await;
+    rig.restart().await;
+    let peer = rig.peer();
+    for request in [parent(), bound_group("g", true), to("a").request("a1")] {
+        ok(&peer, request).await;
+    }
+    assert_eq!(bodies(&pop(&peer, 0).await), ["a0", "a1"]);
+}
