@@ -26,6 +26,7 @@ use crate::compaction::Compaction;
 use crate::consume::pull::validation::pull_flag;
 use crate::options::compaction_options;
 use crate::peers::known_ends::QueueKey;
+use crate::tables::lite_offsets::backlog::BacklogCopy;
 use crate::tables::peer;
 use crate::takeover::compaction::append_detached;
 
@@ -57,6 +58,7 @@ pub(crate) struct Copier {
     attempts: HashMap<QueueKey, Attempts>,
     /// The queues to attempt next.
     due: VecDeque<QueueKey>,
+    lite_backlog: BacklogCopy,
     last_logged: String,
     /// Whether the operator was told that this master awaits topics.
     is_master_waiting: bool,
@@ -96,6 +98,7 @@ impl Copier {
             master: None,
             attempts: HashMap::new(),
             due: VecDeque::new(),
+            lite_backlog: BacklogCopy::default(),
             last_logged: String::new(),
             is_master_waiting: false,
         }
@@ -109,6 +112,11 @@ impl Copier {
         }
         if self.due.is_empty() {
             self.plan().await;
+        }
+        if let Some(master) = self.master.clone().filter(|_| self.cluster.core.is_slave())
+            && let Err(reason) = self.lite_backlog.step(&self.cluster.core, &self.broker_client, &master).await
+        {
+            self.warn(format!("the older messages of the lite topics from {master}"), reason);
         }
         if !self.due.is_empty() {
             self.copy_due().await;

@@ -29,9 +29,14 @@ impl<'a> Backlog<'a> {
 
     /// Whether a group may still want a message of this lite topic.
     pub(crate) fn is_wanted(&self, queue: &Queue) -> bool {
+        self.wanted_from(queue) < queue.max_offset()
+    }
+
+    /// An offset before which no group wants a message of this lite topic. Does not wait for the disk.
+    pub(crate) fn wanted_from(&self, queue: &Queue) -> i64 {
         let lite_offsets = &self.core.lite_offsets;
         let offsets = self.groups_of(queue).map(|(group, _)| lite_offsets.known(group, queue).unwrap_or(0));
-        offsets.min().unwrap_or(0).max(queue.min_offset()) < queue.max_offset()
+        offsets.min().unwrap_or(0).max(queue.min_offset())
     }
 
     /// The number of unexpired messages in a range of the log that a reader of their lite topic has not consumed, or

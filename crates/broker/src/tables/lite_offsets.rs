@@ -3,6 +3,8 @@
 //! Between RaptorMQ brokers, GET_ALL_CONSUMER_OFFSET (43) returns them in pages: a snapshot first, and from then on only
 //! changes. RocketMQ sends them all, among the other offsets.
 
+pub(crate) mod backlog;
+
 use std::sync::atomic::Ordering;
 
 use raptormq_protocol::code::RequestCode;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::declaration::{Declaration, Polling};
 use super::deletions::follower::Follower;
-use super::lite_offsets::LiteSync;
+use super::lite_offsets::{LiteSync, backlog};
 use super::offset_sync::OffsetSync;
 use super::peer::{self, Link, Master, PAGES_MAX, TIMEOUT};
 use super::rows::{self, Rows};
@@ -28,6 +28,7 @@ const PAGE_LMQS: usize = 50_000;
 /// What a [`Query`] can name besides the tables.
 const SESSIONS: &str = "sessions";
 const LMQ_ENDS: &str = "lmqEnds";
+const LITE_BACKLOG: &str = "liteBacklog";
 
 /// The state that a slave keeps between two rounds of copies.
 pub(crate) struct Session {
@@ -142,6 +143,9 @@ pub(crate) struct Query {
     /// For [`LMQ_ENDS`]: where the slave's commit log begins, and the least hash of the page.
     #[serde(skip_serializing_if = "Option::is_none")]
     lmqs_from: Option<(i64, u64)>,
+    /// For [`LITE_BACKLOG`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lite_backlog: Option<backlog::Question>,
 }
 
 /// The body of its response.
@@ -156,6 +160,7 @@ pub(crate) enum Page {
     Sessions(SessionChanges),
     /// See [`Store::lmq_ends`](raptormq_store::Store::lmq_ends). The last page is empty.
     LmqEnds(Vec<(u64, i64)>),
+    LiteBacklog(backlog::Answer),
     /// The reason why the request must be repeated later.
     Unavailable(String),
 }
@@ -167,6 +172,10 @@ impl Query {
 
     pub(super) fn sessions(since: Option<Revision>) -> Query {
         Query { since, ..Query::of(SESSIONS) }
+    }
+
+    pub(super) fn lite_backlog(question: backlog::Question) -> Query {
+        Query { lite_backlog: Some(question), ..Query::of(LITE_BACKLOG) }
     }
 
     pub(crate) fn lmq_ends(log_start: i64, from: u64) -> Query {
@@ -194,6 +203,8 @@ impl Query {
     pub(crate) fn respond(&self, state: State<'_>) -> serde_json::Result<Vec<u8>> {
         if self.table == SESSIONS {
             return serde_json::to_vec(&Page::Sessions(SessionChanges::since(state.core, self.since)));
+        } else if let Some(question) = &self.lite_backlog {
+            return serde_json::to_vec(&question.answer(state.core).map_or_else(Page::Unavailable, Page::LiteBacklog));
         } else if let Some((log_start, from)) = self.lmqs_from {
             return serde_json::to_vec(&lmq_ends(state.core, log_start, from).unwrap_or_else(Page::Unavailable));
         }

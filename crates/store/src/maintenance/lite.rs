@@ -11,9 +11,12 @@ use crate::clock::Pause;
 use crate::commit_log::LogEnd;
 use crate::consume_queue::Queue;
 use crate::consume_queue::ends::QueueEnd;
-use crate::consume_queue::lite::Change;
+use crate::consume_queue::entry::QueueEntry;
 use crate::consume_queue::lite::heads::{self, Commit, HeadsFile};
+use crate::consume_queue::lite::links::Chain;
+use crate::consume_queue::lite::replay::OFFSET_MAX;
 use crate::consume_queue::lite::table::PARTS;
+use crate::consume_queue::lite::{Change, Head, names};
 use crate::store::{Shared, Store};
 
 /// Changes are committed after this many times `flushIntervalConsumeQueue`, or when the log has grown by this much.
@@ -38,6 +41,9 @@ pub(crate) struct LiteUpkeep {
     /// The start of the log to which the lite topics are being trimmed, and the number of parts that remain.
     log_min: i64,
     untrimmed_parts: usize,
+    /// The lowest log offset among the entries that were [copied](Store::copy_lite_beginning) since the last
+    /// [`Store::keep_lite_entries_from`]. The search before the next such call may have missed them.
+    pub(super) copied_from: Option<i64>,
 }
 
 impl LiteUpkeep {
@@ -53,6 +59,52 @@ impl Store {
     /// This does no disk I/O. The deletion becomes durable within seconds; a crash before that undoes it.
     pub fn delete_lite_topic(&self, queue: &Arc<Queue>, max_offset: i64) -> bool {
         self.shared.delete_lite_topics(std::slice::from_ref(queue), |queue| queue.max_offset() == max_offset) == 1
+    }
+
+    /// Gives a lite topic the entries that another replica of this log has before `log_start`, each with its offset.
+    /// Their messages are read from the archive. `generation` and `last_stored_ms` are those of the lite topic there.
+    /// Does nothing unless the log begins at `log_start`, and the lite topic's later entries continue these.
+    #[doc(hidden)]
+    pub fn copy_lite_beginning(
+        &self,
+        name: &str,
+        (generation, last_stored_ms): (i64, i64),
+        log_start: i64,
+        entries: &[(i64, QueueEntry)],
+    ) -> io::Result<()> {
+        let (shared, links) = (&*self.shared, &self.shared.files.links);
+        let Some(&(min_offset, QueueEntry { log_offset: first_log_offset, .. })) = entries.first() else {
+            return Ok(());
+        };
+        let is_valid = |(offset, entry): &(i64, QueueEntry)| {
+            (0..OFFSET_MAX).contains(offset)
+                && (0..log_start).contains(&entry.log_offset)
+                && entry.size > 0
+                && !entry.is_blank()
+        };
+        let ascend = entries.is_sorted_by(|one, next| one.0 < next.0 && one.1.log_offset < next.1.log_offset);
+        if !(names::is_lite(name) && entries.iter().all(is_valid) && ascend) {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("the entries of {name} are invalid")));
+        }
+        let _maintenance = shared.maintenance.lock();
+        if shared.is_closed.load(Ordering::Acquire) || shared.log.min_offset() != log_start {
+            return Ok(());
+        }
+        let mut upkeep = shared.lite.lock();
+        shared.clean.pending.keep_lite_from_at_most(first_log_offset);
+        upkeep.log_min = upkeep.log_min.min(first_log_offset);
+        upkeep.copied_from = Some(upkeep.copied_from.unwrap_or(i64::MAX).min(first_log_offset));
+        let (max_offset, last, chain) = (min_offset, QueueEntry::BLANK, Chain::EMPTY);
+        let mut head = Head { min_offset, max_offset, generation, first_log_offset, last_stored_ms, last, chain };
+        entries.iter().try_for_each(|(offset, entry)| head.push(links, *offset, *entry))?;
+        shared.log.between_appends(|_| {
+            let changes = &mut shared.dispatch.lock().lite;
+            let queue = shared.queues.lite.get_or_create(name);
+            if queue.replace_links_before(links, log_start, head)? {
+                changes.note_updated(&queue);
+            }
+            Ok(())
+        })
     }
 }
 

@@ -118,3 +118,51 @@ async fn without_a_bucket_the_unconsumed_messages_are_counted() {
     until("they are counted", async || lost() > 0).await;
     assert_eq!(lost(), 4);
 }
+
+#[tokio::test]
+async fn a_new_slave_copies_the_backlog_that_is_only_in_the_bucket() {
+    let (bucket, names) = (Bucket::new(), crate::compaction::replicas::name_server().await);
+    let register = |settings: &mut BrokerSettings| {
+        settings.broker.namesrv_addr = names.namesrv_addr().into();
+        (settings.broker.broker_ip1, settings.broker.broker_ip2) = ("127.0.0.1".into(), "127.0.0.1".into());
+    };
+    let mut master = fixture(&bucket, register).await;
+    master.ok(create_group("behind", &[])).await;
+    master.send("z0 z1").await;
+    master.ok(subscribe("other", PartialAdd, "z")).await;
+    let first = master.pop("other", 1).await;
+    master.ack(&first).await;
+    delete_to(&master.peer, &master.clock, roll(&master.peer).await).await;
+    master.send("a3").await;
+
+    let rig = Rig::with_clock(master.clock.clone(), |settings| {
+        bucket.configure(settings);
+        register(settings);
+        (settings.store.broker_role, settings.broker.broker_id) = (raptormq_config::BrokerRole::Slave, 1);
+    });
+    let mut slave = Fixture { peer: rig.peer(), rig, clock: master.clock.clone() };
+    let about = |code, name| crate::group::about(code, &format!("%LMQ%$P${name}"));
+    repeat_until("the slave has the backlog and the offsets", async || {
+        master.clock.advance(100);
+        let consumed = slave.peer.call(about(RequestCode::QUERY_CONSUMER_OFFSET, "z")).await;
+        let group = Request::new(RequestCode::GET_LITE_GROUP_INFO).field("group", "g").field("topK", "1");
+        consumed.fields.get("offset") == Some("1")
+            && slave.peer.call(group).await.is_success()
+            && has_lite_topic(&slave, "b").await
+            && offset(&slave.peer.call(about(RequestCode::GET_MIN_OFFSET, "a")).await) == 0
+            && offset(&slave.peer.call(about(RequestCode::GET_MAX_OFFSET, "a")).await) == 4
+    })
+    .await;
+    master.rig.kill();
+    slave.rig.restart().await;
+    slave.peer = promote(&slave.rig).await;
+    repeat_until("the new master accepts a message", async || {
+        slave.clock.advance(100);
+        slave.peer.call(message("b").request("b1")).await.is_success()
+    })
+    .await;
+    for (name, expected) in [("a", "a0 a1 a2 a3"), ("b", "b0 b1"), ("z", "z1")] {
+        slave.ok(subscribe("c", PartialAdd, name)).await;
+        consume_all(&slave, expected).await;
+    }
+}

@@ -200,6 +200,30 @@ impl Queue {
         Ok(self.min_offset.fetch_max(min_offset, Ordering::AcqRel) < min_offset)
     }
 
+    /// Replaces a lite topic's entries before a log offset with those of `beginning`, if the later ones continue it.
+    /// No append may be in flight, and no entry may be trimmed meanwhile.
+    pub(crate) fn replace_links_before(
+        &self,
+        links: &LinkFiles,
+        log_offset: i64,
+        mut beginning: Head,
+    ) -> io::Result<bool> {
+        let (own, mut next) = (self.head(), beginning.max_offset);
+        if !own.first_link_from(links, log_offset)?.map_or(own.max_offset <= next, |link| link.offset == next) {
+            return Ok(false);
+        }
+        let mut buffer = [0; SPAN as usize * ENTRY_BYTES];
+        while next < own.max_offset {
+            let count = self.read_links(links, next, &mut buffer, ReadMode::Disk)?;
+            for (entry, offset) in QueueEntry::decode_all(&buffer[..count * ENTRY_BYTES]).zip(next..) {
+                beginning.push(links, offset, entry)?;
+            }
+            (next, beginning.last_stored_ms) = (next + count.max(1) as i64, own.last_stored_ms);
+        }
+        self.set_head(beginning);
+        Ok(true)
+    }
+
     /// Drops a lite topic's entries from a log offset on, and returns whether there were any. `stored_ms` finds the
     /// store timestamp of a record. No append may be in flight.
     pub(crate) fn truncate_links(
@@ -226,6 +250,18 @@ impl Queue {
 }
 
 impl Head {
+    /// Adds an entry to a head that no queue has yet, at its end or after a gap.
+    pub(crate) fn push(&mut self, links: &LinkFiles, offset: i64, entry: QueueEntry) -> io::Result<()> {
+        if entry.is_blank() {
+            return Ok(());
+        }
+        if offset != self.max_offset {
+            self.chain.forget_anchors();
+        }
+        (self.max_offset, self.last) = (offset + 1, entry);
+        if self.chain.push(links, offset, entry) { links.write_overdue() } else { Ok(()) }
+    }
+
     /// The oldest link whose message is at or after a log offset.
     fn first_link_from(&self, links: &LinkFiles, log_offset: i64) -> io::Result<Option<Link>> {
         if self.last.is_blank() || self.last.log_offset < log_offset {

@@ -20,7 +20,7 @@ use crate::startup::layout::FILE_START_MAX;
 use crate::write::properties::DispatchProperties;
 
 /// The highest offset that a queue file of RocketMQ could hold.
-pub(super) const OFFSET_MAX: i64 = FILE_START_MAX / ENTRY_BYTES as i64;
+pub(crate) const OFFSET_MAX: i64 = FILE_START_MAX / ENTRY_BYTES as i64;
 /// Entries of an ordinary queue that are read at once.
 const RUN_ENTRIES: usize = 256;
 

@@ -271,6 +271,10 @@ impl PendingGuard {
         self.referenced_from.load(Ordering::Acquire) < log_offset
     }
 
+    pub(crate) fn keep_lite_from_at_most(&self, log_offset: i64) {
+        self.lite_from.fetch_min(log_offset, Ordering::AcqRel);
+    }
+
     pub(crate) fn lite_from(&self) -> i64 {
         self.lite_from.load(Ordering::Acquire)
     }
@@ -394,6 +398,8 @@ impl Store {
     /// Keeps the entries of lite topics from this log offset on, even after their messages have left the local log.
     /// Those are then read from the archive.
     pub fn keep_lite_entries_from(&self, log_offset: i64) {
+        let mut upkeep = self.shared.lite.lock();
+        let log_offset = log_offset.min(upkeep.copied_from.take().unwrap_or(i64::MAX));
         if self.shared.clean.pending.lite_from.swap(log_offset, Ordering::AcqRel) != log_offset {
             self.shared.signals.maintainer.wake();
         }
