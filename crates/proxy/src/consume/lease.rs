@@ -185,12 +185,21 @@ impl Lease {
     /// Ends the lease if the broker no longer has the message. Returns whether that is so.
     pub(super) async fn end_if_expired(&self, actor: Actor<'_>) -> bool {
         let Location { queue_id, queue_offset, ref lite_topic, .. } = self.location;
-        let header = GetMinOffsetRequestHeader { topic: &self.location.stored_topic(), queue_id };
+        let topic = match lite_topic {
+            Some(name) => Cow::Owned(raptormq_protocol::lite::queue_name(&self.location.source.topic, name)),
+            None => self.location.stored_topic(),
+        };
         // A pop reads physical queues, also those of a static topic.
-        let request = Request::new(RequestCode::GET_MIN_OFFSET).header(&header).field("lo", "false");
-        let response = self.call(actor, Attributed::to_proxy(request)).await;
-        let min = response.ok().and_then(|response| response.header::<OffsetResponseHeader>().ok());
-        let has_expired = lite_topic.is_none() && min.is_some_and(|min| (0..min.offset).contains(&queue_offset));
+        let header = GetMinOffsetRequestHeader { topic: &topic, queue_id };
+        let request = |code| Attributed::to_proxy(Request::new(code).header(&header).field("lo", "false"));
+        let offset = |response: Result<Response, _>| Some(response.ok()?.header::<OffsetResponseHeader>().ok()?.offset);
+        let min = offset(self.call(actor, request(RequestCode::GET_MIN_OFFSET)).await);
+        let mut has_expired = min.is_some_and(|min| (0..min).contains(&queue_offset));
+        if !has_expired && lite_topic.is_some() {
+            // A lite topic is deleted with its last message.
+            let end = offset(self.call(actor, request(RequestCode::GET_MAX_OFFSET)).await);
+            has_expired = end.is_some_and(|end| end <= queue_offset);
+        }
         if has_expired {
             self.end(actor.proxy, &mut *self.state.lock().await);
         }

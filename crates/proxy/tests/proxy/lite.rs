@@ -400,3 +400,28 @@ async fn a_java_broker_gets_a_dead_letter_as_a_send_without_the_lite_offset() {
     assert!(!send.fields.get("i").unwrap().contains("INNER_MULTI"), "{send:?}");
     assert_eq!(fixture.broker.pull("%DLQ%G", 0, 0).await.texts(), ["bad"]);
 }
+
+#[tokio::test]
+async fn a_message_can_be_dead_lettered_even_after_it_has_expired() {
+    let keys = [("mappedFileSizeCommitLog", "65536"), ("fileReservedTime", "0"), ("liteTtlCheckInterval", "10")];
+    let fixture = Fixture::with(Mode::Local, &keys, &[]).await;
+    let (broker, client) = (&fixture.broker, fixture.client("c"));
+    set_up(broker, &[]).await;
+    client.sent(lite("alice", "a")).await;
+    client.sent(lite("bob", "b")).await;
+    synced(&client, CompleteAdd, &["alice", "bob"]).await;
+    let one = || take(&client, receive_request(|request| request.batch_size = 1));
+    let (a, b) = (one().await, one().await);
+    for _ in 0..3 {
+        broker.send("Filler", 0, vec![0; 30_000]).await;
+    }
+    client.sent(lite("alice", "later")).await;
+    let about = |code, name| Request::new(code).field("topic", &format!("%LMQ%$T${name}")).field("queueId", "0");
+    raptormq_testkit::until("the messages have expired", async || {
+        broker.ok(Request::new(RequestCode::DELETE_EXPIRED_COMMITLOG)).await;
+        broker.offset(about(RequestCode::GET_MIN_OFFSET, "alice")).await == Some(1)
+            && broker.offset(about(RequestCode::GET_MAX_OFFSET, "bob")).await == Some(0)
+    })
+    .await;
+    assert_eq!([forward(&client, "a", &a.handles[0]).await, forward(&client, "b", &b.handles[0]).await], [20000; 2]);
+}
