@@ -1,8 +1,9 @@
 //! A master with a configured role begins its term only when no other broker of its group has more of its log.
 //!
-//! A slave has more after a power loss at the master, or if another slave was promoted. The master would reuse the
-//! offsets of those messages, which may be acknowledged, so it copies them first. With tiered storage,
-//! [`bucket_master`](super::bucket_master) decides instead. A broker that does not respond holds nothing up.
+//! A slave has more after a power loss at the master, or if another broker has been the master since. The master would
+//! reuse the offsets of those messages, which may be acknowledged, so it copies them first. With tiered storage,
+//! [`bucket_master`](super::bucket_master) decides between masters. Only a synchronous master that has crashed
+//! waits for servers that do not respond.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,11 +12,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use raptormq_config::{Properties, TERMINAL, host_port};
 use raptormq_controller::Tls;
-use raptormq_protocol::body::KVTable;
+use raptormq_protocol::body::{HARuntimeInfo, KVTable};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::ViewMessageRequestHeader;
+use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::release;
 use raptormq_remoting::{Client, Request};
 use raptormq_replication::{Following, Host, Slaves};
@@ -23,13 +26,14 @@ use raptormq_store::{Arrival, Store};
 use tokio::time::{Instant, sleep};
 
 use super::replica::Replica;
-use super::role_change::{NextRole, transition};
+use super::role_change::{NextRole, clamp_offsets, transition};
 use super::{Cluster, group_clients, membership};
 use crate::core::members::MASTER_ID;
 use crate::core::replicas::SyncRule;
 use crate::core::role::Admission;
 use crate::journal::handover;
-use crate::tables::{deletions, peer};
+use crate::metadata::change_feed::Tracked as _;
+use crate::tables::{deletions, groups, offset_sync, peer, topics};
 
 /// How long a synchronous master waits after a crash for a slave to be listed. Name servers may have restarted too, and
 /// brokers register with them again within a second.
@@ -40,79 +44,180 @@ const RETRY: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A copy ends when the log has not grown for this long.
 const STALL_MAX: Duration = Duration::from_secs(3);
+/// How long a promotion waits for the master to respond.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Another broker of the group.
 struct Other {
     address: String,
     log_end: i64,
+    /// `None` from RocketMQ and from releases before 0.4.0.
+    last_record_offset: Option<i64>,
     /// RocketMQ's slaves store parts of records, so the end of their log may be out of reach.
     has_whole_records: bool,
+}
+
+/// How the logs of the slaves compare with this one.
+#[derive(Default)]
+struct Survey {
+    /// The slave with the longest log, among those whose log continues this one.
+    longest: Option<Other>,
+    /// A slave with later messages, whose log does not continue this one.
+    newer: Option<String>,
+    /// A slave that has not responded.
+    silent: Option<String>,
 }
 
 /// Begins the master's term as soon as it may, and rejects sends until then.
 pub(super) async fn lead(replica: Arc<Replica>) {
     let (cluster, core) = (&replica.cluster, &*replica.cluster.core);
     if core.role.master.get().is_none() {
-        let log_end = core.store.log_max_offset();
         if !catch_up(&replica).await {
             return;
-        }
-        if core.store.log_max_offset() > log_end
-            && let Err(error) = deletions::recover(cluster.tables())
-        {
-            tracing::error!(%error, "cannot remove the files of a deleted topic; its messages may be delivered again");
         }
         transition(cluster, NextRole::Master(None));
         core.role.set_admission(Admission::Open);
     }
     handover::end(core);
+    watch_other_master(cluster, &replica.client).await;
+}
+
+/// The address of the group's master, if it responds and has not been demoted. A slave must not be promoted beside it:
+/// it would stop copying, and later replace that master without its messages.
+pub(crate) async fn running_master(cluster: &Arc<Cluster>) -> Option<String> {
+    let client = &cluster.static_peers.client;
+    let members = membership::others_at_any(cluster, client).await?;
+    let (_, master) = members.into_iter().find(|(id, _)| *id == MASTER_ID)?;
+    let (client, request) =
+        (group_clients::group_client(cluster, client, false), Request::new(RequestCode::GET_BROKER_HA_STATUS));
+    let response = client.call(&master, request, PROBE_TIMEOUT).await.ok()?;
+    peer::body_of::<HARuntimeInfo>(&response).ok()?.master.then_some(master)
 }
 
 /// At a slave that is promoted: returns whether it may append at once. If not, sends are rejected from now on.
 pub(super) async fn promote(cluster: &Arc<Cluster>, client: &Client) -> bool {
-    let slaves =
-        Vec::from_iter(membership::others_at_any(cluster, client).await.into_iter().filter(|(id, _)| *id != MASTER_ID));
-    let longest = longest_slave(cluster, &group_clients::group_client(cluster, client, false), &slaves).await;
-    longest.inspect(|slave| reject_sends(cluster, is_behind(cluster, slave))).is_none()
+    let mut slaves = membership::others_at_any(cluster, client).await.unwrap_or_default();
+    slaves.retain(|(id, _)| *id != MASTER_ID);
+    let survey = survey(cluster, &group_clients::group_client(cluster, client, false), &slaves).await;
+    let reason = survey.longest.map(|slave| is_behind(cluster, &slave)).or(survey.newer.as_deref().map(is_outdated));
+    reason.map(|reason| reject_sends(cluster, reason)).is_none()
 }
 
-/// Returns `false` if another master has replaced this one.
-async fn catch_up(replica: &Arc<Replica>) -> bool {
-    let (cluster, store) = (&replica.cluster, &replica.cluster.core.store);
+/// At a slave with a bucket that is promoted: copies what another slave has more, before the tier may extend the log.
+pub(super) async fn copy_as_slave(replica: &Arc<Replica>) {
+    let (cluster, core) = (&replica.cluster, &*replica.cluster.core);
     let client = group_clients::group_client(cluster, &replica.client, false);
-    let expects_slave = !store.recovered().was_clean && SyncRule::of(&cluster.core.settings()).is_some();
-    let deadline = Instant::now() + LISTING_WAIT;
+    let mut slaves = membership::others_at_any(cluster, &replica.client).await.unwrap_or_default();
+    slaves.retain(|(id, _)| *id != MASTER_ID && core.store.log_max_offset() > 0);
+    let Some(slave) = survey(cluster, &client, &slaves).await.longest else { return };
+    let changed_ms = (core.topics.version().timestamp, core.groups.revision().version.timestamp);
+    let copied = copy(replica, &client, &slave, changed_ms).await;
+    if copied != Ok(true) {
+        let reason = copied.err();
+        tracing::warn!(slave = slave.address, reason, "cannot copy the slave's log; continuing after the bucket");
+    }
+}
+
+/// Returns when no slave is known to have more, or `false` if another master has replaced this one.
+pub(super) async fn catch_up(replica: &Arc<Replica>) -> bool {
+    let (cluster, core) = (&replica.cluster, &*replica.cluster.core);
+    if cluster.registrar.names().is_empty() && !cluster.registrar.waits_for_names() {
+        return true;
+    }
+    let client = group_clients::group_client(cluster, &replica.client, false);
+    // Consumers that connect meanwhile may create topics and groups.
+    let changed_ms = (core.topics.version().timestamp, core.groups.revision().version.timestamp);
+    let mut deadline = None;
     loop {
-        let mut members = membership::others_at_any(cluster, &replica.client).await;
-        if members.is_empty() && (expects_slave || cluster.registrar.waits_for_names()) && Instant::now() < deadline {
+        let expects_slave = !core.store.recovered().was_clean && SyncRule::of(&core.settings()).is_some();
+        // A slave that has more is not served, so a connected one has nothing that this log lacks.
+        let needs_proof = || expects_slave && core.slaves.status(0).is_empty();
+        let listed = membership::others_at_any(cluster, &replica.client).await;
+        if listed.is_none() && needs_proof() {
+            reject_sends(cluster, is_unproven("a name server"));
+            deadline = None;
+            sleep(RETRY).await;
+            continue;
+        }
+        let mut members = listed.unwrap_or_default();
+        if members.is_empty()
+            && (expects_slave || cluster.registrar.waits_for_names())
+            && Instant::now() < *deadline.get_or_insert_with(|| Instant::now() + LISTING_WAIT)
+        {
             sleep(POLL_INTERVAL).await;
             continue;
         }
         if let Some((_, master)) = members.extract_if(.., |(id, _)| *id == MASTER_ID).next()
+            && cluster.tiering.tier().is_none()
             && has_other_messages(cluster, &client, &master).await
         {
-            *cluster.registrar.other_master.lock() = Some(master.clone());
-            cluster.registrar.is_replaced.store(true, Ordering::Release);
-            let reason = format!(
-                "the master at {master} has the same brokerName and other messages; restart this broker as its slave \
-                 or with another brokerName"
-            );
-            reject_sends(cluster, reason);
+            step_aside(cluster, master);
             return false;
         }
-        let Some(slave) = longest_slave(cluster, &client, &members).await else { return true };
-        reject_sends(cluster, is_behind(cluster, &slave));
-        // An empty store lacks the topics and offsets too, and would get only the last file of the log.
-        if store.log_max_offset() > 0 {
-            match copy(replica, &client, &slave).await {
-                Ok(true) => continue,
-                Ok(false) if !slave.has_whole_records => return true,
-                Ok(false) => {}
-                Err(reason) => tracing::warn!(slave = slave.address, reason, "cannot copy the slave's log; retrying"),
+        match survey(cluster, &client, &members).await {
+            Survey { longest: Some(slave), .. } => {
+                reject_sends(cluster, is_behind(cluster, &slave));
+                // An empty store lacks the users too, and would get only the last file of the log.
+                if core.store.log_max_offset() > 0 {
+                    match copy(replica, &client, &slave, changed_ms).await {
+                        Ok(true) => continue,
+                        Ok(false) if !slave.has_whole_records => return true,
+                        Ok(false) => {}
+                        Err(reason) => {
+                            tracing::warn!(slave = slave.address, reason, "cannot copy the slave's log; retrying");
+                        }
+                    }
+                }
             }
+            Survey { newer: Some(slave), .. } => reject_sends(cluster, is_outdated(&slave)),
+            Survey { silent: Some(slave), .. } if needs_proof() => {
+                reject_sends(cluster, is_unproven(&format!("the slave at {slave}")));
+            }
+            _ => return true,
         }
         sleep(RETRY).await;
     }
+}
+
+/// Returns when the name servers have chosen another master, and its log is not this one. This broker may have been
+/// paused or cut off while its slave was promoted.
+async fn watch_other_master(cluster: &Arc<Cluster>, client: &Client) {
+    let client = group_clients::group_client(cluster, client, false);
+    loop {
+        sleep(RETRY).await;
+        let other = cluster.registrar.other_master.lock().clone();
+        if let Some(other) = other
+            && cluster.registrar.registered_count() == 0
+            && has_other_messages(cluster, &client, &other).await
+        {
+            return step_aside(cluster, other);
+        }
+    }
+}
+
+/// Leaves the group to another master, until this broker is restarted or demoted.
+fn step_aside(cluster: &Cluster, master: String) {
+    let reason = format!(
+        "the master at {master} has the same brokerName and other messages; restart this broker as its slave or with \
+         another brokerName"
+    );
+    *cluster.registrar.other_master.lock() = Some(master);
+    cluster.registrar.is_replaced.store(true, Ordering::Release);
+    reject_sends(cluster, reason);
+}
+
+fn is_unproven(awaited: &str) -> String {
+    format!(
+        "this SYNC_MASTER has crashed, and its slaves may have acknowledged messages that it lacks; waiting for {awaited} \
+         to respond"
+    )
+}
+
+fn is_outdated(slave: &str) -> String {
+    format!(
+        "the slave at {slave} has later messages, and its log does not continue this master's; stop this broker and \
+         promote that slave, or stop the slave to give them up"
+    )
 }
 
 fn is_behind(cluster: &Cluster, Other { address, .. }: &Other) -> String {
@@ -136,18 +241,20 @@ fn reject_sends(cluster: &Cluster, reason: String) {
     }
 }
 
-/// The slave with the longest log, among those whose log continues this one.
-async fn longest_slave(cluster: &Cluster, client: &Client, slaves: &[(i64, String)]) -> Option<Other> {
-    let mut longest: Option<Other> = None;
+async fn survey(cluster: &Cluster, client: &Client, slaves: &[(i64, String)]) -> Survey {
+    let mut survey = Survey::default();
     for (_, address) in slaves {
-        let end = longest.as_ref().map_or(cluster.core.store.log_max_offset(), |longest| longest.log_end);
-        if let Some(slave) = query(client, address).await.filter(|slave| slave.log_end > end)
-            && has_last_record(cluster, client, address).await
-        {
-            longest = Some(slave);
+        let end = survey.longest.as_ref().map_or(cluster.core.store.log_max_offset(), |longest| longest.log_end);
+        match query(client, address).await {
+            None => survey.silent = Some(address.clone()),
+            Some(slave) if slave.log_end > end && has_last_record(cluster, client, address).await => {
+                survey.longest = Some(slave);
+            }
+            Some(slave) if has_later_record(cluster, client, &slave).await => survey.newer = Some(slave.address),
+            Some(_) => {}
         }
     }
-    longest
+    survey
 }
 
 /// Whether that broker has messages, and its log is not this one. An earlier address of this broker may still be listed.
@@ -157,12 +264,14 @@ async fn has_other_messages(cluster: &Cluster, client: &Client, address: &str) -
 }
 
 async fn query(client: &Client, address: &str) -> Option<Other> {
-    let info: KVTable = (peer::fetch(client, address, RequestCode::GET_BROKER_RUNTIME_INFO).await)
+    let request = Request::new(RequestCode::GET_BROKER_RUNTIME_INFO).field(peer::LAST_RECORD_FIELD, "true");
+    let (info, _): (KVTable, _) = (peer::call(client, address, request).await)
         .inspect_err(|reason| tracing::warn!(address, reason, "cannot compare this master's log with that broker's"))
         .ok()?;
     Some(Other {
         address: address.to_owned(),
         log_end: info.table.get(peer::LOG_END_FIELD)?.parse().ok()?,
+        last_record_offset: info.table.get(peer::LAST_RECORD_FIELD).and_then(|text| text.parse().ok()),
         has_whole_records: info.table.contains_key(release::VERSION_KEY),
     })
 }
@@ -172,13 +281,48 @@ async fn has_last_record(cluster: &Cluster, client: &Client, address: &str) -> b
     let store = &cluster.core.store;
     let Some(offset) = store.last_record_offset() else { return store.log_max_offset() == 0 };
     let Ok(own) = store.local_record(offset) else { return false };
+    record_at(client, address, offset).await == Some(own)
+}
+
+/// Whether that broker's last record is not in this log, and was stored after this log's last one.
+async fn has_later_record(cluster: &Cluster, client: &Client, other: &Other) -> bool {
+    let store = &cluster.core.store;
+    let stored_ms = |record: &[u8]| RecordView::parse(record).ok().map(|view| view.store_timestamp_ms);
+    let own_ms = store.last_record_offset().and_then(|offset| stored_ms(&store.local_record(offset).ok()?));
+    let Some((own_ms, offset)) = own_ms.zip(other.last_record_offset) else { return false };
+    let Some(theirs) = record_at(client, &other.address, offset).await else { return false };
+    stored_ms(&theirs) > Some(own_ms) && store.local_record(offset).ok() != Some(theirs)
+}
+
+async fn record_at(client: &Client, address: &str, offset: i64) -> Option<Bytes> {
     let request =
         Request::new(RequestCode::VIEW_MESSAGE_BY_ID).header(&ViewMessageRequestHeader { topic: None, offset });
-    client.call(address, request, peer::TIMEOUT).await.is_ok_and(|theirs| theirs.is_success() && theirs.body == own)
+    let response = client.call(address, request, peer::TIMEOUT).await.ok()?;
+    response.is_success().then_some(response.body)
+}
+
+/// Copies a slave's log with the tables that its messages need, which the slave would otherwise replace with this
+/// broker's. `changed_ms` is when the topics and the groups last changed here. Returns whether this log has reached the
+/// end of that one.
+async fn copy(replica: &Arc<Replica>, client: &Client, slave: &Other, changed_ms: (i64, i64)) -> Result<bool, String> {
+    let cluster = &replica.cluster;
+    topics::merge_from_slave(&cluster.core, client, &slave.address, changed_ms.0).await?;
+    groups::merge_from_slave(&cluster.core, client, &slave.address, changed_ms.1).await?;
+    let copied = copy_log(replica, client, slave).await;
+    if let Err(error) = deletions::recover(cluster.tables()) {
+        tracing::error!(%error, "cannot remove the files of a deleted topic; its messages may be delivered again");
+    }
+    if copied == Ok(true) {
+        if let Err(reason) = offset_sync::merge_from_slave(cluster.tables(), client, &slave.address).await {
+            tracing::warn!(slave = slave.address, reason, "cannot copy the slave's offsets; messages may be repeated");
+        }
+        clamp_offsets(cluster);
+    }
+    copied
 }
 
 /// Replicates from a slave, which serves its log like a master. Returns whether this log has reached the end of it.
-async fn copy(replica: &Arc<Replica>, client: &Client, slave: &Other) -> Result<bool, String> {
+async fn copy_log(replica: &Arc<Replica>, client: &Client, slave: &Other) -> Result<bool, String> {
     let following = Following::new(Some(ha_address_of(client, &slave.address).await?));
     let (store, host) = (replica.store(), Arc::new(Copier { replica: Arc::clone(replica), following }));
     let progress = async {

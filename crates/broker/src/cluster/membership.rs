@@ -142,20 +142,23 @@ pub(super) async fn members_of(cluster: &Cluster, client: &Client) -> Result<Bro
 }
 
 /// The ids and addresses of the group's other brokers, from the first name server that lists any. All are queried at once.
-pub(super) async fn others_at_any(cluster: &Cluster, client: &Client) -> Vec<(i64, String)> {
+/// `None` if none responds.
+pub(super) async fn others_at_any(cluster: &Cluster, client: &Client) -> Option<Vec<(i64, String)>> {
     let (own, mut queries) = (cluster.registrar.broker_addr(), tokio::task::JoinSet::new());
     for name in cluster.registrar.names() {
         let (core, client) = (Arc::clone(&cluster.core), client.clone());
         queries.spawn(async move { members_at(&core, &client, &name, LISTING_TIMEOUT).await });
     }
+    let mut has_responded = false;
     while let Some(result) = queries.join_next().await {
         let Ok(Ok(group)) = result else { continue };
         let others = Vec::from_iter(group.broker_addrs.into_iter().filter(|(_, addr)| *addr != own));
         if !others.is_empty() {
-            return others;
+            return Some(others);
         }
+        has_responded = true;
     }
-    Vec::new()
+    has_responded.then(Vec::new)
 }
 
 /// The group's members, from one name server. Name servers before 5.0 do not respond to request 901, so with

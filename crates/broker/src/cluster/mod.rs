@@ -13,7 +13,7 @@ pub(crate) mod compacted_ends;
 pub(crate) mod elected;
 pub(crate) mod escape;
 mod group_clients;
-mod group_logs;
+pub(crate) mod group_logs;
 pub(crate) mod ha;
 mod lmq_ends;
 pub(crate) mod log_comparison;

@@ -82,12 +82,16 @@ pub(super) async fn act_for_master(cluster: Arc<Cluster>) {
 /// Fits the tables that a slave has copied to its log. Recovery does this for a broker that starts as the master. The
 /// tier must be promoted first, because it continues the queues that exist only in the bucket.
 fn take_over(cluster: &Cluster) {
+    cluster.stats.events.promoted(&cluster.core);
+    clamp_offsets(cluster);
+    // The queues that pops have registered with may have been replaced.
+    cluster.core.persister.rules_changed();
+}
+
+/// Moves offsets back to the ends of their queues, because new messages will reuse the later ones.
+pub(super) fn clamp_offsets(cluster: &Cluster) {
     let core = &*cluster.core;
-    cluster.stats.events.promoted(core);
-    // New messages will reuse the offsets after the ends of the queues.
     core.offsets.clamp_to(|topic, id| core.store.max_possible_offset(topic, id));
     cluster.deferred.schedule.clamp_to_queues();
     revive::clamp_offsets(&core.settings().broker, &core.store, &core.offsets, core.now_ms());
-    // The queues that pops have registered with may have been replaced.
-    core.persister.rules_changed();
 }

@@ -8,6 +8,7 @@ use super::call::{Call, Reply};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::metrics::runtime::runtime_table;
+use crate::tables::peer::LAST_RECORD_FIELD;
 
 /// GET_BROKER_RUNTIME_INFO (28). With our own field `healthChecks=true`, the response includes the checks of `/readyz`.
 /// With `proxies=true`, it lists the proxies and their clients instead, and with `storageOfTopic=NAME` it has only that
@@ -27,6 +28,10 @@ pub(crate) fn runtime_info(broker: &Broker, call: &mut Call<'_, '_>) -> Result<R
     let mut table = runtime_table(broker);
     if call.request.fields.get("healthChecks") == Some("true") {
         table.extend(crate::metrics::status::health_entries(broker));
+    }
+    if call.request.fields.get(LAST_RECORD_FIELD) == Some("true") {
+        let log_offset = broker.core.store.last_record_offset();
+        table.extend(log_offset.map(|log_offset| (LAST_RECORD_FIELD.to_owned(), log_offset.to_string())));
     }
     call.success_json(&KVTable { table })
 }

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
-use raptormq_config::{Properties, reveals_secret};
+use raptormq_config::{BrokerRole, BrokerSettings, Properties, reveals_secret};
 use raptormq_protocol::header::FieldValue;
 use raptormq_protocol::json;
 
@@ -13,6 +14,7 @@ use crate::access::rejection;
 use crate::access::sender::Sender;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
+use crate::cluster::group_logs;
 use crate::core::settings_change::SettingsChange;
 
 /// GET_BROKER_CONFIG (26): all settings, in properties format. Secrets are shown only to an admin account of access
@@ -67,11 +69,32 @@ pub(crate) fn update(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
     }
     let by = call.peer.peer_addr();
     tracing::info!(keys = changes.entries.len(), %by, "settings change requested");
-    broker.core.persister.configure(
-        SettingsChange { changes: Box::new(|_| Ok(changes)), remark: None, responder: Some(call.responder()) },
-        SettingsChange::reject,
-    );
+    let checks_master = is_promotion(&settings, &changes);
+    let change = SettingsChange { changes: Box::new(|_| Ok(changes)), remark: None, responder: Some(call.responder()) };
+    if !checks_master {
+        broker.core.persister.configure(change, SettingsChange::reject);
+        return Ok(Reply::Done);
+    }
+    let (cluster, permit) = (Arc::clone(&broker.cluster), broker.core.limits.admin.acquire());
+    raptormq_remoting::task::spawn_local(async move {
+        let _permit = permit;
+        match group_logs::running_master(&cluster).await {
+            None => cluster.core.persister.configure(change, SettingsChange::reject),
+            Some(master) => change.reject(&Failure::invalid(format!(
+                "this slave cannot be promoted while its master at {master} is running; stop or demote that one first"
+            ))),
+        }
+    });
     Ok(Reply::Done)
+}
+
+/// Whether the changes give a slave a master's `brokerRole`.
+fn is_promotion(settings: &BrokerSettings, changes: &Properties) -> bool {
+    if settings.elects_master() || settings.store.broker_role != BrokerRole::Slave {
+        return false;
+    }
+    let mut next = settings.clone();
+    next.update(&settings.with_plain_numbers(changes)).is_ok() && next.store.broker_role != BrokerRole::Slave
 }
 
 /// Field of SET_COMMITLOG_READ_MODE. Java: `common/constant/FIleReadaheadMode.java`.

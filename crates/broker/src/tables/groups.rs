@@ -5,11 +5,12 @@ use raptormq_protocol::change_log::Delta;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::GetAllSubscriptionGroupRequestHeader;
 use raptormq_protocol::json;
-use raptormq_remoting::Request;
+use raptormq_remoting::{Client, Request};
 
 use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Polling};
 use super::peer::{Master, PAGE, PAGES_MAX, call, text_of, total_of};
 use super::rows::{Feed, RowAccess, decode, decode_keys, encode, rules};
+use crate::core::Core;
 use crate::metadata::change_feed::Tracked;
 use crate::metadata::persister::Table;
 
@@ -76,6 +77,31 @@ pub(super) const FORBIDDEN: Declaration = Declaration {
 async fn copy(Master { state, client, address: master, .. }: Master<'_>) -> Result<(), String> {
     let core = state.core;
     let known = core.groups.revision().version;
+    if let Some(all) = fetch(client, master, |version| version != known).await? {
+        tracing::info!(master, count = all.subscription_group_table.len(), "copied groups from the master");
+        core.groups.copy_from_master(all);
+        core.persister.changed(Table::Groups);
+    }
+    Ok(())
+}
+
+/// Like [`topics::merge_from_slave`](super::topics::merge_from_slave), for the groups.
+pub(crate) async fn merge_from_slave(core: &Core, client: &Client, slave: &str, changed_ms: i64) -> Result<(), String> {
+    if let Some(all) = fetch(client, slave, |version| version.timestamp > changed_ms).await? {
+        tracing::info!(slave, count = all.subscription_group_table.len(), "copied groups from a slave");
+        core.groups.apply(Delta { changed: all.subscription_group_table, removed: Vec::new() }, core.now_ms());
+        core.groups.replace_forbidden(all.forbidden_table.unwrap_or_default(), core.now_ms());
+        core.persister.changed(Table::Groups);
+    }
+    Ok(())
+}
+
+/// All groups of another broker; `None` if `is_wanted` rejects their version.
+async fn fetch(
+    client: &Client,
+    address: &str,
+    is_wanted: impl Fn(DataVersion) -> bool,
+) -> Result<Option<SubscriptionGroupWrapper>, String> {
     let mut all = SubscriptionGroupWrapper::default();
     let mut version: Option<DataVersion> = None;
     for _ in 0..PAGES_MAX {
@@ -86,9 +112,9 @@ async fn copy(Master { state, client, address: master, .. }: Master<'_>) -> Resu
             max_group_num: Some(PAGE),
         };
         let request = Request::new(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG).header(&header);
-        let (page, response): (SubscriptionGroupWrapper, _) = call(client, master, request).await?;
-        if version.is_none() && page.data_version == known {
-            return Ok(());
+        let (page, response): (SubscriptionGroupWrapper, _) = call(client, address, request).await?;
+        if version.is_none() && !is_wanted(page.data_version) {
+            return Ok(None);
         }
         if version.is_some_and(|version| version != page.data_version) {
             all.subscription_group_table.clear();
@@ -100,11 +126,8 @@ async fn copy(Master { state, client, address: master, .. }: Master<'_>) -> Resu
         all.forbidden_table = page.forbidden_table;
         let total = total_of(&response, "totalGroupNum");
         if is_empty || total.is_none_or(|total| all.subscription_group_table.len() >= total) {
-            tracing::info!(master, count = all.subscription_group_table.len(), "copied groups from the master");
-            core.groups.copy_from_master(all);
-            core.persister.changed(Table::Groups);
-            return Ok(());
+            return Ok(Some(all));
         }
     }
-    Err("the master's group table has too many pages".to_owned())
+    Err("the group table has too many pages".to_owned())
 }

@@ -20,7 +20,7 @@ pub(crate) mod cold_reads;
 mod consumers;
 mod deferred;
 pub(crate) mod deletions;
-mod groups;
+pub(crate) mod groups;
 pub(crate) mod lite_offsets;
 pub(crate) mod offset_sync;
 pub(crate) mod offsets;

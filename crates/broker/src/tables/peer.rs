@@ -29,6 +29,8 @@ pub(crate) const PAGES_MAX: usize = 4096;
 
 /// A response field that only RaptorMQ sends: all deliveries that the checkpoint covers are before this log offset.
 pub(crate) const LOG_END_FIELD: &str = "commitLogMaxOffset";
+/// In GET_BROKER_RUNTIME_INFO: the request field that asks for the log offset of the last record, and its key.
+pub(crate) const LAST_RECORD_FIELD: &str = "lastRecordOffset";
 /// A request field that only RaptorMQ sends: the topic's identity at the requesting replica.
 pub(crate) const IDENTITY_FIELD: &str = "topicIdentity";
 /// The timeout for the end of a queue. A promotion is delayed by this much if the whole group is silent.
@@ -78,7 +80,7 @@ pub(crate) async fn fetch<T: DeserializeOwned>(client: &Client, master: &str, co
     call(client, master, Request::new(code)).await.map(|(body, _)| body)
 }
 
-pub(super) async fn call<T: DeserializeOwned>(
+pub(crate) async fn call<T: DeserializeOwned>(
     client: &Client,
     master: &str,
     request: Request,
