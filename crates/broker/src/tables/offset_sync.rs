@@ -18,7 +18,7 @@ use super::State;
 use super::deletions;
 use super::deletions::follower::Follower;
 use super::lite_offsets::{self, LiteSync, MasterOffsets};
-use super::peer::{self, Master, SCAN_TIMEOUT, TIMEOUT, body_of, has_log_of};
+use super::peer::{self, Master, SCAN_TIMEOUT, TIMEOUT, body_of, log_end_of, wait_for_log};
 use super::polling::Session;
 use crate::core::Core;
 use crate::deferred::transaction;
@@ -120,16 +120,19 @@ pub(super) struct OffsetSync {
     was_away: bool,
     /// The master's version of the consumer history that was last copied, or -1.
     history_version: i64,
+    /// At a lagging slave: the master's offsets, and the log offset from which they are valid here. The oldest such copy
+    /// is retained, so that a slave that always lags still makes progress.
+    ahead: Option<(OffsetTable, i64)>,
 }
 
 impl OffsetSync {
     pub(super) fn new(core: &Core) -> OffsetSync {
         let last = core.offsets.snapshot_of(Selection::WithoutSessions).offset_table;
-        OffsetSync { before_last: last.clone(), last, was_away: true, history_version: -1 }
+        OffsetSync { before_last: last.clone(), last, was_away: true, history_version: -1, ahead: None }
     }
 
     pub(super) fn master_is_away(&mut self) {
-        self.was_away = true;
+        (self.was_away, self.ahead) = (true, None);
     }
 
     /// Adopts the master's consumer history. If it keeps none, the local one no longer explains the offsets.
@@ -174,16 +177,7 @@ impl OffsetSync {
             own.retain(|_, queues| !queues.is_empty());
         }
         let whole = theirs.offset_table.clone();
-        // The broker's internal offsets imply that commits and retries are stored, which is true here only once the log
-        // has them.
-        let is_of_broker = |key: &String| {
-            split_key(key).is_some_and(|(_, group)| [transaction::GROUP, revive::GROUP].contains(&group))
-        };
-        let has_moved =
-            theirs.offset_table.iter().any(|(key, queues)| is_of_broker(key) && own.get(key) != Some(queues));
-        if has_moved && !has_log_of(core, client, master).await {
-            theirs.offset_table.retain(|key, _| !is_of_broker(key));
-        }
+        self.hold_back(core, (client, master), &own, &mut theirs.offset_table).await;
         // Set only what differs, so that a concurrent commit is kept for the next round.
         for (key, queues) in &mut theirs.offset_table {
             let own = own.entry(key.clone()).or_default();
@@ -194,6 +188,44 @@ impl OffsetSync {
         self.before_last = std::mem::replace(&mut self.last, own);
         self.was_away = false;
         Ok(())
+    }
+
+    /// Limits the master's offsets to those that are valid with the local log. An offset implies that the checkpoints,
+    /// retries and commits of the messages before it are stored. A lagging slave that is promoted would skip those.
+    async fn hold_back(
+        &mut self,
+        core: &Core,
+        (client, master): (&Client, &str),
+        own: &OffsetTable,
+        theirs: &mut OffsetTable,
+    ) {
+        if theirs.iter().all(|(key, queues)| own.get(key) == Some(queues)) {
+            self.ahead = None;
+            return;
+        }
+        let log_end = log_end_of(core, client, master).await.ok();
+        if let Some(log_end) = log_end {
+            wait_for_log(core, log_end).await;
+        }
+        let settled_end = core.settled_log_end();
+        if log_end.is_some_and(|log_end| log_end <= settled_end) {
+            self.ahead = None;
+            return;
+        }
+        let reached = self.ahead.take_if(|(_, log_end)| *log_end <= settled_end).unwrap_or_default().0;
+        if self.ahead.is_none() {
+            self.ahead = log_end.map(|log_end| (theirs.clone(), log_end));
+        }
+        theirs.retain(|key, _| {
+            split_key(key).is_none_or(|(_, group)| ![transaction::GROUP, revive::GROUP].contains(&group))
+        });
+        // A group without an offset would start at the end, so its first one is adopted in any case.
+        for (key, queues) in theirs {
+            for (queue_id, offset) in queues {
+                let [own, reached] = [own, &reached].map(|table| table.get(key)?.get(queue_id).copied());
+                *offset = own.max(reached).map_or(*offset, |valid| valid.min(*offset));
+            }
+        }
     }
 
     /// Group, topic and queue id of the offsets that were here after the last copy, and that the master does not have.
@@ -285,7 +317,8 @@ mod tests {
             ("consumers have not gone back yet", false, 50, 10, Some(50)),
             ("reset while both run", false, 50, 8, None),
         ] {
-            let sync = OffsetSync { last: table(10), before_last: table(5), was_away, history_version: -1 };
+            let sync =
+                OffsetSync { last: table(10), before_last: table(5), was_away, history_version: -1, ahead: None };
             let own = table(own);
             let commits = sync.commits(&own, &table(theirs), |_, _| 100);
             assert_eq!(commits.first().and_then(|header| header.commit_offset), told, "{case}");

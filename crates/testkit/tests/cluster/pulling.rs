@@ -211,3 +211,31 @@ async fn the_vip_port_accepts_sends_and_heartbeats_and_rejects_pulls() {
     assert_eq!(Pulled::of(peer.call(lite).await).texts(), ["through the side door"]);
     cluster.shutdown().await;
 }
+
+/// The part of the log that the slave lacks may have checkpoints or retries of the messages before an offset.
+#[tokio::test]
+async fn a_lagging_slave_does_not_advance_the_offsets_of_a_group() {
+    let cluster = Cluster::start().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    master.create_topic("T", 1).await;
+    master.send("T", 0, "first").await;
+    let commit = async |group: &str, offset: &str| {
+        master.join("client", group, "T", "*").await;
+        let request = Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).field("topic", "T").field("queueId", "0");
+        master.ok(request.field("consumerGroup", group).field("commitOffset", offset)).await;
+    };
+    commit("readers", "0").await;
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    let slave = cluster.slave(1, &[("haMasterAddress", &address)]).await.unwrap();
+    let peer = Peer::new(slave.addr());
+    let has = async |key: &str, offset: i64| {
+        let table = peer.ok(Request::new(RequestCode::GET_ALL_CONSUMER_OFFSET)).await;
+        raptormq_protocol::json::parse_value(&table.body).unwrap()["offsetTable"][key]["0"] == offset
+    };
+    until("offsets are copied", async || has("T@readers", 0).await).await;
+    commit("readers", "1").await;
+    commit("later", "1").await;
+    until("offsets are copied again", async || has("T@later", 1).await).await;
+    assert!(has("T@readers", 0).await);
+}
