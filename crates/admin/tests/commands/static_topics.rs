@@ -329,3 +329,13 @@ async fn a_segment_that_ends_after_the_start_of_the_next_adds_no_lag() {
     let progress = ok(&cluster, "consumerProgress -g g -t Long").await;
     assert!(progress.contains("__syslo__global__") && progress.contains("Diff Total: 0\n"), "{progress}");
 }
+
+#[tokio::test]
+async fn a_reset_needs_the_group_only_at_brokers_with_queues() {
+    let (cluster, _second) = two_brokers().await;
+    let files = TempDir::new().unwrap();
+    change(&cluster, &files, "Narrow", "updateStaticTopic -b broker-a -qn 1").await;
+    assert!(rejected(&cluster, "resetOffsetByTime -g g -t Narrow -s 1").await.contains("Group g does not exist"));
+    ok(&cluster, &format!("updateSubGroup -b {} -g g", cluster.broker_addr())).await;
+    assert!(ok(&cluster, "resetOffsetByTime -g g -t Narrow -s 1").await.contains("broker-a"));
+}

@@ -149,6 +149,11 @@ fn on_broker(
 ) -> Result<BTreeMap<MessageQueue, i64>, Failure> {
     let core = &*broker.core;
     let (name, group) = (header.topic, header.group);
+    // A broker that has none of a static topic's queues need not know its groups.
+    let has_no_queue = core.topics.get(name).is_some_and(|topic| topic.mapping.is_some() && topic.queue_count() == 0);
+    if has_no_queue && header.queue_id < 0 && core.groups.get(group).is_none() {
+        return Ok(BTreeMap::new());
+    }
     let topic = find_topic(core, name, group)?;
     let mut offsets = BTreeMap::new();
     let requested = header.offset.filter(|offset| *offset != -1 && header.queue_id >= 0);
