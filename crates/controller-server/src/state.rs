@@ -62,11 +62,13 @@ pub(crate) struct Group {
     /// The last master and its epoch, if it is a RaptorMQ broker that was elected with a minimum above one: under
     /// SYNC_FLUSH, any other sends records that it can still lose. Unlike `master`, it stays when that is gone.
     pub last_master: Option<(BrokerId, Epoch)>,
-    /// While there is no master: the epoch and the confirm offset that the last one reported. A store that ends before
-    /// it is an older copy, also to a controller that has restarted since.
+    /// The epoch and the confirm offset that a master reported, saved at each election and periodically. A store that
+    /// ends before it is an older copy, also to a controller that has restarted since.
     pub confirmed: Option<(Epoch, i64)>,
     /// Whether the set comes from earlier controllers, so that the master may know a newer one.
     pub is_set_inherited: bool,
+    /// Whether a replica with a log has waited for the first election. No empty broker wins that, even while it is down.
+    pub has_earlier_log: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,10 +1,13 @@
 //! The requests with which brokers get an id, register, report and follow their group.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use raptormq_config::TERMINAL;
 use raptormq_controller::{Condition, Guidance, ReplicaReport};
+use raptormq_protocol::body::EpochEntryCache;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{
     AlterSyncStateSetRequestHeader, AlterSyncStateSetResponseHeader, ApplyBrokerIdRequestHeader,
@@ -20,7 +23,7 @@ use crate::liveness::{DEFAULT_TIMEOUT, DISCOVERY, Heartbeat, RECONNECTION, Sende
 use crate::policy::registry::{self, check_cluster, check_text};
 use crate::policy::sync_state::{self, Alteration};
 use crate::policy::{EPOCH_MAX, REPLICAS_MAX, Rejection, guidance, reject};
-use crate::state::{Group, Replica};
+use crate::state::{BrokerId, Group, Replica};
 
 /// The bounds of a broker's heartbeat timeout.
 const TIMEOUT_MS: (i64, i64) = (100, 24 * 3600 * 1000);
@@ -28,6 +31,8 @@ const TIMEOUT_MS: (i64, i64) = (100, 24 * 3600 * 1000);
 const REPORT_BYTES_MAX: usize = 8 << 10;
 /// How long a request for a new group's first id is held while the controller listens for running brokers.
 const HOLD_MAX: Duration = Duration::from_secs(2);
+/// The timeout for asking a member whether it is running. With the commit, it must fit into the master's 3 s.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many different rejections are logged in the life of the process.
 const LOGGED_MAX: usize = 1024;
 
@@ -155,6 +160,7 @@ impl Controller {
             wanted: json::from_slice(&request.body)?,
             eligible: request.fields.get(Condition::ELIGIBLE_FIELD).map(|ids| from_json(ids.as_bytes())).transpose()?,
         };
+        self.check_leaving_members(fields.broker_name, &alteration.wanted.sync_state_set).await?;
         let absent = reject(ResponseCode::CONTROLLER_ALTER_SYNC_STATE_SET_FAILED, "Broker metadata is not existed");
         let decided = self
             .decide(fields.broker_name, absent, &|group, view, context| {
@@ -168,6 +174,39 @@ impl Controller {
         }
         let fields = AlterSyncStateSetResponseHeader { new_sync_state_set_epoch: group.sync_state_set_epoch };
         Ok(success_with(&sync_state_set(&group))?.with_header(&fields))
+    }
+
+    /// Keeps a member in an inherited set while it runs without contacting these controllers. The earlier ones may have
+    /// elected it, and then only the wait for it keeps the former master from acknowledging sends too.
+    async fn check_leaving_members(&self, name: &str, wanted: &BTreeSet<BrokerId>) -> Result<(), Rejection> {
+        self.ensure_leader().await?;
+        let Some(group) = self.group(name).filter(|group| group.is_set_inherited) else { return Ok(()) };
+        let addresses: Vec<&str> = self.observe(&group, |view, _| {
+            let is_unheard = |id: &&BrokerId| view.replicas.get(*id).is_some_and(|seen| seen.heartbeat.is_none());
+            // A replica with a new disk has a new id at its old address.
+            let is_reused = |address: &str| view.all_alive().any(|(id, _)| group.address_of(id) == Some(address));
+            let unheard = group.sync_state_set.difference(wanted).filter(is_unheard);
+            unheard.filter_map(|id| group.address_of(*id)).filter(|address| !is_reused(address)).collect()
+        });
+        let mut probes = Vec::new();
+        for address in &addresses {
+            probes.push(self.is_running(name, address));
+        }
+        let Some(at) = join_all(probes).await.into_iter().position(|is_running| is_running) else { return Ok(()) };
+        let remark = format!(
+            "the broker at {} is running, but has not contacted these controllers, so it stays in the sync state set; \
+             stop the earlier controllers, and correct its controllerAddr",
+            addresses[at]
+        );
+        reject(ResponseCode::CONTROLLER_ALTER_SYNC_STATE_SET_FAILED, remark)
+    }
+
+    /// Whether a server responds at `address`, unless it says that it has another broker name.
+    async fn is_running(&self, name: &str, address: &str) -> bool {
+        let request = Request::new(RequestCode::GET_BROKER_EPOCH_CACHE);
+        let Ok(response) = self.network.call(address, request, PROBE_TIMEOUT).await else { return false };
+        let cache = json::from_slice::<EpochEntryCache>(&response.body).ok().filter(|_| response.is_success());
+        cache.is_none_or(|cache| cache.broker_name == name)
     }
 
     /// Logs why a broker cannot join, once. It keeps trying, and RocketMQ's reports the reason only in its own log.

@@ -31,6 +31,9 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBLEM_DELAY: Duration = Duration::from_secs(2);
 /// The delay before a master is asked again to hand over, because each attempt pauses sends.
 const HANDOVER_RETRY_DELAY: Duration = Duration::from_secs(10);
+/// How often the masters' confirm offsets are saved, and the pause after each, because a commit writes the whole state.
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+const SAVE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Why groups need an operator, by broker name: since when, and what was logged.
 type Problems = BTreeMap<String, (Instant, Option<String>)>;
@@ -38,7 +41,14 @@ type Problems = BTreeMap<String, (Instant, Option<String>)>;
 impl Controller {
     /// Runs until the future is dropped.
     pub(super) async fn supervise(self: &Arc<Self>) {
-        tokio::join!(biased; self.review_groups(), self.improve_masters(), self.report_hearing(), self.keep_house());
+        tokio::join!(
+            biased;
+            self.review_groups(),
+            self.improve_masters(),
+            self.report_hearing(),
+            self.keep_house(),
+            self.save_confirm_offsets(),
+        );
     }
 
     async fn review_groups(self: &Arc<Self>) {
@@ -136,6 +146,28 @@ impl Controller {
                     since = now + HANDOVER_RETRY_DELAY;
                 }
                 waiting.insert(group.name.clone(), (wish, since));
+            }
+        }
+    }
+
+    /// Keeps [`Group::confirmed`] recent, in case the controllers fail together with a master.
+    async fn save_confirm_offsets(self: &Arc<Self>) {
+        loop {
+            sleep(SAVE_INTERVAL).await;
+            let groups = if self.consensus.standing().borrow().is_deciding { self.groups() } else { Vec::new() };
+            for group in groups {
+                let absent = reject(ResponseCode::CONTROLLER_BROKER_METADATA_NOT_EXIST, "the group was removed");
+                let decided = self
+                    .decide(&group.name, absent, &|group, view, _| match view.confirmed > group.confirmed {
+                        true => Ok(Decision::Update(Group { confirmed: view.confirmed, ..group.clone() })),
+                        false => Ok(Decision::Keep),
+                    })
+                    .await;
+                match decided {
+                    Ok(decided) if decided.is_changed => sleep(SAVE_PAUSE).await,
+                    Ok(_) => {}
+                    Err(_) => break,
+                }
             }
         }
     }

@@ -36,7 +36,10 @@ pub(crate) fn review(group: &Group, view: &View<'_>, context: Context) -> Result
         (Phase::Imported, _) => recovery::review_imported(group, view),
         (Phase::Active, Some(master)) => review_master(group, view, context, master),
         // The first master is elected when a broker asks.
-        (Phase::Active, None) if group.master_epoch == 0 => Ok(Decision::Keep),
+        (Phase::Active, None) if group.master_epoch == 0 => match !group.has_earlier_log && hears_earlier_log(view) {
+            true => Ok(Decision::Update(Group { has_earlier_log: true, ..group.clone() })),
+            false => Ok(Decision::Keep),
+        },
         (Phase::Active, None) => replace_master(group, view, context, ElectionCause::ReplicaReturned),
     }
 }
@@ -52,9 +55,8 @@ pub(crate) fn elect_first(group: &Group, view: &View<'_>, asker: BrokerId) -> Re
     if own.reports(|report| report.is_learner) {
         return Err("a learner is never elected".to_owned());
     }
-    let defers = |heartbeat: &Heartbeat| heartbeat.reports(|report| report.defers_first_election);
     // An empty broker is not the master that a slave with a log is waiting for.
-    if defers(own) || own.max_offset == 0 && voters(view).any(|(_, other)| defers(other) && other.max_offset > 0) {
+    if defers(own) || own.max_offset == 0 && (group.has_earlier_log || hears_earlier_log(view)) {
         return Err("the group is waiting for its running master to restart in controller mode".to_owned());
     }
     let fuller = voters(view).filter(|(_, other)| other.position() > own.position());
@@ -68,6 +70,15 @@ pub(crate) fn elect_first(group: &Group, view: &View<'_>, asker: BrokerId) -> Re
         ));
     }
     Ok(elect(group, view, winner, ElectionCause::FirstMaster))
+}
+
+fn defers(heartbeat: &Heartbeat) -> bool {
+    heartbeat.reports(|report| report.defers_first_election)
+}
+
+/// Whether a replica with a log is waiting for a master that does not use the controllers yet.
+fn hears_earlier_log(view: &View<'_>) -> bool {
+    view.all_alive().any(|(_, heartbeat)| defers(heartbeat) && heartbeat.max_offset > 0)
 }
 
 /// The master has stopped writing, and names its successor or leaves the choice to the controller.
@@ -104,18 +115,21 @@ pub(crate) fn designate(group: &Group, view: &View<'_>, context: Context, id: Br
     if group.master == Some(id) && !has_resigned(group, heartbeat) {
         return Ok(Decision::Keep);
     }
+    if group.master_epoch == 0 && !context.allows_unclean {
+        check_fullest(view, heartbeat, Epoch::MAX)?;
+    }
     if group.master_epoch == 0 || candidates(group, view).any(|(candidate, _)| candidate == id) {
         return Ok(elect(group, view, id, ElectionCause::Operator));
     }
     let is_holder = holders(group).contains(&id);
     let better = ready(group, view).next().map(|(other, _)| other);
-    if are_holders_lost(group, view) && !context.allows_unclean {
+    // After a crash, a replica outside the set may have more than the members.
+    let follows_crash = crashed_holders(group, view).any(|(crashed, _)| crashed == id || group.master.is_none());
+    let is_last_resort = are_holders_lost(group, view) || follows_crash && better.is_none();
+    if is_last_resort && !context.allows_unclean {
         check_fullest(view, heartbeat, group.master_epoch)?;
     }
-    if context.allows_unclean
-        || are_holders_lost(group, view)
-        || is_holder && heartbeat.condition.has_crashed && better.is_none()
-    {
+    if is_last_resort || context.allows_unclean {
         return Ok(elect_unclean(group, view, id, ElectionCause::Operator));
     }
     match better.filter(|_| heartbeat.condition.has_crashed) {
@@ -234,6 +248,8 @@ fn drop_dead_members(group: &Group, view: &View<'_>, context: Context) -> Option
 }
 
 fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: ElectionCause) -> Result<Decision, String> {
+    let corrected = recovery::without_shorter_members(group, view);
+    let group = corrected.as_ref().unwrap_or(group);
     let holders = holders(group);
     let may_be_running = holders.iter().any(|id| view.presence(*id) == Presence::Unknown);
     match best(group, ready(group, view)) {
@@ -261,7 +277,7 @@ fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: Elect
             false => Err(format!(
                 "no master can be elected until a member of the sync state set ({absent}) returns, because broker {id} \
                  has crashed and may lack the last messages; to continue without them, run: {}",
-                command(group, id)
+                command(group, fullest_of_group(group, view).unwrap_or(id))
             )),
         }
     } else if are_holders_lost(group, view) {
@@ -290,9 +306,14 @@ fn last_resort(group: &Group, view: &View<'_>, context: Context) -> Option<Broke
     // A crash leaves a prefix of the log, so the fullest one has everything that any other has.
     let waited = crashed_holders(group, view).map(|(id, _)| view.replicas[&id].running_for).max()?;
     let are_all_here = group.replicas.keys().all(|id| view.alive(*id).is_some() || view.is_learner(*id));
-    let winner = fullest(voters(view).filter(|(_, heartbeat)| heartbeat.epoch <= group.master_epoch))?;
+    let winner = fullest_of_group(group, view)?;
     let is_due = are_holders_lost(group, view) && (are_all_here || waited >= STRAGGLER_WAIT);
     (is_due && is_able(&(winner, view.alive(winner)?))).then_some(winner)
+}
+
+/// A log beyond the group's epoch is another group's.
+fn fullest_of_group(group: &Group, view: &View<'_>) -> Option<BrokerId> {
+    fullest(voters(view).filter(|(_, heartbeat)| heartbeat.epoch <= group.master_epoch))
 }
 
 fn crashed_holders<'a>(group: &Group, view: &View<'a>) -> impl Iterator<Item = (BrokerId, &'a Heartbeat)> {
@@ -343,7 +364,7 @@ fn next_epoch(group: &Group, view: &View<'_>, master: BrokerId, sync_state_set: 
         master_boot,
         master_epoch,
         last_master: (master_boot.is_some() && size_min(view, master) > 1).then_some((master, master_epoch)),
-        confirmed: None,
+        confirmed: view.confirmed,
         is_set_inherited: false,
         ..group
     }

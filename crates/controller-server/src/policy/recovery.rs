@@ -111,6 +111,20 @@ pub(super) fn newer_set(group: &Group, master: &Heartbeat) -> Option<Group> {
         .then(|| group.with_set(sync_state_set, sync_state_set_epoch))
 }
 
+/// The group without the members that may have left its set after that was exported. A restarted master cannot tell, so
+/// the only sign is that it has more than they do. So may any member after a crash, which alone would rule it out.
+pub(super) fn without_shorter_members(group: &Group, view: &View<'_>) -> Option<Group> {
+    if !group.is_set_inherited || group.master_boot.is_some() {
+        return None;
+    }
+    let members = voters(view).filter(|(id, it)| group.sync_state_set.contains(id) && !it.condition.is_stalled);
+    let outranked = members.filter(|(id, it)| group.master == Some(*id) || it.condition.has_crashed);
+    let end = outranked.map(|(_, heartbeat)| heartbeat.position()).max()?;
+    let may_have_all = |id: &BrokerId| view.alive(*id).is_none_or(|heartbeat| heartbeat.position() >= end);
+    let set: BTreeSet<_> = group.sync_state_set.iter().copied().filter(may_have_all).collect_tree();
+    (set != group.sync_state_set).then(|| group.with_set(set, group.sync_state_set_epoch + 1))
+}
+
 /// A successor would have been a member of the set, and would know a higher epoch.
 fn adopt_our_master(group: &Group, view: &View<'_>) -> Option<Group> {
     let master = running_master(view)?;

@@ -6,7 +6,7 @@ use raptormq_controller::Epoch;
 use raptormq_protocol::body::SyncStateSet;
 use raptormq_protocol::code::ResponseCode as Code;
 
-use super::{Context, Decision, EPOCH_MAX, Rejection, election, reject};
+use super::{Context, Decision, EPOCH_MAX, Rejection, election, recovery, reject};
 use crate::liveness::View;
 use crate::state::{BrokerId, Group};
 
@@ -62,6 +62,12 @@ pub(crate) fn alter(
     if !set.contains(&master) {
         let reason = format!("newSyncStateSet don't contains origin leader {{{master}}}");
         return rejected(Code::CONTROLLER_ALTER_SYNC_STATE_SET_FAILED, reason);
+    }
+    if group.is_set_inherited && recovery::begin(group, view).is_some() {
+        return rejected(
+            Code::CONTROLLER_FENCED_MASTER_EPOCH,
+            "earlier controllers have begun a later epoch".to_owned(),
+        );
     }
     if set.len() == 1
         && group.sync_state_set.len() > 1

@@ -22,13 +22,16 @@ pub(crate) struct Broker {
     pub address: String,
     /// The last epoch of its log.
     pub epoch: i32,
+    /// The end of its log, all of which it has confirmed if it is the master.
+    pub max_offset: i64,
+    pub has_crashed: bool,
     /// `None` for a RocketMQ broker.
     pub report: Option<ReplicaReport>,
 }
 
 impl Broker {
     pub(crate) fn java(id: i64) -> Broker {
-        Broker { id, address: format!("127.0.0.{id}:1"), epoch: -1, report: None }
+        Broker { id, address: format!("127.0.0.{id}:1"), epoch: -1, max_offset: 0, has_crashed: false, report: None }
     }
 
     pub(crate) fn ours(id: i64) -> Broker {
@@ -39,7 +42,10 @@ impl Broker {
     pub(crate) fn request(&self, code: RequestCode) -> Request {
         let request = Request::new(code).field("clusterName", "East").field("brokerName", "broker-a");
         let request = request.field("brokerId", &self.id.to_string()).field("brokerAddress", &self.address);
-        request.body(self.report.as_ref().map(|report| serde_json::to_vec(report).unwrap()).unwrap_or_default())
+        let Some(report) = &self.report else { return request };
+        let mut body = serde_json::to_value(report).unwrap();
+        body["hasCrashed"] = self.has_crashed.into();
+        request.body(serde_json::to_vec(&body).unwrap())
     }
 
     pub(crate) fn apply(&self) -> Request {
@@ -55,7 +61,9 @@ impl Broker {
 
     pub(crate) fn heartbeat(&self) -> Request {
         let request = self.request(RequestCode::BROKER_HEARTBEAT).field("brokerAddr", &self.address);
-        request.field("epoch", &self.epoch.to_string()).field("maxOffset", "0").field("heartbeatTimeoutMills", "10000")
+        let end = self.max_offset.to_string();
+        let request = request.field("maxOffset", &end).field("confirmOffset", &end);
+        request.field("epoch", &self.epoch.to_string()).field("heartbeatTimeoutMills", "10000")
     }
 
     pub(crate) fn elect(&self) -> Request {

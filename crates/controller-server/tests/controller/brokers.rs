@@ -226,6 +226,120 @@ async fn an_import_works_before_and_after_the_brokers_have_registered() {
     }
 }
 
+/// A broker that has restarted with a log of epoch 1.
+fn restarted(id: i64, max_offset: i64) -> Broker {
+    let report = Broker::ours(id).report.map(|report| ReplicaReport { boot: 2, fence: 1, resigned: 1, ..report });
+    Broker { epoch: 1, max_offset, report, ..Broker::ours(id) }
+}
+
+async fn start_broker(world: &World, broker: &Broker) {
+    world.ok(broker.register()).await;
+    world.run_broker(broker);
+}
+
+/// The text of the response to `mqadmin electMaster`.
+async fn designate(world: &World, id: i64) -> String {
+    text(&world.call(Broker::java(id).elect().field("designateElect", "true")).await)
+}
+
+/// Imports the state of a pair into blank controllers, which hear neither broker.
+async fn imported_pair() -> World {
+    let world = one().await;
+    world.pair(Broker::ours).await;
+    let state = serde_json::to_vec(&[world.group().unwrap()]).unwrap();
+    world.silence_broker(1);
+    world.silence_broker(2);
+    lose_data(&world).await;
+    world.ok(Request::new(Code::IMPORT_CONTROLLER_STATE).body(state)).await;
+    world
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_crash_the_operator_is_led_to_the_fullest_running_log() {
+    for set in [&[1, 2, 3][..], &[1, 2]] {
+        let world = one().await;
+        world.pair(Broker::ours).await;
+        world.ok(Broker::ours(3).apply()).await;
+        start_broker(&world, &Broker::ours(3)).await;
+        world.ok(Broker::ours(1).alter(1, set, 2)).await;
+        (1..=3).for_each(|id| world.kill_broker(id));
+        world.master_becomes(None).await;
+        for (id, max_offset) in [(1, 70), (3, 80)] {
+            start_broker(&world, &Broker { has_crashed: true, ..restarted(id, max_offset) }).await;
+        }
+        let advice = text(&world.call(Broker::ours(1).elect()).await);
+        assert!(advice.contains("has crashed") && advice.contains("-bn broker-a -b 3"), "{advice}");
+        assert!(designate(&world, 1).await.contains("broker 3 has a fuller log"));
+        assert!(designate(&world, 3).await.starts_with("0|"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_broker_does_not_become_the_first_master_of_a_group_with_a_log() {
+    let (world, empty) = (one().await, Broker::ours(2));
+    let report = Broker::ours(1).report.map(|report| ReplicaReport { defers_first_election: true, ..report });
+    for broker in [&Broker { max_offset: 100, report, ..Broker::ours(1) }, &empty] {
+        world.ok(broker.apply()).await;
+        start_broker(&world, broker).await;
+    }
+    assert!(designate(&world, 2).await.contains("broker 1 has a fuller log"));
+    sleep(Duration::from_secs(1)).await;
+    world.kill_broker(1);
+    world.kill("n0");
+    world.start("n0", ONE).await;
+    assert!(text(&world.call(empty.elect()).await).contains("waiting for its running master"));
+
+    let master = Broker { max_offset: 200, ..Broker::ours(3) };
+    world.ok(master.apply()).await;
+    start_broker(&world, &master).await;
+    world.ok(master.elect()).await;
+    assert_eq!(world.roles().await.0, Some(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_older_copy_is_not_elected_after_the_controllers_have_failed_with_the_master() {
+    for (max_offset, expected) in [(100, Some(1)), (99, None)] {
+        let world = one().await;
+        world.pair(Broker::ours).await;
+        world.run_broker(&Broker { max_offset: 100, ..running_master() });
+        sleep(Duration::from_secs(15)).await;
+        world.kill("n0");
+        (1..=2).for_each(|id| world.kill_broker(id));
+        world.start("n0", ONE).await;
+        start_broker(&world, &restarted(1, max_offset)).await;
+        sleep(Duration::from_secs(15)).await;
+        assert_eq!(world.roles().await.0, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_imported_member_with_less_than_the_restarted_master_is_not_elected() {
+    for has_crashed in [false, true] {
+        let world = imported_pair().await;
+        start_broker(&world, &restarted(2, 50)).await;
+        start_broker(&world, &Broker { has_crashed, ..restarted(1, 100) }).await;
+        until("an election", async || world.group().filter(|group| group.master_epoch > 1)).await;
+        assert_eq!(world.roles().await, (Some(1), 2, vec![1]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_imported_member_stays_in_the_set_while_it_runs_under_the_earlier_controllers() {
+    let (world, master, other) = (imported_pair().await, running_master(), Broker::ours(2).address);
+    start_broker(&world, &master).await;
+    for (broker_name, expected) in [("broker-a", "2013||the broker at 127.0.0.2:1 is running"), ("broker-b", "0|")] {
+        let cache = EpochEntryCache { broker_name: broker_name.to_owned(), ..Default::default() };
+        let response = Response::new(ResponseCode::SUCCESS).body(serde_json::to_vec(&cache).unwrap());
+        world.with(|hosts| hosts.servers.insert(other.clone(), response));
+        let response = text(&world.call(master.alter(1, &[1], 2)).await);
+        assert!(response.starts_with(expected), "{response}");
+    }
+
+    let world = imported_pair().await;
+    start_broker(&world, &master).await;
+    assert!(world.call(master.alter(1, &[1], 2)).await.is_success(), "a member that is down must leave");
+}
+
 #[tokio::test(start_paused = true)]
 async fn bad_requests_are_rejected_and_change_nothing() {
     let world = one().await;
