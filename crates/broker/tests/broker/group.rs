@@ -75,9 +75,13 @@ impl Group {
                 masters.extend((info["brokerActive"] == "true").then_some(id));
                 positions.push((info["masterEpoch"].clone(), info["confirmOffset"].clone()));
             }
-            masters.len() == 1
-                && positions.iter().all(|position| *position == positions[0])
-                && (self.controllers.is_none() || self.are_all_in_sync().await)
+            if masters.len() != 1 || positions.iter().any(|position| *position != positions[0]) {
+                return Err(format!("masters {masters:?}, epochs and confirm offsets {positions:?}"));
+            }
+            if self.controllers.is_some() && !self.are_all_in_sync().await {
+                return Err(format!("not all are in sync: {:?}", self.replicas().await));
+            }
+            Ok(())
         })
         .await;
         masters[0]

@@ -100,13 +100,17 @@ async fn a_restored_master_continues_the_bucket_and_takes_a_new_slave() {
 async fn a_restored_store_seeds_a_group() {
     for mode in [Mode::Dledger, Mode::Controller] {
         let (bucket, clock) = abandoned().await;
-        let is_first = std::cell::Cell::new(true);
+        // The controller elects the first broker that registers, so there each member is restored before any starts.
+        let directories = [(); 3].map(|()| TempDir::new().unwrap());
+        let mut members = directories.each_ref().map(settings);
+        for member in members.iter_mut().take(if mode == Mode::Controller { 3 } else { 1 }) {
+            bucket.configure(member);
+            restore(member);
+        }
+        let stores = std::cell::RefCell::new(members.into_iter().map(|member| member.store.store_path_root_dir));
         let mut group = Group::in_mode(mode, 3, |settings| {
             bucket.configure(settings);
-            // The controller elects the first broker that registers, so there each member is restored.
-            if is_first.replace(false) || mode == Mode::Controller {
-                restore(settings);
-            }
+            settings.store.store_path_root_dir = stores.borrow_mut().next().unwrap();
         });
         group.clock.advance(clock.now_ms() - group.clock.now_ms());
         assert_eq!(queue_offset(&group.ok(numbered(3)).await), GAP + 3);
