@@ -8,8 +8,9 @@ use std::time::Duration;
 use raptormq_tier::{Standing, Tier};
 use tokio::time::{Instant, timeout_at};
 
-use super::Cluster;
+use super::replica::Replica;
 use super::role_change::{NextRole, transition};
+use super::{Cluster, group_logs};
 use crate::core::role::Admission;
 use crate::journal::handover;
 
@@ -19,16 +20,35 @@ const HOLD_MAX: Duration = Duration::from_millis(2500);
 const CHECK_OVERDUE: &str = "this master is still reading the catalog of its bucket; try again";
 
 /// Runs the terms of a master with a configured role, until the future is dropped.
-pub(super) async fn lead(cluster: Arc<Cluster>) {
+pub(super) async fn lead(replica: Arc<Replica>) {
+    let (cluster, core) = (&*replica.cluster, &*replica.cluster.core);
+    // The slaves come before the bucket, which lacks the newest and the waiting messages. Only one of them may extend the
+    // log at a time, and neither extends an empty one.
+    let is_empty = core.store.log_max_offset() == 0;
+    let compares_logs = core.role.master.get().is_none() && (is_empty || !cluster.tiering.is_started());
+    if is_empty {
+        start_tier(cluster);
+    }
+    if compares_logs && !group_logs::catch_up(&replica).await {
+        return;
+    }
+    start_tier(cluster);
     loop {
-        if cluster.core.role.master.get().is_none() {
-            until_permitted(&cluster).await;
-            transition(&cluster, NextRole::Master(None));
+        if core.role.master.get().is_none() {
+            until_permitted(cluster).await;
+            transition(cluster, NextRole::Master(None));
         }
-        handover::end(&cluster.core);
-        until_behind(&cluster).await;
+        handover::end(core);
+        until_behind(cluster).await;
         cluster.terms.end();
         cluster.tiering.tier().inspect(|tier| tier.end_appending());
+    }
+}
+
+/// Starts the tier's thread, unless it runs.
+pub(super) fn start_tier(cluster: &Cluster) {
+    if let Err(error) = cluster.tiering.start() {
+        tracing::error!(target: raptormq_config::TERMINAL, "cannot start the thread broker-tier; restart the broker: {error}");
     }
 }
 

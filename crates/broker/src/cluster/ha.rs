@@ -116,12 +116,13 @@ async fn follow_configured_role(replica: Arc<Replica>) {
         let mut following = JoinSet::new();
         let is_slave = cluster.core.is_slave();
         if is_slave {
+            bucket_master::start_tier(cluster);
             following.spawn(replication::follow(Arc::clone(&replica)));
             following.spawn(slave::run(Arc::clone(cluster), master_client.clone(), peer::INTERVAL));
             following.spawn(act_for_master(Arc::clone(cluster)));
             following.spawn(escape::run(Arc::clone(cluster), client.clone()));
         } else if cluster.tiering.tier().is_some() {
-            following.spawn(bucket_master::lead(Arc::clone(cluster)));
+            following.spawn(bucket_master::lead(Arc::clone(&replica)));
         } else {
             following.spawn(group_logs::lead(Arc::clone(&replica)));
         }
@@ -140,6 +141,9 @@ async fn follow_configured_role(replica: Arc<Replica>) {
             _ if is_slave => {
                 // An acting master's term ends before the tables are replaced.
                 transition(cluster, NextRole::Slave(cluster.core.role.broker_id()));
+                if cluster.tiering.tier().is_some() {
+                    group_logs::copy_as_slave(&replica).await;
+                }
                 if let Err(error) = handover::take(cluster.tables()) {
                     tracing::warn!(%error, "cannot read the last master's consumer offsets; messages may be repeated");
                 }

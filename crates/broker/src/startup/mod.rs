@@ -147,8 +147,9 @@ fn launch(
         let broker = Arc::clone(&broker);
         Thread::spawn("broker-housekeeping", move |stop| run_housekeeping(broker, client, stop))?
     };
-    if let Some(tier) = broker.tiering.tier() {
-        tier.start().map_err(|source| LaunchError::thread("broker-tier", source))?;
+    // With configured roles, the thread `broker-ha` starts it.
+    if broker.core.role.is_elected() {
+        broker.tiering.start().map_err(|source| LaunchError::thread("broker-tier", source))?;
     }
     // Sends are held meanwhile, but pops need the term.
     let deadline = Instant::now() + CHECK_WAIT_MAX;

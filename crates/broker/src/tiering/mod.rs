@@ -6,6 +6,7 @@
 mod adoption;
 mod file_path;
 mod host;
+mod master_bucket;
 pub(crate) mod options;
 mod reserve_times;
 
@@ -22,6 +23,7 @@ use raptormq_tier::{Election, Host, Location, Shortening, Tier, state};
 
 use self::host::BrokerHost;
 pub(crate) use self::host::MetadataSource;
+use self::master_bucket::MasterBucket;
 use self::reserve_times::ReserveTimes;
 use crate::core::Core;
 use crate::error::StartError;
@@ -42,8 +44,8 @@ pub(crate) struct Tiering {
     /// `None` without a bucket.
     tier: Option<Tier>,
     reserve_times: Mutex<ReserveTimes>,
-    /// At a broker without a bucket: whether its last master had one.
-    master_has_bucket: AtomicBool,
+    master_bucket: MasterBucket,
+    is_started: AtomicBool,
 }
 
 impl Tiering {
@@ -64,6 +66,7 @@ impl Tiering {
         } else {
             file_path::create_if_unused(&settings, &*disk);
         }
+        let master_bucket = MasterBucket::load(core, Arc::clone(&disk))?;
         let open = |bucket| {
             let broker = &settings.broker;
             let owner = Owner { cluster: broker.broker_cluster_name.clone(), broker_name: broker.broker_name.clone() };
@@ -75,9 +78,19 @@ impl Tiering {
             }
         };
         let tier = bucket.map(open).transpose().map_err(failed)?;
-        let tiering = Tiering { host, tier, reserve_times: Mutex::default(), master_has_bucket: false.into() };
+        let tiering = Tiering { host, tier, reserve_times: Mutex::default(), master_bucket, is_started: false.into() };
         tiering.apply_settings(&settings);
         Ok(tiering)
+    }
+
+    /// Starts the tier's thread, unless it runs. From then on, the tier may extend a master's log.
+    pub(crate) fn start(&self) -> std::io::Result<()> {
+        self.is_started.store(true, Ordering::Relaxed);
+        self.tier.iter().try_for_each(Tier::start)
+    }
+
+    pub(crate) fn is_started(&self) -> bool {
+        self.is_started.load(Ordering::Relaxed)
     }
 
     /// `None` without a bucket.
@@ -88,7 +101,7 @@ impl Tiering {
     /// At a slave without a bucket: notes whether its master has one.
     pub(crate) fn note_master(&self, has_bucket: bool) {
         let is_missed = has_bucket && self.host.core.settings().tier.storage_level != TieredStorageLevel::Disable;
-        if !self.master_has_bucket.swap(is_missed, Ordering::Relaxed) && is_missed {
+        if !self.master_bucket.replace(is_missed) && is_missed {
             tracing::warn!(target: TERMINAL, "{LACKS_BUCKET}");
         }
     }
@@ -97,7 +110,7 @@ impl Tiering {
     pub(crate) fn lacks_bucket(&self) -> bool {
         match &self.tier {
             Some(tier) => tier.lacks_catalog(),
-            None => self.master_has_bucket.load(Ordering::Relaxed) && self.host.core.store.log_min_offset() > 0,
+            None => self.master_bucket.is_needed(&self.host.core),
         }
     }
 

@@ -143,6 +143,39 @@ async fn a_slave_keeps_its_topics_when_its_master_returns_empty() {
 }
 
 #[tokio::test]
+async fn a_master_copies_from_its_slave_what_neither_its_log_nor_the_bucket_has() {
+    for is_promoted in [false, true] {
+        let ((name_server, mut master, slave), backup) = (registered_pair(|_| ()).await, Backup::new());
+        master.send(0..1).await;
+        master.rig.stop().await;
+        backup.save(&master.rig);
+        master.rig.start();
+        master.peer = master.rig.peer();
+        ok(&master.peer, timed("waiting", HOUR_MS)).await;
+        master.send(1..2).await;
+        uploaded(&master.peer).await;
+        master.bucket.disconnect();
+        master.send(2..3).await;
+        catch_up(&slave, &master).await;
+        master.rig.crash().await;
+        master.bucket.connect();
+
+        backup.put_back(&master.rig);
+        if is_promoted {
+            let settings = &mut master.rig.settings;
+            (settings.store.broker_role, settings.broker.broker_id) = (BrokerRole::Slave, 2);
+        }
+        master.rig.start();
+        master.peer = if is_promoted { promote(&master.rig).await } else { master.rig.peer() };
+        until("a send is accepted", async || master.peer.call(numbered(3)).await.is_success()).await;
+        assert_eq!(read_all(&master.peer).await, numbers(0..4));
+        until("the timer message waits", async || master.peer.runtime().await["timerCongestNum"] == "1").await;
+        uploaded(&master.peer).await;
+        name_server.shutdown().await;
+    }
+}
+
+#[tokio::test]
 async fn a_timer_message_of_a_master_that_caught_up_survives_a_failback() {
     let mut old = Tiered::new(|settings| settings.store.file_reserved_time = 100);
     ok(&old.peer, timed("both", HOUR_MS)).await;

@@ -158,14 +158,33 @@ async fn a_new_slave_copies_what_is_not_uploaded_yet() {
 }
 
 #[tokio::test]
+async fn a_new_slave_copies_the_waiting_messages_of_uploaded_files() {
+    let mut master = Tiered::new(|settings| settings.store.file_reserved_time = 100);
+    ok(&master.peer, timed("waiting", HOUR_MS)).await;
+    roll(&master.peer).await;
+    until("the log is uploaded", async || master.peer.runtime().await["tieredStoreLagBytes"] == "0").await;
+    let slave = slave_of(&master).await;
+    master.rig.kill();
+    let peer = promote(&slave).await;
+    master.clock.advance(2 * HOUR_MS);
+    until("the message arrives", async || read_all(&peer).await == ["waiting"]).await;
+}
+
+#[tokio::test]
 async fn a_slave_without_its_masters_bucket_is_not_promoted() {
-    let (names, master, mut slave) = registered_pair(|settings| settings.tier.url.clear()).await;
+    let (names, mut master, mut slave) = registered_pair(|settings| settings.tier.url.clear()).await;
     delete_to(&slave.peer(), &master.clock, roll(&master.peer).await).await;
     crate::metrics::probe(&slave, "/readyz", 200, "no tieredStoreUrl").await;
+    master.rig.stop().await;
     let request = Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("brokerRole=ASYNC_MASTER\nbrokerId=0");
     assert!(slave.peer().call(request).await.remark.unwrap().contains("tieredStorageLevel=DISABLE"));
+    slave.stop().await;
+    let mut settings = slave.settings.clone();
+    (settings.store.broker_role, settings.broker.broker_id) = (BrokerRole::AsyncMaster, 0);
+    let started = raptormq_broker::Broker::new(settings, Arc::new(raptormq_store::disk::real::RealDisk), master.clock);
+    assert!(started.err().unwrap().to_string().contains("no tieredStoreUrl"));
     slave.settings.tier.storage_level = raptormq_config::TieredStorageLevel::Disable;
-    slave.restart().await;
+    slave.start();
     promote(&slave).await;
     names.shutdown().await;
 }
