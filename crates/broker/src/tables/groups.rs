@@ -76,8 +76,16 @@ pub(super) const FORBIDDEN: Declaration = Declaration {
 
 async fn copy(Master { state, client, address: master, .. }: Master<'_>) -> Result<(), String> {
     let core = state.core;
-    let known = core.groups.revision().version;
-    if let Some(all) = fetch(client, master, |version| version != known).await? {
+    let (known, forbidden) = (core.groups.revision().version, core.groups.forbidden());
+    // RocketMQ, as a slave on this store, has stored its master's version without the forbidden topics.
+    let is_changed = |first: &SubscriptionGroupWrapper| {
+        first.data_version != known
+            || first
+                .forbidden_table
+                .as_ref()
+                .is_some_and(|table| !table.is_empty() && Some(table) != forbidden.as_ref())
+    };
+    if let Some(all) = fetch(client, master, is_changed).await? {
         tracing::info!(master, count = all.subscription_group_table.len(), "copied groups from the master");
         core.groups.copy_from_master(all);
         core.persister.changed(Table::Groups);
@@ -87,7 +95,7 @@ async fn copy(Master { state, client, address: master, .. }: Master<'_>) -> Resu
 
 /// Like [`topics::merge_from_slave`](super::topics::merge_from_slave), for the groups.
 pub(crate) async fn merge_from_slave(core: &Core, client: &Client, slave: &str, changed_ms: i64) -> Result<(), String> {
-    if let Some(all) = fetch(client, slave, |version| version.timestamp > changed_ms).await? {
+    if let Some(all) = fetch(client, slave, |first| first.data_version.timestamp > changed_ms).await? {
         tracing::info!(slave, count = all.subscription_group_table.len(), "copied groups from a slave");
         core.groups.apply(Delta { changed: all.subscription_group_table, removed: Vec::new() }, core.now_ms());
         core.groups.replace_forbidden(all.forbidden_table.unwrap_or_default(), core.now_ms());
@@ -96,11 +104,11 @@ pub(crate) async fn merge_from_slave(core: &Core, client: &Client, slave: &str, 
     Ok(())
 }
 
-/// All groups of another broker; `None` if `is_wanted` rejects their version.
+/// All groups of another broker; `None` if `is_wanted` rejects the first page.
 async fn fetch(
     client: &Client,
     address: &str,
-    is_wanted: impl Fn(DataVersion) -> bool,
+    is_wanted: impl Fn(&SubscriptionGroupWrapper) -> bool,
 ) -> Result<Option<SubscriptionGroupWrapper>, String> {
     let mut all = SubscriptionGroupWrapper::default();
     let mut version: Option<DataVersion> = None;
@@ -113,7 +121,7 @@ async fn fetch(
         };
         let request = Request::new(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG).header(&header);
         let (page, response): (SubscriptionGroupWrapper, _) = call(client, address, request).await?;
-        if version.is_none() && !is_wanted(page.data_version) {
+        if version.is_none() && !is_wanted(&page) {
             return Ok(None);
         }
         if version.is_some_and(|version| version != page.data_version) {

@@ -213,3 +213,29 @@ async fn a_configured_master_drops_the_epoch_of_earlier_elections() {
         raptormq_protocol::json::from_slice(&all.body).unwrap();
     assert_eq!(all.data_version.state_version, 0);
 }
+
+#[tokio::test]
+async fn a_slave_copies_the_forbidden_topics_that_rocketmq_has_left_out() {
+    let (mut names, clock) = (Cluster::start().await.unwrap(), still_clock());
+    names.stop_broker().await;
+    let register = |settings: &mut BrokerSettings| {
+        settings.broker.namesrv_addr = names.namesrv_addr().into();
+        (settings.broker.broker_ip1, settings.broker.broker_ip2) = ("127.0.0.1".into(), "127.0.0.1".into());
+    };
+    let _master = filled(&clock, register).await;
+    let mut slave = Rig::with_clock(clock.clone(), |settings| {
+        configure(settings);
+        register(settings);
+        (settings.store.broker_role, settings.broker.broker_id) = (BrokerRole::Slave, 1);
+    });
+    wait_for_survivors(&slave.peer(), Column::SlaveRequest).await;
+    slave.stop().await;
+    let path = slave.directory.path().join("store/config/subscriptionGroup.json");
+    let mut file = raptormq_protocol::json::parse_value(&std::fs::read(&path).unwrap()).unwrap();
+    file["forbiddenTable"] = serde_json::json!({});
+    std::fs::write(path, file.to_string()).unwrap();
+    slave.start();
+    let peer = slave.peer();
+    until("the topic is forbidden again", async || has_row(&peer, "forbidden").await).await;
+    names.shutdown().await;
+}
