@@ -135,9 +135,10 @@ pub(crate) fn start_offset(store: &raptormq_store::Store, has: i64) -> Result<i6
     match has {
         // Any file may have pending messages, which no bucket has.
         0 if store.keeps_pending() => Ok(min),
-        // An empty slave starts at the last file, as in RocketMQ. It also gets what an archive is still waiting for.
+        // An empty slave starts at the last file, as in RocketMQ. It also gets the waiting timer messages, and what
+        // an archive is still waiting for.
         0 => {
-            let start = store.log_last_file_start().min(store.archived_to());
+            let start = store.log_last_file_start().min(store.archived_to()).min(store.retained_from());
             Ok((start - start % store.log_file_bytes() as i64).max(min))
         }
         has if secret::is_greeting(has) => Err(Rejection::ExpectsSecret),

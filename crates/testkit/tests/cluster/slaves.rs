@@ -270,7 +270,7 @@ async fn commits_at_the_slave_reach_the_master_that_returns_and_its_resets_reach
 async fn a_slave_drops_the_offsets_of_a_topic_that_its_master_has_deleted() {
     // Without the wait, the slave is promoted before its next copy of the offsets.
     for waits_for_copy in [true, false] {
-        let cluster = Cluster::start().await.unwrap();
+        let mut cluster = Cluster::start().await.unwrap();
         let master = Peer::new(cluster.broker_addr());
         let fill = async |count: usize| {
             master.create_topic("T", 1).await;
@@ -299,6 +299,7 @@ async fn a_slave_drops_the_offsets_of_a_topic_that_its_master_has_deleted() {
         if waits_for_copy {
             until("the offset is deleted", async || !has_offset("T@readers").await).await;
         }
+        cluster.stop_broker().await;
         peer.ok(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("brokerRole=ASYNC_MASTER\nbrokerId=0")).await;
         // As a gRPC client does, which would begin at the end if its group were new.
         let header = PopMessageRequestHeader {
@@ -550,4 +551,125 @@ async fn a_promoted_slave_serves_a_queue_that_was_added_after_its_last_copy_of_t
     cluster.stop_broker().await;
     update_settings(&peer, PROMOTION).await;
     assert_eq!(peer.pull("T", 1, 0).await.texts(), ["second"]);
+}
+
+/// Waits until sends are rejected with a remark that contains `text`.
+async fn rejects_sends(peer: &Peer, text: &str) {
+    let request = Request::new(RequestCode::SEND_MESSAGE_V2).header(&send_header("producers", "Probe")).body("m");
+    until("sends are rejected", async || peer.call(request.clone()).await.remark.is_some_and(|it| it.contains(text)))
+        .await;
+}
+
+#[tokio::test]
+async fn a_slave_is_not_promoted_while_its_master_is_running() {
+    let cluster = master_with_message().await;
+    let slave = cluster.slave(1, READS).await.unwrap();
+    let peer = Peer::new(slave.addr());
+    let response = peer.call(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(PROMOTION)).await;
+    assert!(response.remark.unwrap().contains("stop or demote"));
+    Peer::new(cluster.broker_addr()).send("T", 0, "second").await;
+    serves(&peer, &["first", "second"]).await;
+}
+
+#[tokio::test]
+async fn a_second_master_rejects_sends_once_the_first_has_other_messages() {
+    let cluster = Cluster::start().await.unwrap();
+    let second = cluster.slave(0, &[("brokerRole", "ASYNC_MASTER")]).await.unwrap();
+    Peer::new(cluster.broker_addr()).send("T", 0, "first").await;
+    rejects_sends(&Peer::new(second.addr()), "other messages").await;
+}
+
+#[tokio::test]
+async fn a_former_master_copies_the_topics_groups_and_offsets_of_its_demoted_successor() {
+    let mut cluster = master_with_message().await;
+    let successor = cluster.slave(1, READS).await.unwrap();
+    let peer = Peer::new(successor.addr());
+    serves(&peer, &["first"]).await;
+    cluster.stop_broker().await;
+    update_settings(&peer, PROMOTION).await;
+    peer.create_topic("T", 2).await;
+    peer.send("T", 1, "second").await;
+    commit(&peer, "readers", 1).await;
+    update_settings(&peer, "brokerRole=SLAVE\nbrokerId=1\n").await;
+    let names = Peer::new(cluster.namesrv_addr());
+    until("the successor is listed as a slave", async || {
+        let listing = names.ok(Request::new(RequestCode::GET_BROKER_CLUSTER_INFO)).await.body;
+        String::from_utf8_lossy(&listing).contains(&format!("1:\"{}", successor.addr()))
+    })
+    .await;
+
+    cluster.restart_broker().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    until("sends are accepted", async || send_code(&master, "Other", "m").await == ResponseCode::SUCCESS).await;
+    let groups = master.ok(Request::new(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG)).await.body;
+    assert!(String::from_utf8_lossy(&groups).contains("readers"));
+    assert_eq!(master.pull("T", 1, 0).await.texts(), ["second"]);
+    assert_eq!(master.consumer_offset("readers", "T", 0).await, Some(1));
+}
+
+#[tokio::test]
+async fn a_former_master_rejects_sends_while_a_slave_has_a_later_log() {
+    let mut cluster = master_with_message().await;
+    let mut successor = cluster.slave(1, READS).await.unwrap();
+    serves(&Peer::new(successor.addr()), &["first"]).await;
+    successor.stop().await;
+    Peer::new(cluster.broker_addr()).send("T", 0, "a long message that was not copied").await;
+    cluster.stop_broker().await;
+    successor.start().await.unwrap();
+    let peer = Peer::new(successor.addr());
+    update_settings(&peer, PROMOTION).await;
+    peer.send("T", 0, "second").await;
+    successor.stop().await;
+    successor.start().await.unwrap();
+
+    cluster.restart_broker().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    rejects_sends(&master, "has later messages").await;
+    successor.stop().await;
+    until("sends are accepted", async || send_code(&master, "T", "m").await == ResponseCode::SUCCESS).await;
+}
+
+#[tokio::test]
+async fn a_synchronous_master_that_has_crashed_waits_for_a_name_server() {
+    let mut cluster = Cluster::builder().set("brokerRole", "SYNC_MASTER").start().await.unwrap();
+    let slave = cluster.slave(1, READS).await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    master.create_topic("T", 1).await;
+    in_sync(&master, 1).await;
+    master.send("T", 0, "first").await;
+    let restore = back_up_store(&mut cluster).await;
+    let master = Peer::new(cluster.broker_addr());
+    in_sync(&master, 1).await;
+    master.send("T", 0, "second").await;
+    serves(&Peer::new(slave.addr()), &["first", "second"]).await;
+
+    cluster.stop_broker().await;
+    cluster.stop_name_server().await;
+    restore();
+    std::fs::write(cluster.store_directory().join("abort"), "").unwrap();
+    cluster.restart_broker().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    rejects_sends(&master, "waiting for a name server").await;
+    cluster.start_name_server().await.unwrap();
+    serves(&master, &["first", "second"]).await;
+    until("sends are accepted", async || send_code(&master, "T", "m").await == ResponseCode::SUCCESS).await;
+}
+
+#[tokio::test]
+async fn an_empty_slave_copies_the_files_of_waiting_timer_messages() {
+    const SMALL_FILES: (&str, &str) = ("mappedFileSizeCommitLog", "65536");
+    let mut cluster = Cluster::builder().set(SMALL_FILES.0, SMALL_FILES.1).start().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    let mut header = send_header("producers", "T");
+    header.properties = Some("TIMER_DELAY_MS\u{1}3600000");
+    master.ok(Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body("waits")).await;
+    for _ in 0..4 {
+        master.send("T", 0, "m".repeat(30_000)).await;
+    }
+    // After a start, the file is kept whether or not the timer has been flushed.
+    cluster.restart_broker().await.unwrap();
+    let slave = cluster.slave(1, &[SMALL_FILES]).await.unwrap();
+    let peer = Peer::new(slave.addr());
+    caught_up(&Peer::new(cluster.broker_addr()), &peer).await;
+    assert_eq!(runtime_info(&peer, "commitLogMinOffset").await, "0");
 }

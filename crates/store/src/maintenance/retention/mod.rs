@@ -159,6 +159,12 @@ impl Clean {
 }
 
 impl Store {
+    /// The log offset from which waiting timer messages need the log; `i64::MAX` without any.
+    #[doc(hidden)]
+    pub fn retained_from(&self) -> i64 {
+        self.shared.clean.retained_from.load(Ordering::Acquire)
+    }
+
     /// Replaces the retention settings.
     pub fn set_clean_options(&self, options: CleanOptions) {
         *self.shared.clean.options.lock() = Arc::new(options);
