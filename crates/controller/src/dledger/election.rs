@@ -52,6 +52,9 @@ pub(crate) struct Ballot {
     pub process: Process,
     pub log: Position,
     pub is_filling: bool,
+    /// Whether it has joined without saved state and is still filling, so that its log may be another group's.
+    #[serde(default)]
+    pub is_unverified: bool,
     /// Whether it can be master, and has not resigned in the current epoch.
     pub is_willing: bool,
     /// See [`Status::is_incomplete`](crate::dledger::view::Status::is_incomplete).
@@ -83,8 +86,11 @@ pub(crate) fn choose<'a>(group: &Group, ballots: &'a [Ballot]) -> Option<&'a Bal
         let covered: Vec<_> = ballots.iter().filter(|ballot| ballot.log <= candidate.log).collect();
         is_quorum(group, &covered)
     };
+    // One of such a majority has every acknowledged message.
+    let are_enough = ballots.iter().filter(|ballot| !ballot.is_filling).count() >= group.majority();
     ballots
         .iter()
+        .filter(|ballot| !(ballot.is_unverified && are_enough))
         .filter(has_all)
         .max_by_key(|ballot| (ballot.fitness(), ballot.log, ballot.is_preferred, Reverse(ballot.process.id)))
 }
@@ -107,6 +113,7 @@ mod tests {
             process,
             log,
             is_filling: epoch == 0,
+            is_unverified: false,
             is_willing: true,
             is_incomplete: false,
             is_out_of_space: false,

@@ -137,6 +137,8 @@ pub(crate) struct View {
     pub ticks: u64,
     /// The tick at which a broker last showed another configuration or history of this group.
     pub disputed_at: Option<u64>,
+    /// This member has started without saved state, and has not been filled since.
+    pub is_new: bool,
     /// This member has found that its log comes from another group, and never joins.
     pub has_foreign_log: bool,
     others: BTreeMap<MemberId, RemoteMember>,
@@ -160,6 +162,7 @@ impl View {
             is_named_preferred: group.preferred.contains(&group.me),
             ticks: 0,
             disputed_at: None,
+            is_new: false,
             has_foreign_log: false,
             others: group.others().map(|peer| (peer.id, RemoteMember::default())).collect_tree(),
             majority: group.majority(),

@@ -259,6 +259,37 @@ fn a_longer_log_of_another_group_with_the_same_epoch_is_never_elected() {
 }
 
 #[test]
+fn a_longer_log_of_another_group_is_not_elected_when_all_members_start_together() {
+    check(3, async |world| {
+        world.machines[0].options = options(0, 1);
+        world.start(0);
+        world.until("n0 has a long log", |world| world.ledger.lock().acks.len() > 300).await;
+        world.kill(0).await;
+        world.machines[0].hardware.lock().saved = None;
+        world.machines[0].options = options(0, 3);
+        let first = std::mem::take(&mut world.ledger);
+        world.start(1);
+        world.start(2);
+        world.served().await;
+        world.kill(1).await;
+        world.kill(2).await;
+        let second = std::mem::replace(&mut world.ledger, first);
+        world.start(0);
+        world.ledger = second;
+        let log_end = world.broker(0).store.log_max_offset();
+        world.start(1);
+        world.start(2);
+        // n0 joins before the others can elect one of them.
+        world.net.cut((1, 2));
+        world.net.cut((2, 1));
+        sleep(ms(1000)).await;
+        world.net.heal();
+        assert_ne!(world.served().await, 0);
+        assert_eq!(world.broker(0).store.log_max_offset(), log_end);
+    });
+}
+
+#[test]
 fn old_members_elect_no_master_beside_a_longer_log_of_a_single_broker() {
     check(3, async |world| {
         running(world).await;

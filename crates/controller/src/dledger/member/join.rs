@@ -59,6 +59,7 @@ pub(super) async fn run(node: &Node) {
     if !node.host.replica().is_filling {
         node.retry_write(&|| node.host.mark_filling()).await;
     }
+    node.shared.change(|view| view.is_new = !has_joined);
     if let Some(fence @ 1..) = responses.iter().map(|join_response| join_response.fence).max() {
         node.fence_host(fence).await;
     }

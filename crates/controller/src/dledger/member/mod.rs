@@ -264,6 +264,7 @@ impl Node {
             view.me.coverage = coverage;
             view.me.lacks_compacted = lacks_compacted;
             view.me.is_filling = replica.is_filling;
+            view.is_new &= replica.is_filling;
             view.me.is_writable = replica.is_writable && failure.is_none();
             change(view);
         });
@@ -275,10 +276,11 @@ impl Node {
     fn ballot(&self) -> Ballot {
         let replica = self.host.replica();
         let known = self.shared.persister.with(|saved| saved.known.clone());
-        self.shared.view.read(|View { me, .. }| Ballot {
+        self.shared.view.read(|View { me, is_new, .. }| Ballot {
             process: me.process,
             log: replica.log,
             is_filling: replica.is_filling,
+            is_unverified: *is_new && replica.is_filling,
             is_willing: me.is_willing(),
             is_incomplete: me.is_incomplete,
             is_out_of_space: me.space() == Some(Space::Exhausted),
