@@ -37,6 +37,9 @@ pub(super) fn omit_type(scene: &mut Scene<'_>) -> Result<()> {
         let count = end_of(&mut scene.stage.brokers[0], &queue)? + end_of(&mut scene.stage.brokers[1], &queue)?;
         scene.replicas().expect(count > 0, Kind::Lost, format!("an acknowledged message is not in {queue}"));
     }
+    scene.stage.brokers[1].command(&sequence::send(PARENT, "__LITE_TOPIC\u{1}remoting\u{2}", 0))?;
+    let count = end_of(&mut scene.stage.brokers[1], &format!("%LMQ%${PARENT}$remoting"))?;
+    scene.replicas().expect(count > 0, Kind::Lost, "a remoting producer's message is not in its lite topic".to_owned());
     Ok(())
 }
 
