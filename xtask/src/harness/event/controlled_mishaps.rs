@@ -42,6 +42,15 @@ pub(super) fn stop_beside_silent_slave(scene: &mut Scene<'_>) -> Result<()> {
 /// All servers stop, and the last master returns with an older copy of its store. Neither the controllers nor the
 /// operator may elect it.
 pub(super) fn start_older_copy(scene: &mut Scene<'_>) -> Result<()> {
+    return_with_older_copy(scene, false)
+}
+
+/// The same after a crash of the controllers, which have not seen the master stop.
+pub(super) fn start_older_copy_after_crash(scene: &mut Scene<'_>) -> Result<()> {
+    return_with_older_copy(scene, true)
+}
+
+fn return_with_older_copy(scene: &mut Scene<'_>, controllers_fail_first: bool) -> Result<()> {
     let (first, last) = (scene.master, scene.slave());
     let store = scene.member(last).store();
     let [copy, original] = ["copy", "original"].map(|extension| store.with_extension(extension));
@@ -53,10 +62,18 @@ pub(super) fn start_older_copy(scene: &mut Scene<'_>) -> Result<()> {
     scene.allow_crash();
     scene.member(first).stop()?;
     scene.replicas().serves_without(first)?;
-    scene.member(last).stop()?;
     let (controllers, broker) = (scene.controllers()?, scene.broker);
-    until("the group has no master", || Ok(controllers.group(broker).filter(|it| it.master_broker_id.is_none())))?;
+    if controllers_fail_first {
+        // They save the confirm offset every 10 s.
+        scene.wait(14_000..15_000);
+    } else {
+        scene.member(last).stop()?;
+        until("the group has no master", || Ok(controllers.group(broker).filter(|it| it.master_broker_id.is_none())))?;
+    }
     scene.stage.controller_nodes().iter_mut().try_for_each(|node| node.kill())?;
+    if controllers_fail_first {
+        scene.member(last).stop()?;
+    }
     fs::rename(&store, &original)?;
     fs::rename(&copy, &store)?;
     scene.stage.start_controllers()?;
