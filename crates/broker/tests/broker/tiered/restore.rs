@@ -401,5 +401,7 @@ async fn a_search_by_time_finds_the_last_message_before_the_gap() {
         SearchOffsetRequestHeader { topic: "T", queue_id: 0, timestamp: clock.now_ms(), boundary_type: Some("UPPER") };
     clock.advance(1000);
     ok(&rig.peer(), numbered(3)).await;
+    // A read of the gap fails while the master is recording it.
+    until("the log is uploaded", async || rig.peer().runtime().await["tieredStoreLagBytes"] == "0").await;
     assert_eq!(offset(&rig.peer().get(RequestCode::SEARCH_OFFSET_BY_TIMESTAMP, &header).await), 2);
 }
