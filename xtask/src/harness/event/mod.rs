@@ -191,6 +191,12 @@ pub(super) static MISHAPS: &[Mishap] = &[
         .with(bucket::with_archive),
     mishap("the slave is replaced before an upload", &[Pair], bucket::replace_slave_before_upload)
         .with(bucket::with_archive),
+    mishap(
+        "a master returns with an older copy after a crash of the controllers",
+        CONTROLLED,
+        controlled_mishaps::start_older_copy_after_crash,
+    )
+    .with(controlled_mishaps::with_two_replicas),
 ];
 
 /// These can only be a schedule's first event.
