@@ -182,15 +182,25 @@ pub(super) async fn catch_up(replica: &Arc<Replica>) -> bool {
 /// Returns when the name servers have chosen another master, and its log is not this one. This broker may have been
 /// paused or cut off while its slave was promoted.
 async fn watch_other_master(cluster: &Arc<Cluster>, client: &Client) {
-    let client = group_clients::group_client(cluster, client, false);
+    let (slaves, group_client) = (&cluster.core.slaves, group_clients::group_client(cluster, client, false));
     loop {
         sleep(RETRY).await;
         let other = cluster.registrar.other_master.lock().clone();
         if let Some(other) = other
             && cluster.registrar.registered_count() == 0
-            && has_other_messages(cluster, &client, &other).await
+            && has_other_messages(cluster, &group_client, &other).await
         {
             return step_aside(cluster, other);
+        }
+        // The next registration may be 30 s away, but a slave that is promoted disconnects.
+        if slaves.status(0).is_empty()
+            && slaves.replicated(1).is_some_and(|replicated| replicated.value() > 0)
+            && let Some(members) = membership::others_at_any(cluster, client).await
+            && let Some((_, master)) = members.into_iter().find(|(id, _)| *id == MASTER_ID)
+            && let Some(other) = query(&group_client, &master).await
+            && has_later_record(cluster, &group_client, &other).await
+        {
+            return step_aside(cluster, master);
         }
     }
 }
