@@ -154,3 +154,67 @@ fn a_slave_does_not_follow_a_master_whose_copy_from_the_bucket_lacks_its_delayed
         assert_eq!(server.stop("TERM").status, Some(0));
     }
 }
+
+#[test]
+fn a_removed_member_of_a_dledger_group_does_not_replace_the_single_broker() {
+    let group = Group::new();
+    let names = group.serve(0, "");
+    let keys = format!(
+        "forwardSendsOnStopMillis=0\nenableDLegerCommitLog=true\ndLegerGroup=a\ndLegerSelfId=n0\ndLegerPeers=n0-127.0.0.1:{}\n",
+        free_broker_port()
+    );
+    let member = group.broker(SLAVE, &keys);
+    until_blocking("the member is elected", || {
+        let sent = run(group.homes[0].path(), &["send", "-n", &group.names(), "T", "x"]);
+        if sent.status == Some(0) { Ok(()) } else { Err(format!("{sent:?}")) }
+    });
+    assert_eq!(member.stop("TERM").status, Some(0));
+
+    let single = group.broker(MASTER, "");
+    let (port, log) = (group.ports[MASTER], group.homes[SLAVE].path().join("logs/rocketmqlogs/broker.log"));
+    // More than the member's log has, in messages that are too short to be compressed.
+    group.send("y", &[4000; 8]);
+    let member = group.broker(SLAVE, &keys);
+    until_blocking("the member stays out", || {
+        let text = std::fs::read_to_string(&log).unwrap();
+        if text.contains(&format!("{port} has the same brokerName, and runs without")) { Ok(()) } else { Err(text) }
+    });
+    group.send("y", &[1]);
+    for server in [member, single, names] {
+        assert_eq!(server.stop("TERM").status, Some(0));
+    }
+}
+
+#[test]
+fn a_master_that_was_replaced_while_it_hung_rejects_sends() {
+    let group = Group::new();
+    let names = group.serve(0, "");
+    let master = group.broker(MASTER, "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=60000\n");
+    let slave = group.slave();
+    group.send("x", &[1]);
+    let signal =
+        |name: &str| std::process::Command::new("kill").arg(name).arg(master.id().to_string()).status().unwrap();
+    assert!(signal("-STOP").success());
+    let (home, address) = (group.homes[0].path(), format!("127.0.0.1:{}", group.ports[SLAVE]));
+    let succeeds = |words: &[&str]| {
+        until_blocking(words[0], || {
+            let exit = run(home, &[words, &["-n", &group.names()]].concat());
+            if exit.status == Some(0) { Ok(()) } else { Err(format!("{exit:?}")) }
+        })
+    };
+    succeeds(&["admin", "updateBrokerConfig", "-b", &address, "-k", "brokerRole", "-v", "ASYNC_MASTER"]);
+    until_blocking("the successor is registered", || {
+        let text = std::fs::read_to_string(home.join("logs/rocketmqlogs/namesrv.log")).unwrap();
+        if text.contains("a broker replaced another") { Ok(()) } else { Err(text) }
+    });
+    succeeds(&["send", "T", "y"]);
+
+    assert!(signal("-CONT").success());
+    until_blocking("the former master rejects sends", || {
+        let text = master.stderr();
+        if text.contains("has the same brokerName and other messages") { Ok(()) } else { Err(text) }
+    });
+    for server in [master, slave, names] {
+        assert_eq!(server.stop("TERM").status, Some(0));
+    }
+}

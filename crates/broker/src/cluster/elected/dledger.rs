@@ -4,8 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raptormq_config::BrokerSettings;
+use raptormq_config::{BrokerSettings, Properties};
 use raptormq_controller::{Bound, Error, Group, Options, PeerPort, Running};
+use raptormq_protocol::body::KVTable;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::{Client, Request};
 use raptormq_replication::replicate;
@@ -13,7 +14,7 @@ use raptormq_store::OpenError;
 
 use super::opening::{Candidacy, Opening, start_error};
 use crate::cluster::replica::Replica;
-use crate::cluster::{Cluster, membership};
+use crate::cluster::{Cluster, group_clients, membership};
 use crate::core::members::MASTER_ID;
 use crate::error::StartError;
 use crate::journal::floor::Floor;
@@ -63,6 +64,14 @@ pub(super) async fn join(
     }
     if cluster.core.store.epochs().is_empty() {
         outlast_other_master(cluster, &replica.client, member.group()).await;
+    } else if let Some(successor) = successor(cluster, &replica.client, member.group()).await {
+        tracing::warn!(
+            target: raptormq_config::TERMINAL,
+            "the master at {successor} has the same brokerName, and runs without this member; this broker takes no part in \
+             elections. If it was removed from the group, stop it and move its store away. Otherwise stop that master, and \
+             restart this broker"
+        );
+        return std::future::pending().await;
     }
     let (host, replicating) = replicate(replica, member);
     Ok((bound.start(host)?, replicating))
@@ -90,4 +99,22 @@ async fn other_master(cluster: &Cluster, client: &Client, group: &Group) -> Opti
     let is_member =
         config.contains("enableDLegerCommitLog=true") && group.peers.iter().any(|peer| config.contains(&peer.address));
     (response.is_success() && !is_member).then_some(master)
+}
+
+/// A master that has taken over from this member's group: a single broker, or a group without this member. Removed
+/// members may still be a majority of the old group, and would replace it without its messages.
+async fn successor(cluster: &Arc<Cluster>, client: &Client, group: &Group) -> Option<String> {
+    let master = membership::members_of(cluster, client).await.ok()?.broker_addrs.remove(&MASTER_ID)?;
+    let client = group_clients::group_client(cluster, client, false);
+    let response = client.call(&master, Request::new(RequestCode::GET_BROKER_CONFIG), peer::TIMEOUT).await.ok()?;
+    let config = Properties::parse(Path::new(&master), &response.body).ok().filter(|_| response.is_success())?;
+    let is_member = config.get("enableDLegerCommitLog")? == "true"
+        && Group::parse(&group.name, config.get("dLegerPeers")?, &group.peer(group.me)?.name, "").is_ok();
+    if is_member {
+        return None;
+    }
+    let info: KVTable = peer::fetch(&client, &master, RequestCode::GET_BROKER_RUNTIME_INFO).await.ok()?;
+    let log_end: i64 = info.table.get(peer::LOG_END_FIELD)?.parse().ok()?;
+    // A broker that lacks confirmed records was started by mistake, and must not keep the group down.
+    (log_end >= cluster.core.store.confirmed()?.value()).then_some(master)
 }
