@@ -371,7 +371,8 @@ async fn pops_at_an_acting_master_skip_no_backlog_that_only_its_master_has() {
     let slave = cluster.slave(1, &[ACTING, &[SMALL_FILES]].concat()).await.unwrap();
     let peer = Peer::new(slave.addr());
     until("the slave has the last file and the offset", async || {
-        peer.max_offset("T", 0).await == 4 && peer.consumer_offset("readers", "T", 0).await == Some(1)
+        // In this order, because a slave that lacks the topic cannot tell where its queue ends.
+        peer.consumer_offset("readers", "T", 0).await == Some(1) && peer.max_offset("T", 0).await == 4
     })
     .await;
 

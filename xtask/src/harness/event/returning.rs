@@ -4,9 +4,12 @@
 use std::fs;
 
 use anyhow::Result;
+use raptormq_protocol::code::RequestCode;
+use raptormq_remoting::Request;
 
 use super::{Scene, disk, operator};
 use crate::harness::ledger::Allowance;
+use crate::harness::oracle::Kind;
 use crate::harness::topology::{LOG_FILE_BYTES, Topology, pair_keys};
 use crate::harness::until;
 use crate::harness::workload::Workload;
@@ -20,9 +23,18 @@ pub(super) fn prepare(topology: &mut Topology, _: &mut Workload) {
 pub(super) fn restart_unfit_master(scene: &mut Scene<'_>) -> Result<()> {
     scene.allow(Allowance { loses_index: true, ..scene.crash(scene.broker) });
     scene.allow(Allowance { broker: Some(scene.broker), ..Allowance::rewind() });
+    promote_too_early(scene);
     lose_last_file(scene)?;
     start_empty(scene)?;
     return_after_promotion(scene)
+}
+
+/// The slave would stop copying, and later replace the master without its messages.
+fn promote_too_early(scene: &mut Scene<'_>) {
+    let slave = scene.slave();
+    let request = Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(pair_keys(slave, slave));
+    let is_rejected = scene.replicas().call(slave, request).is_none_or(|response| !response.is_success());
+    scene.replicas().expect(is_rejected, Kind::Diverged, "a slave is promoted beside its master".to_owned());
 }
 
 /// The master must copy the rest from its slave.
