@@ -197,6 +197,8 @@ pub(super) static MISHAPS: &[Mishap] = &[
         controlled_mishaps::start_older_copy_after_crash,
     )
     .with(controlled_mishaps::with_two_replicas),
+    mishap("a master with a bucket restarts without its last file", &[Pair], returning::lose_file_with_bucket)
+        .with(bucket::with_archive),
 ];
 
 /// These can only be a schedule's first event.

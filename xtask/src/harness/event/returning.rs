@@ -37,6 +37,13 @@ fn promote_too_early(scene: &mut Scene<'_>) {
     scene.replicas().expect(is_rejected, Kind::Diverged, "a slave is promoted beside its master".to_owned());
 }
 
+/// The bucket has only a part of what the master loses.
+pub(super) fn lose_file_with_bucket(scene: &mut Scene<'_>) -> Result<()> {
+    scene.allow(Allowance { loses_index: true, ..scene.crash(scene.broker) });
+    scene.allow(Allowance { broker: Some(scene.broker), ..Allowance::rewind() });
+    lose_last_file(scene)
+}
+
 /// The master must copy the rest from its slave.
 fn lose_last_file(scene: &mut Scene<'_>) -> Result<()> {
     let (master, slave) = (scene.master, scene.slave());
