@@ -183,7 +183,9 @@ impl EndRequest<'_> {
         let waits_in = delay_of(broker, Properties(&text)).map(|_| names::SCHEDULE_TOPIC);
         let is_repeat = self.is_commit
             && self.transactions.earlier.contains(&broker.core, &half, waits_in).map_err(disk_failure)?;
-        let Some(mut half_offsets) = self.transactions.claim(half.queue_offset) else { return Ok(None) };
+        let Some(mut half_offsets) = self.transactions.claim(half.queue_offset, self.is_commit) else {
+            return Ok(None);
+        };
         let end = |half_offsets, slot| End { transactions: Arc::clone(&self.transactions), half_offsets, slot };
         if is_repeat || redelivery::is_of_earlier_topic(&broker.core, &half) {
             return Ok(Some(Ending { end: end(half_offsets, None), due_ms: None }));

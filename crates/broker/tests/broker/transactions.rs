@@ -202,6 +202,43 @@ async fn open_transactions_are_checked() {
 }
 
 #[tokio::test]
+async fn the_commit_of_a_slow_transaction_counts_once_after_a_check_has_rolled_it_back() {
+    let rig = Rig::with(|settings| {
+        (settings.broker.transaction_check_interval, settings.broker.transaction_time_out) = (50, 0);
+        settings.broker.transaction_check_max = 1_000;
+    });
+    let peer = rig.peer();
+    peer.heartbeat("p1", &[]).await;
+    let sent = send_half(&peer, "slow").await;
+    let (message, _) = MessageExt::decode(&peer.next_request().await.body, 1 << 20).unwrap();
+    let checked = Sent { queue_offset: message.queue_offset, log_offset: message.commit_log_offset };
+    for _ in 0..2 {
+        assert!(end(&peer, &checked, sys_flag::TRANSACTION_ROLLBACK).await.is_success());
+    }
+    assert!(at(&peer, "T", 2).await.is_empty());
+    for _ in 0..2 {
+        assert!(end(&peer, &sent, sys_flag::TRANSACTION_COMMIT).await.is_success());
+        assert_eq!(at(&peer, "T", 2).await.len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_half_message_with_the_properties_of_a_checked_one_is_checked() {
+    let rig = Rig::with(|settings| {
+        (settings.broker.transaction_check_interval, settings.broker.transaction_time_out) = (50, 0);
+        settings.broker.transaction_check_max = 1_000;
+    });
+    let peer = rig.peer();
+    let first = send_half(&peer, "first").await;
+    assert!(end(&peer, &first, sys_flag::TRANSACTION_COMMIT).await.is_success());
+    let next = half("next").property("TRAN_PREPARED_QUEUE_OFFSET", "0").property("TRANSACTION_CHECK_TIMES", "1000");
+    peer.heartbeat("p1", &[]).await;
+    assert!(peer.call(next.request("next")).await.is_success());
+    let (message, _) = MessageExt::decode(&peer.next_request().await.body, 1 << 20).unwrap();
+    assert_eq!((message.property("TRANSACTION_CHECK_TIMES"), &message.body[..]), (Some("1"), &b"next"[..]));
+}
+
+#[tokio::test]
 async fn an_unanswered_transaction_is_discarded_after_max_checks_and_delays_no_other() {
     let rig = Rig::with(|settings| {
         settings.broker.transaction_check_interval = 30;

@@ -7,12 +7,12 @@
 //!
 //! Unlike in RocketMQ, op messages are written at the end of the turn rather than seconds later, and a repeated commit
 //! does not deliver the message twice. Ending any copy of a half message that was appended again for a check ends all
-//! of them, even after a crash.
+//! of them, even after a crash. As in RocketMQ, the producer's own commit still counts after a check has rolled it back.
 
 pub(crate) mod checker;
 mod ended_set;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::iter::successors;
 use std::ops::Range;
 use std::sync::Arc;
@@ -82,6 +82,9 @@ struct State {
     retries: HashMap<i64, i64>,
     /// The inverse of `retries`.
     retried: HashMap<i64, i64>,
+    /// The half messages that a check has rolled back, and that their producers may still commit. At most
+    /// [`COPIES_MAX`], the newest.
+    revocable: BTreeSet<i64>,
 }
 
 /// A half message that a turn ends: the offsets of all its copies and, for a commit, the staged message.
@@ -155,8 +158,22 @@ impl TransactionTerm {
 
     /// Claims a half message in order to end it, and returns the offsets of all its copies, oldest first. `None` if it
     /// is ended or claimed.
-    pub(crate) fn claim(&self, half_offset: i64) -> Option<Vec<i64>> {
-        self.state.lock().claim(half_offset)
+    ///
+    /// A check may overtake a slow local transaction. So the rollback of a copy, which only a check names, does not
+    /// prevent a commit of the first half message.
+    pub(crate) fn claim(&self, half_offset: i64, is_commit: bool) -> Option<Vec<i64>> {
+        let mut state = self.state.lock();
+        let claimed = state.claim(half_offset);
+        if state.revocable.remove(&half_offset) && is_commit {
+            return claimed.or_else(|| Some(vec![half_offset]));
+        }
+        if !is_commit && let Some(&first) = claimed.as_ref()?.first().filter(|first| **first != half_offset) {
+            state.revocable.insert(first);
+            if state.revocable.len() > COPIES_MAX {
+                state.revocable.pop_first();
+            }
+        }
+        claimed
     }
 
     /// Adds the other open attempts of its send to a claimed half message that is being committed.
@@ -212,6 +229,10 @@ impl TransactionTerm {
         let mut state = self.state.lock();
         for offset in half_offsets {
             state.pending.remove(offset);
+        }
+        // Only a commit that revokes a rollback claims an ended half message. The producer may repeat it.
+        if let Some(&first) = half_offsets.first().filter(|first| state.ended.contains(**first)) {
+            state.revocable.insert(first);
         }
     }
 
@@ -303,6 +324,7 @@ impl State {
             origins: HashMap::new(),
             retries: HashMap::new(),
             retried: HashMap::new(),
+            revocable: BTreeSet::new(),
         }
     }
 

@@ -46,6 +46,7 @@ impl<'a> SendProperties<'a> {
                 name::LITE_TOPIC => (parsed.lite_topic, parsed.is_directed) = (Some(value), true),
                 name::INNER_MULTI_DISPATCH => (parsed.names_lmqs, parsed.is_directed) = (true, true),
                 name::CLUSTER | name::MSG_REGION | name::TRACE_ON | name::POP_CK => parsed.needs_rewrite = true,
+                name::TRANSACTION_CHECK_TIMES | name::TRAN_PREPARED_QUEUE_OFFSET => parsed.needs_rewrite = true,
                 name if name.starts_with(name::TRANSIENT_PREFIX) => parsed.needs_rewrite = true,
                 _ => {}
             }
@@ -82,6 +83,8 @@ impl<'a> SendProperties<'a> {
             name::CLUSTER | name::MSG_REGION | name::TRACE_ON | name::POP_CK => false,
             name::TIMER_DELAY_MS | name::TIMER_DELAY_SEC | name::TIMER_DELIVER_MS => !without_times,
             name::DELAY => !is_dead,
+            // They stem from a consumed message. The checker would take them for the state of this transaction.
+            name::TRANSACTION_CHECK_TIMES | name::TRAN_PREPARED_QUEUE_OFFSET => !self.is_transactional,
             name => !name.starts_with(name::TRANSIENT_PREFIX),
         };
         let mut stored = properties::encode(Properties(text).iter().filter(|(name, _)| is_stored(name)));
