@@ -186,7 +186,7 @@ pub(super) static MISHAPS: &[Mishap] = &[
         .with(lite::with_lmqs),
     mishap("a broker name with compacted and static topics is down", ANY, topics::stop_broker_name).beside(Single),
     mishap("an empty store and a restored copy are started by mistake", &[Single], bucket::start_other_stores)
-        .with(bucket::with_archive),
+        .with(bucket::without_pending_messages),
     mishap("a member has another bucket, and the master stops", &[Group], bucket::mistype_url)
         .with(bucket::with_archive),
     mishap("the slave is replaced before an upload", &[Pair], bucket::replace_slave_before_upload)
