@@ -20,7 +20,7 @@ use crate::consume::pop_polling::{Kind, Target};
 use crate::consume::reader::Reader;
 use crate::consume::reader::admission::Admission;
 use crate::core::Core;
-use crate::metadata::names::{GROUP_TOPIC_BYTES_MAX, RETRY_PREFIX};
+use crate::metadata::names::{GROUP_TOPIC_BYTES_MAX, RETRY_PREFIX, is_lmq};
 use crate::metadata::offsets::Row;
 use crate::metadata::retry_topics;
 use crate::metadata::topics::Topic;
@@ -178,6 +178,12 @@ fn check_lengths(request: &Request) -> Result<(), Failure> {
         return Err(Failure::invalid(format!(
             "group and topic have more than {names_max} characters together, too many for their retry topic; use a shorter name"
         )));
+    }
+    // Only the names of LMQ groups may have any character.
+    if is_lmq(group) && !request.is_order && group.contains(['/', '\0']) {
+        return Err(Failure::invalid(
+            "a group with '/' or NUL in its name has no retry topic; use another name to pop",
+        ));
     }
     if request.attempt_id.as_ref().is_some_and(|id| id.len() > ATTEMPT_ID_BYTES_MAX) {
         return Err(Failure::invalid(format!("attemptId is longer than {ATTEMPT_ID_BYTES_MAX} bytes")));

@@ -44,7 +44,7 @@ pub(super) fn direct<'a>(
     let mut parsed = *parsed;
     parsed.facts.note(name::INNER_MULTI_DISPATCH, &text[queue_name.clone()]);
     if parsed.is_deferred() {
-        check_quota(core, &text[queue_name])?;
+        check_deferred(core, &text[queue_name], text)?;
     }
     Ok(Directed { properties: text, parsed, body: None })
 }
@@ -62,14 +62,17 @@ fn rewrite<'a>(
         check_lmq_ends(core, text, send.is_batch.then_some(body))?;
     }
     if sent.names_lmqs && !names::is_group_topic(&target.topic.config.topic_name) {
-        check_lmqs(core, text, sent.is_deferred())?;
+        check_lmqs(core, &target.topic.config.topic_name, text, sent.is_deferred())?;
     }
     // A message that names its queue was consumed from a lite topic, and is sent on.
     if let Some(lite_topic) = sent.lite_topic.filter(|name| lite::is_valid_name(name))
         && !(send.is_batch || sent.names_lmqs)
         && may_be_parent(core, target)
     {
-        append_destination(text, &target.topic.config.topic_name, lite_topic);
+        let queue_name = append_destination(text, &target.topic.config.topic_name, lite_topic);
+        if sent.is_deferred() {
+            check_space(core, &text[queue_name], text)?;
+        }
     }
     if target.topic.policy.kind == TopicKind::Priority && !send.is_batch {
         target.queue_id = level(target, text)?.unwrap_or(target.queue_id);
@@ -80,7 +83,7 @@ fn rewrite<'a>(
         && parsed.lite_topic.is_some()
         && parsed.is_deferred()
     {
-        check_quota(core, queue_name)?;
+        check_deferred(core, queue_name, text)?;
     }
     let body = match send.is_batch {
         true => validate_batch(core, call, target, body, parsed.lite_topic)?,
@@ -100,13 +103,13 @@ fn may_be_parent(core: &Core, target: &Target) -> bool {
 }
 
 /// Rejects a message that would be acknowledged, and then not be added to the LMQs that it names.
-fn check_lmqs(core: &Core, text: &str, is_deferred: bool) -> Result<(), Failure> {
+fn check_lmqs(core: &Core, topic: &str, text: &str, is_deferred: bool) -> Result<(), Failure> {
     if core.topics.is_lmq_enabled && !is_deferred {
         // The store checks them.
         return Ok(());
     }
     let Some(list) = Properties(text).get(name::INNER_MULTI_DISPATCH) else { return Ok(()) };
-    if core.topics.is_lmq_enabled && !core.store.accepts_lmqs(list, text.len()) {
+    if core.topics.is_lmq_enabled && !core.store.accepts_lmqs(list, text.len() + topic.len()) {
         return Err(illegal(format!(
             "the LMQs {:?} in the property {} are illegal: expected up to 1024 names of up to 255 bytes without '/', \
              which fit in the properties together with their offsets",
@@ -116,14 +119,24 @@ fn check_lmqs(core: &Core, text: &str, is_deferred: bool) -> Result<(), Failure>
     }
     let is_ordinary = |name: &str| names::is_lmq(name) && lite::split_queue_name(name).is_none();
     // A message with offsets was consumed from its LMQs, and is sent on.
-    if core.store.has_disabled_lmqs()
-        && list.split(',').any(is_ordinary)
-        && Properties(text).get(name::INNER_MULTI_QUEUE_OFFSET).is_none()
+    if core.topics.is_lmq_enabled
+        || !list.split(',').any(is_ordinary)
+        || Properties(text).get(name::INNER_MULTI_QUEUE_OFFSET).is_some()
     {
+        return Ok(());
+    }
+    if core.store.has_disabled_lmqs() {
         return Err(Failure::system(
             "the message names LMQs, which are disabled at this broker although its store has messages of some; set \
              enableLmq=true and enableMultiDispatch=true. To give them up instead, run mqadmin cleanUnusedTopic, delete \
              raptormq.lmqs-skipped in the store, and restart the broker",
+        ));
+    }
+    let config = &core.settings().store;
+    if config.enable_lmq || config.enable_multi_dispatch {
+        return Err(Failure::system(
+            "the message names LMQs, which need both enableLmq=true and enableMultiDispatch=true at this broker; set \
+             both, and restart it",
         ));
     }
     Ok(())
@@ -152,10 +165,24 @@ fn check_lmq_ends(core: &Core, text: &str, batch_body: Option<&[u8]>) -> Result<
 }
 
 /// The store admits a message that was acknowledged earlier regardless of quotas, so they are checked when it is sent.
-fn check_quota(core: &Core, queue_name: &str) -> Result<(), Failure> {
+#[inline(never)]
+fn check_deferred(core: &Core, queue_name: &str, text: &str) -> Result<(), Failure> {
+    check_space(core, queue_name, text)?;
     match core.store.queue(queue_name, 0) {
         None => validation::lite_quota_failure(core).map_or(Ok(()), Err),
         Some(_) => Ok(()),
+    }
+}
+
+/// Rejects a deferred message whose properties would be too long with its offset in the lite topic.
+fn check_space(core: &Core, queue_name: &str, text: &str) -> Result<(), Failure> {
+    // The delivered message also has its topic among the properties, which is shorter than the queue's name.
+    match core.store.accepts_lmqs(queue_name, text.len() + queue_name.len()) {
+        true => Ok(()),
+        false => Err(illegal(format!(
+            "properties of {} bytes leave no space for the message's offset in its lite topic; shorten them",
+            text.len()
+        ))),
     }
 }
 

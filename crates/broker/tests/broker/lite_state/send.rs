@@ -169,3 +169,21 @@ async fn a_message_waits_in_its_lite_topic_until_the_parent_has_its_type() {
     }
     assert_eq!(bodies(&pop(&peer, 0).await), ["a0", "a1"]);
 }
+
+#[tokio::test]
+async fn a_waiting_message_with_full_properties_is_rejected_or_reaches_its_lite_topic() {
+    let clock = still_clock();
+    let rig = Rig::with_clock(clock.clone(), |_| ());
+    let peer = prepared(&rig).await;
+    for (name, key, value) in [("level", "DELAY", "1"), ("timer", "TIMER_DELAY_MS", "2000")] {
+        let mut count = 0;
+        for bytes in (32_200..32_700).step_by(20) {
+            let response =
+                peer.call(to(name).property(key, value).property("p", &"x".repeat(bytes)).request("x")).await;
+            assert!(response.is_success() || response.code == ResponseCode::MESSAGE_ILLEGAL, "{:?}", response.remark);
+            count += i64::from(response.is_success());
+        }
+        clock.advance(5000);
+        wait_for(&peer, name, Some((0, count))).await;
+    }
+}
