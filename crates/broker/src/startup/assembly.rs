@@ -8,7 +8,6 @@ use raptormq_config::BrokerSettings;
 use raptormq_controller::PeerPort;
 use raptormq_protocol::body::DelayOffsetSerializeWrapper;
 use raptormq_protocol::message::record::RecordView;
-use raptormq_protocol::names::is_lmq;
 use raptormq_replication::Slaves;
 use raptormq_store::disk::Disk;
 use raptormq_store::{BitMaps, Clock, Store, StoreOptions};
@@ -110,12 +109,11 @@ impl Broker {
         let consumer_offsets = Offsets::new(offsets, settings.broker.consumer_offset_update_version_step, now_ms);
         history_files::load(&persister, &consumer_offsets.histories, fingerprints, now_ms);
         let was_clean = store.recovered().was_clean;
-        // A slave copies offsets that its log may not have reached. Queues may also continue in a bucket, and LMQs are
-        // removed without their offsets, so neither is judged after a clean stop.
+        // A slave copies offsets that its log may not have reached. Queues may also continue in a bucket, so with one
+        // they are not judged after a clean stop. An offset in a removed LMQ becomes 0, which skips nothing.
         let is_promoted =
             settings.broker.broker_id == MASTER_ID && bucket.is_none() && ends_with_copy(&store, identity.store_host);
-        let end_of =
-            |topic: &str, id| if was_clean && is_lmq(topic) { i64::MAX } else { store.max_possible_offset(topic, id) };
+        let end_of = |topic: &str, id| store.max_possible_offset(topic, id);
         if (!was_clean || is_promoted) && consumer_offsets.clamp_to(end_of) {
             // New messages may soon have these offsets, so the file must no longer contain them.
             persister.persist_offsets_now(consumer_offsets.snapshot());

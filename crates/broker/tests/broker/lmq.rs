@@ -568,3 +568,42 @@ async fn a_replica_without_the_keys_rejects_messages_for_lmqs_and_catches_up_onc
     assert_eq!(read(&peer, "%LMQ%new", 0).await, ["b"]);
     assert!(!marker.exists());
 }
+
+#[tokio::test]
+async fn a_slave_that_is_restarted_as_master_moves_sessions_back_to_the_ends_of_its_lmqs() {
+    const NOT_COPIED: &str = "%LMQ%home%door%";
+    let names = name_server().await;
+    let (mut master, mut slave) = (member(names.namesrv_addr(), 0), member(names.namesrv_addr(), 1));
+    ok(&master.peer(), publish(LAMP, "a")).await;
+    until("the slave has the LMQ", async || read(&slave.peer(), LAMP, 0).await == ["a"]).await;
+    master.stop().await;
+    slave.restart().await;
+    // As if the slave had copied the offsets, but not yet the messages.
+    for lmq in [LAMP, NOT_COPIED] {
+        ok(&slave.peer(), commit(lmq, SESSION, 4)).await;
+    }
+    (slave.settings.store.broker_role, slave.settings.broker.broker_id) = (BrokerRole::AsyncMaster, 0);
+    slave.restart().await;
+    let peer = slave.peer();
+    assert_eq!([stored(&peer, LAMP, SESSION).await, stored(&peer, NOT_COPIED, SESSION).await], [Some(1), Some(0)]);
+}
+
+#[tokio::test]
+async fn a_broker_with_only_one_of_the_keys_rejects_messages_for_lmqs() {
+    for is_lmq in [true, false] {
+        let rig =
+            Rig::with(|settings| (settings.store.enable_lmq, settings.store.enable_multi_dispatch) = (is_lmq, !is_lmq));
+        assert!(rig.peer().call(publish(LAMP, "m")).await.remark.unwrap().contains("need both"));
+        ok(&rig.peer(), Message::new("home").request("m")).await;
+    }
+}
+
+#[tokio::test]
+async fn a_session_that_can_have_no_retry_topic_cannot_pop() {
+    let rig = Rig::with(with_lmqs);
+    ok(&rig.peer(), publish(LAMP, "m")).await;
+    let fields = [("maxMsgNums", "1"), ("invisibleTime", "5000"), ("initMode", "0"), ("pollTime", "0")];
+    let pop = about(RequestCode::POP_MESSAGE, LAMP, "%LMQ%site/lamp").field("bornTime", "0");
+    let pop = fields.into_iter().fold(pop, |pop, (key, value)| pop.field(key, value));
+    assert_eq!(rig.peer().call(pop).await.code, ResponseCode::INVALID_PARAMETER);
+}
