@@ -1,7 +1,7 @@
 //! Fetches the brokers' access control for a proxy in cluster mode. Their settings determine the kind of access
 //! control, and one of the brokers that have one provides the tables: the same as last time, or else the first by name.
 //! A group that was just added, or has lost its store, has no users but those of its configuration, and is passed over
-//! while another has more.
+//! while another has more. One that has missed changes only stands in until the usual broker is back.
 //!
 //! Anyone who can write to the name servers can pose as a broker. So a proxy with credentials accepts tables only with
 //! proof that the sender knows its password: they are either sealed or contain the password.
@@ -61,8 +61,8 @@ pub(super) struct Cluster {
     signs: bool,
     credentials: Option<Credentials>,
     known: RwLock<Option<(Authority, Instant)>>,
-    /// The address of the last broker whose tables were [`FULL`].
-    source: RwLock<String>,
+    /// The address of the broker that is asked first, and its last tables, which were [`FULL`].
+    source: RwLock<Option<(String, Authority)>>,
     /// Callers that need a fetch queue on this lock, and share the next fetch.
     fetches: tokio::sync::Mutex<Fetches>,
     following: Once,
@@ -185,14 +185,15 @@ impl Cluster {
                 }
             }
         }
-        checking.dyn_sort_by_key(|(address, ..)| **address != *self.source.read());
+        let source = self.source.read().as_ref().map(|(address, _)| address.clone());
+        checking.dyn_sort_by_key(|(address, ..)| Some(*address) != source.as_ref());
         let mut best: Option<(Authority, Fullness)> = None;
         for (address, mode, is_sealed) in checking {
             match self.tables(address, mode, is_sealed).await {
                 Ok(authority) => {
                     let fullness = self.fullness(&authority);
-                    if fullness == FULL {
-                        self.source.write().clone_from(address);
+                    if fullness == FULL && self.may_be_source(address, &authority) {
+                        *self.source.write() = Some((address.clone(), authority.clone()));
                         return Ok(authority);
                     }
                     if best.as_ref().is_none_or(|(_, other)| fullness > *other) {
@@ -203,6 +204,16 @@ impl Cluster {
             }
         }
         best.map(|(authority, _)| authority).ok_or(failure.unwrap_or_else(|| "no broker is registered".to_owned()))
+    }
+
+    /// A broker whose users or policies differ from the source's has missed changes, so it must not succeed the source.
+    fn may_be_source(&self, address: &str, authority: &Authority) -> bool {
+        match (&*self.source.read(), authority) {
+            (Some((source, Authority::Users(last, _))), Authority::Users(users, _)) => {
+                source == address || last == users
+            }
+            _ => true,
+        }
     }
 
     fn fullness(&self, authority: &Authority) -> Fullness {

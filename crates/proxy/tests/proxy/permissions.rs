@@ -1,11 +1,17 @@
 //! No gRPC call bypasses the broker's access control, even though the proxy's own settings enable none.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use prost::Message as _;
 use raptormq_auth::PlainAcl;
 use raptormq_grpc::unstable as pb;
 use raptormq_grpc::unstable::telemetry_command::Command;
 use raptormq_protocol::code::RequestCode;
-use raptormq_proxy::access::{Access, Checks, Origin};
+use raptormq_proxy::access::{Access, AskBrokers, Checks, Origin};
 use raptormq_remoting::Request;
 use raptormq_testkit::{Peer, rejections, request_table};
 
@@ -289,4 +295,42 @@ async fn rejections_at_both_ports_are_logged_without_the_signature() {
     for (line, parts) in lines.iter().zip(expected) {
         assert!(parts.iter().all(|part| line.contains(part)) && !line.contains("Signature="), "{line}");
     }
+}
+
+/// The password of the user `shopping` at each broker that is running, by address.
+struct Passwords(Mutex<BTreeMap<&'static str, &'static str>>);
+
+impl AskBrokers for Passwords {
+    fn addresses(&self) -> BoxFuture<'_, Result<Vec<String>, String>> {
+        Box::pin(async { Ok(self.0.lock().keys().map(|address| (*address).to_owned()).collect()) })
+    }
+
+    fn ask<'a>(&'a self, address: &'a str, code: RequestCode) -> BoxFuture<'a, Result<Option<Bytes>, String>> {
+        let password = self.0.lock().get(address).copied().unwrap_or_default();
+        let user = |name| format!(r#"{{"username":"{name}","password":"{password}"}}"#);
+        let body = match code {
+            RequestCode::GET_BROKER_CONFIG => "authenticationEnabled=true".to_owned(),
+            _ => format!("[{}]", ["admin", "servers", "shopping"].map(user).join(",")),
+        };
+        Box::pin(async move { Ok(Some(body.into())) })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_that_has_missed_a_change_of_users_does_not_take_over_from_one_that_restarts() {
+    const CURRENT: &str = "12345678";
+    let brokers = Arc::new(Passwords(Mutex::default()));
+    let access = Access::cluster(brokers.clone(), Checks::default());
+    let is_admitted_with = async |running: &[(&'static str, &'static str)]| {
+        *brokers.0.lock() = running.iter().copied().collect();
+        access.refresh().await;
+        let from = Origin { peer: [127, 0, 0, 1].into(), client: [127, 0, 0, 1].into() };
+        access.grpc("HeartbeatRequest", Some(&authorization("shopping", SIGNATURE)), Some(DATE), from).await.is_ok()
+    };
+    assert!(is_admitted_with(&[("a", CURRENT), ("b", "old")]).await);
+    assert!(!is_admitted_with(&[("b", "old")]).await);
+    assert!(is_admitted_with(&[("a", CURRENT), ("b", "old")]).await);
+    // A broker with the same users takes over, and stays when the first returns without a later change.
+    assert!(is_admitted_with(&[("b", "old"), ("c", CURRENT)]).await);
+    assert!(!is_admitted_with(&[("a", CURRENT), ("c", "newer")]).await);
 }
