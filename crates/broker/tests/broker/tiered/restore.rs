@@ -273,8 +273,11 @@ async fn a_rehearsal_disturbs_neither_the_master_nor_its_cluster() {
     let name_server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let (mut copy, _) = restored(&tiered.bucket, &tiered.clock, |settings| {
         settings.broker.namesrv_addr = name_server.local_addr().unwrap().to_string();
+        settings.broker.broker_ip1 = "127.0.0.9".to_owned();
         settings.tier.read_only = true;
     });
+    // The copied address would lead consumers to the master.
+    assert!(copy.broker().broker_addr().starts_with("127.0.0.1:"), "{}", copy.broker().broker_addr());
     let peer = copy.peer();
     assert_eq!((read_all(&peer).await, copy.broker().registrations()), (numbers(0..3), vec![]));
     let remark = "this broker accepts no messages, because it has tieredStoreReadOnly=true";
@@ -295,6 +298,21 @@ async fn a_rehearsal_disturbs_neither_the_master_nor_its_cluster() {
     copy.settings.broker.enable_controller_mode = true;
     let error = Broker::new(copy.settings.clone(), Arc::new(RealDisk), tiered.clock).err().unwrap().to_string();
     assert!(error.contains("enableControllerMode=false"), "{error}");
+}
+
+#[tokio::test]
+async fn a_restore_does_not_open_the_files_of_a_read_only_directory() {
+    let (tiered, _) = Tiered::with_archived(3).await;
+    let of_master = format!("{}/commitlog", tiered.rig.settings.store.store_path_root_dir);
+    let (copy, _) = restored(&tiered.bucket, &tiered.clock, |settings| {
+        settings.tier.read_only = true;
+        let mut copied = settings.clone();
+        copied.store.read_only_commit_log_store_paths = of_master;
+        let result = std::thread::scope(|scope| scope.spawn(|| restore_store(&copied, Arc::new(RealDisk))).join());
+        let error = result.unwrap().unwrap_err().to_string();
+        assert!(error.contains("remove readOnlyCommitLogStorePaths"), "{error}");
+    });
+    assert_eq!(read_all(&copy.peer()).await, numbers(0..3));
 }
 
 #[tokio::test]

@@ -23,6 +23,13 @@ pub(super) fn check(disk: &dyn Disk, options: &StoreOptions) -> io::Result<()> {
         let own = listing.filter(|entry| !entry.name.starts_with('.') && entry.name != "lost+found");
         Ok(own.map(|entry| directory.join(entry.name)).collect())
     };
+    // A restore never writes there, but would run recovery on the files, which may be those of a running broker.
+    for directory in &options.read_only_log_folders {
+        if let Some(path) = entries(directory)?.first() {
+            let advice = "remove readOnlyCommitLogStorePaths from the configuration";
+            return Err(io::Error::other(format!("{} exists, but the store must be empty; {advice}", path.display())));
+        }
+    }
     let root = &options.root;
     if entries(root)?.contains(&root.join(UNFINISHED_FILE)) {
         return check_unused(disk, options);
