@@ -248,7 +248,16 @@ impl<'a, 'o> Topic<'a, 'o> {
         let ordinary: Copies = self.copies.extract_if(.., |_, copy| copy.mapping_detail.is_none()).collect_tree();
         for broker in ordinary.keys() {
             let stats = self.session.admin.topic_stats(self.master(broker)?, self.name).await?;
-            if self.copies.is_empty() || stats.offset_table.values().any(|queue| queue.max_offset > 0) {
+            if !self.copies.is_empty() && stats.offset_table.values().any(|queue| queue.max_offset > 0) {
+                // Deleting the topic would delete the static one too.
+                return Err(Failure::argument(format!(
+                    "{} is an ordinary topic on broker {broker}, but static on others; if {broker} has started \
+                     without its store, save the ordinary topic's messages, and start it with the right store, or else \
+                     with an empty one and autoCreateTopicEnable=false",
+                    self.name
+                )));
+            }
+            if self.copies.is_empty() {
                 return Err(Failure::argument(format!(
                     "{} is an ordinary topic on broker {broker} and cannot become static; use another name, or delete \
                      it first",

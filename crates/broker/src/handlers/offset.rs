@@ -37,6 +37,9 @@ pub(crate) fn query_consumer_offset(
     match static_topic::queue_of(broker, call, header.topic, header.queue_id)? {
         Some(queue) => consumer_offsets::query(broker, call, &header, queue),
         None => {
+            if call.request.fields.get(FINAL_FIELD).is_some() {
+                queue_offsets::require_final_state(broker, header.topic)?;
+            }
             let rewound = consumer_offsets::rewound(broker, call, &header);
             let offset = rewound.map_or_else(|| consumer_offset(broker, &header), Ok)?;
             Ok(call.success_with(&OffsetResponseHeader { offset }))
@@ -207,7 +210,7 @@ pub(crate) fn max_offset(
         return queue_offsets::max(broker, call, queue);
     }
     if call.request.fields.get(FINAL_FIELD).is_some() {
-        queue_offsets::require_final_end(broker, header.topic)?;
+        queue_offsets::require_final_state(broker, header.topic)?;
     }
     super::compaction::require_same_topic(&broker.core, call, header.topic, header.queue_id)?;
     super::compaction::require_end(&broker.core, header.topic, header.queue_id)?;

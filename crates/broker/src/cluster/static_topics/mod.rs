@@ -24,8 +24,8 @@ pub(crate) const REWOUND_FIELD: &str = "rewound";
 /// The field of a query for the minimum offset that also excludes the messages which are past their retention but still
 /// stored. RocketMQ ignores it.
 pub(crate) const UNEXPIRED_FIELD: &str = "unexpired";
-/// The field of a query for the maximum offset that only a master with the topic may respond to. A slave can lack messages,
-/// and an item that seems empty is dropped. RocketMQ ignores it.
+/// The field of an offset query that only a master with the static topic may respond to. Another broker can lack messages
+/// and offsets: an item that seems empty is dropped, and a group that seems new skips its backlog. RocketMQ ignores it.
 pub(crate) const FINAL_FIELD: &str = "final";
 /// The consumer offset that means "none".
 pub(crate) const NO_OFFSET: i64 = -1;
@@ -87,7 +87,8 @@ impl PhysicalQueue<'_> {
         let (topic, queue_id) = (self.mapping.topic(), self.item.queue_id);
         let header = QueryConsumerOffsetRequestHeader { consumer_group, topic, queue_id, set_zero_if_not_found };
         let request = Request::new(RequestCode::QUERY_CONSUMER_OFFSET).header(&header).field(REWOUND_FIELD, "true");
-        let response = self.call(request, |code| code == ResponseCode::QUERY_NOT_FOUND).await?;
+        let response =
+            self.call(request.field(FINAL_FIELD, "true"), |code| code == ResponseCode::QUERY_NOT_FOUND).await?;
         response.is_success().then(|| Ok(self.header_of::<OffsetResponseHeader>(&response)?.offset)).transpose()
     }
 

@@ -70,7 +70,9 @@ pub(in crate::handlers) fn pull(
     let wait_ms = if header.sys_flag & pull_flag::SUSPEND != 0 { header.suspend_timeout_millis } else { 0 };
     Task::spawn(broker, call, async move |task| {
         let source = task.physical(&queue, &queue.items()[position.index]);
-        let response = source.call(request, is_empty_result).await?;
+        // The pull alone would succeed in an ordinary topic of the same name, and the consumer would leave the item.
+        let (response, end) = tokio::join!(source.call(request, is_empty_result), source.max_offset());
+        let (response, _) = (response?, end?);
         let mut header: PullMessageResponseHeader = source.header_of(&response)?;
         // The other broker's slaves do not serve the logical queue.
         header.suggest_which_broker_id = 0;

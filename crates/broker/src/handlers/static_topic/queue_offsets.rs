@@ -26,10 +26,11 @@ pub(in crate::handlers) fn max(broker: &Broker, call: &Call<'_, '_>, queue: Logi
     })
 }
 
-/// Fails unless this broker knows where the topic's physical queues end, for a leader that relies on it.
-pub(in crate::handlers) fn require_final_end(broker: &Broker, topic: &str) -> Result<(), Failure> {
-    match broker.core.is_slave() || broker.core.topics.get(topic).is_none() {
-        true => Err(Failure::system(format!("only a master that has the topic {topic} knows where its queues end"))),
+/// Fails unless this broker has the final state of the topic's physical queues, for a leader that relies on it. The name
+/// alone proves nothing: a send creates an ordinary topic at a broker that has started without its store.
+pub(in crate::handlers) fn require_final_state(broker: &Broker, topic: &str) -> Result<(), Failure> {
+    match broker.core.is_slave() || broker.core.topics.get(topic).is_none_or(|topic| topic.mapping.is_none()) {
+        true => Err(Failure::system(format!("only a master that has the topic {topic} and its mapping can respond"))),
         false => Ok(()),
     }
 }

@@ -145,6 +145,21 @@ async fn without_the_old_broker_its_messages_are_an_error_and_are_not_skipped() 
     assert_eq!(bodies(&pair.at_leader(pull(10_000).request()).await), ["new"]);
 }
 
+/// A broker that starts without its store gets such a topic from the first producer that has the old route.
+#[tokio::test]
+async fn an_ordinary_topic_at_the_old_broker_is_not_taken_for_its_item() {
+    let mut pair = Pair::new().await;
+    pair.fill_and_move().await;
+    ok(&pair.peers[A], about(RequestCode::DELETE_TOPIC_IN_BROKER)).await;
+    ok(&pair.peers[A], message().queue(0).request("other")).await;
+    pair.wait_for_route(|route| route.queue_datas.iter().any(|it| it.broker_name == NAMES[A])).await;
+    for request in [pull(0).request(), pull(1).request(), about(RequestCode::QUERY_CONSUMER_OFFSET)] {
+        let response = pair.at_leader(request).await;
+        assert_eq!(response.code, ResponseCode::SYSTEM_ERROR);
+        assert!(response.remark.unwrap().contains("has the topic S and its mapping"));
+    }
+}
+
 #[tokio::test]
 async fn forwarded_requests_are_signed() {
     let mut pair = Pair::new().await;
