@@ -87,6 +87,14 @@ impl Inventory {
         Ok(files)
     }
 
+    /// The inventory of queue files that cover the whole log. `None` if there are none, as before a rebuild.
+    pub(super) fn of_complete_files(store: &Preflight<'_>) -> io::Result<Option<Inventory>> {
+        let mut files = Inventory::complete_until(i64::MAX);
+        store.visit_queues(&mut |queue, last| files.add(&queue.topic, queue.queue_id, last))?;
+        files.keeps_lite_topics = store.has_shared_lite_files()?;
+        Ok((!files.ordinary.queues.is_empty()).then_some(files))
+    }
+
     /// Whether a queue that was rebuilt, with its last message at this log offset, had been deleted.
     pub(super) fn was_deleted(&self, topics: &Topics, topic: &str, queue_id: i32, last_message: i64) -> bool {
         let listing = if is_lmq(topic) { &self.lmqs } else { &self.ordinary };

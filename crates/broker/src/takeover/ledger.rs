@@ -23,6 +23,9 @@ pub(super) struct Ledger {
     /// The fingerprint that RocketMQ's tiered storage had when it was imported.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) imported_tier: Option<String>,
+    /// Whether open transactions were left to a master. An import with that role can still append them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_left_transactions: bool,
     /// Set while an import is incomplete.
     pub(super) unfinished: Option<Outset>,
     /// The queues that the store had before an incomplete import began to rebuild them.

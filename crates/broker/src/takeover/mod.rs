@@ -33,6 +33,7 @@ use raptormq_store::disk::Disk;
 use raptormq_store::{Clock, LayoutError, OpenError, Preflight, Store, StoreOptions};
 
 use self::files::TieredStorage;
+use self::inventory::{Inventory, Topics};
 use self::ledger::Ledger;
 use self::rocksdb::Source;
 use self::rocksdb::database::Database;
@@ -58,9 +59,17 @@ pub(crate) fn open_store(
 ) -> Result<Store, OpenError> {
     let root = options.root.clone();
     let config = &settings.store;
-    let store = Store::open_if(options, Arc::clone(disk), clock, |store| admit(settings, store, disk, compacted))?;
+    let mut inventory = None;
+    let store = Store::open_if(options, Arc::clone(disk), clock, |store| {
+        admit(settings, store, disk, compacted)?;
+        // If the queues cannot be listed, all are kept.
+        let listed = Takeover::new(settings, store, disk, &root).and_then(|takeover| takeover.final_inventory());
+        inventory = listed.ok().flatten();
+        Ok(())
+    })?;
     store.set_lite_quotas(config.lite_topics_max as usize, config.enable_lmq_quota);
-    if let Err(error) = compaction::import(settings, &store, &**disk, compacted) {
+    let dropped = inventory.iter().try_for_each(|listed| import::queues::drop_deleted(&store, listed, &Topics::new()));
+    if let Err(error) = dropped.and_then(|()| compaction::import(settings, &store, &**disk, compacted)) {
         // The first error is the one to report.
         drop(store.close());
         return Err(OpenError::Io { root, error });
@@ -188,6 +197,20 @@ impl<'a> Takeover<'a> {
     /// Whether an earlier state of these databases was imported.
     fn was_imported(&self, source: &Source) -> bool {
         self.ledger.imported.contains_key(&source.part)
+    }
+
+    /// The queues that RocketMQ 5 has left in files, if those are known to be all. Recovery scans the log after their
+    /// last entry, and would bring back the deleted topics that it finds there.
+    fn final_inventory(&self) -> io::Result<Option<Inventory>> {
+        let config = &self.settings.store;
+        // Only RocketMQ 5 writes `abort.bak`. It removes `abort` once everything is dispatched, except in these modes.
+        let is_final = self.was_clean()
+            && self.store.served_until().is_none()
+            && self.modified_ms("abort.bak")?.is_some()
+            && !(self.settings.elects_master() || self.modified_ms("epochFileCheckpoint")?.is_some())
+            && !(config.duplication_enable || config.enable_build_consume_queue_concurrently)
+            && self.store.rocksdb_queues().is_none();
+        if is_final { Inventory::of_complete_files(self.store) } else { Ok(None) }
     }
 
     fn has_queue_files(&self) -> io::Result<bool> {

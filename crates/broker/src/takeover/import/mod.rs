@@ -13,7 +13,7 @@
 
 mod checkpoints;
 mod merge;
-mod queues;
+pub(super) mod queues;
 pub(super) mod tables;
 mod tier;
 mod transactions;
@@ -114,6 +114,9 @@ pub fn import_store(
         begun = Some(Takeover::new(settings, store, &disk, &root).map_err(|error| unchanged(&error)).and_then(
             |mut takeover| {
                 lite::check_exported(settings, store, &root).map_err(|error| unchanged(&error))?;
+                if import.is_master == Some(true) && std::mem::take(&mut takeover.ledger.has_left_transactions) {
+                    takeover.ledger.imported.remove(&Part::Messages);
+                }
                 let tier = find_tier(&takeover).map_err(|error| unchanged(&error))?;
                 if let Some(tier) = &tier {
                     import_tier(&mut takeover, tier, import, now_ms, &mut report)
@@ -299,6 +302,9 @@ impl Remainder<'_> {
                 // The broker corrects offsets that are beyond their queues only after a crash.
                 disk.replace(&root.join("abort"), &[])?;
             }
+            if scan.transactions.is_some() {
+                self.ledger.has_left_transactions = !plan.is_master;
+            }
             plan.report_scan(&scan, report);
             closed = Some(store);
         }
@@ -332,6 +338,16 @@ impl<'a> Plan<'a> {
                 "transactions and popped messages are appended to the commit log, which only one broker of a group may \
                  do: pass --role master for the last master, and start it first; pass --role slave for the others",
             ));
+        }
+        if let Some(pop) = pops.keys().next().filter(|_| is_master == Some(false)) {
+            return Err(io::Error::other(format!(
+                "{} has unacknowledged popped messages, for example of group {} in topic {}, which a slave cannot import \
+                 and no other broker knows of: pass --role master if this was the last master; otherwise elect it again \
+                 under RocketMQ, or move that directory away and reset the offsets of those groups",
+                takeover.root.join(pop::DIRECTORY).display(),
+                pop.group_id,
+                pop.topic_id
+            )));
         }
         let current = Outset { was_clean: takeover.was_clean(), had_queue_files: takeover.has_queue_files()? };
         let outset = takeover.ledger.unfinished.unwrap_or(current);
@@ -404,7 +420,7 @@ impl<'a> Plan<'a> {
             report.add("transactions", format!("{} open{by_whom}", transactions.count()));
         }
         if !self.pops.is_empty() {
-            report.add("popped", format!("{} unacknowledged{by_whom}", scan.checkpoints.message_count()));
+            report.add("popped", format!("{} unacknowledged", scan.checkpoints.message_count()));
         }
     }
 }

@@ -41,7 +41,7 @@ pub(super) fn restore_ends(store: &Store, ends: &QueueEnds) -> io::Result<()> {
 }
 
 /// Deletes again the queues that had been deleted, and that the rebuild has brought back.
-pub(super) fn drop_deleted(store: &Store, inventory: &Inventory, topics: &Topics) -> io::Result<()> {
+pub(in crate::takeover) fn drop_deleted(store: &Store, inventory: &Inventory, topics: &Topics) -> io::Result<()> {
     let was_deleted = |queue: &Queue| -> io::Result<bool> {
         let last = store.last_log_offset_of(queue)?;
         Ok(last.is_some_and(|last| inventory.was_deleted(topics, &queue.topic, queue.queue_id, last)))

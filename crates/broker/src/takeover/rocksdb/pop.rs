@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use crate::takeover::Takeover;
 
-pub(super) const DIRECTORY: &str = "kvStore";
+pub(in crate::takeover) const DIRECTORY: &str = "kvStore";
 const FAMILY: &str = "popState";
 
 /// Maximum number of messages in a pop, and in a checkpoint.

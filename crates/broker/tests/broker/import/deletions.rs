@@ -40,6 +40,22 @@ fn deleted_queues_stay_deleted_wherever_rocketmq_kept_them() {
     }
 }
 
+#[tokio::test]
+async fn deleted_queues_stay_deleted_in_a_store_that_needs_no_import() {
+    let store = unpack("index", "stopped");
+    fs::remove_dir_all(store.path("rocksdbstore")).unwrap();
+    store.start().stop().await;
+    assert_eq!(revived(&store), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_store_without_its_queue_files_is_rebuilt() {
+    let store = JavaStore::unpack("5.5-default-stopped");
+    fs::remove_dir_all(store.path("consumequeue")).unwrap();
+    let rig = store.start();
+    assert_eq!(read(&rig.peer(), "MetadataA").await, ["plain 0", "plain 1", "plain 2"]);
+}
+
 #[test]
 fn after_a_kill_only_the_deletions_that_left_no_trace_are_undone() {
     let [chat, session] = ["%LMQ%$Chat$deleted-0", "%LMQ%$Sessions$expired-0"];

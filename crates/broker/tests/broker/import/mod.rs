@@ -438,8 +438,20 @@ fn only_a_master_appends_to_the_commit_log() {
     let mut slave = JavaStore::unpack("5.5-v1-stopped");
     let before = log(&slave);
     slave.settings.store.broker_role = BrokerRole::Slave;
+    assert!(slave.import_error().contains("kvStore has unacknowledged popped messages"));
+    fs::remove_dir_all(slave.path("kvStore")).unwrap();
     assert!(slave.import().contains("1 open, left to the master's import"));
     assert!(log(&slave) == before && slave.state()["timers"] == 3);
+    assert!(slave.import().contains("nothing to import"));
+
+    // It becomes the master after all.
+    let mut expected = slave.state();
+    expected["queues"][format!("{HALF_TOPIC}-0")] = json!([0, 1]);
+    for result in ["transactions  1 open\n", "nothing to import"] {
+        let summary = slave.try_import(Arc::new(RealDisk), |options| options.is_master = Some(true)).unwrap();
+        assert!(summary.contains(result), "{summary}");
+        assert_eq!(slave.state(), expected);
+    }
 
     let mut elected = JavaStore::unpack("5.5-v1-stopped");
     elected.settings.broker.enable_controller_mode = true;
