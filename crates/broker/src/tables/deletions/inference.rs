@@ -3,13 +3,19 @@
 //! A topic that leaves the master's table, loses offsets or restarts a queue is only a suspect: the master may have lost
 //! its table, or dropped one expired queue. The proof is a message that is still in the master's log but no longer in
 //! its queue. The topic was deleted after that message.
+//!
+//! A topic that is recreated between two copies may show none of these signs. So at RaptorMQ, whose queues do not lag
+//! behind its log, all topics are examined when the table has changed.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::sync::Arc;
 
-use raptormq_protocol::body::KVTable;
+use raptormq_protocol::body::{DataVersion, KVTable};
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::collections::CollectTree;
+use raptormq_protocol::names::is_lmq;
+use raptormq_protocol::release;
 use raptormq_store::Queue;
 
 use super::apply;
@@ -25,6 +31,8 @@ pub(crate) struct Inference {
     queues: Vec<Observation>,
     /// By topic: the log offset of the last message that a restarted queue had before, if one has restarted.
     suspects: BTreeMap<String, Option<i64>>,
+    /// The version of the topics at the last search for recreated ones.
+    searched: Option<DataVersion>,
 }
 
 /// A queue that has had a message, when it was last seen.
@@ -65,8 +73,33 @@ impl Inference {
         Ok(())
     }
 
+    /// Suspects the topics with a queue that is empty at the master. A failure must not delay the other tables, so it
+    /// ends the search until the topics change again.
+    async fn search(&mut self, master: Master<'_>) {
+        let core = master.state.core;
+        let version = Some(core.topics.version());
+        if std::mem::replace(&mut self.searched, version) == version || self.queues.is_empty() {
+            return;
+        }
+        let info: Result<KVTable, String> =
+            peer::fetch(master.client, master.address, RequestCode::GET_BROKER_RUNTIME_INFO).await;
+        if !info.is_ok_and(|info| info.table.contains_key(release::VERSION_KEY)) {
+            return;
+        }
+        let mut topics: BTreeSet<String> = self.queues.iter().map(|seen| seen.queue.topic.to_string()).collect_tree();
+        topics.retain(|name| !is_lmq(name) && core.topics.get(name).is_some_and(|topic| topic.mapping.is_none()));
+        for topic in topics {
+            match last_removed(master, &topic, None).await {
+                Ok(Some(_)) => self.suspect(&topic),
+                Ok(None) => {}
+                Err(reason) => return tracing::warn!(topic, reason, "cannot check the master for recreated topics"),
+            }
+        }
+    }
+
     /// Applies the deletions that the master's log and queues prove.
     pub(super) async fn resolve(&mut self, master: Master<'_>) -> Result<(), String> {
+        self.search(master).await;
         if self.suspects.is_empty() || !master.link.has_same_log().await {
             return Ok(());
         }
