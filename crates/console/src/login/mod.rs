@@ -38,8 +38,8 @@ const TOKEN_BYTES: usize = 24;
 pub(crate) struct Logins {
     pub(crate) oidc: Option<Arc<Oidc>>,
     users: Mutex<Vec<Arc<User>>>,
-    /// With `authMode=acl`, the name of the broker that has provided the users.
-    source: Mutex<String>,
+    /// With `authMode=acl`, the name of the broker that is asked first, and the users that it last provided.
+    source: Mutex<(String, Vec<Arc<User>>)>,
     sessions: Mutex<HashMap<String, Session>>,
     failures: Mutex<Vec<(Instant, IpAddr, String)>>,
 }
@@ -227,15 +227,17 @@ async fn reload(console: &Console) -> Result<Vec<String>> {
 /// Anyone who can write to the name servers can impersonate a broker.
 ///
 /// It is the same broker as before, or else the first by name. One that was just added has only the users of its
-/// settings, and is passed over while another has more.
+/// settings, and is passed over while another has more. One whose users differ has missed changes, and only stands in
+/// until the usual broker is back.
 async fn users_of(console: &Console, cluster: &Cluster) -> Result<Vec<Arc<User>>> {
-    let (options, source) = (&console.options, console.logins.source.lock().clone());
+    let (options, (source, last)) = (&console.options, console.logins.source.lock().clone());
     let is_own = |user: &Arc<User>| user.name == options.access_key && user.secret == options.secret_key;
     let mut servers = cluster.brokers(&Targets::default()).await?;
     if let Some(at) = servers.iter().position(|server| server.name == source) {
         servers[..=at].rotate_right(1);
     }
-    let (mut initial, mut failure) = (None, None);
+    let is_filled = |users: &[Arc<User>]| users.len() > Users::INITIAL_COUNT_MAX;
+    let (mut substitute, mut failure) = (None::<Vec<Arc<User>>>, None);
     for server in servers {
         let result = match cluster.check_responsive(&server) {
             Ok(()) => users_at(cluster, &server.address).await,
@@ -249,15 +251,19 @@ async fn users_of(console: &Console, cluster: &Cluster) -> Result<Vec<Arc<User>>
                     server.address
                 )));
             }
-            Ok(users) if users.len() > Users::INITIAL_COUNT_MAX || server.name == source => {
-                *console.logins.source.lock() = server.name;
+            Ok(users) if server.name == source || (is_filled(&users) && (source.is_empty() || users == last)) => {
+                *console.logins.source.lock() = (server.name, users.clone());
                 return Ok(users);
             }
-            Ok(users) => drop(initial.get_or_insert(users)),
+            Ok(users) => {
+                if substitute.as_ref().is_none_or(|other| is_filled(&users) && !is_filled(other)) {
+                    substitute = Some(users);
+                }
+            }
             Err(error) => failure = Some(error),
         }
     }
-    initial.map(Ok).or(failure.map(Err)).unwrap_or(Ok(Vec::new()))
+    substitute.map(Ok).or(failure.map(Err)).unwrap_or(Ok(Vec::new()))
 }
 
 /// Cluster administrators become console admins. Other users cannot read messages, because the console reads with its

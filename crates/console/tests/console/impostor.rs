@@ -38,11 +38,7 @@ async fn a_broker_that_was_just_added_does_not_replace_the_users() {
     };
     let cluster = builder("broker-b").start().await.unwrap();
     for name in ["ann", "bob"] {
-        let create =
-            Request::new(RequestCode::AUTH_CREATE_USER).field("username", name).body(r#"{"password":"secret"}"#);
-        let signature = Credentials::new("console", "12345678").sign(create.fields.iter(), &create.body);
-        let create = signature.into_iter().fold(create, |request, (key, value)| request.field(key, &value));
-        Peer::new(cluster.broker_addr()).ok(create).await;
+        create_user(&cluster, name).await;
     }
     let _added = builder("broker-a").set("namesrvAddr", cluster.namesrv_addr()).start().await.unwrap();
     let route = Peer::new(cluster.namesrv_addr()).ok(Request::new(RequestCode::GET_BROKER_CLUSTER_INFO)).await;
@@ -53,6 +49,37 @@ async fn a_broker_that_was_just_added_does_not_replace_the_users() {
     });
     let caller = site.caller().with("authorization", &format!("Basic {}", BASE64_STANDARD.encode("ann:secret")));
     assert_eq!(caller.request("topics", None).await.status_code, 200);
+}
+
+#[tokio::test]
+async fn a_broker_that_has_missed_a_change_of_users_does_not_take_over_from_one_that_restarts() {
+    let inner = r#"{"accessKey":"console","secretKey":"12345678"}"#;
+    let builder = |name| {
+        let builder = Cluster::builder().set("brokerName", name).set("authenticationEnabled", "true");
+        builder.set("innerClientAuthenticationCredentials", inner)
+    };
+    let mut cluster = builder("broker-a").start().await.unwrap();
+    let stale = builder("broker-b").set("namesrvAddr", cluster.namesrv_addr()).start().await.unwrap();
+    for (broker, name) in [(&cluster, "ann"), (&cluster, "new"), (&stale, "ann"), (&stale, "deleted")] {
+        create_user(broker, name).await;
+    }
+    let site = TestConsole::start(&cluster, |options| {
+        (options.login_required, options.auth_mode) = (true, AuthMode::Acl);
+        (options.access_key, options.secret_key) = ("console".into(), "12345678".into());
+    });
+    let login = site.caller().request("login", Some(json!({ "user": "new", "password": "secret" }))).await;
+    let caller = site.caller().with("cookie", login.headers["set-cookie"].split(';').next().unwrap());
+    cluster.stop_broker().await;
+    caller.until("session", |session| session["user"].is_null()).await;
+    cluster.restart_broker().await.unwrap();
+    caller.until("session", |session| session["user"] == "new").await;
+}
+
+async fn create_user(cluster: &Cluster, name: &str) {
+    let create = Request::new(RequestCode::AUTH_CREATE_USER).field("username", name).body(r#"{"password":"secret"}"#);
+    let signature = Credentials::new("console", "12345678").sign(create.fields.iter(), &create.body);
+    let create = signature.into_iter().fold(create, |request, (key, value)| request.field(key, &value));
+    Peer::new(cluster.broker_addr()).ok(create).await;
 }
 
 #[tokio::test]
