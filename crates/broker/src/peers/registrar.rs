@@ -169,6 +169,12 @@ impl Registrar {
         names.iter().filter(|name| results.get(*name) == Some(&true)).count()
     }
 
+    /// Whether the latest registration has failed at every name server.
+    pub(crate) fn is_unlisted(&self) -> bool {
+        let results = self.last_results.lock();
+        !results.is_empty() && !results.values().any(|is_registered| *is_registered)
+    }
+
     /// Whether the broker is still waiting for the first list from a source.
     pub(crate) fn waits_for_names(&self) -> bool {
         let known = self.name_servers.borrow();

@@ -63,6 +63,9 @@ pub(crate) struct Ballot {
     /// Whether its disk is so full that it deletes unexpired files.
     #[serde(default)]
     pub is_out_of_space: bool,
+    /// See [`Member::set_unlisted`](crate::Member::set_unlisted).
+    #[serde(default)]
+    pub is_unlisted: bool,
     pub is_preferred: bool,
     /// The members that it knows to have ever joined.
     pub known: BTreeSet<MemberId>,
@@ -92,7 +95,7 @@ pub(crate) fn choose<'a>(group: &Group, ballots: &'a [Ballot]) -> Option<&'a Bal
         .iter()
         .filter(|ballot| !(ballot.is_unverified && are_enough))
         .filter(has_all)
-        .max_by_key(|ballot| (ballot.fitness(), ballot.log, ballot.is_preferred, Reverse(ballot.process.id)))
+        .max_by_key(|it| (it.fitness(), !it.is_unlisted, it.log, it.is_preferred, Reverse(it.process.id)))
 }
 
 /// Whether each acknowledged message that still exists is at one of these members. One that is filling may have lost
@@ -117,6 +120,7 @@ mod tests {
             is_willing: true,
             is_incomplete: false,
             is_out_of_space: false,
+            is_unlisted: false,
             is_preferred: id == 2,
             known: [0, 1, 2].into(),
         }

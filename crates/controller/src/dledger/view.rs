@@ -63,6 +63,9 @@ pub(crate) struct Status {
     /// Whether it [is less complete](Status::is_less_complete_than) than a member that could be master.
     #[serde(default)]
     pub is_incomplete: bool,
+    /// See [`Member::set_unlisted`](crate::Member::set_unlisted).
+    #[serde(default)]
+    pub is_unlisted: bool,
     /// Whether it is about to drop its log and copy the master's.
     #[serde(default)]
     pub wants_refill: bool,
@@ -231,6 +234,7 @@ impl View {
         self.me.is_incomplete = is_incomplete;
         self.me.is_preferred = self.is_named_preferred
             && !is_incomplete
+            && !self.me.is_unlisted
             && self.me.space() != Some(Space::Exhausted)
             && self.stalled_at.is_none_or(|at| self.ticks >= at + STALL_PENALTY_TICKS);
         self.take_role(self.next_role().unwrap_or(Role::None));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_config::{BrokerSettings, Properties};
-use raptormq_controller::{Bound, Error, Group, Options, PeerPort, Running};
+use raptormq_controller::{Bound, Error, Group, Member, Options, PeerPort, Running};
 use raptormq_protocol::body::KVTable;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::{Client, Request};
@@ -23,6 +23,8 @@ use crate::tables::peer;
 
 /// How often to check whether a master outside the group has stopped.
 const OUTSIDER_PAUSE: Duration = Duration::from_secs(1);
+/// How often to check whether the broker is registered.
+const REGISTRATION_CHECK: Duration = Duration::from_millis(500);
 
 /// The group that the settings describe; `None` outside DLedger mode.
 pub(crate) fn group(settings: &BrokerSettings) -> Result<Option<Group>, StartError> {
@@ -73,8 +75,23 @@ pub(super) async fn join(
         );
         return std::future::pending().await;
     }
+    let reporting = report_registration(Arc::clone(cluster), member.clone());
     let (host, replicating) = replicate(replica, member);
-    Ok((bound.start(host)?, replicating))
+    Ok((bound.start(host)?, async move {
+        tokio::select! {
+            biased;
+            () = replicating => {}
+            () = reporting => {}
+        }
+    }))
+}
+
+/// Keeps the group informed of whether clients can find this broker. Never returns.
+async fn report_registration(cluster: Arc<Cluster>, member: Member) {
+    loop {
+        member.set_unlisted(cluster.registrar.is_unlisted());
+        tokio::time::sleep(REGISTRATION_CHECK).await;
+    }
 }
 
 /// Waits while a broker outside the group is the master for this broker name. The first epoch would replace it at the

@@ -20,6 +20,9 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// How long an interim master waits for more complete members that copy nothing.
 const INTERIM_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long clients must be able to find another member, but not the master, before it hands over. The members do not
+/// notice at the same moment that a name server has stopped or started.
+const UNLISTED_DELAY: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(node: &Node) {
     let epoch_of = |view: &View| if let Role::Master { epoch, .. } = view.role { Some(epoch) } else { None };
@@ -81,16 +84,20 @@ async fn pass_on_as_interim(node: &Node, epoch: Epoch) -> bool {
 
 /// Returns when appends have stopped and a better member has all of it.
 async fn drain_to_better(node: &Node, epoch: Epoch) {
-    let mut complete_at = Instant::now();
+    let (mut complete_at, mut listed_at) = (Instant::now(), Instant::now());
     loop {
         sleep(CHECK_PERIOD).await;
         if node.shared.view.read(|view| !view.me.is_incomplete) {
             complete_at = Instant::now();
         }
-        let Some((wanted, reason)) = node.shared.view.read(|view| better(node.group(), view, complete_at.elapsed()))
-        else {
-            continue;
-        };
+        let listed = node.shared.view.read(listed_instead);
+        if listed.is_empty() {
+            listed_at = Instant::now();
+        }
+        let listed =
+            (listed_at.elapsed() >= UNLISTED_DELAY).then_some((listed, "that is registered with a name server"));
+        let better = node.shared.view.read(|view| better(node.group(), view, complete_at.elapsed()));
+        let Some((wanted, reason)) = better.or(listed) else { continue };
         if timeout(CATCH_UP_TIMEOUT, copied(node, &wanted, node.host.replica().log)).await != Ok(true) {
             continue;
         }
@@ -121,6 +128,14 @@ fn better(group: &Group, view: &View, incomplete_for: Duration) -> Option<(Vec<M
     those(&has_more, "that has older unexpired records")
         .or_else(|| those(&keeps_more, "that has more disk space"))
         .or_else(|| those(&is_preferred, "listed in preferredLeaderId"))
+}
+
+/// If clients cannot find this master: the members that they can find, and that would not hand the role back.
+fn listed_instead(view: &View) -> Vec<MemberId> {
+    let would_stay = |other: &Status| {
+        !other.is_incomplete && !other.is_less_complete_than(&view.me) && other.space() != Some(Space::Exhausted)
+    };
+    ids(successors(view).filter(|other| view.me.is_unlisted && !other.is_unlisted && would_stay(other)))
 }
 
 fn successors(view: &View) -> impl Iterator<Item = &Status> {

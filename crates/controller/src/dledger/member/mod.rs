@@ -130,6 +130,12 @@ impl Member {
         self.0.change(|view| view.me.served = view.me.served.max(epoch));
     }
 
+    /// Reports whether the last registration has failed at every name server, so that clients cannot find this broker.
+    #[doc(hidden)]
+    pub fn set_unlisted(&self, is_unlisted: bool) {
+        self.0.change(|view| view.me.is_unlisted = is_unlisted);
+    }
+
     /// This broker cannot be the master of `epoch`: the group holds a new election.
     pub fn resign(&self, epoch: Epoch) {
         self.0.change(|view| view.me.resigned = view.me.resigned.max(epoch));
@@ -284,6 +290,7 @@ impl Node {
             is_willing: me.is_willing(),
             is_incomplete: me.is_incomplete,
             is_out_of_space: me.space() == Some(Space::Exhausted),
+            is_unlisted: me.is_unlisted,
             is_preferred: me.is_preferred,
             known,
         })
