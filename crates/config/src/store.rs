@@ -362,7 +362,7 @@ config! {
         pub logical_disk_space_clean_forcibly_threshold: f64 = "logicalDiskSpaceCleanForciblyThreshold" => 0.8, dynamic;
         /// Maximum number of bytes that a slave resends.
         pub max_slave_resend_length: u64 = "maxSlaveResendLength" in Bytes => 268_435_456, no_effect;
-        /// In controller mode, let an empty slave begin at the master's last file.
+        /// Let an empty slave begin at the master's last file. With configured roles, set it at the master.
         pub sync_from_last_file: bool = "syncFromLastFile" => false;
         /// In controller mode, replicate without ever joining the sync state set.
         pub async_learner: bool = "asyncLearner" => false;

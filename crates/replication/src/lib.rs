@@ -89,6 +89,13 @@ pub trait Host: Send + Sync + 'static {
         false
     }
 
+    /// The log offset of the first message before `before` that is still to be delivered, or else `before`. An empty
+    /// slave starts in its file. May block on the disk.
+    #[doc(hidden)]
+    fn backlog_start(&self, before: i64) -> i64 {
+        before
+    }
+
     /// Negotiates TLS for [`serve`] and [`follow`]. `None` means plaintext only.
     fn tls(&self) -> Option<&dyn Tls> {
         None

@@ -110,7 +110,10 @@ async fn serve_slave<H: Host>(
         }
     };
     slot.mark_active();
-    let from = match start_offset(host.store(), first) {
+    let store = host.store();
+    let from = match start_offset(store, first) {
+        // Without the backlog, consumers would skip it when this slave is promoted.
+        Ok(from) if first == 0 && from > store.log_min_offset() => file_start(store, host.backlog_start(from)),
         Ok(from) => from,
         Err(rejection) => return rejection.into(),
     };
@@ -137,10 +140,7 @@ pub(crate) fn start_offset(store: &raptormq_store::Store, has: i64) -> Result<i6
         0 if store.keeps_pending() => Ok(min),
         // An empty slave starts at the last file, as in RocketMQ. It also gets the waiting timer messages, and what
         // an archive is still waiting for.
-        0 => {
-            let start = store.log_last_file_start().min(store.archived_to()).min(store.retained_from());
-            Ok((start - start % store.log_file_bytes() as i64).max(min))
-        }
+        0 => Ok(file_start(store, store.log_last_file_start().min(store.archived_to()).min(store.retained_from()))),
         has if secret::is_greeting(has) => Err(Rejection::ExpectsSecret),
         hello::GREETING => Err(Rejection::ExpectsControllerMode),
         has if has < 0 => Err(Rejection::Negative(has)),
@@ -148,6 +148,11 @@ pub(crate) fn start_offset(store: &raptormq_store::Store, has: i64) -> Result<i6
         has if has < min => Err(Rejection::Deleted { has, min }),
         has => Ok(has),
     }
+}
+
+/// The start of the file that has this offset, or of the log if that file is deleted.
+fn file_start(store: &raptormq_store::Store, log_offset: i64) -> i64 {
+    (log_offset - log_offset % store.log_file_bytes() as i64).max(store.log_min_offset())
 }
 
 /// Reads a slave's reports.

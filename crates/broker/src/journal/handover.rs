@@ -1,7 +1,7 @@
 //! The journal of a group without elections, where an operator changes the roles.
 //!
-//! A master that is demoted appends one snapshot of its consumers' progress, and the next slave to be promoted loads
-//! it. Each master then ends the journal with an empty snapshot.
+//! A master that is demoted appends one snapshot of its topics, groups and consumers' progress, and the next slave to be
+//! promoted loads it. Each master then ends the journal with an empty snapshot.
 
 use std::io;
 use std::sync::Arc;

@@ -39,6 +39,9 @@ use crate::request::service::BrokerService;
 
 /// How long a stopping broker waits for its slaves to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+/// How much longer a master with a configured role waits while no slave has its whole log, and for each progress.
+const LAST_COPY_MAX: Duration = Duration::from_secs(10);
+const PROGRESS_MAX: Duration = Duration::from_secs(2);
 /// How long a start waits for a master's first check of its bucket or its group, and how often it looks.
 const CHECK_WAIT_MAX: Duration = Duration::from_secs(3);
 const CHECK_INTERVAL: Duration = Duration::from_millis(1);
@@ -259,9 +262,7 @@ impl RunningBroker {
         if let Some(delivery) = delivery.get() {
             pop::worker::write_all(&delivery.pops);
         }
-        // Let the slaves receive all acknowledged messages, unless they are far behind.
-        let caught_up = self.broker.core.slaves.caught_up(self.broker.core.store.log_max_offset());
-        let _ = tokio::time::timeout(CATCH_UP_MAX, caught_up).await;
+        wait_for_slaves(&self.broker).await;
         let last_upload_end = self.broker.tiering.last_upload_end();
         self.replication.end().await;
         self.compactor.end().await;
@@ -275,6 +276,34 @@ impl RunningBroker {
         if let Some(tier) = self.broker.tiering.tier() {
             tier.shutdown(last_upload_end).await;
         }
+    }
+}
+
+/// Lets the slaves receive all acknowledged messages, unless they are far behind. One of them may be promoted next.
+async fn wait_for_slaves(broker: &Broker) {
+    let core = &*broker.core;
+    let log_end = core.store.log_max_offset();
+    if tokio::time::timeout(CATCH_UP_MAX, core.slaves.caught_up(log_end)).await.is_ok() || core.role.is_elected() {
+        return;
+    }
+    let Some(copied) = core.slaves.replicated(1) else { return };
+    let copying = async {
+        loop {
+            let before = copied.value();
+            if before >= log_end || tokio::time::timeout(PROGRESS_MAX, copied.reached(before + 1)).await.is_err() {
+                return;
+            }
+            tokio::task::yield_now().await;
+        }
+    };
+    let _ = tokio::time::timeout(LAST_COPY_MAX, copying).await;
+    if copied.value() < log_end {
+        tracing::warn!(
+            target: raptormq_config::TERMINAL,
+            "stopping although no slave has the commit log beyond offset {} of {log_end}; promoting one now would lose those \
+             messages",
+            copied.value()
+        );
     }
 }
 

@@ -42,7 +42,7 @@ pub(super) const GROUPS: Declaration = Declaration {
                 Ok(())
             },
         }),
-        is_handed_over: false,
+        is_handed_over: true,
         is_perishable: false,
     }),
     polling: Polling::Request(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, |master, _| Box::pin(copy(master))),
@@ -65,7 +65,7 @@ pub(super) const FORBIDDEN: Declaration = Declaration {
         },
         version: Some(rules),
         feed: None,
-        is_handed_over: false,
+        is_handed_over: true,
         is_perishable: false,
     }),
     polling: Polling::With(GROUPS.name),

@@ -30,7 +30,7 @@ pub(super) const QUEUE_MAPPINGS: Declaration = Declaration {
         },
         version: Some(rules),
         feed: None,
-        is_handed_over: false,
+        is_handed_over: true,
         is_perishable: false,
     }),
     polling: Polling::With(TOPICS.name),
@@ -71,7 +71,7 @@ pub(super) const TOPICS: Declaration = Declaration {
                 Ok(())
             },
         }),
-        is_handed_over: false,
+        is_handed_over: true,
         is_perishable: false,
     }),
     polling: Polling::Request(RequestCode::GET_ALL_TOPIC_CONFIG, |master, session| {

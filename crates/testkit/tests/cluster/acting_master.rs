@@ -360,7 +360,8 @@ async fn a_demoted_master_acts_for_its_successor() {
 #[tokio::test]
 async fn pops_at_an_acting_master_skip_no_backlog_that_only_its_master_has() {
     const SMALL_FILES: (&str, &str) = ("mappedFileSizeCommitLog", "65536");
-    let mut cluster = builder().set(SMALL_FILES.0, SMALL_FILES.1).start().await.unwrap();
+    let mut cluster =
+        builder().set(SMALL_FILES.0, SMALL_FILES.1).set("syncFromLastFile", "true").start().await.unwrap();
     let master = Peer::new(cluster.broker_addr());
     master.create_topic("T", 1).await;
     for _ in 0..4 {

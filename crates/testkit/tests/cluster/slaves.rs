@@ -9,7 +9,7 @@ use raptormq_protocol::header::{PopMessageRequestHeader, UpdateConsumerOffsetReq
 use raptormq_protocol::json;
 use raptormq_remoting::Request;
 use raptormq_testkit::peer::send_header;
-use raptormq_testkit::{Cluster, Peer};
+use raptormq_testkit::{Cluster, Peer, free_broker_port};
 
 use crate::common::*;
 use crate::registration::{LONG_PERIOD, before_the_period};
@@ -672,4 +672,85 @@ async fn an_empty_slave_copies_the_files_of_waiting_timer_messages() {
     let peer = Peer::new(slave.addr());
     caught_up(&Peer::new(cluster.broker_addr()), &peer).await;
     assert_eq!(runtime_info(&peer, "commitLogMinOffset").await, "0");
+}
+
+#[tokio::test]
+async fn an_empty_slave_copies_the_files_of_unconsumed_messages() {
+    const SMALL_FILES: (&str, &str) = ("mappedFileSizeCommitLog", "65536");
+    let mut cluster = Cluster::builder().set(SMALL_FILES.0, SMALL_FILES.1).start().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    master.create_topic("T", 1).await;
+    for _ in 0..8 {
+        master.send("T", 0, "m".repeat(30_000)).await;
+    }
+    commit(&master, "readers", 3).await;
+    let slave = cluster.slave(1, &[SMALL_FILES]).await.unwrap();
+    let peer = Peer::new(slave.addr());
+    caught_up(&master, &peer).await;
+    assert_eq!(runtime_info(&peer, "commitLogMinOffset").await, "65536");
+
+    let mut header = send_header("producers", "T");
+    header.properties = Some("DELAY\u{1}18");
+    master.ok(Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body("waits")).await;
+    for _ in 0..4 {
+        master.send("T", 0, "m".repeat(30_000)).await;
+    }
+    commit(&master, "readers", 12).await;
+    let second = cluster.slave(2, &[SMALL_FILES]).await.unwrap();
+    let peer = Peer::new(second.addr());
+    caught_up(&master, &peer).await;
+    assert_eq!(runtime_info(&peer, "commitLogMinOffset").await, (3 * 65536).to_string());
+    cluster.stop_broker().await;
+}
+
+#[tokio::test]
+async fn a_demoted_master_hands_over_its_latest_topics() {
+    let cluster = master_with_message().await;
+    let slave = cluster.slave(1, READS).await.unwrap();
+    let (master, peer) = (Peer::new(cluster.broker_addr()), Peer::new(slave.addr()));
+    serves(&peer, &["first"]).await;
+    master.create_topic("New", 1).await;
+    master.send("New", 0, "second").await;
+    caught_up(&master, &peer).await;
+    update_settings(&master, "brokerRole=SLAVE\nbrokerId=2\n").await;
+    until("the master is demoted", async || !ha_status(&master).await.master).await;
+    update_settings(&peer, PROMOTION).await;
+    let topic = Request::new(RequestCode::GET_TOPIC_CONFIG).field("topic", "New");
+    until("the topic is known", async || peer.call(topic.clone()).await.is_success()).await;
+    assert_eq!(peer.pull("New", 0, 0).await.texts(), ["second"]);
+}
+
+#[tokio::test]
+async fn a_stopping_master_waits_for_a_slave_that_is_catching_up() {
+    let mut cluster = master_with_message().await;
+    let slave = cluster.slave(1, READS).await.unwrap();
+    let (master, peer) = (Peer::new(cluster.broker_addr()), Peer::new(slave.addr()));
+    serves(&peer, &["first"]).await;
+    update_settings(&master, "haFlowControlEnable=true\nmaxHaTransferByteInSecond=500000\n").await;
+    for _ in 0..10 {
+        master.send("T", 0, "m".repeat(200_000)).await;
+    }
+    cluster.stop_broker().await;
+    until("the slave has everything", async || peer.max_offset("T", 0).await == 11).await;
+}
+
+#[tokio::test]
+async fn a_dledger_master_that_reaches_no_name_server_hands_over() {
+    let mut cluster = Cluster::start().await.unwrap();
+    cluster.stop_broker().await;
+    let peers = [0, 1, 2].map(|id| format!("n{id}-127.0.0.1:{}", free_broker_port())).join(";");
+    let members = ["n0", "n1", "n2"].map(|id| cluster.member(id, &peers).unwrap());
+    let names = Peer::new(cluster.namesrv_addr());
+    let master_except = async |except: &str| {
+        until("a master is registered", async || {
+            let listing = names.ok(Request::new(RequestCode::GET_BROKER_CLUSTER_INFO)).await.body;
+            let is_listed = |addr: &String| String::from_utf8_lossy(&listing).contains(&format!("0:\"{addr}\""));
+            members.iter().map(|member| member.addr()).find(|addr| addr != except && is_listed(addr))
+        })
+        .await
+    };
+    let first = master_except("").await;
+    let mistyped = format!("namesrvAddr=127.0.0.1:{}\n", free_broker_port());
+    Peer::new(&first).ok(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(mistyped)).await;
+    master_except(&first).await;
 }
