@@ -78,6 +78,7 @@ pub trait Host: Send + Sync + 'static {
     fn refill(&self) {}
 
     /// How much of the log is confirmed in the current epoch; `None` unless it accepts appends as master.
+    /// A learner returns the last confirm offset that it has received.
     fn confirm_offset(&self) -> Option<i64> {
         None
     }

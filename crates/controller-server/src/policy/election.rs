@@ -145,9 +145,10 @@ pub(super) fn check_fullest(view: &View<'_>, chosen: &Heartbeat, epoch_max: Epoc
     let fuller = view.all_alive().filter(|(_, it)| it.epoch <= epoch_max && it.position() > chosen.position());
     match fullest(fuller) {
         None => Ok(()),
-        Some(id) if view.is_learner(id) => {
-            Err(format!("broker {id} has a fuller log; restart it without asyncLearner and elect it, or stop it first"))
-        }
+        Some(id) if view.is_learner(id) => Err(format!(
+            "broker {id} has a fuller log; restart it without asyncLearner while the other brokers are stopped, and \
+             elect it, or stop it first"
+        )),
         Some(id) => Err(format!("broker {id} has a fuller log; elect it, or stop it first")),
     }
 }
@@ -273,7 +274,13 @@ fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: Elect
     } else if let Some(id) = crashed {
         let absent = list(holders.iter().filter(|id| view.alive(**id).is_none()));
         match absent.is_empty() {
-            true => Ok(Decision::Keep),
+            true => fuller_learner(group, view).map_or(Ok(Decision::Keep), |learner| {
+                Err(format!(
+                    "no master can be elected, because the sync state set has crashed, and only broker {learner}, a \
+                     learner, has the last messages; stop the other brokers, restart it without asyncLearner, and then \
+                     start them. To give those messages up, stop it instead"
+                ))
+            }),
             false => Err(format!(
                 "no master can be elected until a member of the sync state set ({absent}) returns, because broker {id} \
                  has crashed and may lack the last messages; to continue without them, run: {}",
@@ -308,7 +315,14 @@ fn last_resort(group: &Group, view: &View<'_>, context: Context) -> Option<Broke
     let are_all_here = group.replicas.keys().all(|id| view.alive(*id).is_some() || view.is_learner(*id));
     let winner = fullest_of_group(group, view)?;
     let is_due = are_holders_lost(group, view) && (are_all_here || waited >= STRAGGLER_WAIT);
-    (is_due && is_able(&(winner, view.alive(winner)?))).then_some(winner)
+    (is_due && is_able(&(winner, view.alive(winner)?)) && fuller_learner(group, view).is_none()).then_some(winner)
+}
+
+/// A running learner with confirmed records that every other running replica lacks.
+fn fuller_learner(group: &Group, view: &View<'_>) -> Option<BrokerId> {
+    let rival = view.alive(fullest_of_group(group, view)?)?;
+    let has_more = |it: &Heartbeat| it.position() > rival.position() && it.confirm_offset > rival.max_offset;
+    fullest(view.all_alive().filter(|(_, it)| it.epoch <= group.master_epoch && has_more(it)))
 }
 
 /// A log beyond the group's epoch is another group's.

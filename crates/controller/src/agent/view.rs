@@ -90,6 +90,8 @@ pub(super) struct View {
     has_reported_minimum: bool,
     /// Whether it looked healthy when the epoch began. Otherwise the controllers have chosen it as a last resort.
     may_decline: bool,
+    /// Whether the controllers undo this epoch's election if its winner resigns without having begun it.
+    is_undoable: bool,
     /// The newest state of the group. Its epochs only rise.
     pub group: GroupState,
     /// The epoch for which the host's fence has returned.
@@ -135,6 +137,7 @@ impl View {
             promised_size_min: 0,
             has_reported_minimum: false,
             may_decline: false,
+            is_undoable: false,
             group: GroupState::default(),
             fenced: 0,
             is_registered: false,
@@ -182,7 +185,9 @@ impl View {
 
     fn with_own_fields(&self, condition: Condition) -> Condition {
         let Condition { is_incomplete, wants_refill, .. } = self.condition;
-        Condition { is_incomplete, wants_refill, ..condition }
+        // Without a fence it can take no role, and so must not be elected.
+        let is_stalled = condition.is_stalled || self.fence_error.is_some();
+        Condition { is_stalled, is_incomplete, wants_refill, ..condition }
     }
 
     /// The master's log, if this slave lacks records of it.
@@ -280,7 +285,8 @@ impl View {
                 self.resign(state.epoch());
             }
             (self.group, self.defers_first_election) = (state.clone(), false);
-            self.may_decline = vendor == Vendor::RaptorMq && self.replica.is_writable;
+            self.is_undoable = vendor == Vendor::RaptorMq;
+            self.may_decline = self.is_undoable && self.replica.is_writable;
             self.promised_size_min = if self.has_reported_minimum { usize::MAX } else { 0 };
             self.pending.clear();
         } else {
@@ -372,7 +378,7 @@ impl View {
 
     pub(super) fn fence_failed(&mut self, error: String) {
         self.fence_error = Some(error);
-        if self.is_elected(&self.group) && !self.is_only_member(&self.group) {
+        if self.is_elected(&self.group) && (self.is_undoable || !self.is_only_member(&self.group)) {
             self.resign(self.group.epoch());
         }
     }

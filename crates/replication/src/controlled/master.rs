@@ -222,7 +222,10 @@ impl<H: ControlledHost> SetMaster<H> {
             return None;
         }
         let confirmed = store.confirmed()?.value();
-        self.set.lock().propose(confirmed, Instant::now())
+        let is_writable = store.is_writeable();
+        let mut set = self.set.lock();
+        set.set_writable(is_writable);
+        set.propose(confirmed, Instant::now())
     }
 }
 

@@ -184,6 +184,10 @@ impl<H: ControlledHost> Mode<H> for Controlled<H> {
         !self.options.starts_at_last_file
     }
 
+    fn is_learner(&self) -> bool {
+        self.options.is_learner
+    }
+
     fn condition(&self) -> Condition {
         let mut condition = Condition::default();
         condition.sync_state_size_min = self.host.sync_state_size_min();

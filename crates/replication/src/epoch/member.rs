@@ -71,6 +71,11 @@ pub(crate) trait Mode<H>: Send + Sync + 'static {
         true
     }
 
+    /// Whether this broker is never elected.
+    fn is_learner(&self) -> bool {
+        false
+    }
+
     /// The fields of the broker's condition that only this mode knows.
     fn condition(&self) -> Condition {
         Condition::default()
@@ -279,7 +284,11 @@ impl<H: MemberHost, M: Mode<H>> raptormq_controller::Host for Log<H, M> {
     }
 
     fn confirm_offset(&self) -> Option<i64> {
-        self.host.store().term().map(|term| term.confirmed().value())
+        let store = self.host.store();
+        if self.mode.upgrade().is_some_and(|mode| mode.is_learner()) {
+            return store.confirmed().map(|confirmed| confirmed.value());
+        }
+        store.term().map(|term| term.confirmed().value())
     }
 
     fn expects_log(&self) -> bool {

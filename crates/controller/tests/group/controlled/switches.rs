@@ -5,7 +5,7 @@ use std::time::Duration;
 use raptormq_controller::Role;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
-use raptormq_store::disk::memory::Fault;
+use raptormq_store::disk::memory::{Fate, Fault};
 use tokio::time::{Instant, sleep};
 
 use super::{VENDORS, check, running, warned};
@@ -294,5 +294,70 @@ fn a_successor_that_no_slave_reaches_is_replaced_by_its_predecessor() {
         world.until("it is elected", |world| matches!(world.broker(successor).role(), Role::Master { .. })).await;
         world.start_all();
         assert_eq!(world.served().await, master);
+    });
+}
+
+#[test]
+fn a_full_master_hands_over_to_the_replacement_of_its_full_slave() {
+    check(Vendor::RaptorMq(3), 2, async |world| {
+        let master = running(world).await;
+        for machine in [1 - master, master] {
+            world.set_free_bytes(machine, 0);
+            world.until("the disk is full", |world| !world.broker(machine).store.is_writeable()).await;
+            sleep(ms(150)).await;
+        }
+        world.wipe(1 - master).await;
+        world.start(1 - master);
+        assert_eq!(world.served().await, 1 - master);
+        world.set_free_bytes(master, 1 << 40);
+        world.verify().await;
+    });
+}
+
+#[test]
+fn a_successor_that_cannot_write_its_fence_gives_the_role_back() {
+    check(Vendor::RaptorMq(3), 2, async |world| {
+        let master = running(world).await;
+        world.machines[1 - master].hardware.lock().refuses_fences = true;
+        world.kill(master).await;
+        sleep(ms(5000)).await;
+        world.start(master);
+        assert_eq!(world.served().await, master);
+        assert!(epoch_of(world, master) <= Some(4), "the failed broker was elected again");
+        world.machines[1 - master].hardware.lock().refuses_fences = false;
+        world.verify().await;
+    });
+}
+
+#[test]
+fn after_a_crash_of_the_set_a_learner_with_the_last_messages_is_not_passed_over() {
+    check(Vendor::RaptorMq(3), 3, async |world| {
+        world.settings(2).options.is_learner = true;
+        let master = running(world).await;
+        let copies = [0, 1].map(|machine| world.machines[machine].disk.after_crash(|_, _| Fate::Kept));
+        sleep(ms(1000)).await;
+        // The learner gets all that was acknowledged.
+        world.net.cut((1 - master, master));
+        sleep(ms(500)).await;
+        world.isolate(0);
+        world.isolate(1);
+        for (machine, copy) in copies.into_iter().enumerate() {
+            world.kill(machine).await;
+            world.machines[machine].disk = copy;
+        }
+        world.net.heal();
+        world.start_all();
+        let waits = |it: String| it.contains("a learner, has the last messages");
+        world.until("the group waits", |world| world.broker(0).agent().problem().is_some_and(waits)).await;
+
+        for machine in 0..3 {
+            world.kill(machine).await;
+        }
+        world.settings(2).options.is_learner = false;
+        world.start(2);
+        sleep(ms(1000)).await;
+        world.start_all();
+        assert_eq!(world.served().await, 2);
+        world.verify().await;
     });
 }

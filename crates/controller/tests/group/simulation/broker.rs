@@ -300,6 +300,9 @@ impl controller::Host for Observed {
         let synced_at = self.broker.hardware.lock().synced_at(ms(1));
         Box::pin(async move {
             sleep_until(synced_at).await;
+            if self.broker.hardware.lock().refuses_fences {
+                return Err(io::ErrorKind::ReadOnlyFilesystem.into());
+            }
             self.log.fence(epoch).await
         })
     }

@@ -28,6 +28,7 @@ pub(crate) struct Hardware {
     /// `mappedFileSizeCommitLog` as the member reports it, if not the store's.
     pub log_file_bytes: Option<u64>,
     pub refuses_votes: bool,
+    pub refuses_fences: bool,
     pub sync_ms: u64,
     /// SIGSTOP.
     pub stopped_until: Option<Instant>,

@@ -111,6 +111,8 @@ pub(super) struct SyncSet {
     backoff: Duration,
     /// The last removal was rejected because of a member that the master still reaches, so the next removes them all.
     removes_all: bool,
+    /// The master cannot write. Its removals are rejected then, and must not hold up a newcomer that could succeed it.
+    needs_successor: bool,
 }
 
 #[derive(Debug)]
@@ -179,6 +181,7 @@ impl SyncSet {
             retry_at: now,
             backoff: BACKOFF.min,
             removes_all: false,
+            needs_successor: false,
         };
         set.add_members(now);
         set
@@ -195,6 +198,10 @@ impl SyncSet {
 
     pub(super) fn set_minimums(&mut self, configured: usize, promised: usize) {
         (self.size_min, self.promised_size_min) = (configured, promised);
+    }
+
+    pub(super) fn set_writable(&mut self, is_writable: bool) {
+        self.needs_successor = !is_writable;
     }
 
     pub(super) fn size_min(&self) -> usize {
@@ -330,15 +337,18 @@ impl SyncSet {
                 && slave.acked >= slave.filled_at
                 && !is_unfit(slave)
         };
+        let addition = self.slaves.iter().filter(is_ready).min_by_key(|slave| slave.retry_at);
+        let addition = addition.map(|slave| Change::Add(slave.id));
         // A removal is never combined with an addition, whose rejection would hold it up.
         let change = if has_unfit(Standing::Member) {
-            Some(Change::Remove).filter(|_| self.may_remove(confirmed, now))?
+            let removal = Some(Change::Remove).filter(|_| self.may_remove(confirmed, now));
+            addition.filter(|_| self.needs_successor).or(removal)?
         } else if has_unfit(Standing::Doubtful) {
             Change::None
         } else if self.is_below_minimum() && self.size() >= self.size_min && self.confirmed >= self.start {
             Change::Release
         } else {
-            Change::Add(self.slaves.iter().filter(is_ready).min_by_key(|slave| slave.retry_at)?.id)
+            addition?
         };
         if !matches!(change, Change::Add(_)) && now < self.retry_at {
             return None;
