@@ -168,14 +168,24 @@ impl Entry {
         if info.actions.is_empty() {
             return Err("The actions is empty.".into());
         }
-        Ok(Entry {
+        let entry = Entry {
             policy_type: PolicyType::parse(policy_type)?,
             resource: Resource::parse(&info.resource)?,
             actions: info.actions.iter().map(action).collect::<Result<_>>()?,
             source_ips: info.source_ips.iter().cloned().map(Source::try_from).collect::<Result<_>>()?,
             decision: one_of("decision", &info.decision, &[Decision::Allow, Decision::Deny])
                 .map_err(|_| "The decision is null or illegal. Expected Allow or Deny.")?,
-        })
+        };
+        // A prefix ends at the first `*`, so `Topic:*test*` would allow every topic.
+        let is_cut =
+            matches!(entry.resource, Resource::Prefixed(..)) && info.resource.trim_end_matches('*').contains('*');
+        if is_cut && entry.decision == Decision::Allow {
+            return Err(UserError(format!(
+                "The resource {:?} would allow all of {}. Use * only at the end of a name.",
+                info.resource, entry.resource
+            )));
+        }
+        Ok(entry)
     }
 
     /// Whether the entry covers one of these actions from this address.

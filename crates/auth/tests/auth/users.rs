@@ -102,6 +102,8 @@ fn a_policy_that_is_not_understood_changes_nothing() {
         ("Custom Deny Topic:u Sub,Publish", "Publish"),
         ("Custom Deny Topics:u Pub", "Topics:u"),
         ("Custom Deny Topic: Pub", "Topic:NAME"),
+        ("Custom Allow Topic:*test* Pub", "all of Topic:*."),
+        ("Custom Allow Group:pay*-dev* Sub", "all of Group:pay*."),
         ("Custom Never Topic:u Pub", "Allow or Deny"),
         ("Special Deny Topic:u Pub", "Special"),
         ("Custom Deny Topic:u Pub 10.0.0.0/33", "/33"),
