@@ -387,14 +387,16 @@ async fn members(session: &Session<'_>, arguments: &Arguments) -> Result<BTreeSe
     Ok(groups.into_iter().flat_map(|group| group.broker_addrs.into_values()).collect_tree())
 }
 
-/// Prints the chosen users of the first broker that has any, and returns its address.
+/// Prints the chosen users of the first broker that has any, and returns its address. Warns of other brokers
+/// at which they differ.
 async fn print_users(
     session: &Session<'_>,
     arguments: &Arguments,
     is_chosen: impl Fn(&str) -> bool,
 ) -> Result<Option<String>> {
-    for address in masters(session, arguments).await? {
-        let mut users = session.admin.users(&address).await?;
+    let masters = masters(session, arguments).await?;
+    for address in &masters {
+        let mut users = session.admin.users(address).await?;
         users.retain(|user| is_chosen(&user.username));
         if users.is_empty() {
             continue;
@@ -406,9 +408,33 @@ async fn print_users(
                 [password, user_type, user_status].map(|text| text.as_deref().unwrap_or("null"));
             line!(session, "{username:<16}  {password:<22}  {kind:<22}  {status:<22}");
         }
-        return Ok(Some(address));
+        for other in masters.iter().filter(|other| *other != address) {
+            match session.admin.users(other).await {
+                Ok(mut others) => {
+                    others.retain(|user| is_chosen(&user.username));
+                    report_differences(session, (address, &users), (other, &others));
+                }
+                Err(error) => session.report(&format!("cannot compare the users with those of {other}: {error}")),
+            }
+        }
+        return Ok(Some(address.clone()));
     }
     Ok(None)
+}
+
+/// A broker that is down misses changes, so a user that is not listed may still have access there.
+fn report_differences(session: &Session<'_>, (one, users): (&str, &[UserInfo]), (other, others): (&str, &[UserInfo])) {
+    let rows = |users: &[UserInfo]| -> BTreeSet<_> {
+        let row = |user: UserInfo| (user.username, user.password, user.user_type, user.user_status);
+        users.iter().cloned().map(row).collect()
+    };
+    let (users, others) = (rows(users), rows(others));
+    let mut names: Vec<&str> = users.symmetric_difference(&others).map(|(name, ..)| name.as_str()).collect();
+    names.dedup();
+    if !names.is_empty() {
+        let names = names.join(", ");
+        session.report(&format!("these users differ between {one} and {other}; repeat their last changes: {names}"));
+    }
 }
 
 fn print_acls(session: &Session<'_>, address: &str, acls: &[AclInfo], resource_part: &str) -> Result<()> {

@@ -51,7 +51,10 @@ async fn a_role_reaches_slaves_and_a_broker_that_fails_does_not_stop_the_others(
     assert!(granted.contains("Topic:DefaultCluster_REPLY_TOPIC"), "{granted}");
     until_prints(&cluster, &format!("listAcl -b {}", slave.addr()), |out| out == granted).await;
 
+    let list = format!("listUser {ALL}");
+    assert!(call(&cluster, &list).await.errors.contains("repeat their last changes: app"));
     ok(&cluster, &format!("createUser -b {} -u app -p secret", other.addr())).await;
+    assert_eq!(call(&cluster, &list).await.errors, "");
     assert!(ok(&cluster, &grant).await.contains(&format!("{} success: nothing to change", cluster.broker_addr())));
     assert_eq!(policies(&cluster, &other.addr()).await, granted);
     for _ in 0..2 {
