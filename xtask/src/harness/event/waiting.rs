@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::{SendMessageRequestHeaderV2, SendMessageResponseHeader};
 use raptormq_protocol::message::{properties, sys_flag};
+use raptormq_protocol::names::TRANS_HALF_TOPIC;
 use raptormq_remoting::{Request, Response};
 use raptormq_store::DELAY_LEVELS;
 use raptormq_testkit::peer::send_header;
@@ -52,7 +53,8 @@ pub(super) fn change_settings(scene: &mut Scene<'_>) -> Result<()> {
         scene.wait(serves_ms);
     }
     recall(scene.replicas(), &recalled)?;
-    expect_only(scene.replicas(), &["again", "half", "last", "level"])
+    commit_after_check_rolled_back(scene.replicas())?;
+    expect_only(scene.replicas(), &["again", "half", "last", "level", "slow"])
 }
 
 /// Leaves waiting messages of a deleted topic, which the new one must not get.
@@ -74,6 +76,18 @@ fn commit_after_lost_transaction(replicas: &mut Replicas) -> Result<()> {
             .call_master(end(&half, "lost", sys_flag::TRANSACTION_ROLLBACK)?.field("fromTransactionCheck", is_reply));
     }
     replicas.command(&end(&half, "half", sys_flag::TRANSACTION_COMMIT)?).map(drop)
+}
+
+/// Commits a transaction after the rollback of the copy that was stored for its check.
+fn commit_after_check_rolled_back(replicas: &mut Replicas) -> Result<()> {
+    let half = send_half(replicas, "slow")?;
+    let copy = within(DELIVERY_TIMEOUT, || {
+        let mut halves = replicas.read(replicas.master, TRANS_HALF_TOPIC)?.into_iter();
+        Ok(halves.find(|half| &half.body[..] == b"slow" && half.property("TRANSACTION_CHECK_TIMES").is_some()))
+    })?;
+    let copy = copy.context("the transaction is not checked")?;
+    replicas.command(&end_at((copy.queue_offset, copy.commit_log_offset), "slow", sys_flag::TRANSACTION_ROLLBACK))?;
+    replicas.command(&end(&half, "slow", sys_flag::TRANSACTION_COMMIT)?).map(drop)
 }
 
 fn restart_with(scene: &mut Scene<'_>, keys: &str) -> Result<()> {
@@ -102,13 +116,17 @@ fn send_half(replicas: &mut Replicas, id: &str) -> Result<Response> {
 /// The decision about the transaction `id`, at the offsets of a half message.
 fn end(half: &Response, id: &str, decision: i32) -> Result<Request> {
     let SendMessageResponseHeader { msg_id, queue_offset, .. } = half.header()?;
-    Ok(Request::new(RequestCode::END_TRANSACTION)
+    Ok(end_at((queue_offset, u128::from_str_radix(msg_id, 16)? as i64), id, decision))
+}
+
+fn end_at((queue_offset, log_offset): (i64, i64), id: &str, decision: i32) -> Request {
+    Request::new(RequestCode::END_TRANSACTION)
         .field("producerGroup", TOPIC)
         .field("tranStateTableOffset", &queue_offset.to_string())
-        .field("commitLogOffset", &(u128::from_str_radix(msg_id, 16)? as u64).to_string())
+        .field("commitLogOffset", &log_offset.to_string())
         .field("commitOrRollback", &decision.to_string())
         .field("msgId", id)
-        .field("transactionId", id))
+        .field("transactionId", id)
 }
 
 fn recall(replicas: &mut Replicas, sent: &Response) -> Result<()> {
