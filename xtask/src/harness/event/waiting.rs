@@ -82,8 +82,8 @@ fn commit_after_lost_transaction(replicas: &mut Replicas) -> Result<()> {
 fn commit_after_check_rolled_back(replicas: &mut Replicas) -> Result<()> {
     let half = send_half(replicas, "slow")?;
     let copy = within(DELIVERY_TIMEOUT, || {
-        let mut halves = replicas.read(replicas.master, TRANS_HALF_TOPIC)?.into_iter();
-        Ok(halves.find(|half| &half.body[..] == b"slow" && half.property("TRANSACTION_CHECK_TIMES").is_some()))
+        let mut records = replicas.read(replicas.master, TRANS_HALF_TOPIC)?.into_iter();
+        Ok(records.find(|half| &half.body[..] == b"slow" && half.property("TRANSACTION_CHECK_TIMES").is_some()))
     })?;
     let copy = copy.context("the transaction is not checked")?;
     replicas.command(&end_at((copy.queue_offset, copy.commit_log_offset), "slow", sys_flag::TRANSACTION_ROLLBACK))?;
