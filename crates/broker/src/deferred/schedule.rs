@@ -245,9 +245,15 @@ impl Schedule {
     }
 
     /// For each level that has had messages: its number, its first undelivered offset, and the end of its queue.
-    pub(crate) fn progress(&self) -> impl Iterator<Item = (i32, i64, i64)> {
-        let used = self.all().filter(|level| level.is_persisted.load(Ordering::Relaxed));
+    pub(crate) fn status(&self) -> impl Iterator<Item = (i32, i64, i64)> {
+        let used = self.all().filter(|it| it.is_persisted.load(Ordering::Relaxed) || it.queue.max_offset() > 0);
         used.map(|level| (level.number, level.offset.load(Ordering::Relaxed), level.queue.max_offset()))
+    }
+
+    /// The number and the first undelivered offset of each persisted level.
+    pub(crate) fn progress(&self) -> impl Iterator<Item = (i32, i64)> {
+        let persisted = self.all().filter(|level| level.is_persisted.load(Ordering::Relaxed));
+        persisted.map(|level| (level.number, level.offset.load(Ordering::Relaxed)))
     }
 
     /// The queue of each level, and its first undelivered offset.

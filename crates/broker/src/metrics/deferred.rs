@@ -30,7 +30,7 @@ pub(super) fn timer(broker: &Broker, out: &mut Snapshot) {
     }
     let (wheel, options, now_ms) =
         (broker.deferred.timer.wheel.load_full(), &broker.deferred.timer.options, broker.core.now_ms());
-    let statistics = wheel.as_ref().map(|wheel| wheel.statistics()).unwrap_or_default();
+    let statistics = broker.deferred.timer.statistics(&broker.core);
     let late_ms = statistics.first_slot_ms.map_or(0, |slot_ms| now_ms - slot_ms - options.precision_ms());
     out.add(ENQUEUE_LAG, &STORAGE, statistics.behind_count as f64);
     out.add(DEQUEUE_LAG, &STORAGE, statistics.waiting_count as f64);

@@ -61,7 +61,7 @@ pub(crate) fn runtime_table(broker: &Broker) -> BTreeMap<String, String> {
     put("dispatchMaxBuffer", "0".to_owned());
     // Without a transient store pool, RocketMQ reports the maximum value.
     put("remainTransientStoreBufferNumbs", i32::MAX.to_string());
-    for (key, value) in broker.deferred.timer.status(now_ms).into_iter().chain(super::tier::runtime_entries(broker)) {
+    for (key, value) in broker.deferred.timer.status(core).into_iter().chain(super::tier::runtime_entries(broker)) {
         put(key, value);
     }
     for (key, value) in super::dedup::runtime_entries(broker) {
@@ -95,7 +95,7 @@ pub(crate) fn runtime_table(broker: &Broker) -> BTreeMap<String, String> {
     put(release::COMMIT_KEY, release::commit().to_owned());
     put("startAcceptSendRequestTimeStamp", settings.broker.start_accept_send_request_time_stamp.to_string());
     put("pullRequestsHeld", broker.consumers.suspended_pulls.len().to_string());
-    for (level, offset, end) in broker.deferred.schedule.progress() {
+    for (level, offset, end) in broker.deferred.schedule.status() {
         put(&format!("scheduleMessageOffset_{level}"), format!("{offset},{end}"));
     }
     if let Ok([log, root]) = core.store.disk_usage() {

@@ -29,7 +29,7 @@ pub(super) const DELAY_OFFSETS: Declaration = Declaration {
         is_written_at_stop: true,
     }),
     journal: Journal::Rows(RowAccess {
-        read: |state| encode(state.deferred.schedule.progress().map(|(level, offset, _)| (level.to_string(), offset))),
+        read: |state| encode(state.deferred.schedule.progress().map(|(level, offset)| (level.to_string(), offset))),
         apply: |state, rows| {
             let table = decode(rows)?;
             state.deferred.schedule.add_unconfigured(&state.core.store);
@@ -110,8 +110,7 @@ async fn fetch_timer(link: &dyn Link) -> Option<(Progress, i64)> {
 /// Adopts the master's delay offsets, or earlier ones if the commit log here lags.
 async fn copy_delays(Master { state, client, address: master, .. }: Master<'_>) -> Result<(), String> {
     let delays: DelayOffsetSerializeWrapper = fetch(client, master, RequestCode::GET_ALL_DELAY_OFFSET).await?;
-    let is_known =
-        |(level, offset): (&i32, &i64)| state.deferred.schedule.progress().any(|of| (of.0, of.1) == (*level, *offset));
+    let is_known = |(level, offset): (&i32, &i64)| state.deferred.schedule.progress().any(|of| of == (*level, *offset));
     let log_end =
         if delays.offset_table.iter().all(is_known) { 0 } else { log_end_of(state.core, client, master).await? };
     wait_for_log(state.core, log_end).await;

@@ -185,3 +185,17 @@ async fn a_level_that_is_no_longer_configured_delivers_its_messages_once_and_on_
     clock.advance(3_600_000);
     has(&rig.peer(), &["done", "capped", "waits"]).await;
 }
+
+/// An operator retires a broker when these counts are 0.
+#[tokio::test]
+async fn the_first_waiting_message_is_counted_as_soon_as_it_is_acknowledged() {
+    let rig = Rig::with(|settings| settings.store.message_delay_level = "1h".into());
+    let peer = rig.peer();
+    assert!(peer.call(Message::new("T").property("DELAY", "1").request("level")).await.is_success());
+    assert!(peer.call(Message::new("T").property("TIMER_DELAY_SEC", "3600").request("timer")).await.is_success());
+    let status = peer.runtime().await;
+    assert_eq!(status["scheduleMessageOffset_1"], "0,1");
+    let timer_count: i64 =
+        ["timerOffsetBehind", "timerCongestNum"].map(|key| status[key].parse::<i64>().unwrap()).iter().sum();
+    assert_eq!(timer_count, 1);
+}

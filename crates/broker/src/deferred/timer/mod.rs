@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use raptormq_config::StoreConfig;
 use raptormq_protocol::message::properties::{self, name};
 use raptormq_protocol::message::record::RecordView;
-use raptormq_store::timer::{Progress, REFERENCE_PROPERTY, Timer as Wheel, TimerOptions};
+use raptormq_store::timer::{Progress, REFERENCE_PROPERTY, Timer as Wheel, TimerOptions, TimerStatistics};
 use raptormq_store::{NewMessage, PutError, Queue, Slot, Staging};
 
 pub(crate) use self::thread::run;
@@ -86,10 +86,20 @@ impl Timer {
         self.delivered_until_ms.load(Ordering::Acquire)
     }
 
+    /// Until the wheel is loaded, every record of the timer topic counts as behind, because any of them may be waiting.
+    pub(crate) fn statistics(&self, core: &Core) -> TimerStatistics {
+        if let Some(wheel) = self.wheel.load_full() {
+            return wheel.statistics();
+        }
+        let queue = core.store.queue(TIMER_TOPIC, 0).filter(|_| core.settings().store.timer_wheel_enable);
+        let behind_count = queue.map_or(0, |queue| (queue.max_offset() - queue.min_offset()).max(0));
+        TimerStatistics { behind_count, ..TimerStatistics::default() }
+    }
+
     /// The lines of `mqadmin brokerStatus`.
-    pub(crate) fn status(&self, now_ms: i64) -> [(&'static str, String); 5] {
-        let statistics = self.wheel.load_full().map(|wheel| wheel.statistics()).unwrap_or_default();
-        let behind_ms = statistics.first_slot_ms.map_or(0, |slot_ms| now_ms.saturating_sub(slot_ms).max(0));
+    pub(crate) fn status(&self, core: &Core) -> [(&'static str, String); 5] {
+        let statistics = self.statistics(core);
+        let behind_ms = statistics.first_slot_ms.map_or(0, |slot_ms| core.now_ms().saturating_sub(slot_ms).max(0));
         let [enqueued, dequeued] = *self.rates.lock();
         [
             ("timerReadBehind", (behind_ms / 1000).to_string()),
