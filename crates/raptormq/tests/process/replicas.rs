@@ -183,6 +183,8 @@ fn a_removed_member_of_a_dledger_group_does_not_replace_the_single_broker() {
     for server in [member, single, names] {
         assert_eq!(server.stop("TERM").status, Some(0));
     }
+    let fence = std::fs::read(group.store(SLAVE).join("raptormq.fence")).unwrap();
+    assert_eq!(fence[20], 1, "from now on the member must count only when all members are present");
 }
 
 #[test]

@@ -23,8 +23,6 @@ use crate::tables::peer;
 
 /// How often to check whether a master outside the group has stopped.
 const OUTSIDER_PAUSE: Duration = Duration::from_secs(1);
-/// How often to check whether the broker is registered.
-const REGISTRATION_CHECK: Duration = Duration::from_millis(500);
 
 /// The group that the settings describe; `None` outside DLedger mode.
 pub(crate) fn group(settings: &BrokerSettings) -> Result<Option<Group>, StartError> {
@@ -67,6 +65,10 @@ pub(super) async fn join(
     if cluster.core.store.epochs().is_empty() {
         outlast_other_master(cluster, &replica.client, member.group()).await;
     } else if let Some(successor) = successor(cluster, &replica.client, member.group()).await {
+        // The successor may be down at the next start. A filling member then still waits for all the others.
+        if let Err(error) = cluster.core.store.mark_filling() {
+            tracing::warn!(%error, "cannot record that another master has taken over from this group");
+        }
         tracing::warn!(
             target: raptormq_config::TERMINAL,
             "the master at {successor} has the same brokerName, and runs without this member; this broker takes no part in \
@@ -88,9 +90,11 @@ pub(super) async fn join(
 
 /// Keeps the group informed of whether clients can find this broker. Never returns.
 async fn report_registration(cluster: Arc<Cluster>, member: Member) {
+    let mut attempts = cluster.registrar.attempts.subscribe();
     loop {
         member.set_unlisted(cluster.registrar.is_unlisted());
-        tokio::time::sleep(REGISTRATION_CHECK).await;
+        // The sender lives as long as `cluster`.
+        let _ = attempts.changed().await;
     }
 }
 
