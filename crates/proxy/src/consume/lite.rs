@@ -34,6 +34,9 @@ const REQUIRE_SUBSCRIPTION: &str = "requireSubscription";
 const REPEAT_PAUSE: Duration = Duration::from_millis(200);
 /// How long a receive waits for acks at `maxLiteRenewNumPerChannel`. Clients pause for as long after an error.
 const ACK_WAIT: Duration = Duration::from_secs(1);
+/// How long a message counts towards that limit. A client retries a failing one for hours, and holds the rest of its
+/// batch meanwhile, which must not stop its other lite topics.
+const COUNTED_AGE: Duration = Duration::from_secs(10);
 const ACK_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The client of a lite receive.
@@ -204,11 +207,7 @@ pub(super) fn complete_location(location: &mut Location, receipt: Receipt, named
 
 async fn wait_for_acks(proxy: &Proxy, client_id: &str, time: Duration) -> Result<(), RpcError> {
     let (max, until) = (proxy.config.max_lite_renew_num_per_channel as usize, Instant::now() + time);
-    loop {
-        let count = proxy.consumers.renewals.count_of(client_id);
-        if count <= max {
-            return Ok(());
-        }
+    while let Some(count) = proxy.consumers.renewals.recent_above(client_id, COUNTED_AGE, max) {
         require!(
             Instant::now() < until,
             Code::Forbidden,
@@ -217,6 +216,7 @@ async fn wait_for_acks(proxy: &Proxy, client_id: &str, time: Duration) -> Result
         );
         sleep(ACK_CHECK_INTERVAL).await;
     }
+    Ok(())
 }
 
 #[cfg(test)]

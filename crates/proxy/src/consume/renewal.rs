@@ -280,8 +280,13 @@ impl Renewals {
         (table.count, oldest.map_or(Duration::ZERO, |since| since.elapsed()))
     }
 
-    pub(super) fn count_of(&self, client_id: &str) -> usize {
-        self.with(client_id, |client| client.entries.len()).unwrap_or(0)
+    /// The number of the client's leases that are younger than `age`, if it exceeds `max`.
+    pub(super) fn recent_above(&self, client_id: &str, age: Duration, max: usize) -> Option<usize> {
+        let count = |client: &mut ClientLeases| {
+            let now = (client.entries.len() > max).then(Instant::now)?;
+            Some(client.entries.values().filter(|entry| now - entry.since < age).count())
+        };
+        self.with(client_id, count)?.filter(|count| *count > max)
     }
 
     pub(super) fn get(&self, client_id: &str, location: &Location) -> Option<Arc<Lease>> {

@@ -233,6 +233,18 @@ async fn messages_of_a_push_consumer_are_renewed_and_limited() {
 }
 
 #[tokio::test]
+async fn failing_lite_topics_do_not_stop_the_others_of_a_push_consumer() {
+    let fixture = lite_fixture(Mode::Local, &[], &[("maxLiteRenewNumPerChannel", "1")]).await;
+    let client = fixture.client("c");
+    synced(&client, CompleteAdd, &["a", "b", "c"]).await;
+    client.send([lite("a", "a0"), lite("b", "b0")]).await;
+    assert_eq!(take(&client, push_request()).await.names.len(), 2);
+    client.sent(lite("c", "c0")).await;
+    let is_served = async || receive(&client, push_request()).await.names == ["c0:1"];
+    raptormq_testkit::until("the healthy lite topic is served", is_served).await;
+}
+
+#[tokio::test]
 async fn settings_have_the_limits_and_must_match_the_group() {
     let fixture = lite_fixture(Mode::Cluster, &[("lite.sub.client.quota", "7")], &[("maxLiteTopicSize", "9")]).await;
     let client = fixture.client("c");
