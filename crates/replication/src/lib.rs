@@ -89,11 +89,10 @@ pub trait Host: Send + Sync + 'static {
         false
     }
 
-    /// The log offset of the first message before `before` that is still to be delivered, or else `before`. An empty
-    /// slave starts in its file. May block on the disk.
+    /// Whether an empty slave of [`serve`] starts at the first file instead of the last.
     #[doc(hidden)]
-    fn backlog_start(&self, before: i64) -> i64 {
-        before
+    fn sends_whole_log(&self) -> bool {
+        false
     }
 
     /// Negotiates TLS for [`serve`] and [`follow`]. `None` means plaintext only.

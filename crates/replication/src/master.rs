@@ -112,8 +112,8 @@ async fn serve_slave<H: Host>(
     slot.mark_active();
     let store = host.store();
     let from = match start_offset(store, first) {
-        // Without the backlog, consumers would skip it when this slave is promoted.
-        Ok(from) if first == 0 && from > store.log_min_offset() => file_start(store, host.backlog_start(from)),
+        // Any file may have a backlog, because a broker does not know all of its consumers.
+        Ok(_) if first == 0 && host.sends_whole_log() => store.log_min_offset(),
         Ok(from) => from,
         Err(rejection) => return rejection.into(),
     };

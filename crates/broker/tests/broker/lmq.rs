@@ -71,6 +71,7 @@ async fn fill(rig: &mut Rig, count: i64, offset: fn(i64) -> i64) {
 fn member(name_server: &str, broker_id: i64) -> Rig {
     Rig::with(|settings| {
         with_lmqs(settings);
+        settings.store.sync_from_last_file = true;
         (settings.broker.namesrv_addr, settings.broker.broker_id) = (name_server.into(), broker_id);
         (settings.broker.broker_ip1, settings.broker.broker_ip2) = ("127.0.0.1".into(), "127.0.0.1".into());
         if broker_id != 0 {

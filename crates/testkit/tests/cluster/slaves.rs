@@ -658,7 +658,8 @@ async fn a_synchronous_master_that_has_crashed_waits_for_a_name_server() {
 #[tokio::test]
 async fn an_empty_slave_copies_the_files_of_waiting_timer_messages() {
     const SMALL_FILES: (&str, &str) = ("mappedFileSizeCommitLog", "65536");
-    let mut cluster = Cluster::builder().set(SMALL_FILES.0, SMALL_FILES.1).start().await.unwrap();
+    let builder = Cluster::builder().set(SMALL_FILES.0, SMALL_FILES.1).set("syncFromLastFile", "true");
+    let mut cluster = builder.start().await.unwrap();
     let master = Peer::new(cluster.broker_addr());
     let mut header = send_header("producers", "T");
     header.properties = Some("TIMER_DELAY_MS\u{1}3600000");
@@ -675,7 +676,7 @@ async fn an_empty_slave_copies_the_files_of_waiting_timer_messages() {
 }
 
 #[tokio::test]
-async fn an_empty_slave_copies_the_files_of_unconsumed_messages() {
+async fn an_empty_slave_copies_the_backlog_of_groups_without_offsets() {
     const SMALL_FILES: (&str, &str) = ("mappedFileSizeCommitLog", "65536");
     let mut cluster = Cluster::builder().set(SMALL_FILES.0, SMALL_FILES.1).start().await.unwrap();
     let master = Peer::new(cluster.broker_addr());
@@ -683,23 +684,12 @@ async fn an_empty_slave_copies_the_files_of_unconsumed_messages() {
     for _ in 0..8 {
         master.send("T", 0, "m".repeat(30_000)).await;
     }
-    commit(&master, "readers", 3).await;
+    // Another group may not have started yet.
+    commit(&master, "readers", 8).await;
     let slave = cluster.slave(1, &[SMALL_FILES]).await.unwrap();
     let peer = Peer::new(slave.addr());
     caught_up(&master, &peer).await;
-    assert_eq!(runtime_info(&peer, "commitLogMinOffset").await, "65536");
-
-    let mut header = send_header("producers", "T");
-    header.properties = Some("DELAY\u{1}18");
-    master.ok(Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body("waits")).await;
-    for _ in 0..4 {
-        master.send("T", 0, "m".repeat(30_000)).await;
-    }
-    commit(&master, "readers", 12).await;
-    let second = cluster.slave(2, &[SMALL_FILES]).await.unwrap();
-    let peer = Peer::new(second.addr());
-    caught_up(&master, &peer).await;
-    assert_eq!(runtime_info(&peer, "commitLogMinOffset").await, (3 * 65536).to_string());
+    assert_eq!(runtime_info(&peer, "commitLogMinOffset").await, "0");
     cluster.stop_broker().await;
 }
 

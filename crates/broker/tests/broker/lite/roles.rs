@@ -95,7 +95,7 @@ const ACTING: [(&str, &str); 6] = [
 async fn cluster_with_acting_masters() -> Cluster {
     let builder = ACTING.iter().fold(Cluster::builder(), |builder, (key, value)| builder.set(key, value));
     let builder = builder.set_namesrv("supportActingMaster", "true").set_namesrv("notifyMinBrokerIdChanged", "true");
-    builder.start().await.unwrap()
+    builder.set("syncFromLastFile", "true").start().await.unwrap()
 }
 
 fn peer_at(address: &str) -> Peer {
