@@ -15,6 +15,7 @@ pub(crate) mod settings_change;
 pub(crate) mod term;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::Mutex;
@@ -67,6 +68,8 @@ pub(crate) struct Core {
     pub(crate) slaves: Slaves,
     /// Empty unless this broker is an elected master.
     pub(crate) quorum: TermSlot<Quorum>,
+    /// The operator was told that messages name LMQs, which are disabled.
+    pub(crate) has_ignored_lmqs: AtomicBool,
 }
 
 /// The current settings and their version.

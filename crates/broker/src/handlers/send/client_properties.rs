@@ -102,14 +102,23 @@ pub(super) fn validate_batch(
     {
         return Ok(None);
     }
+    rewrite_batch(core, body, |text| validate(core, call, target, text, of_batch)).map(Some)
+}
+
+/// The body of a batch with the properties of each message changed.
+pub(super) fn rewrite_batch(
+    core: &Core,
+    body: &[u8],
+    change: impl Fn(&str) -> Result<String, Failure>,
+) -> Result<Vec<u8>, Failure> {
     let mut rewritten = Vec::with_capacity(body.len());
     for message in batch::decode(body) {
         let message = message.map_err(|error| illegal(error.to_string()))?;
-        let properties = &validate(core, call, target, message.properties, of_batch)?;
+        let properties = &change(message.properties)?;
         batch::encode(&InnerMessage { properties, ..message }, &mut rewritten)
             .map_err(|_| validation::illegal(core))?;
     }
-    Ok(Some(rewritten))
+    Ok(rewritten)
 }
 
 /// Appends the property that names the lite topic's queue, and returns the position of that name.

@@ -130,7 +130,7 @@ fn accept(broker: &Broker, call: &Call<'_, '_>, send: Send<'_>) -> Result<Reply,
     let core = &*broker.core;
     let known = core.topics.get_cached(send.topic, &call.turn.last_topic);
     let parsed = SendProperties::read(send.properties);
-    if known.as_ref().is_none_or(|topic| topic.has_special_sends) || may_name_lmqs(core, &send, &parsed) {
+    if known.as_ref().is_none_or(|topic| topic.has_special_sends) || may_name_lmqs(core, &send, &parsed, call) {
         return special::accept(broker, call, (&send, &parsed), known);
     }
     validation::time(core)?;
@@ -146,8 +146,16 @@ fn accept(broker: &Broker, call: &Call<'_, '_>, send: Send<'_>) -> Result<Reply,
 
 /// With LMQs, the messages of a batch could name the queues of another topic's lite topics.
 #[inline(always)]
-fn may_name_lmqs(core: &Core, send: &Send<'_>, parsed: &SendProperties<'_>) -> bool {
-    parsed.is_directed || (send.is_batch && core.topics.is_lmq_enabled)
+fn may_name_lmqs(core: &Core, send: &Send<'_>, parsed: &SendProperties<'_>, call: &Call<'_, '_>) -> bool {
+    parsed.is_directed || (send.is_batch && batch_may_name_lmqs(core, call))
+}
+
+/// Without LMQs only the first message is looked at, because reading all would slow down every batch.
+#[inline(never)]
+fn batch_may_name_lmqs(core: &Core, call: &Call<'_, '_>) -> bool {
+    let is_directed = |text: &str| text.contains(name::LITE_TOPIC) || text.contains(name::INNER_MULTI_DISPATCH);
+    let first = || raptormq_protocol::message::batch::decode(call.request.body).next()?.ok();
+    core.topics.is_lmq_enabled || first().is_some_and(|first| is_directed(first.properties))
 }
 
 /// The properties to store for a reply, after the same checks as those of a send.

@@ -51,7 +51,7 @@ pub(super) fn accept(
     // 5. Direct the message to its lite topic, its LMQs or its priority level.
     let mut message = Message { send, parsed, body: call.request.body };
     let (mut text, directed, directed_send);
-    if target.topic.policy.kind != TopicKind::Ordinary || may_name_lmqs(core, send, parsed) {
+    if target.topic.policy.kind != TopicKind::Ordinary || may_name_lmqs(core, send, parsed, call) {
         text = call.turn.text.borrow_mut();
         directed = typed::direct(core, call.incoming(), message, &mut target, &mut text)?;
         directed_send = Send { properties: directed.properties, ..*send };

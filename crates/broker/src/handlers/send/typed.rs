@@ -1,6 +1,9 @@
 //! Sends whose properties select a destination: a lite topic of a LITE topic, or a level of a PRIORITY topic. In a topic
 //! of another type these properties select nothing, but a [parent that lacks its type](may_be_parent) keeps lite topics.
 
+use std::sync::atomic::Ordering;
+
+use raptormq_config::TERMINAL;
 use raptormq_protocol::lite;
 use raptormq_protocol::message::batch;
 use raptormq_protocol::message::properties::{self, Properties, name};
@@ -86,10 +89,43 @@ fn rewrite<'a>(
         check_deferred(core, queue_name, text)?;
     }
     let body = match send.is_batch {
-        true => validate_batch(core, call, target, body, parsed.lite_topic)?,
+        true => direct_batch(core, call, target, body, sent)?,
         false => None,
     };
     Ok(Directed { properties: text, parsed, body })
+}
+
+/// The body of a batch with the `shared` properties, or `None` if it is unchanged. Each message is directed like a
+/// single one.
+fn direct_batch(
+    core: &Core,
+    call: Incoming<'_, '_>,
+    target: &Target,
+    body: &[u8],
+    shared: &SendProperties<'_>,
+) -> Result<Option<Vec<u8>>, Failure> {
+    let topic = &target.topic.config.topic_name;
+    // A malformed batch is rejected when it is staged.
+    let texts = || batch::decode(body).map_while(Result::ok).map(|message| message.properties);
+    if !core.topics.is_lmq_enabled && !names::is_group_topic(topic) {
+        let mut naming = texts().filter(|text| text.contains(name::INNER_MULTI_DISPATCH));
+        naming.try_for_each(|text| check_lmqs(core, topic, text, false))?;
+    }
+    let names_lite_topic = || shared.lite_topic.is_some() || texts().any(|text| text.contains(name::LITE_TOPIC));
+    if shared.names_lmqs || !names_lite_topic() || !may_be_parent(core, target) {
+        return validate_batch(core, call, target, body, shared.lite_topic);
+    }
+    let direct = |sent: &str| {
+        let mut text = client_properties::validate(core, call, target, sent, shared.lite_topic)?;
+        let own = SendProperties::read(sent);
+        if let Some(lite_topic) = own.lite_topic.or(shared.lite_topic).filter(|name| lite::is_valid_name(name))
+            && !own.names_lmqs
+        {
+            append_destination(&mut text, topic, lite_topic);
+        }
+        Ok(text)
+    };
+    client_properties::rewrite_batch(core, body, direct).map(Some)
 }
 
 /// Whether the topic may be a parent that has its type only at other brokers, which a broker cannot know. The message
@@ -138,6 +174,14 @@ fn check_lmqs(core: &Core, topic: &str, text: &str, is_deferred: bool) -> Result
             "the message names LMQs, which need both enableLmq=true and enableMultiDispatch=true at this broker; set \
              both, and restart it",
         ));
+    }
+    // RocketMQ's default broker accepts it too, and the producer's consumers may read only the topic.
+    if !core.has_ignored_lmqs.swap(true, Ordering::Relaxed) {
+        tracing::warn!(
+            target: TERMINAL,
+            "messages of the topic {topic} name LMQs, but are stored only in the topic; to deliver later ones to their \
+             LMQs, set enableLmq=true and enableMultiDispatch=true, and restart the broker"
+        );
     }
     Ok(())
 }

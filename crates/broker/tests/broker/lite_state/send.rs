@@ -187,3 +187,27 @@ async fn a_waiting_message_with_full_properties_is_rejected_or_reaches_its_lite_
         wait_for(&peer, name, Some((0, count))).await;
     }
 }
+
+#[tokio::test]
+async fn a_batch_waits_in_its_lite_topics_until_the_parent_has_its_type() {
+    let mut rig = Rig::new();
+    let peer = rig.peer();
+    ok(&peer, create("P")).await;
+    ok(&peer, batch("P", "__LITE_TOPIC\u{1}a\u{2}", &["", "__LITE_TOPIC\u{1}b\u{2}", "KEYS\u{1}k"])).await;
+    let forwarded = "__LITE_TOPIC\u{1}a\u{2}INNER_MULTI_DISPATCH\u{1}%LMQ%$Other$a";
+    ok(&peer, batch("P", "", &["__LITE_TOPIC\u{1}b", "", "__LITE_TOPIC\u{1}any text", forwarded])).await;
+    rig.restart().await;
+    let peer = rig.peer();
+    ok(&peer, parent()).await;
+    assert_eq!([stored(&peer, "a").await, stored(&peer, "b").await], [["0", "2"], ["1", "0"]]);
+}
+
+#[tokio::test]
+async fn a_batch_for_lmqs_needs_both_keys_or_neither() {
+    for (is_lmq, is_accepted) in [(true, false), (false, true)] {
+        let rig = Rig::with(|settings| settings.store.enable_lmq = is_lmq);
+        let named = "INNER_MULTI_DISPATCH\u{1}%LMQ%a\u{2}";
+        assert_eq!(rig.peer().call(batch("T", "", &[named])).await.is_success(), is_accepted);
+        ok(&rig.peer(), batch("T", "", &[&format!("{named}INNER_MULTI_QUEUE_OFFSET\u{1}7")])).await;
+    }
+}
