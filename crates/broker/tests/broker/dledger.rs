@@ -147,6 +147,41 @@ async fn metadata_survives_joining_and_leaving_a_group_and_no_client_writes_it()
 }
 
 #[tokio::test]
+async fn a_restored_copy_of_a_store_does_not_elect_a_member_that_lags() {
+    let mut group = Group::new(3, |_| ());
+    group.ok(Message::new("T").request("old")).await;
+    group.settled().await;
+    group.rigs[0].stop().await;
+    let (store, backups) = (group.rigs[0].store_path(""), tempfile::tempdir().unwrap());
+    let copy = |from: &Path, to: &Path| {
+        assert!(std::process::Command::new("cp").arg("-a").arg(from.join(".")).arg(to).status().unwrap().success());
+    };
+    copy(&store, backups.path());
+    group.rigs[0].start();
+    group.settled().await;
+    group.rigs[1].stop().await;
+    group.ok(Message::new("T").request("new")).await;
+    for member in [0, 2] {
+        group.rigs[member].stop().await;
+    }
+    // The old files keep their inodes, in case the file system records no creation times.
+    let aside = tempfile::tempdir().unwrap();
+    std::fs::rename(&store, aside.path().join("store")).unwrap();
+    copy(backups.path(), &store);
+
+    group.rigs[..2].iter_mut().for_each(Rig::start);
+    let election = tokio::time::timeout(Duration::from_secs(3), group.settled()).await;
+    assert_eq!(election.ok(), None, "only the third member has the last message");
+    group.rigs[2].start();
+    assert_eq!(group.bodies("T", 0).await, ["old", "new"]);
+
+    // The copy is an ordinary member from now on.
+    group.rigs[2].stop().await;
+    group.rigs[0].restart().await;
+    assert_eq!(group.bodies("T", 0).await, ["old", "new"]);
+}
+
+#[tokio::test]
 async fn a_member_does_not_start_without_elections() {
     for mode in [Mode::Dledger, Mode::Controller] {
         let mut group = Group::in_mode(mode, 1, |_| ());

@@ -51,7 +51,11 @@ impl fmt::Display for Election {
 pub(crate) struct Ballot {
     pub process: Process,
     pub log: Position,
+    /// Whether it may lack records that it has acknowledged.
     pub is_filling: bool,
+    /// Whether it is filling only because its machine has crashed, so that it lacks at most its unflushed records.
+    #[serde(default)]
+    pub has_crashed: bool,
     /// Whether it has joined without saved state and is still filling, so that its log may be another group's.
     #[serde(default)]
     pub is_unverified: bool,
@@ -98,6 +102,14 @@ pub(crate) fn choose<'a>(group: &Group, ballots: &'a [Ballot]) -> Option<&'a Bal
         .max_by_key(|it| (it.fitness(), !it.is_unlisted, it.log, it.is_preferred, Reverse(it.process.id)))
 }
 
+/// The member with the longest log, if the machines of a majority have crashed. They may all have lost an acknowledged
+/// message, so the absent members could not guarantee it either.
+pub(crate) fn choose_after_crashes<'a>(group: &Group, ballots: &'a [Ballot]) -> Option<&'a Ballot> {
+    let are_enough = ballots.iter().filter(|ballot| ballot.has_crashed).count() >= group.majority();
+    let candidates = ballots.iter().filter(|ballot| are_enough && !ballot.is_unverified);
+    candidates.max_by_key(|it| (it.log, it.fitness(), !it.is_unlisted, it.is_preferred, Reverse(it.process.id)))
+}
+
 /// Whether each acknowledged message that still exists is at one of these members. One that is filling may have lost
 /// what it acknowledged, so it counts only when every known member has responded.
 pub(crate) fn is_quorum(group: &Group, ballots: &[&Ballot]) -> bool {
@@ -116,6 +128,7 @@ mod tests {
             process,
             log,
             is_filling: epoch == 0,
+            has_crashed: false,
             is_unverified: false,
             is_willing: true,
             is_incomplete: false,

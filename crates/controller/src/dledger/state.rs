@@ -35,6 +35,9 @@ pub(crate) struct PersistentState {
     /// A committed election, not always the last.
     pub election: Option<Election>,
     pub raft: RaftState,
+    /// Whether this comes from a copy of the file, and the member has not joined again since.
+    #[serde(default)]
+    pub is_copy: bool,
 }
 
 impl PersistentState {
@@ -47,6 +50,7 @@ impl PersistentState {
             known: BTreeSet::new(),
             election: None,
             raft: RaftState::new(group),
+            is_copy: false,
         }
     }
 
@@ -57,7 +61,7 @@ impl PersistentState {
         if (&found.group, &found.me) != (&own.group, &own.me) {
             return Err(format!(
                 "the store belongs to {} of the group {}, not to dLegerSelfId={} of dLegerGroup={}; correct these keys \
-                 or storePathRootDir",
+                 or storePathRootDir. If the store is a copy of that member's, delete this file instead",
                 found.me, found.group, own.me, own.group
             ));
         }

@@ -47,6 +47,9 @@ pub(crate) struct Status {
     pub wants_election: bool,
     pub holds_election: bool,
     pub is_filling: bool,
+    /// Whether it is not filling, but its machine has crashed and it has not caught up since.
+    #[serde(default)]
+    pub has_crashed: bool,
     pub is_writable: bool,
     pub is_leaving: bool,
     /// The leaving members that it no longer needs as master. `None` from a version that releases all of them

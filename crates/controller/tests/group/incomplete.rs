@@ -1,6 +1,7 @@
 //! Members whose log lacks records, and masters that cannot confirm.
 
 use raptormq_controller::Role;
+use raptormq_store::disk::memory::Fate;
 use tokio::time::sleep;
 
 use crate::bad_input::assert_warned_once;
@@ -132,4 +133,50 @@ fn a_long_first_copy_is_reported_and_is_no_reason_to_hand_over() {
         assert_warned_once(world, 0, "rejects sends until a majority has copied its log; waiting for n1, n2");
         assert!(matches!(world.broker(0).role(), Role::Master { epoch: 1, .. }));
     });
+}
+
+async fn crash(world: &mut World, machine: usize, fate: Fate) {
+    world.kill(machine).await;
+    world.machines[machine].disk = world.machines[machine].disk.after_crash(|_, _| fate);
+}
+
+#[test]
+fn a_member_that_lost_power_does_not_elect_one_that_lags() {
+    for (victim, whole) in [(0, 1), (1, 0)] {
+        check(3, async |world| {
+            let master = running(world).await;
+            let [victim, whole, behind] = [victim, whole, 2].map(|step| (master + step) % 3);
+            world.kill(behind).await;
+            world.served().await;
+            world.kill(whole).await;
+            crash(world, victim, Fate::Lost).await;
+            world.start(victim);
+            world.start(behind);
+            sleep(ms(30_000)).await;
+            assert_eq!(epoch_count(world), 1);
+            assert_warned_once(world, behind, &format!("may have cost n{victim} the last messages"));
+            world.start(whole);
+            world.verify().await;
+        });
+    }
+}
+
+#[test]
+fn a_group_that_lost_power_everywhere_resumes_with_all_members_or_later_with_a_majority() {
+    for (returning, pause_ms) in [(3, 0..3000), (2, 9000..13_000)] {
+        check(3, async |world| {
+            running(world).await;
+            for machine in 0..3 {
+                crash(world, machine, Fate::Kept).await;
+            }
+            let began = tokio::time::Instant::now();
+            (0..returning).for_each(|machine| world.start(machine));
+            world.verify().await;
+            assert!(pause_ms.contains(&began.elapsed().as_millis()), "{:?}", began.elapsed());
+            world.start_all();
+            world.verify().await;
+            world.kill(world.served().await).await;
+            world.served().await;
+        });
+    }
 }

@@ -95,9 +95,9 @@ impl Boot {
 }
 
 impl Store {
-    /// In controller mode: whether the machine has crashed, and the log has not caught up with a master since. It may
+    /// With epochs: whether the machine has crashed, and the log has not caught up with a master since. It may
     /// then lack the last records that it acknowledged.
     pub fn has_crashed(&self) -> bool {
-        self.shared.epochs.get().and_then(|epochs| epochs.boot.as_ref()).is_some_and(Boot::has_crashed)
+        self.shared.epochs.get().is_some_and(|epochs| epochs.boot.has_crashed())
     }
 }

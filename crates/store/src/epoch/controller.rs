@@ -44,7 +44,7 @@ impl Store {
             let backup = backup_of(&entries_path);
             disk.remove(&backup).and_then(|()| disk.sync_folder(directory)).map_err(LayoutError::io(&backup))?;
         }
-        self.enable(EpochFiles::open_written(shared.disk.clone(), root, entries_path)?, state, Some(boot))?;
+        self.enable(EpochFiles::open_written(shared.disk.clone(), root, entries_path)?, state, boot, true)?;
         if let Some(confirm_offset) = shared.confirm_offset_for_rocketmq() {
             let written = shared.checkpoint.update(|checkpoint| checkpoint.confirm_offset = confirm_offset);
             written.map_err(LayoutError::io(&root.join("checkpoint")))?;
@@ -92,7 +92,7 @@ impl Shared {
     /// The confirm offset for the `checkpoint` file, in controller mode. RocketMQ starts to dispatch there, so this is
     /// `None` while it is inside a record.
     pub(crate) fn confirm_offset_for_rocketmq(&self) -> Option<i64> {
-        let confirmed = self.epochs.get().filter(|epochs| epochs.is_controlled())?.confirmed.value();
+        let confirmed = self.epochs.get().filter(|epochs| epochs.is_controlled)?.confirmed.value();
         let is_boundary = confirmed == self.log.appended.value()
             || confirmed <= self.log.min_offset()
             || matches!(self.log.try_probe_record(confirmed, |_| ()), Ok(Some(())));
@@ -102,7 +102,7 @@ impl Shared {
     /// Before a stop in controller mode. RocketMQ would take an epoch that the log has not reached for complete,
     /// acknowledge its end, and so join the sync state set without the records.
     pub(crate) fn drop_unreached_epochs(&self) -> io::Result<()> {
-        let Some(epochs) = self.epochs.get().filter(|epochs| epochs.is_controlled()) else { return Ok(()) };
+        let Some(epochs) = self.epochs.get().filter(|epochs| epochs.is_controlled) else { return Ok(()) };
         let files = epochs.files.lock();
         let reached = epochs.state.lock().reached(self.log.appended.value()).to_vec();
         epochs.set_entries(&files, reached)

@@ -104,8 +104,9 @@ pub(crate) struct Epochs {
     pub(crate) confirmed: Watermark,
     coverage: Mutex<LogCoverage>,
     fence_at_opening: i32,
-    /// Set in controller mode.
-    boot: Option<Boot>,
+    boot: Boot,
+    /// Whether the store is in controller mode, where RocketMQ may read its epochs.
+    is_controlled: bool,
 }
 
 struct State {
@@ -123,15 +124,15 @@ impl Store {
     pub fn enable_epochs(&self) -> Result<(), LayoutError> {
         let Shared { disk, options, .. } = &*self.shared;
         let (files, fence, entries) = EpochFiles::open(disk.clone(), &options.root, self.log_max_offset())?;
-        self.enable(files, State { fence, entries }, None)
+        self.enable(files, State { fence, entries }, Boot::open(self, false), false)
     }
 
-    fn enable(&self, files: EpochFiles, state: State, boot: Option<Boot>) -> Result<(), LayoutError> {
+    fn enable(&self, files: EpochFiles, state: State, boot: Boot, is_controlled: bool) -> Result<(), LayoutError> {
         let (shared, end) = (&*self.shared, self.log_max_offset());
         let State { mut fence, entries } = state;
         let is_removed = fence.confirmed > 0 && self.log_min_offset() == end;
         if !fence.is_filling && (is_removed || fence.confirmed > end || self.recovered().lost_count > 0) {
-            let consequence = match boot.is_some() {
+            let consequence = match is_controlled {
                 true => "this broker is not elected",
                 false => "this member votes only when all members are present",
             };
@@ -161,6 +162,7 @@ impl Store {
             coverage: Mutex::default(),
             fence_at_opening: fence.epoch,
             boot,
+            is_controlled,
         });
         shared.measure_disks();
         Ok(())
@@ -205,7 +207,7 @@ impl Store {
         let start = self.log_max_offset();
         // An epoch without records ends where the previous one does, so dropping it changes no comparison of
         // ours. But it may be the only epoch that a RocketMQ slave has, which then needs to find it here.
-        entries.retain(|entry| entry.start < start || epochs.is_controlled() && entry.start == start);
+        entries.retain(|entry| entry.start < start || epochs.is_controlled && entry.start == start);
         entries.push(EpochEntry { epoch, start });
         epochs.set_entries(&files, entries)?;
         epochs.note_complete(&files)?;
@@ -365,14 +367,9 @@ impl Epochs {
         }
     }
 
-    /// Whether the store is in controller mode, where RocketMQ may read its epochs.
-    fn is_controlled(&self) -> bool {
-        self.boot.is_some()
-    }
-
     /// After [`Epochs::close`], once the log is on disk.
     pub(crate) fn note_stopped(&self) {
-        self.boot.iter().for_each(Boot::note_stopped);
+        self.boot.note_stopped();
     }
 
     /// Waits for any role change in progress, and ends the term.
@@ -404,7 +401,7 @@ impl Epochs {
             assert_eq!(fence.epoch, epoch, "a term must begin in the epoch at which the store is fenced");
             let last = entries.last().map_or(0, |last| last.epoch);
             // The list of a RocketMQ master may lack its own epoch.
-            let is_last = are_in_order(entries) && (last == epoch || last < epoch && self.is_controlled());
+            let is_last = are_in_order(entries) && (last == epoch || last < epoch && self.is_controlled);
             assert!(is_last, "epoch {epoch} is not the last of {entries:?}");
         }
         let term = Arc::new(term);
@@ -422,7 +419,7 @@ impl Epochs {
 
     fn note_complete(&self, files: &EpochFiles) -> io::Result<()> {
         self.set_filling(files, false)?;
-        self.boot.iter().for_each(Boot::note_complete);
+        self.boot.note_complete();
         Ok(())
     }
 

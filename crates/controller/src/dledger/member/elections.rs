@@ -14,14 +14,16 @@ use tokio::time::{sleep, timeout};
 use super::Node;
 use super::calls::Call;
 use crate::dledger::consensus::Consensus;
-use crate::dledger::election::{Ballot, Election, Process, choose, is_quorum};
-use crate::dledger::view::{TICK, View};
+use crate::dledger::election::{Ballot, Election, Process, choose, choose_after_crashes, is_quorum};
+use crate::dledger::view::{Status, TICK, View};
 use crate::{Epoch, MemberId};
 
 /// The time that a member gets for an election.
 const ROUND_TIMEOUT: Backoff = Backoff { min: Duration::from_millis(500), max: Duration::from_secs(30) };
 /// How long to wait for more ballots once there is a good candidate.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(20);
+/// Ticks after its start for which a member waits for all the others, if the machines of a majority have crashed.
+const CRASH_WAIT_TICKS: u64 = 100;
 
 pub(super) async fn run(node: &Node, consensus: &dyn Consensus) {
     let (shared, mut round_timeout, mut last) = (&node.shared, ROUND_TIMEOUT.min, 0);
@@ -72,10 +74,21 @@ async fn prepare(node: &Node, consensus: &dyn Consensus) {
 /// Whether the connected members could elect anyone. If not, fencing them would only depose a master that may be alive.
 fn can_succeed(node: &Node) -> bool {
     let own = node.ballot();
-    let ballots: Vec<_> = node.shared.view.read(|view| {
-        view.voters().map(|it| Ballot { process: it.process, is_filling: it.is_filling, ..own.clone() }).collect()
-    });
-    is_quorum(node.group(), &ballots.iter().collect::<Vec<_>>())
+    let expected = |it: &Status| Ballot {
+        process: it.process,
+        is_filling: it.is_filling || it.has_crashed,
+        has_crashed: it.has_crashed,
+        is_unverified: false,
+        ..own.clone()
+    };
+    let ballots: Vec<_> = node.shared.view.read(|view| view.voters().map(expected).collect());
+    is_quorum(node.group(), &ballots.iter().collect::<Vec<_>>()) || last_resort(node, &ballots).is_some()
+}
+
+/// The choice after crashes of a majority, once the other members have had time to return with a longer log.
+fn last_resort<'a>(node: &Node, ballots: &'a [Ballot]) -> Option<&'a Ballot> {
+    let has_waited = node.shared.view.read(|view| view.ticks >= CRASH_WAIT_TICKS && !view.is_anyone_starting());
+    choose_after_crashes(node.group(), ballots).filter(|_| has_waited)
 }
 
 async fn hold(node: &Node, consensus: &dyn Consensus, epoch: Epoch) -> io::Result<()> {
@@ -94,6 +107,7 @@ async fn fence_and_choose(node: &Node, epoch: Epoch) -> io::Result<Process> {
     let (group, mut ballots) = (node.group(), Vec::new());
     loop {
         let wait = match choose(group, &ballots) {
+            None if last_resort(node, &ballots).is_some() => ROUND_TIMEOUT.min,
             None => ROUND_TIMEOUT.max,
             Some(best) if best.is_fit() && !awaits_preferred(node, &ballots) => STRAGGLER_TIMEOUT,
             Some(_) => ROUND_TIMEOUT.min / 2,
@@ -101,7 +115,8 @@ async fn fence_and_choose(node: &Node, epoch: Epoch) -> io::Result<Process> {
         let Ok(Some(response)) = timeout(wait, requests.next()).await else { break };
         ballots.extend(response);
     }
-    let best = choose(group, &ballots).ok_or_else(|| io::Error::other("too few members could be fenced"))?;
+    let best = choose(group, &ballots).or_else(|| last_resort(node, &ballots));
+    let best = best.ok_or_else(|| io::Error::other("too few members could be fenced"))?;
     let logs: Vec<_> = ballots.iter().map(|it| (group.name_of(it.process.id), it.log.epoch, it.log.end)).collect();
     tracing::info!(epoch, master = group.name_of(best.process.id), ?logs, "proposing a master");
     Ok(best.process)

@@ -60,6 +60,7 @@ fn problem(group: &Group, view: &View) -> Option<String> {
     }
     let missing = group.names(|id| view.link(id).is_none());
     let filling = group.names(|id| view.link(id).is_some_and(|status| status.is_filling || !status.has_joined));
+    let crashed = group.names(|id| view.link(id).is_some_and(|status| status.has_crashed));
     let reason = if let Some(ahead) = view.member_ahead_of_group() {
         format!(
             "{} has a longer log from outside the group; to keep its messages, stop the other members and empty their \
@@ -72,11 +73,17 @@ fn problem(group: &Group, view: &View) -> Option<String> {
         format!("it needs {} of {} members; start or reconnect {missing}", group.majority(), group.peers.len())
     } else if view.voters().next().is_none() && view.me.election.is_none() {
         join::why_waiting(view, &missing)
-    } else if filling.is_empty() {
+    } else if filling.is_empty() && crashed.is_empty() {
         format!("start or reconnect {missing}")
+    } else if filling.is_empty() {
+        format!(
+            "a crash of the machine may have cost {crashed} the last messages; start or reconnect {missing}, with an empty \
+             store if its own is lost"
+        )
     } else {
         format!(
-            "a new, emptied or damaged store ({filling}) counts only when all members are connected; start or reconnect {missing}"
+            "a new, copied, emptied or damaged store ({filling}) counts only when all members are connected; start or reconnect \
+             {missing}"
         )
     };
     Some(format!("no master is available in the group {}: {reason}", group.name))

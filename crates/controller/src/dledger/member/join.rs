@@ -6,6 +6,8 @@
 //!
 //! Its log, if it has one, may be a backup, or come from a group with other members, whose majority had more. So it
 //! counts as filling, like an empty one.
+//!
+//! A member whose state comes from a copy of its file takes the same steps: it has forgotten all that followed the copy.
 
 use std::collections::BTreeSet;
 
@@ -38,10 +40,10 @@ pub(super) struct JoinResponse {
 
 /// Returns when the member may participate.
 pub(super) async fn run(node: &Node) {
-    let (has_joined, had_master) =
-        node.shared.persister.with(|saved| (!saved.known.is_empty(), saved.election.is_some()));
+    let (has_joined, had_master, is_copy) =
+        node.shared.persister.with(|saved| (!saved.known.is_empty(), saved.election.is_some(), saved.is_copy));
     let has_lost_fence = had_master && node.host.replica().fence == 0;
-    if has_joined && !has_lost_fence {
+    if has_joined && !has_lost_fence && !is_copy {
         return;
     }
     let (present, responses) = loop {
@@ -66,6 +68,7 @@ pub(super) async fn run(node: &Node) {
     // Members that sent their own join request in the meantime have not been recorded yet.
     let met: Vec<_> = node.shared.view.read(|view| view.met().collect());
     node.shared.persister.with(|saved| {
+        saved.is_copy = false;
         saved.known.extend(present.into_iter().chain(met));
         responses.into_iter().for_each(|join_response| saved.raft.merge(join_response.raft));
     });

@@ -84,6 +84,11 @@ impl Member {
         })))
     }
 
+    /// Records that the saved state comes from a copy of its file. Must be called before [`Member::run`].
+    pub(crate) fn set_copied(&self) {
+        self.0.persister.with(|saved| saved.is_copy = true);
+    }
+
     /// Must be called before [`Member::run`].
     pub(crate) fn set_tls(&self, tls: Arc<dyn Tls>) {
         self.0.tls.get_or_init(|| tls);
@@ -259,7 +264,7 @@ impl Node {
     fn refresh(&self, change: impl FnOnce(&mut View)) {
         // The order of these reads matters: a host is marked as filling before it drops its log, so the coverage of the
         // new copy never looks complete.
-        let coverage = self.host.coverage();
+        let (coverage, has_crashed) = (self.host.coverage(), self.host.condition().has_crashed);
         let (replica, failure) = (self.host.replica(), self.shared.persister.failure());
         // Read last, because it is set before the host stops filling.
         let lacks_compacted = self.host.lacks_compacted();
@@ -270,6 +275,7 @@ impl Node {
             view.me.coverage = coverage;
             view.me.lacks_compacted = lacks_compacted;
             view.me.is_filling = replica.is_filling;
+            view.me.has_crashed = has_crashed && !replica.is_filling;
             view.is_new &= replica.is_filling;
             view.me.is_writable = replica.is_writable && failure.is_none();
             change(view);
@@ -280,12 +286,15 @@ impl Node {
     }
 
     fn ballot(&self) -> Ballot {
+        // Read before the log, which is complete by the time this is cleared.
+        let has_crashed = self.host.condition().has_crashed;
         let replica = self.host.replica();
         let known = self.shared.persister.with(|saved| saved.known.clone());
         self.shared.view.read(|View { me, is_new, .. }| Ballot {
             process: me.process,
             log: replica.log,
-            is_filling: replica.is_filling,
+            is_filling: replica.is_filling || has_crashed,
+            has_crashed: has_crashed && !replica.is_filling,
             is_unverified: *is_new && replica.is_filling,
             is_willing: me.is_willing(),
             is_incomplete: me.is_incomplete,

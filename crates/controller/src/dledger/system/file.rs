@@ -2,14 +2,18 @@
 //!
 //! One copy is written and synced, then the other, so a torn write or a flipped bit leaves one that has every promise.
 //! Writing in place needs no free space, and does not queue in the file system's journal after the commit log's writes.
+//!
+//! The last bytes hold a [`Stamp`] of the file itself, which reveals a store that was restored from a backup.
 
 use std::fs::File;
 use std::io::{self, Read as _};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use raptormq_config::replacement;
+use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::dledger::state::REMEDY;
@@ -17,6 +21,9 @@ use crate::{BoxFuture, Disk, checksummed};
 
 /// The space for one copy. It fits several hundred Raft entries; about ten are retained.
 const COPY_BYTES: usize = 128 << 10;
+/// The space for the stamp, at the end of the second copy's.
+const STAMP_BYTES: usize = 128;
+const STAMP_AT: usize = 2 * COPY_BYTES - STAMP_BYTES;
 /// The capacity of the write queue. Further writers wait, in order.
 const QUEUE_LEN: usize = 8;
 
@@ -67,6 +74,37 @@ pub(super) fn read(path: &Path) -> Result<Option<Vec<u8>>, String> {
     }
 }
 
+/// Whether the file was written as another file. False if that is unknown.
+pub(super) fn is_copy(path: &Path) -> bool {
+    let written = read_copies(path).ok().and_then(|bytes| Stamp::decode(&bytes));
+    written.zip(Stamp::of(path).ok()).is_some_and(|(written, own)| !written.is_same_file(own))
+}
+
+/// What distinguishes a file from its copies, and survives a rename, a change of owner and a remount.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Stamp {
+    inode: u64,
+    /// `None` if the file system does not record it.
+    created_ms: Option<u64>,
+}
+
+impl Stamp {
+    fn of(path: &Path) -> io::Result<Stamp> {
+        let metadata = path.metadata()?;
+        let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        Ok(Stamp { inode: metadata.ino(), created_ms: created.map(|it| it.as_millis() as u64).filter(|ms| *ms > 0) })
+    }
+
+    fn decode(file: &[u8]) -> Option<Stamp> {
+        serde_json::from_slice(checksummed::decode(file.get(STAMP_AT..)?)?).ok()
+    }
+
+    /// The time counts first: a restored file often gets the inode number of the one that it replaces.
+    fn is_same_file(self, other: Stamp) -> bool {
+        self.created_ms.zip(other.created_ms).map_or(self.inode == other.inode, |(own, other)| own == other)
+    }
+}
+
 fn read_copies(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(2 * COPY_BYTES);
     File::open(path)?.take(2 * COPY_BYTES as u64).read_to_end(&mut bytes)?;
@@ -75,11 +113,13 @@ fn read_copies(path: &Path) -> io::Result<Vec<u8>> {
 
 fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     let copy = checksummed::encode(content);
-    if copy.len() > COPY_BYTES {
+    if copy.len() > COPY_BYTES - STAMP_BYTES {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
     let old = match read_copies(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return create(path, copy),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return create(path, copy).and_then(|()| stamp(path, None));
+        }
         old => old?,
     };
     let file = File::options().write(true).open(path)?;
@@ -88,7 +128,18 @@ fn write(path: &Path, content: &[u8]) -> io::Result<()> {
         file.write_all_at(&copy, at as u64)?;
         file.sync_data()?;
     }
-    Ok(())
+    // Last, because from now on only the content records that the file was a copy.
+    stamp(path, Stamp::decode(&old))
+}
+
+fn stamp(path: &Path, written: Option<Stamp>) -> io::Result<()> {
+    let own = Stamp::of(path)?;
+    if written == Some(own) {
+        return Ok(());
+    }
+    let file = File::options().write(true).open(path)?;
+    file.write_all_at(&checksummed::encode(&serde_json::to_vec(&own)?), STAMP_AT as u64)?;
+    file.sync_data()
 }
 
 fn create(path: &Path, mut copy: Vec<u8>) -> io::Result<()> {

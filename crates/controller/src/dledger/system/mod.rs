@@ -45,6 +45,10 @@ impl Bound {
         let network = Arc::new(tcp::Tcp(options.resolve));
         let machine = Machine { network, disk, saved, boot: u64::from_be_bytes(random()?) };
         let member = Member::new(options, machine).map_err(unusable)?;
+        if file::is_copy(&path) {
+            tracing::warn!("the store is a copy, and may be out of date; this member joins when all the others are up");
+            member.set_copied();
+        }
         let listener = port.map_or_else(|| tcp::bind(member.group(), tcp::BIND_TIMEOUT), |port| Ok(port.0))?;
         Ok(Bound { member, listener, writer })
     }
