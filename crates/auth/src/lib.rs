@@ -51,4 +51,6 @@ pub use self::signature::Credentials;
 pub use self::users::{
     AclInfo, ClientRole, PolicyEntryInfo, PolicyInfo, RoleChange, RolePlan, UserError, UserInfo, Users,
 };
+#[doc(hidden)]
+pub use self::users::{UserCopy, UserSource};
 pub use self::want::Want;

@@ -10,6 +10,7 @@ mod info;
 mod initial;
 mod policy;
 mod role;
+mod source;
 mod user;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub use self::info::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 use self::policy::{PolicyType, Resource};
 pub use self::role::{ClientRole, RoleChange, RolePlan};
+pub use self::source::{UserCopy, UserSource};
 pub(crate) use self::user::User;
 use crate::error::AccessError;
 

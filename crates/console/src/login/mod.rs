@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use axum::http::HeaderMap;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use parking_lot::Mutex;
-use raptormq_auth::Users;
+use raptormq_auth::{UserCopy, UserSource};
 use raptormq_remoting::task;
 
 use self::oidc::Oidc;
-use crate::cluster::{Cluster, Targets};
+use crate::cluster::{Cluster, Server, Targets};
 use crate::console::Console;
 use crate::failure::{Code, Result};
 use crate::files::users::{self, Role, User};
@@ -38,8 +38,8 @@ const TOKEN_BYTES: usize = 24;
 pub(crate) struct Logins {
     pub(crate) oidc: Option<Arc<Oidc>>,
     users: Mutex<Vec<Arc<User>>>,
-    /// With `authMode=acl`, the name of the broker that is asked first, and the users that it last provided.
-    source: Mutex<(String, Vec<Arc<User>>)>,
+    /// With `authMode=acl`, the broker that provides the users.
+    source: UserSource<Vec<Arc<User>>>,
     sessions: Mutex<HashMap<String, Session>>,
     failures: Mutex<Vec<(Instant, IpAddr, String)>>,
 }
@@ -80,7 +80,7 @@ impl Logins {
         Ok(Logins {
             oidc,
             users: Mutex::new(all),
-            source: Mutex::default(),
+            source: UserSource::default(),
             sessions: Mutex::default(),
             failures: Mutex::default(),
         })
@@ -223,47 +223,34 @@ async fn reload(console: &Console) -> Result<Vec<String>> {
     Ok(problems)
 }
 
-/// The users of a broker that proves its membership of the cluster by listing the console's own account and password.
-/// Anyone who can write to the name servers can impersonate a broker.
-///
-/// It is the same broker as before, or else the first by name. One that was just added has only the users of its
-/// settings, and is passed over while another has more. One whose users differ has missed changes, and only stands in
-/// until the usual broker is back.
+/// The users of the broker that [`UserSource`] chooses.
 async fn users_of(console: &Console, cluster: &Cluster) -> Result<Vec<Arc<User>>> {
-    let (options, (source, last)) = (&console.options, console.logins.source.lock().clone());
+    let servers = cluster.brokers(&Targets::default()).await?;
+    let names: Vec<_> = servers.iter().map(|server| server.name.as_str()).collect();
+    let copy = |index: usize| copy_users(&console.options, cluster, &servers[index]);
+    let start_time_ms = |index: usize| start_time_ms(cluster, &servers[index]);
+    Ok(console.logins.source.choose(&names, copy, start_time_ms, |one, other| one != other).await?.unwrap_or_default())
+}
+
+/// A broker must prove its membership of the cluster by listing the console's own account and password. Anyone who can
+/// write to the name servers can impersonate a broker.
+async fn copy_users(options: &Options, cluster: &Cluster, server: &Server) -> Result<UserCopy<Vec<Arc<User>>>> {
+    cluster.check_responsive(server)?;
+    let users = users_at(cluster, &server.address).await?;
     let is_own = |user: &Arc<User>| user.name == options.access_key && user.secret == options.secret_key;
-    let mut servers = cluster.brokers(&Targets::default()).await?;
-    if let Some(at) = servers.iter().position(|server| server.name == source) {
-        servers[..=at].rotate_right(1);
+    if !options.access_key.is_empty() && !users.iter().any(is_own) {
+        return Err(Code::Cluster.because(format!(
+            "{} does not list the console's account with its password; rocketmq.config.accessKey must name a Super user or \
+             an admin account",
+            server.address
+        )));
     }
-    let is_filled = |users: &[Arc<User>]| users.len() > Users::INITIAL_COUNT_MAX;
-    let (mut substitute, mut failure) = (None::<Vec<Arc<User>>>, None);
-    for server in servers {
-        let result = match cluster.check_responsive(&server) {
-            Ok(()) => users_at(cluster, &server.address).await,
-            Err(failure) => Err(failure),
-        };
-        match result {
-            Ok(users) if !options.access_key.is_empty() && !users.iter().any(is_own) => {
-                failure = Some(Code::Cluster.because(format!(
-                    "{} does not list the console's account with its password; rocketmq.config.accessKey must name a Super \
-                     user or an admin account",
-                    server.address
-                )));
-            }
-            Ok(users) if server.name == source || (is_filled(&users) && (source.is_empty() || users == last)) => {
-                *console.logins.source.lock() = (server.name, users.clone());
-                return Ok(users);
-            }
-            Ok(users) => {
-                if substitute.as_ref().is_none_or(|other| is_filled(&users) && !is_filled(other)) {
-                    substitute = Some(users);
-                }
-            }
-            Err(error) => failure = Some(error),
-        }
-    }
-    substitute.map(Ok).or(failure.map(Err)).unwrap_or(Ok(Vec::new()))
+    Ok(UserCopy { has_policies: true, user_count: users.len(), content: users })
+}
+
+async fn start_time_ms(cluster: &Cluster, server: &Server) -> Option<i64> {
+    cluster.check_responsive(server).ok()?;
+    cluster.admin.runtime_info(&server.address).await.ok()?.get("bootTimestamp")?.parse().ok()
 }
 
 /// Cluster administrators become console admins. Other users cannot read messages, because the console reads with its

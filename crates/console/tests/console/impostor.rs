@@ -75,6 +75,31 @@ async fn a_broker_that_has_missed_a_change_of_users_does_not_take_over_from_one_
     caller.until("session", |session| session["user"] == "new").await;
 }
 
+#[tokio::test]
+async fn a_console_that_starts_takes_the_users_of_the_broker_that_has_run_longest() {
+    let inner = r#"{"accessKey":"console","secretKey":"12345678"}"#;
+    let builder = |name| {
+        let builder = Cluster::builder().set("brokerName", name).set("authenticationEnabled", "true");
+        builder.set("innerClientAuthenticationCredentials", inner)
+    };
+    let cluster = builder("broker-b").start().await.unwrap();
+    for name in ["ann", "new"] {
+        create_user(&cluster, name).await;
+    }
+    let stale = builder("broker-a").set("namesrvAddr", cluster.namesrv_addr()).start().await.unwrap();
+    for name in ["ann", "deleted"] {
+        create_user(&stale, name).await;
+    }
+    let site = TestConsole::start(&cluster, |options| {
+        (options.login_required, options.auth_mode) = (true, AuthMode::Acl);
+        (options.access_key, options.secret_key) = ("console".into(), "12345678".into());
+    });
+    for (login, status) in [("deleted:secret", 401), ("new:secret", 200)] {
+        let caller = site.caller().with("authorization", &format!("Basic {}", BASE64_STANDARD.encode(login)));
+        assert_eq!(caller.request("topics", None).await.status_code, status, "{login}");
+    }
+}
+
 async fn create_user(cluster: &Cluster, name: &str) {
     let create = Request::new(RequestCode::AUTH_CREATE_USER).field("username", name).body(r#"{"password":"secret"}"#);
     let signature = Credentials::new("console", "12345678").sign(create.fields.iter(), &create.body);

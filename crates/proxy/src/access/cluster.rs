@@ -1,7 +1,5 @@
 //! Fetches the brokers' access control for a proxy in cluster mode. Their settings determine the kind of access
-//! control, and one of the brokers that have one provides the tables: the same as last time, or else the first by name.
-//! A group that was just added, or has lost its store, has no users but those of its configuration, and is passed over
-//! while another has more. One that has missed changes only stands in until the usual broker is back.
+//! control, and one of the brokers that have one provides the tables. [`UserSource`] chooses it.
 //!
 //! Anyone who can write to the name servers can pose as a broker. So a proxy with credentials accepts tables only with
 //! proof that the sender knows its password: they are either sealed or contain the password.
@@ -12,10 +10,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::RwLock;
-use raptormq_auth::{AccessError, Authority, Checking, Credentials, Rules, Users};
+use raptormq_auth::{AccessError, Authority, Checking, Credentials, Rules, UserCopy, UserSource, Users};
 use raptormq_config::AuthConfig;
+use raptormq_protocol::body::KVTable;
 use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::collections::DynSort;
+use raptormq_protocol::json;
 use raptormq_remoting::task;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -61,8 +60,7 @@ pub(super) struct Cluster {
     signs: bool,
     credentials: Option<Credentials>,
     known: RwLock<Option<(Authority, Instant)>>,
-    /// The address of the broker that is asked first, and its last tables, which were [`FULL`].
-    source: RwLock<Option<(String, Authority)>>,
+    source: UserSource<Authority>,
     /// Callers that need a fetch queue on this lock, and share the next fetch.
     fetches: tokio::sync::Mutex<Fetches>,
     following: Once,
@@ -77,12 +75,8 @@ struct Fetches {
     failure: String,
 }
 
-/// Whether a broker's tables have the policies that they need, and how many users, up to [`FULL`].
-type Fullness = (bool, usize);
-/// A broker's configuration creates at most two users.
-const FULL: Fullness = (true, 3);
-
 /// The kind of access control in a broker's settings.
+#[derive(Clone)]
 enum Mode {
     Open,
     Accounts,
@@ -99,7 +93,7 @@ impl Cluster {
             // An invalid setting has already been rejected at startup.
             credentials: Credentials::inner(&own.auth).ok().flatten(),
             known: RwLock::default(),
-            source: RwLock::default(),
+            source: UserSource::default(),
             fetches: tokio::sync::Mutex::default(),
             following: Once::new(),
         }
@@ -185,41 +179,30 @@ impl Cluster {
                 }
             }
         }
-        let source = self.source.read().as_ref().map(|(address, _)| address.clone());
-        checking.dyn_sort_by_key(|(address, ..)| Some(*address) != source.as_ref());
-        let mut best: Option<(Authority, Fullness)> = None;
-        for (address, mode, is_sealed) in checking {
-            match self.tables(address, mode, is_sealed).await {
-                Ok(authority) => {
-                    let fullness = self.fullness(&authority);
-                    if fullness == FULL && self.may_be_source(address, &authority) {
-                        *self.source.write() = Some((address.clone(), authority.clone()));
-                        return Ok(authority);
-                    }
-                    if best.as_ref().is_none_or(|(_, other)| fullness > *other) {
-                        best = Some((authority, fullness));
-                    }
-                }
-                Err(reason) => failure = Some(format!("{address}: {reason}")),
-            }
-        }
-        best.map(|(authority, _)| authority).ok_or(failure.unwrap_or_else(|| "no broker is registered".to_owned()))
+        let names: Vec<_> = checking.iter().map(|(address, ..)| address.as_str()).collect();
+        let copy = |index: usize| self.copy(names[index], checking[index].1.clone(), checking[index].2);
+        let start_time_ms = |index: usize| self.start_time_ms(names[index], &checking[index].1);
+        let chosen = self.source.choose(&names, copy, start_time_ms, have_different_users).await?;
+        chosen.ok_or(failure.unwrap_or_else(|| "no broker is registered".to_owned()))
     }
 
-    /// A broker whose users or policies differ from the source's has missed changes, so it must not succeed the source.
-    fn may_be_source(&self, address: &str, authority: &Authority) -> bool {
-        match (&*self.source.read(), authority) {
-            (Some((source, Authority::Users(last, _))), Authority::Users(users, _)) => {
-                source == address || last == users
-            }
-            _ => true,
-        }
-    }
-
-    fn fullness(&self, authority: &Authority) -> Fullness {
-        let Authority::Users(users, checking) = authority else { return FULL };
+    async fn copy(&self, address: &str, mode: Mode, is_mode_sealed: bool) -> Result<UserCopy<Authority>, String> {
+        let content =
+            self.tables(address, mode, is_mode_sealed).await.map_err(|reason| format!("{address}: {reason}"))?;
+        let Authority::Users(users, checking) = &content else {
+            // Accounts are in a file, which a loss of the store does not affect.
+            return Ok(UserCopy { content, has_policies: true, user_count: usize::MAX });
+        };
         let needs_policies = checking.has_rights || self.own.authorization_enabled;
-        (!needs_policies || !users.acls("", "").is_empty(), users.users().take(FULL.1).count())
+        let (has_policies, user_count) = (!needs_policies || !users.acls("", "").is_empty(), users.users().count());
+        Ok(UserCopy { content, has_policies, user_count })
+    }
+
+    /// When a broker with users started, if it says so.
+    async fn start_time_ms(&self, address: &str, mode: &Mode) -> Option<i64> {
+        let Mode::Users(_) = mode else { return None };
+        let (body, _) = self.fetch_body(address, RequestCode::GET_BROKER_RUNTIME_INFO).await.ok()?;
+        json::from_slice::<KVTable>(&body).ok()?.table.get("bootTimestamp")?.parse().ok()
     }
 
     /// Whether the last authority, however old, admitted everyone. `None` before the first successful fetch.
@@ -281,6 +264,10 @@ impl Cluster {
             if is_table_sealed { are_others_sealed } else { self.credentials.as_ref().is_none_or(has_password) };
         if is_proven { Ok(()) } else { Err(UNPROVEN.to_owned()) }
     }
+}
+
+fn have_different_users(one: &Authority, other: &Authority) -> bool {
+    matches!((one, other), (Authority::Users(one, _), Authority::Users(other, _)) if one != other)
 }
 
 impl Mode {
@@ -429,7 +416,7 @@ mod tests {
 
         fn ask<'a>(&'a self, address: &'a str, code: RequestCode) -> BoxFuture<'a, Result<Option<Bytes>, String>> {
             let (users, acls) = self.0.lock()[address];
-            let body = BTreeMap::from([(26, CHECKING), (3005, users), (3010, acls)])[&code.0];
+            let body = BTreeMap::from([(26, CHECKING), (28, ""), (3005, users), (3010, acls)])[&code.0];
             Box::pin(async move { Ok(Some(body.into())) })
         }
     }

@@ -334,3 +334,41 @@ async fn a_broker_that_has_missed_a_change_of_users_does_not_take_over_from_one_
     assert!(is_admitted_with(&[("b", "old"), ("c", CURRENT)]).await);
     assert!(!is_admitted_with(&[("a", CURRENT), ("c", "newer")]).await);
 }
+
+/// The start time and the users of each broker, by address.
+struct Tables(Mutex<BTreeMap<&'static str, (i64, &'static [&'static str])>>);
+
+impl AskBrokers for Tables {
+    fn addresses(&self) -> BoxFuture<'_, Result<Vec<String>, String>> {
+        Box::pin(async { Ok(self.0.lock().keys().map(|address| (*address).to_owned()).collect()) })
+    }
+
+    fn ask<'a>(&'a self, address: &'a str, code: RequestCode) -> BoxFuture<'a, Result<Option<Bytes>, String>> {
+        let (started_ms, users) = self.0.lock()[address];
+        let users: Vec<_> =
+            users.iter().map(|name| format!(r#"{{"username":"{name}","password":"12345678"}}"#)).collect();
+        let body = match code {
+            RequestCode::GET_BROKER_CONFIG => "authenticationEnabled=true".to_owned(),
+            RequestCode::GET_BROKER_RUNTIME_INFO => format!(r#"{{"table":{{"bootTimestamp":"{started_ms}"}}}}"#),
+            _ => format!("[{}]", users.join(",")),
+        };
+        Box::pin(async move { Ok(Some(body.into())) })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_user_that_was_deleted_while_a_broker_was_down_is_not_taken_from_that_broker() {
+    const ALL: &[&str] = &["admin", "servers", "shopping", "deleted"];
+    let brokers = Arc::new(Tables(Mutex::new([("a", (2, ALL))].into())));
+    let access = Access::cluster(brokers.clone(), Checks::default());
+    // The proxy starts, the last application is deleted, and the source restarts.
+    for (started_ms, user_count) in [(1, 3), (1, 2), (3, 2)] {
+        brokers.0.lock().insert("b", (started_ms, &ALL[..user_count]));
+        access.refresh().await;
+        for (index, user) in ALL.iter().enumerate() {
+            let from = Origin { peer: [127, 0, 0, 1].into(), client: [127, 0, 0, 1].into() };
+            let result = access.grpc("HeartbeatRequest", Some(&authorization(user, SIGNATURE)), Some(DATE), from).await;
+            assert_eq!(result.is_ok(), index < user_count, "{user} of {user_count}");
+        }
+    }
+}

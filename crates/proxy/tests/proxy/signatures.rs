@@ -119,7 +119,7 @@ async fn a_client_that_is_admitted_because_a_broker_claims_to_be_open_gets_no_si
 
 #[tokio::test]
 async fn a_broker_that_has_lost_its_users_no_longer_provides_those_of_the_proxy() {
-    let cluster = checking().await;
+    let mut cluster = checking().await;
     let checks = [INNER, ("authenticationEnabled", "true"), ("authorizationEnabled", "true")];
     let keys = [&checks[..], &[("brokerRole", "ASYNC_MASTER"), ("brokerName", "broker-b")]].concat();
     let second = cluster.slave(0, &keys).await.unwrap();
@@ -142,9 +142,9 @@ async fn a_broker_that_has_lost_its_users_no_longer_provides_those_of_the_proxy(
     let is_served = async |user: &str| peer.call(signed(user, at_second, query.clone())).await.is_success();
     raptormq_testkit::until("the users", async || is_served("shop").await).await;
 
-    for user in users {
-        brokers[0].ok(as_inner(Request::new(Code::AUTH_DELETE_USER).field("username", user))).await;
-    }
+    cluster.stop_broker().await;
+    std::fs::remove_file(cluster.store_directory().join("config/auth.json")).unwrap();
+    cluster.restart_broker().await.unwrap();
     // A rejection makes the proxy fetch the users.
     assert!(!is_served("unknown").await);
     assert!(is_served("shop").await);
