@@ -4,6 +4,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
 use raptormq_protocol::{body_limit, header, send_back};
 
+use super::receiver;
 use super::unsupported::unsupported_failure;
 use crate::access::{self, Requirement};
 use crate::base::failure::{self, Failure};
@@ -51,6 +52,12 @@ macro_rules! requests {
             match RequestCode(call.request.code) {
                 $(RequestCode::$code => {
                     let requirement = Requirement::$requirement $(($($field),*))?;
+                    if const { receiver::is_checked(RequestCode::$code) }
+                        && let Some(name) = receiver::other_broker(&broker.core, call.request)
+                    {
+                        authorize(broker, call, requirement)?;
+                        return receiver::reject(call.request, name);
+                    }
                     if let Err(obstacle) = admit(broker, call, RequestClass::$class, requirement) {
                         return obstacle.into_reply();
                     }

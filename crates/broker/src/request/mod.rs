@@ -1,9 +1,10 @@
 //! The path of a request: [`service`] receives it from remoting, and [`dispatch`] admits it and calls its handler.
-//! [`unsupported`] lists the codes that have none.
+//! [`unsupported`] lists the codes that have none, and [`receiver`] rejects requests for another broker.
 //!
 //! Layer: above `handlers`.
 
 pub(crate) mod dispatch;
 mod held;
+mod receiver;
 pub(crate) mod service;
 pub(crate) mod unsupported;
