@@ -186,7 +186,9 @@ impl EndRequest<'_> {
         let Some(mut half_offsets) = self.transactions.claim(half.queue_offset, self.is_commit) else {
             return Ok(None);
         };
-        let end = |half_offsets, slot| End { transactions: Arc::clone(&self.transactions), half_offsets, slot };
+        let is_revocable = !self.is_commit && half_offsets.first() != Some(&half.queue_offset);
+        let end =
+            |half_offsets, slot| End { transactions: Arc::clone(&self.transactions), half_offsets, slot, is_revocable };
         if is_repeat || redelivery::is_of_earlier_topic(&broker.core, &half) {
             return Ok(Some(Ending { end: end(half_offsets, None), due_ms: None }));
         }

@@ -223,6 +223,36 @@ async fn the_commit_of_a_slow_transaction_counts_once_after_a_check_has_rolled_i
 }
 
 #[tokio::test]
+async fn the_commit_of_a_slow_transaction_counts_after_the_rollback_of_its_check_and_a_crash() {
+    let clock = still_clock();
+    let mut rig = Rig::with_clock(clock.clone(), |settings| {
+        (settings.broker.transaction_check_interval, settings.broker.transaction_time_out) = (50, 0);
+        settings.broker.transaction_check_max = 1_000;
+    });
+    let peer = rig.peer();
+    peer.heartbeat("p1", &[]).await;
+    let sent = send_half(&peer, "slow").await;
+    let (message, _) = MessageExt::decode(&next_check_as_time_passes(&peer, &clock).await.body, 1 << 20).unwrap();
+    let checked = Sent { queue_offset: message.queue_offset, log_offset: message.commit_log_offset };
+    assert!(end(&peer, &checked, sys_flag::TRANSACTION_ROLLBACK).await.is_success());
+    rig.stop().await;
+    // A crash may come before the progress of the checks is stored.
+    for entry in std::fs::read_dir(rig.store_path("config")).unwrap().map(Result::unwrap) {
+        if entry.file_name().to_string_lossy().contains("consumerOffset") {
+            std::fs::remove_file(entry.path()).unwrap();
+        }
+    }
+    rig.start();
+    let peer = rig.peer();
+    assert!(peer.send("T", "plain").await.is_success());
+    assert!(at(&peer, "T", 2).await.is_empty());
+    for _ in 0..2 {
+        assert!(end(&peer, &sent, sys_flag::TRANSACTION_COMMIT).await.is_success());
+        assert_eq!(at(&peer, "T", 2).await.len(), 1);
+    }
+}
+
+#[tokio::test]
 async fn a_half_message_with_the_properties_of_a_checked_one_is_checked() {
     let rig = Rig::with(|settings| {
         (settings.broker.transaction_check_interval, settings.broker.transaction_time_out) = (50, 0);

@@ -7,7 +7,8 @@
 //!
 //! Unlike in RocketMQ, op messages are written at the end of the turn rather than seconds later, and a repeated commit
 //! does not deliver the message twice. Ending any copy of a half message that was appended again for a check ends all
-//! of them, even after a crash. As in RocketMQ, the producer's own commit still counts after a check has rolled it back.
+//! of them. As in RocketMQ, the producer's own commit still counts after a check has rolled it back. Both hold after a
+//! crash.
 
 pub(crate) mod checker;
 mod ended_set;
@@ -93,6 +94,9 @@ pub(crate) struct End {
     pub(crate) transactions: Arc<TransactionTerm>,
     pub(crate) half_offsets: Vec<i64>,
     pub(crate) slot: Option<Slot>,
+    /// A check has rolled it back. The op message then omits the first half message, so that the next master accepts
+    /// its producer's commit, at the cost of another check.
+    pub(crate) is_revocable: bool,
 }
 
 impl Transactions {
@@ -244,11 +248,11 @@ impl TransactionTerm {
         let mut offsets = Vec::new();
         let mut text = String::new();
         for (number, end) in ends.iter().enumerate() {
-            for offset in &end.half_offsets {
+            for offset in end.half_offsets.iter().skip(end.is_revocable.into()) {
                 text.push_str(&offset.to_string());
                 text.push(OP_SEPARATOR);
-                offsets.push(*offset);
             }
+            offsets.extend(&end.half_offsets);
             if text.len() >= max_bytes || number + 1 == ends.len() {
                 match ops.put(&self.op, &op_message(&deferred.core, text.as_bytes())) {
                     Ok(slot) => written.push((slot, std::mem::take(&mut offsets))),
