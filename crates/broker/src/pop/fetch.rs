@@ -28,6 +28,7 @@ use crate::base::failure::Failure;
 use crate::base::location::{Location, locate};
 use crate::consume::filter::TagFilter;
 use crate::consume::pop_polling::Kind;
+use crate::consume::reader::shared_retries::is_of_other_group;
 use crate::consume::reader::{self, Delivery, ReadMode};
 use crate::consume::start_offsets;
 use crate::core::quorum::{self, Scope};
@@ -471,7 +472,7 @@ impl<'a> Pass<'a> {
                     Selector::Tags(_) => true,
                     Selector::Sql(expression) => expression.matches(Properties(&text)),
                 };
-                is_selected && !retry::is_of_other_group(core, &request.target, &queue.topic, Properties(&text))
+                is_selected && !is_of_other_group(core, &request.target.group, &queue.topic, Properties(&text))
             })
         };
         let filter = Filter { by_tags: &mut by_tags, by_extension: None, by_record: Some(&mut wants) };

@@ -21,6 +21,7 @@ use raptormq_store::{NewMessage, Queue, Slot, Staging, Wait, is_archive_error};
 use super::record::PopId;
 use super::{PopTerm, retry, worker};
 use crate::consume::long_polling::SUSPEND_MAX;
+use crate::consume::reader::shared_retries::is_of_other_group;
 use crate::core::Core;
 use crate::metadata::{names, retry_topics};
 
@@ -152,7 +153,9 @@ impl Destination {
     /// The original topic of a message with these properties, and where it goes. `None` if it is not the group's.
     fn of<'a>(pops: &PopTerm, group: &str, text: &'a str) -> Option<(&'a str, Destination)> {
         let topic = Properties(text).get(name::RETRY_TOPIC);
-        if topic.is_none() && Properties(text).get(name::FIRST_POP_TIME).is_some() {
+        if (topic.is_none() && Properties(text).get(name::FIRST_POP_TIME).is_some())
+            || is_of_other_group(&pops.core, group, &names::retry_topic(group), Properties(text))
+        {
             // This is another group's message: the pull retry topic of group `a_b` is also the pop retry topic of group
             // `a` for topic `b`.
             return None;

@@ -13,10 +13,7 @@ use raptormq_store::{NewMessage, Queue, Slot, Staging};
 
 use super::PopTerm;
 use super::record::PopId;
-use crate::consume::pop_polling::Target;
-use crate::core::Core;
-use crate::metadata::names;
-use crate::metadata::retry_topics::{self, V1, V2, kind_of, topic};
+use crate::metadata::retry_topics::{V1, V2, kind_of, topic};
 use crate::metadata::topics::{QUEUES_MAX, Topic};
 
 /// Properties that have already taken effect when a message is popped, and must not do so again.
@@ -47,18 +44,6 @@ pub(super) fn queues(pops: &PopTerm, group: &str, origin: &str) -> Vec<Arc<Queue
         queues.extend(ids.filter_map(|id| topic.queue(&core.store, id).cloned()));
     }
     queues
-}
-
-/// Whether a message in the `reader`'s retry topic is proven to be another group's retry of another topic. The name
-/// `%RETRY%a_b_c` belongs to the group `a` of the topic `b_c`, to `a_b` of `c`, and to the pulling group `a_b_c`.
-pub(super) fn is_of_other_group(core: &Core, reader: &Target, retry_topic: &str, message: Properties<'_>) -> bool {
-    if let Some(owner) = message.get(name::ORIGIN_GROUP) {
-        return owner != reader.group && retry_topics::origin(retry_topic, owner) != retry_topic;
-    }
-    // Only the retries of a pulling group name their topic and were never popped.
-    message.get(name::RETRY_TOPIC).is_some_and(|first| retry_topics::origin(first, &reader.group) != reader.topic)
-        && message.get(name::FIRST_POP_TIME).is_none()
-        && names::group_of_retry_topic(retry_topic).is_some_and(|puller| core.groups.stored(puller).is_some())
 }
 
 /// Returns the retry topic, after creating it or adding queues to it if it lacks this one.

@@ -37,6 +37,8 @@ pub(crate) struct Pull {
     is_lite: bool,
     /// The filter came with the request.
     has_own_filter: bool,
+    /// The queue may also hold the retries of other groups.
+    is_shared: bool,
     /// The [`Persister::rules`](crate::metadata::persister::Persister::rules) under which it was validated.
     rules: u64,
     topic_sys_flag: i32,
@@ -56,7 +58,10 @@ impl Pull {
 
     /// Whether the message that woke the pull is the first one that it wants.
     fn begins_at(&self, arrival: &Arrival<'_>) -> bool {
-        self.queue_offset == arrival.queue_offset && !self.filter.is_heavy() && !self.progress.is_reset()
+        self.queue_offset == arrival.queue_offset
+            && !self.filter.is_heavy()
+            && !self.is_shared
+            && !self.progress.is_reset()
     }
 }
 

@@ -6,12 +6,15 @@ use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::write_found;
 use raptormq_protocol::frame::Serialization;
 use raptormq_protocol::header::PullMessageResponseHeader;
+use raptormq_protocol::message::properties::Properties;
+use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::{Exchange, Output};
 use raptormq_store::{Extension, Filter, GetResult, GetStatus, Queue};
 
 use super::Pull;
 use super::filter::PullFilter;
 use crate::consume::Consumers;
+use crate::consume::reader::shared_retries::is_of_other_group;
 use crate::consume::reader::{self, Delivery, ReadMode};
 use crate::core::Core;
 use crate::stats::Counters;
@@ -33,11 +36,27 @@ fn read_with(consumers: &Consumers, pull: &Pull, mode: ReadMode) -> Option<PullR
     let begin = Instant::now();
     let result = match pull.progress.take_reset() {
         Some(offset) => reset_to(&consumers.core, &pull.queue, offset),
+        None if pull.is_shared => read_own_retries(consumers, pull, mode)?,
         None => with_filter(consumers, &pull.filter, |filter| {
             reader::read(&consumers.core.store, (&pull.queue, pull.queue_offset), &pull.limits, filter, mode)
         })?,
     };
     Some(response_for(consumers, pull, result, begin.elapsed()))
+}
+
+/// Reads a retry topic, and leaves out the retries of other groups.
+#[cold]
+#[inline(never)]
+fn read_own_retries(consumers: &Consumers, pull: &Pull, mode: ReadMode) -> Option<GetResult> {
+    let (core, group) = (&*consumers.core, &pull.group.group_name);
+    let is_foreign =
+        |view: RecordView<'_>| is_of_other_group(core, group, &pull.queue.topic, Properties(&view.properties()));
+    let mut wants = |record: &[u8]| {
+        pull.filter.matches_record(consumers, record) && !RecordView::parse(record).is_ok_and(is_foreign)
+    };
+    let filter =
+        Filter { by_tags: &mut |code| pull.filter.matches(code), by_extension: None, by_record: Some(&mut wants) };
+    reader::read(&core.store, (&pull.queue, pull.queue_offset), &pull.limits, filter, mode)
 }
 
 /// Calls `read` with the store's filter callbacks: for the tags code and, if that is not enough, for the consume queue

@@ -12,8 +12,8 @@ use super::Pull;
 use super::filter::{check_expression_type, group_filter, own_filter};
 use crate::base::failure::{Failure, Forbidden};
 use crate::consume::Consumers;
-use crate::consume::reader::Reader;
 use crate::consume::reader::admission::Admission;
+use crate::consume::reader::{Reader, shared_retries};
 use crate::core::Core;
 use crate::metadata::topics::{LastTopic, Topic};
 
@@ -56,6 +56,7 @@ pub(crate) fn validate(
         },
         is_lite,
         has_own_filter,
+        is_shared: shared_retries::may_be_shared(header.topic, header.consumer_group),
         reader: Reader::default(),
         logical: None,
         rules,

@@ -4,6 +4,7 @@
 //! are, and [accounts](Reader::account) for those that it delivers.
 
 pub(crate) mod admission;
+pub(crate) mod shared_retries;
 
 use std::sync::Arc;
 use std::time::Duration;

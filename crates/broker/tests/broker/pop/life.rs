@@ -245,7 +245,7 @@ async fn an_ordered_pop_continues_after_an_acknowledged_batch() {
 }
 
 #[tokio::test]
-async fn a_pop_leaves_out_the_retries_of_groups_that_share_its_retry_topic() {
+async fn pops_and_pulls_leave_out_the_retries_of_groups_that_share_their_retry_topic() {
     let popper = Popper::new(0, |_| ()).await;
     let of = |consumer_group, topic| PopMessageRequestHeader { consumer_group, topic, ..wanted(32) };
     popper.peer.heartbeat("puller", &[("a_b_c", &[("T", "*")])]).await;
@@ -261,9 +261,23 @@ async fn a_pop_leaves_out_the_retries_of_groups_that_share_its_retry_topic() {
         popper.end_of("%RETRY%a_b_c").await == 3
     })
     .await;
+    let pull = |group, offset| Pull { group, ..Pull::new("%RETRY%a_b_c", offset) };
+    for (group, expected) in [("a_b_c", "pulled"), ("a", "b_c"), ("a_b", "c")] {
+        assert_eq!(bodies(&popper.peer.pull(pull(group, 0)).await), [expected]);
+    }
+    assert_eq!(bodies(&popper.peer.pull(pull("tool", 0)).await).len(), 3);
     for (group, topic) in popping {
         assert_eq!(names(&pop(&popper.peer, of(group, topic)).await), topic);
     }
+
+    let of_a = Message::new("%RETRY%a_b_c").property("ORIGIN_GROUP", "a");
+    let (woken, _) = tokio::join!(popper.peer.pull(pull("a_b_c", 3).waiting(60_000)), async {
+        popper.peer.wait_for_suspended(1).await;
+        popper.peer.call(of_a.request("foreign")).await
+    });
+    assert_eq!(woken.code, ResponseCode::PULL_RETRY_IMMEDIATELY);
+    assert!(popper.peer.call(of_a.property("RETRY_TOPIC", "T").request("forwarded")).await.is_success());
+    assert_eq!(bodies(&popper.peer.pull(pull("a_b_c", 3)).await), ["forwarded"]);
 }
 
 #[tokio::test]

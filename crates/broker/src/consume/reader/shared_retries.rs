@@ -1,0 +1,36 @@
+//! Tells apart the retries of groups that share a retry topic. The name `%RETRY%a_b_c` belongs to the group `a` of the
+//! topic `b_c`, to `a_b` of `c`, and to the pulling group `a_b_c`.
+
+use raptormq_protocol::message::properties::{Properties, name};
+
+use crate::core::Core;
+use crate::metadata::{names, retry_topics};
+
+/// Whether `topic` is a retry topic of the group whose name another group may use too.
+#[inline(always)]
+pub(crate) fn may_be_shared(topic: &str, group: &str) -> bool {
+    names::group_of_retry_topic(topic)
+        .is_some_and(|rest| rest.contains('_') && (rest == group || retry_topics::origin(topic, group) != topic))
+}
+
+/// Whether a message in a retry topic of `group` is proven to be another group's retry of another topic.
+pub(crate) fn is_of_other_group(core: &Core, group: &str, retry_topic: &str, message: Properties<'_>) -> bool {
+    let (topic, first_topic) = (retry_topics::origin(retry_topic, group), message.get(name::RETRY_TOPIC));
+    let is_pull_retry_topic = topic == retry_topic;
+    if let Some(owner) = message.get(name::ORIGIN_GROUP) {
+        let owners_topic = retry_topics::origin(retry_topic, owner);
+        // An application may have forwarded a retry with its properties, which a send-back keeps.
+        let may_be_sent_back = |first| {
+            retry_topics::origin(first, owner) != owners_topic
+                || (first == owners_topic && core.offsets.has_any(group, first))
+        };
+        return owner != group
+            && owners_topic != retry_topic
+            && !(is_pull_retry_topic && first_topic.is_some_and(may_be_sent_back));
+    }
+    // Only the retries of a pulling group name their topic and were never popped.
+    !is_pull_retry_topic
+        && first_topic.is_some_and(|first| retry_topics::origin(first, group) != topic)
+        && message.get(name::FIRST_POP_TIME).is_none()
+        && names::group_of_retry_topic(retry_topic).is_some_and(|puller| core.groups.stored(puller).is_some())
+}
