@@ -18,12 +18,13 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::PullMessageRequestHeader;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::{Client, Request, Response};
-use raptormq_store::{Lack, Queue, Store};
+use raptormq_store::{AwaitedTopics, Lack, Queue, Store};
 
 use super::compacted_ends;
 use super::{Cluster, group_clients, lmq_ends, membership};
 use crate::compaction::Compaction;
 use crate::consume::pull::validation::pull_flag;
+use crate::lite::backlog::has_parents;
 use crate::options::compaction_options;
 use crate::peers::known_ends::QueueKey;
 use crate::tables::lite_offsets::backlog::BacklogCopy;
@@ -58,7 +59,8 @@ pub(crate) struct Copier {
     attempts: HashMap<QueueKey, Attempts>,
     /// The queues to attempt next.
     due: VecDeque<QueueKey>,
-    lite_backlog: BacklogCopy,
+    /// By the address of the source.
+    lite_backlog: HashMap<String, BacklogCopy>,
     last_logged: String,
     /// Whether the operator was told that this master awaits topics.
     is_master_waiting: bool,
@@ -98,7 +100,7 @@ impl Copier {
             master: None,
             attempts: HashMap::new(),
             due: VecDeque::new(),
-            lite_backlog: BacklogCopy::default(),
+            lite_backlog: HashMap::new(),
             last_logged: String::new(),
             is_master_waiting: false,
         }
@@ -113,16 +115,47 @@ impl Copier {
         if self.due.is_empty() {
             self.plan().await;
         }
-        if let Some(master) = self.master.clone().filter(|_| self.cluster.core.is_slave())
-            && let Err(reason) = self.lite_backlog.step(&self.cluster.core, &self.broker_client, &master).await
-        {
-            self.warn(format!("the older messages of the lite topics from {master}"), reason);
-        }
+        self.copy_lite_backlog().await;
         if !self.due.is_empty() {
             self.copy_due().await;
         }
         if let Err(error) = self.release_copied() {
             self.warn("the compacted topics".to_owned(), error.to_string());
+        }
+    }
+
+    /// A slave copies from its master. A master that awaits the backlog copies from the other members.
+    async fn copy_lite_backlog(&mut self) {
+        let core = Arc::clone(&self.cluster.core);
+        let mut awaited = core.store.awaited_topics();
+        let sources = if core.is_slave() {
+            Vec::from_iter(self.master.clone())
+        } else if !std::mem::take(&mut awaited.lacks_lite_backlog) {
+            Vec::new()
+        } else if core.store.keeps_pending() && has_parents(&core) {
+            self.sources().await.into_iter().map(|source| source.address).collect()
+        } else {
+            return self.release_lite_backlog(awaited);
+        };
+        self.lite_backlog.retain(|source, _| sources.contains(source));
+        for source in sources {
+            let copy = self.lite_backlog.entry(source.clone()).or_default();
+            match copy.step(&core, &self.broker_client, &source).await {
+                Ok(Some(awaited)) => return self.release_lite_backlog(awaited),
+                Ok(None) => return,
+                Err(reason) => self.warn(format!("the older messages of the lite topics from {source}"), reason),
+            }
+        }
+    }
+
+    fn release_lite_backlog(&mut self, awaited: AwaitedTopics) {
+        let Cluster { core, lite, .. } = &*self.cluster;
+        if !core.store.lacks_lite_backlog() {
+            return;
+        }
+        core.groups.for_each_lite(|group, _| lite.rescan(group));
+        if let Err(error) = core.store.set_awaited_topics(awaited) {
+            self.warn("the older messages of the lite topics".to_owned(), error.to_string());
         }
     }
 

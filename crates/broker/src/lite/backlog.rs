@@ -10,6 +10,16 @@ use raptormq_protocol::collections::CollectTree;
 use raptormq_store::Queue;
 
 use crate::core::Core;
+use crate::metadata::policy::TopicKind;
+
+/// Why a master that [awaits the backlog](raptormq_store::AwaitedTopics::lacks_lite_backlog) rejects a request.
+pub(crate) const NOT_COPIED: &str =
+    "this broker has not copied the backlog of the lite topics from its group yet; retry later, and see /readyz";
+
+/// Whether any topic is a parent. Visits all topics.
+pub(crate) fn has_parents(core: &Core) -> bool {
+    core.topics.list().entries.iter().any(|topic| topic.policy.kind == TopicKind::Lite)
+}
 
 /// The groups of each parent topic, as they were when this was created.
 pub(crate) struct Backlog<'a> {

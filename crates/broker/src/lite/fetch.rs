@@ -137,6 +137,9 @@ impl Request {
         Admission::LitePop.check_subscription(core, group, parent)?;
         validation::check_id("clientId", &self.client_id)?;
         validation::check_id("attemptId", self.attempt_id.as_deref().unwrap_or_default())?;
+        if core.store.lacks_lite_backlog() {
+            return Err(Failure::system(super::backlog::NOT_COPIED));
+        }
         Ok(config)
     }
 

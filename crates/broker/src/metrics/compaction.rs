@@ -95,6 +95,10 @@ pub(super) fn check(broker: &Broker, health: &mut Health) {
     if broker.core.store.awaited_topics().lacks_lmq_ends {
         health.note("lmqs", Status::NotReady, format!("the ends of the LMQs are not copied yet; {REMEDY}"));
     }
+    if broker.core.store.lacks_lite_backlog() && crate::lite::backlog::has_parents(&broker.core) {
+        let detail = format!("the backlog of the lite topics is not copied yet; {REMEDY}");
+        health.note("liteTopics", Status::NotReady, detail);
+    }
     // The operator may be disabling them at one broker after the other, so this must not stop a rolling restart.
     if broker.core.store.has_disabled_lmqs() {
         let detail = "the store has messages of LMQs; to serve them, set enableLmq=true and enableMultiDispatch=true";

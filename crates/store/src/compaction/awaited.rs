@@ -5,8 +5,8 @@
 //! file never waits. Until the broker reports a topic as copied, reads of what it [lacks](Queue::lack) fail, and so do
 //! appends to a queue whose end is unknown.
 //!
-//! The file has a line `TOPIC ends` or `TOPIC messages` for each topic, and `%LMQ% ends` for all LMQs. Any other line
-//! stands for all other topics.
+//! The file has a line `TOPIC ends` or `TOPIC messages` for each topic, `%LMQ% ends` for all LMQs, and `%LMQ% lite` for
+//! the backlog of all lite topics. Any other line stands for all other topics.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -47,6 +47,9 @@ pub struct AwaitedTopics {
     pub is_open: bool,
     /// Whether the group may know where LMQs end that have no message here; see [`Store::continue_lmqs`].
     pub lacks_lmq_ends: bool,
+    /// Whether the group may have entries of lite topics from before the log, whose messages are in the archive. No
+    /// lite topic is created meanwhile, because it would reuse their offsets.
+    pub lacks_lite_backlog: bool,
     revision: u64,
 }
 
@@ -60,6 +63,12 @@ impl Store {
     /// Whether any compacted topic or LMQ is or may be awaited. Does not block.
     pub fn awaits_topics(&self) -> bool {
         !self.shared.queues.policy.awaited.read().is_empty() || self.shared.skips_lmqs()
+    }
+
+    /// See [`AwaitedTopics::lacks_lite_backlog`]. Does not block.
+    #[doc(hidden)]
+    pub fn lacks_lite_backlog(&self) -> bool {
+        self.shared.queues.policy.awaited.read().lacks_lite_backlog
     }
 
     /// The compacted topics that are awaited. Does not block.
@@ -77,6 +86,13 @@ impl Store {
         }
         // The ends that were learned must survive a crash too.
         self.sync_queues()?;
+        if current.lacks_lite_backlog && !awaited.lacks_lite_backlog && self.shared.queues.lite.count() > 0 {
+            let _maintenance = self.shared.maintenance.lock();
+            if self.shared.is_closed.load(Ordering::Acquire) {
+                return Ok(());
+            }
+            self.shared.commit_lite_topics()?;
+        }
         self.shared.save_awaited(awaited)
     }
 
@@ -110,8 +126,8 @@ impl Shared {
             return skip();
         }
         let _awaiting = self.compaction.awaiting.lock();
-        let lacks_lmq_ends = self.options.light_enabled;
-        self.save_awaited(AwaitedTopics { is_open: true, lacks_lmq_ends, ..AwaitedTopics::default() })?;
+        let (lacks_lmq_ends, lacks_lite_backlog) = (self.options.light_enabled, self.clean.pending.keeps());
+        self.save_awaited(AwaitedTopics { is_open: true, lacks_lmq_ends, lacks_lite_backlog, ..Default::default() })?;
         let skipped = skip();
         // Whatever was concluded from the queues meanwhile is out of date.
         self.queues.policy.awaited.write().revision += 1;
@@ -175,7 +191,7 @@ impl Queue {
 
 impl AwaitedTopics {
     fn is_empty(&self) -> bool {
-        !self.is_open && !self.lacks_lmq_ends && self.topics.is_empty()
+        !self.is_open && !self.lacks_lmq_ends && !self.lacks_lite_backlog && self.topics.is_empty()
     }
 
     fn add_if_open(&mut self, topic: &str) {
@@ -190,6 +206,7 @@ impl AwaitedTopics {
             Lack::Messages => format!("{topic} messages\n"),
         });
         let lines = lines.chain(self.lacks_lmq_ends.then(|| format!("{LMQ_PREFIX} ends\n")));
+        let lines = lines.chain(self.lacks_lite_backlog.then(|| format!("{LMQ_PREFIX} lite\n")));
         lines.chain(self.is_open.then(|| "*\n".to_owned())).collect()
     }
 
@@ -198,6 +215,7 @@ impl AwaitedTopics {
         for line in String::from_utf8_lossy(bytes).lines().map(str::trim).filter(|line| !line.is_empty()) {
             match line.split_once(' ') {
                 Some((LMQ_PREFIX, "ends")) => awaited.lacks_lmq_ends = true,
+                Some((LMQ_PREFIX, "lite")) => awaited.lacks_lite_backlog = true,
                 Some((topic, "ends")) => _ = awaited.topics.insert(topic.to_owned(), Lack::End),
                 Some((topic, "messages")) => _ = awaited.topics.insert(topic.to_owned(), Lack::Messages),
                 _ => awaited.is_open = true,

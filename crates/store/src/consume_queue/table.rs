@@ -153,9 +153,18 @@ impl QueueTable {
     }
 
     /// Whether this LMQ has no messages here, while the group may know where it ended.
-    #[inline]
+    #[inline(never)]
     pub(crate) fn awaits_end_of(&self, lmq: &Queue) -> bool {
-        lmq.min_offset() == lmq.max_offset() && self.policy.awaited.read().lacks_lmq_ends
+        lmq.min_offset() == lmq.max_offset()
+            && (lmq.lack() == Some(Lack::End) || self.policy.awaited.read().lacks_lmq_ends)
+    }
+
+    /// The queue for the first message of a lite topic. It rejects the message while the group may have earlier ones.
+    #[inline(never)]
+    pub(crate) fn begin_lite_topic(&self, name: &str) -> Arc<Queue> {
+        let is_awaited = self.policy.awaited.read().lacks_lite_backlog;
+        // The stand-in has no name, because an LMQ cannot be awaited.
+        if is_awaited { Arc::new(self.without_end("")) } else { self.lite.get_or_create(name) }
     }
 
     /// A queue that is not in the table, and rejects appends as if its end were unknown.

@@ -688,7 +688,7 @@ impl Staging {
             None if !was_accepted && queues.reached_lite_quota(&self.limits).is_some() => {
                 Err(PutError::LightQueuesExceeded)
             }
-            None => Ok(Some(queues.lite.get_or_create(name))),
+            None => Ok(Some(queues.begin_lite_topic(name))),
         }
     }
 

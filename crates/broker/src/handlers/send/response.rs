@@ -229,6 +229,10 @@ pub(crate) fn not_available(core: &Core) -> Failure {
          [CL: {log:5.2} CQ: {root:5.2} INDEX: {root:5.2}], messages are put to the slave, message store has been shut \
          down, etc."
     );
+    if core.store.lacks_lite_backlog() && !core.is_slave() {
+        remark.push_str(" If the message is for a new lite topic: ");
+        remark.push_str(crate::lite::backlog::NOT_COPIED);
+    }
     if let Some(failure) = core.store.failure() {
         remark.push_str(" The disk has failed and the broker must be restarted: ");
         remark.push_str(failure);

@@ -3,6 +3,9 @@
 //! With tiered storage, such messages are read from the bucket, through entries that only the brokers have. A slave that
 //! is new, has skipped a part of the log or has rebuilt its lite topics lacks those. So after each start, skip and change
 //! of master, it lists the lite topics with such a backlog, and copies the entries that it lacks and the groups' offsets.
+//!
+//! After a skip, the store [awaits](AwaitedTopics::lacks_lite_backlog) the copy. A broker that becomes the master before
+//! then copies from its slaves, and meanwhile serves no lite pop and creates no lite topic.
 
 use std::collections::VecDeque;
 use std::io;
@@ -37,6 +40,8 @@ pub(crate) struct BacklogCopy {
     due: VecDeque<(String, i64)>,
     /// The master has listed a lite topic.
     has_backlog: bool,
+    /// The log offset of the last record when the previous step began. A slave may not have a master's newest one yet.
+    last_record: Option<i64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,8 +57,8 @@ enum Stage {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Question {
     log_start: i64,
-    /// The log offset and the store time of the slave's last record, which identify its log.
-    last_record: (i64, i64),
+    /// The log offset and the store time of the slave's last record, which identify its log; `None` if that is empty.
+    last_record: Option<(i64, i64)>,
     subject: Subject,
 }
 
@@ -78,12 +83,14 @@ pub(crate) enum Answer {
     Deleted,
 }
 
-/// A master and its slave.
+/// The broker that copies, and its source, which is its master unless it is the master itself.
 #[derive(Clone, Copy)]
 struct Pair<'a> {
     core: &'a Core,
     client: &'a Client,
-    master: &'a str,
+    source: &'a str,
+    /// The log offset of a record that the source must have.
+    record: Option<i64>,
 }
 
 impl Default for Stage {
@@ -93,23 +100,37 @@ impl Default for Stage {
 }
 
 impl BacklogCopy {
-    /// Copies for about a second, or until the current lite topic is done. Blocks its thread while it writes.
-    pub(crate) async fn step(&mut self, core: &Core, client: &Client, master: &str) -> Result<(), String> {
-        if !core.store.keeps_pending() || core.store.log_min_offset() == 0 {
-            return Ok(());
-        }
-        let of = Some((master.to_owned(), core.store.awaited_topics()));
+    /// Copies for about a second, or until the current lite topic is done. Blocks its thread while it writes. Returns
+    /// what the store still awaits once the copy is complete.
+    pub(crate) async fn step(
+        &mut self,
+        core: &Core,
+        client: &Client,
+        source: &str,
+    ) -> Result<Option<AwaitedTopics>, String> {
+        // Read first: it is not stored if the log skips again meanwhile.
+        let (store, mut awaited) = (&core.store, core.store.awaited_topics());
+        let of = Some((source.to_owned(), awaited.clone()));
         if self.of != of {
             *self = BacklogCopy { of, ..BacklogCopy::default() };
         }
-        let (pair, began) = (Pair { core, client, master }, Instant::now());
-        while self.stage != Stage::Done && began.elapsed() < STEP_MAX {
-            if let Err(reason) = self.advance(pair).await {
-                // Most groups have no such backlog, and a master that is away is reported elsewhere.
-                return if self.has_backlog { Err(reason) } else { Ok(()) };
+        if store.keeps_pending() && store.log_min_offset() > 0 {
+            let newest = store.last_record_offset();
+            let earlier = std::mem::replace(&mut self.last_record, newest);
+            let record = earlier.filter(|at| !core.is_slave() && *at >= store.log_min_offset()).or(newest);
+            let (pair, began) = (Pair { core, client, source, record }, Instant::now());
+            while self.stage != Stage::Done {
+                if began.elapsed() >= STEP_MAX {
+                    return Ok(None);
+                }
+                if let Err(reason) = self.advance(pair).await {
+                    // Most groups have no such backlog, and a master that is away is reported elsewhere.
+                    return if self.has_backlog || !core.is_slave() { Err(reason) } else { Ok(None) };
+                }
             }
         }
-        Ok(())
+        awaited.lacks_lite_backlog = false;
+        Ok(Some(awaited))
     }
 
     async fn advance(&mut self, pair: Pair<'_>) -> Result<(), String> {
@@ -133,7 +154,7 @@ impl BacklogCopy {
         } else {
             if self.has_backlog {
                 // Offsets in unknown lite topics were dropped, and the journal may no longer have them.
-                LiteSync::default().copy_pages(pair.core, pair.client, pair.master).await?;
+                LiteSync::default().copy_pages(pair.core, pair.client, pair.source).await?;
             }
             (self.stage, self.due) = (Stage::Done, VecDeque::new());
         }
@@ -172,9 +193,9 @@ impl Pair<'_> {
     /// `None` if the master does not offer the backlog.
     async fn ask(self, log_start: i64, subject: Subject) -> Result<Option<Answer>, String> {
         let store = &self.core.store;
-        let last_record = store.last_record_offset().and_then(|at| Some((at, stored_ms(store, at)?)));
-        let question = Question { log_start, last_record: last_record.ok_or("the commit log is empty")?, subject };
-        Ok(match Query::lite_backlog(question).send(self.client, self.master, TIMEOUT).await? {
+        let identify = |at| stored_ms(store, at).map(|ms| (at, ms)).ok_or("the last record is unreadable");
+        let question = Question { log_start, last_record: self.record.map(identify).transpose()?, subject };
+        Ok(match Query::lite_backlog(question).send(self.client, self.source, TIMEOUT).await? {
             Some(Page::LiteBacklog(answer)) => Some(answer),
             _ => None,
         })
@@ -184,8 +205,11 @@ impl Pair<'_> {
 impl Question {
     /// May wait for the disk.
     pub(crate) fn answer(&self, core: &Core) -> Result<Answer, String> {
-        let (log_offset, last_stored_ms) = self.last_record;
-        if stored_ms(&core.store, log_offset) != Some(last_stored_ms) {
+        if core.store.lacks_lite_backlog() {
+            return Err("that broker has not copied them either".to_owned());
+        }
+        let is_missing = |(log_offset, ms)| stored_ms(&core.store, log_offset) != Some(ms);
+        if core.store.log_max_offset() < self.log_start || self.last_record.is_some_and(is_missing) {
             return Err("that broker's commit log does not have this broker's last record".to_owned());
         }
         match &self.subject {

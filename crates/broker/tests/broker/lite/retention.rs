@@ -147,6 +147,7 @@ async fn a_new_slave_copies_the_backlog_that_is_only_in_the_bucket() {
         let consumed = slave.peer.call(about(RequestCode::QUERY_CONSUMER_OFFSET, "z")).await;
         let group = Request::new(RequestCode::GET_LITE_GROUP_INFO).field("group", "g").field("topK", "1");
         consumed.fields.get("offset") == Some("1")
+            && !slave.rig.store_path("raptormq.incomplete").exists()
             && slave.peer.call(group).await.is_success()
             && has_lite_topic(&slave, "b").await
             && offset(&slave.peer.call(about(RequestCode::GET_MIN_OFFSET, "a")).await) == 0
@@ -165,4 +166,54 @@ async fn a_new_slave_copies_the_backlog_that_is_only_in_the_bucket() {
         slave.ok(subscribe("c", PartialAdd, name)).await;
         consume_all(&slave, expected).await;
     }
+}
+
+#[tokio::test]
+async fn a_slave_that_is_promoted_before_its_copy_waits_for_the_backlog() {
+    use raptormq_config::BrokerRole;
+
+    let (bucket, names) = (Bucket::new(), crate::compaction::replicas::name_server().await);
+    let register = |settings: &mut BrokerSettings| {
+        settings.broker.namesrv_addr = names.namesrv_addr().into();
+        (settings.broker.broker_ip1, settings.broker.broker_ip2) = ("127.0.0.1".into(), "127.0.0.1".into());
+    };
+    let mut old = fixture(&bucket, register).await;
+    delete_to(&old.peer, &old.clock, roll(&old.peer).await).await;
+    old.send("a3").await;
+    let mut rig = Rig::with_clock(old.clock.clone(), |settings| {
+        bucket.configure(settings);
+        (settings.store.broker_role, settings.broker.broker_id) = (BrokerRole::Slave, 1);
+        // Without a name server it copies only the commit log.
+        settings.store.ha_master_address = format!("127.0.0.1:{}", old.rig.settings.store.ha_listen_port);
+    });
+    let log_end = async |peer: &Peer| peer.runtime().await["commitLogMaxOffset"].clone();
+    until("the slave has the log", async || log_end(&rig.peer()).await == log_end(&old.peer).await).await;
+    old.rig.stop().await;
+    rig.stop().await;
+    for table in ["config/topics.json", "config/subscriptionGroup.json"] {
+        std::fs::copy(old.rig.store_path(table), rig.store_path(table)).unwrap();
+    }
+    (rig.settings.store.broker_role, rig.settings.broker.broker_id) = (BrokerRole::AsyncMaster, 0);
+    register(&mut rig.settings);
+    rig.start();
+    let new = Fixture { peer: rig.peer(), rig, clock: old.clock.clone() };
+    let send = async |body: &str| {
+        repeat_until(body, async || {
+            new.clock.advance(100);
+            new.peer.call(message(&body[..1]).request(body)).await.is_success()
+        })
+        .await;
+    };
+    send("a4").await;
+    new.ok(subscribe("c", PartialAdd, "a")).await;
+    for request in [message("b").request("rejected"), pop("c", 32)] {
+        assert!(new.peer.call(request).await.remark.unwrap().contains("has not copied the backlog"));
+    }
+
+    (old.rig.settings.store.broker_role, old.rig.settings.broker.broker_id) = (BrokerRole::Slave, 1);
+    old.rig.start();
+    send("b1").await;
+    consume_all(&new, "a0 a1 a2 a3 a4").await;
+    new.ok(subscribe("c", PartialAdd, "b")).await;
+    consume_all(&new, "b0 b1").await;
 }

@@ -185,7 +185,7 @@ impl Default for PendingGuard {
 }
 
 impl PendingGuard {
-    pub(super) fn keeps(&self) -> bool {
+    pub(crate) fn keeps(&self) -> bool {
         self.keeps.load(Ordering::Relaxed)
     }
 
