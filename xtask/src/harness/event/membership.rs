@@ -22,8 +22,8 @@ pub(super) fn start_without_elections(scene: &mut Scene<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The group is created again from a backup, a member that was away, and the only complete log, whose member is slow to join.
-pub(super) fn regroup_with_stale_logs(scene: &mut Scene<'_>) -> Result<()> {
+/// Leaves all members down: one restored from a backup, and one that was away. Returns the third, which has the whole log.
+fn leave_one_complete_log(scene: &mut Scene<'_>) -> Result<usize> {
     scene.allow_crash();
     let restored = scene.slave();
     let store = scene.member(restored).store();
@@ -39,6 +39,20 @@ pub(super) fn regroup_with_stale_logs(scene: &mut Scene<'_>) -> Result<()> {
 
     fs::remove_dir_all(&store)?;
     fs::rename(backup, store)?;
+    Ok(complete)
+}
+
+/// The backup includes `raptormq.group`. Its member and the one that was away must wait for the third.
+pub(super) fn restore_whole_backup(scene: &mut Scene<'_>) -> Result<()> {
+    let complete = leave_one_complete_log(scene)?;
+    scene.others(complete).into_iter().try_for_each(|member| scene.member(member).start())?;
+    scene.wait(3_000..5_000);
+    Ok(())
+}
+
+/// The group is created again from a backup, a member that was away, and the only complete log, whose member is slow to join.
+pub(super) fn regroup_with_stale_logs(scene: &mut Scene<'_>) -> Result<()> {
+    let complete = leave_one_complete_log(scene)?;
     scene.members().iter().try_for_each(|member| fs::remove_file(member.store().join("raptormq.group")))?;
     // The new file is written under this name first.
     let obstacle = scene.member(complete).store().join("raptormq.group.tmp");

@@ -199,6 +199,7 @@ pub(super) static MISHAPS: &[Mishap] = &[
     .with(controlled_mishaps::with_two_replicas),
     mishap("a master with a bucket restarts without its last file", &[Pair], returning::lose_file_with_bucket)
         .with(bucket::with_archive),
+    mishap("a backup with raptormq.group returns beside a stale log", &[Group], membership::restore_whole_backup),
 ];
 
 /// These can only be a schedule's first event.
