@@ -95,6 +95,25 @@ async fn a_role_waits_for_a_slave_that_does_not_have_the_new_user_yet() {
 }
 
 #[tokio::test]
+async fn a_role_waits_for_a_slave_that_still_has_a_deleted_deny() {
+    let cluster = with_user().await;
+    ok(&cluster, &format!("createAcl {ALL} -s User:app -r Topic:Orders -a All -d Deny")).await;
+    let slave = cluster.slave(1, &[USER_STORE]).await.unwrap();
+    until_prints(&cluster, "clusterList", |out| out.contains(&slave.addr())).await;
+    until_prints(&cluster, &format!("listAcl -b {}", slave.addr()), |out| out.contains("Deny")).await;
+    let delete_at = |address: &str| format!("deleteAcl -b {address} -s User:app -r Topic:Orders");
+    ok(&cluster, &delete_at(cluster.broker_addr())).await;
+
+    let lagging_copy = async {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        call(&cluster, &delete_at(&slave.addr())).await;
+    };
+    let grant = format!("grantRole {ALL} -u app -r producer -t Orders");
+    let (granted, ()) = tokio::join!(ok(&cluster, &grant), lagging_copy);
+    assert!(granted.contains(&format!("grant role to {} success", slave.addr())), "{granted}");
+}
+
+#[tokio::test]
 async fn a_role_that_a_deny_prevents_or_a_wider_entry_keeps_is_a_failure() {
     let cluster = with_user().await;
     ok(&cluster, &format!("createAcl {ALL} -s User:app -r Topic:Secrets -a All -d Deny")).await;

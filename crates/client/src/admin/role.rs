@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use raptormq_auth::AclInfo;
 pub use raptormq_auth::{ClientRole, RoleChange, RolePlan, UserError};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::route::BrokerData;
@@ -12,8 +11,8 @@ use super::Admin;
 use crate::error::{Error, Result};
 use crate::route::MASTER_ID;
 
-/// In DLedger and controller mode, a slave forwards the creation of a user to its master, and responds before it has
-/// the user itself. This is how long a group's slaves may take to catch up.
+/// In DLedger and controller mode, a slave forwards a change of users to its master, and responds before it has
+/// the change itself. This is how long a group's slaves may take to catch up.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -48,8 +47,7 @@ impl Admin {
         let mut plans = vec![(master.clone(), Ok(plan.clone()))];
         let deadline = Instant::now() + REPLICATION_TIMEOUT;
         for (_, slave) in broker.broker_addrs.iter().filter(|(id, _)| **id != MASTER_ID) {
-            let acl = self.replicated_acl(slave, &subject, deadline).await;
-            plans.push((slave.clone(), acl.and_then(|acl| plan.for_slave(&acl.unwrap_or_default()).map_err(invalid))));
+            plans.push((slave.clone(), self.plan_at_slave(slave, &subject, &plan, deadline).await));
         }
         Ok(plans)
     }
@@ -67,15 +65,19 @@ impl Admin {
         Ok(())
     }
 
-    /// The policies of a user that the master has. Waits until `deadline` for a slave that does not know the user.
-    async fn replicated_acl(&self, slave: &str, subject: &str, deadline: Instant) -> Result<Option<AclInfo>> {
+    /// Waits until `deadline` for a slave that does not know the user, or has an entry that conflicts with the role. The
+    /// master has accepted the role, so such a slave is behind.
+    async fn plan_at_slave(&self, slave: &str, subject: &str, plan: &RolePlan, deadline: Instant) -> Result<RolePlan> {
         loop {
-            match self.acl(slave, subject).await {
-                Err(error) if error.code() == Some(ResponseCode::NO_PERMISSION) && Instant::now() < deadline => {
-                    sleep(POLL_INTERVAL).await;
-                }
-                result => return result,
+            let result = match self.acl(slave, subject).await {
+                Ok(acl) => plan.for_slave(&acl.unwrap_or_default()).map_err(invalid),
+                Err(error) if error.code() == Some(ResponseCode::NO_PERMISSION) => Err(error),
+                Err(error) => return Err(error),
+            };
+            if result.is_ok() || Instant::now() >= deadline {
+                return result;
             }
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
