@@ -17,7 +17,10 @@ use tokio::time::timeout;
 use super::elected::opening::Candidacy;
 use super::replica::Replica;
 use super::role_change::{NextRole, act_for_master, transition};
-use super::{Cluster, bucket_master, bucket_slave, compacted_ends, elected, escape, group_clients, group_logs, slave};
+use super::{
+    Cluster, bucket_master, bucket_slave, compacted_ends, elected, escape, group_clients, group_logs, rocksdb_master,
+    slave,
+};
 use crate::core::role;
 use crate::error::StartError;
 use crate::journal::handover;
@@ -115,6 +118,9 @@ async fn follow_configured_role(replica: Arc<Replica>) {
     loop {
         let mut following = JoinSet::new();
         let is_slave = cluster.core.is_slave();
+        if !is_slave {
+            rocksdb_master::mark(&cluster.core, false);
+        }
         if is_slave {
             bucket_master::start_tier(cluster);
             following.spawn(replication::follow(Arc::clone(&replica)));

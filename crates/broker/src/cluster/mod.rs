@@ -20,6 +20,7 @@ pub(crate) mod log_comparison;
 pub(crate) mod membership;
 pub(crate) mod registration;
 mod replica;
+mod rocksdb_master;
 pub(crate) mod role_change;
 pub(crate) mod routes;
 pub(crate) mod slave;

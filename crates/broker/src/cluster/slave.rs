@@ -1,21 +1,30 @@
 //! Copies the [tables](crate::tables) from the master to a slave.
 //!
-//! This runs every ten seconds. RocketMQ does it once a minute, and until then its slaves report new topics as unknown.
-//! Java: `slave/SlaveSynchronize.java`.
+//! This runs every ten seconds, and about a second after a change of the topics or groups. RocketMQ does it once a
+//! minute, and until then its slaves report new topics as unknown. Java: `slave/SlaveSynchronize.java`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use raptormq_config::TERMINAL;
 use raptormq_controller::BoxFuture;
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::message::properties::name;
+use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::names::{is_lmq, is_system_topic};
 use raptormq_remoting::{Client, Connection, Request};
 use tokio::time::Instant;
 
-use super::{Cluster, log_comparison};
+use super::{Cluster, log_comparison, rocksdb_master};
+use crate::metadata::names;
 use crate::tables::State;
 use crate::tables::peer::{INTERVAL_SHORT, Link, TIMEOUT};
 use crate::tables::polling::{self, Session};
+
+/// The pause before an early copy is at least this many times as long as the last copy took, so that large tables that
+/// keep changing are not copied continuously.
+const REST_FACTOR: u32 = 3;
 
 struct Slave {
     cluster: Arc<Cluster>,
@@ -76,13 +85,17 @@ impl Link for Slave {
     }
 }
 
-/// When copying ends, at a promotion or a stop, applies the deletions and adds the queues that have arrived since the
-/// last copy.
+/// When copying ends, at a promotion or a stop, applies the deletions and adds the topics and queues that have arrived
+/// since the last copy.
 struct LastCopy<'a> {
     state: State<'a>,
     session: Session,
     /// Where the log ended when the last complete copy began.
     log_end: Option<i64>,
+    /// When the topics of that copy had last changed, by the master's clock.
+    topics_changed_ms: i64,
+    /// The master's [version](polling::version) when that copy began.
+    version: Option<i64>,
 }
 
 impl LastCopy<'_> {
@@ -92,22 +105,56 @@ impl LastCopy<'_> {
         let _ = self.session.deletions.follow_log(self.state);
     }
 
+    /// Queries the master's version, and reports the one that this slave has.
+    async fn master_version(&mut self, slave: &Slave, master: &str) -> Option<i64> {
+        if self.state.core.role.is_elected() {
+            return None;
+        }
+        self.session.master_version(slave, master, self.version).await
+    }
+
     /// A message that the master has stored since the last copy proves that its topic has that queue. Without the queue,
     /// no consumer would receive it.
     fn add_new_queues(&self) {
         let core = self.state.core;
         let Some(log_end) = self.log_end.filter(|_| !core.role.is_elected()) else { return };
         for queue in core.store.queues().into_iter().filter(|queue| !core.topics.system.contains(&queue.topic)) {
-            if core
-                .topics
-                .get(&queue.topic)
-                .is_some_and(|topic| queue.queue_id >= topic.queue_count() && topic.mapping.is_none())
-                && core.store.last_log_offset_of(&queue).is_ok_and(|last| last >= Some(log_end))
-            {
-                core.topics.grow(&queue.topic, queue.queue_id.saturating_add(1), core.now_ms());
-                core.topics_changed();
+            let (name, count) = (&*queue.topic, queue.queue_id.saturating_add(1));
+            let known = core.topics.get(name);
+            if known.as_ref().is_some_and(|topic| count <= topic.queue_count() || topic.mapping.is_some()) {
+                continue;
             }
+            let last = core.store.last_log_offset_of(&queue).ok().flatten();
+            let Some(last) = last.filter(|last| *last >= log_end) else { continue };
+            if known.is_some() {
+                core.topics.grow(name, count, core.now_ms());
+            } else if self.is_new_topic(name, last) {
+                tracing::warn!(
+                    target: TERMINAL,
+                    "topic {name} has messages, but its settings were not copied from the master; creating it with \
+                     defaults. If this broker becomes the master, repeat that topic's updateTopic"
+                );
+                core.topics.create_for_group(name, count, 0, core.now_ms());
+            } else {
+                continue;
+            }
+            core.topics_changed();
         }
+    }
+
+    /// Whether the message at this log offset proves that its topic was created after the last copy, rather than deleted
+    /// before it. The parent of lite topics is left out, because it is useless without its type.
+    fn is_new_topic(&self, topic: &str, log_offset: i64) -> bool {
+        let core = self.state.core;
+        let is_sent = |view: RecordView<'_>| {
+            // A delayed or transactional message is stored again even if its topic was deleted meanwhile.
+            let may_be_left = core.deletions.identity(topic) > 0 && view.properties().contains(name::REAL_TOPIC);
+            view.store_timestamp_ms > self.topics_changed_ms && !may_be_left
+        };
+        !(is_lmq(topic) || is_system_topic(topic) || self.session.deletions.is_outdated(core, topic))
+            && names::check_topic_to_send(topic).is_ok()
+            && core.store.lite_topic_count(Some(topic)) == 0
+            && core.store.local_record(log_offset).is_ok_and(|record| RecordView::parse(&record).is_ok_and(is_sent))
     }
 }
 
@@ -127,17 +174,26 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client, interval: Duratio
 async fn copy_periodically(slave: &Slave, interval: Duration) {
     let Slave { cluster, client, .. } = slave;
     let mut last_logged = String::new();
-    let mut last = LastCopy { state: cluster.tables(), session: Session::new(cluster.tables()), log_end: None };
+    let (state, session) = (cluster.tables(), Session::new(cluster.tables()));
+    let mut last = LastCopy { state, session, log_end: None, topics_changed_ms: 0, version: None };
+    let mut examined = None;
     loop {
         let master = cluster.registrar.master_addr().unwrap_or_default();
-        let log_end = cluster.core.store.log_max_offset();
+        let (log_end, begin, mut version) = (cluster.core.store.log_max_offset(), Instant::now(), None);
         let copied = match master.is_empty() {
             true => Err("no name server has reported a master yet".to_owned()),
             false if has_lost_store(slave, &master).await => {
                 Err("the master's store is empty, but this slave has messages; promote this slave".to_owned())
             }
             false => match slave.check_log(&master).await {
-                Ok(()) => last.session.copy(slave, &master).await,
+                Ok(()) => {
+                    let connection = client.connection(&master);
+                    if examined != connection && rocksdb_master::examine(&cluster.core, client, &master).await {
+                        examined = connection;
+                    }
+                    version = last.master_version(slave, &master).await;
+                    last.session.copy(slave, &master).await
+                }
                 Err(reason) => Err(reason),
             },
         };
@@ -145,8 +201,9 @@ async fn copy_periodically(slave: &Slave, interval: Duration) {
         match copied {
             Ok(()) => {
                 last_logged.clear();
-                last.log_end = Some(log_end);
-                if closes_within(&mut last, interval, client.connection(&master)).await {
+                (last.log_end, last.version) = (Some(log_end), version);
+                last.topics_changed_ms = cluster.core.topics.version().timestamp;
+                if closes_within(&mut last, slave, &master, interval, begin.elapsed() * REST_FACTOR).await {
                     last.session.master_is_away();
                 }
             }
@@ -170,16 +227,30 @@ async fn has_lost_store(Slave { cluster, client, .. }: &Slave, master: &str) -> 
         && crate::tables::peer::log_end_of(&cluster.core, client, master).await == Ok(0)
 }
 
-/// Waits until the next copy is due or the connection closes. Returns whether it closed.
-async fn closes_within(last: &mut LastCopy<'_>, interval: Duration, connection: Option<Connection>) -> bool {
-    let due = Instant::now() + interval;
-    while Instant::now() < due {
+/// Waits until the next copy is due or the connection closes. Returns whether it closed. A change at the master ends the
+/// wait, but not before `rest`.
+async fn closes_within(
+    last: &mut LastCopy<'_>,
+    slave: &Slave,
+    master: &str,
+    interval: Duration,
+    rest: Duration,
+) -> bool {
+    let (begin, connection) = (Instant::now(), slave.client.connection(master));
+    let is_closed = || connection.as_ref().is_none_or(Connection::is_closed);
+    if last.version.is_some() && !is_closed() {
+        // A stopping master waits for this report.
+        last.master_version(slave, master).await;
+    }
+    while begin.elapsed() < interval {
         last.pause().await;
-        if connection.as_ref().is_none_or(Connection::is_closed) {
-            return true;
-        } else if last.session.deletions.expects_topic(last.state.core) {
+        if is_closed() || last.session.deletions.expects_topic(last.state.core) {
+            break;
+        }
+        let version = last.master_version(slave, master).await;
+        if is_closed() || version.is_some() && version != last.version && begin.elapsed() >= rest {
             break;
         }
     }
-    false
+    is_closed()
 }

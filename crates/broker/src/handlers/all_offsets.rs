@@ -84,6 +84,9 @@ pub(crate) fn all_consumer_offsets(broker: &Broker, call: &mut Call<'_, '_>) -> 
 /// GET_TABLE_ROWS (29030): a page of a table that RocketMQ has no request for.
 pub(crate) fn table_rows(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let query: polling::Query = serde_json::from_slice(call.request.body).map_err(Failure::body)?;
+    if let Some(version) = query.copied_version() {
+        broker.cluster.table_copies.at_slaves.record(call.peer.peer_addr(), version);
+    }
     Ok(body_later(broker, call, move |broker| query.respond(broker.cluster.tables()).map_err(Failure::encoding)))
 }
 

@@ -16,6 +16,7 @@ use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::cluster::group_logs;
 use crate::core::settings_change::SettingsChange;
+use crate::metadata::master_state::{self, FINDING, REMEDY};
 
 /// GET_BROKER_CONFIG (26): all settings, in properties format. Secrets are shown only to an admin account of access
 /// control 1.0; the passwords of 2.0 are never shown.
@@ -70,6 +71,9 @@ pub(crate) fn update(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
     let by = call.peer.peer_addr();
     tracing::info!(keys = changes.entries.len(), %by, "settings change requested");
     let checks_master = is_promotion(&settings, &changes);
+    if checks_master && master_state::prevents_promotion(&settings, broker.core.persister.disk()) {
+        return Err(Failure::invalid(format!("this slave cannot be promoted: {FINDING}; {REMEDY}")));
+    }
     let change = SettingsChange { changes: Box::new(|_| Ok(changes)), remark: None, responder: Some(call.responder()) };
     if !checks_master {
         broker.core.persister.configure(change, SettingsChange::reject);

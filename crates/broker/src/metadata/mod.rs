@@ -14,6 +14,7 @@ pub(crate) mod history;
 pub(crate) mod history_files;
 pub(crate) mod listings;
 pub(crate) mod lite_offsets;
+pub(crate) mod master_state;
 pub(crate) mod names;
 pub(crate) mod offsets;
 pub(crate) mod persister;

@@ -18,7 +18,7 @@ use super::rows::{self, Rows};
 use super::session_sync::{SessionChanges, SessionSync};
 use super::{State, TABLES};
 use crate::core::Core;
-use crate::metadata::change_feed::Revision;
+use crate::metadata::change_feed::{Revision, Tracked as _};
 
 /// A page ends with the row that takes it to this size, which is far below the size of a frame.
 const PAGE_BYTES: usize = 4 << 20;
@@ -29,6 +29,7 @@ const PAGE_LMQS: usize = 50_000;
 const SESSIONS: &str = "sessions";
 const LMQ_ENDS: &str = "lmqEnds";
 const LITE_BACKLOG: &str = "liteBacklog";
+const VERSION: &str = "version";
 
 /// The state that a slave keeps between two rounds of copies.
 pub(crate) struct Session {
@@ -78,6 +79,15 @@ impl Session {
         Ok(())
     }
 
+    /// The master's [`version`], if it reports one. `copied` is the version that this slave has.
+    pub(crate) async fn master_version(&mut self, link: &dyn Link, address: &str, copied: Option<i64>) -> Option<i64> {
+        let master = Master { link, state: link.state(), client: link.client(), address };
+        match self.fetch(master, &Query { fingerprint: copied, ..Query::of(VERSION) }).await {
+            Ok(Page::Version(version)) => Some(version),
+            _ => None,
+        }
+    }
+
     async fn copy_rows(&mut self, master: Master<'_>, table: &Declaration) -> Result<(), String> {
         let (access, invalid) = (table.rows(), |error| format!("cannot copy the table {}: {error}", table.name));
         let own = (access.read)(master.state).map_err(invalid)?;
@@ -117,6 +127,12 @@ impl Session {
     }
 }
 
+/// A number that changes with the topics and the groups.
+pub(crate) fn version(core: &Core) -> serde_json::Result<i64> {
+    let revisions = [("topics".to_owned(), core.topics.revision()), ("groups".to_owned(), core.groups.revision())];
+    rows::encode(revisions).map(|rows| rows::fingerprint(&rows))
+}
+
 /// Copies the tables that have their own interval, until the future is dropped.
 pub(crate) async fn run_tasks(link: &dyn Link) {
     let task = |table: &Declaration| if let Polling::Task(_, run) = table.polling { Some(run(link)) } else { None };
@@ -133,7 +149,7 @@ pub(crate) async fn run_tasks(link: &dyn Link) {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Query {
     table: String,
-    /// Of the rows that the slave has.
+    /// Of the rows that the slave has. For [`VERSION`]: the one that it has copied.
     fingerprint: Option<i64>,
     /// The last key of the previous page.
     after: Option<String>,
@@ -161,6 +177,7 @@ pub(crate) enum Page {
     /// See [`Store::lmq_ends`](raptormq_store::Store::lmq_ends). The last page is empty.
     LmqEnds(Vec<(u64, i64)>),
     LiteBacklog(backlog::Answer),
+    Version(i64),
     /// The reason why the request must be repeated later.
     Unavailable(String),
 }
@@ -180,6 +197,11 @@ impl Query {
 
     pub(crate) fn lmq_ends(log_start: i64, from: u64) -> Query {
         Query { lmqs_from: Some((log_start, from)), ..Query::of(LMQ_ENDS) }
+    }
+
+    /// If this asks for the [`version`]: the one that the slave has copied, if any.
+    pub(crate) fn copied_version(&self) -> Option<Option<i64>> {
+        (self.table == VERSION).then_some(self.fingerprint)
     }
 
     /// Returns `None` if the other broker does not support the request.
@@ -203,6 +225,8 @@ impl Query {
     pub(crate) fn respond(&self, state: State<'_>) -> serde_json::Result<Vec<u8>> {
         if self.table == SESSIONS {
             return serde_json::to_vec(&Page::Sessions(SessionChanges::since(state.core, self.since)));
+        } else if self.table == VERSION {
+            return serde_json::to_vec(&Page::Version(version(state.core)?));
         } else if let Some(question) = &self.lite_backlog {
             return serde_json::to_vec(&question.answer(state.core).map_or_else(Page::Unavailable, Page::LiteBacklog));
         } else if let Some((log_start, from)) = self.lmqs_from {

@@ -17,6 +17,7 @@ mod limits;
 mod members;
 mod message_state;
 mod producing;
+mod promotion;
 mod pulling;
 mod recorded_failures;
 mod recorded_requests;

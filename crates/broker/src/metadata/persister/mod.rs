@@ -177,6 +177,11 @@ impl<C> Persister<C> {
         }
     }
 
+    /// The disk that the store is on.
+    pub(crate) fn disk(&self) -> &dyn Disk {
+        &*self.files.disk
+    }
+
     /// Changes the write intervals.
     pub(crate) fn set_intervals(&self, intervals: Intervals) {
         *self.intervals.lock() = intervals;

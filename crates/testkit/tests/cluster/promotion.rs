@@ -1,0 +1,109 @@
+//! What a slave has when it is promoted after its master has stopped or failed.
+
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_remoting::{Request, Response};
+use raptormq_testkit::{Cluster, Impostor, Peer, Slave};
+
+use crate::common::*;
+
+const PROMOTION: &str = "brokerRole=ASYNC_MASTER\n";
+
+async fn has_topic(peer: &Peer, topic: &str) -> bool {
+    peer.call(Request::new(RequestCode::GET_TOPIC_CONFIG).field("topic", topic)).await.is_success()
+}
+
+/// Waits until a slave follows its master, and has copied the tables with the topic `T`.
+async fn has_copied(slave: &Slave) {
+    let peer = Peer::new(slave.addr());
+    until("the tables are copied", async || has_topic(&peer, "T").await && slave.broker().unwrap().health().is_ready())
+        .await;
+}
+
+/// Starts a slave of a master that has the cluster's log and tables, but responds like RocketMQ with these settings.
+async fn slave_of_rocketmq(cluster: &Cluster, settings: &'static str) -> (Impostor, Slave) {
+    let info = r#"{"table":{"commitLogMinOffset":"0","commitLogMaxOffset":"0","dispatchBehindBytes":"0"}}"#;
+    let master = Impostor::start(cluster.broker_addr(), move |request| match request.code {
+        RequestCode::GET_TABLE_ROWS => Some(Response::new(ResponseCode::REQUEST_CODE_NOT_SUPPORTED)),
+        RequestCode::GET_BROKER_CONFIG => Some(Response::new(ResponseCode::SUCCESS).body(settings)),
+        RequestCode::GET_BROKER_RUNTIME_INFO => Some(Response::new(ResponseCode::SUCCESS).body(info)),
+        _ => None,
+    });
+    master.register(cluster.namesrv_addr(), "rocketmq").await;
+    let info = Peer::new(cluster.broker_addr()).ok(Request::new(RequestCode::EXCHANGE_BROKER_HA_INFO)).await;
+    let keys = [("brokerName", "rocketmq"), ("haMasterAddress", info.fields.get("masterHaAddress").unwrap())];
+    (master, cluster.slave(1, &keys).await.unwrap())
+}
+
+#[tokio::test]
+async fn a_stopping_master_lets_its_slave_copy_the_latest_topics_and_groups() {
+    let mut cluster = Cluster::start().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    master.create_topic("T", 1).await;
+    let slave = cluster.slave(1, &[]).await.unwrap();
+    let peer = Peer::new(slave.addr());
+    has_copied(&slave).await;
+    master.create_topic("New", 1).await;
+    master.join("client", "readers", "New", "*").await;
+    cluster.stop_broker().await;
+    let groups = peer.ok(Request::new(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG)).await.body;
+    assert!(has_topic(&peer, "New").await && String::from_utf8_lossy(&groups).contains("readers"));
+}
+
+#[tokio::test]
+async fn a_promoted_slave_serves_a_topic_that_it_knows_only_from_its_messages() {
+    let mut cluster = Cluster::start().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    master.create_topic("T", 1).await;
+    let (rocketmq, slave) = slave_of_rocketmq(&cluster, "").await;
+    let peer = Peer::new(slave.addr());
+    has_copied(&slave).await;
+    master.create_topic("New", 4).await;
+    master.send("New", 2, "first").await;
+    let log_end = runtime_info(&master, "commitLogMaxOffset").await;
+    until("the slave has the message", async || runtime_info(&peer, "commitLogMaxOffset").await == log_end).await;
+    drop(rocketmq);
+    cluster.stop_broker().await;
+    let promotion = Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(PROMOTION);
+    until("the slave is promoted", async || peer.call(promotion.clone()).await.is_success()).await;
+    until("the topic is known", async || has_topic(&peer, "New").await).await;
+    until("the message is served", async || peer.pull("New", 2, 0).await.texts() == ["first"]).await;
+}
+
+#[tokio::test]
+async fn a_slave_is_not_promoted_without_the_state_that_its_master_keeps_in_rocksdb() {
+    for settings in
+        ["popConsumerKVServiceEnable=true\n", "transRocksDBEnable=true\ntransWriteOriginTransHalfEnable=false\n"]
+    {
+        let cluster = Cluster::start().await.unwrap();
+        let (rocketmq, mut slave) = slave_of_rocketmq(&cluster, settings).await;
+        let root = slave.store_directory();
+        let mark = root.join("raptormq.rocksdb-master");
+        until("the store is marked", async || mark.exists()).await;
+        drop(rocketmq);
+        let promotion = Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(PROMOTION);
+        assert!(Peer::new(slave.addr()).call(promotion).await.remark.unwrap().contains("in RocksDB"));
+
+        slave.stop().await;
+        let keys =
+            [("storePathRootDir", root.to_str().unwrap()), ("brokerName", "rocketmq"), ("brokerRole", "ASYNC_MASTER")];
+        let error = cluster.slave(0, &keys).await.err().unwrap();
+        assert!(format!("{error:#}").contains("in RocksDB"), "{error:#}");
+        let _master = cluster.slave(0, &[&keys[..], &[("ignoreUnsupportedStoreData", "true")]].concat()).await.unwrap();
+        until("the mark is removed", async || !mark.exists()).await;
+    }
+}
+
+#[tokio::test]
+async fn the_keys_of_rocksdb_mean_nothing_at_a_raptormq_master() {
+    let cluster = Cluster::start().await.unwrap();
+    Peer::new(cluster.broker_addr()).create_topic("T", 1).await;
+    let master = Impostor::start(cluster.broker_addr(), |request| {
+        let settings = Response::new(ResponseCode::SUCCESS).body("popConsumerKVServiceEnable=true\n");
+        (request.code == RequestCode::GET_BROKER_CONFIG).then_some(settings)
+    });
+    master.register(cluster.namesrv_addr(), "imported").await;
+    let slave = cluster.slave(1, &[("brokerName", "imported")]).await.unwrap();
+    master.received(RequestCode::GET_BROKER_CONFIG, 1).await;
+    until("the topic is copied", async || has_topic(&Peer::new(slave.addr()), "T").await).await;
+    assert!(!slave.store_directory().join("raptormq.rocksdb-master").exists());
+}
