@@ -4,7 +4,9 @@ use std::fs;
 
 use anyhow::Result;
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::message::batch::{self, InnerMessage};
 use raptormq_remoting::Request;
+use raptormq_testkit::peer::send_header;
 
 use super::Scene;
 use crate::harness::oracle::Kind;
@@ -40,6 +42,12 @@ pub(super) fn omit_type(scene: &mut Scene<'_>) -> Result<()> {
     scene.stage.brokers[1].command(&sequence::send(PARENT, "__LITE_TOPIC\u{1}remoting\u{2}", 0))?;
     let count = end_of(&mut scene.stage.brokers[1], &format!("%LMQ%${PARENT}$remoting"))?;
     scene.replicas().expect(count > 0, Kind::Lost, "a remoting producer's message is not in its lite topic".to_owned());
+    let mut body = Vec::new();
+    batch::encode(&InnerMessage { flag: 0, body: b"0", properties: "__LITE_TOPIC\u{1}batched" }, &mut body)?;
+    let header = send_header(witness::GROUP, PARENT);
+    scene.stage.brokers[1].command(&Request::new(RequestCode::SEND_BATCH_MESSAGE).header(&header).body(body))?;
+    let count = end_of(&mut scene.stage.brokers[1], &format!("%LMQ%${PARENT}$batched"))?;
+    scene.replicas().expect(count > 0, Kind::Lost, "a batch is not in its lite topic".to_owned());
     Ok(())
 }
 
