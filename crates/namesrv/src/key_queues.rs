@@ -3,8 +3,8 @@
 //! Senders hash a key over the queues of a route, so a route without one of its brokers would move keys to other
 //! queues. Masters report their compacted topics when they register, and the queue counts are stored in the KV namespace
 //! [`COMPACTED_TOPICS`]. While a broker is unavailable, the route lists them as its order configuration, if the request
-//! asks for that or comes from Java. At other times it does not, because some clients sort the brokers differently
-//! with it.
+//! asks for that or comes from Java or C++. At other times it does not, because some clients sort the brokers
+//! differently with it. Go's client ignores it, and gets [placeholders](add_placeholders) instead.
 //!
 //! A change takes effect at once, and the [persister](crate::persister) saves it later, so no registration waits for the
 //! disk.
@@ -15,8 +15,9 @@ use std::sync::atomic::Ordering;
 use raptormq_protocol::attributes::is_compacted;
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
 use raptormq_protocol::collections::CollectTree;
+use raptormq_protocol::hash::sort_as_java_map;
 use raptormq_protocol::route::{
-    BrokerData, COMPACTED_TOPICS, NOT_WRITABLE, TopicRouteData, parse_queue_counts, queue_counts_text,
+    BrokerData, COMPACTED_TOPICS, NOT_WRITABLE, QueueData, TopicRouteData, parse_queue_counts, queue_counts_text,
 };
 
 use crate::kv_config::KvConfig;
@@ -140,6 +141,44 @@ pub(crate) fn order_while_down(namesrv: &NameServer, topic: &str) -> Option<Stri
     let mark = |(name, count)| (format!("{name}{}", if has_master(name) { NOT_WRITABLE } else { "" }), count);
     let entries: Vec<_> = parse_queue_counts(&remembered).map(mark).collect();
     Some(queue_counts_text(entries.iter().map(|(name, count)| (&**name, *count))))
+}
+
+/// Gives each broker in `order` that accepts no messages a placeholder in the route, at the position that the broker has
+/// in a whole route. Its queues count for producers only, and its address has no port, so sends to it fail at once.
+pub(crate) fn add_placeholders(route: &mut TopicRouteData, order: &str) {
+    let mut counts: Vec<_> = parse_queue_counts(order).collect();
+    sort_as_java_map(&mut counts, |(name, _)| name);
+    let mut registered = std::mem::take(&mut route.queue_datas);
+    for (name, write_queue_nums) in counts {
+        let queues = registered.extract_if(.., |queues| queues.broker_name == name).next();
+        let is_routed = |group: &BrokerData| group.broker_name == name && group.broker_addrs.contains_key(&MASTER_ID);
+        let is_available = queues.as_ref().is_some_and(|queues| queues.perm & PERM_WRITE != 0)
+            && route.broker_datas.iter().any(is_routed);
+        route.queue_datas.extend(queues);
+        if !is_available {
+            let (broker_name, broker_addrs) =
+                (format!("{name}{NOT_WRITABLE}"), [(MASTER_ID, NOT_WRITABLE.to_owned())].into());
+            route.broker_datas.push(BrokerData {
+                broker_name: broker_name.clone(),
+                broker_addrs,
+                ..BrokerData::default()
+            });
+            route.queue_datas.push(QueueData {
+                broker_name,
+                perm: PERM_WRITE,
+                write_queue_nums,
+                ..QueueData::default()
+            });
+        }
+    }
+    route.queue_datas.append(&mut registered);
+}
+
+/// The compacted topics that have queues on this broker.
+pub(crate) fn topics_of(kv_config: &KvConfig, broker: &str) -> Vec<String> {
+    let all = kv_config.namespace(COMPACTED_TOPICS).unwrap_or_default().table;
+    let has_queues = |text: &str| parse_queue_counts(text).any(|(name, _)| name == broker);
+    all.into_iter().filter(|(_, text)| has_queues(text)).map(|(topic, _)| topic).collect()
 }
 
 /// The remembered number of write queues on each broker.

@@ -456,7 +456,7 @@ async fn a_read_only_master_keeps_its_keys_of_a_compacted_topic_but_gets_none() 
     // With brokerPermission=4, RocketMQ omits the attributes.
     peer.ok(registration_of_topics("b", false, 4)).await;
     assert_eq!(order().await.as_deref(), Some("a:2;b(not-writable):2"));
-    // Go's client does not ask for the list, and would sort the brokers differently with it.
+    // An unknown client might sort the brokers differently with the list.
     assert_eq!(peer.route("A").await.unwrap().order_topic_conf, None);
     // No key can move.
     peer.ok(registration_of_topics("a", true, 4)).await;
@@ -488,6 +488,38 @@ async fn a_java_client_gets_all_queues_of_a_compacted_topic_while_brokers_are_do
     assert!(peer.route("A").await.is_none());
     peer.ok(Request::new(RequestCode::DELETE_TOPIC_IN_NAMESRV).field("topic", "A")).await;
     assert!(java.route("A").await.is_none());
+    namesrv.shutdown().await;
+}
+
+#[tokio::test]
+async fn go_and_cpp_clients_count_all_queues_of_a_compacted_topic_while_brokers_are_down() {
+    let directory = tempfile::tempdir().unwrap();
+    let namesrv = run(settings(directory.path()));
+    let peer = Peer::new(&namesrv);
+    let [go, cpp] = [Language::from_name("GO"), Language::CPP].map(|language| {
+        let client = Client::new(ClientOptions { language, ..ClientOptions::default() }, Arc::new(()));
+        Peer { client, ..Peer::new(&namesrv) }
+    });
+    let queues_for_go = async || {
+        let route = go.route("A").await.unwrap();
+        let has_master =
+            |name| route.broker_datas.iter().any(|it| &it.broker_name == name && !it.broker_addrs[&0].is_empty());
+        assert!(route.queue_datas.iter().all(|it| has_master(&it.broker_name) && it.write_queue_nums == 2));
+        route.queue_datas.iter().map(|it| format!("{}={}", it.broker_name, it.perm)).collect::<Vec<_>>().join(" ")
+    };
+    for broker in ["a", "p"] {
+        peer.ok(registration_of_topics(broker, true, 6)).await;
+    }
+    assert_eq!(queues_for_go().await, "p=6 a=6");
+    peer.ok(registration_of_topics("p", true, 4)).await;
+    assert_eq!(queues_for_go().await, "p=4 p(not-writable)=2 a=6");
+    for (broker, expected) in [("p", "p(not-writable)=2 a=6"), ("a", "p(not-writable)=2 a(not-writable)=2")] {
+        let fields = [("brokerName", broker), ("brokerAddr", broker), ("clusterName", "C"), ("brokerId", "0")];
+        let leave = Request::new(RequestCode::UNREGISTER_BROKER);
+        peer.ok(fields.iter().fold(leave, |request, (name, value)| request.field(name, value))).await;
+        assert_eq!(queues_for_go().await, expected);
+        assert_eq!(cpp.route("A").await.unwrap().order_topic_conf.as_deref(), Some("a:2;p:2"));
+    }
     namesrv.shutdown().await;
 }
 

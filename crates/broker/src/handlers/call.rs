@@ -45,6 +45,8 @@ pub(crate) enum Awaited {
     Bucket,
     /// A new master loads the tables of the topics with a deduplication window.
     DedupTables,
+    /// A broker that has just started learns which topics a send must not create.
+    Registration,
 }
 
 impl<'c, 'r> Call<'c, 'r> {

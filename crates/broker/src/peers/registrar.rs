@@ -1,7 +1,7 @@
 //! The broker's own addresses, its master's, and the state of its registration at each name server.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use raptormq_remoting::NameServerFailover;
 use raptormq_replication::Following;
 use tokio::sync::watch;
 
+use super::lost_topics::LostTopics;
 use super::name_servers::{NameServers, Source};
 use crate::metadata::listings::Listing;
 use crate::metadata::topics::Topic;
@@ -56,6 +57,11 @@ pub(crate) struct Registrar {
     pub(crate) attempts: watch::Sender<Vec<u64>>,
     /// The latest snapshot of the topics, shared by all name servers.
     pub(crate) table: Mutex<Option<Arc<TopicTable>>>,
+    pub(crate) lost_topics: LostTopics,
+    /// A send has begun to wait for [`lost_topics`](Self::lost_topics), so later ones must not overtake it.
+    has_waiting_send: AtomicBool,
+    /// That wait is over.
+    has_waited: AtomicBool,
 }
 
 /// One revision of all topics.
@@ -102,6 +108,9 @@ impl Registrar {
             name_servers: watch::Sender::new(name_servers),
             failover: NameServerFailover::default(),
             table: Mutex::new(None),
+            lost_topics: LostTopics::default(),
+            has_waiting_send: false.into(),
+            has_waited: false.into(),
         }
     }
 
@@ -220,6 +229,19 @@ impl Registrar {
         let mut attempts = self.attempts.subscribe();
         // The sender lives as long as `self`.
         let _ = attempts.wait_for(|attempts| attempts.iter().all(|changes| *changes > 0)).await;
+    }
+
+    /// Whether a send that would create a topic must first wait for [`lost_topics_known`](Self::lost_topics_known).
+    pub(crate) fn delays_creation(&self) -> bool {
+        let is_early = self.attempts.borrow().contains(&0);
+        !self.has_waited.load(Ordering::Acquire)
+            && (self.has_waiting_send.fetch_or(is_early, Ordering::AcqRel) || is_early)
+    }
+
+    /// Waits briefly for the first response of each name server.
+    pub(crate) async fn lost_topics_known(&self) {
+        let _ = tokio::time::timeout(REGISTRATION_WAIT_MAX, self.first_attempts_done()).await;
+        self.has_waited.store(true, Ordering::Release);
     }
 
     /// Waits until registration of the current topics has been attempted with every name server. RocketMQ also responds

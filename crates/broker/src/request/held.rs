@@ -1,5 +1,5 @@
 //! Holds sends while a new master compares its log with the bucket or its group, or loads the tables of topics with a deduplication
-//! window.
+//! window. A send that would create a topic also waits for the first registration.
 //!
 //! Rejecting them would send retries, which are most common just after a failover, to another broker.
 
@@ -16,6 +16,7 @@ use crate::base::failure::Failure;
 use crate::base::limits::Permit;
 use crate::broker::Broker;
 use crate::handlers::call::Awaited;
+use crate::handlers::send::validation::NOT_REGISTERED;
 use crate::handlers::stored_request::StoredRequest;
 
 /// How many bytes of requests an I/O thread holds. Further sends are rejected.
@@ -49,6 +50,7 @@ impl HeldSends {
                 match awaited {
                     Awaited::Bucket => broker.core.role.checked().await,
                     Awaited::DedupTables => broker.dedup.loaded().await,
+                    Awaited::Registration => broker.cluster.registrar.lost_topics_known().await,
                 }
                 is_holding.set(false);
                 // Their own permits would make the limit of pending sends reject them.
@@ -64,6 +66,7 @@ impl HeldSends {
                 Awaited::DedupTables => {
                     "the broker is loading the message ids of the topics with dedup.window.seconds; try again"
                 }
+                Awaited::Registration => NOT_REGISTERED,
             };
             return Err(Failure::new(ResponseCode::SYSTEM_BUSY, remark));
         }

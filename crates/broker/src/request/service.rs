@@ -21,6 +21,7 @@ use crate::consume::{long_polling, rebalance};
 use crate::deferred::transaction;
 use crate::handlers::call::{Awaited, Call, Reply};
 use crate::handlers::send::response::{self, AppendedSend};
+use crate::handlers::send::validation;
 use crate::handlers::stored_request::StoredRequest;
 use crate::handlers::turn::{StagedResponse, Turn};
 use crate::handlers::{end_transaction, reply, send_back};
@@ -33,13 +34,16 @@ pub(crate) struct BrokerService {
     held: HeldSends,
     unchecked: HeldSends,
     holds_unchecked: Rc<Cell<bool>>,
+    early: HeldSends,
+    holds_early: Rc<Cell<bool>>,
 }
 
 impl BrokerService {
     pub(crate) fn new(broker: Arc<Broker>, thread: IoThread) -> BrokerService {
         let turn = Turn::new(&broker.core, thread.index + 1);
         let (held, unchecked) = (HeldSends::new(Awaited::DedupTables), HeldSends::new(Awaited::Bucket));
-        BrokerService { broker, thread, turn, held, unchecked, holds_unchecked: Rc::default() }
+        let (early, holds_early) = (HeldSends::new(Awaited::Registration), Rc::default());
+        BrokerService { broker, thread, turn, held, unchecked, holds_unchecked: Rc::default(), early, holds_early }
     }
 }
 
@@ -83,6 +87,11 @@ impl BrokerService {
             },
             Err(failure) => failure,
         };
+        if validation::awaits_registration(&failure)
+            && self.hold(call.peer, call.request, Awaited::Registration).is_ok()
+        {
+            return Outcome::Done;
+        }
         let is_withheld = send_back::ignores_errors(call.request) && send_back::is_temporary(failure.code);
         if !forwarding::try_forward(&self.broker.cluster, call.incoming(), &failure) && !is_withheld {
             reject(call, &failure);
@@ -96,6 +105,7 @@ impl BrokerService {
         let (held, is_holding) = match awaited {
             Awaited::Bucket => (&self.unchecked, &self.holds_unchecked),
             Awaited::DedupTables => (&self.held, &self.turn.holds_sends),
+            Awaited::Registration => (&self.early, &self.holds_early),
         };
         let new_service = || BrokerService::new(Arc::clone(&self.broker), self.thread.clone());
         held.hold(&self.broker, (peer, request), is_holding, new_service)

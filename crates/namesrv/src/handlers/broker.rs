@@ -25,6 +25,9 @@ use crate::routes::{BrokerKey, Departure, MASTER_ID, RegisterError, Registration
 
 /// The field with which RaptorMQ brokers mark a registration that contains only some of their topics.
 const PARTIAL: &str = "partial";
+/// The field with which they ask for the compacted and static topics that the registration lacks, and in which the
+/// response lists them. A broker that has started without its store must not create those as ordinary topics.
+const LOST_TOPICS: &str = "lostTopics";
 
 /// REGISTER_BROKER (103).
 pub(super) fn register(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Reply, Failure> {
@@ -38,6 +41,12 @@ pub(super) fn register(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Repl
         MASTER_ID => key_queues::updates(&namesrv.kv_config.read(), header.broker_name, topics),
         _ => Vec::new(),
     };
+    let lost_topics = call.request.fields.get(LOST_TOPICS).map(|_| {
+        let mut names = key_queues::topics_of(&namesrv.kv_config.read(), header.broker_name);
+        names.extend(namesrv.routes.read().static_topics().cloned());
+        names.retain(|name| !topics.contains_key(name));
+        names.join(",")
+    });
     let registration = Registration {
         header: header.clone(),
         zone_name: call.request.fields.get(ZONE_NAME),
@@ -81,6 +90,10 @@ pub(super) fn register(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Repl
         ha_server_addr: registered.ha_server_addr.as_deref(),
         master_addr: registered.master_addr.as_deref(),
     });
+    let response = match lost_topics.filter(|list| !list.is_empty()) {
+        Some(list) => response.field(LOST_TOPICS, &list),
+        None => response,
+    };
     let order_topics = match settings.namesrv.return_order_topic_config_to_broker {
         true => namesrv.kv_config.read().namespace(ORDER_TOPIC_CONFIG),
         false => None,

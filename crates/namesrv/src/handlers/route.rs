@@ -38,11 +38,17 @@ pub(super) fn route(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Reply, 
     let zone = call.request.fields.get(ZONE_NAME).filter(|zone| is_zone_mode && !zone.trim().is_empty());
     if let Some(zone) = zone {
         filter_by_zone(&mut route, zone);
-    } else if route.order_topic_conf.is_none() && (asks_for_key_queues(call) || is_java(call)) {
+    } else if route.order_topic_conf.is_none() && (asks_for_key_queues(call) || reads_order(call)) {
         route.order_topic_conf = key_queues::order_during_outage(namesrv, header.topic, &route);
     }
     if let Some(adapter) = Adapter::of(namesrv, call) {
         adapter.adapt_route(&mut route);
+    }
+    if is_go(call)
+        && zone.is_none()
+        && let Some(order) = key_queues::order_during_outage(namesrv, header.topic, &route)
+    {
+        key_queues::add_placeholders(&mut route, &order);
     }
     let body = encode(&route, call.request.version, header.accept_standard_json_only == Some(true))?;
     Ok(Reply::Now(Response::new(ResponseCode::SUCCESS).body(body)))
@@ -63,9 +69,13 @@ fn without_route(
         Some(order) if asks_for_key_queues(call) => {
             Ok(Reply::Now(missing.into_response().field(KEY_QUEUES_FIELD, &order)))
         }
-        // Java's client would create the topic after any error.
-        Some(order) if is_java(call) => {
-            let route = TopicRouteData { order_topic_conf: Some(order), ..TopicRouteData::default() };
+        // These clients would create the topic after an error.
+        Some(order) if reads_order(call) || is_go(call) => {
+            let mut route = TopicRouteData::default();
+            match is_go(call) {
+                true => key_queues::add_placeholders(&mut route, &order),
+                false => route.order_topic_conf = Some(order),
+            }
             let body = encode(&route, call.request.version, header.accept_standard_json_only == Some(true))?;
             Ok(Reply::Now(Response::new(ResponseCode::SUCCESS).body(body)))
         }
@@ -77,11 +87,16 @@ fn asks_for_key_queues(call: &Call<'_, '_>) -> bool {
     call.request.fields.get(KEY_QUEUES_FIELD) == Some("true")
 }
 
-/// Java's client cannot ask for the key queues, but orders them as it does a whole route, unlike the Go and C++ clients.
-/// RocketMQ's proxy looks the same and fails on such a route, so it keeps its last one. That ends with the outage, while
-/// a key that has moved stays wrong.
-fn is_java(call: &Call<'_, '_>) -> bool {
-    call.request.language == Language::JAVA
+/// The clients for Java and C++, which Python's wraps, cannot ask for the key queues, but order them as they do a whole
+/// route. RocketMQ's proxy looks the same and fails on such a route, so it keeps its last one. That ends with the outage,
+/// while a key that has moved stays wrong.
+fn reads_order(call: &Call<'_, '_>) -> bool {
+    [Language::JAVA, Language::CPP].contains(&call.request.language)
+}
+
+/// Go's client ignores a route's order configuration.
+fn is_go(call: &Call<'_, '_>) -> bool {
+    call.request.language.name() == "GO"
 }
 
 /// Older non-Java clients can parse only unquoted integer keys; newer ones read standard JSON.

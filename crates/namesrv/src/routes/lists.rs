@@ -81,6 +81,11 @@ impl Routes {
         self.mappings.remove(topic, |_| true);
     }
 
+    /// The topics for which a broker has registered a mapping.
+    pub(crate) fn static_topics(&self) -> impl Iterator<Item = &String> {
+        self.mappings.iter().map(|(topic, _)| topic).filter(|topic| self.topics.get(topic).is_some())
+    }
+
     /// Removes a topic from one cluster.
     pub(crate) fn delete_topic_of_cluster(&mut self, topic: &str, cluster: &str) {
         let Some(names) = self.clusters.get(cluster) else { return };

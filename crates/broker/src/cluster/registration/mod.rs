@@ -23,6 +23,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
         let known = name_servers.borrow_and_update().names.clone();
         cluster.registrar.first_results.lock().retain(|name, _| known.contains(name));
         cluster.registrar.last_results.lock().retain(|name, _| known.contains(name));
+        cluster.registrar.lost_topics.keep_only(&known);
         cluster.registrar.attempts.send_replace(vec![0; known.len()]);
         // A panic in a task is logged by the panic hook and ends only that task.
         let mut tasks = tokio::task::JoinSet::new();

@@ -19,6 +19,7 @@ use raptormq_remoting::{CallError, Client, Connection, Request, Response};
 
 use crate::cluster::Cluster;
 use crate::core::Core;
+use crate::peers::lost_topics::LOST_TOPICS_FIELD;
 
 /// The timeout for unregistering. Java: `unregisterBrokerAll`.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -90,8 +91,12 @@ impl NameServer<'_> {
     }
 
     async fn send(self, request: Request) -> Result<Response, NotRegistered> {
-        let response = self.client.call(self.address, request, timeout(&self.cluster.core)).await?;
+        let (core, lost) = (&*self.cluster.core, &self.cluster.registrar.lost_topics);
+        let request = if lost.needs_list_of(self.address) { request.field(LOST_TOPICS_FIELD, "true") } else { request };
+        let response = self.client.call(self.address, request, timeout(core)).await?;
         if response.is_success() {
+            let list = response.fields.get(LOST_TOPICS_FIELD).unwrap_or_default();
+            lost.note(self.address, list, |topic| core.topics.get(topic).is_none());
             return Ok(response);
         }
         Err(match response.header::<RegisterBrokerResponseHeader<'_>>().ok().and_then(|header| header.master_addr) {

@@ -138,6 +138,7 @@ impl Task {
             Cause::Period => {
                 let is_forced = core.settings().broker.force_register;
                 is_forced
+                    || self.cluster.registrar.lost_topics.needs_list_of(&self.name_server)
                     || server.needs_register(core.topics.version()).await?
                     || !self.registered.is_current(&self.cluster)
             }

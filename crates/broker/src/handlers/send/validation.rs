@@ -19,6 +19,9 @@ use crate::metadata::names;
 use crate::metadata::policy::TopicKind;
 use crate::metadata::topics::{Topic, TopicRequest, UNIT, UNIT_SUB};
 
+/// The remark for a send that would create a topic before the broker's first registration.
+pub(crate) const NOT_REGISTERED: &str = "the broker creates no topic before it has tried to register; try again";
+
 /// The topic and queue of a send.
 pub(crate) struct Target {
     pub(crate) topic: Arc<Topic>,
@@ -73,7 +76,7 @@ pub(crate) fn target(
     }
     let (topic, is_new) = match known {
         Some(topic) => (topic, false),
-        None => (create_topic(core, send)?, true),
+        None => (create_topic(broker, send)?, true),
     };
     if send.queue_id >= topic.queue_count() {
         return Err(Failure::invalid(format!(
@@ -99,8 +102,26 @@ pub(crate) fn target(
     Ok(Target { topic, queue_id, is_new, is_dead: false })
 }
 
+/// Whether the send that has failed is to be held until the name servers have reported the lost topics.
 #[cold]
-fn create_topic(core: &Core, send: &Send<'_>) -> Result<Arc<Topic>, Failure> {
+pub(crate) fn awaits_registration(failure: &Failure) -> bool {
+    failure.remark == NOT_REGISTERED
+}
+
+#[cold]
+fn create_topic(broker: &Broker, send: &Send<'_>) -> Result<Arc<Topic>, Failure> {
+    let (core, registrar) = (&*broker.core, &broker.cluster.registrar);
+    if !names::is_group_topic(send.topic) && registrar.delays_creation() {
+        return Err(Failure::new(ResponseCode::SYSTEM_BUSY, NOT_REGISTERED));
+    }
+    if registrar.lost_topics.contains(send.topic) {
+        let remark = format!(
+            "topic[{}] not exist at this broker, and a send cannot create it because the name servers know it as compacted \
+             or static; start the broker with the right store, or create the topic there or delete it with mqadmin",
+            send.topic
+        );
+        return Err(Failure::new(ResponseCode::TOPIC_NOT_EXIST, remark));
+    }
     let is_retry = names::group_of_retry_topic(send.topic).is_some();
     let sys_flag = match (send.is_unit, is_retry) {
         (true, true) => UNIT_SUB,
