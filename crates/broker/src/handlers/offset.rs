@@ -211,6 +211,8 @@ pub(crate) fn max_offset(
     }
     if call.request.fields.get(FINAL_FIELD).is_some() {
         queue_offsets::require_final_state(broker, header.topic)?;
+        let offset = find_queue(&broker.core, header.topic, header.queue_id).map_or(0, |queue| queue.max_offset());
+        return Ok(call.success_with(&OffsetResponseHeader { offset }));
     }
     super::compaction::require_same_topic(&broker.core, call, header.topic, header.queue_id)?;
     super::compaction::require_end(&broker.core, header.topic, header.queue_id)?;

@@ -75,7 +75,7 @@ async fn expired_count(cluster: &Cluster, queue: &LogicalQueue) -> Result<usize,
     let mut count = 0;
     while count + 1 < items.len() {
         let oldest = physical(&items[count]);
-        let end = oldest.max_offset().await?;
+        let end = oldest.appended_end().await?;
         if oldest.min_offset().await? < end {
             // A broker without traffic never deletes its last commit log file, so its queues do not become empty.
             if !oldest.unexpired_offset().await.is_ok_and(|offset| offset >= end) {

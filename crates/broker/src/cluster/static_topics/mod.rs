@@ -25,7 +25,8 @@ pub(crate) const REWOUND_FIELD: &str = "rewound";
 /// stored. RocketMQ ignores it.
 pub(crate) const UNEXPIRED_FIELD: &str = "unexpired";
 /// The field of an offset query that only a master with the static topic may respond to. Another broker can lack messages
-/// and offsets: an item that seems empty is dropped, and a group that seems new skips its backlog. RocketMQ ignores it.
+/// and offsets: an item that seems empty is dropped, and a group that seems new skips its backlog. The maximum
+/// offset then includes invisible messages, and a pull's response gets an offset delta. RocketMQ ignores it.
 pub(crate) const FINAL_FIELD: &str = "final";
 /// The consumer offset that means "none".
 pub(crate) const NO_OFFSET: i64 = -1;
@@ -65,6 +66,16 @@ impl PhysicalQueue<'_> {
             let store = &self.cluster.core.store;
             let end = store.queue(self.mapping.topic(), self.item.queue_id).map(|queue| store.visible_end(&queue));
             return end.unwrap_or(Ok(0)).map_err(|error| Failure::system(format!("cannot read the store: {error}")));
+        }
+        self.appended_end().await
+    }
+
+    /// The end of the queue, including the messages that are not visible yet. After a restart those can be acknowledged
+    /// ones, because the stored confirm offset lags.
+    pub(crate) async fn appended_end(self) -> Result<i64, Failure> {
+        if self.is_local() {
+            let queue = self.cluster.core.store.queue(self.mapping.topic(), self.item.queue_id);
+            return Ok(queue.map_or(0, |queue| queue.max_offset()));
         }
         self.offset_from(self.request(RequestCode::GET_MAX_OFFSET).field(FINAL_FIELD, "true")).await
     }

@@ -8,17 +8,25 @@ use crate::metadata::queue_mappings::{LogicalQueue, offset_delta, to_physical};
 
 /// Where a pull reads in a logical queue.
 pub(crate) struct Position {
-    queue: LogicalQueue,
+    /// `None` for a pull that the leader has forwarded, and converts itself.
+    queue: Option<LogicalQueue>,
     /// The item that is read.
     pub(crate) index: usize,
     /// The offset in that item's physical queue.
     pub(crate) physical_offset: i64,
+    /// The end of that physical queue, including the messages that are not visible yet. The pull does not leave the item
+    /// before it.
+    pub(crate) appended_end: i64,
 }
 
 impl Position {
+    /// Converts nothing, but adds an offset delta to the response. That proves to the leader that the topic is static here.
+    pub(crate) const FORWARDED: Position = Position { queue: None, index: 0, physical_offset: 0, appended_end: 0 };
+
     pub(crate) fn of(queue: &LogicalQueue, offset: i64) -> Result<Position, Failure> {
         let index = queue.index_of(offset)?;
-        Ok(Position { queue: queue.clone(), index, physical_offset: to_physical(&queue.items()[index], offset) })
+        let physical_offset = to_physical(&queue.items()[index], offset);
+        Ok(Position { queue: Some(queue.clone()), index, physical_offset, appended_end: 0 })
     }
 
     /// Makes the offsets in `header` logical and returns the response code. `is_reset` means that the next offset is
@@ -30,7 +38,11 @@ impl Position {
         header: &mut PullMessageResponseHeader,
         is_reset: bool,
     ) -> ResponseCode {
-        let (items, requested) = (self.queue.items(), self.physical_offset);
+        let Some(queue) = &self.queue else {
+            header.offset_delta = Some(0);
+            return code;
+        };
+        let (items, requested) = (queue.items(), self.physical_offset);
         let (mut item, successor) = (&items[self.index], items.get(self.index + 1));
         if !is_reset && is_empty_result(code) {
             if requested < header.min_offset {
@@ -41,7 +53,9 @@ impl Position {
                     _ => ResponseCode::PULL_RETRY_IMMEDIATELY,
                 };
             } else if let Some(successor) = successor.filter(|_| requested >= header.max_offset) {
-                if successor.logic_offset < 0 {
+                if requested < self.appended_end {
+                    (code, header.next_begin_offset) = (ResponseCode::PULL_NOT_FOUND, requested);
+                } else if successor.logic_offset < 0 {
                     (code, header.next_begin_offset) = (ResponseCode::PULL_NOT_FOUND, header.max_offset);
                 } else {
                     (code, item) = (ResponseCode::PULL_RETRY_IMMEDIATELY, successor);
@@ -52,10 +66,10 @@ impl Position {
         }
         header.next_begin_offset = match is_reset {
             true => header.next_begin_offset.saturating_add(offset_delta(item)),
-            false => self.queue.offset_in(item, header.next_begin_offset),
+            false => queue.offset_in(item, header.next_begin_offset),
         };
-        header.min_offset = self.queue.offset_in(item, header.min_offset);
-        header.max_offset = self.queue.offset_in(item, header.max_offset).max(self.queue.leader().logic_offset);
+        header.min_offset = queue.offset_in(item, header.min_offset);
+        header.max_offset = queue.offset_in(item, header.max_offset).max(queue.leader().logic_offset);
         header.offset_delta = Some(offset_delta(item));
         code
     }

@@ -9,6 +9,7 @@ use raptormq_remoting::{Request, Response};
 use super::{Task, consumer_offsets, is_physical, mapping_of};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
+use crate::cluster::static_topics::FINAL_FIELD;
 use crate::consume::pull::Pull;
 use crate::consume::pull::logical::{Position, is_empty_result};
 use crate::consume::pull::validation::{pull_flag, validate};
@@ -16,7 +17,7 @@ use crate::handlers::call::{Call, Reply};
 use crate::handlers::pull as physical;
 use crate::metadata::queue_mappings::{LogicalQueue, offset_delta, to_physical};
 
-/// How long a long poll waits at the end of an item whose successor has no offsets yet. Clients repeat it at once.
+/// How long a long poll waits at the end of an item that it cannot leave yet. Clients repeat it at once.
 const UNDECIDED_WAIT_MS_MAX: i64 = 200;
 
 /// Serves a pull at a broker that has static topics.
@@ -32,10 +33,11 @@ pub(in crate::handlers) fn pull(
     };
     if is_physical(call) {
         require_complete(broker)?;
-        return physical::run(broker, call, header, is_lite, None);
+        let position = call.request.fields.get(FINAL_FIELD).map(|_| Box::new(Position::FORWARDED));
+        return physical::run(broker, call, header, is_lite, position);
     }
     let queue = mapping.queue(header.queue_id)?;
-    let position = Position::of(&queue, header.queue_offset)?;
+    let mut position = Position::of(&queue, header.queue_offset)?;
     let item = &queue.items()[position.index];
     let mut inner = PullMessageRequestHeader {
         queue_id: item.queue_id,
@@ -64,16 +66,20 @@ pub(in crate::handlers) fn pull(
     inner.sys_flag &= !pull_flag::SUSPEND;
     if mapping.is_local(item) {
         require_complete(broker)?;
+        position.appended_end = broker.core.store.queue(header.topic, item.queue_id).map_or(0, |it| it.max_offset());
         return physical::run(broker, call, &inner, is_lite, Some(Box::new(position)));
     }
-    let request = Request::new(RequestCode::PULL_MESSAGE).header(&inner);
+    let request = Request::new(RequestCode::PULL_MESSAGE).header(&inner).field(FINAL_FIELD, "true");
     let wait_ms = if header.sys_flag & pull_flag::SUSPEND != 0 { header.suspend_timeout_millis } else { 0 };
     Task::spawn(broker, call, async move |task| {
         let source = task.physical(&queue, &queue.items()[position.index]);
-        // The pull alone would succeed in an ordinary topic of the same name, and the consumer would leave the item.
-        let (response, end) = tokio::join!(source.call(request, is_empty_result), source.max_offset());
-        let (response, _) = (response?, end?);
+        let response = source.call(request, is_empty_result).await?;
         let mut header: PullMessageResponseHeader = source.header_of(&response)?;
+        let is_at_end = is_empty_result(response.code) && position.physical_offset >= header.max_offset;
+        // A response without a delta may come from an ordinary topic of the same name, for which this query fails.
+        if is_at_end || header.offset_delta.is_none() {
+            position.appended_end = source.appended_end().await?;
+        }
         // The other broker's slaves do not serve the logical queue.
         header.suggest_which_broker_id = 0;
         let code = position.translate(response.code, &mut header, false);

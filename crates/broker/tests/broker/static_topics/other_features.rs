@@ -48,6 +48,7 @@ async fn a_slave_that_acts_as_master_does_not_decide_where_an_item_ends() {
     let pair = Pair::new().await;
     let slave = Rig::with(|settings| {
         (settings.store.broker_role, settings.broker.broker_id) = (raptormq_config::BrokerRole::Slave, 1);
+        settings.broker.broker_name = "acting".into();
     });
     // Name servers show an acting master with the id 0.
     let _connection =

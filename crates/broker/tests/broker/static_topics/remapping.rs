@@ -5,8 +5,11 @@ use std::time::{Duration, SystemTime};
 
 use raptormq_auth::Credentials;
 use raptormq_config::FlushDiskType;
+use raptormq_store::disk::faulty::FaultyDisk;
+use raptormq_store::disk::memory::MemoryDisk;
 
 use super::*;
+use crate::metrics::{probe, serve};
 
 /// The responses are those of RocketMQ 5.3.3.
 #[tokio::test]
@@ -145,7 +148,64 @@ async fn without_the_old_broker_its_messages_are_an_error_and_are_not_skipped() 
     assert_eq!(bodies(&pair.at_leader(pull(10_000).request()).await), ["new"]);
 }
 
-/// A broker that starts without its store gets such a topic from the first producer that has the old route.
+#[tokio::test]
+async fn a_send_does_not_create_a_static_or_compacted_topic_that_the_broker_has_lost() {
+    let mut pair = Pair::new().await;
+    pair.fill_and_move().await;
+    ok(&pair.peers[A], crate::compaction::create("+cleanup.policy=COMPACTION")).await;
+    let remembered = Request::new(RequestCode::GET_KV_CONFIG).field("namespace", "COMPACTED_TOPICS").field("key", "T");
+    until("the topic is remembered", async || pair.name_server().call(remembered.clone()).await.is_success()).await;
+    pair.rigs[A].stop().await;
+    let wiped = Rig::with(|settings| in_cluster(settings, &pair.names, NAMES[A]));
+    let peer = wiped.peer();
+    for topic in ["T", TOPIC] {
+        let response = peer.send(topic, "old route").await;
+        assert_eq!(response.code, ResponseCode::TOPIC_NOT_EXIST);
+        assert!(response.remark.unwrap().contains("compacted or static"));
+    }
+    assert!(peer.send("Other", "x").await.is_success());
+
+    ok(&pair.name_server(), Request::new(RequestCode::DELETE_TOPIC_IN_NAMESRV).field("topic", "T")).await;
+    // This causes a registration.
+    assert!(peer.send("Another", "x").await.is_success());
+    until("the name is free", async || peer.send("T", "x").await.is_success()).await;
+    assert!(!peer.send(TOPIC, "x").await.is_success());
+}
+
+/// Acknowledged messages are invisible too, after a restart with an old confirm offset.
+#[tokio::test]
+async fn a_pull_does_not_leave_an_item_that_has_invisible_messages() {
+    let mut pair = Pair::new().await;
+    pair.rigs[A].stop().await;
+    let (disk, mut settings) = (FaultyDisk::new(MemoryDisk::default(), None), pair.rigs[A].settings.clone());
+    serve(&mut settings);
+    (settings.broker.health_stall_timeout_millis, settings.store.flush_disk_type) = (1000, FlushDiskType::SyncFlush);
+    pair.rigs[A] = Rig::on(settings, std::sync::Arc::new(disk.clone()));
+    pair.peers[A] = pair.rigs[A].peer();
+    pair.publish(A).await;
+    pair.send("first").await;
+    pair.wait_for_route(|route| route.broker_datas.len() == 2).await;
+    pair.items.push(item(1, B, 0, 10_000));
+    pair.publish(B).await;
+    assert_eq!(bodies(&pair.at_leader(pull(0).request()).await), ["first"]);
+    // The leader's connection could be on the thread that hangs.
+    pair.rigs[B].restart().await;
+    pair.peers[B] = pair.rigs[B].peer();
+
+    disk.hang(true);
+    let read = async {
+        probe(&pair.rigs[A], "/readyz", 503, "a disk sync has been stalled").await;
+        let response = pair.at_leader(pull(1).request()).await;
+        disk.hang(false);
+        response
+    };
+    let (_, response) = tokio::join!(pair.peers[A].call(message().request("last")), read);
+    assert_eq!(summary(&response), (19, [1, 0, 10_000, 0]));
+    until("it is visible", async || bodies(&pair.at_leader(pull(1).request()).await) == ["last"]).await;
+    assert_eq!(summary(&pair.at_leader(pull(2).request()).await), (20, [10_000; 4]));
+}
+
+/// A broker that starts without its store gets such a topic from a producer, unless a name server prevents that.
 #[tokio::test]
 async fn an_ordinary_topic_at_the_old_broker_is_not_taken_for_its_item() {
     let mut pair = Pair::new().await;
