@@ -110,6 +110,15 @@ pub(crate) async fn wait_for(proxy: &Proxy, topic: &str, polling: Duration) -> R
     Ok(None)
 }
 
+/// The brokers that are down, and so may have a topic that has no route.
+pub(crate) async fn absent_brokers(proxy: &Proxy) -> Result<Vec<String>, BrokerError> {
+    if proxy.config.grpc_auto_create_topic_enable {
+        return Ok(proxy.auto_create.roster.update(&proxy.brokers).await?.absent);
+    }
+    proxy.brokers.cluster().await?;
+    Ok(proxy.brokers.absent_brokers())
+}
+
 /// Keeps the roster current, and looks for the topics that receives wait for. Never returns.
 pub(crate) async fn run(proxy: Arc<Proxy>) {
     let (proxy, AutoCreate { roster, expected, .. }) = (&*proxy, &proxy.auto_create);

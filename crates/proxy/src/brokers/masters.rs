@@ -117,6 +117,12 @@ impl Masters {
         self.select(|master| master.silent_since.is_some() && master.vacant_since.is_none())
     }
 
+    /// The names for which the name servers list no master, unless that has been so for `limit`.
+    pub(super) fn vacant(&self, limit: Duration) -> Vec<String> {
+        let is_vacant = |master: &Master| master.vacant_since.is_some_and(|since| since.elapsed() < limit);
+        self.table.lock().iter().filter(|(_, master)| is_vacant(master)).map(|(name, _)| name.clone()).collect()
+    }
+
     /// Signals each change of an address.
     pub(super) fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()

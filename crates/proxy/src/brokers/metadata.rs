@@ -24,6 +24,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::cache::{Cache, CacheLimits, SHORT_REFRESH};
 use super::masters::master_of;
+use super::route::RESERVED_MAX;
 use super::{Attributed, BrokerError, Brokers, BrokersOptions, LocalBroker, Route, TIMEOUT, success};
 
 /// How long one broker of a topic has to respond before the next one is queried too.
@@ -243,6 +244,17 @@ impl Brokers {
         }
     }
 
+    /// The config of a group at any broker where it is ordered. Not cached.
+    pub(crate) async fn ordered_group(&self, group: &str) -> Option<Arc<SubscriptionGroupConfig>> {
+        let names = self.masters().await.ok()?;
+        self.group_among(&names, &group_request(group), None, |it| it.consume_message_orderly).await
+    }
+
+    /// The brokers that this proxy has seen, and that have no master now but do not count as removed yet.
+    pub(crate) fn absent_brokers(&self) -> Vec<String> {
+        self.shared.masters.vacant(RESERVED_MAX)
+    }
+
     /// Whether this is a parent of lite topics with several brokers.
     async fn is_spread_parent(&self, topic: &str) -> bool {
         self.route(topic).await.is_ok_and(|route| route.data.broker_datas.len() > 1)
@@ -259,9 +271,19 @@ impl Brokers {
         has_setting: fn(&SubscriptionGroupConfig) -> bool,
     ) -> Option<Arc<SubscriptionGroupConfig>> {
         let route = self.route(topic).await.ok().filter(|route| route.data.broker_datas.len() > 1)?;
-        let names = route.data.broker_datas.iter().map(|broker| &broker.broker_name);
+        let names: Vec<_> = route.data.broker_datas.iter().map(|broker| broker.broker_name.clone()).collect();
+        self.group_among(&names, request, old, has_setting).await
+    }
+
+    async fn group_among(
+        &self,
+        names: &[String],
+        request: &Request,
+        old: Option<Arc<SubscriptionGroupConfig>>,
+        has_setting: fn(&SubscriptionGroupConfig) -> bool,
+    ) -> Option<Arc<SubscriptionGroupConfig>> {
         let mut calls = FuturesUnordered::new();
-        for name in names.filter(|name| !self.shared.masters.is_hung(name)) {
+        for name in names.iter().filter(|name| !self.shared.masters.is_hung(name)) {
             let (brokers, name, request) = (self.clone(), name.clone(), Attributed::to_proxy(request.clone()));
             // Spawned, so that a timeout is recorded.
             calls.push(task::spawn(async move { brokers.call_unless(&name, request, TIMEOUT, || true).await }));
@@ -274,7 +296,7 @@ impl Brokers {
                 Err(error) => without_count += usize::from(error.is_missing()),
             }
         }
-        old.filter(|old| has_setting(old) && without_count < route.data.broker_datas.len())
+        old.filter(|old| has_setting(old) && without_count < names.len())
     }
 
     /// All brokers registered with the name servers. Cached for a second.

@@ -16,7 +16,7 @@ use super::masters::{Masters, OUTAGE_MAX, master_of};
 /// The maximum number of queues of a topic on one broker that the proxy uses, regardless of the route.
 pub(crate) const QUEUES_MAX: i32 = 1 << 16;
 /// How long a broker that accepts no messages keeps its slots. After that it counts as removed.
-const RESERVED_MAX: Duration = Duration::from_hours(1);
+pub(super) const RESERVED_MAX: Duration = Duration::from_hours(1);
 
 /// The brokers and queues of a topic.
 #[derive(Debug)]

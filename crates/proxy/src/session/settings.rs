@@ -12,14 +12,16 @@ use raptormq_protocol::body::{GroupRetryPolicyType, SubscriptionGroupConfig};
 use raptormq_protocol::collections::DynSort;
 
 use super::table::{self, Roles};
+use crate::brokers::BrokerError;
 use crate::call::Call;
 use crate::status::{RpcError, require};
-use crate::{Proxy, lite, validate};
+use crate::{Proxy, auto_create, lite, validate};
 
 pub(super) async fn exchange(proxy: &Proxy, call: &Call, mut settings: pb::Settings) -> Result<pb::Settings, RpcError> {
     let roles = roles(&settings)?;
     roles.check(&call.caller)?;
-    let topic = roles.subscriptions().first().map(|subscription| subscription.topic.clone());
+    let topics: Vec<_> = roles.subscriptions().iter().map(|subscription| subscription.topic.clone()).collect();
+    let topic = topics.first().map(String::as_str);
     proxy.sessions.apply_settings(call, roles)?;
 
     let config = &proxy.config;
@@ -32,9 +34,9 @@ pub(super) async fn exchange(proxy: &Proxy, call: &Call, mut settings: pb::Setti
     }
     if let Some(PubSub::Subscription(subscription)) = &mut settings.pub_sub {
         let name = pb::name(&subscription.group);
-        let mut group = group_config(proxy, name, topic.as_deref()).await?;
+        let mut group = group_config(proxy, name, &topics).await?;
         if is_lite {
-            let parent = topic.as_deref().or(LiteGroup::of(&group).map(|group| group.parent)).unwrap_or_default();
+            let parent = topic.or(LiteGroup::of(&group).map(|group| group.parent)).unwrap_or_default();
             let bound = lite::bound_group(proxy, call, name, parent).await?;
             call.caller.may_consume(name, parent)?;
             proxy.sessions.subscribe_lite(proxy, call, name, parent)?;
@@ -73,13 +75,33 @@ pub(super) fn check_type(client_type: i32) -> Result<(), RpcError> {
 }
 
 /// Does not guess if the brokers are unreachable: a client decides only once whether it consumes in order.
-async fn group_config(
-    proxy: &Proxy,
-    name: &str,
-    topic: Option<&str>,
-) -> Result<Arc<SubscriptionGroupConfig>, RpcError> {
-    let group = proxy.brokers.group(name, topic).await;
-    Ok(group.map_err(|error| RpcError::new(Code::InternalServerError, error.to_string()))?.unwrap_or_default())
+async fn group_config(proxy: &Proxy, name: &str, topics: &[String]) -> Result<Arc<SubscriptionGroupConfig>, RpcError> {
+    const CODE: Code = Code::InternalServerError;
+    let failed = |error: BrokerError| RpcError::new(CODE, error.to_string());
+    for topic in topics {
+        if !matches!(proxy.brokers.route(topic).await, Err(BrokerError::NoRoute(_))) {
+            return Ok(proxy.brokers.group(name, Some(topic)).await.map_err(failed)?.unwrap_or_default());
+        }
+    }
+    // The broker that responds may not be one that the group consumes from.
+    let group =
+        proxy.brokers.group(name, topics.first().map(String::as_str)).await.map_err(failed)?.unwrap_or_default();
+    if group.consume_message_orderly || LiteGroup::of(&group).is_some() {
+        return Ok(group);
+    }
+    if let Some(ordered) = proxy.brokers.ordered_group(name).await {
+        return Ok(ordered);
+    }
+    if let Some(topic) = topics.first()
+        && let Some(broker) = auto_create::absent_brokers(proxy).await.map_err(failed)?.first()
+    {
+        let text = format!(
+            "cannot tell whether group {name} is ordered: topic {topic} has no route, and {broker} is down; start that \
+             broker, or create the topic"
+        );
+        return Err(RpcError::new(CODE, text));
+    }
+    Ok(group)
 }
 
 fn roles(settings: &pb::Settings) -> Result<Roles, RpcError> {

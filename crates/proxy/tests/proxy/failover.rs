@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raptormq_grpc::unstable as pb;
 use raptormq_protocol::body::TopicConfig;
-use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::hash::{java_hash, jump_hash};
 use raptormq_protocol::json;
 use raptormq_protocol::route::{ClusterInfo, TopicRouteData};
@@ -388,7 +388,7 @@ async fn requests_for_an_absent_broker_do_not_go_to_the_one_that_has_taken_its_a
     let (fixture, standby) = (Fixture::with(Mode::Cluster, &[], &[]).await, Cluster::start().await.unwrap());
     let peer = Peer::new(fixture.proxy.remoting_address().unwrap().to_string());
     let is_served = async |broker: &str| {
-        let request = Request::new(RequestCode::GET_MAX_OFFSET).field("topic", "T").field("queueId", "0");
+        let request = Request::new(RequestCode::GET_EARLIEST_MSG_STORETIME).field("topic", "T").field("queueId", "0");
         peer.call(request.field("bname", broker)).await.is_success()
     };
     let registration = register(&fixture.cluster, "former", standby.broker_addr()).await;
@@ -397,4 +397,56 @@ async fn requests_for_an_absent_broker_do_not_go_to_the_one_that_has_taken_its_a
     route_is(&fixture.cluster, |route| route.broker_datas.len() == 1).await;
     let _registration = register(&fixture.cluster, "next", standby.broker_addr()).await;
     until("only the next broker", async || is_served("next").await && !is_served("former").await).await;
+}
+
+#[tokio::test]
+async fn a_broker_neither_takes_nor_reports_the_offsets_of_another() {
+    let fixture = fixture(Mode::Cluster, &[]).await;
+    let broker = &fixture.broker;
+    store(&fixture, &["a", "b"]).await;
+    broker.join("c", "G", "T", "*").await;
+    let about = |code, name: &str| {
+        Request::new(code).field("consumerGroup", "G").field("topic", "T").field("queueId", "0").field("bname", name)
+    };
+    let commit =
+        |name: &str, offset: &str| about(RequestCode::UPDATE_CONSUMER_OFFSET, name).field("commitOffset", offset);
+    broker.ok(commit("broker-a", "1")).await;
+    let mut header = peer::pull_header("G", "T");
+    (header.sys_flag, header.commit_offset) = (header.sys_flag | 1, 2);
+    let pull = Request::new(RequestCode::PULL_MESSAGE).header(&header).field("bname", "former");
+    let query = broker.begin(&about(RequestCode::QUERY_CONSUMER_OFFSET, "former")).await;
+    for request in [commit("former", "2"), pull, about(RequestCode::GET_MAX_OFFSET, "former")] {
+        let (code, remark) = broker.rejected(request).await;
+        assert!(code == ResponseCode::SERVICE_NOT_AVAILABLE && remark.contains("no master of former"), "{remark}");
+    }
+    assert_eq!(broker.consumer_offset("G", "T", 0).await, Some(1));
+    assert!(futures_util::FutureExt::now_or_never(query).is_none());
+}
+
+#[tokio::test]
+async fn a_consumer_is_not_told_that_its_group_is_unordered_while_its_topic_has_no_route() {
+    for auto_create in ["false", "true"] {
+        let fixture = Fixture::with(Mode::Cluster, &[], &[("grpcAutoCreateTopicEnable", auto_create)]).await;
+        let keys = [("brokerRole", "ASYNC_MASTER"), ("brokerName", "broker-b")];
+        let second = fixture.cluster.slave(0, &keys).await.unwrap();
+        let client = fixture.client("c");
+        let group = r#"{"groupName":"G","consumeMessageOrderly":true}"#;
+        Peer::new(second.addr()).ok(Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).body(group)).await;
+        until("an ordered group", async || {
+            let (_stream, settings) = client.exchange_settings(consumer("G", "Missing", "*")).await;
+            matches!(settings.pub_sub, Some(pb::settings::PubSub::Subscription(it)) if it.fifo == Some(true))
+        })
+        .await;
+        // Without a broker that is down, an unordered group is no guess.
+        client.exchange_settings(consumer("Unordered", "Missing", "*")).await;
+
+        drop(second);
+        until("a rejection", async || {
+            let mut stream = fixture.client("d").telemetry().await;
+            stream.send(pb::telemetry_command::Command::Settings(consumer("G", "Missing", "*")));
+            stream.next().await.is_err_and(|error| error.message().contains("broker-b is down"))
+        })
+        .await;
+        fixture.client("e").exchange_settings(consumer("Unordered", "T", "*")).await;
+    }
 }
