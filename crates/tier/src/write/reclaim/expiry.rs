@@ -49,6 +49,12 @@ impl Retention<'_> {
         expiry_ms(segment.last_ms, all.fold(self.catalog.kept_ms(DEFAULT_SCOPE), i64::max))
     }
 
+    /// When a run expires, whether the catalog has it or not.
+    pub(super) fn end_of_run(&self, run: &Run) -> i64 {
+        let may_expire = run.last_log_offset < self.expires_before;
+        if may_expire { expiry_ms(run.last_ms, self.catalog.kept_ms(&run.topic)) } else { i64::MAX }
+    }
+
     /// The deaths of a segment's runs. None was deleted before `intact_ms`.
     pub(super) fn deaths<'r>(&self, segment: &Segment, runs: impl Iterator<Item = &'r Run>, intact_ms: i64) -> Deaths {
         let earlier = self.catalog.segments().iter().take_while(|other| other.id != segment.id);

@@ -6,6 +6,7 @@
 mod expiry;
 mod garbage;
 mod merge;
+mod orphan;
 mod rewrite;
 
 use foldhash::{HashMap, HashSet};
