@@ -75,6 +75,7 @@ impl Tables {
                 && !copy.is_deleted(catalog, deletions.get(&copy.topic).map(|deletion| deletion.log_offset))
         });
         complete_topics(&mut topics, catalog, index, restored);
+        add_new_queues(&mut topics, catalog, restored);
         let queues = queues(&topics, catalog, index);
         move_offsets(&mut offsets, &queues, restored);
         restored.group_count = tables.parse::<SubscriptionGroupWrapper>(GROUPS)?.subscription_group_table.len();
@@ -136,6 +137,23 @@ fn complete_topics(
         }
     }
     restored.topic_count = table.len();
+}
+
+/// Raises the queue count of each topic that has had messages in higher queues since its settings were uploaded. Older
+/// messages there mean that the operator has lowered the count.
+fn add_new_queues(topics: &mut TopicConfigSerializeWrapper, catalog: &Catalog, restored: &mut Restored) {
+    let (metadata_ms, mut raised) = (restored.metadata_ms.unwrap_or(i64::MIN), BTreeMap::new());
+    for (topic, queue_id, queue) in catalog.queues() {
+        let Some(config) = topics.topic_config_table.get_mut(topic.as_str()) else { continue };
+        let is_new = queue.last_ms >= metadata_ms && gap::message_count(queue) > 0;
+        if is_new && queue_id >= config.read_queue_nums.max(config.write_queue_nums) {
+            let count = queue_id.saturating_add(1);
+            (config.read_queue_nums, config.write_queue_nums) = (count, count);
+            raised.insert(topic, count);
+        }
+    }
+    let what = "the last queue count of these topics, which now have as many queues as their messages need";
+    restored.note(what, raised.iter().map(|(topic, count)| format!("{topic} ({count})")));
 }
 
 /// The uploaded queues, and the others of each topic, whose first messages may have been lost.
