@@ -14,6 +14,7 @@ pub(crate) mod ack;
 pub(crate) mod acting_master;
 mod cursor;
 mod cursors;
+mod earlier;
 pub(crate) mod fetch;
 pub(crate) mod inspect;
 pub(crate) mod order;
@@ -39,6 +40,7 @@ use raptormq_config::StoreConfig;
 use raptormq_protocol::code::ResponseCode;
 
 use self::cursor::Cursor;
+use self::earlier::EarlierPops;
 use self::order::OrderTable;
 pub(crate) use self::term::PopTerm;
 use self::withdrawal::Withdrawals;
@@ -64,6 +66,8 @@ pub(crate) struct Pops {
     /// The FIFO locks between terms. During a term its cursors have them.
     order: Mutex<OrderTable>,
     is_order_dirty: AtomicBool,
+    /// Only the thread `broker-tier` uses it.
+    earlier: Mutex<EarlierPops>,
 }
 
 /// A group's pop position in one queue, and its unacknowledged messages.
@@ -91,6 +95,7 @@ impl Pops {
             current: TermSlot::default(),
             order: Mutex::new(persisted),
             is_order_dirty: AtomicBool::new(false),
+            earlier: Mutex::default(),
         }
     }
 

@@ -15,6 +15,8 @@ pub(crate) fn source(lite: Arc<Lite>) -> MetadataSource {
 }
 
 fn metadata(state: State<'_>) -> Result<Metadata, Error> {
+    let unknown = |error| Error::new(ErrorKind::Unavailable, format!("cannot find the unacknowledged pops: {error}"));
+    state.pops.find_earlier().map_err(unknown)?;
     let mut metadata = Metadata::default();
     // Backwards, so that the topics and groups are not older than the offsets that refer to them.
     for table in TABLES.iter().rev() {

@@ -76,6 +76,12 @@ fn for_restore(state: State<'_>) -> ConsumerOffsetSerializeWrapper {
                 position.and_then(|position| position.oldest_unacked).map_or(*offset, |oldest| oldest.min(*offset));
         }
     }
+    state.pops.for_each_earlier(|topic, group, queue_id, oldest| {
+        let queues = offset_table.get_mut(format!("{topic}@{group}").as_str());
+        if let Some(offset) = queues.and_then(|queues| queues.get_mut(&queue_id)) {
+            *offset = oldest.min(*offset);
+        }
+    });
     // Idle consumers advance the version by committing the same offsets.
     ConsumerOffsetSerializeWrapper { data_version: None, offset_table }
 }

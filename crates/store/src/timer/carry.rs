@@ -14,7 +14,7 @@ use super::dequeue::{DueRecord, STEP_BYTES_MAX, STEP_COUNT_MAX, Stamps};
 use super::format::{TimerEntry, WheelSlot};
 use super::records::{Records, Timed};
 use super::{Timer, least};
-use crate::{PutStatus, Staging, Store};
+use crate::{PutStatus, QueueEntry, Staging, Store};
 
 /// The timer's records that wait in the beginning of the commit log, in 32 bytes each.
 #[derive(Default)]
@@ -112,6 +112,35 @@ impl Timer {
         // After being killed, RocketMQ enqueues some records a second time.
         waiting.records.dedup_by_key(|record| record.log_offset);
         Ok(waiting)
+    }
+
+    /// Lists the records that wait for a topic, without their tags codes, and returns the queue offset from which
+    /// records are not listed. Some may be for another topic. Otherwise it is like [`Timer::waiting_before`].
+    #[doc(hidden)]
+    pub fn waiting_for(&self, topics: &[&str]) -> io::Result<(Vec<QueueEntry>, i64)> {
+        let hashes: Vec<_> = topics.iter().map(|topic| java_hash(topic)).collect();
+        let state = self.state.lock();
+        let (next, carried_to, postponements) = (state.next, state.carried_to, state.postponements);
+        let slots: Vec<_> = state.slots.iter().map(|(slot_ms, slot)| (*slot_ms, *slot)).collect();
+        drop(state);
+        let mut records = Vec::new();
+        for (slot_ms, slot) in slots {
+            let entries = match self.entries_in(slot_ms, slot) {
+                Err(_) if !self.has_entry(slot_ms, slot.last) => continue,
+                entries => entries?,
+            };
+            let own =
+                entries.iter().filter(|entry| entry.log_offset >= carried_to && hashes.contains(&entry.topic_hash));
+            records.extend(own.map(|entry| QueueEntry {
+                log_offset: entry.log_offset,
+                size: entry.size,
+                tags_code: 0,
+            }));
+        }
+        if self.state.lock().postponements != postponements {
+            return Err(io::Error::new(io::ErrorKind::WouldBlock, "timer entries were moved while they were listed"));
+        }
+        Ok((records, next))
     }
 
     /// Makes [`Dequeue::step`](super::Dequeue::step) carry these records of this timer forward. After an error it drops

@@ -102,7 +102,7 @@ pub trait Host: Send + Sync {
     fn topics_version(&self) -> u64;
     /// The reserve time of a topic.
     fn reserve_time(&self, topic: &str) -> ReserveTime;
-    /// The current topics, groups, offsets and request modes.
+    /// The current topics, groups, offsets and request modes. The kind `Unavailable` means that they are not known yet.
     fn metadata(&self) -> Result<Metadata>;
     /// The last deletion of each topic. A new master commits those that the catalog may lack.
     fn deletions(&self) -> Vec<Deletion> {

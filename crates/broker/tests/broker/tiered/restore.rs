@@ -2,9 +2,12 @@
 
 use raptormq_broker::{Broker, restore_store};
 use raptormq_config::BrokerRole;
+use raptormq_protocol::body::TopicConfig;
 use raptormq_store::disk::real::RealDisk;
+use raptormq_testkit::peer::topic_request;
 use raptormq_tier::offline::restore::Restored;
 
+use super::agreement::uploaded;
 use super::replicas::new_slave;
 use super::*;
 use crate::group::{Group, Mode};
@@ -409,6 +412,102 @@ async fn a_restore_repeats_the_pops_that_were_not_acknowledged() {
     assert!(tiered.rig.persisted("consumerOffset.json").contains("T@g"));
     let (rig, _) = restored(&tiered.bucket, &tiered.clock, |_| ());
     assert_eq!(names(&pop_all(&rig.peer(), 2).await), "1 2");
+}
+
+#[tokio::test]
+async fn a_restore_repeats_the_unacknowledged_pops_of_an_earlier_run() {
+    let mut tiered = Tiered::new(|_| ());
+    tiered.send(0..3).await;
+    let popped = pop_all(&tiered.peer, 3).await;
+    ok(&tiered.peer, Request::new(RequestCode::ACK_MESSAGE).header(&popped[0].header(None))).await;
+    tiered.restart().await;
+    ok(&tiered.peer, create("AfterRestart")).await;
+    until("this run has uploaded its offsets", async || tiered.bucket.contains("AfterRestart")).await;
+    tiered.rig.stop().await;
+    let (rig, _) = restored(&tiered.bucket, &tiered.clock, |_| ());
+    assert_eq!(names(&pop_all(&rig.peer(), 2).await), "1 2");
+}
+
+#[tokio::test]
+async fn a_restore_adds_the_queues_that_got_messages_after_the_topics_were_uploaded() {
+    let (mut tiered, backup) = (Tiered::new(|_| ()), Backup::new());
+    let (objects, copy) = (tiered.bucket.path().join("metadata"), backup.0.path().join("metadata"));
+    let with_queues = |topic: &str, count| {
+        let (read_queue_nums, write_queue_nums) = (count, count);
+        let topic_name = topic.into();
+        topic_request(&TopicConfig { topic_name, read_queue_nums, write_queue_nums, perm: 6, ..TopicConfig::default() })
+    };
+    let shrink = [with_queues("Shrunk", 8), Message::new("Shrunk").queue(5).request("old"), with_queues("Shrunk", 2)];
+    for request in shrink.into_iter().chain([with_queues("T", 2), create("LastTopic")]) {
+        ok(&tiered.peer, request).await;
+        tiered.clock.advance(1000);
+    }
+    until("the topics are uploaded", async || tiered.bucket.contains("LastTopic")).await;
+    uploaded(&tiered.peer).await;
+    tiered.rig.stop().await;
+    // No more metadata can be written.
+    std::fs::rename(&objects, &copy).unwrap();
+    std::fs::write(&objects, "").unwrap();
+    tiered.rig.start();
+    let peer = tiered.rig.peer();
+    until("a send is accepted", async || peer.call(filler()).await.is_success()).await;
+    ok(&peer, with_queues("T", 8)).await;
+    ok(&peer, Message::new("T").queue(5).request("new")).await;
+    uploaded(&peer).await;
+    tiered.rig.stop().await;
+    std::fs::remove_file(&objects).unwrap();
+    std::fs::rename(&copy, &objects).unwrap();
+
+    let (rig, result) = restored(&tiered.bucket, &tiered.clock, |_| ());
+    assert!(matches!(&result.losses[..], [loss] if loss.ends_with("need: T (6)")), "{result:?}");
+    let header = PullMessageRequestHeader { queue_id: 5, ..Pull::new("T", 0).header() };
+    assert_eq!(pull_with_retries(&rig.peer(), header).await.0, ["new"]);
+}
+
+#[tokio::test]
+async fn the_segments_that_an_older_catalog_lacks_stay_unless_they_are_uploaded_again() {
+    let mut tiered = Tiered::new(|_| ());
+    let catalog = tiered.bucket.path().join("catalog");
+    tiered.send(0..1).await;
+    uploaded(&tiered.peer).await;
+    // Entries never change, so an older catalog consists of the first ones.
+    let count = std::fs::read_dir(catalog.join("entries")).unwrap().count();
+    ok(&tiered.peer, Message::new("Late").request("only in the bucket")).await;
+    tiered.evict().await;
+    uploaded(&tiered.peer).await;
+    ok(&tiered.peer, Message::new("T").request("also on the disk")).await;
+    uploaded(&tiered.peer).await;
+    tiered.rig.stop().await;
+    for entry in std::fs::read_dir(catalog.join("entries")).unwrap().flatten() {
+        if entry.file_name().to_string_lossy().parse().is_ok_and(|number: usize| number > count) {
+            std::fs::remove_file(entry.path()).unwrap();
+        }
+    }
+    for file in std::fs::read_dir(tiered.rig.store_path("raptormq.tier")).unwrap().flatten() {
+        if file.file_name().to_string_lossy().starts_with("catalog.") {
+            std::fs::remove_file(file.path()).unwrap();
+        }
+    }
+    let copies = |text| directories_with(&tiered.bucket, text).len();
+    let of_first_run = |text: &str| {
+        let mut objects = tiered.bucket.objects().into_iter();
+        objects.any(|(path, content)| {
+            path.to_string_lossy().contains("segments/0000000001-") && String::from_utf8_lossy(&content).contains(text)
+        })
+    };
+    tiered.rig.start();
+    until("the local message is uploaded again", async || copies("also on the disk") > 1).await;
+    repeat_until("its first segment is deleted", async || {
+        tiered.clock.advance(30_000);
+        !of_first_run("also on the disk")
+    })
+    .await;
+    // The sweep examines a segment in each step, and each upload takes at least one.
+    for _ in 0..directories_with(&tiered.bucket, "RMQTSEG").len() {
+        ok(&tiered.rig.peer(), numbered(1)).await;
+        uploaded(&tiered.rig.peer()).await;
+    }
+    assert!(of_first_run("only in the bucket") && copies("also on the disk") > 0);
 }
 
 #[tokio::test]

@@ -65,7 +65,10 @@ impl MetadataUpload {
 
     pub(super) fn step(&mut self, session: &mut Session) -> Result<Outcome> {
         if self.in_flight.is_none() && self.is_due(session) {
-            self.start(session)?;
+            match self.start(session) {
+                Err(error) if error.kind == ErrorKind::Unavailable => return Ok(Outcome::Waiting),
+                started => started?,
+            }
         }
         self.complete(session)
     }
