@@ -30,10 +30,10 @@ use super::role_change::{NextRole, clamp_offsets, transition};
 use super::{Cluster, group_clients, membership};
 use crate::core::members::MASTER_ID;
 use crate::core::replicas::SyncRule;
-use crate::core::role::Admission;
+use crate::core::role::{Admission, Role};
 use crate::journal::handover;
 use crate::metadata::change_feed::Tracked as _;
-use crate::tables::{deletions, groups, offset_sync, peer, topics};
+use crate::tables::{deletions, groups, offset_sync, peer, topics, users};
 
 /// How long a synchronous master waits after a crash for a slave to be listed. Name servers may have restarted too, and
 /// brokers register with them again within a second.
@@ -46,6 +46,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const STALL_MAX: Duration = Duration::from_secs(3);
 /// How long a promotion waits for the master to respond.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// A pause of the process that is this long may have led to the promotion of a slave.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
 
 /// Another broker of the group.
 struct Other {
@@ -183,8 +185,16 @@ pub(super) async fn catch_up(replica: &Arc<Replica>) -> bool {
 /// paused or cut off while its slave was promoted.
 async fn watch_other_master(cluster: &Arc<Cluster>, client: &Client) {
     let (slaves, group_client) = (&cluster.core.slaves, group_clients::group_client(cluster, client, false));
+    let has_had_slave = || slaves.replicated(1).is_some_and(|replicated| replicated.value() > 0);
     loop {
+        let due = Instant::now() + RETRY;
         sleep(RETRY).await;
+        if due.elapsed() >= PAUSE_MIN && has_had_slave() {
+            let _hold = Hold::new(&cluster.core.role);
+            if let Some(master) = successor(cluster, client, &group_client).await {
+                return step_aside(cluster, master);
+            }
+        }
         let other = cluster.registrar.other_master.lock().clone();
         if let Some(other) = other
             && cluster.registrar.registered_count() == 0
@@ -194,13 +204,46 @@ async fn watch_other_master(cluster: &Arc<Cluster>, client: &Client) {
         }
         // The next registration may be 30 s away, but a slave that is promoted disconnects.
         if slaves.status(0).is_empty()
-            && slaves.replicated(1).is_some_and(|replicated| replicated.value() > 0)
+            && has_had_slave()
             && let Some(members) = membership::others_at_any(cluster, client).await
             && let Some((_, master)) = members.into_iter().find(|(id, _)| *id == MASTER_ID)
             && let Some(other) = query(&group_client, &master).await
             && has_later_record(cluster, &group_client, &other).await
         {
             return step_aside(cluster, master);
+        }
+    }
+}
+
+/// The master that the name servers list in place of this one, if it has a part of this log or later messages.
+async fn successor(cluster: &Cluster, client: &Client, group_client: &Client) -> Option<String> {
+    let members = membership::others_at_any(cluster, client).await?;
+    let (_, master) = members.into_iter().find(|(id, _)| *id == MASTER_ID)?;
+    let other = query(group_client, &master).await?;
+    let offset = other.last_record_offset?;
+    let is_shared = match cluster.core.store.local_record(offset) {
+        Ok(own) => record_at(group_client, &master, offset).await == Some(own),
+        Err(_) => false,
+    };
+    (is_shared || has_later_record(cluster, group_client, &other).await).then_some(master)
+}
+
+/// Holds sends until it is dropped, unless they are rejected by then.
+struct Hold<'a>(&'a Role);
+
+impl Hold<'_> {
+    fn new(role: &Role) -> Hold<'_> {
+        if role.admission() == Admission::Open {
+            role.set_admission(Admission::Checking);
+        }
+        Hold(role)
+    }
+}
+
+impl Drop for Hold<'_> {
+    fn drop(&mut self) {
+        if self.0.admission() == Admission::Checking {
+            self.0.set_admission(Admission::Open);
         }
     }
 }
@@ -318,6 +361,13 @@ async fn copy(replica: &Arc<Replica>, client: &Client, slave: &Other, changed_ms
     let cluster = &replica.cluster;
     topics::merge_from_slave(&cluster.core, client, &slave.address, changed_ms.0).await?;
     groups::merge_from_slave(&cluster.core, client, &slave.address, changed_ms.1).await?;
+    // The slaves of RocketMQ do not follow their master's users.
+    if let Some(offset) = slave.last_record_offset
+        && let Some(last) = record_at(client, &slave.address, offset).await
+        && let Err(reason) = users::merge_from_slave(&cluster.core, client, &slave.address, &last).await
+    {
+        tracing::warn!(slave = slave.address, reason, "cannot copy the slave's users; their latest changes are lost");
+    }
     let copied = copy_log(replica, client, slave).await;
     if let Err(error) = deletions::recover(cluster.tables()) {
         tracing::error!(%error, "cannot remove the files of a deleted topic; its messages may be delivered again");

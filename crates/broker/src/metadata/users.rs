@@ -119,6 +119,11 @@ impl UserFile {
         }
     }
 
+    /// When the users last changed.
+    pub(crate) fn changed_ms(&self) -> io::Result<i64> {
+        self.disk.modified_ms(&self.path)
+    }
+
     fn write(&self, users: &Users) -> io::Result<()> {
         let text = serde_json::to_vec_pretty(users)?;
         if text.len() as u64 > FILE_BYTES_MAX {

@@ -26,7 +26,7 @@ pub(crate) mod offset_sync;
 pub(crate) mod offsets;
 mod session_sync;
 pub(crate) mod topics;
-mod users;
+pub(crate) mod users;
 
 use std::io;
 

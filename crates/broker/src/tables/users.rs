@@ -3,12 +3,17 @@
 
 use raptormq_auth::Users;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::{Client, Request};
 
 use super::declaration::{Bucket, Declaration, File, Journal, OnDeletion, Polling};
 use super::peer::{INTERVAL, INTERVAL_SHORT, Link, TIMEOUT};
 use super::rows::{RowAccess, decode, encode, rules};
+use crate::core::Core;
 use crate::core::access_control::Access;
+
+/// How long a running slave takes at most to copy a change of the users.
+const COPIED_WITHIN_MS: i64 = 30_000;
 
 /// A single row, so that a master without user management does not delete the other members' users.
 pub(super) const USERS: Declaration = Declaration {
@@ -76,6 +81,37 @@ async fn run(link: &dyn Link) {
         last_logged = copied.err();
         tokio::time::sleep(INTERVAL).await;
     }
+}
+
+/// At a master that lacks a part of a slave's log, which ends with `last`: adopts that slave's users, unless the local
+/// ones may be newer. The slave would otherwise replace them with this broker's.
+pub(crate) async fn merge_from_slave(core: &Core, client: &Client, slave: &str, last: &[u8]) -> Result<(), String> {
+    let access = &core.access;
+    let last = RecordView::parse(last).map_err(|error| error.to_string())?;
+    let own = core.store.last_record_offset().and_then(|offset| core.store.local_record(offset).ok());
+    let has_had_successor = last.store_host != core.identity.store_host
+        && own.is_some_and(|own| RecordView::parse(&own).is_ok_and(|own| own.store_host != last.store_host));
+    // A crash can cost the end of the log, but no change of the users. The slave may not have copied the last ones.
+    let was_copied = |changed_ms: i64| last.store_timestamp_ms > changed_ms.saturating_add(COPIED_WITHIN_MS);
+    let is_outdated =
+        has_had_successor || core.store.recovered().was_clean || access.file.changed_ms().is_ok_and(was_copied);
+    if access.control.users().is_none() || !is_outdated {
+        return Ok(());
+    }
+    let mut theirs = match fetch(access, client, slave).await {
+        Err(CopyError::NoUsers) => return Ok(()),
+        fetched => fetched.map_err(|error| error.to_string())?,
+    };
+    access.file.follow(&access.control, |users| {
+        // Only a successor proves a deletion. A slave may never have had this broker's users.
+        if !has_had_successor {
+            theirs.add_missing(users);
+        }
+        access.file.back_up_replaced(users, &theirs);
+        *users = theirs;
+    });
+    tracing::info!(slave, "copied users and policies from a slave");
+    Ok(())
 }
 
 /// The master's users. Its address comes from a name server, so it must prove that it knows this broker's password.

@@ -189,6 +189,15 @@ fn a_removed_member_of_a_dledger_group_does_not_replace_the_single_broker() {
 
 #[test]
 fn a_master_that_was_replaced_while_it_hung_rejects_sends() {
+    replace_hung_master(true);
+}
+
+#[test]
+fn a_master_that_hung_rejects_sends_before_its_successor_has_a_message() {
+    replace_hung_master(false);
+}
+
+fn replace_hung_master(sends_to_successor: bool) {
     let group = Group::new();
     let names = group.serve(0, "");
     let master = group.broker(MASTER, "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=60000\n");
@@ -197,6 +206,7 @@ fn a_master_that_was_replaced_while_it_hung_rejects_sends() {
     let signal =
         |name: &str| std::process::Command::new("kill").arg(name).arg(master.id().to_string()).status().unwrap();
     assert!(signal("-STOP").success());
+    let paused_at = std::time::Instant::now();
     let (home, address) = (group.homes[0].path(), format!("127.0.0.1:{}", group.ports[SLAVE]));
     let succeeds = |words: &[&str]| {
         until_blocking(words[0], || {
@@ -209,7 +219,10 @@ fn a_master_that_was_replaced_while_it_hung_rejects_sends() {
         let text = std::fs::read_to_string(home.join("logs/rocketmqlogs/namesrv.log")).unwrap();
         if text.contains("a broker replaced another") { Ok(()) } else { Err(text) }
     });
-    succeeds(&["send", "T", "y"]);
+    if sends_to_successor {
+        succeeds(&["send", "T", "y"]);
+    }
+    until_blocking("the pause is long enough to be noticed", || paused_at.elapsed().as_secs() >= 3);
 
     assert!(signal("-CONT").success());
     until_blocking("the former master rejects sends", || {

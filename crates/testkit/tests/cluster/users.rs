@@ -81,3 +81,29 @@ async fn a_slave_keeps_its_users_if_the_master_has_lost_its_store() {
     until("the slave rejects the master's tables", async || checks().contains("it has lost its store")).await;
     assert!(has_user(slave.addr()).await);
 }
+
+#[tokio::test]
+async fn a_former_master_copies_the_users_of_its_demoted_successor() {
+    let builder = CHECKING.iter().fold(Cluster::builder(), |builder, (key, value)| builder.set(key, value));
+    let mut cluster = builder.set("brokerRole", "SYNC_MASTER").start().await.unwrap();
+    let successor = cluster.slave(1, CHECKING).await.unwrap();
+    let (master, peer) = (Peer::new(cluster.broker_addr()), Peer::new(successor.addr()));
+    let send = signed("brokers", Request::new(RequestCode::SEND_MESSAGE_V2).header(&send_header("p", "T")).body("x"));
+    until("the slave has a message", async || master.call(send.clone()).await.is_success()).await;
+    cluster.stop_broker().await;
+    peer.ok(by("brokers", RequestCode::UPDATE_BROKER_CONFIG, "brokerRole=ASYNC_MASTER\n")).await;
+    until("the successor has a message", async || peer.call(send.clone()).await.is_success()).await;
+    peer.ok(by("brokers", RequestCode::AUTH_CREATE_USER, r#"{"password":"secret"}"#)).await;
+    peer.ok(by("brokers", RequestCode::UPDATE_BROKER_CONFIG, "brokerRole=SLAVE\nbrokerId=1\n")).await;
+    let names = Peer::new(cluster.namesrv_addr());
+    until("the successor is listed as a slave", async || {
+        let listing = names.ok(Request::new(RequestCode::GET_BROKER_CLUSTER_INFO)).await.body;
+        String::from_utf8_lossy(&listing).contains(&format!("1:\"{}", successor.addr()))
+    })
+    .await;
+
+    cluster.restart_broker().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    until("sends are accepted", async || master.call(send.clone()).await.is_success()).await;
+    assert!(!master.ok(by("brokers", RequestCode::AUTH_GET_USER, "")).await.body.is_empty());
+}
