@@ -94,8 +94,7 @@ impl Broker {
         let budget = Budget::new(settings.broker.client_bytes_max);
         let filters = Arc::new(ConsumerFilters::new(&settings.broker, filters, budget.clone(), clock.now_ms()));
         let options = StoreOptions { bit_maps: Some(Arc::clone(&filters) as Arc<dyn BitMaps>), ..store_options };
-        let compacted = takeover::compaction::compacted_topics(&topics);
-        let store = takeover::open_store(&settings, options.clone(), &compacted, &disk, Arc::clone(&clock))?;
+        let store = takeover::open_store(&settings, options.clone(), &topics, &disk, Arc::clone(&clock))?;
         crate::metadata::file_modes::restrict(&settings, &*disk, &store, &options);
         let now_ms = clock.now_ms();
         // Read these again: another broker may have held the store and written them since the preflight.
@@ -159,6 +158,7 @@ impl Broker {
             members: Members::new(&settings),
             slaves: Slaves::new(ha::options(&settings)),
             quorum: TermSlot::default(),
+            has_ignored_lmqs: false.into(),
             settings: SharedSettings::new(settings),
         });
         let consumers = Consumers::new(Arc::clone(&core), Arc::clone(&stats), filters, budget);

@@ -95,6 +95,16 @@ impl Inventory {
         Ok((!files.ordinary.queues.is_empty()).then_some(files))
     }
 
+    /// The same after a kill, when the last queues may have no files yet. For those, the table of topics decides.
+    pub(super) fn of_killed_master(store: &Preflight<'_>) -> io::Result<Option<Inventory>> {
+        let mut files = Inventory::of_complete_files(store)?;
+        if let Some(files) = &mut files {
+            let until = store.dispatched_until()?;
+            (files.ordinary.complete_until, files.lmqs.complete_until, files.has_all_topics) = (until, until, true);
+        }
+        Ok(files)
+    }
+
     /// Whether a queue that was rebuilt, with its last message at this log offset, had been deleted.
     pub(super) fn was_deleted(&self, topics: &Topics, topic: &str, queue_id: i32, last_message: i64) -> bool {
         let listing = if is_lmq(topic) { &self.lmqs } else { &self.ordinary };

@@ -28,15 +28,17 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use raptormq_config::{BrokerSettings, TERMINAL};
+use raptormq_config::{BrokerRole, BrokerSettings, TERMINAL};
+use raptormq_protocol::body::TopicConfigSerializeWrapper;
 use raptormq_store::disk::Disk;
 use raptormq_store::{Clock, LayoutError, OpenError, Preflight, Store, StoreOptions};
 
 use self::files::TieredStorage;
-use self::inventory::{Inventory, Topics};
+use self::inventory::Inventory;
 use self::ledger::Ledger;
 use self::rocksdb::Source;
 use self::rocksdb::database::Database;
+use crate::metadata::master_state;
 
 /// The store that is checked.
 struct Takeover<'a> {
@@ -49,17 +51,17 @@ struct Takeover<'a> {
     torn_logs: RefCell<BTreeSet<PathBuf>>,
 }
 
-/// Opens the store, unless data would be lost. `compacted` names the compacted topics.
+/// Opens the store, unless data would be lost. `topics` is the store's table.
 pub(crate) fn open_store(
     settings: &BrokerSettings,
     options: StoreOptions,
-    compacted: &[String],
+    topics: &TopicConfigSerializeWrapper,
     disk: &Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
 ) -> Result<Store, OpenError> {
     let root = options.root.clone();
     let config = &settings.store;
-    let mut inventory = None;
+    let (mut inventory, compacted) = (None, &compaction::compacted_topics(topics));
     let store = Store::open_if(options, Arc::clone(disk), clock, |store| {
         admit(settings, store, disk, compacted)?;
         // If the queues cannot be listed, all are kept.
@@ -68,13 +70,24 @@ pub(crate) fn open_store(
         Ok(())
     })?;
     store.set_lite_quotas(config.lite_topics_max as usize, config.enable_lmq_quota);
-    let dropped = inventory.iter().try_for_each(|listed| import::queues::drop_deleted(&store, listed, &Topics::new()));
+    let dropped = inventory.iter().try_for_each(|listed| {
+        import::queues::drop_deleted(&store, listed, &import::queues::possible_topics(&store, topics))
+    });
     if let Err(error) = dropped.and_then(|()| compaction::import(settings, &store, &**disk, compacted)) {
         // The first error is the one to report.
         drop(store.close());
         return Err(OpenError::Io { root, error });
     }
     Ok(store)
+}
+
+/// Keeps a store that was imported as a slave's from being elected until it has caught up. It lacks the records that the
+/// master's import has appended, and as master it would have them truncated.
+pub(crate) fn await_imported_master(store: &Store, disk: &dyn Disk, root: &Path) -> io::Result<()> {
+    // An unreadable ledger was reported when the store was opened.
+    let Some(ledger) = Ledger::load(disk, root).ok().filter(|ledger| ledger.awaits_master) else { return Ok(()) };
+    store.mark_filling().map_err(io::Error::other)?;
+    Ledger { awaits_master: false, ..ledger }.write(disk, root)
 }
 
 /// Checks the store, and gives it the settings that it needs before recovery.
@@ -104,6 +117,14 @@ pub(crate) fn check(
 ) -> Result<(), LayoutError> {
     bucket::check_restored(&**disk, root)?;
     lite::check_exported(settings, store, root)?;
+    if settings.store.broker_role != BrokerRole::Slave && master_state::prevents_promotion(settings, &**disk) {
+        return Err(LayoutError::Wrong {
+            path: root.join(master_state::FILE),
+            expected: "a store that can be a master's".to_owned(),
+            found: format!("that of a slave, and {}", master_state::FINDING),
+            advice: master_state::REMEDY,
+        });
+    }
     if settings.store.timer_stop_enqueue && settings.store.timer_rocksdb_enable {
         tracing::warn!(
             target: TERMINAL,
@@ -199,18 +220,22 @@ impl<'a> Takeover<'a> {
         self.ledger.imported.contains_key(&source.part)
     }
 
-    /// The queues that RocketMQ 5 has left in files, if those are known to be all. Recovery scans the log after their
-    /// last entry, and would bring back the deleted topics that it finds there.
+    /// The queues that RocketMQ 5 has left in files, if they or its topics prove deletions. Recovery scans the end of the
+    /// log, and would bring back the deleted topics that it finds there.
     fn final_inventory(&self) -> io::Result<Option<Inventory>> {
         let config = &self.settings.store;
         // Only RocketMQ 5 writes `abort.bak`. It removes `abort` once everything is dispatched, except in these modes.
-        let is_final = self.was_clean()
-            && self.store.served_until().is_none()
+        let is_final = self.store.served_until().is_none()
             && self.modified_ms("abort.bak")?.is_some()
             && !(self.settings.elects_master() || self.modified_ms("epochFileCheckpoint")?.is_some())
             && !(config.duplication_enable || config.enable_build_consume_queue_concurrently)
             && self.store.rocksdb_queues().is_none();
-        if is_final { Inventory::of_complete_files(self.store) } else { Ok(None) }
+        match (is_final, self.was_clean()) {
+            (true, true) => Inventory::of_complete_files(self.store),
+            // A slave may get a topic after its messages.
+            (true, false) if config.broker_role != BrokerRole::Slave => Inventory::of_killed_master(self.store),
+            _ => Ok(None),
+        }
     }
 
     fn has_queue_files(&self) -> io::Result<bool> {

@@ -3,7 +3,10 @@
 use std::collections::HashSet;
 use std::io;
 
+use raptormq_protocol::body::TopicConfigSerializeWrapper;
 use raptormq_protocol::lite;
+use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::names::is_lmq;
 use raptormq_store::{Queue, Store};
 
 use crate::takeover::inventory::{Inventory, Topics};
@@ -38,6 +41,22 @@ pub(super) fn restore_ends(store: &Store, ends: &QueueEnds) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// The table's topics, and those that it may lack only because it is older than their last message.
+pub(in crate::takeover) fn possible_topics(store: &Store, table: &TopicConfigSerializeWrapper) -> Topics {
+    let stored_ms = |queue: &Queue| {
+        let record = store.local_record(store.last_log_offset_of(queue).ok()??).ok()?;
+        RecordView::parse(&record).ok().map(|view| view.store_timestamp_ms)
+    };
+    let mut topics = table.topic_config_table.clone();
+    for queue in store.queues().into_iter().filter(|queue| !is_lmq(&queue.topic)) {
+        if !topics.contains_key(&*queue.topic) && stored_ms(&queue).is_none_or(|ms| ms >= table.data_version.timestamp)
+        {
+            topics.insert(queue.topic.to_string(), Default::default());
+        }
+    }
+    topics
 }
 
 /// Deletes again the queues that had been deleted, and that the rebuild has brought back.

@@ -49,6 +49,20 @@ async fn deleted_queues_stay_deleted_in_a_store_that_needs_no_import() {
 }
 
 #[tokio::test]
+async fn after_a_kill_a_topic_stays_deleted_if_the_table_is_newer_than_its_messages() {
+    for (is_outdated, expected) in [(false, &[][..]), (true, &[LAST])] {
+        let store = unpack("index", "killed");
+        fs::remove_dir_all(store.path("rocksdbstore")).unwrap();
+        if is_outdated {
+            let table = r#"{"dataVersion":{"counter":1,"timestamp":1},"topicConfigTable":{}}"#;
+            fs::write(store.path("config/topics.json"), table).unwrap();
+        }
+        store.start().stop().await;
+        assert_eq!(revived(&store), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_store_without_its_queue_files_is_rebuilt() {
     let store = JavaStore::unpack("5.5-default-stopped");
     fs::remove_dir_all(store.path("consumequeue")).unwrap();
