@@ -26,6 +26,9 @@ pub(super) struct Ledger {
     /// Whether open transactions were left to a master. An import with that role can still append them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_left_transactions: bool,
+    /// Whether it was imported as a slave's in controller mode, and no broker has started on it in that mode since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) awaits_master: bool,
     /// Set while an import is incomplete.
     pub(super) unfinished: Option<Outset>,
     /// The queues that the store had before an incomplete import began to rebuild them.

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use raptormq_broker::{ImportOptions, import_store};
 use raptormq_config::{BrokerRole, BrokerSettings, FlushDiskType, Properties};
 use raptormq_protocol::body::EpochEntryCache;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
@@ -12,6 +13,7 @@ use raptormq_remoting::Request;
 use raptormq_store::Clock as _;
 use raptormq_store::disk::faulty::FaultyDisk;
 use raptormq_store::disk::memory::MemoryDisk;
+use raptormq_store::disk::real::RealDisk;
 use raptormq_testkit::{Cluster, Controllers};
 use tempfile::TempDir;
 
@@ -287,4 +289,27 @@ fn journaled_timer_offsets(store: &Path) -> Vec<i64> {
     let log: Vec<u8> = files.iter().flat_map(|path| std::fs::read(path).unwrap_or_default()).collect();
     let text = String::from_utf8_lossy(&log);
     text.split(r#""timer":{"progress":["#).skip(1).filter_map(|rest| rest.split_once(',')?.0.parse().ok()).collect()
+}
+
+#[tokio::test]
+async fn a_member_that_was_imported_as_a_slave_waits_for_the_master() {
+    let mut group = pair(metrics::serve);
+    group.ok(Message::new("T").request("first")).await;
+    let master = group.settled().await;
+    // Both stay in the sync state set.
+    group.controllers.as_mut().unwrap().stop(0).await;
+    for member in [1 - master, master] {
+        let rig = &mut group.rigs[member];
+        rig.crash().await;
+        let mut options = ImportOptions::default();
+        options.is_master = Some(member == master);
+        import_store(&rig.settings, options, Arc::new(RealDisk), group.clock.clone()).unwrap();
+    }
+    group.controllers.as_mut().unwrap().restart(0).await.unwrap();
+    group.rigs[1 - master].start();
+    metrics::probe(&group.rigs[1 - master], "/readyz", 503, "returns with its data").await;
+    group.rigs[master].start();
+    assert_eq!(group.settled().await, master);
+    group.rigs[master].kill();
+    assert_eq!(group.bodies("T", 0).await, ["first"]);
 }

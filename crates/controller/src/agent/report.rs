@@ -50,6 +50,10 @@ pub struct Condition {
     pub is_stalled: bool,
     /// It lacks unexpired records that its master has.
     pub is_incomplete: bool,
+    /// Its own settings exclude those records.
+    pub keeps_less: bool,
+    /// It has no tiered storage, although its master's bucket may have records that its log lacks.
+    pub lacks_bucket: bool,
     /// It asks to drop its log and copy the master's.
     pub wants_refill: bool,
     /// The epoch whose master it follows, if it has received nothing from that master for a second.

@@ -57,6 +57,12 @@ pub trait ControlledHost: MemberHost {
     fn earlier_majority(&self) -> usize {
         0
     }
+
+    /// See [`Condition::lacks_bucket`].
+    #[doc(hidden)]
+    fn lacks_bucket(&self) -> bool {
+        false
+    }
 }
 
 /// Where and how a master serves slaves.
@@ -193,6 +199,9 @@ impl<H: ControlledHost> Mode<H> for Controlled<H> {
         condition.sync_state_size_min = self.host.sync_state_size_min();
         condition.earlier_majority = self.host.earlier_majority();
         condition.missed_epoch = *self.missed_epoch.lock();
+        condition.lacks_bucket = self.host.lacks_bucket();
+        condition.keeps_less =
+            !self.copies_whole_log() || self.host.store().coverage().is_some_and(|own| own.lacks_only_expired);
         condition
     }
 

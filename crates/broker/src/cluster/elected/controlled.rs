@@ -28,6 +28,7 @@ use crate::journal::floor::Floor;
 use crate::peers::client;
 use crate::peers::controllers::{Controlled, LocatedMaster};
 use crate::peers::elected::Elected;
+use crate::takeover;
 
 /// The field of the response to EXCHANGE_BROKER_HA_INFO by which a master says that it runs RaptorMQ.
 pub(crate) const STREAM_FIELD: &str = "raptormqStream";
@@ -97,6 +98,8 @@ pub(crate) fn open(broker: Opening<'_>) -> Result<(Arc<Elected>, Candidacy), Sta
     }
     let was_rocketmq = store.enable_controller_epochs(epoch_file(settings)).map_err(OpenError::from)?;
     let root = Path::new(&settings.store.store_path_root_dir);
+    takeover::await_imported_master(store, &*disk, root)
+        .map_err(|error| OpenError::Io { root: root.to_owned(), error })?;
     let floor = Floor::open(disk, root, store).map_err(OpenError::from)?;
     if was_rocketmq {
         floor.raise_to_log_end(store).map_err(|error| OpenError::Io { root: root.to_owned(), error })?;
@@ -182,6 +185,10 @@ impl ControlledHost for Replica {
 
     fn sync_state_size_min(&self) -> usize {
         replicas::sync_state_size_min(&self.cluster.core.settings())
+    }
+
+    fn lacks_bucket(&self) -> bool {
+        self.cluster.tiering.check_promotion().is_err()
     }
 
     fn earlier_majority(&self) -> usize {

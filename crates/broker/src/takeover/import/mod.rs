@@ -142,7 +142,28 @@ pub fn import_store(
         remainder.finish(&disk, clock, &mut report).map_err(unfinished)?;
         report.add("result", "imported; the RocksDB directories are unchanged, and no longer needed".to_owned());
     }
+    if let Some(is_master) = import.is_master.filter(|_| !import.is_dry_run) {
+        record_role(settings, &*disk, &root, is_master, &mut report).map_err(unfinished)?;
+    }
     Ok(report)
+}
+
+/// See [`await_imported_master`](super::await_imported_master). This applies even if there was nothing to import, because
+/// only the master has the popped messages.
+fn record_role(
+    settings: &BrokerSettings,
+    disk: &dyn Disk,
+    root: &Path,
+    is_master: bool,
+    report: &mut ImportReport,
+) -> io::Result<()> {
+    let is_controlled = settings.broker.enable_controller_mode
+        || settings.broker.broker_config_path.is_empty() && disk.modified_ms(&root.join("brokerIdentity")).is_ok();
+    let (ledger, awaits_master) = (Ledger::load(disk, root)?, is_controlled && !is_master);
+    if awaits_master {
+        report.add("role", "slave: this broker is not elected until it has caught up with a master".to_owned());
+    }
+    if ledger.awaits_master == awaits_master { Ok(()) } else { Ledger { awaits_master, ..ledger }.write(disk, root) }
 }
 
 /// The tiered messages to import, if there are any. Rejects data that cannot be imported.
