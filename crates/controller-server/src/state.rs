@@ -69,6 +69,9 @@ pub(crate) struct Group {
     pub is_set_inherited: bool,
     /// Whether a replica with a log has waited for the first election. No empty broker wins that, even while it is down.
     pub has_earlier_log: bool,
+    /// The empty replicas that have waited for the first election. They do not win it, even if they restart while the
+    /// master that they found is down.
+    pub deferring: BTreeSet<BrokerId>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

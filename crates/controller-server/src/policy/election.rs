@@ -9,7 +9,7 @@ use raptormq_protocol::body::ElectionCause;
 use raptormq_protocol::collections::CollectTree;
 
 use super::eligibility::{
-    are_holders_lost, before_unused_epoch, best, candidates, fullest, holders, is_willing, ready, voters,
+    are_holders_lost, before_unused_epoch, best, candidates, fullest, has_restarted, holders, is_willing, ready, voters,
 };
 use super::{Context, Decision, list, recovery, registry};
 use crate::liveness::{Heartbeat, Presence, View};
@@ -22,6 +22,9 @@ const FRESH_EPOCH: Duration = Duration::from_secs(3);
 /// After a crash of all eligible replicas, the others get this long to return too: one may have left the set a moment
 /// before, with more on its disk.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(10);
+/// A member that has deleted unexpired records leaves the others this long to restart, because consumers skip those
+/// records for good. It does not wait longer: on a full disk such deletions are routine, and mostly of consumed records.
+const COMPLETE_MEMBER_WAIT: Duration = Duration::from_secs(20);
 /// If a master's successor is cut off too, the fault is probably not the masters'. It is replaced no sooner than this
 /// when it removes its last slave, and than the second value afterwards.
 const CUT_OFF_DELAYS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
@@ -36,10 +39,7 @@ pub(crate) fn review(group: &Group, view: &View<'_>, context: Context) -> Result
         (Phase::Imported, _) => recovery::review_imported(group, view),
         (Phase::Active, Some(master)) => review_master(group, view, context, master),
         // The first master is elected when a broker asks.
-        (Phase::Active, None) if group.master_epoch == 0 => match !group.has_earlier_log && hears_earlier_log(view) {
-            true => Ok(Decision::Update(Group { has_earlier_log: true, ..group.clone() })),
-            false => Ok(Decision::Keep),
-        },
+        (Phase::Active, None) if group.master_epoch == 0 => Ok(note_deferring(group, view)),
         (Phase::Active, None) => replace_master(group, view, context, ElectionCause::ReplicaReturned),
     }
 }
@@ -56,7 +56,8 @@ pub(crate) fn elect_first(group: &Group, view: &View<'_>, asker: BrokerId) -> Re
         return Err("a learner is never elected".to_owned());
     }
     // An empty broker is not the master that a slave with a log is waiting for.
-    if defers(own) || own.max_offset == 0 && (group.has_earlier_log || hears_earlier_log(view)) {
+    let has_earlier_master = group.has_earlier_log || hears_earlier_log(view) || group.deferring.contains(&asker);
+    if defers(own) || own.max_offset == 0 && has_earlier_master {
         return Err("the group is waiting for its running master to restart in controller mode".to_owned());
     }
     let fuller = voters(view).filter(|(_, other)| other.position() > own.position());
@@ -70,6 +71,14 @@ pub(crate) fn elect_first(group: &Group, view: &View<'_>, asker: BrokerId) -> Re
         ));
     }
     Ok(elect(group, view, winner, ElectionCause::FirstMaster))
+}
+
+/// Records the replicas that are waiting for a master outside these controllers.
+fn note_deferring(group: &Group, view: &View<'_>) -> Decision {
+    let mut noted = group.clone();
+    noted.has_earlier_log |= hears_earlier_log(view);
+    noted.deferring.extend(view.all_alive().filter(|(_, it)| defers(it) && it.max_offset == 0).map(|(id, _)| id));
+    if noted == *group { Decision::Keep } else { Decision::Update(noted) }
 }
 
 fn defers(heartbeat: &Heartbeat) -> bool {
@@ -93,7 +102,8 @@ pub(crate) fn hand_over(
     let candidates = candidates(group, view).filter(|(id, heartbeat)| {
         // Two brokers with full disks must not pass the role back and forth.
         let is_last_resort = is_urgent && !is_leaving(heartbeat) && !heartbeat.condition.is_stalled;
-        let is_suitable = is_willing(heartbeat) || is_last_resort || cause == ElectionCause::Operator;
+        let is_able = (is_willing(heartbeat) || is_last_resort) && !heartbeat.condition.lacks_bucket;
+        let is_suitable = is_able || cause == ElectionCause::Operator;
         Some(*id) != group.master && successor.is_none_or(|successor| successor == *id) && is_suitable
     });
     let (winner, _) = best(group, candidates).ok_or("no such member of the sync state set can take over")?;
@@ -254,7 +264,18 @@ fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: Elect
     let holders = holders(group);
     let may_be_running = holders.iter().any(|id| view.presence(*id) == Presence::Unknown);
     match best(group, ready(group, view)) {
-        Some((_, heartbeat)) if heartbeat.condition.is_incomplete && may_be_running => return Ok(Decision::Keep),
+        // A store that was opened again may be an older copy, which only another member's log would show.
+        Some((_, it)) if may_be_running && (it.condition.is_incomplete || has_restarted(it)) => {
+            return Ok(Decision::Keep);
+        }
+        Some((id, it)) if awaits_complete_member(group, view, context, it) => {
+            return group.master.map(|_| vacate(group, view, cause)).ok_or_else(|| {
+                format!(
+                    "broker {id} lacks unexpired log files, so the other members of the sync state set get \
+                     {COMPLETE_MEMBER_WAIT:?} to return before it is elected"
+                )
+            });
+        }
         Some((winner, _)) => return Ok(elect(group, view, winner, cause)),
         None if may_be_running || candidates(group, view).any(|(id, _)| view.replicas[&id].is_overdue) => {
             return Ok(Decision::Keep);
@@ -269,7 +290,13 @@ fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: Elect
     }
     let Some(fullest) = fullest(voters(view)) else { return Ok(Decision::Keep) };
     let crashed = crashed_holders(group, view).next().map(|(id, _)| id);
-    if let Some((id, _)) = candidates(group, view).next() {
+    if let Some((id, _)) = voters(view).find(|(id, it)| holders.contains(id) && it.condition.lacks_bucket) {
+        Err(format!(
+            "broker {id} is not elected, because it has no tieredStoreUrl, and consumers would skip the messages that \
+             are only in the bucket; restart it with the last master's URL, or with tieredStorageLevel=DISABLE to give \
+             up those messages"
+        ))
+    } else if let Some((id, _)) = candidates(group, view).next() {
         Err(format!("no master can be elected while broker {id} is stalled; check its disk"))
     } else if let Some(id) = crashed {
         let absent = list(holders.iter().filter(|id| view.alive(**id).is_none()));
@@ -302,6 +329,13 @@ fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: Elect
     }
 }
 
+/// Whether the best successor would make consumers skip records that an absent member may still bring back.
+fn awaits_complete_member(group: &Group, view: &View<'_>, context: Context, successor: &Heartbeat) -> bool {
+    let would_skip = successor.condition.is_incomplete && !successor.condition.keeps_less;
+    let is_early = group.master.is_some() || context.epoch_age < COMPLETE_MEMBER_WAIT;
+    would_skip && is_early && !context.allows_unclean && holders(group).iter().any(|id| view.is_dead(*id))
+}
+
 /// The replica to elect without an operator although it may lack confirmed records.
 fn last_resort(group: &Group, view: &View<'_>, context: Context) -> Option<BrokerId> {
     let is_able = |(_, heartbeat): &(BrokerId, &Heartbeat)| !heartbeat.condition.is_stalled;
@@ -315,7 +349,8 @@ fn last_resort(group: &Group, view: &View<'_>, context: Context) -> Option<Broke
     let are_all_here = group.replicas.keys().all(|id| view.alive(*id).is_some() || view.is_learner(*id));
     let winner = fullest_of_group(group, view)?;
     let is_due = are_holders_lost(group, view) && (are_all_here || waited >= STRAGGLER_WAIT);
-    (is_due && is_able(&(winner, view.alive(winner)?)) && fuller_learner(group, view).is_none()).then_some(winner)
+    let heartbeat = view.alive(winner).filter(|it| !it.condition.lacks_bucket || !holders(group).contains(&winner))?;
+    (is_due && is_able(&(winner, heartbeat)) && fuller_learner(group, view).is_none()).then_some(winner)
 }
 
 /// A running learner with confirmed records that every other running replica lacks.
@@ -380,6 +415,7 @@ fn next_epoch(group: &Group, view: &View<'_>, master: BrokerId, sync_state_set: 
         last_master: (master_boot.is_some() && size_min(view, master) > 1).then_some((master, master_epoch)),
         confirmed: view.confirmed,
         is_set_inherited: false,
+        deferring: BTreeSet::new(),
         ..group
     }
 }

@@ -7,7 +7,8 @@
 //! - A replica that left last still is, while the set is too small for the master to confirm anything.
 //!
 //! An eligible replica is a safe choice however old its heartbeat is, so positions only break ties. Among the eligible,
-//! a stalled one is not elected, and one that lacks old records only if no other responds.
+//! one that is stalled or lacks the bucket is not elected, and one that lacks old records only if no other
+//! responds.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -36,7 +37,9 @@ pub(super) fn candidates<'a>(group: &Group, view: &View<'a>) -> impl Iterator<It
 /// The candidates that can take over now. One that has failed together with the master would leave a group that waits
 /// for it alone.
 pub(super) fn ready<'a>(group: &Group, view: &View<'a>) -> impl Iterator<Item = Live<'a>> {
-    candidates(group, view).filter(|(id, heartbeat)| !view.replicas[id].is_overdue && !heartbeat.condition.is_stalled)
+    candidates(group, view).filter(|(id, heartbeat)| {
+        !view.replicas[id].is_overdue && !heartbeat.condition.is_stalled && !heartbeat.condition.lacks_bucket
+    })
 }
 
 /// The live replicas other than learners.
@@ -52,14 +55,16 @@ pub(super) fn fullest<'a>(replicas: impl Iterator<Item = Live<'a>>) -> Option<Br
 
 /// RocketMQ's order, after five of ours: a replica that can serve, one that has not deleted records that another still
 /// has, one that has its compacted topics, one that is not about to delete records, and one other than the master that
-/// has just failed.
+/// has just failed. A restarted master does not give way to shorter logs that may be older copies.
 pub(super) fn best<'a>(group: &Group, candidates: impl Iterator<Item = Live<'a>>) -> Option<Live<'a>> {
     let candidates: Vec<_> = candidates.collect();
     let rank = |&&(id, heartbeat): &&Live<'_>| {
         let is_complete = !candidates.iter().any(|(_, other)| lacks_records_of(heartbeat, other));
         let has_space = space(heartbeat) != Some(Space::Exhausted);
-        let ours =
-            (is_willing(heartbeat), is_complete, !heartbeat.lacks_compacted, has_space, Some(id) != group.master);
+        let may_be_copy = |other: &Heartbeat| has_restarted(other) && other.position() < heartbeat.position();
+        let is_wanted = Some(id) != group.master
+            || !heartbeat.is_of(group.master_boot) && candidates.iter().all(|(at, it)| *at == id || may_be_copy(it));
+        let ours = (is_willing(heartbeat), is_complete, !heartbeat.lacks_compacted, has_space, is_wanted);
         (ours, heartbeat.position(), Reverse((heartbeat.priority, id)))
     };
     candidates.iter().max_by_key(rank).copied()
@@ -73,9 +78,17 @@ pub(super) fn are_holders_lost(group: &Group, view: &View<'_>) -> bool {
 /// The group as it was before the election of a master that never began its epoch, and so has confirmed nothing. That
 /// holds for good once the master has resigned.
 pub(super) fn before_unused_epoch(group: &Group, view: &View<'_>) -> Option<Group> {
-    let (_, master) = candidates(group, view).find(|(id, _)| Some(*id) == group.master)?;
-    let is_unused = master.report.is_some() && master.epoch < group.master_epoch;
+    let master = view.alive(group.master?)?;
+    // Only a restart can lose the entry of an epoch that has begun.
+    let is_same_run = group.master_boot.is_some() && master.is_of(group.master_boot);
+    let is_trusted = is_same_run || candidates(group, view).any(|(id, _)| Some(id) == group.master);
+    let is_unused = is_trusted && master.report.is_some() && master.epoch < group.master_epoch;
     is_unused.then(|| Group { eligible: &group.eligible | &group.displaced, ..group.clone() })
+}
+
+/// Whether its log has reached no new epoch since its start, at which a broker resigns the epochs that it knows.
+pub(super) fn has_restarted(heartbeat: &Heartbeat) -> bool {
+    heartbeat.reports(|report| report.resigned >= heartbeat.epoch.max(1))
 }
 
 pub(super) fn may_have_lost_data(heartbeat: &Heartbeat) -> bool {

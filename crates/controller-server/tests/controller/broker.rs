@@ -25,13 +25,16 @@ pub(crate) struct Broker {
     /// The end of its log, all of which it has confirmed if it is the master.
     pub max_offset: i64,
     pub has_crashed: bool,
+    /// The other flags of its condition that are set.
+    pub flags: &'static [&'static str],
     /// `None` for a RocketMQ broker.
     pub report: Option<ReplicaReport>,
 }
 
 impl Broker {
     pub(crate) fn java(id: i64) -> Broker {
-        Broker { id, address: format!("127.0.0.{id}:1"), epoch: -1, max_offset: 0, has_crashed: false, report: None }
+        let address = format!("127.0.0.{id}:1");
+        Broker { id, address, epoch: -1, max_offset: 0, has_crashed: false, flags: &[], report: None }
     }
 
     pub(crate) fn ours(id: i64) -> Broker {
@@ -45,6 +48,7 @@ impl Broker {
         let Some(report) = &self.report else { return request };
         let mut body = serde_json::to_value(report).unwrap();
         body["hasCrashed"] = self.has_crashed.into();
+        self.flags.iter().for_each(|flag| body[*flag] = true.into());
         request.body(serde_json::to_vec(&body).unwrap())
     }
 

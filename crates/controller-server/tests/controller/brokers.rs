@@ -313,6 +313,82 @@ async fn an_older_copy_is_not_elected_after_the_controllers_have_failed_with_the
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_empty_broker_that_has_seen_the_earlier_master_does_not_win_after_a_restart() {
+    let (world, empty) = (one().await, Broker::ours(1));
+    let report = empty.report.clone().map(|it| ReplicaReport { boot: 2, defers_first_election: true, ..it });
+    sleep(Duration::from_secs(5)).await;
+    world.ok(empty.apply()).await;
+    start_broker(&world, &Broker { report, ..empty.clone() }).await;
+    sleep(Duration::from_secs(1)).await;
+    world.kill_broker(1);
+    start_broker(&world, &empty).await;
+    assert!(text(&world.call(empty.elect()).await).contains("waiting for its running master"));
+
+    // The master of an unused pair is empty too.
+    let master = Broker::ours(2);
+    world.ok(master.apply()).await;
+    start_broker(&world, &master).await;
+    world.ok(master.elect()).await;
+    assert_eq!(world.roles().await.0, Some(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_is_newer_than_the_saved_confirm_offset_loses_to_the_other_member() {
+    for (copy, other_returns) in [(1, true), (2, true), (1, false)] {
+        let (world, other) = (one().await, 3 - copy);
+        world.pair(Broker::ours).await;
+        world.kill("n0");
+        (1..=2).for_each(|id| world.kill_broker(id));
+        world.start("n0", ONE).await;
+        start_broker(&world, &restarted(copy, 99)).await;
+        sleep(Duration::from_secs(2)).await;
+        if other_returns {
+            start_broker(&world, &restarted(other, 100)).await;
+        }
+        until("an election", async || world.group().filter(|group| group.master_epoch > 1)).await;
+        assert_eq!(world.roles().await.0, Some(if other_returns { other } else { copy }));
+    }
+}
+
+/// A pair whose master has died, and whose slave reports these flags.
+async fn pair_without_master(flags: &'static [&'static str]) -> World {
+    let world = one().await;
+    world.pair(Broker::ours).await;
+    world.run_broker(&Broker { flags, ..Broker::ours(2) });
+    sleep(Duration::from_secs(1)).await;
+    world.kill_broker(1);
+    sleep(Duration::from_secs(10)).await;
+    world
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_incomplete_member_leaves_the_master_time_to_restart_unless_it_keeps_less_by_choice() {
+    let world = pair_without_master(&["isIncomplete"]).await;
+    assert_eq!(world.roles().await.0, None);
+    start_broker(&world, &restarted(1, 100)).await;
+    world.master_becomes(Some(1)).await;
+
+    let world = pair_without_master(&["isIncomplete"]).await;
+    assert!((9..=11).contains(&world.master_becomes(Some(2)).await.as_secs()));
+
+    let world = pair_without_master(&["isIncomplete", "keepsLess"]).await;
+    assert_eq!(world.roles().await.0, Some(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_without_the_bucket_gets_the_role_only_from_the_operator() {
+    let world = pair_without_master(&["lacksBucket"]).await;
+    sleep(Duration::from_secs(60)).await;
+    assert!(text(&world.call(Broker::ours(2).elect()).await).contains("it has no tieredStoreUrl"));
+    start_broker(&world, &restarted(1, 0)).await;
+    world.master_becomes(Some(1)).await;
+    let epoch = world.roles().await.1.to_string();
+    let handover = world.call(Broker::ours(1).elect().field("drainedEpoch", &epoch)).await;
+    assert_eq!(handover.code, ResponseCode::CONTROLLER_ELECT_MASTER_FAILED);
+    assert!(designate(&world, 2).await.starts_with("0|"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_imported_member_with_less_than_the_restarted_master_is_not_elected() {
     for has_crashed in [false, true] {
         let world = imported_pair().await;

@@ -588,7 +588,7 @@ fn random_events_keep_the_invariants() {
                 match after.unclean_epoch == after.master_epoch {
                     true => assert!(event == 7 || registered.len() == 1, "{context}"),
                     false => {
-                        let trusted = &before.sync_state_set | &before.displaced;
+                        let trusted = &(&before.sync_state_set | &before.eligible) | &before.displaced;
                         assert!(after.sync_state_set.is_subset(&trusted), "{context}");
                         assert!(!heartbeat.reports(|report| report.is_filling), "{context}");
                     }

@@ -102,7 +102,7 @@ const SCHEDULES: &[(&str, &[Step])] = &[
 const OWN_SCHEDULES: &[(&str, &[Step])] = &[
     ("power loss at the master's site", &[
         Isolate(First), Isolate(Second), PowerOff(Master), Kill(Controllers), Start(Controllers), Start(Master),
-        Wait(6000), Heal, Served,
+        Wait(20_000), Heal, Served,
     ]),
     ("power loss anywhere", &[PowerOff(Any), PowerOff(Any), Kill(AnyController), Wait(2000), Start(Any), Wait(6000)]),
     ("power loss in turn", &[PowerOff(First), Wait(200), PowerOff(All), Start(Any), Wait(4000), Move(Any), Wait(3000)]),
@@ -221,17 +221,26 @@ fn planted_defects_are_found() {
     ] {
         let first = SCHEDULES.iter().position(|schedule| schedule.0 == name).unwrap() as u64;
         let mut seeds = (first..).step_by(SCHEDULES.len()).take(20);
-        let loses =
-            |seed: &u64| play_seed(*seed, Some(defect)).failure.is_some_and(|it| it.contains("a message is lost"));
+        // The master's longer log would hide this defect.
+        let slave_first = [Start(Controllers), Start(First), Wait(20_000)];
+        let more = if defect == Defect::AcknowledgesUnflushed { &slave_first[..] } else { &[] };
+        let failure = |seed, defect| play_seed_and(seed, more, defect).failure;
+        let loses = |seed: &u64| failure(*seed, Some(defect)).is_some_and(|it| it.contains("a message is lost"));
         let seed = seeds.find(loses).unwrap_or_else(|| panic!("{defect:?} is not found"));
-        assert_eq!(play_seed(seed, None).failure, None);
+        assert_eq!(failure(seed, None), None);
     }
 }
 
 fn play_seed(seed: u64, defect: Option<Defect>) -> Transcript {
+    play_seed_and(seed, &[], defect)
+}
+
+/// Plays a seed's schedule, followed by more steps.
+fn play_seed_and(seed: u64, more: &[Step], defect: Option<Defect>) -> Transcript {
     let (round, at) = (seed as usize / SCHEDULES.len(), seed as usize % SCHEDULES.len());
     let (vendor, count) = TOPOLOGIES[(round + at) % TOPOLOGIES.len()];
-    play_schedule(seed, SCHEDULES[at], (vendor, count, 1), ANYTHING, defect)
+    let (name, steps) = SCHEDULES[at];
+    play_schedule(seed, (name, &[steps, more].concat()), (vendor, count, 1), ANYTHING, defect)
 }
 
 fn play_own_seed(seed: u64, defect: Option<Defect>) -> Transcript {
