@@ -313,7 +313,13 @@ impl Node {
         loop {
             let epoch = self.view().find(|view| Some(view.group.epoch()).filter(|epoch| *epoch > view.fenced)).await;
             match self.host.fence(epoch).await {
-                Ok(()) => self.shared.change(|view| view.fence_succeeded(epoch)),
+                Ok(()) => {
+                    // After the fence, the log can no longer be dropped for an earlier master.
+                    if self.view().read(|view| view.may_have_dropped_log) {
+                        self.read_replica();
+                    }
+                    self.shared.change(|view| view.fence_succeeded(epoch));
+                }
                 Err(error) => {
                     self.warn(&Problem::Fence(error.to_string()));
                     self.shared.change(|view| view.fence_failed(error.to_string()));

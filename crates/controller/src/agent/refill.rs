@@ -31,7 +31,11 @@ impl refill::Slave for Node {
     async fn is_dispensable(&self) -> bool {
         let Ok(leader) = self.leader().await else { return false };
         let Ok(state) = leader.group_state().await else { return false };
-        self.shared.view.read(|view| view.is_dispensable(&state))
+        self.shared.change(|view| {
+            let is_dispensable = view.is_dispensable(&state);
+            view.may_have_dropped_log |= is_dispensable;
+            is_dispensable
+        })
     }
 
     fn warn(&self, line: String) {

@@ -92,6 +92,8 @@ pub(super) struct View {
     may_decline: bool,
     /// Whether the controllers undo this epoch's election if its winner resigns without having begun it.
     is_undoable: bool,
+    /// Whether it was allowed to drop its log, and the controllers may still take it for a complete member.
+    pub may_have_dropped_log: bool,
     /// The newest state of the group. Its epochs only rise.
     pub group: GroupState,
     /// The epoch for which the host's fence has returned.
@@ -138,6 +140,7 @@ impl View {
             has_reported_minimum: false,
             may_decline: false,
             is_undoable: false,
+            may_have_dropped_log: false,
             group: GroupState::default(),
             fenced: 0,
             is_registered: false,
@@ -374,6 +377,15 @@ impl View {
 
     pub(super) fn fence_succeeded(&mut self, epoch: Epoch) {
         (self.fenced, self.fence_error) = (epoch, None);
+        if !self.may_have_dropped_log || epoch != self.group.epoch() {
+            return;
+        }
+        // The controllers may have elected it by a heartbeat from before it dropped its log.
+        if self.replica.is_filling && self.is_elected(&self.group) {
+            self.resign(epoch);
+        }
+        let is_slave = self.group.master.is_some() && !self.is_elected(&self.group);
+        self.may_have_dropped_log = self.replica.is_filling && is_slave && self.is_member(&self.group);
     }
 
     pub(super) fn fence_failed(&mut self, error: String) {

@@ -6,7 +6,7 @@ use raptormq_controller::Role;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
 use raptormq_store::disk::memory::{Fate, Fault};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{VENDORS, check, running, warned};
 use crate::simulation::{BROKER_NAME, CLUSTER, FIRST_CONTROLLER, Vendor, World, address_of, ms};
@@ -358,6 +358,48 @@ fn after_a_crash_of_the_set_a_learner_with_the_last_messages_is_not_passed_over(
         sleep(ms(1000)).await;
         world.start_all();
         assert_eq!(world.served().await, 2);
+        world.verify().await;
+    });
+}
+
+#[test]
+fn a_slave_that_has_just_dropped_its_log_does_not_take_over() {
+    check(Vendor::RaptorMq(1), 2, async |world| {
+        let master = running(world).await;
+        let slave = 1 - master;
+        world.crowd_disk(slave);
+        world.until("the slave warns", |world| !world.ledger.lock().warnings.is_empty()).await;
+        world.set_free_bytes(slave, 1 << 40);
+        // A refill begins after a round of 3 s. The master's request to remove the slave must not arrive.
+        let (began, has_begun) = (Instant::now(), |world: &World| world.ledger.lock().warnings.len() > 1);
+        for round in 1.. {
+            assert!(round < 5 && !has_begun(world), "the refill was missed in round {round}");
+            world.net.heal();
+            sleep_until(began + ms(round * 3000 - 150)).await;
+            world.net.cut((master, FIRST_CONTROLLER));
+            while !has_begun(world) && began.elapsed() < ms(round * 3000 + 300) {
+                sleep(ms(1)).await;
+            }
+            if has_begun(world) {
+                break;
+            }
+        }
+        world.net.cut((slave, FIRST_CONTROLLER));
+        world.until("the log is dropped", |world| world.broker(slave).store.position().is_filling).await;
+        world.kill(master).await;
+        world.net.heal();
+        world.net.cut((slave, FIRST_CONTROLLER));
+        sleep(ms(100)).await;
+        // The controller itself would first wait for the master, because the slave was incomplete.
+        world.elect_master(slave).await;
+        let id = world.broker(slave).elector.slave_id().unwrap() as u32;
+        let set = world.roster.lock().sync_state().clone();
+        assert!(set.members == [id].into(), "the case no longer occurs: {set:?}");
+        world.net.heal();
+        sleep(ms(3000)).await;
+        assert_eq!(world.broker(slave).role(), Role::None);
+        world.start(master);
+        assert_eq!(world.served().await, master);
         world.verify().await;
     });
 }
