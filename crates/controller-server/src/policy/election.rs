@@ -58,7 +58,11 @@ pub(crate) fn elect_first(group: &Group, view: &View<'_>, asker: BrokerId) -> Re
     // An empty broker is not the master that a slave with a log is waiting for.
     let has_earlier_master = group.has_earlier_log || hears_earlier_log(view) || group.deferring.contains(&asker);
     if defers(own) || own.max_offset == 0 && has_earlier_master {
-        return Err("the group is waiting for its running master to restart in controller mode".to_owned());
+        return Err(format!(
+            "the group is waiting for its running master to restart in controller mode; if that is gone for good, start \
+             the other brokers, and run: {}",
+            command(group, fullest(voters(view)).unwrap_or(asker))
+        ));
     }
     let fuller = voters(view).filter(|(_, other)| other.position() > own.position());
     let winner = fuller.max_by_key(|(id, other)| (other.position(), Reverse(*id))).map_or(asker, |(id, _)| id);
