@@ -45,6 +45,8 @@ class Release:
         subprocess.run(["tar", "-x"], input=archive, cwd=self.root, check=True)
         shared = read_toml(self.root / "Cargo.toml")["workspace"]["dependencies"]
         (self.root / "Cargo.toml").unlink()
+        # The fuzz targets compile private modules of the release's proxy.
+        (self.root / "crates/testkit/tests/fuzz.rs").unlink(missing_ok=True)
         # The binary's tests start it as a process and do not depend on the Rust API.
         crates = [path for path in sorted(self.root.glob("crates/*")) if (path / "src/lib.rs").exists()]
         everything: Table = {}

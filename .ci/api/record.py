@@ -43,6 +43,8 @@ PUBLIC_MODULES = {
     "tokio::sync::watch": "tokio::sync::watch",
     "tokio::io": "tokio::io",
     "tokio::net": "tokio::net",
+    "tokio::runtime::task": "tokio::task",
+    "tokio::runtime": "tokio::runtime",
     "tokio::time": "tokio::time",
     "tonic::body": "tonic::body",
     "tonic::client": "tonic::client",
@@ -263,6 +265,18 @@ def destructuring(printer: Printer, path: str, item: Json) -> str:
     return f"fn f{parameters}(value: &mut {path}{parameter_names(inner['generics'])}){where} {{ match value {{{body}\n}} }}"
 
 
+def blanket_calls(printer: Printer, trait: Json) -> list[str]:
+    """Calls the methods of an extension trait. Its blanket implementation leaves no room for another."""
+    impls = [printer.crate.item(impl_id)["inner"]["impl"] for impl_id in trait["implementations"]]
+    calls = []
+    for impl in (impl for impl in impls if "generic" in impl["for"]):
+        printer = replace(printer, self_type=impl["for"]["generic"])
+        owner = f"<{printer.self_type} as {printer.path(impl['trait'])}>"
+        methods = [item for item in map(printer.crate.item, trait["items"]) if "function" in item["inner"]]
+        calls += [wrapper(printer, f"{owner}::{item['name']}", item["inner"]["function"], impl["generics"]) for item in methods]
+    return calls
+
+
 def implementation(printer: Printer, path: str, trait: Json) -> Iterator[str]:
     """Implements a trait twice: with every item, which checks their signatures, and with only the required ones."""
     bound = path + parameter_names(trait["generics"])
@@ -327,7 +341,7 @@ class Recording:
             elif kind in ("struct", "enum"):
                 self.add(destructuring(printer, path, item))
             elif kind == "trait":
-                for check in implementation(printer, path, inner):
+                for check in blanket_calls(printer, inner) or implementation(printer, path, inner):
                     self.add(check)
         if kind in ("struct", "enum", "trait"):
             self.add_impls(path, inner["implementations" if kind == "trait" else "impls"])
