@@ -35,10 +35,12 @@ from record_features import ACK, status, take_sparse_files
 
 CREATE_TOPICS, DELETE_TOPIC, CREATE_GROUPS, EXPIRE, TOPIC, GROUP = 18, 215, 225, 329, 351, 352
 CREATE_STATIC_TOPIC, CONTROLLER_STATUS, POP_LITE, SUBSCRIBE_LITE = 513, 29005, 200070, 200071
+CLEAN_QUEUES, SET_COLD_THRESHOLD, COLD_READS = 306, 2001, 2003
 TOPIC_NOT_EXIST = 17
 LOG_FILE_BYTES = 32768
 CENTURY_HOURS = 876000
 COMPACTED = "+cleanup.policy=COMPACTION"
+EXPIRED_LMQ, LMQ, SESSION = "%LMQ%expired", "%LMQ%sensor", "%LMQ%device"
 # The topics with their attributes. The log has no message of the first four, except for the last one of Prices.
 TOPICS = {
     "Archive": "",
@@ -56,6 +58,8 @@ brokerIP1=127.0.0.1
 brokerIP2=127.0.0.1
 autoCreateTopicEnable=false
 autoCreateSubscriptionGroup=false
+enableLmq=true
+enableMultiDispatch=true
 forwardSendsOnStopMillis=0
 compactionScheduleInternal=500
 compactionMinDirtyPercent=0
@@ -114,6 +118,7 @@ def fill_bucket(master: Server, brokers: list[Server]) -> None:
     create(master, "Filler")
     for topic in ("Archive", "Prices", "RecreatedArchive", "RecreatedPrices", "Deleted"):
         create_with_messages(master, topic, "old", 4)
+    send(master, "Filler", 0, b"expired", INNER_MULTI_DISPATCH=EXPIRED_LMQ)
     send(master, "Prices", 0, b"changed", KEYS="old-0")
     send(master, "Prices", 0, b"tombstone", KEYS="old-2", TOMBSTONE="true")
     expire(master, brokers)
@@ -122,6 +127,15 @@ def fill_bucket(master: Server, brokers: list[Server]) -> None:
         recreate(master, topic)
     expire(master, brokers)
     until("the compaction", lambda: all(status(broker)["compactionDirtyBytes"] == "0" for broker in brokers))
+
+
+def fill_lmqs(master: Server, store: Path) -> None:
+    """Removes the expired LMQ. The session has consumed the first of two messages in the other."""
+    master.do(CLEAN_QUEUES)
+    assert (store / "raptormq.lmqs").exists()
+    for number in range(2):
+        send(master, "Filler", 0, f"reading {number}".encode(), INNER_MULTI_DISPATCH=LMQ)
+    master.do(COMMIT, consumerGroup=SESSION, topic=LMQ, queueId=0, commitOffset=1)
 
 
 def fill_lite_topics(broker: Server) -> dict[str, Any]:
@@ -148,10 +162,12 @@ def fill_log(broker: Server, stores: list[Path]) -> None:
     create_with_messages(broker, "Recreated", "old", 4)
     recreate(broker, "Recreated")
     create(broker, "Payments")
+    broker.do(SET_COLD_THRESHOLD, b"billing=5000000\n")
     item = {"bname": "broker-a", "queueId": 1, "gen": 1, "logicOffset": 1000}
     mapping = {"topic": "Static", "bname": "broker-a", "epoch": 7, "totalQueues": 1, "hostedQueues": {0: [item]}}
     create(broker, "Static", CREATE_STATIC_TOPIC, json.dumps(mapping).encode())
-    until("consumer offsets on disk", lambda: have("config/consumerOffset.json", b'"Recreated@billing":{0:1}'))
+    until("consumer offsets on disk", lambda: have("config/lmqConsumerOffset.*", b'"Recreated@billing":{0:1}'))
+    until("the threshold on disk", lambda: have("config/coldReadThresholds.json", b"billing"))
     until("lite offsets on disk", lambda: have("config/liteOffsets/*", b"alice"))
     until("lite topics on disk", lambda: have("consumequeue/raptormq.lite/heads.*", b"alice"))
     send(broker, "Prices", 0, b"recent", KEYS="recent")
@@ -173,6 +189,10 @@ def responses(broker: Server) -> Iterator[dict[str, Any]]:
     for topic in ("Archive", "Prices", "RecreatedArchive", "RecreatedPrices", "Recreated"):
         yield broker.noted(signed(OFFSET, consumerGroup="billing", topic=topic, queueId=0))
     yield broker.noted(pull("Deleted", 0, 0), code=TOPIC_NOT_EXIST)
+    yield broker.noted(signed(MAX, topic=LMQ, queueId=0))
+    yield broker.noted(signed(OFFSET, consumerGroup=SESSION, topic=LMQ, queueId=0))
+    yield broker.noted(pull(LMQ, 0, 1))
+    yield noted_json(broker, signed(COLD_READS))
 
 
 def open_change_logs(broker: Server, config: Path) -> Iterator[dict[str, Any]]:
@@ -215,7 +235,9 @@ def record(binary: Path, directory: Path, count: int, signum: signal.Signals) ->
         if count > 1:
             until("a full set", lambda: sum(it["inSync"] for it in controller_status()["groups"][0]["replicas"]) == count)
         fill_bucket(master, brokers)
+        fill_lmqs(master, home / "n0/store")
         answers = fill_lite_topics(master)
+        answers["endOfExpiredLmq"] = signed(MAX, topic=EXPIRED_LMQ, queueId=0)
         fill_log(master, [home / f"n{n}/store" for n in range(count)])
         answers["broker"] = list(responses(master))
         if count > 1:

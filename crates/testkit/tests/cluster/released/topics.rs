@@ -115,6 +115,10 @@ async fn assert_clients_continue(home: &Home, brokers: &Brokers) {
     for (topic, end) in ends.into_iter().chain(recreated) {
         assert_eq!(send(brokers, topic, "KEYS", "next").await, end, "{topic}");
     }
+    if let Some(end) = home.recording.get("endOfExpiredLmq") {
+        send(brokers, "Filler", "INNER_MULTI_DISPATCH", "%LMQ%expired").await;
+        assert_eq!(field(&brokers.call(request(end)).await.fields, "offset"), "2", "the LMQ continues where it ended");
+    }
 }
 
 /// Starts the recording's controller, if it has one, and checks its state before any broker can report to it.
