@@ -1,36 +1,13 @@
-//! Protects the groups of a topic when its number of queues changes.
+//! Adjusts consumer offsets when the number of a topic's queues changes.
 
 use raptormq_protocol::body::TopicConfig;
 
-use crate::base::failure::Failure;
 use crate::core::Core;
 use crate::metadata::names;
 use crate::metadata::offsets::QueueOffset;
 use crate::metadata::persister::Table;
 use crate::metadata::topics::QUEUES_MAX;
 use crate::pop::Pops;
-
-/// Rejects the removal of queues that a group has not read to their end. No client would ask for those messages again.
-pub(crate) fn check_queue_count_change(pops: &Pops, new: &TopicConfig) -> Result<(), Failure> {
-    let (core, topic, new_count) = (&*pops.core, &*new.topic_name, new.read_queue_nums);
-    let old_count = core.topics.get(topic).map_or(0, |known| known.config.read_queue_nums.min(QUEUES_MAX));
-    if new_count >= old_count {
-        return Ok(());
-    }
-    // A deleted group may have left its offsets.
-    let is_reader = |group: &String| !names::is_system_group(group) && core.groups.get(group).is_some();
-    for group in core.offsets.groups_of(topic).into_iter().filter(is_reader) {
-        let unread: i64 = (new_count..old_count).map(|id| unread(pops, &group, topic, id)).sum();
-        if unread > 0 {
-            return Err(Failure::invalid(format!(
-                "group {group} has {unread} unread messages in queues {new_count} and above of {topic}; keep \
-                 readQueueNums at {old_count} and lower only writeQueueNums until they are consumed, or skip them with \
-                 skipAccumulatedMessage, or delete the group"
-            )));
-        }
-    }
-    Ok(())
-}
 
 /// Prepares the groups of a topic for another number of queues. Called before the new configuration takes effect.
 pub(crate) fn prepare_queue_count_change(pops: &Pops, old: &TopicConfig, new: &TopicConfig) {

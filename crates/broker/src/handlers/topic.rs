@@ -56,7 +56,6 @@ pub(crate) fn create(
         if call.request.language == Language::JAVA {
             reject_default_counts(core, &config)?;
         }
-        queue_count::check_queue_count_change(&broker.pops, &config)?;
         Ok(put_all(broker, call, vec![(config, sets_reserve_time(&changes))], timing))
     })
 }
@@ -98,8 +97,7 @@ pub(crate) fn create_list(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Re
     let timing = broker.stats.events.creating_topic(is_system);
     let complete = |mut config: TopicConfig| {
         let changes = std::mem::take(&mut config.attributes);
-        let config = validated(&broker.core, config, &changes)?;
-        queue_count::check_queue_count_change(&broker.pops, &config).map(|()| (config, sets_reserve_time(&changes)))
+        validated(&broker.core, config, &changes).map(|config| (config, sets_reserve_time(&changes)))
     };
     broker.core.topics.exclusively(|| {
         let configs = body.topic_config_list.into_iter().map(complete).collect::<Result<_, _>>()?;

@@ -200,7 +200,6 @@ pub(super) static MISHAPS: &[Mishap] = &[
     mishap("a master with a bucket restarts without its last file", &[Pair], returning::lose_file_with_bucket)
         .with(bucket::with_archive),
     mishap("a backup with raptormq.group returns beside a stale log", &[Group], membership::restore_whole_backup),
-    mishap("queues are removed while they have unread messages", &[Single], operator::remove_queues),
 ];
 
 /// These can only be a schedule's first event.

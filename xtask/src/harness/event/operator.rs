@@ -3,7 +3,6 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::process::Command;
-use std::time::Duration;
 
 use anyhow::Result;
 use raptormq_protocol::code::RequestCode;
@@ -14,7 +13,7 @@ use crate::harness::ledger::{Allowance, Loses};
 use crate::harness::node::Node;
 use crate::harness::topology::{LOG_FILE_BYTES, pair_keys};
 use crate::harness::workload::{group_name, topic_name};
-use crate::harness::{Draw as _, until, within};
+use crate::harness::{Draw as _, until};
 use crate::process::tool;
 
 pub(super) fn promote(scene: &mut Scene<'_>) -> Result<()> {
@@ -93,18 +92,12 @@ pub(super) fn share_metadata(scene: &mut Scene<'_>) -> Result<()> {
 
 /// Creates a topic with this many queues, or changes their number.
 fn set_queues(scene: &mut Scene<'_>, topic: usize, count: i32) -> Result<()> {
-    let request = plan_queues(scene, topic, count);
-    command(scene, topic, &[request])
-}
-
-/// Records the number of queues that a topic is about to have, and returns the request that sets it.
-fn plan_queues(scene: &mut Scene<'_>, topic: usize, count: i32) -> Request {
     scene.stage.queues[topic] = count;
     {
         let counts = &mut scene.stage.load.ledger.lock().queue_counts[topic];
         *counts = count.min(*counts.start())..=count.max(*counts.end());
     }
-    scene.stage.topic_request(topic)
+    command(scene, topic, &[scene.stage.topic_request(topic)])
 }
 
 /// Also recreates the parent of the lite topics, whose offsets then appear twice in the log.
@@ -160,26 +153,15 @@ pub(super) fn add_queues(scene: &mut Scene<'_>) -> Result<()> {
     share_metadata(scene)
 }
 
-/// A broker keeps a queue that has unread messages. The producers do not stop first, so what arrives during the removal
-/// is lost, unless a lite topic has it. Timer messages that are due later must go to a queue that is left.
+/// What is in a removed queue is lost, unless a lite topic has it. Timer messages that are due later must go to a queue
+/// that is left.
 pub(super) fn remove_queues(scene: &mut Scene<'_>) -> Result<()> {
     let spared = scene.random.below(scene.stage.queues.len());
     for topic in (0..scene.stage.queues.len()).filter(|topic| *topic != spared) {
         if scene.stage.load.workload.lite_parent() != Some(topic) {
             scene.allow(Allowance { topic: Some(topic), loses: Loses::Due, ..Allowance::rewind() });
         }
-        let count = scene.stage.queues[topic];
-        let request = plan_queues(scene, topic, (count - 1).max(1));
-        let broker_count = scene.stage.load.workload.topics[topic].broker_count;
-        let mut is_removed = true;
-        for replicas in &mut scene.stage.brokers[..broker_count] {
-            let accepted = || Ok(replicas.call_master(request.clone()).filter(Response::is_success));
-            is_removed = is_removed && within(Duration::from_secs(2), accepted)?.is_some();
-        }
-        if !is_removed {
-            scene.log(&format!("{} keeps its queues", topic_name(topic)));
-            set_queues(scene, topic, count)?;
-        }
+        set_queues(scene, topic, (scene.stage.queues[topic] - 1).max(1))?;
     }
     share_metadata(scene)
 }

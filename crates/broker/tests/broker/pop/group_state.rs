@@ -384,29 +384,3 @@ async fn all_queues_of_a_pop_retry_topic_are_read() {
     }
     assert_eq!(names(&popper.after(INVISIBLE_MS).await), "");
 }
-
-#[tokio::test]
-async fn queues_are_not_removed_while_a_group_has_unread_messages_in_them() {
-    let popper = Popper::new(1, |_| ()).await;
-    popper.pop(32).await;
-    let config = "{topicConfigList:[{topicName:'T',readQueueNums:2,writeQueueNums:2,perm:6}]}";
-    let requests = [
-        crate::group::create("T").field("readQueueNums", "2").field("writeQueueNums", "2"),
-        Request::new(RequestCode::UPDATE_AND_CREATE_TOPIC_LIST).body(config),
-    ];
-    let delete = (RequestCode::DELETE_SUBSCRIPTIONGROUP, "groupName=g cleanOffset=false");
-    let skip = "group=g topic=T isForce=true timestamp=-1 queueId=-1 offset=-1";
-    for remedy in [None, Some((RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, skip)), Some(delete)] {
-        popper.set_queues("T", 4).await;
-        popper.send_to("T", 3, "unread").await;
-        for request in &requests {
-            let remark = popper.peer.call(request.clone()).await.remark.unwrap_or_default();
-            assert!(remark.starts_with("group g has 1 unread messages in queues 2 and above of T"), "{remark}");
-        }
-        match remedy {
-            Some((code, fields)) => drop(popper.call(code, fields).await),
-            None => assert_eq!(names(&popper.pop(32).await), "unread"),
-        }
-        popper.set_queues("T", 2).await;
-    }
-}
