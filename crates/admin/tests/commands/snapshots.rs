@@ -203,6 +203,18 @@ struct Scenario<'c> {
 impl Scenario<'_> {
     /// Runs a command, asserts that it succeeds, and returns its output.
     async fn run(&self, line: &str) -> String {
+        let (status, out, errors) = until(line, async || {
+            let outcome = self.attempt(line).await;
+            // The controller's last heartbeat of a new member may be from before it caught up.
+            if outcome.2.contains("has lost data") { Err(outcome.2) } else { Ok(outcome) }
+        })
+        .await;
+        assert!(status == 0 && (errors.is_empty() || line.starts_with("startMonitoring")), "{line}: {status} {errors}");
+        out
+    }
+
+    /// Returns a command's status, output and errors.
+    async fn attempt(&self, line: &str) -> (u8, String, String) {
         let mut words: Vec<String> = self.filled(line).split(' ').map(str::to_owned).collect();
         words.extend(["-n".to_owned(), self.cluster.namesrv_addr().to_owned()]);
         let endless = ENDLESS.iter().find(|(name, _)| *name == words[0]);
@@ -217,9 +229,7 @@ impl Scenario<'_> {
             drop(done.send((status, out.text, errors)));
         });
         let (status, out, errors) = outcome.await.expect("a command ends");
-        let errors = String::from_utf8_lossy(&errors).into_owned();
-        assert!(status == 0 && (errors.is_empty() || line.starts_with("startMonitoring")), "{line}: {status} {errors}");
-        String::from_utf8(out).expect("commands print text")
+        (status, String::from_utf8(out).expect("commands print text"), String::from_utf8_lossy(&errors).into_owned())
     }
 
     fn filled(&self, line: &str) -> String {

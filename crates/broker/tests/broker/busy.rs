@@ -91,6 +91,8 @@ async fn half(peer: &Peer, body: &str) -> EndTransactionRequestHeader<'static> {
         commit_log_offset: i64::from_str_radix(&header.msg_id[16..], 16).unwrap(),
         commit_or_rollback: sys_flag::TRANSACTION_COMMIT,
         msg_id: "k",
+        // A commit without a topic is held until the deduplication tables are loaded.
+        topic: Some("T"),
         ..EndTransactionRequestHeader::default()
     }
 }

@@ -119,7 +119,7 @@ async fn an_empty_master_rejects_its_first_send_with_a_remedy_that_works() {
     tiered.rig.start();
     let peer = tiered.rig.peer();
     ok(&peer, numbered(3)).await;
-    assert_eq!(bodies(&peer.pull(Pull::new("T", 0)).await)[..3], numbers(0..3));
+    assert_eq!(read_all(&peer).await, numbers(0..4));
 }
 
 #[tokio::test]
