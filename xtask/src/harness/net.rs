@@ -1,6 +1,7 @@
 //! The network of a schedule: a bridge with one network namespace for each server. Clients are at the bridge itself.
 
 use std::io::Read as _;
+use std::net::Ipv4Addr;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -35,6 +36,11 @@ pub(super) fn create_bridge() -> anyhow::Result<()> {
     ["link set lo up", "link add name hub up type bridge", &format!("addr add {CLIENT_ADDRESS}/24 dev hub")]
         .into_iter()
         .try_for_each(ip)
+}
+
+/// Whether this is the [alias](Host::alias) of a host.
+pub(super) fn is_alias(address: Ipv4Addr) -> bool {
+    address.octets()[3] >= 100
 }
 
 impl Host {
@@ -97,6 +103,15 @@ impl Host {
     pub(super) fn alias(&self) -> anyhow::Result<String> {
         let alias = self.address.replace(".0.", ".0.1");
         self.run(&format!("ip addr replace {alias}/24 dev eth0")).map(|()| alias)
+    }
+
+    /// Takes the [alias](Host::alias) of another host, and makes the clients and one server look it up again.
+    pub(super) fn take_alias(&self, of: &Host, server: &Host) -> anyhow::Result<()> {
+        let alias = of.alias()?;
+        of.run(&format!("ip addr del {alias}/24 dev eth0"))?;
+        self.run(&format!("ip addr add {alias}/24 dev eth0"))?;
+        let forget = format!("neigh flush to {alias}");
+        server.run(&format!("ip {forget}")).and_then(|()| ip(&forget))
     }
 
     /// Lets no other server open a connection to this host for a while, as when DNS still gives out its previous address.

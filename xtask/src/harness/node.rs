@@ -234,9 +234,13 @@ impl Node {
 
     /// Starts a broker that advertises another address, until its next start.
     pub(super) fn start_at_other_address(&mut self) -> anyhow::Result<()> {
+        self.start_at(&self.host.alias()?)
+    }
+
+    /// Like [`Node::start_at_other_address`], with any address of its host.
+    pub(super) fn start_at(&mut self, address: &str) -> anyhow::Result<()> {
         let keys = self.keys.clone();
-        self.keys =
-            keys.replace(&format!("brokerIP1={}", self.host.address), &format!("brokerIP1={}", self.host.alias()?));
+        self.keys = keys.replace(&format!("brokerIP1={}", self.host.address), &format!("brokerIP1={address}"));
         let started = self.start();
         self.keys = keys;
         started

@@ -16,6 +16,7 @@ use raptormq_testkit::peer::{long_poll_header, send_header, topic_request};
 use tokio::time::sleep;
 
 use super::ledger::Time;
+use super::net::is_alias;
 use super::oracle::{Kind, Violation};
 use super::topology::{Shape, Topology, broker_name};
 use super::workload::Load;
@@ -146,8 +147,10 @@ impl Witness {
         let Some(response) = response else { return Ok(()) };
         let SendMessageResponseHeader { msg_id, queue_offset, .. } = response.header()?;
         let id = u128::from_str_radix(msg_id, 16)?;
-        let (address, log_offset) = (format!("{}:{}", Ipv4Addr::from((id >> 96) as u32), (id >> 64) as u32), id as i64);
-        let master = self.addresses.iter().position(|known| *known == address).context("the id names no member")?;
+        let (host, log_offset) = (Ipv4Addr::from((id >> 96) as u32), id as i64);
+        let address = format!("{host}:{}", (id >> 64) as u32);
+        let master = self.addresses.iter().position(|known| *known == address);
+        let master = master.or(is_alias(host).then_some(member)).context("the id names no member")?;
         ensure!(before < Some(log_offset), "two masters: log offset {log_offset} was acknowledged after {before:?}");
         {
             let mut record = self.record.lock();

@@ -1,18 +1,32 @@
 //! Mishaps that concern the users of access control.
 
 use std::fs;
+use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::heartbeat::HeartbeatData;
 use raptormq_remoting::Request;
+use raptormq_testkit::peer::heartbeat_request;
+use serde_json::json;
 
-use super::Scene;
+use super::{Scene, routing};
+use crate::harness::node::Node;
 use crate::harness::oracle::Kind;
 use crate::harness::topology::{APPLICATION, Topology};
-use crate::harness::workload::Workload;
+use crate::harness::workload::remoting::Remoting;
+use crate::harness::workload::{Path, Workload};
+use crate::harness::{until, within};
+
+const PASSWORD: &str = "password of a former employee";
 
 pub(super) fn with_users(topology: &mut Topology, _: &mut Workload) {
     (topology.has_access_control, topology.is_tiered) = (true, false);
+}
+
+pub(super) fn with_users_and_proxy(topology: &mut Topology, workload: &mut Workload) {
+    with_users(topology, workload);
+    routing::with_current_clients(topology, workload);
 }
 
 /// The master starts before its volume is mounted, and so has only the users of its settings.
@@ -33,4 +47,87 @@ pub(super) fn start_without_volume(scene: &mut Scene<'_>) -> Result<()> {
     scene.member(master).kill()?;
     fs::remove_dir_all(&store)?;
     Ok(fs::rename(&unmounted, &store)?)
+}
+
+/// The proxy copies the users of one broker name. It must not stay with one that has lost them or missed a deletion.
+pub(super) fn miss_changes_of_users(scene: &mut Scene<'_>) -> Result<()> {
+    (0..2).for_each(|broker| scene.allow(scene.crash(broker)));
+    lose_users(scene)?;
+    mistype_policy(scene);
+    for (user, stale) in [("ann", 1), ("bob", 0)] {
+        let create = about(RequestCode::AUTH_CREATE_USER, user).body(json!({ "password": PASSWORD }).to_string());
+        scene.stage.brokers.iter_mut().try_for_each(|replicas| replicas.command(&create).map(drop))?;
+        until("the proxy admits a new user", || Ok(is_admitted(scene, (user, PASSWORD)).filter(|it| *it)))?;
+        let (delete, current) = (about(RequestCode::AUTH_DELETE_USER, user), 1 - stale);
+        scene.stage.brokers[stale].stop_all()?;
+        scene.stage.brokers[current].command(&delete)?;
+        expect_admission(scene, (user, PASSWORD), false)?;
+        scene.stage.brokers[stale].settle()?;
+        if stale == 0 {
+            // The stale broker is the first by name.
+            proxy(scene)?.stop()?;
+            proxy(scene)?.start()?;
+        } else {
+            scene.stage.brokers[current].stop_all()?;
+            until("the other broker stands in", || Ok(is_admitted(scene, (user, PASSWORD)).filter(|it| *it)))?;
+            scene.stage.brokers[current].settle()?;
+        }
+        expect_admission(scene, APPLICATION, true)?;
+        expect_admission(scene, (user, PASSWORD), false)?;
+        scene.stage.brokers[stale].command(&delete)?;
+    }
+    Ok(())
+}
+
+/// The first broker returns without its users before the proxy has noticed its absence.
+fn lose_users(scene: &mut Scene<'_>) -> Result<()> {
+    expect_admission(scene, APPLICATION, true)?;
+    proxy(scene)?.signal("STOP")?;
+    scene.replicas().stop_all()?;
+    fs::remove_file(scene.member(0).store().join("config/auth.json"))?;
+    scene.replicas().settle()?;
+    proxy(scene)?.signal("CONT")?;
+    // The proxy copies the users every five seconds.
+    scene.wait(6_000..7_000);
+    expect_admission(scene, APPLICATION, true)?;
+    for request in scene.stage.user_requests() {
+        scene.replicas().command(&request)?;
+    }
+    // The proxy now has the second broker's users. It chooses again when it starts.
+    scene.stage.brokers[1].stop_all()?;
+    scene.stage.brokers[1].settle()?;
+    proxy(scene)?.stop()?;
+    proxy(scene)?.start()
+}
+
+/// A prefix ends at the first `*`, so this entry would allow every topic.
+fn mistype_policy(scene: &mut Scene<'_>) {
+    let subject = format!("User:{}", APPLICATION.0);
+    let entry = json!({ "resource": "Topic:*test*", "actions": ["Pub"], "decision": "Allow" });
+    let acl = json!({ "subject": subject, "policies": [{ "policyType": "Custom", "entries": [entry] }] });
+    let request = Request::new(RequestCode::AUTH_UPDATE_ACL).field("subject", &subject).body(acl.to_string());
+    let is_accepted = scene.replicas().call_master(request).is_some_and(|response| response.is_success());
+    scene.replicas().expect(!is_accepted, Kind::Metadata, "an Allow for Topic:*test* is accepted".to_owned());
+}
+
+fn about(code: RequestCode, user: &str) -> Request {
+    Request::new(code).field("username", user)
+}
+
+fn proxy<'a>(scene: &'a mut Scene<'_>) -> Result<&'a mut Node> {
+    scene.stage.proxy.as_mut().context("the event needs a proxy in cluster mode")
+}
+
+/// `None` if the proxy does not respond.
+fn is_admitted(scene: &Scene<'_>, user: (&str, &str)) -> Option<bool> {
+    let (client, address) = (Remoting::new(Vec::new(), Path::Port8080, Some(user)), scene.stage.load.proxy_address());
+    let heartbeat = heartbeat_request(&HeartbeatData { client_id: user.0.to_owned(), ..Default::default() });
+    Some(scene.stage.brokers[0].runtime.block_on(client.call(&address, heartbeat))?.is_success())
+}
+
+fn expect_admission(scene: &mut Scene<'_>, user: (&str, &str), expected: bool) -> Result<()> {
+    let outcome = within(Duration::from_secs(20), || Ok(is_admitted(scene, user).filter(|it| *it == expected)))?;
+    let detail = format!("the proxy {} {}", if expected { "rejects the user" } else { "admits the deleted" }, user.0);
+    scene.replicas().expect(outcome.is_some(), Kind::Metadata, detail);
+    Ok(())
 }

@@ -1,17 +1,35 @@
-//! Mishaps of the name servers that a proxy must hide from its clients.
+//! Mishaps of the name servers and of addresses that a proxy must hide from its clients.
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
+use raptormq_protocol::code::RequestCode;
+use raptormq_remoting::Request;
+use serde_json::json;
 
 use super::Scene;
 use crate::harness::oracle::Kind;
-use crate::harness::topology::Topology;
-use crate::harness::within;
-use crate::harness::workload::{Path, Workload};
+use crate::harness::stage::{Stage, create_group};
+use crate::harness::topology::{BROKER_PORT, Topology, broker_name};
+use crate::harness::workload::{Path, Workload, is_told_to_keep_order};
+use crate::harness::{until, within, witness};
 
 pub(super) fn with_grpc_producer(_: &mut Topology, workload: &mut Workload) {
     workload.topics[0].path = Path::Grpc;
+}
+
+/// A proxy, and only clients that name their broker and notice its errors.
+pub(super) fn with_current_clients(topology: &mut Topology, workload: &mut Workload) {
+    with_grpc_producer(topology, workload);
+    let paths = workload.topics.iter_mut().map(|it| &mut it.path);
+    let paths = paths.chain(workload.consumers.iter_mut().map(|it| &mut it.path));
+    paths.filter(|path| **path == Path::Port8080Legacy).for_each(|path| *path = Path::Port8080);
+    workload.spread_over(topology);
+}
+
+pub(super) fn with_open_proxy(topology: &mut Topology, workload: &mut Workload) {
+    (topology.has_access_control, topology.has_static_topic) = (false, false);
+    with_current_clients(topology, workload);
 }
 
 /// A restart of the first name server sends the proxy to the second, which responds but has no brokers.
@@ -34,4 +52,58 @@ pub(super) fn strand_at_empty_name_server(scene: &mut Scene<'_>) -> Result<()> {
     let detail = "the proxy accepts no sends, although a name server has the broker".to_owned();
     scene.replicas().expect(sent.is_some(), Kind::Stuck, detail);
     scene.members().iter().try_for_each(|member| member.host.unblock(&scene.stage.name_servers[1].host))
+}
+
+/// The second broker name starts at the address of the first, which is down, as containers do. Members of ordered groups
+/// start before, during and after that.
+pub(super) fn take_address(scene: &mut Scene<'_>) -> Result<()> {
+    // Each is also the name of a group, which is ordered at one broker name.
+    const SPREAD: &str = "spread";
+    const LOCAL: &str = "local";
+    (0..2).for_each(|broker| scene.allow(scene.crash(broker)));
+    for (name, ordered_at, broker_count) in [(SPREAD, 1, 2), (LOCAL, 0, 1)] {
+        for replicas in &mut scene.stage.brokers[..broker_count] {
+            replicas.command(&witness::create_topic(name, 1))?;
+        }
+        scene.stage.brokers[ordered_at].command(&create_group(name, true, 16, &json!({})))?;
+    }
+    let Stage { brokers, proxy, load, .. } = &mut *scene.stage;
+    let (Some(proxy), [first, second]) = (proxy, &mut brokers[..]) else { bail!("the topology does not fit") };
+    let (runtime, client) = (first.runtime.clone(), first.witness.client.clone());
+    let is_ordered = |name| runtime.block_on(is_told_to_keep_order(load, name, name));
+    let is_served = |address: &str, code, broker| {
+        let request = Request::new(code).field("topic", witness::TOPIC).field("queueId", "0");
+        runtime.block_on(client.success(address, request.field("bname", broker_name(broker)))).is_some()
+    };
+    let is_proxied = |broker| is_served(&load.proxy_address(), RequestCode::GET_EARLIEST_MSG_STORETIME, broker);
+
+    // The witnesses stay with the hosts' own addresses, so the first broker moves to another one beforehand.
+    let alias = first.members[0].host.alias()?;
+    first.stop_all()?;
+    first.members[0].start_at(&alias)?;
+    proxy.stop()?;
+    proxy.start()?;
+    until("the proxy reaches the first broker", || Ok(is_proxied(0).then_some(())))?;
+    let is_spread_ordered = until("a consumer gets its settings", || Ok(is_ordered(SPREAD)))?;
+    first.expect(is_spread_ordered, Kind::Reordered, "a broker that lacks a group makes it unordered".to_owned());
+
+    first.stop_all()?;
+    second.stop_all()?;
+    // The direct clients keep a route for two seconds.
+    std::thread::sleep(Duration::from_secs(3));
+    second.members[0].host.take_alias(&first.members[0].host, &proxy.host)?;
+    second.members[0].start_at(&alias)?;
+    until("the proxy reaches the second broker", || Ok(is_proxied(1).then_some(())))?;
+    let is_forgotten = within(Duration::from_secs(20), || Ok((!is_proxied(0)).then_some(())))?.is_some();
+    first.expect(is_forgotten, Kind::Misrouted, "the proxy sends one broker's requests to the other".to_owned());
+    let is_mistaken = is_served(&format!("{alias}:{BROKER_PORT}"), RequestCode::GET_MAX_OFFSET, 0);
+    first.expect(!is_mistaken, Kind::Misrouted, "a broker reports its offset as that of another".to_owned());
+    let detail = "a group is reported as unordered while its broker is down".to_owned();
+    first.expect(is_ordered(LOCAL) != Some(false), Kind::Reordered, detail);
+
+    first.settle()?;
+    until("the proxy reaches the first broker again", || Ok(is_proxied(0).then_some(())))?;
+    let is_local_ordered = until("a consumer gets its settings", || Ok(is_ordered(LOCAL)))?;
+    first.expect(is_local_ordered, Kind::Reordered, "a group stays unordered after its broker's return".to_owned());
+    second.stop_all()
 }

@@ -18,7 +18,7 @@ use crate::harness::topology::{ROLL_WINDOW_S, Topology};
 use crate::harness::workload::Workload;
 use crate::harness::{within, witness};
 
-const TOPIC: &str = "waiting";
+pub(super) const TOPIC: &str = "waiting";
 /// Long enough for a roll, and for all steps of an event.
 const DELAY_S: u64 = ROLL_WINDOW_S + 20;
 /// The level after the default ones, which the brokers have only at first.
@@ -53,7 +53,8 @@ pub(super) fn change_settings(scene: &mut Scene<'_>) -> Result<()> {
         scene.wait(serves_ms);
     }
     recall(scene.replicas(), &recalled)?;
-    commit_after_check_rolled_back(scene.replicas())?;
+    let slow = roll_back_at_check(scene.replicas(), "slow")?;
+    scene.replicas().command(&end(&slow, "slow", sys_flag::TRANSACTION_COMMIT)?)?;
     expect_only(scene.replicas(), &["again", "half", "last", "level", "slow"])
 }
 
@@ -78,16 +79,16 @@ fn commit_after_lost_transaction(replicas: &mut Replicas) -> Result<()> {
     replicas.command(&end(&half, "half", sys_flag::TRANSACTION_COMMIT)?).map(drop)
 }
 
-/// Commits a transaction after the rollback of the copy that was stored for its check.
-fn commit_after_check_rolled_back(replicas: &mut Replicas) -> Result<()> {
-    let half = send_half(replicas, "slow")?;
+/// Sends a half message, and rolls back the copy that is stored for its check. Returns the response to the send.
+pub(super) fn roll_back_at_check(replicas: &mut Replicas, id: &str) -> Result<Response> {
+    let half = send_half(replicas, id)?;
     let copy = within(DELIVERY_TIMEOUT, || {
         let mut records = replicas.read(replicas.master, TRANS_HALF_TOPIC)?.into_iter();
-        Ok(records.find(|half| &half.body[..] == b"slow" && half.property("TRANSACTION_CHECK_TIMES").is_some()))
+        Ok(records.find(|half| half.body == id.as_bytes() && half.property("TRANSACTION_CHECK_TIMES").is_some()))
     })?;
     let copy = copy.context("the transaction is not checked")?;
-    replicas.command(&end_at((copy.queue_offset, copy.commit_log_offset), "slow", sys_flag::TRANSACTION_ROLLBACK))?;
-    replicas.command(&end(&half, "slow", sys_flag::TRANSACTION_COMMIT)?).map(drop)
+    replicas.command(&end_at((copy.queue_offset, copy.commit_log_offset), id, sys_flag::TRANSACTION_ROLLBACK))?;
+    Ok(half)
 }
 
 fn restart_with(scene: &mut Scene<'_>, keys: &str) -> Result<()> {
@@ -101,7 +102,7 @@ fn restart_with(scene: &mut Scene<'_>, keys: &str) -> Result<()> {
 }
 
 /// The id is also the body.
-fn send(replicas: &mut Replicas, id: &str, more: &[(&str, &str)]) -> Result<Response> {
+pub(super) fn send(replicas: &mut Replicas, id: &str, more: &[(&str, &str)]) -> Result<Response> {
     let text = properties::encode([("UNIQ_KEY", id)].into_iter().chain(more.iter().copied()));
     let born_timestamp = SystemTime::UNIX_EPOCH.elapsed()?.as_millis() as i64;
     let header =
@@ -109,12 +110,12 @@ fn send(replicas: &mut Replicas, id: &str, more: &[(&str, &str)]) -> Result<Resp
     replicas.command(&Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body(id.to_owned()))
 }
 
-fn send_half(replicas: &mut Replicas, id: &str) -> Result<Response> {
+pub(super) fn send_half(replicas: &mut Replicas, id: &str) -> Result<Response> {
     send(replicas, id, &[("TRAN_MSG", "true"), ("PGROUP", TOPIC)])
 }
 
 /// The decision about the transaction `id`, at the offsets of a half message.
-fn end(half: &Response, id: &str, decision: i32) -> Result<Request> {
+pub(super) fn end(half: &Response, id: &str, decision: i32) -> Result<Request> {
     let SendMessageResponseHeader { msg_id, queue_offset, .. } = half.header()?;
     Ok(end_at((queue_offset, u128::from_str_radix(msg_id, 16)? as i64), id, decision))
 }
@@ -136,7 +137,7 @@ fn recall(replicas: &mut Replicas, sent: &Response) -> Result<()> {
 }
 
 /// Waits for these messages. Any other one was due before the last of them.
-fn expect_only(replicas: &Replicas, expected: &[&str]) -> Result<()> {
+pub(super) fn expect_only(replicas: &Replicas, expected: &[&str]) -> Result<()> {
     let mut found = Vec::new();
     let complete = within(DELIVERY_TIMEOUT, || {
         let messages = replicas.read(replicas.master, TOPIC)?;

@@ -53,12 +53,10 @@ impl Grpc {
             Some(_) => (subscription.lite_client_id(), pb::ClientType::LiteSimpleConsumer),
             None => (format!("{group}@grpc{broker}"), pb::ClientType::SimpleConsumer),
         };
-        let subscriptions = vec![pb::SubscriptionEntry { topic: pb::resource(topic), expression: everything() }];
-        let subscription = pb::Subscription { group: pb::resource(group), subscriptions, ..Default::default() };
-        Grpc::start(load, id, client_type, PubSub::Subscription(subscription))
+        Grpc::start(load, id, client_type, subscribing(group, topic))
     }
 
-    fn start(load: &Load, id: String, client_type: pb::ClientType, pub_sub: PubSub) -> Arc<Grpc> {
+    fn new(load: &Load, id: String) -> Grpc {
         let endpoint =
             Endpoint::from_shared(format!("http://{}:8081", load.proxy_host)).expect("the host is an address");
         let mut headers = vec![("x-mq-client-id", id), ("x-mq-date-time", DATE.to_owned())];
@@ -68,7 +66,11 @@ impl Grpc {
             let header = format!("MQv2-HMAC-SHA1 Credential={name}, SignedHeaders=x-mq-date-time, Signature={hex}");
             headers.push(("authorization", header));
         }
-        let grpc = Arc::new(Grpc { channel: endpoint.connect_timeout(REQUEST_TIMEOUT).connect_lazy(), headers });
+        Grpc { channel: endpoint.connect_timeout(REQUEST_TIMEOUT).connect_lazy(), headers }
+    }
+
+    fn start(load: &Load, id: String, client_type: pb::ClientType, pub_sub: PubSub) -> Arc<Grpc> {
+        let grpc = Arc::new(Grpc::new(load, id));
         let group = if let PubSub::Subscription(subscription) = &pub_sub { subscription.group.clone() } else { None };
         let heartbeat = pb::HeartbeatRequest { group, client_type: client_type.into() };
         let settings =
@@ -98,12 +100,16 @@ impl Grpc {
         request
     }
 
-    /// Responds to transaction checks until the stream ends.
-    async fn telemetry(&self, settings: pb::Settings) -> Option<()> {
+    async fn open_telemetry(&self, settings: pb::Settings) -> Option<tonic::Streaming<pb::TelemetryCommand>> {
         let first = pb::TelemetryCommand { status: None, command: Some(Command::Settings(settings)) };
         let commands = futures_util::stream::iter([first]).chain(futures_util::stream::pending());
         let mut stub = MessagingServiceClient::new(self.channel.clone());
-        let mut stream = stub.telemetry(self.request(commands, None)).await.ok()?.into_inner();
+        Some(stub.telemetry(self.request(commands, None)).await.ok()?.into_inner())
+    }
+
+    /// Responds to transaction checks until the stream ends.
+    async fn telemetry(&self, settings: pb::Settings) -> Option<()> {
+        let mut stream = self.open_telemetry(settings).await?;
         loop {
             if let Some(Command::RecoverOrphanedTransactionCommand(check)) = stream.message().await.ok()??.command {
                 let message = check.message?;
@@ -251,6 +257,25 @@ impl Grpc {
         };
         is_ok(&status)
     }
+}
+
+/// Whether the proxy tells a push consumer that starts now to consume in order. `None` if it gets no settings.
+pub(in crate::harness) async fn is_told_to_keep_order(load: &Load, group: &str, topic: &str) -> Option<bool> {
+    let (client_type, pub_sub) = (Some(pb::ClientType::PushConsumer.into()), Some(subscribing(group, topic)));
+    let grpc = Grpc::new(load, format!("{group}@starting"));
+    let exchange = async {
+        let mut stream = grpc.open_telemetry(pb::Settings { client_type, pub_sub, ..Default::default() }).await?;
+        match stream.message().await.ok()??.command? {
+            Command::Settings(pb::Settings { pub_sub: Some(PubSub::Subscription(told)), .. }) => Some(told.fifo()),
+            _ => None,
+        }
+    };
+    timeout(REQUEST_TIMEOUT, exchange).await.ok()?
+}
+
+fn subscribing(group: &str, topic: &str) -> PubSub {
+    let subscriptions = vec![pb::SubscriptionEntry { topic: pb::resource(topic), expression: everything() }];
+    PubSub::Subscription(pb::Subscription { group: pb::resource(group), subscriptions, ..Default::default() })
 }
 
 fn everything() -> Option<pb::FilterExpression> {

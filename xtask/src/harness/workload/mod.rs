@@ -23,6 +23,7 @@ use raptormq_testkit::Random;
 use super::Draw as _;
 use super::ledger::{Ledger, Position, Time};
 use super::topology::{APPLICATION, Topology};
+pub(super) use grpc::is_told_to_keep_order;
 pub(super) use lite::{Sharing, send_one as send_lite};
 use push::PushClient;
 use remoting::{Remoting, Subscription};
@@ -342,8 +343,13 @@ impl Load {
         self.has_access_control.then_some(APPLICATION)
     }
 
+    /// The proxy's port for remoting clients.
+    pub(super) fn proxy_address(&self) -> String {
+        format!("{}:8080", self.proxy_host)
+    }
+
     fn remoting(&self, path: Path) -> Arc<Remoting> {
-        let proxy = vec![format!("{}:8080", self.proxy_host)];
+        let proxy = vec![self.proxy_address()];
         Remoting::new(if path == Path::Direct { self.name_servers.clone() } else { proxy }, path, self.user())
     }
 }
@@ -360,7 +366,7 @@ struct Received {
 }
 
 /// Some bodies are larger than a page.
-fn body(number: usize) -> String {
+pub(super) fn body(number: usize) -> String {
     format!("{number}-{}", "x".repeat(if number.is_multiple_of(29) { 5000 } else { 100 }))
 }
 

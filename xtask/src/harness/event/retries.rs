@@ -1,0 +1,165 @@
+//! Consumers fail in groups with unusual names or settings.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::header::{
+    ConsumerSendMsgBackRequestHeader, PopMessageRequestHeader, SendMessageRequestHeaderV2,
+};
+use raptormq_protocol::heartbeat::HeartbeatData;
+use raptormq_protocol::message::MessageExt;
+use raptormq_protocol::message::batch::{self, InnerMessage};
+use raptormq_protocol::names::{DEAD_LETTER_PREFIX, RETRY_PREFIX};
+use raptormq_remoting::{Request, Response};
+use raptormq_testkit::peer::{consumer_data, heartbeat_request, pull_header, send_header};
+
+use super::Scene;
+use crate::harness::oracle::Kind;
+use crate::harness::replicas::Replicas;
+use crate::harness::topology::Topology;
+use crate::harness::workload::reader::Reader;
+use crate::harness::workload::remoting::decode;
+use crate::harness::workload::{Mode, Workload};
+use crate::harness::{sequence, until, within, witness};
+
+/// The master looks for stranded retries every ten seconds.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) fn without_limits(topology: &mut Topology, _: &mut Workload) {
+    topology.has_limits = false;
+}
+
+pub(super) fn fail_in_unusual_groups(scene: &mut Scene<'_>) -> Result<()> {
+    let replicas = scene.replicas();
+    share_retry_topic(replicas)?;
+    return_to_pulling(replicas)?;
+    give_up_without_retry_queues(replicas)?;
+    block_ordered_queue(replicas)?;
+    pop_batch_and_reset(replicas)
+}
+
+/// The names of two popping groups and a pulling one yield the same retry topic.
+fn share_retry_topic(replicas: &mut Replicas) -> Result<()> {
+    const PULLER: &str = "shop_eu_orders";
+    let (popping, retry_topic) = ([("shop", "eu_orders"), ("shop_eu", "orders")], format!("{RETRY_PREFIX}{PULLER}"));
+    send_back(replicas, PULLER, "invoices", 1)?;
+    for (group, topic) in popping {
+        create_with_message(replicas, topic)?;
+        replicas.command(&pop(group, topic, false))?;
+    }
+    until("all retries are stored", || Ok((replicas.read(replicas.master, &retry_topic)?.len() == 3).then_some(())))?;
+    let pops = popping.map(|(group, topic)| (pop(group, topic, false), topic));
+    for (request, topic) in [(pull(PULLER, &retry_topic), "invoices")].into_iter().chain(pops) {
+        let found = bodies(&replicas.command(&request)?);
+        replicas.expect(found == [topic], Kind::Misrouted, format!("the group of {topic} gets retries of {found:?}"));
+    }
+    Ok(())
+}
+
+/// A group leaves a pop unacknowledged, and then only pulls.
+fn return_to_pulling(replicas: &mut Replicas) -> Result<()> {
+    const NAME: &str = "returning";
+    let retry_topic = format!("{RETRY_PREFIX}{NAME}");
+    create_with_message(replicas, NAME)?;
+    replicas.command(&pop(NAME, NAME, false))?;
+    let mut consumer = consumer_data(NAME, NAME, "*");
+    consumer.subscription_data_set.extend(consumer_data(NAME, &retry_topic, "*").subscription_data_set);
+    let member = HeartbeatData { client_id: NAME.to_owned(), consumer_data_set: vec![consumer], ..Default::default() };
+    replicas.command(&heartbeat_request(&member))?;
+    replicas.command(&pull(NAME, NAME))?;
+    expect_message(replicas, pull(NAME, &retry_topic), "the unacknowledged pop of a group that pulls again")
+}
+
+fn give_up_without_retry_queues(replicas: &mut Replicas) -> Result<()> {
+    const NAME: &str = "unretried";
+    let (config, dead_letters) =
+        (serde_json::json!({ "groupName": NAME, "retryQueueNums": 0 }), format!("{DEAD_LETTER_PREFIX}{NAME}"));
+    replicas.command(&Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).body(config.to_string()))?;
+    replicas.command(&witness::create_topic(&dead_letters, 1))?;
+    send_back(replicas, NAME, NAME, -1)?;
+    expect_message(replicas, pull(witness::GROUP, &dead_letters), "the dead letter of a group without retry queues")
+}
+
+/// The first message fails three times. The second has not been tried, and must keep its retries.
+fn block_ordered_queue(replicas: &mut Replicas) -> Result<()> {
+    const NAME: &str = "blocked";
+    create_with_message(replicas, NAME)?;
+    replicas.command(&sequence::send(NAME, "", 1))?;
+    let request = pop(NAME, NAME, true);
+    (0..2).try_for_each(|_| replicas.command(&request).map(drop))?;
+    let response = replicas.command(&request)?;
+    let counts = response.fields.get("orderCountInfo").unwrap_or_default();
+    let detail = format!("a message uses up its retries behind a failing one: {counts}");
+    replicas.expect(counts.contains("qo0%1 1"), Kind::Misreported, detail);
+    Ok(())
+}
+
+/// An ordered group acknowledges a record of a batch queue. It is then reset at a broker that leaves resets to clients.
+fn pop_batch_and_reset(replicas: &mut Replicas) -> Result<()> {
+    const NAME: &str = "batched";
+    replicas.command(&witness::create_topic(NAME, 1).field("attributes", "+queue.type=BatchCQ"))?;
+    let mut body = Vec::new();
+    (0..3).try_for_each(|_| batch::encode(&InnerMessage { flag: 0, body: b"0", properties: "" }, &mut body))?;
+    let properties = Some("UNIQ_KEY\u{1}batch\u{2}");
+    let header = SendMessageRequestHeaderV2 { properties, batch: Some(true), ..send_header(witness::GROUP, NAME) };
+    replicas.command(&Request::new(RequestCode::SEND_BATCH_MESSAGE).header(&header).body(body))?;
+    let reader = Reader::new(&replicas.load, replicas.broker, NAME, Mode::Fifo, None);
+    until("the batch is delivered", || Ok(replicas.runtime.block_on(reader.process()).pop()))?;
+    let is_empty =
+        within(DELIVERY_TIMEOUT, || Ok(replicas.runtime.block_on(reader.process()).is_empty().then_some(())))?;
+    replicas.expect(is_empty.is_some(), Kind::Duplicate, "an acknowledged batch is delivered again".to_owned());
+
+    replicas.configure(replicas.master, "useServerSideResetOffset=false")?;
+    let fields = [("topic", NAME), ("group", NAME), ("timestamp", "0"), ("isForce", "true"), ("queueId", "-1")];
+    let reset = Request::new(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET);
+    let response = replicas.call_master(fields.into_iter().fold(reset, |it, (name, value)| it.field(name, value)));
+    let is_reset = response.is_some_and(|response| response.is_success());
+    replicas.expect(is_reset, Kind::Stuck, "a group that pops is not reset".to_owned());
+    expect_message(replicas, pop(NAME, NAME, true), "the batch after a reset")?;
+    replicas.configure(replicas.master, "useServerSideResetOffset=true")
+}
+
+/// The message's body is the topic's name.
+fn create_with_message(replicas: &mut Replicas, topic: &str) -> Result<()> {
+    replicas.command(&witness::create_topic(topic, 1))?;
+    replicas.command(&sequence::send(topic, "", 0).body(topic.to_owned())).map(drop)
+}
+
+/// The group fails the message of a new topic. The level -1 requests a dead letter.
+fn send_back(replicas: &mut Replicas, group: &str, topic: &str, delay_level: i32) -> Result<()> {
+    create_with_message(replicas, topic)?;
+    let pulled = decode(&replicas.command(&pull(group, topic))?).and_then(|mut messages| messages.pop());
+    let offset = pulled.context("the pull has no message")?.commit_log_offset;
+    let header = ConsumerSendMsgBackRequestHeader { offset, group, delay_level, ..Default::default() };
+    replicas.command(&Request::new(RequestCode::CONSUMER_SEND_MSG_BACK).header(&header)).map(drop)
+}
+
+/// Its messages become visible again after a second.
+fn pop(consumer_group: &str, topic: &str, order: bool) -> Request {
+    Request::new(RequestCode::POP_MESSAGE).header(&PopMessageRequestHeader {
+        consumer_group,
+        topic,
+        queue_id: -1,
+        max_msg_nums: 32,
+        invisible_time: 1000,
+        order,
+        ..Default::default()
+    })
+}
+
+fn pull(group: &str, topic: &str) -> Request {
+    Request::new(RequestCode::PULL_MESSAGE).header(&pull_header(group, topic))
+}
+
+fn bodies(response: &Response) -> Vec<String> {
+    let text = |message: &MessageExt| String::from_utf8_lossy(&message.body).into_owned();
+    decode(response).iter().flatten().map(text).collect()
+}
+
+/// Repeats a pull or a pop until it returns a message.
+fn expect_message(replicas: &mut Replicas, request: Request, what: &str) -> Result<()> {
+    let found = within(DELIVERY_TIMEOUT, || Ok(replicas.call_master(request.clone()).filter(Response::is_success)))?;
+    replicas.expect(found.is_some(), Kind::Lost, format!("{what} is not delivered"));
+    Ok(())
+}
