@@ -71,7 +71,7 @@ pub(super) fn lack_lmq_ends(scene: &mut Scene<'_>) -> Result<()> {
     until("the delayed message is in its LMQ", || Ok((end_of(scene.replicas(), LMQ)? > 0).then_some(())))
 }
 
-fn end_of(replicas: &mut Replicas, queue: &str) -> Result<i64> {
+pub(super) fn end_of(replicas: &mut Replicas, queue: &str) -> Result<i64> {
     let request = Request::new(RequestCode::GET_MAX_OFFSET).field("topic", queue).field("queueId", "0");
     Ok(offset(&replicas.command(&request)?).unwrap_or(0))
 }

@@ -91,7 +91,10 @@ pub(super) fn restore(scene: &mut Scene<'_>) -> Result<()> {
 }
 
 /// All volumes are lost while the clients keep running. `meanwhile` gets the uploaded end of the archive's queue.
-fn lose_and_restore(scene: &mut Scene<'_>, meanwhile: impl FnOnce(&mut Scene<'_>, i64) -> Result<()>) -> Result<()> {
+pub(super) fn lose_and_restore(
+    scene: &mut Scene<'_>,
+    meanwhile: impl FnOnce(&mut Scene<'_>, i64) -> Result<()>,
+) -> Result<()> {
     // A broker that has neither a store nor its bucket is a new one.
     let outages = scene.stage.outage_lock.clone();
     let _no_outage = outages.lock();

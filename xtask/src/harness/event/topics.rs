@@ -1,23 +1,27 @@
-//! A whole broker name is down while clients and tools use a compacted and a static topic that depend on it.
+//! A whole broker name is down or empty while clients and tools use compacted and static topics that depend on it.
 
 use std::fs;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::Result;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;
 use raptormq_protocol::route::TopicRouteData;
-use raptormq_remoting::Request;
+use raptormq_remoting::{Request, Response};
 
-use super::{Scene, process};
+use super::{Scene, bucket, process};
+use crate::harness::ledger::Allowance;
 use crate::harness::oracle::Kind;
-use crate::harness::topology::{CLUSTER, OPERATOR, broker_name};
-use crate::harness::{sequence, until, witness};
+use crate::harness::topology::{CLUSTER, OPERATOR, Topology, broker_name};
+use crate::harness::workload::remoting::Remoting;
+use crate::harness::workload::{Path, Workload};
+use crate::harness::{sequence, until, within, witness};
 
 /// Compacted topics of the first broker name, and of both.
 const OWN_TABLE: &str = "ownTable";
 const SHARED_TABLE: &str = "sharedTable";
-/// A static topic with two segments at each broker name.
+/// A static topic with segments at both broker names.
 const MOVED: &str = "moved";
 
 /// No key may reach another queue, and a group that was reset must keep its position.
@@ -47,13 +51,74 @@ pub(super) fn stop_broker_name(scene: &mut Scene<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Leaves the queue at the second broker name, and its group at the first message.
-fn move_and_reset(scene: &mut Scene<'_>) -> Result<()> {
+/// Only the event may send to the empty broker. With a bucket, it would reject all sends.
+pub(super) fn without_other_senders(topology: &mut Topology, workload: &mut Workload) {
+    bucket::without_pending_messages(topology, workload);
+    (topology.is_tiered, topology.archive, topology.has_access_control) = (false, None, false);
+    (topology.has_compacted_topic, topology.has_sessions) = (false, false);
+}
+
+/// The first broker runs without its volume for a while. Neither topic may become an ordinary one, or lose a segment.
+pub(super) fn start_without_volume(scene: &mut Scene<'_>) -> Result<()> {
+    scene.allow(Allowance { broker: Some(scene.broker), ..Allowance::rewind() });
+    scene.replicas().command(&witness::create_topic(OWN_TABLE, 1).field("attributes", "+cleanup.policy=COMPACTION"))?;
+    create_moved(scene, &[0, 1])?;
+    let master = scene.master;
+    let store = scene.member(master).store();
+    let away = store.with_extension("away");
+    scene.set_sending(false);
+    scene.member(master).stop()?;
+    fs::rename(&store, &away)?;
+    scene.member(master).start()?;
+    use_empty_broker(scene)?;
+    scene.member(master).stop()?;
+    fs::remove_dir_all(&store)?;
+    fs::rename(&away, &store)?;
+    scene.member(master).start()?;
+    scene.set_sending(true);
+    check_moved(scene, 2)
+}
+
+fn use_empty_broker(scene: &mut Scene<'_>) -> Result<()> {
+    scene.replicas().command(&witness::create_topic("registered", 1))?;
+    until("the empty broker has a route", || Ok(route(scene, 0, "registered")))?;
+    let is_remapped = run(scene, &format!("mqadmin remappingStaticTopic -t {MOVED} -b {}", broker_name(1)))?;
+    let replicas = scene.replicas();
+    replicas.expect(!is_remapped, Kind::Lost, format!("an empty broker has got the mapping of {MOVED}"));
+    for topic in [OWN_TABLE, MOVED] {
+        let is_created = replicas.call_master(sequence::send(topic, "", 9)).is_some_and(|it| it.is_success());
+        replicas.expect(!is_created, Kind::Lost, format!("a send has created {topic} as an ordinary topic"));
+    }
+    // An operator's script can still create it.
+    replicas.call_master(witness::create_topic(MOVED, 1));
+    let leader = &mut scene.stage.brokers[1];
+    let next = |response: Response| witness::next_offset(&response).filter(|next| *next > 0);
+    let next = within(Duration::from_secs(5), || Ok(leader.call_master(witness::pull(MOVED, 0, 0)).and_then(next)))?;
+    leader.expect(next.is_none(), Kind::Lost, format!("a consumer of {MOVED} skips a segment, to offset {next:?}"));
+    Ok(())
+}
+
+/// Creates the static topic with a segment of one message at each of these broker names.
+pub(super) fn create_moved(scene: &mut Scene<'_>, leaders: &[usize]) -> Result<()> {
     insist(scene, &format!("updateStaticTopic -t {MOVED} -qn 1 -b {}", broker_name(0)))?;
-    for (number, leader) in (0..).zip([0, 1, 0, 1]) {
+    for (number, leader) in (0..).zip(leaders.iter().copied()) {
         insist(scene, &format!("remappingStaticTopic -t {MOVED} -b {}", broker_name(leader)))?;
         scene.stage.brokers[leader].command(&sequence::send(MOVED, "", number))?;
     }
+    Ok(())
+}
+
+/// The second broker name leads the static topic, and must deliver the messages of all its segments.
+pub(super) fn check_moved(scene: &mut Scene<'_>, count: usize) -> Result<()> {
+    let leader = &scene.stage.brokers[1];
+    let found = leader.read(leader.master, MOVED)?.len();
+    leader.expect(found >= count, Kind::Lost, format!("{MOVED} delivers {found} of {count} messages"));
+    Ok(())
+}
+
+/// Leaves the queue at the second broker name, and its group at the first message.
+fn move_and_reset(scene: &mut Scene<'_>) -> Result<()> {
+    create_moved(scene, &[0, 1, 0, 1])?;
     insist(scene, &format!("resetOffsetByTime -t {MOVED} -g {} -s 1000", witness::GROUP))?;
     // Commits are ignored until a pull has learned of the reset.
     scene.stage.brokers[1].command(&witness::pull(MOVED, 0, 0)).map(drop)
@@ -66,6 +131,10 @@ fn check_keys(scene: &mut Scene<'_>) -> Result<()> {
         let is_whole = order.as_ref().is_some_and(|order| order.split(';').count() == count);
         scene.replicas().expect(is_whole, Kind::Reordered, format!("Java hashes the keys of {topic} over {order:?}"));
     }
+    // Go's client ignores that, and hashes over the route's queues.
+    let go = Remoting::new(Vec::new(), Path::Port8080Legacy, None);
+    let count = route_for(&go, scene, 0, SHARED_TABLE).map(|route| route.queue_datas.len());
+    scene.replicas().expect(count == Some(2), Kind::Reordered, format!("Go hashes keys over {count:?} of 2 brokers"));
     run(scene, &format!("send {OWN_TABLE} value -k key -o key"))?;
     run(scene, &format!("mqadmin updateTopic -t {OWN_TABLE} -c {CLUSTER} -a +cleanup.policy=COMPACTION"))?;
     let neighbor = &mut scene.stage.brokers[1];
@@ -76,9 +145,13 @@ fn check_keys(scene: &mut Scene<'_>) -> Result<()> {
 }
 
 fn route(scene: &Scene<'_>, name_server: usize, topic: &str) -> Option<TopicRouteData> {
+    route_for(&scene.stage.brokers[1].witness.client, scene, name_server, topic)
+}
+
+fn route_for(client: &Remoting, scene: &Scene<'_>, name_server: usize, topic: &str) -> Option<TopicRouteData> {
     let (replicas, address) = (&scene.stage.brokers[1], scene.stage.name_servers[name_server].address());
     let request = Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).field("topic", topic);
-    json::from_slice(&replicas.runtime.block_on(replicas.witness.client.success(&address, request))?.body).ok()
+    json::from_slice(&replicas.runtime.block_on(client.success(&address, request))?.body).ok()
 }
 
 fn about_offset(code: RequestCode) -> Request {
@@ -96,7 +169,7 @@ fn run(scene: &Scene<'_>, line: &str) -> Result<bool> {
     fs::write(home.join("conf/tools.yml"), format!("accessKey: {}\nsecretKey: {}\n", OPERATOR.0, OPERATOR.1))?;
     let mut command = Command::new(&scene.stage.binary);
     command.args(line.split(' ')).args(["-n", &scene.stage.load.name_servers.join(";")]);
-    let output = command.env("ROCKETMQ_HOME", &home).env("TMPDIR", &home).output()?;
+    let output = command.env("ROCKETMQ_HOME", &home).env("TMPDIR", &home).env("MQADMIN_STRICT_EXIT", "1").output()?;
     scene.log(&format!("{line}: {} {}", output.status, String::from_utf8_lossy(&output.stderr).trim()));
     Ok(output.status.success())
 }
