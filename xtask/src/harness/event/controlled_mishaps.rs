@@ -11,6 +11,8 @@ use raptormq_remoting::Request;
 use super::Scene;
 use super::controller::convert;
 use super::process::restart;
+use crate::harness::ledger::Allowance;
+use crate::harness::node::REJECTING;
 use crate::harness::oracle::Kind;
 use crate::harness::topology::{CLUSTER, Shape, Topology, broker_name};
 use crate::harness::until;
@@ -26,6 +28,11 @@ pub(super) fn with_two_replicas(topology: &mut Topology, _: &mut Workload) {
 pub(super) fn with_pair_to_convert(topology: &mut Topology, workload: &mut Workload) {
     with_two_replicas(topology, workload);
     topology.control.iter_mut().for_each(|control| control.converted_from = Some(Shape::Pair));
+}
+
+pub(super) fn with_two_replicas_that_keep_files(topology: &mut Topology, workload: &mut Workload) {
+    with_two_replicas(topology, workload);
+    topology.deletes_forcibly = false;
 }
 
 /// The master must not hand over to the slave, or the group would wait for that alone.
@@ -97,9 +104,23 @@ fn return_with_older_copy(scene: &mut Scene<'_>, controllers_fail_first: bool) -
 
 /// A slave that waits for its master's conversion is restarted while the master is down.
 pub(super) fn restart_waiting_slave(scene: &mut Scene<'_>) -> Result<()> {
+    let slave = scene.slave();
     scene.allow_crash();
-    let (master, slave) = (scene.master, scene.slave());
     scene.member(slave).stop()?;
+    restart_without_master(scene, slave)
+}
+
+/// The same with an empty broker, which must not found a new group.
+pub(super) fn restart_waiting_newcomer(scene: &mut Scene<'_>) -> Result<()> {
+    let slave = scene.slave();
+    scene.allow(Allowance { loses_index: true, ..scene.crash(scene.broker) });
+    scene.member(slave).stop()?;
+    fs::remove_dir_all(scene.member(slave).store())?;
+    restart_without_master(scene, slave)
+}
+
+fn restart_without_master(scene: &mut Scene<'_>, slave: usize) -> Result<()> {
+    let master = scene.master;
     scene.member(slave).role_keys = scene.stage.controlled_keys(slave)?;
     scene.member(slave).start()?;
     scene.replicas().wait_for_id(slave)?;
@@ -109,6 +130,22 @@ pub(super) fn restart_waiting_slave(scene: &mut Scene<'_>) -> Result<()> {
     expect_no_master(scene, "a slave whose master is down")?;
     scene.member(master).start()?;
     convert(scene)
+}
+
+/// Both disks are full, and the slave gets a new one. The master must let it join, although it cannot remove the former slave.
+pub(super) fn replace_full_slave(scene: &mut Scene<'_>) -> Result<()> {
+    scene.allow(Allowance { loses_index: true, ..scene.crash(scene.broker) });
+    scene.members().iter().try_for_each(|member| member.fill_disk(REJECTING))?;
+    // The role may move until both have noticed.
+    scene.wait(4_000..6_000);
+    let master = until("the group has a master", || Ok(scene.replicas().find_master()))?;
+    let slave = scene.member(1 - master);
+    slave.kill()?;
+    fs::remove_dir_all(slave.store())?;
+    slave.free_disk()?;
+    slave.start()?;
+    scene.replicas().serves_without(master)?;
+    scene.member(master).free_disk()
 }
 
 /// Waits until the controllers hear the running members, and gives them the time for an election.

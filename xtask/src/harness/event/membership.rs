@@ -1,13 +1,28 @@
-//! An operator's mistakes with the settings and files that make a broker a member of its group.
+//! Mishaps with the settings and files that make a broker a member of its group, and that decide whether its vote counts.
 
 use std::fs;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::Scene;
+use super::{Scene, disk};
+use crate::harness::ledger::Allowance;
+use crate::harness::node::Hang;
 use crate::harness::oracle::{Kind, Violation};
-use crate::process::tool;
+use crate::harness::topology::Topology;
+use crate::harness::within;
+use crate::harness::workload::Workload;
+use crate::process::{Flush, tool};
+
+/// With tiered storage, the bucket decides who may lead.
+pub(super) fn without_bucket(topology: &mut Topology, _: &mut Workload) {
+    (topology.is_tiered, topology.archive) = (false, None);
+}
+
+pub(super) fn with_async_flush(topology: &mut Topology, _: &mut Workload) {
+    topology.flush = Flush::Async;
+}
 
 /// The messages that it acknowledged alone would be truncated after its return.
 pub(super) fn start_without_elections(scene: &mut Scene<'_>) -> Result<()> {
@@ -60,4 +75,60 @@ pub(super) fn regroup_with_stale_logs(scene: &mut Scene<'_>) -> Result<()> {
     scene.replicas().start_all()?;
     scene.wait(3_000..5_000);
     Ok(fs::remove_dir(obstacle)?)
+}
+
+/// A slave loses records that only it and the master have. It must not elect the member that was away.
+pub(super) fn lose_power_beside_stale_log(scene: &mut Scene<'_>) -> Result<()> {
+    scene.allow_crash();
+    let behind = scene.slave();
+    scene.member(behind).kill()?;
+    let master = scene.replicas().serves_without(behind)?;
+    let victim = 3 - master - behind;
+    scene.member(victim).sync_disk()?;
+    scene.member(victim).hang(Hang::Syncs)?;
+    scene.replicas().serves()?;
+    scene.member(master).kill()?;
+    disk::cut_power(scene, victim)?;
+    scene.member(victim).hang(Hang::Nothing)?;
+    start_others_in_vain(scene, master, "a crashed member and a stale one")
+}
+
+/// The master continues as a single broker, and the other members start again, first beside it and then while it is
+/// down. At the end the group is formed anew.
+pub(super) fn start_removed_members(scene: &mut Scene<'_>) -> Result<()> {
+    scene.allow(Allowance { loses_index: true, ..scene.crash(scene.broker) });
+    let (single, removed) = (scene.master, scene.others(scene.master));
+    let stop_removed = |scene: &mut Scene<'_>| removed.iter().try_for_each(|member| scene.member(*member).stop());
+    stop_removed(scene)?;
+    let node = scene.member(single);
+    node.stop()?;
+    let (store, group_keys) = (node.store(), std::mem::take(&mut node.role_keys));
+    let files = ["epochFileCheckpoint", "raptormq.fence", "raptormq.group"];
+    files.iter().try_for_each(|name| fs::remove_file(store.join(name)))?;
+    node.start()?;
+    scene.replicas().serves()?;
+    start_others_in_vain(scene, single, "removed members beside their successor")?;
+    stop_removed(scene)?;
+    scene.member(single).stop()?;
+    start_others_in_vain(scene, single, "removed members that have seen their successor")?;
+    stop_removed(scene)?;
+
+    for member in removed {
+        let other = scene.member(member).store();
+        fs::remove_dir_all(&other)?;
+        fs::create_dir(&other)?;
+        tool(Command::new("cp").arg("-a").arg(store.join("config")).arg(other))?;
+    }
+    // The epochs begin again.
+    scene.stage.is_restored = true;
+    scene.member(single).role_keys = group_keys;
+    scene.member(single).start()
+}
+
+/// Starts the members besides the one with the whole log, and gives them the time for an election.
+fn start_others_in_vain(scene: &mut Scene<'_>, complete: usize, voters: &str) -> Result<()> {
+    scene.others(complete).into_iter().try_for_each(|member| scene.member(member).start())?;
+    let master = within(Duration::from_secs(6), || Ok(scene.replicas().master_besides(complete)))?;
+    ensure!(master.is_none(), Violation::new(Kind::Lost, format!("{voters} have elected a master")));
+    Ok(())
 }

@@ -8,6 +8,7 @@
 
 mod absence;
 mod access;
+mod backlog;
 mod bucket;
 mod clock;
 mod controlled_mishaps;
@@ -15,18 +16,23 @@ mod controller;
 mod degraded;
 mod disk;
 mod lite;
+mod lmqs;
 mod membership;
 mod network;
 mod operator;
 mod process;
+mod restore;
 mod retention;
+mod retries;
 mod returning;
 mod routing;
 mod topics;
+mod transactions;
 mod upgrade;
 mod waiting;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -200,6 +206,46 @@ pub(super) static MISHAPS: &[Mishap] = &[
     mishap("a master with a bucket restarts without its last file", &[Pair], returning::lose_file_with_bucket)
         .with(bucket::with_archive),
     mishap("a backup with raptormq.group returns beside a stale log", &[Group], membership::restore_whole_backup),
+    mishap("removed members start again", &[Group], membership::start_removed_members).with(membership::without_bucket),
+    mishap("a slave loses power while another is behind", &[Group], membership::lose_power_beside_stale_log)
+        .on_device()
+        .with(membership::with_async_flush),
+    mishap(
+        "an empty broker restarts before its master is converted",
+        CONTROLLED,
+        controlled_mishaps::restart_waiting_newcomer,
+    )
+    .with(controlled_mishaps::with_pair_to_convert),
+    mishap("both disks are full, and the slave gets a new one", CONTROLLED, controlled_mishaps::replace_full_slave)
+        .with(controlled_mishaps::with_two_replicas_that_keep_files),
+    mishap(
+        "a broker with compacted and static topics starts without its volume",
+        &[Single],
+        topics::start_without_volume,
+    )
+    .beside(Single)
+    .with(topics::without_other_senders),
+    mishap("a broker is restored with open pops and a new queue", &[Single], restore::restore_busy_broker)
+        .beside(Single)
+        .with(restore::prepare),
+    mishap("a new slave is promoted before it has the lite backlog", &[Pair], backlog::promote_before_copy)
+        .with(backlog::with_only_lite_topics),
+    mishap("a slave lacks a key of LMQs, and restarts as master", &[Pair], lmqs::promote_after_missing_key)
+        .with(lmqs::prepare),
+    mishap(
+        "transactions stay open without a producer, and the master crashes",
+        &[Single, Pair],
+        transactions::leave_open,
+    )
+    .with(access::with_users),
+    mishap("consumers fail in groups with unusual names or settings", ANY, retries::fail_in_unusual_groups)
+        .with(retries::without_limits),
+    mishap("broker names behind a proxy lose their users or miss a deletion", &[Single], access::miss_changes_of_users)
+        .beside(Single)
+        .with(access::with_users_and_proxy),
+    mishap("a broker starts at the address of one that is down", &[Single], routing::take_address)
+        .beside(Single)
+        .with(routing::with_open_proxy),
 ];
 
 /// These can only be a schedule's first event.
@@ -227,6 +273,10 @@ const fn mishap(name: &'static str, shapes: &'static [Shape], run: fn(&mut Scene
 }
 
 impl Mishap {
+    const fn on_device(self) -> Mishap {
+        Mishap { event: self.event.on_device(), ..self }
+    }
+
     const fn beside(self, neighbor: Shape) -> Mishap {
         Mishap { neighbor: Some(neighbor), ..self }
     }
@@ -342,6 +392,12 @@ impl Scene<'_> {
 
     fn wait(&mut self, range_ms: std::ops::Range<usize>) {
         std::thread::sleep(self.random.millis(range_ms));
+    }
+
+    /// Pauses or resumes the workload's producers, and the witnesses of this broker name.
+    fn set_sending(&self, is_sending: bool) {
+        self.stage.load.is_sending.store(is_sending, Ordering::Relaxed);
+        self.stage.brokers[self.broker].witness.record.lock().is_stopped = !is_sending;
     }
 
     fn log(&self, text: &str) {
