@@ -149,6 +149,11 @@ fn old_binary(root: &Path) -> Result<PathBuf> {
     Ok(binary)
 }
 
+/// That release prints the version of its predecessor.
+fn is_0_2_0(binary: &Path) -> Result<bool> {
+    Ok(Command::new(binary).arg("--version").output()?.stdout.starts_with(b"raptormq 0.1.0"))
+}
+
 /// Runs one schedule in the current directory and prints its report. [`run`] starts this as process 1 of new
 /// namespaces. It fails only if the harness does.
 pub(crate) fn play(root: &Path, preset: Preset, seed: u64) -> Result<()> {
@@ -158,13 +163,16 @@ pub(crate) fn play(root: &Path, preset: Preset, seed: u64) -> Result<()> {
         let _ = std::io::stdin().read(&mut [0]);
         std::process::exit(1);
     });
-    let mut schedule = Schedule::draw(preset, seed);
+    let first_binary = if preset == Preset::Upgrade { old_binary(root)? } else { binary(root)? };
+    let mut schedule = match preset == Preset::Upgrade && is_0_2_0(&first_binary)? {
+        true => Schedule::draw_upgrade_from_0_2_0(seed),
+        false => Schedule::draw(preset, seed),
+    };
     if File::open("/dev/loop-control").is_err() && schedule.steps.iter().any(|step| step.event.needs_device) {
         verdict::skip("events that need a loop device")?;
         schedule.steps.retain(|step| !step.event.needs_device);
     }
     print!("{schedule}");
-    let first_binary = if preset == Preset::Upgrade { old_binary(root)? } else { binary(root)? };
     let mut stage = Stage::new(&schedule, &std::env::current_dir()?, &first_binary, binary(root)?)?;
     let played = stage.run(&schedule.steps, seed);
 

@@ -89,6 +89,8 @@ pub(super) struct Topology {
     /// Each broker has a proxy in its process, behind a [load balancer](super::balancer). Otherwise there is one in
     /// cluster mode.
     pub(super) has_local_proxies: bool,
+    /// The servers start with release 0.2.0, which lacks most kinds of topics.
+    pub(super) starts_with_0_2_0: bool,
     /// `haTlsMode` of the first, second and third broker of each name; a fourth has the first's. `None` leaves the key out.
     pub(super) tls_modes: Option<[&'static str; 3]>,
     /// Set if a shape is [`Shape::Controlled`].
@@ -136,6 +138,7 @@ impl Topology {
             has_sessions: false,
             has_limits: false,
             has_local_proxies: false,
+            starts_with_0_2_0: false,
             tls_modes: None,
         }
     }

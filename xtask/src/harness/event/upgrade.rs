@@ -49,9 +49,15 @@ fn upgrade_members(scene: &mut Scene<'_>, binary: &Path) -> Result<()> {
     let mut order = scene.others(scene.master);
     order.insert(if scene.random.one_in(2) { order.len() } else { scene.random.below(order.len() + 1) }, scene.master);
     let mixed_at = 1 + scene.random.below((order.len() - 1).max(1));
-    scene.with_recreated(RecreatedTopics::fill)?;
+    let has_every_kind = !scene.stage.topology.starts_with_0_2_0;
+    if has_every_kind {
+        scene.with_recreated(RecreatedTopics::fill)?;
+    } else {
+        // A master of 0.2.0 releases blocked FIFO queues when it hands over.
+        scene.allow_crash();
+    }
     for (at, member) in order.into_iter().enumerate() {
-        let recreates = at == mixed_at || scene.random.one_in(2);
+        let recreates = has_every_kind && (at == mixed_at || scene.random.one_in(2));
         if recreates {
             recreate_topics(scene)?;
         }
@@ -66,6 +72,9 @@ fn upgrade_members(scene: &mut Scene<'_>, binary: &Path) -> Result<()> {
             scene.with_recreated(RecreatedTopics::fill)?;
         }
         scene.wait(2_000..8_000);
+    }
+    if !has_every_kind {
+        scene.with_recreated(RecreatedTopics::fill)?;
     }
     recreate_topics(scene)?;
     scene.with_recreated(RecreatedTopics::check_clients)
