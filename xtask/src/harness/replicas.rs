@@ -81,7 +81,7 @@ impl Replicas {
             while let Some(response) = self.call(member, witness::pull(topic, offset, 0)) {
                 messages.extend(decode(&response).context("the response has no valid records")?);
                 last = Some((offset, response.code, response.remark.clone()));
-                if response.remark.as_ref().is_some_and(|remark| remark.contains("slaveReadEnable=false")) {
+                if is_from_unreadable_slave(&response) {
                     member = self.find_master().unwrap_or(member);
                     return Ok(None);
                 }
@@ -329,7 +329,7 @@ impl Replicas {
 
     /// Reads the witnesses' queue again at a member. It must have every acknowledged message at its offset, and all
     /// that was ever read.
-    pub(super) fn check_queue(&self, member: usize) -> Result<()> {
+    pub(super) fn check_queue(&self, mut member: usize) -> Result<()> {
         let (acknowledged, was_seen) = {
             let record = self.witness.record.lock();
             (record.acknowledged.clone(), record.seen.last_key_value().map_or(0, |(offset, _)| offset + 1))
@@ -345,6 +345,9 @@ impl Replicas {
                 if response.is_success() {
                     let seen = self.witness.record.lock().see(next, &response);
                     next = seen.map_err(|problem| Violation::new(Kind::Diverged, format!("{problem:#}")))?;
+                } else if is_from_unreadable_slave(&response) {
+                    member = self.find_master().unwrap_or(member);
+                    return Ok(None);
                 } else if let Some(after) = self.witness.record.lock().after_gap(next, &response) {
                     next = after;
                 } else {
@@ -447,4 +450,9 @@ impl Replicas {
 
 fn offset_request(code: RequestCode) -> Request {
     Request::new(code).field("consumerGroup", witness::GROUP).field("topic", witness::TOPIC).field("queueId", "0")
+}
+
+/// A master can hand over its role while it is read, for example just after its disk was full.
+fn is_from_unreadable_slave(response: &Response) -> bool {
+    response.remark.as_ref().is_some_and(|remark| remark.contains("slaveReadEnable=false"))
 }
