@@ -75,23 +75,26 @@ async fn a_role_reaches_slaves_and_a_broker_that_fails_does_not_stop_the_others(
     warns(&cluster, &format!("deleteUser {ALL} -u app"), "has no master").await;
 }
 
+/// Makes a change at the master, and grants `user` a role before the change has reached the slave.
+async fn assert_role_waits_for(cluster: &Cluster, slave: &str, change: &str, user: &str) {
+    ok(cluster, &format!("{change} -b {}", cluster.broker_addr())).await;
+    let lagging_copy = async {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        // This fails if the slave has copied its master's users in the meantime.
+        call(cluster, &format!("{change} -b {slave}")).await;
+    };
+    let grant = format!("grantRole {ALL} -u {user} -r producer -t Orders");
+    let (granted, ()) = tokio::join!(ok(cluster, &grant), lagging_copy);
+    assert!(granted.contains(&format!("grant role to {slave} success")), "{granted}");
+}
+
 #[tokio::test]
 async fn a_role_waits_for_a_slave_that_does_not_have_the_new_user_yet() {
     let cluster = with_user().await;
     let slave = cluster.slave(1, &[USER_STORE]).await.unwrap();
     until_prints(&cluster, "clusterList", |out| out.contains(&slave.addr())).await;
     until_prints(&cluster, &format!("listUser -b {}", slave.addr()), |out| out.contains("app")).await;
-    let create_at = |address: &str| format!("createUser -b {address} -u new -p secret");
-    ok(&cluster, &create_at(cluster.broker_addr())).await;
-
-    let lagging_copy = async {
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        // This fails if the slave has copied its master's users in the meantime.
-        call(&cluster, &create_at(&slave.addr())).await;
-    };
-    let grant = format!("grantRole {ALL} -u new -r producer -t Orders");
-    let (granted, ()) = tokio::join!(ok(&cluster, &grant), lagging_copy);
-    assert!(granted.contains(&format!("grant role to {} success", slave.addr())), "{granted}");
+    assert_role_waits_for(&cluster, &slave.addr(), "createUser -u new -p secret", "new").await;
 }
 
 #[tokio::test]
@@ -101,16 +104,7 @@ async fn a_role_waits_for_a_slave_that_still_has_a_deleted_deny() {
     let slave = cluster.slave(1, &[USER_STORE]).await.unwrap();
     until_prints(&cluster, "clusterList", |out| out.contains(&slave.addr())).await;
     until_prints(&cluster, &format!("listAcl -b {}", slave.addr()), |out| out.contains("Deny")).await;
-    let delete_at = |address: &str| format!("deleteAcl -b {address} -s User:app -r Topic:Orders");
-    ok(&cluster, &delete_at(cluster.broker_addr())).await;
-
-    let lagging_copy = async {
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        call(&cluster, &delete_at(&slave.addr())).await;
-    };
-    let grant = format!("grantRole {ALL} -u app -r producer -t Orders");
-    let (granted, ()) = tokio::join!(ok(&cluster, &grant), lagging_copy);
-    assert!(granted.contains(&format!("grant role to {} success", slave.addr())), "{granted}");
+    assert_role_waits_for(&cluster, &slave.addr(), "deleteAcl -s User:app -r Topic:Orders", "app").await;
 }
 
 #[tokio::test]

@@ -94,7 +94,7 @@ pub(super) fn lose_power_beside_stale_log(scene: &mut Scene<'_>) -> Result<()> {
 }
 
 /// The master continues as a single broker, and the other members start again, first beside it and then while it is
-/// down. At the end the group is formed anew.
+/// down. At the end the group is formed again.
 pub(super) fn start_removed_members(scene: &mut Scene<'_>) -> Result<()> {
     scene.allow(Allowance { loses_index: true, ..scene.crash(scene.broker) });
     let (single, removed) = (scene.master, scene.others(scene.master));
