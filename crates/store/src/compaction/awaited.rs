@@ -113,11 +113,23 @@ impl Store {
 
 impl Shared {
     pub(super) fn load_awaited(&self) -> io::Result<()> {
-        match self.disk.read(&self.options.root.join(FILE), FILE_BYTES_MAX) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            read => self.install_awaited(AwaitedTopics::decode(&read.map_err(in_file)?)),
+        if let Some(awaited) = self.read_awaited()? {
+            self.install_awaited(awaited);
         }
         Ok(())
+    }
+
+    fn read_awaited(&self) -> io::Result<Option<AwaitedTopics>> {
+        match self.disk.read(&self.options.root.join(FILE), FILE_BYTES_MAX) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => Ok(Some(AwaitedTopics::decode(&read.map_err(in_file)?))),
+        }
+    }
+
+    /// Adds the backlog of the lite topics to the file. Called during recovery, before the file is loaded.
+    pub(crate) fn await_lite_backlog(&self) -> io::Result<()> {
+        let awaited = AwaitedTopics { lacks_lite_backlog: true, ..self.read_awaited()?.unwrap_or_default() };
+        self.disk.replace(&self.options.root.join(FILE), awaited.encode().as_bytes()).map_err(in_file)
     }
 
     /// Runs `skip`, which makes the log of a replica begin at `log_offset`.

@@ -27,6 +27,9 @@ const COMMIT_LOG_BYTES: i64 = 64 << 20;
 const TRIMMED_PER_STEP: usize = 2048;
 /// Appends are blocked for this many deletions at a time.
 const DELETED_AT_ONCE: usize = 256;
+/// Exists while lite topics have wanted entries from before the log, which a rebuild cannot restore. It is in the
+/// store's root, so that it outlives `consumequeue`.
+const BACKLOG_FILE: &str = "raptormq.lite-backlog";
 
 /// The progress of the work on lite topics.
 #[derive(Default)]
@@ -44,6 +47,8 @@ pub(crate) struct LiteUpkeep {
     /// The lowest log offset among the entries that were [copied](Store::copy_lite_beginning) since the last
     /// [`Store::keep_lite_entries_from`]. The search before the next such call may have missed them.
     pub(super) copied_from: Option<i64>,
+    /// Whether [`BACKLOG_FILE`] exists; `None` if that is unknown.
+    has_backlog_file: Option<bool>,
 }
 
 impl LiteUpkeep {
@@ -130,6 +135,35 @@ impl Shared {
         }
         let _maintenance = self.maintenance.lock();
         if self.is_closed.load(Ordering::Acquire) { Ok(()) } else { self.commit_lite_topics() }
+    }
+
+    /// Records whether entries from before the log are wanted. The next call repeats a write that has failed.
+    pub(super) fn note_lite_backlog(&self, upkeep: &mut LiteUpkeep, has_backlog: bool) {
+        // Without a commit, the next start would conclude that the shared files were lost.
+        let is_early = has_backlog && upkeep.heads.is_none();
+        if is_early || upkeep.has_backlog_file == Some(has_backlog) || self.is_closed.load(Ordering::Acquire) {
+            return;
+        }
+        let written = self.set_lite_backlog_file(has_backlog);
+        upkeep.has_backlog_file = written.is_ok().then_some(has_backlog);
+        if let Err(error) = written {
+            tracing::warn!(%error, "cannot update {BACKLOG_FILE}; will retry");
+        }
+    }
+
+    pub(crate) fn has_lite_backlog_file(&self) -> io::Result<bool> {
+        Ok(self.disk.list(&self.options.root)?.iter().any(|entry| entry.name == BACKLOG_FILE))
+    }
+
+    pub(crate) fn set_lite_backlog_file(&self, exists: bool) -> io::Result<()> {
+        let path = self.options.root.join(BACKLOG_FILE);
+        if exists {
+            return self.disk.replace(&path, &[]);
+        }
+        match self.disk.remove(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.and_then(|()| self.disk.sync_folder(&self.options.root)),
+        }
     }
 
     fn has_lite_changes(&self) -> bool {

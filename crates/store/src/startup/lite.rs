@@ -68,6 +68,9 @@ impl Shared {
         let found = replay.load(self.log.appended.value())?;
         let is_loaded = matches!(found, Found::Loaded(..));
         if !is_loaded {
+            if directories.is_empty() || matches!(found, Found::Unusable(_)) {
+                self.await_lost_lite_backlog()?;
+            }
             links.start_over()?;
         }
         let rebuild = |reason: &str| {
@@ -115,6 +118,21 @@ impl Shared {
         }
         directories.iter().try_for_each(|name| self.files.remove_topic(name))?;
         self.disk.sync_folder(self.files.directory(QueueType::Simple))
+    }
+
+    /// Called before a rebuild, which finds only the messages in the log. Serving those would skip the archived ones.
+    fn await_lost_lite_backlog(&self) -> io::Result<()> {
+        if !(self.clean.pending.keeps() && self.log.min_offset() > 0 && self.has_lite_backlog_file()?) {
+            return Ok(());
+        }
+        self.await_lite_backlog()?;
+        tracing::warn!(
+            target: TERMINAL,
+            "the lite topics are rebuilt without their unconsumed messages in the bucket; lite pops and new lite topics \
+             are rejected until another broker of this group supplies their entries. If there is none, delete \
+             raptormq.incomplete in the store, restart the broker, and read those messages from the parent topic"
+        );
+        self.set_lite_backlog_file(false)
     }
 }
 

@@ -4,8 +4,8 @@
 //! is new, has skipped a part of the log or has rebuilt its lite topics lacks those. So after each start, skip and change
 //! of master, it lists the lite topics with such a backlog, and copies the entries that it lacks and the groups' offsets.
 //!
-//! After a skip, the store [awaits](AwaitedTopics::lacks_lite_backlog) the copy. A broker that becomes the master before
-//! then copies from its slaves, and meanwhile serves no lite pop and creates no lite topic.
+//! After a skip, or a rebuild that has lost such entries, the store [awaits](AwaitedTopics::lacks_lite_backlog) the copy.
+//! A master then copies from its slaves, and meanwhile serves no lite pop and creates no lite topic.
 
 use std::collections::VecDeque;
 use std::io;

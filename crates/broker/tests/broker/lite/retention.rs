@@ -39,6 +39,20 @@ async fn has_lite_topic(fixture: &Fixture, name: &str) -> bool {
     offset(&fixture.peer.call(crate::group::about(RequestCode::GET_MAX_OFFSET, &format!("%LMQ%$P${name}"))).await) > 0
 }
 
+/// Stops a broker once it has noticed that a backlog is only in the bucket.
+async fn stop_with_backlog(rig: &mut Rig) {
+    until("the backlog is recorded", async || rig.store_path("raptormq.lite-backlog").exists()).await;
+    rig.stop().await;
+}
+
+/// Follows the remedy of a broker that awaits the backlog.
+async fn give_up_backlog(fixture: &mut Fixture) {
+    fixture.rig.stop().await;
+    std::fs::remove_file(fixture.rig.store_path("raptormq.incomplete")).unwrap();
+    fixture.rig.start();
+    fixture.peer = fixture.rig.peer();
+}
+
 #[tokio::test]
 async fn with_a_bucket_a_backlog_outlives_its_file_a_restart_and_an_outage() {
     let bucket = Bucket::new();
@@ -91,7 +105,7 @@ async fn an_offset_outlives_its_file_in_a_lite_topic_whose_beginning_is_unknown(
     delete_to(&fixture.peer, &fixture.clock, first_end).await;
 
     // The lite topics are rebuilt from the rest of the log.
-    fixture.rig.stop().await;
+    stop_with_backlog(&mut fixture.rig).await;
     let root = std::path::Path::new(&fixture.rig.settings.store.store_path_root_dir);
     for entry in std::fs::read_dir(root.join("consumequeue/raptormq.lite")).unwrap().map(Result::unwrap) {
         if entry.file_name().to_string_lossy().starts_with("heads") {
@@ -99,7 +113,7 @@ async fn an_offset_outlives_its_file_in_a_lite_topic_whose_beginning_is_unknown(
         }
     }
     fixture.rig.start();
-    fixture.peer = fixture.rig.peer();
+    give_up_backlog(&mut fixture).await;
     assert!(has_lite_topic(&fixture, "z").await);
     delete_to(&fixture.peer, &fixture.clock, roll(&fixture.peer).await).await;
     until("the consumed lite topic is deleted", async || !has_lite_topic(&fixture, "z").await).await;
@@ -119,14 +133,13 @@ async fn without_a_bucket_the_unconsumed_messages_are_counted() {
     assert_eq!(lost(), 4);
 }
 
-#[tokio::test]
-async fn a_new_slave_copies_the_backlog_that_is_only_in_the_bucket() {
-    let (bucket, names) = (Bucket::new(), crate::compaction::replicas::name_server().await);
+/// A master whose backlog is in the bucket, except for `a3`, and a new slave that has copied it.
+async fn pair_with_backlog(bucket: &Bucket, namesrv_addr: &str) -> (Fixture, Fixture) {
     let register = |settings: &mut BrokerSettings| {
-        settings.broker.namesrv_addr = names.namesrv_addr().into();
+        settings.broker.namesrv_addr = namesrv_addr.into();
         (settings.broker.broker_ip1, settings.broker.broker_ip2) = ("127.0.0.1".into(), "127.0.0.1".into());
     };
-    let mut master = fixture(&bucket, register).await;
+    let master = fixture(bucket, register).await;
     master.ok(create_group("behind", &[])).await;
     master.send("z0 z1").await;
     master.ok(subscribe("other", PartialAdd, "z")).await;
@@ -140,7 +153,7 @@ async fn a_new_slave_copies_the_backlog_that_is_only_in_the_bucket() {
         register(settings);
         (settings.store.broker_role, settings.broker.broker_id) = (raptormq_config::BrokerRole::Slave, 1);
     });
-    let mut slave = Fixture { peer: rig.peer(), rig, clock: master.clock.clone() };
+    let slave = Fixture { peer: rig.peer(), rig, clock: master.clock.clone() };
     let about = |code, name| crate::group::about(code, &format!("%LMQ%$P${name}"));
     repeat_until("the slave has the backlog and the offsets", async || {
         master.clock.advance(100);
@@ -154,6 +167,13 @@ async fn a_new_slave_copies_the_backlog_that_is_only_in_the_bucket() {
             && offset(&slave.peer.call(about(RequestCode::GET_MAX_OFFSET, "a")).await) == 4
     })
     .await;
+    (master, slave)
+}
+
+#[tokio::test]
+async fn a_new_slave_copies_the_backlog_that_is_only_in_the_bucket() {
+    let (bucket, names) = (Bucket::new(), crate::compaction::replicas::name_server().await);
+    let (mut master, mut slave) = pair_with_backlog(&bucket, names.namesrv_addr()).await;
     master.rig.kill();
     slave.rig.restart().await;
     slave.peer = promote(&slave.rig).await;
@@ -216,4 +236,44 @@ async fn a_slave_that_is_promoted_before_its_copy_waits_for_the_backlog() {
     consume_all(&new, "a0 a1 a2 a3 a4").await;
     new.ok(subscribe("c", PartialAdd, "b")).await;
     consume_all(&new, "b0 b1").await;
+}
+
+#[tokio::test]
+async fn a_master_that_rebuilds_its_queues_copies_the_backlog_from_its_slave() {
+    let (bucket, names) = (Bucket::new(), crate::compaction::replicas::name_server().await);
+    let (mut master, _slave) = pair_with_backlog(&bucket, names.namesrv_addr()).await;
+    stop_with_backlog(&mut master.rig).await;
+    std::fs::remove_dir_all(master.rig.store_path("consumequeue")).unwrap();
+    master.rig.start();
+    master.peer = master.rig.peer();
+    repeat_until("the master accepts a message", async || {
+        master.clock.advance(100);
+        master.peer.call(message("b").request("b1")).await.is_success()
+    })
+    .await;
+    for (name, expected) in [("a", "a0 a1 a2 a3"), ("b", "b0 b1"), ("z", "z1")] {
+        master.ok(subscribe("c", PartialAdd, name)).await;
+        consume_all(&master, expected).await;
+    }
+}
+
+#[tokio::test]
+async fn a_single_broker_that_rebuilds_its_queues_skips_the_backlog_only_when_told_to() {
+    let bucket = Bucket::new();
+    let mut fixture = fixture(&bucket, |_| ()).await;
+    delete_to(&fixture.peer, &fixture.clock, roll(&fixture.peer).await).await;
+    stop_with_backlog(&mut fixture.rig).await;
+    std::fs::remove_dir_all(fixture.rig.store_path("consumequeue")).unwrap();
+    fixture.rig.start();
+    fixture.rig.restart().await;
+    assert!(fixture.rig.peer().call(pop("c", 32)).await.remark.unwrap().contains("has not copied the backlog"));
+
+    give_up_backlog(&mut fixture).await;
+    repeat_until("the broker accepts a message", async || {
+        fixture.clock.advance(100);
+        fixture.peer.call(message("a").request("a3")).await.is_success()
+    })
+    .await;
+    fixture.ok(subscribe("c", PartialAdd, "a")).await;
+    consume_all(&fixture, "a3").await;
 }

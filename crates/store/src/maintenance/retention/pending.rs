@@ -400,6 +400,7 @@ impl Store {
     pub fn keep_lite_entries_from(&self, log_offset: i64) {
         let mut upkeep = self.shared.lite.lock();
         let log_offset = log_offset.min(upkeep.copied_from.take().unwrap_or(i64::MAX));
+        self.shared.note_lite_backlog(&mut upkeep, log_offset < self.log_min_offset());
         if self.shared.clean.pending.lite_from.swap(log_offset, Ordering::AcqRel) != log_offset {
             self.shared.signals.maintainer.wake();
         }
