@@ -8,6 +8,7 @@ use raptormq_tier::{Error, ErrorKind};
 use super::declaration::Bucket;
 use super::{State, TABLES, files};
 use crate::lite::Lite;
+use crate::pop::worker;
 use crate::tiering::MetadataSource;
 
 pub(crate) fn source(lite: Arc<Lite>) -> MetadataSource {
@@ -29,5 +30,6 @@ fn metadata(state: State<'_>) -> Result<Metadata, Error> {
         let text = text.map_err(|error| Error::new(ErrorKind::Local, format!("cannot encode {name}: {error}")))?;
         metadata.files.insert(name.to_owned(), text.into());
     }
-    Ok(metadata)
+    // A revival in progress has released its messages already. Its retries must be in the log before this returns.
+    worker::while_paused(state.pops, || Ok(metadata))
 }

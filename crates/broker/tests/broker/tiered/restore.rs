@@ -429,6 +429,30 @@ async fn a_restore_repeats_the_unacknowledged_pops_of_an_earlier_run() {
 }
 
 #[tokio::test]
+async fn a_restore_repeats_a_revived_message_whose_retry_was_not_uploaded() {
+    let (mut tiered, backup) = (Tiered::new(|_| ()), Backup::new());
+    let (segments, copy) = (tiered.bucket.path().join("segments"), backup.0.path().join("segments"));
+    tiered.send(0..1).await;
+    pop_all(&tiered.peer, 1).await;
+    uploaded(&tiered.peer).await;
+    // No more segments can be written.
+    std::fs::rename(&segments, &copy).unwrap();
+    std::fs::write(&segments, "").unwrap();
+    repeat_until("the message is revived", async || {
+        tiered.clock.advance(1000);
+        offset(&tiered.peer.call(about(RequestCode::GET_MAX_OFFSET, RETRY)).await) == 1
+    })
+    .await;
+    ok(&tiered.peer, create("AfterRevival")).await;
+    tiered.rig.stop().await;
+    std::fs::remove_file(&segments).unwrap();
+    std::fs::rename(&copy, &segments).unwrap();
+
+    let (rig, _) = restored(&tiered.bucket, &tiered.clock, |_| ());
+    assert_eq!(names(&pop_all(&rig.peer(), 1).await), "0");
+}
+
+#[tokio::test]
 async fn a_restore_adds_the_queues_that_got_messages_after_the_topics_were_uploaded() {
     let (mut tiered, backup) = (Tiered::new(|_| ()), Backup::new());
     let (objects, copy) = (tiered.bucket.path().join("metadata"), backup.0.path().join("metadata"));

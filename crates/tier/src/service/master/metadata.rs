@@ -3,10 +3,15 @@
 //! A deletion is committed at once, since it may have to free a full bucket. It stays in the state file until metadata
 //! that reflects it is committed too. Until then a recreated topic is not uploaded, so that a restore cannot give it
 //! the offsets of the deleted one.
+//!
+//! An offset passes a message once that has become a retry or a dead letter. So metadata is committed after those are
+//! uploaded, unless their upload waits for it in turn.
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raptormq_protocol::names;
+use raptormq_store::Store;
 
 use super::request::Request;
 use super::task::Outcome;
@@ -34,6 +39,8 @@ struct Version {
     time_ms: i64,
     topics_version: u64,
     crc: Option<Bytes>,
+    /// The log offset of the last retry or dead letter.
+    last_retry: Option<i64>,
     /// The committed deletions that it reflects.
     deletions: Vec<Deletion>,
 }
@@ -63,22 +70,28 @@ impl MetadataUpload {
         self.in_flight.as_ref().map(|(id, ..)| *id)
     }
 
-    pub(super) fn step(&mut self, session: &mut Session) -> Result<Outcome> {
+    /// The log offset of the last record that must be uploaded before the object in flight is committed.
+    pub(super) fn awaited_record(&self) -> Option<i64> {
+        self.in_flight.as_ref().and_then(|(_, version, _)| version.last_retry)
+    }
+
+    /// `is_awaited` says that the next segment cannot be committed before the metadata.
+    pub(super) fn step(&mut self, session: &mut Session, is_awaited: bool) -> Result<Outcome> {
         if self.in_flight.is_none() && self.is_due(session) {
             match self.start(session) {
                 Err(error) if error.kind == ErrorKind::Unavailable => return Ok(Outcome::Waiting),
                 started => started?,
             }
         }
-        self.complete(session)
+        self.complete(session, is_awaited)
     }
 
     /// Uploads the current metadata, and waits for that.
-    pub(super) fn finish(&mut self, session: &mut Session) -> Result<()> {
+    pub(super) fn finish(&mut self, session: &mut Session, is_awaited: bool) -> Result<()> {
         self.commit_deletions(session)?;
         self.start(session)?;
         self.in_flight.iter_mut().for_each(|(.., request)| request.wait());
-        self.complete(session).map(drop)
+        self.complete(session, is_awaited).map(drop)
     }
 
     fn is_due(&self, session: &Session) -> bool {
@@ -95,7 +108,7 @@ impl MetadataUpload {
         let (topics_version, time_ms) = (session.host.topics_version(), session.host.now_ms());
         let parts = session.host.metadata()?.encode();
         let (crc, deletions) = (parts.last().cloned(), self.deletions.clone());
-        let version = Version { at: Instant::now(), time_ms, topics_version, crc, deletions };
+        let mut version = Version { at: Instant::now(), time_ms, topics_version, crc, last_retry: None, deletions };
         self.in_flight = None;
         if self.uploaded.as_ref().is_some_and(|last| last.crc == version.crc) {
             self.note_uploaded(session, version);
@@ -104,16 +117,19 @@ impl MetadataUpload {
         if parts.iter().map(|part| part.len() as u64).sum::<u64>() > Metadata::BYTES_MAX {
             return Err(Error::new(ErrorKind::Local, "topics, groups and offsets exceed 1 GiB; delete unused ones"));
         }
+        version.last_retry = last_retry(session.host.store())?;
         let (id, bucket) = (session.log.next_id(), session.shared.bucket.clone());
         let request = Request::start(&session.shared, async move { bucket.put(&metadata_name(id), parts).await });
         self.in_flight = Some((id, version, request));
         Ok(())
     }
 
-    /// Commits the object once it is written.
-    fn complete(&mut self, session: &mut Session) -> Result<Outcome> {
+    /// Commits the object once it is written, and the retries before it are uploaded.
+    fn complete(&mut self, session: &mut Session, is_awaited: bool) -> Result<Outcome> {
         let Some((id, version, mut request)) = self.in_flight.take() else { return Ok(Outcome::Done) };
-        let Some(result) = request.result() else {
+        let uploaded_to = session.shared.catalog.read().progress().log_offset;
+        let may_commit = is_awaited || version.last_retry.is_none_or(|retry| retry < uploaded_to);
+        let Some(result) = request.result().filter(|result| may_commit || result.is_err()) else {
             self.in_flight = Some((id, version, request));
             return Ok(Outcome::Waiting);
         };
@@ -134,4 +150,14 @@ impl MetadataUpload {
         }
         self.uploaded = Some(version);
     }
+}
+
+/// The offset of the last retry or dead letter in the local log.
+fn last_retry(store: &Store) -> Result<Option<i64>> {
+    let mut last = None;
+    for queue in store.queues().iter().filter(|queue| names::is_group_topic(&queue.topic)) {
+        let unreadable = |error| Error::new(ErrorKind::Local, format!("cannot read queue {queue:?}: {error}"));
+        last = last.max(store.last_log_offset_of(queue).map_err(unreadable)?);
+    }
+    Ok(last.filter(|log_offset| *log_offset >= store.log_min_offset()))
 }

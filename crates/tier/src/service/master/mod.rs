@@ -74,7 +74,7 @@ impl Master {
     pub(super) fn finish(&mut self, session: &mut Session, log_end: i64) -> Result<()> {
         let uploaded = self.uploads.finish(session, &mut self.metadata, log_end);
         let recorded = self.recorder.step(session);
-        uploaded.and(recorded).and(self.metadata.finish(session))
+        uploaded.and(recorded).and(self.metadata.finish(session, false))
     }
 
     /// What frees space comes first, so that nothing else takes the headroom of a full bucket.
@@ -88,7 +88,8 @@ impl Master {
             self.headroom.maintain(&session.shared.bucket, &session.shared.catalog).map(done)
         })?;
         if !self.tasks.headroom.error().is_some_and(Error::is_full) {
-            has_more |= self.tasks.metadata.run(session, |session| self.metadata.step(session))?;
+            let is_awaited = self.uploads.waits_for(&self.metadata);
+            has_more |= self.tasks.metadata.run(session, |session| self.metadata.step(session, is_awaited))?;
             has_more |= self.tasks.uploads.run(session, |session| self.uploads.step(session, &mut self.metadata))?;
             self.tasks.snapshot.run(session, |session| session.log.compact().map(done))?;
         }

@@ -59,11 +59,16 @@ impl Uploads {
             let Some(first) = self.pending.front_mut() else { return Ok(()) };
             first.send(session);
             first.request.iter_mut().for_each(Request::wait);
-            if metadata.is_awaited_by(first.upload.runs()) {
-                metadata.finish(session)?;
+            if self.waits_for(metadata) {
+                metadata.finish(session, true)?;
             }
             self.commit_written(session, metadata)?;
         }
+    }
+
+    /// Whether the next segment cannot be committed before the metadata.
+    pub(super) fn waits_for(&self, metadata: &MetadataUpload) -> bool {
+        self.pending.front().is_some_and(|first| metadata.is_awaited_by(first.upload.runs()))
     }
 
     /// The first object that may be written, but is not committed.
@@ -99,6 +104,7 @@ impl Uploads {
         let is_due = self.waiting_since.get_or_insert_with(Instant::now).elapsed() >= options.upload_interval
             || full_count > 0
             || store.awaited_upload().is_some_and(|awaited| (start + 1..=log_end).contains(&awaited))
+            || metadata.awaited_record().is_some_and(|awaited| (start..log_end).contains(&awaited))
             || final_end.is_some();
         if !is_due || log_end <= start {
             return Ok(());
