@@ -95,14 +95,19 @@ impl Inventory {
         Ok((!files.ordinary.queues.is_empty()).then_some(files))
     }
 
-    /// The same after a kill, when the last queues may have no files yet. For those, the table of topics decides.
-    pub(super) fn of_killed_master(store: &Preflight<'_>) -> io::Result<Option<Inventory>> {
+    /// The same if the last queues may have no files yet, as after a kill.
+    pub(super) fn of_lagging_files(store: &Preflight<'_>) -> io::Result<Option<Inventory>> {
         let mut files = Inventory::of_complete_files(store)?;
         if let Some(files) = &mut files {
             let until = store.dispatched_until()?;
-            (files.ordinary.complete_until, files.lmqs.complete_until, files.has_all_topics) = (until, until, true);
+            (files.ordinary.complete_until, files.lmqs.complete_until) = (until, until);
         }
         Ok(files)
+    }
+
+    /// Lets the topics decide about the queues that are too recent to be listed.
+    pub(super) fn with_all_topics(self) -> Inventory {
+        Inventory { has_all_topics: true, ..self }
     }
 
     /// Whether a queue that was rebuilt, with its last message at this log offset, had been deleted.

@@ -224,18 +224,30 @@ impl<'a> Takeover<'a> {
     /// log, and would bring back the deleted topics that it finds there.
     fn final_inventory(&self) -> io::Result<Option<Inventory>> {
         let config = &self.settings.store;
-        // Only RocketMQ 5 writes `abort.bak`. It removes `abort` once everything is dispatched, except in these modes.
-        let is_final = self.store.served_until().is_none()
-            && self.modified_ms("abort.bak")?.is_some()
-            && !(self.settings.elects_master() || self.modified_ms("epochFileCheckpoint")?.is_some())
+        // Only RocketMQ 5 writes `abort.bak`. It dispatches the whole log in order, except in these modes.
+        let is_in_order = self.store.served_until().is_none()
+            && self.modified_ms("abort.bak")? > self.modified_ms("raptormq.fence")?
             && !(config.duplication_enable || config.enable_build_consume_queue_concurrently)
             && self.store.rocksdb_queues().is_none();
-        match (is_final, self.was_clean()) {
-            (true, true) => Inventory::of_complete_files(self.store),
-            // A slave may get a topic after its messages.
-            (true, false) if config.broker_role != BrokerRole::Slave => Inventory::of_killed_master(self.store),
-            _ => Ok(None),
+        if !is_in_order {
+            return Ok(None);
         }
+        // With elections, even a clean stop leaves the unconfirmed records out.
+        if self.was_clean() && !self.has_elections()? {
+            return Inventory::of_complete_files(self.store);
+        }
+        let files = Inventory::of_lagging_files(self.store)?;
+        Ok(if self.was_configured_master()? { files.map(Inventory::with_all_topics) } else { files })
+    }
+
+    fn has_elections(&self) -> io::Result<bool> {
+        Ok(self.settings.elects_master() || self.modified_ms("epochFileCheckpoint")?.is_some())
+    }
+
+    /// Only then does the time of its topics prove anything. A slave may get a topic after its messages, and RocketMQ
+    /// renews that time at each copy and each election.
+    fn was_configured_master(&self) -> io::Result<bool> {
+        Ok(self.settings.store.broker_role != BrokerRole::Slave && !self.has_elections()?)
     }
 
     fn has_queue_files(&self) -> io::Result<bool> {

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use raptormq_config::{BrokerRole, BrokerSettings};
+use raptormq_protocol::body::TopicConfigSerializeWrapper;
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_store::disk::Disk;
@@ -35,7 +36,7 @@ use self::tables::Tables;
 use self::transactions::OpenTransactions;
 use self::writer::Writer;
 use super::files::TieredStorage;
-use super::inventory::{Inventory, Topics};
+use super::inventory::Inventory;
 use super::ledger::{Ledger, Outset};
 use super::rocksdb::messages::{Messages, Uses};
 use super::rocksdb::pop::{self, Pops};
@@ -75,6 +76,8 @@ struct Plan<'a> {
     is_master: bool,
     queues: Option<QueueEnds>,
     inventory: Inventory,
+    /// Whether the table has only the topics up to its own time, because a power failure can outdate its file.
+    may_lack_newer_topics: bool,
     messages: Option<Messages>,
     pops: Pops,
 }
@@ -84,7 +87,7 @@ struct Remainder<'a> {
     plan: Plan<'a>,
     ledger: Ledger,
     options: StoreOptions,
-    topics: Topics,
+    topics: TopicConfigSerializeWrapper,
 }
 
 /// The result of a scan of the commit log.
@@ -289,8 +292,8 @@ fn begin<'a>(
             disk.sync_folder(&root.join("index"))?;
         }
     }
-    let topics = tables.files.topics.topic_config_table;
-    let batch_topics = topics.iter().filter(|(_, config)| is_batch(config));
+    let topics = tables.files.topics;
+    let batch_topics = topics.topic_config_table.iter().filter(|(_, config)| is_batch(config));
     options.batch_topics = batch_topics.map(|(name, _)| name.clone()).collect_tree();
     // Without the configuration file, LMQs would be missing when the broker starts with it.
     options.light_enabled |= plan.inventory.has_lmqs();
@@ -309,7 +312,11 @@ impl Remainder<'_> {
                 Ok(())
             });
             let store = store.map_err(io::Error::other)?;
-            queues::drop_deleted(&store, &plan.inventory, &self.topics)?;
+            let topics = match plan.may_lack_newer_topics {
+                true => queues::possible_topics(&store, &self.topics),
+                false => self.topics.topic_config_table,
+            };
+            queues::drop_deleted(&store, &plan.inventory, &topics)?;
             plan.queues.iter().try_for_each(|ends| queues::restore_ends(&store, ends))?;
             let scan = plan.scan(&**disk, &root, |visit| store.read_log(visit))?;
             scan.timers.iter().try_for_each(|timers| timers.install(&store, clock.now_ms()))?;
@@ -380,11 +387,18 @@ impl<'a> Plan<'a> {
                 false => settings.store.real_time_persist_rocksdb_config && tables.has_all_topics,
             };
         let all_topics = has_all_topics.then_some(&tables.files.topics.topic_config_table);
+        let may_lack_newer_topics = !outset.was_clean && tables.has_only_topics_file(takeover, &sources);
+        // Without its configuration, a slave passes for a master.
+        let is_proven_master =
+            is_master && !settings.broker.broker_config_path.is_empty() && takeover.was_configured_master()?;
         let inventory = match &takeover.ledger.inventory {
             Some(inventory) => inventory.clone(),
+            None if may_lack_newer_topics && is_proven_master && takeover.store.served_until().is_none() => {
+                Inventory::read(takeover.store, outset, queues.as_ref(), None)?.with_all_topics()
+            }
             None => Inventory::read(takeover.store, outset, queues.as_ref(), all_topics)?,
         };
-        Ok(Plan { settings, sources, outset, is_master, queues, inventory, messages, pops })
+        Ok(Plan { settings, sources, outset, is_master, queues, inventory, may_lack_newer_topics, messages, pops })
     }
 
     fn rebuilds_index(&self) -> bool {

@@ -51,14 +51,37 @@ async fn deleted_queues_stay_deleted_in_a_store_that_needs_no_import() {
 #[tokio::test]
 async fn after_a_kill_a_topic_stays_deleted_if_the_table_is_newer_than_its_messages() {
     for (is_outdated, expected) in [(false, &[][..]), (true, &[LAST])] {
-        let store = unpack("index", "killed");
+        for needs_import in [false, true] {
+            let store = unpack("index", "killed");
+            if is_outdated {
+                let table = r#"{"dataVersion":{"timestamp":1},"topicConfigTable":{"Old":{"topicName":"Old"}}}"#;
+                fs::write(store.path("config/topics.json"), table).unwrap();
+            }
+            if needs_import {
+                store.import();
+            } else {
+                fs::remove_dir_all(store.path("rocksdbstore")).unwrap();
+            }
+            store.start().stop().await;
+            assert_eq!(revived(&store), expected, "{needs_import}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn after_a_kill_of_a_replica_the_topics_before_its_checkpoint_stay_deleted() {
+    let controllers = raptormq_testkit::Controllers::start(1).unwrap();
+    for is_controlled in [false, true] {
+        let mut store = unpack("index", "killed");
         fs::remove_dir_all(store.path("rocksdbstore")).unwrap();
-        if is_outdated {
-            let table = r#"{"dataVersion":{"counter":1,"timestamp":1},"topicConfigTable":{}}"#;
-            fs::write(store.path("config/topics.json"), table).unwrap();
+        let broker = &mut store.settings.broker;
+        if is_controlled {
+            (broker.enable_controller_mode, broker.controller_addr) = (true, controllers.addresses());
+        } else {
+            (store.settings.store.broker_role, broker.broker_id) = (BrokerRole::Slave, 1);
         }
         store.start().stop().await;
-        assert_eq!(revived(&store), expected);
+        assert_eq!(revived(&store), [LAST], "{is_controlled}");
     }
 }
 
@@ -75,11 +98,11 @@ fn after_a_kill_only_the_deletions_that_left_no_trace_are_undone() {
     let [chat, session] = ["%LMQ%$Chat$deleted-0", "%LMQ%$Sessions$expired-0"];
     // Queues in RocksDB have no write-ahead log, so a kill undoes the deletions since their last flush.
     let layouts: [(_, &[_]); 5] = [
-        ("index", &[LAST]),
+        ("index", &[]),
         ("v1", &[chat, "Recreated-1"]),
         ("switched", &[chat, session, "Deleted-0", "Recreated-1"]),
-        ("double", &[chat, LAST]),
-        ("switched-back", &[LAST]),
+        ("double", &[chat]),
+        ("switched-back", &[]),
     ];
     for (layout, expected) in layouts {
         let store = unpack(layout, "killed");
