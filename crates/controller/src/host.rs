@@ -58,7 +58,8 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
-    /// Whether it has yet to copy compacted messages that are older than its log.
+    /// Whether it lacks messages that are older than its log: compacted ones that it has yet to copy, or tiered ones
+    /// that it cannot read.
     fn lacks_compacted(&self) -> bool {
         false
     }

@@ -30,7 +30,7 @@ pub(crate) fn mark(settings: &BrokerSettings, disk: &dyn Disk, is_set: bool) -> 
     }
 }
 
-fn is_marked(settings: &BrokerSettings, disk: &dyn Disk) -> bool {
+pub(crate) fn is_marked(settings: &BrokerSettings, disk: &dyn Disk) -> bool {
     disk.modified_ms(&path(settings)).is_ok()
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -17,6 +18,8 @@ pub(crate) struct Controlled {
     /// The last master that this broker has located as its slave.
     pub(crate) master: watch::Sender<Option<LocatedMaster>>,
     pub(crate) private: Mutex<PrivateAddresses>,
+    /// Whether the store has [that mark](crate::metadata::master_state). Heartbeats must not wait for the disk.
+    pub(crate) has_rocksdb_master: AtomicBool,
 }
 
 /// Where the group's masters have their client port on `brokerIP2`, if that differs from `brokerIP1`.

@@ -9,12 +9,12 @@ use raptormq_protocol::body::EpochEntryCache;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::*;
 use raptormq_protocol::json;
-use raptormq_remoting::Request;
+use raptormq_remoting::{Request, Response};
 use raptormq_store::Clock as _;
 use raptormq_store::disk::faulty::FaultyDisk;
 use raptormq_store::disk::memory::MemoryDisk;
 use raptormq_store::disk::real::RealDisk;
-use raptormq_testkit::{Cluster, Controllers};
+use raptormq_testkit::{Cluster, Controllers, Impostor};
 use tempfile::TempDir;
 
 use crate::group::{Group, Mode, about, commit, create};
@@ -312,4 +312,95 @@ async fn a_member_that_was_imported_as_a_slave_waits_for_the_master() {
     assert_eq!(group.settled().await, master);
     group.rigs[master].kill();
     assert_eq!(group.bodies("T", 0).await, ["first"]);
+}
+
+/// Copies a store. The original keeps its inodes, in case the file system records no creation times.
+fn copy_store(rig: &Rig) -> TempDir {
+    let copy = TempDir::new().unwrap();
+    assert!(
+        std::process::Command::new("cp")
+            .arg("-a")
+            .arg(rig.store_path("."))
+            .arg(copy.path())
+            .status()
+            .unwrap()
+            .success()
+    );
+    copy
+}
+
+#[tokio::test]
+async fn a_recent_copy_of_a_store_waits_for_the_other_member() {
+    let mut group = pair(|settings| {
+        metrics::serve(settings);
+        settings.store.ha_max_time_slave_not_catchup = 60_000;
+    });
+    group.ok(Message::new("T").request("first")).await;
+    let master = group.settled().await;
+    // Both stay in the sync state set, and the controller cannot know what they have confirmed since.
+    group.controllers.as_mut().unwrap().stop(0).await;
+    for rig in &mut group.rigs {
+        rig.crash().await;
+    }
+    group.controllers.as_mut().unwrap().restart(0).await.unwrap();
+    let slave = &mut group.rigs[1 - master];
+    let copy = copy_store(slave);
+    slave.settings.store.store_path_root_dir = copy.path().to_str().unwrap().into();
+    slave.start();
+    slave.restart().await;
+    metrics::probe(slave, "/readyz", 503, "returns with its data").await;
+    group.rigs[master].start();
+    elect(&group, master).await;
+
+    // The copy is an ordinary member from now on.
+    group.rigs[1 - master].restart().await;
+    group.settled().await;
+    group.rigs[master].kill();
+    assert_eq!(group.bodies("T", 0).await, ["first"]);
+    group.rigs[1 - master].stop().await;
+}
+
+#[tokio::test]
+async fn a_slave_is_not_elected_without_the_state_that_its_master_keeps_in_rocksdb() {
+    let (controllers, ha_port) = (Controllers::start(1).unwrap(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let ha_address = ha_port.local_addr().unwrap().to_string();
+    let rocketmq = Impostor::start(&controllers.addresses(), move |request| {
+        let success = Response::new(ResponseCode::SUCCESS);
+        Some(match request.code {
+            RequestCode::GET_BROKER_CONFIG => success.body("popConsumerKVServiceEnable=true\n"),
+            RequestCode::EXCHANGE_BROKER_HA_INFO => success.with_header(&ExchangeHAInfoResponseHeader {
+                master_ha_address: Some(&ha_address),
+                ..Default::default()
+            }),
+            _ => Response::new(ResponseCode::REQUEST_CODE_NOT_SUPPORTED),
+        })
+    });
+    let (controller, address) = (Peer::new(controllers.port(0)), rocketmq.addr());
+    let about_broker = |code, id: &str| {
+        Request::new(code).field("clusterName", "DefaultCluster").field("brokerName", "broker-a").field("brokerId", id)
+    };
+    for request in [
+        about_broker(RequestCode::CONTROLLER_APPLY_BROKER_ID, "1")
+            .field("appliedBrokerId", "1")
+            .field("registerCheckCode", &address),
+        about_broker(RequestCode::CONTROLLER_REGISTER_BROKER, "1").field("brokerAddress", &address),
+        about_broker(RequestCode::BROKER_HEARTBEAT, "1")
+            .field("brokerAddr", &address)
+            .field("heartbeatTimeoutMills", "600000"),
+        about_broker(RequestCode::CONTROLLER_ELECT_MASTER, "1"),
+    ] {
+        until("the controller accepts the master", async || controller.call(request.clone()).await.is_success()).await;
+    }
+    let mut slave = Rig::with(|settings| {
+        (settings.broker.enable_controller_mode, settings.broker.controller_addr) = (true, controllers.addresses());
+    });
+    let election = about_broker(RequestCode::CONTROLLER_ELECT_MASTER, "2").field("designateElect", "true");
+    let says = async |words: &str| controller.call(election.clone()).await.remark.is_some_and(|it| it.contains(words));
+    until("the election is rejected", async || says("in RocksDB").await).await;
+    drop(rocketmq);
+    for (is_ignored, words) in [(true, "not in the sync state set"), (false, "in RocksDB")] {
+        slave.settings.system.ignore_unsupported_store_data = is_ignored;
+        slave.restart().await;
+        until(words, async || says(words).await).await;
+    }
 }

@@ -4,12 +4,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raptormq_controller::Epoch;
+use raptormq_controller::{Epoch, Space};
 use raptormq_protocol::body::ElectionCause;
 use raptormq_protocol::collections::CollectTree;
 
 use super::eligibility::{
-    are_holders_lost, before_unused_epoch, best, candidates, fullest, has_restarted, holders, is_willing, ready, voters,
+    are_holders_lost, before_unused_epoch, best, candidates, fullest, has_restarted, holders, is_willing,
+    lacks_outside_state, ready, space, voters,
 };
 use super::{Context, Decision, list, recovery, registry};
 use crate::liveness::{Heartbeat, Presence, View};
@@ -22,8 +23,8 @@ const FRESH_EPOCH: Duration = Duration::from_secs(3);
 /// After a crash of all eligible replicas, the others get this long to return too: one may have left the set a moment
 /// before, with more on its disk.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(10);
-/// A member that has deleted unexpired records leaves the others this long to restart, because consumers skip those
-/// records for good. It does not wait longer: on a full disk such deletions are routine, and mostly of consumed records.
+/// A member that has deleted unexpired records waits for the others, because consumers skip those records for good. For
+/// one that was about to delete them too, it waits only this long: when all disks are full, such deletions are routine.
 const COMPLETE_MEMBER_WAIT: Duration = Duration::from_secs(20);
 /// If a master's successor is cut off too, the fault is probably not the masters'. It is replaced no sooner than this
 /// when it removes its last slave, and than the second value afterwards.
@@ -103,10 +104,12 @@ pub(crate) fn hand_over(
 ) -> Result<Decision, String> {
     let is_leaving = |heartbeat: &Heartbeat| heartbeat.reports(|report| report.is_leaving);
     let is_urgent = group.master.and_then(|master| view.alive(master)).is_some_and(is_leaving);
+    let keeps_records = is_urgent && group.master.is_some_and(|master| !is_short_of_space(view, master));
     let candidates = candidates(group, view).filter(|(id, heartbeat)| {
         // Two brokers with full disks must not pass the role back and forth.
         let is_last_resort = is_urgent && !is_leaving(heartbeat) && !heartbeat.condition.is_stalled;
-        let is_able = (is_willing(heartbeat) || is_last_resort) && !heartbeat.condition.lacks_bucket;
+        let would_lose = lacks_outside_state(heartbeat) || keeps_records && would_skip(heartbeat);
+        let is_able = (is_willing(heartbeat) || is_last_resort) && !would_lose;
         let is_suitable = is_able || cause == ElectionCause::Operator;
         Some(*id) != group.master && successor.is_none_or(|successor| successor == *id) && is_suitable
     });
@@ -129,6 +132,9 @@ pub(crate) fn designate(group: &Group, view: &View<'_>, context: Context, id: Br
     if group.master == Some(id) && !has_resigned(group, heartbeat) {
         return Ok(Decision::Keep);
     }
+    if heartbeat.condition.lacks_master_state && !context.allows_unclean {
+        return Err(missing_master_state(id));
+    }
     if group.master_epoch == 0 && !context.allows_unclean {
         check_fullest(view, heartbeat, Epoch::MAX)?;
     }
@@ -149,6 +155,10 @@ pub(crate) fn designate(group: &Group, view: &View<'_>, context: Context, id: Br
     match better.filter(|_| heartbeat.condition.has_crashed) {
         _ if !is_holder => Err(format!("broker {id} is not in the sync state set")),
         Some(other) => Err(format!("broker {id} has crashed and is catching up with broker {other}; try again")),
+        None if heartbeat.condition.is_copy => Err(format!(
+            "the store of broker {id} is a copy, and another member of the sync state set may have more; start the \
+             others, or remove them with mqadmin cleanBrokerMetadata -b"
+        )),
         None => Err(format!("broker {id} has lost data, and another member of the sync state set may have it")),
     }
 }
@@ -275,8 +285,9 @@ fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: Elect
         Some((id, it)) if awaits_complete_member(group, view, context, it) => {
             return group.master.map(|_| vacate(group, view, cause)).ok_or_else(|| {
                 format!(
-                    "broker {id} lacks unexpired log files, so the other members of the sync state set get \
-                     {COMPLETE_MEMBER_WAIT:?} to return before it is elected"
+                    "broker {id} lacks unexpired log files, so the group waits for another member of the sync state \
+                     set; to let consumers skip the messages in those files, run: {}",
+                    command(group, id)
                 )
             });
         }
@@ -294,12 +305,15 @@ fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: Elect
     }
     let Some(fullest) = fullest(voters(view)) else { return Ok(Decision::Keep) };
     let crashed = crashed_holders(group, view).next().map(|(id, _)| id);
-    if let Some((id, _)) = voters(view).find(|(id, it)| holders.contains(id) && it.condition.lacks_bucket) {
+    if let Some((id, _)) = voters(view).find(|(id, it)| holders.contains(id) && it.condition.lacks_bucket_url) {
         Err(format!(
             "broker {id} is not elected, because it has no tieredStoreUrl, and consumers would skip the messages that \
              are only in the bucket; restart it with the last master's URL, or with tieredStorageLevel=DISABLE to give \
              up those messages"
         ))
+    } else if let Some((id, _)) = voters(view).find(|(id, it)| holders.contains(id) && it.condition.lacks_master_state)
+    {
+        Err(missing_master_state(id))
     } else if let Some((id, _)) = candidates(group, view).next() {
         Err(format!("no master can be elected while broker {id} is stalled; check its disk"))
     } else if let Some(id) = crashed {
@@ -335,9 +349,26 @@ fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: Elect
 
 /// Whether the best successor would make consumers skip records that an absent member may still bring back.
 fn awaits_complete_member(group: &Group, view: &View<'_>, context: Context, successor: &Heartbeat) -> bool {
-    let would_skip = successor.condition.is_incomplete && !successor.condition.keeps_less;
     let is_early = group.master.is_some() || context.epoch_age < COMPLETE_MEMBER_WAIT;
-    would_skip && is_early && !context.allows_unclean && holders(group).iter().any(|id| view.is_dead(*id))
+    let is_awaited = |id: &BrokerId| view.is_dead(*id) && (is_early || !is_short_of_space(view, *id));
+    would_skip(successor) && !context.allows_unclean && holders(group).iter().any(is_awaited)
+}
+
+fn would_skip(successor: &Heartbeat) -> bool {
+    successor.condition.is_incomplete && !successor.condition.keeps_less
+}
+
+/// According to its last heartbeat, even if it is dead.
+fn is_short_of_space(view: &View<'_>, id: BrokerId) -> bool {
+    view.replicas.get(&id).and_then(|seen| space(seen.heartbeat?)).is_some_and(|it| it != Space::Enough)
+}
+
+fn missing_master_state(id: BrokerId) -> String {
+    format!(
+        "broker {id} is not elected, because its RocketMQ master keeps popped messages or open transactions in RocksDB; \
+         run `raptormq store import` on that master's store and start RaptorMQ there, or restart broker {id} with \
+         ignoreUnsupportedStoreData=true to give them up"
+    )
 }
 
 /// The replica to elect without an operator although it may lack confirmed records.
@@ -353,7 +384,7 @@ fn last_resort(group: &Group, view: &View<'_>, context: Context) -> Option<Broke
     let are_all_here = group.replicas.keys().all(|id| view.alive(*id).is_some() || view.is_learner(*id));
     let winner = fullest_of_group(group, view)?;
     let is_due = are_holders_lost(group, view) && (are_all_here || waited >= STRAGGLER_WAIT);
-    let heartbeat = view.alive(winner).filter(|it| !it.condition.lacks_bucket || !holders(group).contains(&winner))?;
+    let heartbeat = view.alive(winner).filter(|it| !lacks_outside_state(it) || !holders(group).contains(&winner))?;
     (is_due && is_able(&(winner, heartbeat)) && fuller_learner(group, view).is_none()).then_some(winner)
 }
 

@@ -4,11 +4,11 @@
 //! neither implied by that nor limited to it:
 //!
 //! - A member is not, once it has lost data or its machine has crashed, until it has caught up.
+//! - A copy of a member's store is, only while all the other members show that they have no more.
 //! - A replica that left last still is, while the set is too small for the master to confirm anything.
 //!
 //! An eligible replica is a safe choice however old its heartbeat is, so positions only break ties. Among the eligible,
-//! one that is stalled or lacks the bucket is not elected, and one that lacks old records only if no other
-//! responds.
+//! one that is stalled or lacks state outside the log is not elected, and one that lacks old records comes last.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -30,7 +30,9 @@ pub(super) fn holders(group: &Group) -> BTreeSet<BrokerId> {
 pub(super) fn candidates<'a>(group: &Group, view: &View<'a>) -> impl Iterator<Item = Live<'a>> {
     let holders = holders(group);
     voters(view).filter(move |(id, heartbeat)| {
-        holders.contains(id) && !view.replicas[id].is_short && !may_have_lost_data(heartbeat)
+        let may_have_more = |other: &BrokerId| view.alive(*other).is_none_or(|it| it.position() > heartbeat.position());
+        let may_be_outdated = heartbeat.condition.is_copy && holders.iter().any(may_have_more);
+        holders.contains(id) && !view.replicas[id].is_short && !may_be_outdated && !may_have_lost_data(heartbeat)
     })
 }
 
@@ -38,7 +40,7 @@ pub(super) fn candidates<'a>(group: &Group, view: &View<'a>) -> impl Iterator<It
 /// for it alone.
 pub(super) fn ready<'a>(group: &Group, view: &View<'a>) -> impl Iterator<Item = Live<'a>> {
     candidates(group, view).filter(|(id, heartbeat)| {
-        !view.replicas[id].is_overdue && !heartbeat.condition.is_stalled && !heartbeat.condition.lacks_bucket
+        !view.replicas[id].is_overdue && !heartbeat.condition.is_stalled && !lacks_outside_state(heartbeat)
     })
 }
 
@@ -93,6 +95,11 @@ pub(super) fn has_restarted(heartbeat: &Heartbeat) -> bool {
 
 pub(super) fn may_have_lost_data(heartbeat: &Heartbeat) -> bool {
     heartbeat.condition.has_crashed || heartbeat.reports(|report| report.is_filling)
+}
+
+/// Whether its master has something that replication does not carry.
+pub(super) fn lacks_outside_state(heartbeat: &Heartbeat) -> bool {
+    heartbeat.condition.lacks_bucket_url || heartbeat.condition.lacks_master_state
 }
 
 pub(super) fn is_willing(heartbeat: &Heartbeat) -> bool {

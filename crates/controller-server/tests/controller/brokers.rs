@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raptormq_controller::{Mastership, ReplicaReport};
+use raptormq_controller::{Coverage, Mastership, ReplicaReport, Space};
 use raptormq_protocol::body::{BrokerGroupStatus, ElectionCause, EpochEntryCache, EpochRange, ReplicaStatus};
 use raptormq_protocol::code::{RequestCode as Code, ResponseCode};
 use raptormq_remoting::{Request, Response};
@@ -362,22 +362,52 @@ async fn pair_without_master(flags: &'static [&'static str]) -> World {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_incomplete_member_leaves_the_master_time_to_restart_unless_it_keeps_less_by_choice() {
+async fn an_incomplete_member_waits_for_the_master_unless_it_keeps_less_by_choice() {
     let world = pair_without_master(&["isIncomplete"]).await;
     assert_eq!(world.roles().await.0, None);
     start_broker(&world, &restarted(1, 100)).await;
     world.master_becomes(Some(1)).await;
 
     let world = pair_without_master(&["isIncomplete"]).await;
-    assert!((9..=11).contains(&world.master_becomes(Some(2)).await.as_secs()));
+    sleep(Duration::from_secs(700)).await;
+    assert!(text(&world.call(Broker::ours(2).elect()).await).contains("lacks unexpired log files"));
+    assert!(designate(&world, 2).await.starts_with("0|"));
 
     let world = pair_without_master(&["isIncomplete", "keepsLess"]).await;
     assert_eq!(world.roles().await.0, Some(2));
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_incomplete_member_succeeds_only_a_master_that_is_short_of_space_too() {
+    for (space, is_planned) in [(Space::Enough, true), (Space::Low, true), (Space::Low, false)] {
+        let world = one().await;
+        world.pair(Broker::ours).await;
+        let coverage = Some(Coverage { start: 0, intact_from: 0, unexpired_from: Some(0), space });
+        let report = Broker::ours(1).report.map(|report| ReplicaReport { is_leaving: is_planned, coverage, ..report });
+        world.run_broker(&Broker { report, ..Broker::ours(1) });
+        world.run_broker(&Broker { flags: &["isIncomplete"], ..Broker::ours(2) });
+        sleep(Duration::from_secs(1)).await;
+        if is_planned {
+            let handover = world.call(Broker::ours(1).elect().field("drainedEpoch", "1")).await;
+            assert_eq!(handover.is_success(), space == Space::Low);
+        } else {
+            world.kill_broker(1);
+            assert!((19..=21).contains(&world.master_becomes(Some(2)).await.as_secs()));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_without_its_masters_state_does_not_take_over() {
+    let world = pair_without_master(&["lacksMasterState"]).await;
+    assert!(text(&world.call(Broker::ours(2).elect()).await).contains("in RocksDB"));
+    start_broker(&world, &restarted(1, 0)).await;
+    world.master_becomes(Some(1)).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_member_without_the_bucket_gets_the_role_only_from_the_operator() {
-    let world = pair_without_master(&["lacksBucket"]).await;
+    let world = pair_without_master(&["lacksBucketUrl"]).await;
     sleep(Duration::from_secs(60)).await;
     assert!(text(&world.call(Broker::ours(2).elect()).await).contains("it has no tieredStoreUrl"));
     start_broker(&world, &restarted(1, 0)).await;

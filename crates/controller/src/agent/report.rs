@@ -46,6 +46,8 @@ impl ReplicaReport {
 pub struct Condition {
     /// Its machine has crashed, so its log may lack the last records that it acknowledged.
     pub has_crashed: bool,
+    /// Its store is a copy that has not caught up, so the original may have acknowledged more.
+    pub is_copy: bool,
     /// Its disk or one of its threads has made no progress for seconds.
     pub is_stalled: bool,
     /// It lacks unexpired records that its master has.
@@ -53,7 +55,9 @@ pub struct Condition {
     /// Its own settings exclude those records.
     pub keeps_less: bool,
     /// It has no tiered storage, although its master's bucket may have records that its log lacks.
-    pub lacks_bucket: bool,
+    pub lacks_bucket_url: bool,
+    /// Its last master is RocketMQ, and keeps popped messages or open transactions outside the log.
+    pub lacks_master_state: bool,
     /// It asks to drop its log and copy the master's.
     pub wants_refill: bool,
     /// The epoch whose master it follows, if it has received nothing from that master for a second.

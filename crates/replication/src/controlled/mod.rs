@@ -58,9 +58,15 @@ pub trait ControlledHost: MemberHost {
         0
     }
 
-    /// See [`Condition::lacks_bucket`].
+    /// See [`Condition::lacks_master_state`].
     #[doc(hidden)]
-    fn lacks_bucket(&self) -> bool {
+    fn lacks_master_state(&self) -> bool {
+        false
+    }
+
+    /// See [`Condition::lacks_bucket_url`].
+    #[doc(hidden)]
+    fn lacks_bucket_url(&self) -> bool {
         false
     }
 }
@@ -199,7 +205,9 @@ impl<H: ControlledHost> Mode<H> for Controlled<H> {
         condition.sync_state_size_min = self.host.sync_state_size_min();
         condition.earlier_majority = self.host.earlier_majority();
         condition.missed_epoch = *self.missed_epoch.lock();
-        condition.lacks_bucket = self.host.lacks_bucket();
+        condition.lacks_bucket_url = self.host.lacks_bucket_url();
+        condition.lacks_master_state = self.host.lacks_master_state();
+        condition.is_copy = self.host.store().is_copy();
         condition.keeps_less =
             !self.copies_whole_log() || self.host.store().coverage().is_some_and(|own| own.lacks_only_expired);
         condition

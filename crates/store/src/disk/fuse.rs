@@ -143,6 +143,10 @@ impl Disk for FusedDisk {
         self.disk.changed_at(directory)
     }
 
+    fn file_id(&self, path: &Path) -> Option<u64> {
+        self.disk.file_id(path)
+    }
+
     fn boot_id(&self) -> Option<String> {
         self.disk.boot_id()
     }

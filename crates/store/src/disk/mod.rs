@@ -104,6 +104,13 @@ pub trait Disk: Send + Sync + 'static {
         None
     }
 
+    /// A number that tells a file from its copies, and survives writes in place, a rename and a remount. `None` if that
+    /// is unknown.
+    #[doc(hidden)]
+    fn file_id(&self, _path: &Path) -> Option<u64> {
+        None
+    }
+
     /// Usage of the file system that contains `directory`, or will contain it.
     fn usage(&self, directory: &Path) -> io::Result<Usage>;
 

@@ -225,6 +225,13 @@ impl Disk for RealDisk {
         }
     }
 
+    fn file_id(&self, path: &Path) -> Option<u64> {
+        let metadata = fs::metadata(path).ok()?;
+        // The time counts first: a restored file often gets the inode number of the one that it replaces.
+        let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        Some(created.filter(|time| !time.is_zero()).map_or(metadata.ino(), |time| time.as_millis() as u64))
+    }
+
     fn boot_id(&self) -> Option<String> {
         Some(fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned())
     }

@@ -2,6 +2,8 @@
 //!
 //! Under ASYNC_FLUSH a replica acknowledges records that are only in the page cache. They survive a killed process, but
 //! not a reboot, and nothing in the log shows that they are missing.
+//!
+//! The file also holds its own [id](Disk::file_id), which reveals a copy of the store.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,6 +21,8 @@ const FILE_BYTES: usize = 64;
 const SYNCED: &str = "synced";
 const STOPPED: &str = "stopped";
 const CRASHED: &str = "crashed";
+/// What a copy has instead of the file's id, until it has caught up.
+const COPIED: &str = "copied";
 
 pub(super) struct Boot {
     disk: Arc<dyn Disk>,
@@ -26,6 +30,7 @@ pub(super) struct Boot {
     /// What the file has while this run has lost nothing. Empty if the machine has no boot id.
     current: String,
     has_crashed: AtomicBool,
+    is_copy: AtomicBool,
 }
 
 impl Boot {
@@ -34,7 +39,9 @@ impl Boot {
         let (disk, options) = (store.shared.disk.clone(), &store.shared.options);
         let (path, boot_id) = (options.root.join(BOOT_FILE), disk.boot_id().unwrap_or_default());
         let bytes = disk.read(&path, FILE_BYTES as u64).unwrap_or_default();
-        let last = std::str::from_utf8(&bytes).unwrap_or_default().trim_end();
+        let line = std::str::from_utf8(&bytes).unwrap_or_default().trim_end();
+        let (last, last_id) = line.split_once(' ').unwrap_or((line, ""));
+        let is_copy = !last_id.is_empty() && disk.file_id(&path).is_some_and(|id| id.to_string() != last_id);
         let was_clean = store.recovered().was_clean;
         // A start that fails, or a tool, closes the store cleanly after a crash too. So that alone proves nothing.
         let has_crashed = match last {
@@ -45,7 +52,10 @@ impl Boot {
             _ => true,
         };
         let current = if options.sync_flush { SYNCED.to_owned() } else { boot_id };
-        let boot = Boot { disk, path, current, has_crashed: has_crashed.into() };
+        let boot = Boot { disk, path, current, has_crashed: has_crashed.into(), is_copy: is_copy.into() };
+        if is_copy {
+            tracing::warn!("this store is a copy; until it has caught up, it is elected only if no other has more");
+        }
         if has_crashed {
             tracing::warn!(
                 "the machine may have crashed before the log was flushed; until this broker has caught up, it is \
@@ -53,7 +63,7 @@ impl Boot {
             );
         }
         let next = if has_crashed { CRASHED } else { &boot.current };
-        if (next != last || bytes.is_empty())
+        if boot.line(next).as_bytes() != bytes
             && let Err(error) = boot.write(next)
         {
             tracing::warn!(%error, "cannot write {BOOT_FILE}; the next start may misjudge how this run has ended");
@@ -67,7 +77,8 @@ impl Boot {
 
     /// The log has everything that this store has ever acknowledged, or is the group's log from now on.
     pub(super) fn note_complete(&self) {
-        if self.has_crashed.swap(false, Ordering::AcqRel)
+        let was_copy = self.is_copy.swap(false, Ordering::AcqRel);
+        if (self.has_crashed.swap(false, Ordering::AcqRel) || was_copy)
             && let Err(error) = self.write(&self.current)
         {
             tracing::warn!(%error, "cannot write {BOOT_FILE}; after the next start this broker must catch up again");
@@ -83,14 +94,25 @@ impl Boot {
         }
     }
 
-    fn write(&self, text: &str) -> io::Result<()> {
-        let content = format!("{text:<width$.width$}\n", width = FILE_BYTES - 1);
-        match self.disk.open(&self.path) {
-            Ok(file) if file.len() == FILE_BYTES as u64 => {
-                file.write_at(0, content.as_bytes()).and_then(|()| file.sync())
+    fn line(&self, state: &str) -> String {
+        let text = match self.disk.file_id(&self.path) {
+            _ if self.is_copy.load(Ordering::Acquire) => format!("{state} {COPIED}"),
+            Some(id) => format!("{state} {id}"),
+            None => state.to_owned(),
+        };
+        format!("{text:<width$.width$}\n", width = FILE_BYTES - 1)
+    }
+
+    fn write(&self, state: &str) -> io::Result<()> {
+        if !self.disk.open(&self.path).is_ok_and(|file| file.len() == FILE_BYTES as u64) {
+            self.disk.replace(&self.path, self.line(state).as_bytes())?;
+            // The new file has its id only now.
+            if self.disk.file_id(&self.path).is_none() {
+                return Ok(());
             }
-            _ => self.disk.replace(&self.path, content.as_bytes()),
         }
+        let file = self.disk.open(&self.path)?;
+        file.write_at(0, self.line(state).as_bytes()).and_then(|()| file.sync())
     }
 }
 
@@ -99,5 +121,12 @@ impl Store {
     /// then lack the last records that it acknowledged.
     pub fn has_crashed(&self) -> bool {
         self.shared.epochs.get().is_some_and(|epochs| epochs.boot.has_crashed())
+    }
+
+    /// With epochs: whether the files were copied, and the log has not caught up with a master since. The original may
+    /// have acknowledged more.
+    #[doc(hidden)]
+    pub fn is_copy(&self) -> bool {
+        self.shared.epochs.get().is_some_and(|epochs| epochs.boot.is_copy.load(Ordering::Acquire))
     }
 }

@@ -123,7 +123,7 @@ impl Store {
     pub fn note_filled(&self, term: &Term) -> Result<(), EpochError> {
         let epochs = self.shared.epochs()?;
         let files = epochs.files.lock();
-        if !term.is_over() && (self.position().is_filling || self.has_crashed()) {
+        if !term.is_over() && (self.position().is_filling || self.has_crashed() || self.is_copy()) {
             self.shared.note_flushed(self.shared.log.flush()?);
             epochs.note_complete(&files)?;
         }

@@ -4,6 +4,7 @@ use std::io;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -19,12 +20,13 @@ use tokio::sync::watch;
 use super::context::Context;
 use super::opening::{Candidacy, Opening, start_error};
 use super::{master_address, rocketmq_master};
-use crate::cluster::membership;
 use crate::cluster::replica::Replica;
+use crate::cluster::{membership, rocksdb_master};
 use crate::core::members::MASTER_ID;
 use crate::core::{Core, replicas};
 use crate::error::StartError;
 use crate::journal::floor::Floor;
+use crate::metadata::master_state;
 use crate::peers::client;
 use crate::peers::controllers::{Controlled, LocatedMaster};
 use crate::peers::elected::Elected;
@@ -100,12 +102,22 @@ pub(crate) fn open(broker: Opening<'_>) -> Result<(Arc<Elected>, Candidacy), Sta
     let root = Path::new(&settings.store.store_path_root_dir);
     takeover::await_imported_master(store, &*disk, root)
         .map_err(|error| OpenError::Io { root: root.to_owned(), error })?;
+    if was_rocketmq {
+        // It may have been the master itself since.
+        master_state::mark(settings, &*disk, false).map_err(|error| OpenError::Io { root: root.to_owned(), error })?;
+    }
+    let has_rocksdb_master = master_state::is_marked(settings, &*disk).into();
     let floor = Floor::open(disk, root, store).map_err(OpenError::from)?;
     if was_rocketmq {
         floor.raise_to_log_end(store).map_err(|error| OpenError::Io { root: root.to_owned(), error })?;
     }
-    let controlled =
-        Controlled { agent: bound.agent(), addresses, master: watch::Sender::new(None), private: Default::default() };
+    let controlled = Controlled {
+        agent: bound.agent(),
+        addresses,
+        master: watch::Sender::new(None),
+        private: Default::default(),
+        has_rocksdb_master,
+    };
     let elected = Elected::new(settings, Arc::new(bound.agent()), Some(controlled), floor)?;
     Ok((elected, Candidacy::Controlled(bound)))
 }
@@ -170,7 +182,14 @@ impl ControlledHost for Replica {
         let ha_address = header.master_ha_address.ok_or_else(|| io::Error::other("it is not the master yet"))?;
         let is_raptormq = response.fields.get(STREAM_FIELD) == Some("true");
         if let Some((elected, controlled)) = self.cluster.elected.clone().zip(self.cluster.controlled()) {
-            if !is_raptormq {
+            if is_raptormq {
+                rocksdb_master::report(&self.cluster, false);
+            } else {
+                if let Some(is_set) =
+                    rocksdb_master::selects_rocksdb(&self.client, &address).await.map_err(io::Error::other)?
+                {
+                    rocksdb_master::report(&self.cluster, is_set);
+                }
                 rocketmq_master::prepare(&Context { cluster: Arc::clone(&self.cluster), elected }, epoch).await?;
             }
             self.cluster.registrar.set_master(&self.cluster.following, &address, "");
@@ -187,7 +206,12 @@ impl ControlledHost for Replica {
         replicas::sync_state_size_min(&self.cluster.core.settings())
     }
 
-    fn lacks_bucket(&self) -> bool {
+    fn lacks_master_state(&self) -> bool {
+        self.cluster.controlled().is_some_and(|controlled| controlled.has_rocksdb_master.load(Ordering::Relaxed))
+            && !self.cluster.core.settings().system.ignore_unsupported_store_data
+    }
+
+    fn lacks_bucket_url(&self) -> bool {
         self.cluster.tiering.check_promotion().is_err()
     }
 

@@ -255,6 +255,9 @@ fn an_incomplete_slave_that_has_to_take_over_hands_back_and_refills() {
         world.crowd_disk(1 - master);
         warned(world, 1 - master, "it copies them when its disk has space").await;
         world.kill(master).await;
+        sleep(ms(60_000)).await;
+        assert_eq!(world.broker(1 - master).role(), Role::None);
+        world.elect_master(1 - master).await;
         assert_eq!(world.served().await, 1 - master);
         world.start(master);
         world.until("the complete broker is the master", |world| world.ledger.lock().newest.1 == master).await;
