@@ -7,6 +7,8 @@
 //! - A broker that was just added, or has lost its store, has only the users of its settings. It is passed over while
 //!   another has more.
 
+use std::collections::BTreeMap;
+
 use parking_lot::Mutex;
 use raptormq_protocol::collections::DynSort;
 
@@ -42,7 +44,7 @@ impl<T> Default for UserSource<T> {
 }
 
 impl<T: Clone> UserSource<T> {
-    /// The users of one of `brokers`, or `None` if that is empty. `fetch` and `start_time_ms` query the broker with an
+    /// The users of one of `brokers`, or `None` if that is empty. `fetch` and `runtime_info` query the broker with an
     /// index. `differ` compares two copies.
     ///
     /// # Errors
@@ -51,12 +53,12 @@ impl<T: Clone> UserSource<T> {
         &self,
         brokers: &[&str],
         fetch: impl Fn(usize) -> F,
-        start_time_ms: impl Fn(usize) -> S,
+        runtime_info: impl Fn(usize) -> S,
         differ: fn(&T, &T) -> bool,
     ) -> Result<Option<T>, E>
     where
         F: Future<Output = Result<UserCopy<T>, E>>,
-        S: Future<Output = Option<i64>>,
+        S: Future<Output = Option<BTreeMap<String, String>>>,
     {
         let source = self.0.lock().clone();
         let usual = source.as_ref().and_then(|source| brokers.iter().position(|broker| *broker == source.broker));
@@ -64,7 +66,7 @@ impl<T: Clone> UserSource<T> {
         if let (Some(index), Some(source)) = (usual, &source) {
             match fetch(index).await {
                 Ok(copy) => {
-                    let started_ms = start_time_ms(index).await;
+                    let started_ms = start_time_ms(runtime_info(index).await);
                     // Without a restart it cannot have lost its store, so missing users were deleted.
                     let has_kept_running = started_ms.is_some() && started_ms == source.started_ms;
                     let is_unchanged =
@@ -81,16 +83,18 @@ impl<T: Clone> UserSource<T> {
             (0..brokers.len()).filter(|index| Some(*index) != usual).map(|index| (index, None)).collect();
         if others.len() > 1 {
             for (index, started_ms) in &mut others {
-                *started_ms = start_time_ms(*index).await;
+                *started_ms = start_time_ms(runtime_info(*index).await);
             }
             others.dyn_sort_by_key(|(index, started_ms)| (started_ms.unwrap_or(i64::MAX), *index));
         }
-        for (index, _) in others {
+        for (index, mut started_ms) in others {
             match fetch(index).await {
                 Ok(copy) => {
                     let may_succeed = source.as_ref().is_none_or(|source| !differ(&copy.content, &source.last.content));
                     if copy.fullness() == FULL && may_succeed {
-                        let started_ms = start_time_ms(index).await;
+                        if started_ms.is_none() {
+                            started_ms = start_time_ms(runtime_info(index).await);
+                        }
                         return Ok(Some(self.adopt(brokers[index], copy, started_ms)));
                     }
                     if best.as_ref().is_none_or(|best| copy.fullness() > best.fullness()) {
@@ -113,4 +117,8 @@ impl<T> UserCopy<T> {
     fn fullness(&self) -> (bool, usize) {
         (self.has_policies, self.user_count.min(FULL.1))
     }
+}
+
+fn start_time_ms(runtime_info: Option<BTreeMap<String, String>>) -> Option<i64> {
+    runtime_info?.get("bootTimestamp")?.parse().ok()
 }

@@ -2,7 +2,7 @@
 
 pub(crate) mod oidc;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -228,8 +228,8 @@ async fn users_of(console: &Console, cluster: &Cluster) -> Result<Vec<Arc<User>>
     let servers = cluster.brokers(&Targets::default()).await?;
     let names: Vec<_> = servers.iter().map(|server| server.name.as_str()).collect();
     let copy = |index: usize| copy_users(&console.options, cluster, &servers[index]);
-    let start_time_ms = |index: usize| start_time_ms(cluster, &servers[index]);
-    Ok(console.logins.source.choose(&names, copy, start_time_ms, |one, other| one != other).await?.unwrap_or_default())
+    let runtime_info = |index: usize| runtime_info(cluster, &servers[index]);
+    Ok(console.logins.source.choose(&names, copy, runtime_info, |one, other| one != other).await?.unwrap_or_default())
 }
 
 /// A broker must prove its membership of the cluster by listing the console's own account and password. Anyone who can
@@ -248,9 +248,9 @@ async fn copy_users(options: &Options, cluster: &Cluster, server: &Server) -> Re
     Ok(UserCopy { has_policies: true, user_count: users.len(), content: users })
 }
 
-async fn start_time_ms(cluster: &Cluster, server: &Server) -> Option<i64> {
+async fn runtime_info(cluster: &Cluster, server: &Server) -> Option<BTreeMap<String, String>> {
     cluster.check_responsive(server).ok()?;
-    cluster.admin.runtime_info(&server.address).await.ok()?.get("bootTimestamp")?.parse().ok()
+    cluster.admin.runtime_info(&server.address).await.ok()
 }
 
 /// Cluster administrators become console admins. Other users cannot read messages, because the console reads with its

@@ -4,6 +4,7 @@
 //! Anyone who can write to the name servers can pose as a broker. So a proxy with credentials accepts tables only with
 //! proof that the sender knows its password: they are either sealed or contain the password.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -181,8 +182,8 @@ impl Cluster {
         }
         let names: Vec<_> = checking.iter().map(|(address, ..)| address.as_str()).collect();
         let copy = |index: usize| self.copy(names[index], checking[index].1.clone(), checking[index].2);
-        let start_time_ms = |index: usize| self.start_time_ms(names[index], &checking[index].1);
-        let chosen = self.source.choose(&names, copy, start_time_ms, have_different_users).await?;
+        let runtime_info = |index: usize| self.runtime_info(names[index], &checking[index].1);
+        let chosen = self.source.choose(&names, copy, runtime_info, have_different_users).await?;
         chosen.ok_or(failure.unwrap_or_else(|| "no broker is registered".to_owned()))
     }
 
@@ -198,11 +199,11 @@ impl Cluster {
         Ok(UserCopy { content, has_policies, user_count })
     }
 
-    /// When a broker with users started, if it says so.
-    async fn start_time_ms(&self, address: &str, mode: &Mode) -> Option<i64> {
+    /// The status of a broker with users, if it responds.
+    async fn runtime_info(&self, address: &str, mode: &Mode) -> Option<BTreeMap<String, String>> {
         let Mode::Users(_) = mode else { return None };
         let (body, _) = self.fetch_body(address, RequestCode::GET_BROKER_RUNTIME_INFO).await.ok()?;
-        json::from_slice::<KVTable>(&body).ok()?.table.get("bootTimestamp")?.parse().ok()
+        Some(json::from_slice::<KVTable>(&body).ok()?.table)
     }
 
     /// Whether the last authority, however old, admitted everyone. `None` before the first successful fetch.
