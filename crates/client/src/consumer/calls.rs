@@ -111,7 +111,7 @@ pub(crate) async fn pull(client: &Client, address: &str, pull: &Pull<'_>) -> Res
         ..PullMessageRequestHeader::default()
     };
     let code = if pull.is_lite { RequestCode::LITE_PULL_MESSAGE } else { RequestCode::PULL_MESSAGE };
-    let request = Request::new(code).header(&header);
+    let request = for_broker(Request::new(code).header(&header), &pull.queue.broker_name);
     let response = client.remoting().call(address, request, PULL_TIMEOUT).await?;
     let mut outcome = match response.code {
         ResponseCode::SUCCESS => {
@@ -198,7 +198,7 @@ pub(crate) async fn committed_offset(
     group: &str,
     queue: &MessageQueue,
 ) -> Result<Option<i64>> {
-    read_committed(client.call(address, query_request(group, queue)).await)
+    read_committed(call_about(client, address, queue, query_request(group, queue)).await)
 }
 
 /// The request for a committed offset.
@@ -221,6 +221,17 @@ pub(crate) fn read_committed(response: Result<Response>) -> Result<Option<i64>> 
     }
 }
 
+/// Commits the group's offset.
+pub(crate) async fn commit(
+    client: &Client,
+    address: &str,
+    group: &str,
+    queue: &MessageQueue,
+    offset: i64,
+) -> Result<()> {
+    call_about(client, address, queue, commit_request(group, queue, offset)).await.map(drop)
+}
+
 /// The request that commits an offset.
 pub(crate) fn commit_request(group: &str, queue: &MessageQueue, offset: i64) -> Request {
     let header = UpdateConsumerOffsetRequestHeader {
@@ -234,7 +245,7 @@ pub(crate) fn commit_request(group: &str, queue: &MessageQueue, offset: i64) -> 
 
 /// The offset after a queue's last message.
 pub(crate) async fn max_offset(client: &Client, address: &str, queue: &MessageQueue) -> Result<i64> {
-    read_offset(&client.call(address, max_offset_request(queue)).await?)
+    read_offset(&call_about(client, address, queue, max_offset_request(queue)).await?)
 }
 
 /// The request of [`max_offset`].
@@ -247,12 +258,12 @@ pub(crate) fn max_offset_request(queue: &MessageQueue) -> Request {
 pub(crate) async fn min_offset(client: &Client, address: &str, queue: &MessageQueue) -> Result<i64> {
     let header = GetMinOffsetRequestHeader { topic: &queue.topic, queue_id: queue.queue_id };
     let request = Request::new(RequestCode::GET_MIN_OFFSET).header(&header);
-    read_offset(&client.call(address, request).await?)
+    read_offset(&call_about(client, address, queue, request).await?)
 }
 
 /// The offset of the first message stored at or after a timestamp in milliseconds.
 pub(crate) async fn offset_by_time(client: &Client, address: &str, queue: &MessageQueue, time_ms: i64) -> Result<i64> {
-    read_offset(&client.call(address, search_request(queue, time_ms)).await?)
+    read_offset(&call_about(client, address, queue, search_request(queue, time_ms)).await?)
 }
 
 /// The request of [`offset_by_time`].
@@ -271,10 +282,20 @@ pub(crate) fn search_request(queue: &MessageQueue, time_ms: i64) -> Request {
 pub(crate) async fn send_back(
     client: &Client,
     address: &str,
+    queue: &MessageQueue,
     header: &ConsumerSendMsgBackRequestHeader<'_>,
 ) -> Result<()> {
     let request = Request::new(RequestCode::CONSUMER_SEND_MSG_BACK).header(header);
-    client.call(address, request).await.map(drop)
+    call_about(client, address, queue, request).await.map(drop)
+}
+
+/// Names the broker whose offsets a request refers to, so that another one that has taken its address rejects it.
+pub(crate) fn for_broker(request: Request, broker_name: &str) -> Request {
+    request.field("bname", broker_name)
+}
+
+async fn call_about(client: &Client, address: &str, queue: &MessageQueue, request: Request) -> Result<Response> {
+    client.call(address, for_broker(request, &queue.broker_name)).await
 }
 
 fn read_offset(response: &Response) -> Result<i64> {

@@ -51,7 +51,7 @@ impl Shared {
 
     async fn commit_one(&self, queue: &ProcessQueue, offset: i64) -> Result<()> {
         let (broker_id, address) = self.master_or_slave(&queue.queue)?;
-        self.client.call(&address, calls::commit_request(&self.settings.group, &queue.queue, offset)).await?;
+        calls::commit(&self.client, &address, &self.settings.group, &queue.queue, offset).await?;
         // An offset committed to a slave is committed again, so that the master gets it when it returns.
         if broker_id == MASTER_ID {
             queue.set_committed(offset);
@@ -66,7 +66,7 @@ impl Shared {
         }
         for (queue, offset) in offsets {
             let (_, address) = self.master_or_slave(&queue)?;
-            self.client.call(&address, calls::commit_request(&self.settings.group, &queue, offset)).await?;
+            calls::commit(&self.client, &address, &self.settings.group, &queue, offset).await?;
         }
         Ok(())
     }

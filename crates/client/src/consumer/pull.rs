@@ -172,8 +172,12 @@ impl Puller {
                     self.shared.client.heartbeat_to(address).await;
                 }
             }
-            // A master that has been demoted to a slave responds with SYSTEM_BUSY.
-            None | Some(ResponseCode::SYSTEM_BUSY | ResponseCode::NOT_LEADER_FOR_QUEUE) => {
+            // A master that has been demoted to a slave responds with SYSTEM_BUSY, and another broker at its address
+            // with SERVICE_NOT_AVAILABLE.
+            None
+            | Some(
+                ResponseCode::SYSTEM_BUSY | ResponseCode::SERVICE_NOT_AVAILABLE | ResponseCode::NOT_LEADER_FOR_QUEUE,
+            ) => {
                 self.shared.client.suspect_route(&self.queue.queue.topic);
             }
             Some(_) => {}

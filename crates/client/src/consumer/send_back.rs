@@ -53,7 +53,7 @@ impl Shared {
             max_reconsume_times: Some(self.deliveries_max()),
         };
         let address = self.master_of(Some(&queue.queue), &queue.queue.broker_name)?;
-        calls::send_back(&self.client, &address, &header).await
+        calls::send_back(&self.client, &address, &queue.queue, &header).await
     }
 
     /// Moves a message of an ordered consumer to the group's dead-letter topic.

@@ -1,9 +1,10 @@
 //! Consumers that are polled.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use raptormq_client::{ErrorKind, PullConsumer};
+use raptormq_testkit::Impostor;
 
 use super::*;
 
@@ -110,4 +111,24 @@ async fn subscribing_and_assigning_exclude_each_other_and_both_filter_by_tag() {
     assert_eq!(poll(&named, 1).await, ["B"]);
     named.shutdown().await;
     producer.shutdown().await;
+}
+
+#[tokio::test]
+async fn offsets_do_not_reach_another_broker_at_the_address_of_the_route() {
+    let (cluster, other) = (Cluster::start().await.unwrap(), Cluster::start().await.unwrap());
+    let peer = Peer::new(other.broker_addr());
+    peer.create_topic("T", 1).await;
+    peer.send("T", 0, "of another broker").await;
+    let relay = Impostor::start(other.broker_addr(), |_| None);
+    relay.register(cluster.namesrv_addr(), "moved").await;
+
+    let client = client(&cluster).await;
+    let consumer = client.pull_consumer(GROUP).manual_commit().start().await.unwrap();
+    let queue = consumer.queues("T").await.unwrap().remove(0);
+    let search = consumer.offset_for_time(&queue, SystemTime::now()).await.unwrap_err();
+    let commit = consumer.commit_offsets([(queue, 1)]).await.unwrap_err();
+    for error in [search, commit] {
+        assert!(error.to_string().contains("another broker has this address"), "{error}");
+    }
+    assert_ne!(peer.consumer_offset(GROUP, "T", 0).await, Some(1));
 }
