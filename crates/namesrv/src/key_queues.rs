@@ -5,12 +5,8 @@
 //! [`COMPACTED_TOPICS`]. While a broker is unavailable, the route lists them as its order configuration, if the request
 //! asks for that or comes from Java or C++. At other times it does not, because some clients sort the brokers
 //! differently with it. Go's client ignores it, and gets [placeholders](add_placeholders) instead.
-//!
-//! A change takes effect at once, and the [persister](crate::persister) saves it later, so no registration waits for the
-//! disk.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
+use std::collections::BTreeMap;
 
 use raptormq_protocol::attributes::is_compacted;
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
@@ -22,89 +18,29 @@ use raptormq_protocol::route::{
 
 use crate::kv_config::KvConfig;
 use crate::name_server::NameServer;
+use crate::remembered::{Update, counts};
 use crate::routes::MASTER_ID;
-
-/// A change of what is remembered of one topic.
-#[derive(Debug)]
-pub(crate) enum Update {
-    /// A broker has this many write queues.
-    Set { topic: String, broker: String, count: i32 },
-    /// The topic no longer exists on these brokers, or with `None` on any.
-    Remove { topic: String, brokers: Option<BTreeSet<String>> },
-}
 
 /// What a master's registration changes.
 pub(crate) fn updates(kv_config: &KvConfig, broker: &str, topics: &BTreeMap<String, TopicConfig>) -> Vec<Update> {
+    let namespace = COMPACTED_TOPICS;
     let update = |(topic, config): (&String, &TopicConfig)| {
-        let (known, count) = (counts(kv_config, topic).get(broker).copied(), config.write_queue_nums);
+        let (known, count) = (counts(kv_config, namespace, topic).get(broker).copied(), config.write_queue_nums);
         if is_compacted(config) {
-            (known != Some(count)).then(|| Update::Set { topic: topic.clone(), broker: broker.to_owned(), count })
+            (known != Some(count)).then(|| Update::Set {
+                namespace,
+                topic: topic.clone(),
+                broker: broker.to_owned(),
+                count,
+            })
         } else {
             // The policy cannot be changed, so this name server has missed the deletion of the compacted topic. But a
             // RocketMQ broker omits all attributes while its `brokerPermission` is restricted.
             let is_unrestricted = config.perm & PERM_READ != 0 && config.perm & PERM_WRITE != 0;
-            known.filter(|_| is_unrestricted).map(|_| Update::Remove { topic: topic.clone(), brokers: None })
+            known.filter(|_| is_unrestricted).map(|_| Update::Remove { namespace, topic: topic.clone(), brokers: None })
         }
     };
-    // The list has no way to escape its separators.
-    if broker.contains([':', ';']) { Vec::new() } else { topics.iter().filter_map(update).collect() }
-}
-
-/// Applies the updates, as far as the limits of the KV configuration allow. Returns whether anything has changed.
-pub(crate) fn apply(namesrv: &NameServer, updates: &[Update]) -> bool {
-    if updates.is_empty() {
-        return false;
-    }
-    let settings = namesrv.settings();
-    let mut kv_config = namesrv.kv_config.write();
-    let (mut bytes, mut has_changed, mut skipped) = (None, false, 0);
-    for update in updates {
-        let (topic, text) = update.entry(&kv_config);
-        let old = kv_config.get(COMPACTED_TOPICS, topic);
-        if text == old.unwrap_or_default() {
-            continue;
-        }
-        let growth = text.len().saturating_sub(old.map_or(0, str::len)) + old.map_or(topic.len(), |_| 0);
-        let bytes = bytes.get_or_insert_with(|| kv_config.bytes());
-        // The namespace counts as an entry too. Half of a frame is left for the syntax, and for administrators.
-        if (old.is_none() && kv_config.len() + 2 > settings.namesrv.kv_config_entries_max as usize)
-            || (growth > 0 && *bytes + growth > settings.server.frame_bytes_max as usize / 2)
-        {
-            skipped += 1;
-            continue;
-        }
-        if text.is_empty() {
-            kv_config.delete(COMPACTED_TOPICS, topic);
-        } else {
-            kv_config.put(COMPACTED_TOPICS, topic, &text);
-        }
-        *bytes += growth;
-        has_changed = true;
-    }
-    drop(kv_config);
-    if skipped > 0 {
-        tracing::warn!(
-            count = skipped,
-            "cannot remember the queues of compacted topics, so their keys may move; raise kvConfigEntriesMax or \
-             frameBytesMax"
-        );
-    }
-    namesrv.has_unsaved_key_queues.fetch_or(has_changed, Ordering::AcqRel);
-    has_changed
-}
-
-impl Update {
-    /// The topic, and its list after this update.
-    fn entry(&self, kv_config: &KvConfig) -> (&str, String) {
-        let (Update::Set { topic, .. } | Update::Remove { topic, .. }) = self;
-        let mut counts = counts(kv_config, topic);
-        match self {
-            Update::Set { broker, count, .. } => counts.extend([(broker.as_str(), *count)]),
-            Update::Remove { brokers: Some(brokers), .. } => counts.retain(|name, _| !brokers.contains(*name)),
-            Update::Remove { brokers: None, .. } => counts.clear(),
-        }
-        (topic, queue_counts_text(counts))
-    }
+    topics.iter().filter_map(update).collect()
 }
 
 /// The order configuration for the route of a compacted topic, if only some of its brokers accept messages.
@@ -172,16 +108,4 @@ pub(crate) fn add_placeholders(route: &mut TopicRouteData, order: &str) {
         }
     }
     route.queue_datas.append(&mut registered);
-}
-
-/// The compacted topics that have queues on this broker.
-pub(crate) fn topics_of(kv_config: &KvConfig, broker: &str) -> Vec<String> {
-    let all = kv_config.namespace(COMPACTED_TOPICS).unwrap_or_default().table;
-    let has_queues = |text: &str| parse_queue_counts(text).any(|(name, _)| name == broker);
-    all.into_iter().filter(|(_, text)| has_queues(text)).map(|(topic, _)| topic).collect()
-}
-
-/// The remembered number of write queues on each broker.
-fn counts<'k>(kv_config: &'k KvConfig, topic: &str) -> BTreeMap<&'k str, i32> {
-    kv_config.get(COMPACTED_TOPICS, topic).map(|text| parse_queue_counts(text).collect_tree()).unwrap_or_default()
 }

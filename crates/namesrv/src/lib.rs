@@ -20,6 +20,7 @@ mod kv_config;
 mod name_server;
 mod networks;
 mod persister;
+mod remembered;
 mod routes;
 mod server;
 

@@ -31,9 +31,9 @@ pub(crate) struct NameServer {
     pub(crate) routes: RwLock<Routes>,
     /// Kept up to date only while `adaptBrokerAddress` is on.
     pub(crate) networks: RwLock<Networks>,
-    /// Modified only by the persister and by [`key_queues`](crate::key_queues).
+    /// Modified only by the persister and by [`remembered`](crate::remembered).
     pub(crate) kv_config: RwLock<KvConfig>,
-    pub(crate) has_unsaved_key_queues: AtomicBool,
+    pub(crate) has_unsaved_entries: AtomicBool,
     notices: mpsc::Sender<MinBrokerIdChanged>,
 }
 
@@ -54,7 +54,7 @@ impl NameServer {
             settings: RwLock::new(Arc::new(settings)),
             networks: RwLock::default(),
             kv_config: RwLock::new(kv_config),
-            has_unsaved_key_queues: AtomicBool::new(false),
+            has_unsaved_entries: AtomicBool::new(false),
             notices,
         };
         namesrv.refresh_networks();

@@ -1,7 +1,7 @@
 //! The thread that persists changes to the KV configuration, the drains and the name server's settings.
 //!
 //! A change is written before it takes effect, so an acknowledged change survives a crash. Only settings, drains and
-//! the queues of compacted topics also take effect when their file cannot be written. One thread applies the changes in
+//! the remembered entries also take effect when their file cannot be written. One thread applies the changes in
 //! order; requests wait for it in a bounded queue, so no I/O thread blocks.
 
 use std::io;
@@ -23,7 +23,7 @@ use crate::{drain_file, file};
 
 /// Maximum queued changes. Each takes a few milliseconds of disk I/O.
 const CHANGES_MAX: usize = 1024;
-/// How often the queues of compacted topics are saved if they have changed.
+/// How often the remembered entries are saved if they have changed.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after that has failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -39,8 +39,8 @@ pub(crate) enum Change {
     Settings(Properties),
     /// Save the drains, which have already changed, and then send this response.
     Drains(Response),
-    /// Save the queues of compacted topics, which have already changed.
-    KeyQueues,
+    /// Save the remembered entries, which have already changed.
+    Remembered,
 }
 
 /// The handle of the persister thread.
@@ -99,13 +99,13 @@ fn run(namesrv: &NameServer, changes: &Receiver<(Change, Responder)>) {
                 responder.respond_with(&apply(namesrv, change).unwrap_or_else(Failure::into_response));
             }
             Err(RecvTimeoutError::Timeout) => {
-                let pause = if save_key_queues(namesrv) { SAVE_INTERVAL } else { RETRY_INTERVAL };
+                let pause = if save_remembered(namesrv) { SAVE_INTERVAL } else { RETRY_INTERVAL };
                 next_save = Instant::now() + pause;
             }
             Err(RecvTimeoutError::Disconnected) => break,
         }
     }
-    save_key_queues(namesrv);
+    save_remembered(namesrv);
 }
 
 /// Writes a change and applies it. Returns the response for the sender.
@@ -120,23 +120,23 @@ pub(crate) fn apply(namesrv: &NameServer, change: Change) -> Result<Response, Fa
             drain_file::save(&namesrv.settings(), text);
             response = prepared;
         }
-        Change::KeyQueues => {
-            save_key_queues(namesrv);
+        Change::Remembered => {
+            save_remembered(namesrv);
         }
     }
     Ok(response)
 }
 
 /// Returns whether the file is up to date.
-fn save_key_queues(namesrv: &NameServer) -> bool {
-    if !namesrv.has_unsaved_key_queues.swap(false, Ordering::AcqRel) {
+fn save_remembered(namesrv: &NameServer) -> bool {
+    if !namesrv.has_unsaved_entries.swap(false, Ordering::AcqRel) {
         return true;
     }
     let path = &namesrv.settings().namesrv.kv_config_path;
     let content = namesrv.kv_config.read().to_json().map_err(io::Error::other);
     let Err(error) = content.and_then(|content| file::replace(Path::new(path), &content)) else { return true };
-    tracing::warn!(path, %error, "cannot save the queues of compacted topics, so their keys may move after a restart");
-    namesrv.has_unsaved_key_queues.store(true, Ordering::Release);
+    tracing::warn!(path, %error, "cannot save what is known of brokers; after a restart, keys of compacted topics may move");
+    namesrv.has_unsaved_entries.store(true, Ordering::Release);
     false
 }
 

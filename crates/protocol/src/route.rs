@@ -12,6 +12,20 @@ use serde::{Deserialize, Serialize};
 #[doc(hidden)]
 pub const COMPACTED_TOPICS: &str = "COMPACTED_TOPICS";
 
+/// The KV namespace in which they remember the cluster of each broker name whose last master had
+/// `authenticationEnabled`.
+#[doc(hidden)]
+pub const AUTHENTICATING_BROKERS: &str = "AUTHENTICATING_BROKERS";
+
+/// The field of a registration that is `true` if the broker has `authenticationEnabled`.
+#[doc(hidden)]
+pub const AUTHENTICATES_FIELD: &str = "authenticates";
+
+/// The field with which a registration asks for the compacted and static topics that it lacks, and in which the response
+/// lists them, separated by commas. A broker that has started without its store must not create those as ordinary topics.
+#[doc(hidden)]
+pub const LOST_TOPICS_FIELD: &str = "lostTopics";
+
 /// The field of a route request that asks for all queues of a compacted topic, as its order configuration, while one of
 /// its brokers is unavailable. RocketMQ's proxy fails on a route whose order configuration names a missing broker.
 #[doc(hidden)]

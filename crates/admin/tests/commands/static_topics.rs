@@ -6,6 +6,7 @@ use std::time::Duration;
 use raptormq_client::{Client, ConsumeFrom, Message, MessageView, Producer, Retry};
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
+use raptormq_testkit::peer::send_header;
 use raptormq_testkit::{Cluster, Peer, TIMEOUT, until};
 use tempfile::TempDir;
 
@@ -338,4 +339,26 @@ async fn a_reset_needs_the_group_only_at_brokers_with_queues() {
     assert!(rejected(&cluster, "resetOffsetByTime -g g -t Narrow -s 1").await.contains("Group g does not exist"));
     ok(&cluster, &format!("updateSubGroup -b {} -g g", cluster.broker_addr())).await;
     assert!(ok(&cluster, "resetOffsetByTime -g g -t Narrow -s 1").await.contains("broker-a"));
+}
+
+#[tokio::test]
+async fn a_send_does_not_create_a_lost_static_topic_while_its_other_brokers_are_down() {
+    let (mut cluster, second) = two_brokers().await;
+    let files = TempDir::new().unwrap();
+    for topic in ["Lost", "Deleted"] {
+        change(&cluster, &files, topic, "updateStaticTopic -c DefaultCluster -qn 2").await;
+    }
+    second.shutdown().await;
+    ok(&cluster, "deleteTopic -c DefaultCluster -t Deleted").await;
+    cluster.stop_broker().await;
+    cluster.stop_name_server().await;
+    std::fs::remove_dir_all(cluster.store_directory()).unwrap();
+    cluster.start_name_server().await.unwrap();
+    cluster.restart_broker().await.unwrap();
+
+    let broker = Peer::new(cluster.broker_addr());
+    let send = |topic| Request::new(RequestCode::SEND_MESSAGE_V2).header(&send_header("p", topic)).body("x");
+    let (_, remark) = broker.rejected(send("Lost")).await;
+    assert!(remark.contains("compacted or static"), "{remark}");
+    broker.ok(send("Deleted")).await;
 }

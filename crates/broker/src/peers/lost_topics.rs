@@ -7,9 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 
-/// The field with which a registration asks for those topics, and in which the response lists them, separated by commas.
-pub(crate) const LOST_TOPICS_FIELD: &str = "lostTopics";
-
 /// The topics by name server. One that has not responded yet has no entry.
 #[derive(Default)]
 pub(crate) struct LostTopics(Mutex<BTreeMap<String, BTreeSet<String>>>);

@@ -12,22 +12,20 @@ use raptormq_protocol::header::{
 };
 use raptormq_protocol::json;
 use raptormq_protocol::message::record::body_crc;
+use raptormq_protocol::route::{AUTHENTICATES_FIELD, LOST_TOPICS_FIELD};
 use raptormq_remoting::Response;
 
 use super::addresses::Adapter;
 use super::route::ZONE_NAME;
 use super::{Call, Failure, Reply, success, success_with};
-use crate::key_queues;
 use crate::kv_config::ORDER_TOPIC_CONFIG;
 use crate::name_server::NameServer;
 use crate::persister::Change;
+use crate::remembered;
 use crate::routes::{BrokerKey, Departure, MASTER_ID, RegisterError, Registration};
 
 /// The field with which RaptorMQ brokers mark a registration that contains only some of their topics.
 const PARTIAL: &str = "partial";
-/// The field with which they ask for the compacted and static topics that the registration lacks, and in which the
-/// response lists them. A broker that has started without its store must not create those as ordinary topics.
-const LOST_TOPICS: &str = "lostTopics";
 
 /// REGISTER_BROKER (103).
 pub(super) fn register(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Reply, Failure> {
@@ -36,16 +34,17 @@ pub(super) fn register(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Repl
         return Err(Failure::system("crc32 not match"));
     }
     let body = RegisterBrokerBody::decode(call.request.body, call.request.version).map_err(Failure::system)?;
-    let topics = &body.topic_config_serialize_wrapper.topic_config_table;
+    let topics = &body.topic_config_serialize_wrapper;
+    let authenticates = call.request.fields.get(AUTHENTICATES_FIELD) == Some("true");
     let updates = match header.broker_id {
-        MASTER_ID => key_queues::updates(&namesrv.kv_config.read(), header.broker_name, topics),
+        MASTER_ID => remembered::updates(&namesrv.kv_config.read(), &header, topics, authenticates),
         _ => Vec::new(),
     };
-    let lost_topics = call.request.fields.get(LOST_TOPICS).map(|_| {
-        let mut names = key_queues::topics_of(&namesrv.kv_config.read(), header.broker_name);
+    let lost_topics = call.request.fields.get(LOST_TOPICS_FIELD).map(|_| {
+        let mut names = remembered::topics_of(&namesrv.kv_config.read(), header.broker_name);
         names.extend(namesrv.routes.read().static_topics().cloned());
-        names.retain(|name| !topics.contains_key(name));
-        names.join(",")
+        names.retain(|name| !topics.topic_config_table.contains_key(name));
+        Vec::from_iter(names).join(",")
     });
     let registration = Registration {
         header: header.clone(),
@@ -91,7 +90,7 @@ pub(super) fn register(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Repl
         master_addr: registered.master_addr.as_deref(),
     });
     let response = match lost_topics.filter(|list| !list.is_empty()) {
-        Some(list) => response.field(LOST_TOPICS, &list),
+        Some(list) => response.field(LOST_TOPICS_FIELD, &list),
         None => response,
     };
     let order_topics = match settings.namesrv.return_order_topic_config_to_broker {
@@ -103,7 +102,7 @@ pub(super) fn register(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Repl
         None => response,
     };
     if !registered.is_ignored {
-        key_queues::apply(namesrv, &updates);
+        remembered::apply(namesrv, &updates);
     }
     Ok(reply(response, registered.has_changed_drain))
 }

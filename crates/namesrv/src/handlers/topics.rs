@@ -8,9 +8,9 @@ use raptormq_protocol::route::TopicRouteData;
 
 use super::addresses::Adapter;
 use super::{Call, Failure, Reply, success, success_with};
-use crate::key_queues::{self, Update};
 use crate::name_server::NameServer;
 use crate::persister::Change;
+use crate::remembered::{self, TOPIC_NAMESPACES, Update};
 use crate::routes::UnitTopics;
 
 /// GET_ALL_TOPIC_LIST_FROM_NAMESERVER (206).
@@ -76,9 +76,10 @@ pub(super) fn delete(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Reply,
     let cluster = header.cluster_name.filter(|_| routes.route(header.topic, false).is_some());
     let brokers = cluster.map(|cluster| routes.cluster_info().cluster_addr_table.remove(cluster).unwrap_or_default());
     drop(routes);
-    let has_changed = key_queues::apply(namesrv, &[Update::Remove { topic: header.topic.to_owned(), brokers }]);
+    let removal = |namespace| Update::Remove { namespace, topic: header.topic.to_owned(), brokers: brokers.clone() };
+    let has_changed = remembered::apply(namesrv, &TOPIC_NAMESPACES.map(removal));
     // Unlike a registration, a deletion is not repeated after a crash.
-    if has_changed { Ok(Reply::Persist(Change::KeyQueues)) } else { success() }
+    if has_changed { Ok(Reply::Persist(Change::Remembered)) } else { success() }
 }
 
 /// REGISTER_TOPIC_IN_NAMESRV (217).

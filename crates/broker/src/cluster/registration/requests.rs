@@ -14,12 +14,12 @@ use raptormq_protocol::header::{
     RegisterBrokerResponseHeader, UnRegisterBrokerRequestHeader,
 };
 use raptormq_protocol::json;
+use raptormq_protocol::route::{AUTHENTICATES_FIELD, LOST_TOPICS_FIELD};
 use raptormq_remoting::task;
 use raptormq_remoting::{CallError, Client, Connection, Request, Response};
 
 use crate::cluster::Cluster;
 use crate::core::Core;
-use crate::peers::lost_topics::LOST_TOPICS_FIELD;
 
 /// The timeout for unregistering. Java: `unregisterBrokerAll`.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -147,6 +147,8 @@ fn request(cluster: &Cluster, body: Bytes) -> Request {
         body_crc32: raptormq_protocol::message::record::body_crc(&body),
     };
     let request = Request::new(RequestCode::REGISTER_BROKER).header(&header).body(body);
+    let authenticates = cluster.core.settings().auth.authentication_enabled;
+    let request = if authenticates { request.field(AUTHENTICATES_FIELD, "true") } else { request };
     let zone = &cluster.core.settings().system.zone;
     if zone.is_empty() { request } else { request.field(ZONE_NAME, zone) }
 }
