@@ -21,7 +21,7 @@ pub(crate) struct Lookup {
 }
 
 /// The entries of `namesrvAddr`.
-pub(super) fn configured_names(config: &BrokerConfig) -> Vec<String> {
+pub(crate) fn configured_names(config: &BrokerConfig) -> Vec<String> {
     config.namesrv_addr.split(';').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 

@@ -9,6 +9,7 @@
 mod disk;
 pub(crate) mod dry_run;
 mod elections;
+mod group_access;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -86,7 +87,10 @@ pub(crate) struct LaunchError(StartError);
 
 impl Preflight {
     pub(crate) fn run(settings: &BrokerSettings, disk: &Arc<dyn Disk>, now_ms: i64) -> Result<Preflight, StartError> {
-        Ok(Preflight { network: Network::new(settings)?, state: LoadedState::load(settings, disk, now_ms)? })
+        let preflight =
+            Preflight { network: Network::new(settings)?, state: LoadedState::load(settings, disk, now_ms)? };
+        group_access::check(settings)?;
+        Ok(preflight)
     }
 }
 

@@ -107,3 +107,20 @@ async fn a_former_master_copies_the_users_of_its_demoted_successor() {
     until("sends are accepted", async || master.call(send.clone()).await.is_success()).await;
     assert!(!master.ok(by("brokers", RequestCode::AUTH_GET_USER, "")).await.body.is_empty());
 }
+
+#[tokio::test]
+async fn a_replica_starts_without_the_access_control_of_its_group_only_if_its_settings_say_so() {
+    let mut cluster = Cluster::builder().set("authenticationEnabled", "true").start().await.unwrap();
+    let slave_error = cluster.slave(1, &[]).await.err().expect("the slave has started");
+    cluster.stop_broker().await;
+    let peers = format!("n0-127.0.0.1:{}", raptormq_testkit::free_broker_port());
+    let member_error = cluster.member("n0", &peers).err().expect("the member has started");
+    for error in [slave_error, member_error] {
+        assert!(format!("{error:#}").contains("set authenticationEnabled=false"), "{error:#}");
+    }
+
+    let _open_slave = cluster.slave(1, &[("authenticationEnabled", "false")]).await.unwrap();
+    assert!(cluster.slave(2, &[]).await.is_err());
+    let _open_master = cluster.slave(0, &[("brokerRole", "ASYNC_MASTER")]).await.unwrap();
+    cluster.slave(2, &[]).await.unwrap();
+}
