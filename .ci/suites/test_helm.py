@@ -470,6 +470,7 @@ def remove_group(chart, producer):
     chart.deploy(VALUES)
     controllers = f"-a mq-controller-headless.{DOMAIN}:9878"
     chart.mqadmin(f"cleanBrokerMetadata {controllers} -c DefaultCluster -bn added")
+    chart.mqadmin("deleteKvConfig -s AUTHENTICATING_BROKERS -k added")
 
 
 def drain_node(chart):

@@ -67,6 +67,17 @@ pub(crate) async fn groups_of(session: &Session<'_>, cluster: &str) -> Result<Ve
     Ok(names.iter().filter_map(|name| info.broker_addr_table.remove(name)).collect())
 }
 
+/// Like [`groups_of`], for a change of users or policies. Reports a failure for each group that is down.
+pub(crate) async fn groups_with_users(session: &Session<'_>, cluster: &str) -> Result<Vec<BrokerData>> {
+    let groups = groups_of(session, cluster).await?;
+    let is_missed =
+        |its_cluster: &str, name: &str| its_cluster == cluster && groups.iter().all(|group| group.broker_name != name);
+    for (_, warning) in session.admin.check_missed_brokers(is_missed).await {
+        session.report_failure(&Failure::argument(warning));
+    }
+    Ok(groups)
+}
+
 /// The error for a cluster that does not exist.
 pub(crate) fn no_such_cluster(cluster: &str) -> Failure {
     Failure::argument(format!("cluster {cluster} does not exist; clusterList lists the clusters"))

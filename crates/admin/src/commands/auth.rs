@@ -368,7 +368,7 @@ async fn change_checked(
     Ok(())
 }
 
-/// The brokers to change. Warns of slaves that are changed without their master.
+/// The brokers to change. Reports slaves that are changed without their master.
 async fn members(session: &Session<'_>, arguments: &Arguments) -> Result<BTreeSet<String>> {
     const UNDONE: &str = "a RaptorMQ slave replaces its users and policies with its master's";
     if let Some(address) = arguments.get("b") {
@@ -380,9 +380,12 @@ async fn members(session: &Session<'_>, arguments: &Arguments) -> Result<BTreeSe
         }
         return Ok([address.to_owned()].into());
     }
-    let groups = targets::groups_of(session, arguments.require("c")?).await?;
+    let groups = targets::groups_with_users(session, arguments.require("c")?).await?;
     for group in groups.iter().filter(|group| !group.broker_addrs.contains_key(&MASTER_ID)) {
-        session.report(&format!("broker {} has no master, and {UNDONE}; retry when it has one", group.broker_name));
+        let name = &group.broker_name;
+        session.report_failure(&Failure::argument(format!(
+            "broker {name} has no master, and {UNDONE}; retry when it has one"
+        )));
     }
     Ok(groups.into_iter().flat_map(|group| group.broker_addrs.into_values()).collect_tree())
 }

@@ -73,7 +73,9 @@ fn role_of(arguments: &Arguments, change: RoleChange) -> Result<ClientRole, User
 }
 
 async fn brokers(session: &Session<'_>, arguments: &Arguments) -> Result<Vec<BrokerData>> {
-    let Some(address) = arguments.get("b") else { return targets::groups_of(session, arguments.require("c")?).await };
+    let Some(address) = arguments.get("b") else {
+        return targets::groups_with_users(session, arguments.require("c")?).await;
+    };
     let cluster = session.admin.broker_config(address).await?.remove("brokerClusterName").unwrap_or_default();
     if session.admin.ha_status(address).await.is_ok_and(|state| !state.master) {
         return Err(Failure::argument(format!("{address} is a slave; specify its master, or the cluster with -c")));

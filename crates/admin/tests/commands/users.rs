@@ -72,7 +72,23 @@ async fn a_role_reaches_slaves_and_a_broker_that_fails_does_not_stop_the_others(
     cluster.stop_broker().await;
     until_prints(&cluster, "clusterList", |out| !out.contains(&master)).await;
     assert!(rejected(&cluster, &grant).await.contains("has no master"));
-    warns(&cluster, &format!("deleteUser {ALL} -u app"), "has no master").await;
+    assert!(rejected(&cluster, &format!("deleteUser {ALL} -u app")).await.contains("has no master"));
+}
+
+#[tokio::test]
+async fn a_change_that_misses_a_broker_is_a_failure_until_that_is_retired() {
+    let cluster = with_user().await;
+    for (name, its_cluster) in [("absent", "DefaultCluster"), ("unrelated", "Other")] {
+        let builder =
+            Cluster::builder().set("namesrvAddr", cluster.namesrv_addr()).set("authenticationEnabled", "true");
+        builder.set("brokerName", name).set("brokerClusterName", its_cluster).start().await.unwrap().shutdown().await;
+    }
+    for change in ["revokeRole -r producer -t Orders", "updateUser -s disable", "deleteUser"] {
+        assert!(rejected(&cluster, &format!("{change} {ALL} -u app")).await.contains("broker absent is down"));
+    }
+    assert_eq!(ok(&cluster, &format!("listUser {ALL}")).await, "");
+    ok(&cluster, "deleteKvConfig -s AUTHENTICATING_BROKERS -k absent").await;
+    ok(&cluster, &format!("createUser {ALL} -u app -p secret")).await;
 }
 
 /// Makes a change at the master, and grants `user` a role before the change has reached the slave.

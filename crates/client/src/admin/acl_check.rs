@@ -3,10 +3,33 @@
 //! Each check returns warnings for the operator. If the current state cannot be read, there are no warnings: the change
 //! may still be allowed, and it reports its own errors.
 
+use raptormq_protocol::body::KVTable;
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::header::GetKVListByNamespaceRequestHeader;
+use raptormq_protocol::route::AUTHENTICATING_BROKERS;
+use raptormq_remoting::Request;
+
 use super::{AclInfo, Admin};
 use crate::error::{Error, Result};
 
 impl Admin {
+    /// The name of each broker with users that a change misses, and a warning about it. `is_missed` gets the cluster and
+    /// the name of each one that the name server remembers, whether it is running or not.
+    #[doc(hidden)]
+    pub async fn check_missed_brokers(&self, is_missed: impl Fn(&str, &str) -> bool) -> Vec<(String, String)> {
+        let header = GetKVListByNamespaceRequestHeader { namespace: AUTHENTICATING_BROKERS };
+        let request = Request::new(RequestCode::GET_KVLIST_BY_NAMESPACE).header(&header);
+        let known: KVTable = self.fetch_from_name_server(request, "a list of brokers").await.unwrap_or_default();
+        let with_warning = |(name, _): (String, String)| {
+            let warning = format!(
+                "broker {name} is down, and keeps its users and policies; repeat the change when it is back, or if it \
+                 was retired, run mqadmin deleteKvConfig -s {AUTHENTICATING_BROKERS} -k {name}"
+            );
+            (name, warning)
+        };
+        known.table.into_iter().filter(|(name, cluster)| is_missed(cluster, name)).map(with_warning).collect()
+    }
+
     /// Warnings about [`Admin::delete_user`] with these arguments.
     pub async fn check_delete_user(&self, address: &str, username: &str) -> Vec<String> {
         let is_missing = self.users(address).await.is_ok_and(|all| all.iter().all(|user| user.username != username));

@@ -136,7 +136,11 @@ impl Admin {
         Ok(warning(self.call(address, request).await?))
     }
 
-    async fn fetch_from_name_server<T: serde::de::DeserializeOwned>(&self, request: Request, what: &str) -> Result<T> {
+    pub(super) async fn fetch_from_name_server<T: serde::de::DeserializeOwned>(
+        &self,
+        request: Request,
+        what: &str,
+    ) -> Result<T> {
         let servers = self.client.name_servers();
         let response = servers.call(self.client.remoting(), request).await?;
         crate::name_server::read_body(&response, &servers.current_address(), what)

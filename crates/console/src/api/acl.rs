@@ -87,7 +87,22 @@ async fn change_members_checked<'c>(
         };
         (format!("{name} {address}"), outcome.await)
     });
-    Ok(Outcomes(outcomes.await))
+    Ok(with_missed_brokers(admin, targets, servers, Outcomes(outcomes.await)).await)
+}
+
+/// Adds a failure for each selected broker with users that has no member among `servers`.
+pub(super) async fn with_missed_brokers(
+    admin: &Admin,
+    targets: &Targets,
+    servers: &[Server],
+    mut outcomes: Outcomes,
+) -> Outcomes {
+    let is_missed =
+        |cluster: &str, name: &str| targets.has(cluster, name) && servers.iter().all(|server| server.name != name);
+    for (name, warning) in admin.check_missed_brokers(is_missed).await {
+        outcomes.add(&name, Err(Code::Cluster.because(warning)));
+    }
+    outcomes
 }
 
 /// Like [`change_members_checked`], for a change that needs no check.

@@ -6,6 +6,7 @@ use raptormq_protocol::route::BrokerData;
 use serde::Deserialize;
 
 use super::BATCH_MAX;
+use super::acl::with_missed_brokers;
 use crate::cluster::concurrently;
 use crate::failure::{Code, Outcomes, Result};
 use crate::http::call::{Call, expected};
@@ -76,7 +77,8 @@ pub(super) async fn revoke(call: &Call, request: RevokeRoleRequest) -> Result<Ou
 async fn change_role(call: &Call, change: RoleChange, request: GrantRoleRequest) -> Result<Outcomes> {
     let (admin, role) = (&call.cluster.admin, &role_of(&request, change)?);
     let (username, is_dry_run) = (request.username.as_str(), request.dry_run.0);
-    let members = call.cluster.members(&super::targets(request.clusters, request.brokers)?).await?;
+    let targets = super::targets(request.clusters, request.brokers)?;
+    let members = call.cluster.members(&targets).await?;
     let by_broker = concurrently(members.chunk_by(|one, other| one.name == other.name), |members| async move {
         let broker = BrokerData {
             broker_addrs: members.iter().map(|member| (member.id, member.address.clone())).collect_tree(),
@@ -101,7 +103,8 @@ async fn change_role(call: &Call, change: RoleChange, request: GrantRoleRequest)
         }
         outcomes
     });
-    Ok(Outcomes(by_broker.await.into_iter().flatten().collect()))
+    let outcomes = Outcomes(by_broker.await.into_iter().flatten().collect());
+    Ok(with_missed_brokers(admin, &targets, &members, outcomes).await)
 }
 
 fn role_of(request: &GrantRoleRequest, change: RoleChange) -> Result<ClientRole> {

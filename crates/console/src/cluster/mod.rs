@@ -136,9 +136,9 @@ impl Targets {
         Targets { clusters: list(cluster.filter(|_| broker.is_none())), brokers: list(broker) }
     }
 
-    fn has(&self, server: &Server) -> bool {
+    pub(crate) fn has(&self, cluster: &str, broker: &str) -> bool {
         let is_all = self.clusters.is_empty() && self.brokers.is_empty();
-        is_all || self.clusters.contains(&server.cluster) || self.brokers.contains(&server.name)
+        is_all || self.clusters.iter().any(|name| name == cluster) || self.brokers.iter().any(|name| name == broker)
     }
 }
 
@@ -204,7 +204,11 @@ impl Cluster {
         if let Some(name) = clusters.chain(brokers).next() {
             return Err(Code::NotFound.because(format!("{name} is not registered with the name servers")));
         }
-        let all = info.broker_addr_table.values().flat_map(Server::members).filter(|server| targets.has(server));
+        let all = info
+            .broker_addr_table
+            .values()
+            .flat_map(Server::members)
+            .filter(|server| targets.has(&server.cluster, &server.name));
         let all = Some(all.collect::<Vec<_>>()).filter(|all| !all.is_empty());
         all.ok_or_else(|| Code::Cluster.because("no broker is registered with the name servers"))
     }

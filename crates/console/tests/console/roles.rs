@@ -74,3 +74,16 @@ async fn a_deletion_fails_if_a_permission_remains_and_reports_if_nothing_matched
         assert!(detail(&caller.done(path, body).await).starts_with("nothing to delete"));
     }
 }
+
+#[tokio::test]
+async fn a_change_fails_for_a_broker_that_is_down() {
+    let (cluster, _site, caller) = with_user().await;
+    let absent = Cluster::builder().set("namesrvAddr", cluster.namesrv_addr()).set("brokerName", "absent");
+    absent.set("authenticationEnabled", "true").start().await.unwrap().shutdown().await;
+    let role = json!({ "username": "app", "role": "producer", "topics": ["T"] });
+    for (path, body) in [("acl/role/revoke", role), ("acl/user/delete", json!({ "username": "app" }))] {
+        let response = caller.post(path, body).await;
+        assert_eq!(column(&response["results"], "ok"), [true, false], "{response}");
+    }
+    caller.done("acl/user/delete", json!({ "username": "app", "brokers": [cluster.broker_name()] })).await;
+}
