@@ -162,9 +162,14 @@ pub async fn follow<H: Host>(host: Arc<H>) {
             continue;
         };
         let before = host.store().log_max_offset();
+        // A stopping master unregisters before it appends its last records, so a stream outlasts the master's address.
+        let replaced = async {
+            let is_connected = || host.following().is_connected.load(Ordering::Acquire);
+            while masters.changed().await.is_ok() && masters.borrow().is_none() && is_connected() {}
+        };
         let end = tokio::select! {
             end = follow_one(&host, &master) => end,
-            _ = masters.changed() => Disconnect::MasterChanged,
+            () = replaced => Disconnect::MasterChanged,
         };
         let has_grown = host.store().log_max_offset() > before;
         let text = end.to_string();

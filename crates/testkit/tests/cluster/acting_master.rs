@@ -412,3 +412,21 @@ async fn a_diverged_slave_serves_no_consumer_and_does_not_keep_its_master_offlin
     cluster.restart_broker().await.unwrap();
     assert_eq!(Peer::new(cluster.broker_addr()).pull("T", 0, 1).await.texts(), ["only at the master"]);
 }
+
+#[tokio::test]
+async fn a_slave_receives_what_its_stopping_master_appends_after_unregistering() {
+    // The open connections delay the stop, so the slave acts as master before the checkpoint is written.
+    let builder = builder().set("enableShutdownGracefully", "true").set("shutdownWaitTimeSeconds", "1");
+    let mut cluster = builder.set("flushConsumerOffsetInterval", "60000").start().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    master.create_topic("T", 1).await;
+    master.send("T", 0, "popped").await;
+    let slave = cluster.slave(1, ACTING).await.unwrap();
+    let peer = Peer::new(slave.addr());
+    until("the slave has the message", async || peer.pull("T", 0, 0).await.messages.len() == 1).await;
+    assert_eq!(pop(&master, 3_600_000).await.len(), 1);
+    cluster.stop_broker().await;
+    let copied_end = runtime_info(&peer, "commitLogMaxOffset").await;
+    cluster.restart_broker().await.unwrap();
+    assert_eq!(copied_end, runtime_info(&Peer::new(cluster.broker_addr()), "commitLogMaxOffset").await);
+}
