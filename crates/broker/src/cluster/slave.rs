@@ -1,7 +1,8 @@
 //! Copies the [tables](crate::tables) from the master to a slave.
 //!
-//! This runs every ten seconds, and about a second after a change of the topics or groups. RocketMQ does it once a
-//! minute, and until then its slaves report new topics as unknown. Java: `slave/SlaveSynchronize.java`.
+//! This runs every ten seconds, and about a second after a change of the topics or groups. Those two are also copied
+//! whenever the master [requests it](crate::core::copy_requests). RocketMQ copies once a minute, and until then its slaves
+//! report new topics as unknown. Java: `slave/SlaveSynchronize.java`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ use super::{Cluster, log_comparison, rocksdb_master};
 use crate::metadata::names;
 use crate::tables::State;
 use crate::tables::peer::{INTERVAL_SHORT, Link, TIMEOUT};
-use crate::tables::polling::{self, Session};
+use crate::tables::polling::{self, Session, Version};
 
 /// The pause before an early copy is at least this many times as long as the last copy took, so that large tables that
 /// keep changing are not copied continuously.
@@ -90,27 +91,51 @@ impl Link for Slave {
 struct LastCopy<'a> {
     state: State<'a>,
     session: Session,
-    /// Where the log ended when the last complete copy began.
+    /// Where the log ended when the last successful copy began.
     log_end: Option<i64>,
     /// When the topics of that copy had last changed, by the master's clock.
     topics_changed_ms: i64,
-    /// The master's [version](polling::version) when that copy began.
+    /// The [version](Version::tables) of the master's tables when the last copy of all of them began.
     version: Option<i64>,
+    /// The last [request](Version::request) that was served; `None` after a failure.
+    served: Option<u64>,
 }
 
 impl LastCopy<'_> {
-    async fn pause(&mut self) {
-        tokio::time::sleep(INTERVAL_SHORT).await;
+    /// Waits for [`INTERVAL_SHORT`], and serves the master's requests meanwhile.
+    async fn pause(&mut self, slave: &Slave, master: &str) {
+        let end = Instant::now() + INTERVAL_SHORT;
+        let is_compared = || slave.master_address().as_deref() == Some(master);
+        while self.served.is_some()
+            && is_compared()
+            && let Some(wait) = end.checked_duration_since(Instant::now())
+            && let Some(Version { request, .. }) = self.session.master_version(slave, master, self.served, wait).await
+            && Some(request) != self.served
+            && is_compared()
+        {
+            let log_end = self.state.core.store.log_max_offset();
+            match self.session.copy_definitions(slave, master).await {
+                Ok(()) => self.note_copy(log_end, Some(request)),
+                // A copy of all tables follows, and reports the error.
+                Err(_) => (self.version, self.served) = (None, None),
+            }
+        }
+        tokio::time::sleep_until(end).await;
         // The next copy repeats this, and reports the error.
         let _ = self.session.deletions.follow_log(self.state);
     }
 
-    /// Queries the master's version, and reports the one that this slave has.
-    async fn master_version(&mut self, slave: &Slave, master: &str) -> Option<i64> {
+    fn note_copy(&mut self, log_end: i64, request: Option<u64>) {
+        (self.log_end, self.served) = (Some(log_end), request);
+        self.topics_changed_ms = self.state.core.topics.version().timestamp;
+    }
+
+    /// Queries the master's version, and reports the request that this slave has served.
+    async fn master_version(&mut self, slave: &Slave, master: &str) -> Option<Version> {
         if self.state.core.role.is_elected() {
             return None;
         }
-        self.session.master_version(slave, master, self.version).await
+        self.session.master_version(slave, master, self.served, Duration::ZERO).await
     }
 
     /// A message that the master has stored since the last copy proves that its topic has that queue. Without the queue,
@@ -175,7 +200,7 @@ async fn copy_periodically(slave: &Slave, interval: Duration) {
     let Slave { cluster, client, .. } = slave;
     let mut last_logged = String::new();
     let (state, session) = (cluster.tables(), Session::new(cluster.tables()));
-    let mut last = LastCopy { state, session, log_end: None, topics_changed_ms: 0, version: None };
+    let mut last = LastCopy { state, session, log_end: None, topics_changed_ms: 0, version: None, served: None };
     let mut examined = None;
     loop {
         let master = cluster.registrar.master_addr().unwrap_or_default();
@@ -201,8 +226,8 @@ async fn copy_periodically(slave: &Slave, interval: Duration) {
         match copied {
             Ok(()) => {
                 last_logged.clear();
-                (last.log_end, last.version) = (Some(log_end), version);
-                last.topics_changed_ms = cluster.core.topics.version().timestamp;
+                last.version = version.map(|version| version.tables);
+                last.note_copy(log_end, version.map(|version| version.request));
                 if closes_within(&mut last, slave, &master, interval, begin.elapsed() * REST_FACTOR).await {
                     last.session.master_is_away();
                 }
@@ -214,7 +239,8 @@ async fn copy_periodically(slave: &Slave, interval: Duration) {
                     last_logged = reason;
                 }
                 last.session.master_is_away();
-                last.pause().await;
+                last.served = None;
+                last.pause(slave, &master).await;
             }
         }
     }
@@ -238,16 +264,12 @@ async fn closes_within(
 ) -> bool {
     let (begin, connection) = (Instant::now(), slave.client.connection(master));
     let is_closed = || connection.as_ref().is_none_or(Connection::is_closed);
-    if last.version.is_some() && !is_closed() {
-        // A stopping master waits for this report.
-        last.master_version(slave, master).await;
-    }
     while begin.elapsed() < interval {
-        last.pause().await;
+        last.pause(slave, master).await;
         if is_closed() || last.session.deletions.expects_topic(last.state.core) {
             break;
         }
-        let version = last.master_version(slave, master).await;
+        let version = last.master_version(slave, master).await.map(|version| version.tables);
         if is_closed() || version.is_some() && version != last.version && begin.elapsed() >= rest {
             break;
         }

@@ -8,6 +8,8 @@ use raptormq_config::BrokerSettings;
 use raptormq_protocol::body::BrokerMemberGroup;
 use tokio::sync::watch;
 
+use super::copy_requests::CopyRequests;
+
 /// Broker id of a master.
 pub(crate) const MASTER_ID: i64 = 0;
 
@@ -22,6 +24,7 @@ pub(crate) struct Members {
     pub(crate) smallest: Mutex<(i64, String)>,
     /// The number of live brokers, including this one.
     alive: AtomicUsize,
+    pub(crate) copy_requests: CopyRequests,
 }
 
 /// The consequences of a change of the smallest id.
@@ -43,6 +46,7 @@ impl Members {
             online: watch::Sender::new(!waits && !settings.elects_master()),
             smallest: Mutex::new((MASTER_ID, String::new())),
             alive: AtomicUsize::new(replicas as usize),
+            copy_requests: CopyRequests::new(),
         }
     }
 

@@ -6,6 +6,7 @@
 //! Layer: above `metadata`. It never calls upward; higher layers observe it through watch channels.
 
 pub(crate) mod access_control;
+pub(crate) mod copy_requests;
 pub(crate) mod identity;
 pub(crate) mod members;
 pub(crate) mod quorum;

@@ -1,19 +1,20 @@
 //! All consumer offsets (43), for slaves and tools, and the other tables that slaves copy (29030). Java: `processor/AdminBrokerProcessor.java`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use raptormq_protocol::body::{ConsumerOffsetSerializeWrapper, DataVersion};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{FieldSink, FieldValue};
 use raptormq_protocol::json;
-use raptormq_remoting::Output;
+use raptormq_remoting::{Output, task};
 use serde::Serialize;
 
 use super::call::{Call, Reply};
 use super::offset::disk_failure;
 use crate::base::failure::Failure;
-use crate::base::responses::write_body;
+use crate::base::responses::{reject_pending, write_body};
 use crate::broker::Broker;
 use crate::core::Core;
 use crate::metadata::history::{self, HistoryTable};
@@ -84,8 +85,18 @@ pub(crate) fn all_consumer_offsets(broker: &Broker, call: &mut Call<'_, '_>) -> 
 /// GET_TABLE_ROWS (29030): a page of a table that RocketMQ has no request for.
 pub(crate) fn table_rows(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let query: polling::Query = serde_json::from_slice(call.request.body).map_err(Failure::body)?;
-    if let Some(version) = query.copied_version() {
-        broker.cluster.table_copies.at_slaves.record(call.peer.peer_addr(), version);
+    if let Some((served, wait)) = query.long_poll() {
+        broker.core.members.copy_requests.report(call.peer, served);
+        let (cluster, mut responder) = (Arc::clone(&broker.cluster), call.responder());
+        responder.set_long_polling();
+        task::spawn_local(async move {
+            cluster.core.members.copy_requests.next(served, wait).await;
+            match query.respond(cluster.tables()) {
+                Ok(body) => responder.write_response(|to, out| write_body(body.into(), to, out)),
+                Err(error) => reject_pending(responder, &Failure::encoding(error)),
+            }
+        });
+        return Ok(Reply::Done);
     }
     Ok(body_later(broker, call, move |broker| query.respond(broker.cluster.tables()).map_err(Failure::encoding)))
 }

@@ -17,6 +17,7 @@ use crate::base::responses::{reject, reject_pending, write_body, write_success};
 use crate::broker::Broker;
 use crate::consume::read_pools::ReadPool;
 use crate::core::Core;
+use crate::core::copy_requests::{self, CHANGE_WAIT_MAX};
 use crate::core::quorum::{self, Scope};
 
 /// A request, and what a handler needs to respond to it.
@@ -120,6 +121,21 @@ impl<'c, 'r> Call<'c, 'r> {
         Ok(Reply::Done)
     }
 
+    /// Like [`Call::json_when_replicated`] for a change of the groups, which also waits for configured slaves.
+    pub(crate) fn json_when_copied(&self, core: &Core, body: &impl Serialize) -> Result<Reply, Failure> {
+        if core.role.is_elected() {
+            return self.json_when_replicated(core, body);
+        }
+        let (body, responder) = (json::to_vec(body).map_err(Failure::encoding)?, self.responder());
+        let (permit, copied) = (core.limits.admin.acquire(), copy_requests::request(core, CHANGE_WAIT_MAX));
+        task::spawn_local(async move {
+            copied.await;
+            drop(permit);
+            responder.write_response(|to, out| write_body(body.into(), to, out));
+        });
+        Ok(Reply::Done)
+    }
+
     /// Responds with SUCCESS once the change is replicated and on disk, or with SYSTEM_ERROR if it cannot be written.
     pub(crate) fn success_when_persisted(
         &self,
@@ -190,14 +206,17 @@ pub(super) fn respond_when_persisted(
     then: impl Future<Output = Option<String>> + 'static,
 ) {
     let permit = core.limits.admin.acquire();
-    let shared = quorum::metadata_replicated(core);
+    let (shared, copied) = (quorum::metadata_replicated(core), copy_requests::request(core, CHANGE_WAIT_MAX));
     task::spawn_local(async move {
         let _permit = permit;
         if let Err(failure) = shared.await.unwrap_or_else(|_| Err(quorum::unconfirmed())) {
             return reject_pending(responder, &failure);
         }
         match persisted.await {
-            Ok(Ok(())) => responder.respond(ResponseCode::SUCCESS, then.await.as_deref()),
+            Ok(Ok(())) => {
+                let (remark, ()) = tokio::join!(then, copied);
+                responder.respond(ResponseCode::SUCCESS, remark.as_deref());
+            }
             Ok(Err(reason)) => responder.respond(ResponseCode::SYSTEM_ERROR, Some(&reason)),
             Err(_) => responder.respond(ResponseCode::SYSTEM_ERROR, Some("the broker is shutting down")),
         }

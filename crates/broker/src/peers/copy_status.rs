@@ -1,16 +1,9 @@
-//! The status of a slave's copies of its master's tables, for the health check and for the master's stop.
+//! The status of a slave's copies of its master's tables, for the health check.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
-use parking_lot::Mutex;
-
-/// How long a slave's report counts. Slaves report every second.
-const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 
 /// The two kinds of tables, which are copied independently.
 #[derive(Default)]
@@ -19,24 +12,6 @@ pub(crate) struct TableCopies {
     pub(crate) tables: CopyStatus,
     /// Users and policies.
     pub(crate) users: CopyStatus,
-    pub(crate) at_slaves: CopiedVersions,
-}
-
-/// At a master: the [version](crate::tables::polling::version) that each slave has last reported, and when.
-#[derive(Default)]
-pub(crate) struct CopiedVersions(Mutex<BTreeMap<SocketAddr, (Option<i64>, Instant)>>);
-
-impl CopiedVersions {
-    pub(crate) fn record(&self, slave: SocketAddr, version: Option<i64>) {
-        let mut reports = self.0.lock();
-        reports.retain(|_, (_, at)| at.elapsed() < REPORT_LIFETIME);
-        reports.insert(slave, (version, Instant::now()));
-    }
-
-    /// Whether a slave that is still reporting has another version.
-    pub(crate) fn any_lacks(&self, version: i64) -> bool {
-        self.0.lock().values().any(|(copied, at)| *copied != Some(version) && at.elapsed() < REPORT_LIFETIME)
-    }
 }
 
 /// The results of repeated attempts. Reading never blocks.

@@ -26,6 +26,7 @@ use self::thread::Thread;
 use crate::broker::Broker;
 use crate::cluster::elected::{controlled, dledger};
 use crate::cluster::ha;
+use crate::core::copy_requests;
 use crate::core::role::Admission;
 use crate::deferred::alarm::Alarm;
 use crate::deferred::timer;
@@ -36,16 +37,14 @@ use crate::options::{VIP_LISTENER, store_options};
 use crate::pop;
 use crate::preflight::{LaunchError, Network, Preflight};
 use crate::request::service::BrokerService;
-use crate::tables::polling;
 
 /// How long a stopping broker waits for its slaves to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 /// How much longer a master with a configured role waits while no slave has its whole log, and for each progress.
 const LAST_COPY_MAX: Duration = Duration::from_secs(10);
 const PROGRESS_MAX: Duration = Duration::from_secs(2);
-/// How long it waits for its slaves to copy new topics and groups, and how often it looks.
+/// How long it waits for its slaves to copy new topics and groups.
 const TABLES_WAIT_MAX: Duration = Duration::from_secs(3);
-const TABLES_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a start waits for a master's first check of its bucket or its group, and how often it looks.
 const CHECK_WAIT_MAX: Duration = Duration::from_secs(3);
 const CHECK_INTERVAL: Duration = Duration::from_millis(1);
@@ -253,7 +252,8 @@ impl RunningBroker {
         if let Some(elected) = &self.broker.cluster.elected {
             elected.leave().await;
         } else {
-            wait_for_table_copies(&self.broker).await;
+            // The slaves need the main port for this.
+            copy_requests::request(&self.broker.core, TABLES_WAIT_MAX).await;
         }
         self.housekeeping.end().await;
         self.server.shutdown().await;
@@ -282,17 +282,6 @@ impl RunningBroker {
         if let Some(tier) = self.broker.tiering.tier() {
             tier.shutdown(last_upload_end).await;
         }
-    }
-}
-
-/// Lets the slaves copy the latest topics and groups. They need the main port for that.
-async fn wait_for_table_copies(broker: &Broker) {
-    let (core, deadline) = (&*broker.core, Instant::now() + TABLES_WAIT_MAX);
-    while Instant::now() < deadline
-        && !core.slaves.status(0).is_empty()
-        && polling::version(core).is_ok_and(|version| broker.cluster.table_copies.at_slaves.any_lacks(version))
-    {
-        tokio::time::sleep(TABLES_INTERVAL).await;
     }
 }
 

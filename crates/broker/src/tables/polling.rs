@@ -13,6 +13,7 @@ use super::declaration::{Declaration, Polling};
 use super::deletions::follower::Follower;
 use super::lite_offsets::{LiteSync, backlog};
 use super::offset_sync::OffsetSync;
+use super::offsets::OFFSETS;
 use super::peer::{self, Link, Master, PAGES_MAX, TIMEOUT};
 use super::rows::{self, Rows};
 use super::session_sync::{SessionChanges, SessionSync};
@@ -68,8 +69,18 @@ impl Session {
 
     /// Copies each table once, except those that have a [task](run_tasks).
     pub(crate) async fn copy(&mut self, link: &dyn Link, address: &str) -> Result<(), String> {
+        self.copy_tables(link, address, TABLES).await
+    }
+
+    /// Copies the tables before the offsets: the topics, the groups and their settings.
+    pub(crate) async fn copy_definitions(&mut self, link: &dyn Link, address: &str) -> Result<(), String> {
+        let count = TABLES.iter().take_while(|table| table.name != OFFSETS.name).count();
+        self.copy_tables(link, address, &TABLES[..count]).await
+    }
+
+    async fn copy_tables(&mut self, link: &dyn Link, address: &str, tables: &[Declaration]) -> Result<(), String> {
         let master = Master { link, state: link.state(), client: link.client(), address };
-        for table in TABLES {
+        for table in tables {
             match table.polling {
                 Polling::Rows => self.copy_rows(master, table).await?,
                 Polling::Request(_, copy) => copy(master, self).await?,
@@ -79,10 +90,18 @@ impl Session {
         Ok(())
     }
 
-    /// The master's [`version`], if it reports one. `copied` is the version that this slave has.
-    pub(crate) async fn master_version(&mut self, link: &dyn Link, address: &str, copied: Option<i64>) -> Option<i64> {
+    /// The master's version, if it reports one. It responds when it has another request than the `served` one, or after
+    /// `wait`.
+    pub(crate) async fn master_version(
+        &mut self,
+        link: &dyn Link,
+        address: &str,
+        served: Option<u64>,
+        wait: Duration,
+    ) -> Option<Version> {
+        let wait_ms = u64::try_from(wait.as_millis()).ok();
         let master = Master { link, state: link.state(), client: link.client(), address };
-        match self.fetch(master, &Query { fingerprint: copied, ..Query::of(VERSION) }).await {
+        match self.fetch(master, &Query { served, wait_ms, ..Query::of(VERSION) }).await {
             Ok(Page::Version(version)) => Some(version),
             _ => None,
         }
@@ -127,10 +146,18 @@ impl Session {
     }
 }
 
-/// A number that changes with the topics and the groups.
-pub(crate) fn version(core: &Core) -> serde_json::Result<i64> {
+/// Tells a slave whether to copy.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Version {
+    /// Changes with the topics and the groups.
+    pub(crate) tables: i64,
+    /// The number of the master's latest [request for a copy](crate::core::copy_requests).
+    pub(crate) request: u64,
+}
+
+fn version(core: &Core) -> serde_json::Result<Version> {
     let revisions = [("topics".to_owned(), core.topics.revision()), ("groups".to_owned(), core.groups.revision())];
-    rows::encode(revisions).map(|rows| rows::fingerprint(&rows))
+    Ok(Version { tables: rows::fingerprint(&rows::encode(revisions)?), request: core.members.copy_requests.latest() })
 }
 
 /// Copies the tables that have their own interval, until the future is dropped.
@@ -149,10 +176,15 @@ pub(crate) async fn run_tasks(link: &dyn Link) {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Query {
     table: String,
-    /// Of the rows that the slave has. For [`VERSION`]: the one that it has copied.
+    /// Of the rows that the slave has.
     fingerprint: Option<i64>,
     /// The last key of the previous page.
     after: Option<String>,
+    /// For [`VERSION`]: the last request for a copy that the slave has served, and how long to wait for another.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    served: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    wait_ms: Option<u64>,
     /// For [`SESSIONS`]: the master's revision that the slave has.
     #[serde(skip_serializing_if = "Option::is_none")]
     since: Option<Revision>,
@@ -177,7 +209,7 @@ pub(crate) enum Page {
     /// See [`Store::lmq_ends`](raptormq_store::Store::lmq_ends). The last page is empty.
     LmqEnds(Vec<(u64, i64)>),
     LiteBacklog(backlog::Answer),
-    Version(i64),
+    Version(Version),
     /// The reason why the request must be repeated later.
     Unavailable(String),
 }
@@ -199,9 +231,9 @@ impl Query {
         Query { lmqs_from: Some((log_start, from)), ..Query::of(LMQ_ENDS) }
     }
 
-    /// If this asks for the [`version`]: the one that the slave has copied, if any.
-    pub(crate) fn copied_version(&self) -> Option<Option<i64>> {
-        (self.table == VERSION).then_some(self.fingerprint)
+    /// If this queries the [`Version`]: the request that the slave has served, and how long to wait for another.
+    pub(crate) fn long_poll(&self) -> Option<(Option<u64>, Duration)> {
+        (self.table == VERSION).then(|| (self.served, Duration::from_millis(self.wait_ms.unwrap_or(0))))
     }
 
     /// Returns `None` if the other broker does not support the request.

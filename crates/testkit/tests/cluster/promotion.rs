@@ -50,6 +50,36 @@ async fn a_stopping_master_lets_its_slave_copy_the_latest_topics_and_groups() {
 }
 
 #[tokio::test]
+async fn a_slave_has_a_change_of_topics_or_groups_when_it_is_acknowledged() {
+    let cluster = Cluster::start().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    master.create_topic("T", 1).await;
+    let slave = cluster.slave(1, &[]).await.unwrap();
+    let peer = Peer::new(slave.addr());
+    has_copied(&slave).await;
+    master.create_topic("U", 1).await;
+    until("the first copy is over", async || has_topic(&peer, "U").await).await;
+
+    let create = async |topic| {
+        master.create_topic(topic, 1).await;
+        assert!(has_topic(&peer, topic).await, "{topic}");
+    };
+    tokio::join!(create("A"), create("B"), create("C"));
+    let group = Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).body(r#"{"groupName":"readers"}"#);
+    let forbid = Request::new(RequestCode::UPDATE_AND_GET_GROUP_FORBIDDEN).field("group", "readers");
+    let mode = r#"{"topic":"T","consumerGroup":"readers","mode":"POP"}"#;
+    let (groups, modes) = (RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, RequestCode::GET_ALL_MESSAGE_REQUEST_MODE);
+    for (change, table, expected) in [
+        (group, groups, "readers"),
+        (forbid.field("topic", "U").field("readable", "false"), groups, r#""U""#),
+        (Request::new(RequestCode::SET_MESSAGE_REQUEST_MODE).body(mode), modes, "POP"),
+    ] {
+        master.ok(change).await;
+        assert!(String::from_utf8_lossy(&peer.ok(Request::new(table)).await.body).contains(expected), "{expected}");
+    }
+}
+
+#[tokio::test]
 async fn a_promoted_slave_serves_a_topic_that_it_knows_only_from_its_messages() {
     let mut cluster = Cluster::start().await.unwrap();
     let master = Peer::new(cluster.broker_addr());

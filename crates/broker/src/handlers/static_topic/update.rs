@@ -15,6 +15,7 @@ use super::Task;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::consume::long_polling;
+use crate::core::copy_requests::{self, CHANGE_WAIT_MAX};
 use crate::core::{Core, quorum};
 use crate::group_state::queue_count;
 use crate::handlers::call::{Call, Reply};
@@ -59,7 +60,7 @@ pub(crate) fn update(
     tracing::info!(topic, epoch, by = %call.peer.peer_addr(), "static topic created or updated");
     let (persisted, registered) =
         (core.persister.persisted(Table::Topics), broker.cluster.registrar.topics_registered());
-    let topic = topic.to_owned();
+    let (topic, copied) = (topic.to_owned(), copy_requests::request(core, CHANGE_WAIT_MAX));
     Task::spawn(broker, call, async move |task| {
         let (broker, core) = (&*task.broker, &*task.broker.core);
         let late = |_| Failure::system("the mapping is set, but earlier sends still wait for the disk; try again");
@@ -68,6 +69,7 @@ pub(crate) fn update(
         persisted.await.unwrap_or_else(|_| Err("the broker is shutting down".to_owned())).map_err(Failure::system)?;
         registered.await;
         release_readers(broker, &topic);
+        copied.await;
         Ok(Response::new(ResponseCode::SUCCESS))
     })
 }

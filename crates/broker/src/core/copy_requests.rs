@@ -1,0 +1,79 @@
+//! Lets a master with a configured role wait until its slaves have copied a change of its topics or groups.
+//!
+//! The master numbers its requests for a copy. Each slave long-polls for the next one, and thereby reports the last one
+//! that it has served. Slaves of RocketMQ and of releases before 0.4.0 do neither, and are not waited for.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raptormq_remoting::Connection;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use super::Core;
+
+/// How long the response to a change waits. Clients time out after 3 s.
+pub(crate) const CHANGE_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How often a wait checks for slaves that have disconnected.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The maximum duration and number of long polls. Further ones return at once.
+const POLL_MAX: Duration = Duration::from_secs(1);
+const POLL_COUNT_MAX: usize = 256;
+
+/// A master's requests, and its slaves' reports.
+pub(crate) struct CopyRequests {
+    /// Starts at a random number, so that a report meant for another process matches no request.
+    latest: watch::Sender<u64>,
+    /// By connection id: the last request that the slave has served.
+    served: watch::Sender<BTreeMap<u64, (Connection, u64)>>,
+}
+
+impl CopyRequests {
+    pub(crate) fn new() -> CopyRequests {
+        CopyRequests { latest: watch::Sender::new(fastrand::u64(..1 << 52)), served: watch::Sender::default() }
+    }
+
+    pub(crate) fn latest(&self) -> u64 {
+        *self.latest.borrow()
+    }
+
+    /// Records a slave's report. One that reports `None` cannot copy at present, and is not waited for.
+    pub(crate) fn report(&self, slave: &Connection, number: Option<u64>) {
+        self.served.send_modify(|served| {
+            served.retain(|id, (connection, _)| *id != slave.id() && !connection.is_closed());
+            served.extend(number.map(|number| (slave.id(), (slave.clone(), number))));
+        });
+    }
+
+    /// Waits until the latest request is not the `served` one, for at most `wait`.
+    pub(crate) async fn next(&self, served: Option<u64>, wait: Duration) {
+        if !wait.is_zero() && self.latest.receiver_count() < POLL_COUNT_MAX {
+            let mut latest = self.latest.subscribe();
+            let _ = timeout(wait.min(POLL_MAX), latest.wait_for(|latest| Some(*latest) != served)).await;
+        }
+    }
+}
+
+/// Requests a copy now, and returns a future that waits for it. A slave that takes longer than `wait_max` is not waited
+/// for again until its next report.
+pub(crate) fn request(core: &Core, wait_max: Duration) -> impl Future<Output = ()> + use<> {
+    let has_slaves = !(core.role.is_elected() || core.is_slave() || core.slaves.status(0).is_empty());
+    let requests = &core.members.copy_requests;
+    let (latest, served) = (requests.latest.clone(), requests.served.clone());
+    latest.send_modify(|latest| *latest += 1);
+    let (wanted, deadline) = (requests.latest(), Instant::now() + wait_max);
+    let is_late = move |(connection, number): &(Connection, u64)| {
+        !(connection.is_closed() || (wanted..=*latest.borrow()).contains(number))
+    };
+    async move {
+        let mut reports = served.subscribe();
+        while has_slaves && reports.borrow_and_update().values().any(&is_late) {
+            if Instant::now() >= deadline {
+                tracing::warn!("a slave has not copied the latest topics and groups within {wait_max:?}; continuing");
+                served.send_modify(|served| served.retain(|_, report| !is_late(report)));
+                return;
+            }
+            let _ = timeout(CHECK_INTERVAL, reports.changed()).await;
+        }
+    }
+}
