@@ -30,6 +30,7 @@ use super::role_change::{NextRole, clamp_offsets, transition};
 use super::{Cluster, group_clients, membership};
 use crate::core::members::MASTER_ID;
 use crate::core::replicas::SyncRule;
+use crate::core::role::lease::Renewer;
 use crate::core::role::{Admission, Role};
 use crate::journal::handover;
 use crate::metadata::change_feed::Tracked as _;
@@ -46,8 +47,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const STALL_MAX: Duration = Duration::from_secs(3);
 /// How long a promotion waits for the master to respond.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A pause of the process that is this long may have led to the promotion of a slave.
-const PAUSE_MIN: Duration = Duration::from_secs(2);
 
 /// Another broker of the group.
 struct Other {
@@ -81,7 +80,11 @@ pub(super) async fn lead(replica: Arc<Replica>) {
         core.role.set_admission(Admission::Open);
     }
     handover::end(core);
-    watch_other_master(cluster, &replica.client).await;
+    let group_client = group_clients::group_client(cluster, &replica.client, false);
+    tokio::select! {
+        () = watch_pauses(cluster, &replica.client, &group_client) => {}
+        () = watch_other_master(cluster, &replica.client, &group_client) => {}
+    }
 }
 
 /// The address of the group's master, if it responds and has not been demoted. A slave must not be promoted beside it:
@@ -181,51 +184,63 @@ pub(super) async fn catch_up(replica: &Arc<Replica>) -> bool {
     }
 }
 
-/// Returns when the name servers have chosen another master, and its log is not this one. This broker may have been
-/// paused or cut off while its slave was promoted.
-async fn watch_other_master(cluster: &Arc<Cluster>, client: &Client) {
-    let (slaves, group_client) = (&cluster.core.slaves, group_clients::group_client(cluster, client, false));
-    let has_had_slave = || slaves.replicated(1).is_some_and(|replicated| replicated.value() > 0);
+/// Returns when this master has been replaced during a pause of its process.
+async fn watch_pauses(cluster: &Cluster, client: &Client, group_client: &Client) {
+    let renewer = Renewer(&cluster.core.role.lease);
     loop {
-        let due = Instant::now() + RETRY;
-        sleep(RETRY).await;
-        if due.elapsed() >= PAUSE_MIN && has_had_slave() {
+        renewer.until_expired().await;
+        if has_had_slave(cluster) {
             let _hold = Hold::new(&cluster.core.role);
-            if let Some(master) = successor(cluster, client, &group_client).await {
-                return step_aside(cluster, master);
+            // The first attempt may use a connection that was closed during the pause.
+            for _ in 0..2 {
+                if let Some(master) = successor(cluster, client, group_client, true).await {
+                    return step_aside(cluster, master);
+                }
             }
         }
+    }
+}
+
+/// Returns when the name servers have chosen another master, and its log is not this one. This broker may have been
+/// cut off while its slave was promoted.
+async fn watch_other_master(cluster: &Cluster, client: &Client, group_client: &Client) {
+    loop {
+        sleep(RETRY).await;
         let other = cluster.registrar.other_master.lock().clone();
         if let Some(other) = other
             && cluster.registrar.registered_count() == 0
-            && has_other_messages(cluster, &group_client, &other).await
+            && has_other_messages(cluster, group_client, &other).await
         {
             return step_aside(cluster, other);
         }
         // The next registration may be 30 s away, but a slave that is promoted disconnects.
-        if slaves.status(0).is_empty()
-            && has_had_slave()
-            && let Some(members) = membership::others_at_any(cluster, client).await
-            && let Some((_, master)) = members.into_iter().find(|(id, _)| *id == MASTER_ID)
-            && let Some(other) = query(&group_client, &master).await
-            && has_later_record(cluster, &group_client, &other).await
+        if cluster.core.slaves.status(0).is_empty()
+            && has_had_slave(cluster)
+            && let Some(master) = successor(cluster, client, group_client, false).await
         {
             return step_aside(cluster, master);
         }
     }
 }
 
-/// The master that the name servers list in place of this one, if it has a part of this log or later messages.
-async fn successor(cluster: &Cluster, client: &Client, group_client: &Client) -> Option<String> {
+fn has_had_slave(cluster: &Cluster) -> bool {
+    cluster.core.slaves.replicated(1).is_some_and(|replicated| replicated.value() > 0)
+}
+
+/// The master that the name servers list in place of this one, if it has later messages. A part of this log is enough
+/// only after a pause, because two masters with the same log would otherwise both step aside.
+async fn successor(cluster: &Cluster, client: &Client, group_client: &Client, was_paused: bool) -> Option<String> {
     let members = membership::others_at_any(cluster, client).await?;
     let (_, master) = members.into_iter().find(|(id, _)| *id == MASTER_ID)?;
     let other = query(group_client, &master).await?;
     let offset = other.last_record_offset?;
-    let is_shared = match cluster.core.store.local_record(offset) {
-        Ok(own) => record_at(group_client, &master, offset).await == Some(own),
-        Err(_) => false,
-    };
-    (is_shared || has_later_record(cluster, group_client, &other).await).then_some(master)
+    if was_paused
+        && let Ok(own) = cluster.core.store.local_record(offset)
+        && record_at(group_client, &master, offset).await == Some(own)
+    {
+        return Some(master);
+    }
+    has_later_record(cluster, group_client, &other).await.then_some(master)
 }
 
 /// Holds sends until it is dropped, unless they are rejected by then.
@@ -255,8 +270,8 @@ fn step_aside(cluster: &Cluster, master: String) {
          another brokerName"
     );
     *cluster.registrar.other_master.lock() = Some(master);
-    cluster.registrar.is_replaced.store(true, Ordering::Release);
     reject_sends(cluster, reason);
+    cluster.registrar.is_replaced.store(true, Ordering::Release);
 }
 
 fn is_unproven(awaited: &str) -> String {

@@ -2,6 +2,8 @@
 //!
 //! Each period as master is a [term](super::term). The cluster layer carries out the transitions.
 
+pub(crate) mod lease;
+
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -10,6 +12,7 @@ use parking_lot::Mutex;
 use raptormq_config::{BrokerRole, BrokerSettings};
 use tokio::sync::{Notify, watch};
 
+use self::lease::Lease;
 use super::members::MASTER_ID;
 use super::term::{MasterTerm, TermSlot};
 use super::{Core, replicas};
@@ -41,6 +44,7 @@ pub(crate) struct Role {
     /// What keeps sends from being accepted, in one word so that they check it at once.
     obstacles: AtomicU8,
     admission: watch::Sender<Admission>,
+    pub(crate) lease: Lease,
     /// Sends may have to wait for slaves.
     is_sync: AtomicBool,
     has_diverged: AtomicBool,
@@ -62,6 +66,7 @@ impl Role {
             is_slave: is_slave.into(),
             obstacles: UNWRITABLE.into(),
             admission: watch::Sender::new(Admission::Open),
+            lease: Lease::default(),
             is_sync: is_sync(settings).into(),
             has_diverged: false.into(),
             broker_id: settings.broker.broker_id.into(),

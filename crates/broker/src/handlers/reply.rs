@@ -13,7 +13,7 @@ use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_remoting::{Connection, Exchange, Request, Responder};
 use raptormq_store::{NewMessage, PutStatus, Slot, Staging};
 
-use super::call::{Call, Reply};
+use super::call::{Awaited, Call, Reply};
 use super::send::response::write_fields;
 use super::send::{Send, rate_limit, reply_properties, validation};
 use super::turn::StagedResponse;
@@ -58,7 +58,11 @@ pub(crate) fn reply_v2(
 fn accept(broker: &Broker, call: &mut Call<'_, '_>, send: Send<'_>) -> Result<Reply, Failure> {
     let core = &*broker.core;
     validation::time(core)?;
-    let target = validation::target(broker, call, &send, core.topics.get_cached(send.topic, &call.turn.last_topic))?;
+    let known = core.topics.get_cached(send.topic, &call.turn.last_topic);
+    if known.is_none() && validation::awaits_registration(broker, send.topic) {
+        return Ok(Reply::Hold(Awaited::Registration));
+    }
+    let target = validation::target(broker, call, &send, known)?;
     target.topic.policy.check_message(send.topic, Feature::ReplyMessage)?;
     if broker.consumers.flow.limits_sends()
         && let Some(rejected) = rate_limit::check(broker, call, &Send { is_batch: false, ..send })

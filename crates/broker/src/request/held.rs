@@ -16,36 +16,53 @@ use crate::base::failure::Failure;
 use crate::base::limits::Permit;
 use crate::broker::Broker;
 use crate::handlers::call::Awaited;
-use crate::handlers::send::validation::NOT_REGISTERED;
 use crate::handlers::stored_request::StoredRequest;
+use crate::handlers::turn::Turn;
 
 /// How many bytes of requests an I/O thread holds. Further sends are rejected.
 const BYTES_MAX: usize = 64 << 20;
 
-/// The sends that one I/O thread holds, in their order of arrival.
+/// The sends that one I/O thread holds, by what they wait for.
+#[derive(Default)]
 pub(super) struct HeldSends {
-    awaited: Awaited,
+    bucket: SendQueue,
+    dedup_tables: SendQueue,
+    registration: SendQueue,
+}
+
+/// Sends in their order of arrival.
+#[derive(Default)]
+struct SendQueue {
     sends: Rc<RefCell<Vec<(StoredRequest, Permit)>>>,
     bytes: Cell<usize>,
+    /// Stays set until all are released.
+    is_holding: Rc<Cell<bool>>,
 }
 
 impl HeldSends {
-    pub(super) fn new(awaited: Awaited) -> HeldSends {
-        HeldSends { awaited, sends: Rc::default(), bytes: Cell::new(0) }
+    pub(super) fn new(turn: &Turn) -> HeldSends {
+        let dedup_tables = SendQueue { is_holding: Rc::clone(&turn.holds_sends), ..SendQueue::default() };
+        HeldSends { dedup_tables, ..HeldSends::default() }
     }
 
-    /// Holds a send, if there is room. `is_holding` stays set until all are released to a service from `new_service`.
+    /// Holds a send, if there is capacity, until it is released to a service from `new_service`.
     pub(super) fn hold(
         &self,
         broker: &Arc<Broker>,
         (peer, command): (&Connection, &Command<'_>),
-        is_holding: &Rc<Cell<bool>>,
+        awaited: Awaited,
         new_service: impl FnOnce() -> BrokerService,
     ) -> Result<(), Failure> {
-        if !is_holding.replace(true) {
-            self.bytes.set(0);
-            let (broker, sends, is_holding) = (Arc::clone(broker), Rc::clone(&self.sends), Rc::clone(is_holding));
-            let (service, awaited) = (new_service(), self.awaited);
+        let queue = match awaited {
+            Awaited::Bucket => &self.bucket,
+            Awaited::DedupTables => &self.dedup_tables,
+            Awaited::Registration => &self.registration,
+        };
+        if !queue.is_holding.replace(true) {
+            queue.bytes.set(0);
+            let (broker, sends, is_holding) =
+                (Arc::clone(broker), Rc::clone(&queue.sends), Rc::clone(&queue.is_holding));
+            let service = new_service();
             tokio::task::spawn_local(async move {
                 match awaited {
                     Awaited::Bucket => broker.core.role.checked().await,
@@ -59,20 +76,20 @@ impl HeldSends {
             });
         }
         let fields = command.fields.iter();
-        let bytes = self.bytes.get() + command.body.len() + fields.map(|(_, value)| value.len()).sum::<usize>();
+        let bytes = queue.bytes.get() + command.body.len() + fields.map(|(_, value)| value.len()).sum::<usize>();
         if bytes > BYTES_MAX {
-            let remark = match self.awaited {
+            let remark = match awaited {
                 Awaited::Bucket => "this master is comparing its commit log with its bucket or its group; try again",
                 Awaited::DedupTables => {
                     "the broker is loading the message ids of the topics with dedup.window.seconds; try again"
                 }
-                Awaited::Registration => NOT_REGISTERED,
+                Awaited::Registration => "the broker creates no topic before it has tried to register; try again",
             };
             return Err(Failure::new(ResponseCode::SYSTEM_BUSY, remark));
         }
-        self.bytes.set(bytes);
+        queue.bytes.set(bytes);
         let send = StoredRequest::new(peer, command);
-        self.sends.borrow_mut().push((send, broker.core.limits.sends.acquire()));
+        queue.sends.borrow_mut().push((send, broker.core.limits.sends.acquire()));
         Ok(())
     }
 }

@@ -2,8 +2,8 @@
 //! turn.
 
 use std::cell::Cell;
-use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use raptormq_protocol::command::Command;
@@ -21,7 +21,6 @@ use crate::consume::{long_polling, rebalance};
 use crate::deferred::transaction;
 use crate::handlers::call::{Awaited, Call, Reply};
 use crate::handlers::send::response::{self, AppendedSend};
-use crate::handlers::send::validation;
 use crate::handlers::stored_request::StoredRequest;
 use crate::handlers::turn::{StagedResponse, Turn};
 use crate::handlers::{end_transaction, reply, send_back};
@@ -32,31 +31,37 @@ pub(crate) struct BrokerService {
     thread: IoThread,
     turn: Turn,
     held: HeldSends,
-    unchecked: HeldSends,
-    holds_unchecked: Rc<Cell<bool>>,
-    early: HeldSends,
-    holds_early: Rc<Cell<bool>>,
+    /// When the master's lease must be checked again.
+    lease_end: Cell<Instant>,
 }
 
 impl BrokerService {
     pub(crate) fn new(broker: Arc<Broker>, thread: IoThread) -> BrokerService {
         let turn = Turn::new(&broker.core, thread.index + 1);
-        let (held, unchecked) = (HeldSends::new(Awaited::DedupTables), HeldSends::new(Awaited::Bucket));
-        let (early, holds_early) = (HeldSends::new(Awaited::Registration), Rc::default());
-        BrokerService { broker, thread, turn, held, unchecked, holds_unchecked: Rc::default(), early, holds_early }
+        let held = HeldSends::new(&turn);
+        BrokerService { broker, thread, turn, held, lease_end: Cell::new(Instant::now()) }
     }
-}
 
-impl BrokerService {
+    /// Whether another master has replaced this one. After a pause of the process, this blocks until that is known.
+    #[cold]
+    fn is_replaced(&self) -> bool {
+        let cluster = &self.broker.cluster;
+        let lease_end = cluster.core.role.lease.wait();
+        let is_replaced = cluster.elected.is_none() && cluster.registrar.is_replaced.load(Ordering::Acquire);
+        if !is_replaced {
+            self.lease_end.set(lease_end);
+        }
+        is_replaced
+    }
+
     /// Records the latency of the turn's append.
     fn note_append(&self, staging: &Staging, took: Duration) {
         let staged = self.turn.staged.take();
         if staged > 0 {
             self.broker.stats.put_times.note(staged, took);
         }
-        let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
-        if took_ms > 0 {
-            staging.note_latency(took_ms);
+        if took >= Duration::from_millis(1) {
+            staging.note_latency(u64::try_from(took.as_millis()).unwrap_or(u64::MAX));
         }
     }
 
@@ -87,11 +92,6 @@ impl BrokerService {
             },
             Err(failure) => failure,
         };
-        if validation::awaits_registration(&failure)
-            && self.hold(call.peer, call.request, Awaited::Registration).is_ok()
-        {
-            return Outcome::Done;
-        }
         let is_withheld = send_back::ignores_errors(call.request) && send_back::is_temporary(failure.code);
         if !forwarding::try_forward(&self.broker.cluster, call.incoming(), &failure) && !is_withheld {
             reject(call, &failure);
@@ -102,13 +102,8 @@ impl BrokerService {
     /// Holds a request, or fails if there is no room.
     #[cold]
     fn hold(&self, peer: &Connection, request: &Command<'_>, awaited: Awaited) -> Result<(), Failure> {
-        let (held, is_holding) = match awaited {
-            Awaited::Bucket => (&self.unchecked, &self.holds_unchecked),
-            Awaited::DedupTables => (&self.held, &self.turn.holds_sends),
-            Awaited::Registration => (&self.early, &self.holds_early),
-        };
         let new_service = || BrokerService::new(Arc::clone(&self.broker), self.thread.clone());
-        held.hold(&self.broker, (peer, request), is_holding, new_service)
+        self.held.hold(&self.broker, (peer, request), awaited, new_service)
     }
 
     /// Runs requests that were held as one turn.
@@ -196,7 +191,10 @@ impl Service for BrokerService {
             true => store.append_unflushed(staging),
             false => store.append(staging),
         };
-        if self.turn.candidates.borrow().is_empty() {
+        if begin >= self.lease_end.get() && self.is_replaced() {
+            // Nothing is appended, so the turn's sends fail.
+            self.turn.candidates.take();
+        } else if self.turn.candidates.borrow().is_empty() {
             append(&mut staging);
         } else {
             self.turn.candidates.borrow_mut().append(&self.broker.dedup, &mut staging, append);

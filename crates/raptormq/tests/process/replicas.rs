@@ -2,8 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_remoting::Request;
+use raptormq_testkit::peer::send_header;
 use raptormq_testkit::process::Server;
-use raptormq_testkit::{free_broker_port, until_blocking};
+use raptormq_testkit::{Peer, free_broker_port, until_blocking};
 
 use crate::common::{run, start_role};
 
@@ -203,6 +206,10 @@ fn replace_hung_master(sends_to_successor: bool) {
     let master = group.broker(MASTER, "brokerRole=SYNC_MASTER\ninSyncReplicas=2\nslaveTimeout=60000\n");
     let slave = group.slave();
     group.send("x", &[1]);
+    let (runtime, producer) =
+        (tokio::runtime::Runtime::new().unwrap(), Peer::new(format!("127.0.0.1:{}", group.ports[MASTER])));
+    let asynchronous = Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("brokerRole=ASYNC_MASTER\n");
+    runtime.block_on(producer.ok(asynchronous));
     let signal =
         |name: &str| std::process::Command::new("kill").arg(name).arg(master.id().to_string()).status().unwrap();
     assert!(signal("-STOP").success());
@@ -224,7 +231,10 @@ fn replace_hung_master(sends_to_successor: bool) {
     }
     until_blocking("the pause is long enough to be noticed", || paused_at.elapsed().as_secs() >= 3);
 
+    let send = Request::new(RequestCode::SEND_MESSAGE_V2).header(&send_header("producers", "T")).body("buffered");
+    let buffered = runtime.block_on(producer.begin(&send));
     assert!(signal("-CONT").success());
+    assert_eq!(runtime.block_on(buffered).unwrap().code, ResponseCode::SERVICE_NOT_AVAILABLE);
     until_blocking("the former master rejects sends", || {
         let text = master.stderr();
         if text.contains("has the same brokerName and other messages") { Ok(()) } else { Err(text) }

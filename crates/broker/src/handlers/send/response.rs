@@ -18,6 +18,7 @@ use crate::base::failure::{self, Failure};
 use crate::base::responses;
 use crate::broker::Broker;
 use crate::core::replicas::{self, SyncRule};
+use crate::core::role::Admission;
 use crate::core::{Core, quorum};
 use crate::dedup::turn::Candidates;
 use crate::handlers::recall;
@@ -213,8 +214,17 @@ pub(crate) fn put_result(core: &Core, status: PutStatus) -> Result<(), Failure> 
             Err(Failure::system("create mapped file failed, server is busy or broken."))
         }
         PutStatus::ServiceNotAvailable => Err(not_available(core)),
-        PutStatus::UnknownError | PutStatus::Staged => Err(Failure::system("UNKNOWN_ERROR")),
+        PutStatus::UnknownError | PutStatus::Staged => Err(not_appended(core)),
         PutStatus::QueueDeleted => Err(Failure::topic_deleted()),
+    }
+}
+
+/// The store has given no reason, but the master may have been replaced since it admitted the send.
+#[cold]
+fn not_appended(core: &Core) -> Failure {
+    match core.role.admission() {
+        Admission::Closed(reason) => Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, reason),
+        Admission::Open | Admission::Checking => Failure::system("UNKNOWN_ERROR"),
     }
 }
 

@@ -34,6 +34,9 @@ pub(super) fn accept(
 
     // 2. Validate the topic and the queue.
     validation::time(core)?;
+    if known.is_none() && validation::awaits_registration(broker, send.topic) {
+        return Ok(Reply::Hold(Awaited::Registration));
+    }
     let mut target = validation::target(broker, call, send, known)?;
 
     // 3. Wait for the ids of recent sends. A held send passes through these steps again, and is charged then.

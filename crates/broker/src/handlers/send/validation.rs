@@ -19,9 +19,6 @@ use crate::metadata::names;
 use crate::metadata::policy::TopicKind;
 use crate::metadata::topics::{Topic, TopicRequest, UNIT, UNIT_SUB};
 
-/// The remark for a send that would create a topic before the broker's first registration.
-pub(crate) const NOT_REGISTERED: &str = "the broker creates no topic before it has tried to register; try again";
-
 /// The topic and queue of a send.
 pub(crate) struct Target {
     pub(crate) topic: Arc<Topic>,
@@ -102,18 +99,15 @@ pub(crate) fn target(
     Ok(Target { topic, queue_id, is_new, is_dead: false })
 }
 
-/// Whether the send that has failed is to be held until the name servers have reported the lost topics.
+/// Whether a send to an unknown topic is to be held until the name servers have reported the lost topics.
 #[cold]
-pub(crate) fn awaits_registration(failure: &Failure) -> bool {
-    failure.remark == NOT_REGISTERED
+pub(crate) fn awaits_registration(broker: &Broker, topic: &str) -> bool {
+    !names::is_group_topic(topic) && broker.cluster.registrar.delays_creation()
 }
 
 #[cold]
 fn create_topic(broker: &Broker, send: &Send<'_>) -> Result<Arc<Topic>, Failure> {
     let (core, registrar) = (&*broker.core, &broker.cluster.registrar);
-    if !names::is_group_topic(send.topic) && registrar.delays_creation() {
-        return Err(Failure::new(ResponseCode::SYSTEM_BUSY, NOT_REGISTERED));
-    }
     if registrar.lost_topics.contains(send.topic) {
         let remark = format!(
             "topic[{}] not exist at this broker, and a send cannot create it because the name servers know it as compacted \
