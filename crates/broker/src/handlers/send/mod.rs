@@ -147,15 +147,19 @@ fn accept(broker: &Broker, call: &Call<'_, '_>, send: Send<'_>) -> Result<Reply,
 /// With LMQs, the messages of a batch could name the queues of another topic's lite topics.
 #[inline(always)]
 fn may_name_lmqs(core: &Core, send: &Send<'_>, parsed: &SendProperties<'_>, call: &Call<'_, '_>) -> bool {
-    parsed.is_directed || (send.is_batch && batch_may_name_lmqs(core, call))
+    parsed.is_directed || (send.is_batch && batch_may_name_lmqs(core, call, send.topic))
 }
 
-/// Without LMQs only the first message is looked at, because reading all would slow down every batch.
+/// Reading all messages would slow down every batch. So without LMQs, only the first one is looked at until the topic has
+/// a lite topic.
 #[inline(never)]
-fn batch_may_name_lmqs(core: &Core, call: &Call<'_, '_>) -> bool {
+fn batch_may_name_lmqs(core: &Core, call: &Call<'_, '_>, topic: &str) -> bool {
     let is_directed = |text: &str| text.contains(name::LITE_TOPIC) || text.contains(name::INNER_MULTI_DISPATCH);
-    let first = || raptormq_protocol::message::batch::decode(call.request.body).next()?.ok();
-    core.topics.is_lmq_enabled || first().is_some_and(|first| is_directed(first.properties))
+    let first = || raptormq_protocol::message::batch::decode_bytes(call.request.body).next()?.ok();
+    // Both names have an L, unlike the usual properties. The total count takes no lock.
+    core.topics.is_lmq_enabled
+        || first().is_some_and(|(_, own)| own.contains(&b'L') && std::str::from_utf8(own).is_ok_and(is_directed))
+        || (core.store.lite_topic_count(None) > 0 && core.store.lite_topic_count(Some(topic)) > 0)
 }
 
 /// The properties to store for a reply, after the same checks as those of a send.

@@ -196,10 +196,12 @@ async fn a_batch_waits_in_its_lite_topics_until_the_parent_has_its_type() {
     ok(&peer, batch("P", "__LITE_TOPIC\u{1}a\u{2}", &["", "__LITE_TOPIC\u{1}b\u{2}", "KEYS\u{1}k"])).await;
     let forwarded = "__LITE_TOPIC\u{1}a\u{2}INNER_MULTI_DISPATCH\u{1}%LMQ%$Other$a";
     ok(&peer, batch("P", "", &["__LITE_TOPIC\u{1}b", "", "__LITE_TOPIC\u{1}any text", forwarded])).await;
+    ok(&peer, batch("P", "", &["", "__LITE_TOPIC\u{1}c"])).await;
     rig.restart().await;
     let peer = rig.peer();
     ok(&peer, parent()).await;
     assert_eq!([stored(&peer, "a").await, stored(&peer, "b").await], [["0", "2"], ["1", "0"]]);
+    assert_eq!(stored(&peer, "c").await, ["1"]);
 }
 
 #[tokio::test]
