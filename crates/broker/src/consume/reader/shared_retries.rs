@@ -28,9 +28,14 @@ pub(crate) fn is_of_other_group(core: &Core, group: &str, retry_topic: &str, mes
             && owners_topic != retry_topic
             && !(is_pull_retry_topic && first_topic.is_some_and(may_be_sent_back));
     }
+    if is_pull_retry_topic {
+        // RocketMQ 5.3.3 names no group in the retry of a pop, but a message that was sent back always names its topic.
+        return first_topic.is_none()
+            && message.get(name::FIRST_POP_TIME).is_some()
+            && group.match_indices('_').any(|(end, _)| core.offsets.has_any(&group[..end], retry_topic));
+    }
     // Only the retries of a pulling group name their topic and were never popped.
-    !is_pull_retry_topic
-        && first_topic.is_some_and(|first| retry_topics::origin(first, group) != topic)
+    first_topic.is_some_and(|first| retry_topics::origin(first, group) != topic)
         && message.get(name::FIRST_POP_TIME).is_none()
         && names::group_of_retry_topic(retry_topic).is_some_and(|puller| core.groups.stored(puller).is_some())
 }

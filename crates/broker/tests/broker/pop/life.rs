@@ -278,6 +278,17 @@ async fn pops_and_pulls_leave_out_the_retries_of_groups_that_share_their_retry_t
     assert_eq!(woken.code, ResponseCode::PULL_RETRY_IMMEDIATELY);
     assert!(popper.peer.call(of_a.property("RETRY_TOPIC", "T").request("forwarded")).await.is_success());
     assert_eq!(bodies(&popper.peer.pull(pull("a_b_c", 3)).await), ["forwarded"]);
+
+    // RocketMQ 5.3.3 does not name the group. Where no other group pops, the message is not left out.
+    for (group, topic, offset, expected) in
+        [("a_b_c", "%RETRY%a_b_c", 5, "own"), ("x_y", "%RETRY%x_y", 0, "popped own")]
+    {
+        popper.peer.heartbeat(group, &[(group, &[("T", "*")])]).await;
+        let popped = Message::new(topic).property("1ST_POP_TIME", "1");
+        assert!(popper.peer.call(popped.request("popped")).await.is_success());
+        assert!(popper.peer.call(popped.property("RETRY_TOPIC", "T").request("own")).await.is_success());
+        assert_eq!(bodies(&popper.peer.pull(Pull { group, ..Pull::new(topic, offset) }).await).join(" "), expected);
+    }
 }
 
 #[tokio::test]
