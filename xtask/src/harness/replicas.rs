@@ -1,5 +1,6 @@
 //! The brokers of one broker name: how to wait for them, and the invariants among them.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use super::controllers::{Controllers, Epochs, epochs_of};
 use super::elections::Elections;
 use super::node::{DELETING, Node};
 use super::oracle::{Kind, Violation};
-use super::topology::{LOG_FILE_BYTES, Shape, broker_name};
+use super::topology::{CLUSTER, LOG_FILE_BYTES, Shape, broker_name};
 use super::witness::{self, Witness};
 use super::workload::Load;
 use super::workload::remoting::{decode, offset};
@@ -144,8 +145,33 @@ impl Replicas {
         (0..self.members.len()).find(|member| self.is_master(*member))
     }
 
+    /// Acts as the operator if the controllers leave the election to one.
     pub(super) fn master_besides(&self, member: usize) -> Option<usize> {
-        (0..self.members.len()).find(|other| *other != member && self.is_master(*other))
+        let master = (0..self.members.len()).find(|other| *other != member && self.is_master(*other));
+        if master.is_none() && self.witness.record.lock().has_gaps {
+            self.elect_incomplete();
+        }
+        master
+    }
+
+    /// Runs the `electMaster` that the controllers advise when the only successor has deleted unexpired files.
+    fn elect_incomplete(&self) -> Option<()> {
+        let controllers = self.controllers.as_ref()?;
+        controllers.group(self.broker).filter(|group| group.master_epoch > 0 && group.master_broker_id.is_none())?;
+        let request = |id: i64| {
+            Request::new(RequestCode::CONTROLLER_ELECT_MASTER)
+                .field("clusterName", CLUSTER)
+                .field("brokerName", broker_name(self.broker))
+                .field("brokerId", &id.to_string())
+        };
+        let advised = Cell::new(None);
+        let note_advice = |response: &Response| {
+            let advice = response.remark.as_deref().filter(|remark| remark.contains("lacks unexpired log files"));
+            advised.set(advice.and_then(|advice| advice.rsplit(' ').next()?.parse::<i64>().ok()));
+            true
+        };
+        controllers.command(&request(1), note_advice).ok()?;
+        controllers.command(&request(advised.get()?).field("designateElect", "true"), |_| true).ok()
     }
 
     /// The members that can become the master. They come first.
