@@ -66,6 +66,25 @@ export const outages: Cases = {
       await looksRight("outage-account");
     }),
 
+  "outage-missed-users": () =>
+    withCluster(async (cluster) => {
+      const provider = "org.apache.rocketmq.auth.authentication.provider.LocalAuthenticationMetadataProvider";
+      await cluster.broker({ brokerName: "broker-a", authenticationMetadataProvider: provider });
+      // A broker that has been down for so long that only the name server remembers it.
+      cluster.run("mqadmin updateKvConfig -s AUTHENTICATING_BROKERS -k broker-b -v DefaultCluster");
+      await cluster.returns("brokers", '"broker-a"');
+      await visit("acl", cluster.url);
+      await press("user.create");
+      await fill({ user: "alice", password: "12345678" });
+      await press("save");
+      await sees("broker broker-b is down", rows("result"));
+      await press("done");
+      await press("delete", rows("users", "alice"));
+      await press("delete");
+      await sees("broker broker-b is down", rows("result"));
+      await press("done");
+    }),
+
   async "outage-unread-queues"() {
     mqadmin(`updateTopic -b ${BROKER} -t half-read -r 1 -w 2`);
     await apiReturns("topic?topic=half-read", '"writeQueues":2');

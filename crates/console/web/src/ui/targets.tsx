@@ -46,14 +46,18 @@ export function useTargets(initial?: string[]) {
     </Loaded>
   );
   const masters = all.filter((broker) => broker.id === 0 && brokers.includes(broker.name));
+  const wholeClusters = clusters.filter((cluster) => cluster.isWhole).map((cluster) => cluster.name);
   return {
     fields,
     /** The masters and slaves of the selected brokers. */
     members: all.filter((broker) => broker.registered && brokers.includes(broker.name)),
     names: brokers.join(", "),
-    wholeClusters: clusters.filter((cluster) => cluster.isWhole).map((cluster) => cluster.name),
+    wholeClusters,
     /** Returns no request if no broker is selected, because the server rejects an empty selection. */
     bodies: <Body,>(body: Body) => (brokers.length ? [{ ...body, brokers }] : []),
+    /** Also names the whole clusters, so that the server reports their brokers that are down and no longer listed. */
+    bodiesWithClusters: <Body,>(body: Body) =>
+      load.data && brokers.length ? [{ ...body, brokers, clusters: wholeClusters }] : [],
     mqadmin: (command: string, options: Parameters<typeof mqadmin>[1]) =>
       masters.map(({ address }) => mqadmin(command, { b: address, ...options })),
   };

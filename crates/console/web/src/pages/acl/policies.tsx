@@ -77,7 +77,7 @@ function SavePolicy({ brokers, policy }: Scope & { policy?: PolicyEntry }) {
       showsDetails
       title={policy ? "policy.edit" : "policy.create"}
       path="acl/policy/save"
-      bodies={targets.bodies({ ...form, sourceIps })}
+      bodies={targets.bodiesWithClusters({ ...form, sourceIps })}
       disabled={!form.actions.length}
       mqadmin={targets.mqadmin(policy ? "updateAcl" : "createAcl", { ...options, ...typeOption(form.policyType) })}
     >

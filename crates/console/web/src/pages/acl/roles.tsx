@@ -65,7 +65,7 @@ function ChangeRole({ brokers, users }: Props) {
       title="clientRole"
       verb={`clientRole.${form.change}`}
       path={`acl/role/${form.change}`}
-      bodies={targets.bodies(role)}
+      bodies={targets.bodiesWithClusters(role)}
       mqadmin={targets.mqadmin(`${form.change}Role`, options)}
       warning={isGrant ? undefined : t("clientRole.revoke.warning")}
     >

@@ -39,7 +39,7 @@ export function Remove<Path extends keyof PostResponses>({ brokers, name, path, 
       title="delete"
       verb="delete"
       path={path}
-      bodies={targets.bodies(body)}
+      bodies={targets.bodiesWithClusters(body)}
       mqadmin={targets.mqadmin(...command)}
       warning={t("acl.delete.warning", { name, brokers: targets.names })}
     >

@@ -88,7 +88,7 @@ function SaveUser({ brokers, user }: Scope & { user?: AclUser }) {
     <Action
       title={user ? "user.edit" : "user.create"}
       path="acl/user/save"
-      bodies={targets.bodies({ ...form, password: form.password || undefined })}
+      bodies={targets.bodiesWithClusters({ ...form, password: form.password || undefined })}
       mqadmin={user ? [] : targets.mqadmin("createUser", { u: form.username, p: HIDDEN, t: form.userType })}
     >
       <div class="fields">
