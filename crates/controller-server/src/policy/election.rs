@@ -313,7 +313,15 @@ fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: Elect
         ))
     } else if let Some((id, _)) = voters(view).find(|(id, it)| holders.contains(id) && it.condition.lacks_master_state)
     {
-        Err(missing_master_state(id))
+        match crashed_holders(group, view).find(|(_, it)| !it.condition.lacks_master_state) {
+            // Its import may have appended records, so the length of its log does not prove that it has lost none.
+            Some((crashed, _)) => Err(format!(
+                "broker {id} lacks what its RocketMQ master kept in RocksDB, and broker {crashed} has crashed or was \
+                 killed; if that has the master's imported store, run: {}",
+                command(group, crashed)
+            )),
+            None => Err(missing_master_state(id)),
+        }
     } else if let Some((id, _)) = candidates(group, view).next() {
         Err(format!("no master can be elected while broker {id} is stalled; check its disk"))
     } else if let Some(id) = crashed {

@@ -406,6 +406,16 @@ async fn a_member_without_its_masters_state_does_not_take_over() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_operator_is_told_to_elect_a_master_that_was_killed_and_imported() {
+    let world = pair_without_master(&["lacksMasterState"]).await;
+    start_broker(&world, &Broker { has_crashed: true, ..restarted(1, 100) }).await;
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(world.roles().await.0, None);
+    assert!(text(&world.call(Broker::ours(2).elect()).await).contains("-bn broker-a -b 1"));
+    assert!(designate(&world, 1).await.starts_with("0|"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_member_without_the_bucket_gets_the_role_only_from_the_operator() {
     let world = pair_without_master(&["lacksBucketUrl"]).await;
     sleep(Duration::from_secs(60)).await;
