@@ -22,7 +22,8 @@ const POLL_COUNT_MAX: usize = 256;
 
 /// A master's requests, and its slaves' reports.
 pub(crate) struct CopyRequests {
-    /// Starts at a random number, so that a report meant for another process matches no request.
+    /// Random, so that a report or a cursor meant for another process matches nothing.
+    pub(crate) first: u64,
     latest: watch::Sender<u64>,
     /// By connection id: the last request that the slave has served.
     served: watch::Sender<BTreeMap<u64, (Connection, u64)>>,
@@ -30,7 +31,8 @@ pub(crate) struct CopyRequests {
 
 impl CopyRequests {
     pub(crate) fn new() -> CopyRequests {
-        CopyRequests { latest: watch::Sender::new(fastrand::u64(..1 << 52)), served: watch::Sender::default() }
+        let first = fastrand::u64(..1 << 52);
+        CopyRequests { first, latest: watch::Sender::new(first), served: watch::Sender::default() }
     }
 
     pub(crate) fn latest(&self) -> u64 {

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use raptormq_protocol::body::{GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{
-    DeleteSubscriptionGroupRequestHeader, FieldValue, GetAllSubscriptionGroupRequestHeader,
+    DeleteSubscriptionGroupRequestHeader, GetAllSubscriptionGroupRequestHeader,
     GetSubscriptionGroupConfigRequestHeader, UpdateGroupForbiddenRequestHeader,
 };
 use raptormq_protocol::json;
@@ -21,6 +21,7 @@ use crate::metadata::persister::Table;
 use crate::metadata::{attributes, names};
 use crate::stats::events::Timing;
 use crate::tables;
+use crate::tables::changes::{self, Extent};
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP (200).
 pub(crate) fn create(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
@@ -119,12 +120,18 @@ pub(crate) fn all(
     call: &mut Call<'_, '_>,
     header: GetAllSubscriptionGroupRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
-    let core = &*broker.core;
-    let page = Page::new(core, header.group_seq, header.max_group_num, header.data_version);
-    let listing = core.groups.list_for_paging(page.continued, core.now_ms());
-    let (wrapper, total) = (core.groups.wrap(page.of(&listing), listing.revision), listing.entries.len());
+    let (core, request) = (&*broker.core, call.request);
+    let (wrapper, revision, extent) = if let Some((mut delta, new)) = changes::requested(core, request, &core.groups) {
+        delta.changed.forbidden_table = core.groups.forbidden();
+        (delta.changed, new, Extent::Changes(delta.removed))
+    } else {
+        let page = Page::new(core, header.group_seq, header.max_group_num, header.data_version);
+        let listing = core.groups.list_for_paging(page.continued, core.now_ms());
+        let extent = Extent::Page("totalGroupNum", listing.entries.len());
+        (core.groups.wrap(page.of(&listing), listing.revision), listing.revision, extent)
+    };
     let body = json::to_vec(&wrapper).map_err(Failure::encoding)?;
-    Ok(call.success_fields_body(|field| field("totalGroupNum", FieldValue::Integer(total as i64)), body))
+    Ok(call.success_fields_body(|field| extent.write(core, request, revision, field), body))
 }
 
 /// GET_SUBSCRIPTIONGROUP_CONFIG (352). As in RocketMQ, this creates the group if auto-creation is on.

@@ -33,6 +33,7 @@ use crate::metadata::topics::{self, QUEUES_MAX, Topic};
 use crate::metrics::topic_size::TopicSize;
 use crate::stats::events::Timing;
 use crate::tables;
+use crate::tables::changes::{self, Extent};
 
 /// The shortened retentions that one response describes.
 const REMARKS_MAX: usize = 20;
@@ -233,19 +234,25 @@ pub(crate) fn all(
     call: &mut Call<'_, '_>,
     header: GetAllTopicConfigRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
-    let core = &*broker.core;
-    let page = Page::new(core, header.topic_seq, header.max_topic_num, header.data_version);
-    let listing = core.topics.list_for_paging(page.continued, core.now_ms());
+    let (core, request) = (&*broker.core, call.request);
+    let (topic_config_table, revision, extent) =
+        if let Some((delta, new)) = changes::requested(core, request, &core.topics) {
+            (delta.changed.topic_config_table, new, Extent::Changes(delta.removed))
+        } else {
+            let page = Page::new(core, header.topic_seq, header.max_topic_num, header.data_version);
+            let listing = core.topics.list_for_paging(page.continued, core.now_ms());
+            (topics::configs(page.of(&listing)), listing.revision, Extent::Page("totalTopicNum", listing.entries.len()))
+        };
     let mappings = core.topics.mappings.snapshot();
     let wrapper = TopicConfigAndMappingSerializeWrapper {
         mapping_data_version: mappings.data_version,
         topic_queue_mapping_detail_map: mappings.topic_queue_mapping_info_map,
-        data_version: listing.revision.version,
-        topic_config_table: topics::configs(page.of(&listing)),
+        data_version: revision.version,
+        topic_config_table,
         ..Default::default()
     };
-    let (body, total) = (json::to_vec(&wrapper).map_err(Failure::encoding)?, listing.entries.len() as i64);
-    Ok(call.success_fields_body(|field| field("totalTopicNum", FieldValue::Integer(total)), body))
+    let body = json::to_vec(&wrapper).map_err(Failure::encoding)?;
+    Ok(call.success_fields_body(|field| extent.write(core, request, revision, field), body))
 }
 
 /// The requested page of a table.

@@ -34,7 +34,7 @@ pub(crate) trait Tracked {
 pub(crate) struct Revision {
     pub(crate) version: DataVersion,
     /// The number of changes since the start.
-    change_count: u64,
+    pub(crate) change_count: u64,
 }
 
 #[derive(Debug)]

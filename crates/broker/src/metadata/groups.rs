@@ -166,6 +166,17 @@ impl Groups {
         feed.version = master.data_version;
     }
 
+    /// Applies the master's changes after the version `old`. A table that has changed here meanwhile keeps its own
+    /// version, so that it is copied again. `delta` has all forbidden entries.
+    pub(crate) fn copy_changes(&self, delta: Delta<SubscriptionGroupWrapper>, old: DataVersion) {
+        let (mut feed, Delta { changed, removed }) = (self.feed.lock(), delta);
+        self.update(&mut feed, Delta { changed: changed.subscription_group_table, removed });
+        self.update_forbidden(&mut feed, changed.forbidden_table.unwrap_or_default());
+        if feed.version == old {
+            feed.version = changed.data_version;
+        }
+    }
+
     /// Replaces the groups, but not their forbidden entries.
     pub(crate) fn replace(&self, table: BTreeMap<String, SubscriptionGroupConfig>, now_ms: i64) {
         self.apply(Delta { removed: self.absent_from(&table), changed: table }, now_ms);

@@ -474,6 +474,16 @@ impl Topics {
         std::mem::replace(&mut feed.version, data_version) != data_version
     }
 
+    /// Applies the master's changes after the version `old`. A table that has changed here meanwhile keeps its own
+    /// version, so that it is copied again.
+    pub(crate) fn copy_changes(&self, delta: Delta<BTreeMap<String, TopicConfig>>, old: DataVersion, new: DataVersion) {
+        let mut feed = self.feed.lock();
+        self.update(&mut feed, delta);
+        if feed.version == old {
+            feed.version = new;
+        }
+    }
+
     /// Replaces the table, and adds the built-in topics.
     pub(crate) fn replace(&self, settings: &BrokerSettings, mut table: BTreeMap<String, TopicConfig>, now_ms: i64) {
         for config in builtin_topics(settings) {

@@ -5,8 +5,9 @@ use raptormq_protocol::change_log::Delta;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::GetAllSubscriptionGroupRequestHeader;
 use raptormq_protocol::json;
-use raptormq_remoting::{Client, Request};
+use raptormq_remoting::{Client, Request, Response};
 
+use super::changes::Cursor;
 use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Polling};
 use super::peer::{Master, PAGE, PAGES_MAX, call, text_of, total_of};
 use super::rows::{Feed, RowAccess, decode, decode_keys, encode, rules};
@@ -45,7 +46,9 @@ pub(super) const GROUPS: Declaration = Declaration {
         is_handed_over: true,
         is_perishable: false,
     }),
-    polling: Polling::Request(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, |master, _| Box::pin(copy(master))),
+    polling: Polling::Request(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG, |master, session| {
+        Box::pin(copy(master, &mut session.groups))
+    }),
     bucket: Bucket::File(|state| json::to_pretty(&state.core.groups.content().0)),
     topic_deleted: OnDeletion::Unrelated,
     group_deleted: OnDeletion::Change("removed", |state, group| {
@@ -74,7 +77,7 @@ pub(super) const FORBIDDEN: Declaration = Declaration {
     group_deleted: OnDeletion::With(GROUPS.name),
 };
 
-async fn copy(Master { state, client, address: master, .. }: Master<'_>) -> Result<(), String> {
+async fn copy(Master { state, client, address: master, .. }: Master<'_>, cursor: &mut Cursor) -> Result<(), String> {
     let core = state.core;
     let (known, forbidden) = (core.groups.revision().version, core.groups.forbidden());
     // RocketMQ, as a slave on this store, has stored its master's version without the forbidden topics.
@@ -85,17 +88,22 @@ async fn copy(Master { state, client, address: master, .. }: Master<'_>) -> Resu
                 .as_ref()
                 .is_some_and(|table| !table.is_empty() && Some(table) != forbidden.as_ref())
     };
-    if let Some(all) = fetch(client, master, is_changed).await? {
+    let request = cursor.add_to(Request::new(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG), known);
+    let Some((all, response)) = fetch(client, master, request, is_changed).await? else { return Ok(()) };
+    if let Some(removed) = cursor.advance(&response, all.data_version)? {
+        core.groups.copy_changes(Delta { changed: all, removed }, known);
+    } else {
         tracing::info!(master, count = all.subscription_group_table.len(), "copied groups from the master");
         core.groups.copy_from_master(all);
-        core.persister.changed(Table::Groups);
     }
+    core.persister.changed(Table::Groups);
     Ok(())
 }
 
 /// Like [`topics::merge_from_slave`](super::topics::merge_from_slave), for the groups.
 pub(crate) async fn merge_from_slave(core: &Core, client: &Client, slave: &str, changed_ms: i64) -> Result<(), String> {
-    if let Some(all) = fetch(client, slave, |first| first.data_version.timestamp > changed_ms).await? {
+    let request = Request::new(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG);
+    if let Some((all, _)) = fetch(client, slave, request, |first| first.data_version.timestamp > changed_ms).await? {
         tracing::info!(slave, count = all.subscription_group_table.len(), "copied groups from a slave");
         core.groups.apply(Delta { changed: all.subscription_group_table, removed: Vec::new() }, core.now_ms());
         core.groups.replace_forbidden(all.forbidden_table.unwrap_or_default(), core.now_ms());
@@ -104,12 +112,13 @@ pub(crate) async fn merge_from_slave(core: &Core, client: &Client, slave: &str, 
     Ok(())
 }
 
-/// All groups of another broker; `None` if `is_wanted` rejects the first page.
+/// All groups of another broker, and its last response; `None` if `is_wanted` rejects the first page.
 async fn fetch(
     client: &Client,
     address: &str,
+    request: Request,
     is_wanted: impl Fn(&SubscriptionGroupWrapper) -> bool,
-) -> Result<Option<SubscriptionGroupWrapper>, String> {
+) -> Result<Option<(SubscriptionGroupWrapper, Response)>, String> {
     let mut all = SubscriptionGroupWrapper::default();
     let mut version: Option<DataVersion> = None;
     for _ in 0..PAGES_MAX {
@@ -119,7 +128,7 @@ async fn fetch(
             data_version: text.as_deref(),
             max_group_num: Some(PAGE),
         };
-        let request = Request::new(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG).header(&header);
+        let request = request.clone().header(&header);
         let (page, response): (SubscriptionGroupWrapper, _) = call(client, address, request).await?;
         if version.is_none() && !is_wanted(&page) {
             return Ok(None);
@@ -134,7 +143,7 @@ async fn fetch(
         all.forbidden_table = page.forbidden_table;
         let total = total_of(&response, "totalGroupNum");
         if is_empty || total.is_none_or(|total| all.subscription_group_table.len() >= total) {
-            return Ok(Some(all));
+            return Ok(Some((all, response)));
         }
     }
     Err("the group table has too many pages".to_owned())

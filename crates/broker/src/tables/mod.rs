@@ -7,6 +7,7 @@
 //! Layer: above `group_state`, below `cluster`. The tables' contents are in the layers below; see [`State`].
 
 pub(crate) mod bucket;
+pub(crate) mod changes;
 pub(crate) mod declaration;
 pub(crate) mod files;
 #[cfg(test)]

@@ -9,6 +9,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{Client, Request};
 use serde::{Deserialize, Serialize};
 
+use super::changes::Cursor;
 use super::declaration::{Declaration, Polling};
 use super::deletions::follower::Follower;
 use super::lite_offsets::{LiteSync, backlog};
@@ -34,6 +35,8 @@ const VERSION: &str = "version";
 
 /// The state that a slave keeps between two rounds of copies.
 pub(crate) struct Session {
+    pub(super) topics: Cursor,
+    pub(super) groups: Cursor,
     pub(super) offsets: OffsetSync,
     pub(super) sessions: SessionSync,
     pub(super) lite: LiteSync,
@@ -54,6 +57,8 @@ impl Session {
     pub(crate) fn new(state: State<'_>) -> Session {
         let (deletions, offsets) = (Follower::new(state), OffsetSync::new(state.core));
         Session {
+            topics: Cursor::default(),
+            groups: Cursor::default(),
             offsets,
             sessions: SessionSync::default(),
             lite: LiteSync::default(),

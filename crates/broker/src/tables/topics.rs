@@ -7,8 +7,9 @@ use raptormq_protocol::change_log::Delta;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::GetAllTopicConfigRequestHeader;
 use raptormq_protocol::json;
-use raptormq_remoting::{Client, Request};
+use raptormq_remoting::{Client, Request, Response};
 
+use super::changes::Cursor;
 use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Polling};
 use super::deletions::follower;
 use super::peer::{Master, PAGE, PAGES_MAX, call, text_of, total_of};
@@ -75,14 +76,14 @@ pub(super) const TOPICS: Declaration = Declaration {
         is_perishable: false,
     }),
     polling: Polling::Request(RequestCode::GET_ALL_TOPIC_CONFIG, |master, session| {
-        Box::pin(follower::with_topics(master, &mut session.deletions, copy(master)))
+        Box::pin(follower::with_topics(master, &mut session.deletions, copy(master, &mut session.topics)))
     }),
     bucket: Bucket::File(|state| json::to_pretty(&state.core.topics.content().0)),
     topic_deleted: OnDeletion::Primary("removed"),
     group_deleted: OnDeletion::Primary("its pop retry topics are removed with `cleanOffset`"),
 };
 
-async fn copy(Master { state, client, address: master, .. }: Master<'_>) -> Result<(), String> {
+async fn copy(Master { state, client, address: master, .. }: Master<'_>, cursor: &mut Cursor) -> Result<(), String> {
     let core = state.core;
     let known = core.topics.version();
     let is_changed = |first: &mut TopicConfigAndMappingSerializeWrapper| {
@@ -94,9 +95,13 @@ async fn copy(Master { state, client, address: master, .. }: Master<'_>) -> Resu
         }
         is_remapped || first.data_version != known
     };
-    let Some((all, version)) = fetch(client, master, is_changed).await? else { return Ok(()) };
+    let request = cursor.add_to(Request::new(RequestCode::GET_ALL_TOPIC_CONFIG), known);
+    let Some((all, version, response)) = fetch_with(client, master, request, is_changed).await? else { return Ok(()) };
     let count = all.len();
-    if core.topics.copy_from_master(all, version) {
+    if let Some(removed) = cursor.advance(&response, version)? {
+        core.topics.copy_changes(Delta { changed: all, removed }, known, version);
+        core.topics_changed();
+    } else if core.topics.copy_from_master(all, version) {
         tracing::info!(master, count, "copied topics from the master");
         core.topics_changed();
     }
@@ -127,6 +132,17 @@ pub(crate) async fn fetch(
     address: &str,
     is_wanted: impl Fn(&mut TopicConfigAndMappingSerializeWrapper) -> bool,
 ) -> Result<Option<(BTreeMap<String, TopicConfig>, DataVersion)>, String> {
+    let fetched = fetch_with(client, address, Request::new(RequestCode::GET_ALL_TOPIC_CONFIG), is_wanted).await?;
+    Ok(fetched.map(|(all, version, _)| (all, version)))
+}
+
+/// Like [`fetch`], and also returns the last response.
+async fn fetch_with(
+    client: &Client,
+    address: &str,
+    request: Request,
+    is_wanted: impl Fn(&mut TopicConfigAndMappingSerializeWrapper) -> bool,
+) -> Result<Option<(BTreeMap<String, TopicConfig>, DataVersion, Response)>, String> {
     let mut all = BTreeMap::new();
     let mut version: Option<DataVersion> = None;
     for _ in 0..PAGES_MAX {
@@ -136,7 +152,7 @@ pub(crate) async fn fetch(
             data_version: text.as_deref(),
             max_topic_num: Some(PAGE),
         };
-        let request = Request::new(RequestCode::GET_ALL_TOPIC_CONFIG).header(&header);
+        let request = request.clone().header(&header);
         let (mut page, response): (TopicConfigAndMappingSerializeWrapper, _) = call(client, address, request).await?;
         if version.is_none() && !is_wanted(&mut page) {
             return Ok(None);
@@ -151,7 +167,7 @@ pub(crate) async fn fetch(
         // A broker that sends no total does not support paging, so this is the whole table.
         let total = total_of(&response, "totalTopicNum");
         if is_empty || total.is_none_or(|total| all.len() >= total) {
-            return Ok(Some((all, page.data_version)));
+            return Ok(Some((all, page.data_version, response)));
         }
     }
     Err("the topic table has too many pages".to_owned())

@@ -80,6 +80,60 @@ async fn a_slave_has_a_change_of_topics_or_groups_when_it_is_acknowledged() {
 }
 
 #[tokio::test]
+async fn a_slave_copies_only_the_topics_and_groups_that_have_changed() {
+    let mut cluster = Cluster::start().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    let group = |name: &str| {
+        Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).body(format!(r#"{{"groupName":"{name}"}}"#))
+    };
+    let create = async |name| {
+        master.create_topic(name, 1).await;
+        master.ok(group(name)).await;
+    };
+    create("T").await;
+    create("Unchanged").await;
+    let relay = Impostor::start(cluster.broker_addr(), |_| None);
+    relay.register(cluster.namesrv_addr(), "relayed").await;
+    let info = master.ok(Request::new(RequestCode::EXCHANGE_BROKER_HA_INFO)).await;
+    let keys = [("brokerName", "relayed"), ("haMasterAddress", info.fields.get("masterHaAddress").unwrap())];
+    let slave = cluster.slave(1, &keys).await.unwrap();
+    let peer = Peer::new(slave.addr());
+    let codes = [RequestCode::GET_ALL_TOPIC_CONFIG, RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG];
+    let have_same_tables = async || {
+        for code in codes {
+            let table = async |peer: &Peer| {
+                let body: serde_json::Value = serde_json::from_slice(&peer.ok(Request::new(code)).await.body).unwrap();
+                ["dataVersion", "topicConfigTable", "subscriptionGroupTable"].map(|key| body[key].clone())
+            };
+            until("the table is copied", async || table(&peer).await == table(&master).await).await;
+        }
+    };
+    have_same_tables().await;
+
+    let earlier_count = relay.exchanges().len();
+    create("New").await;
+    master.ok(Request::new(RequestCode::DELETE_SUBSCRIPTIONGROUP).field("groupName", "T")).await;
+    have_same_tables().await;
+    let mut copies = relay.exchanges().split_off(earlier_count);
+    copies.retain(|(request, _)| codes.contains(&request.code));
+    let is_whole = |response: &Response| String::from_utf8_lossy(&response.body).contains("Unchanged");
+    assert!(!copies.iter().any(|(_, response)| is_whole(response)));
+
+    // A change at the slave is undone, and a cursor is void after a restart.
+    peer.ok(Request::new(RequestCode::DELETE_TOPIC_IN_BROKER).field("topic", "New")).await;
+    master.ok(Request::new(RequestCode::DELETE_TOPIC_IN_BROKER).field("topic", "T")).await;
+    have_same_tables().await;
+    cluster.restart_broker().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    for name in ["A", "B", "C", "D", "E"] {
+        master.ok(group(name)).await;
+    }
+    for (request, _) in copies {
+        assert!(is_whole(&master.ok(request).await));
+    }
+}
+
+#[tokio::test]
 async fn a_promoted_slave_serves_a_topic_that_it_knows_only_from_its_messages() {
     let mut cluster = Cluster::start().await.unwrap();
     let master = Peer::new(cluster.broker_addr());

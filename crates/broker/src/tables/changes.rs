@@ -1,0 +1,77 @@
+//! Lets a slave copy only the topics or groups that have changed, because the response to each change waits for that.
+//!
+//! This adds fields to the requests for the whole tables (21, 201), so the same permissions apply. RocketMQ ignores them.
+
+use raptormq_protocol::body::DataVersion;
+use raptormq_protocol::change_log::Delta;
+use raptormq_protocol::command::Command;
+use raptormq_protocol::header::FieldValue;
+use raptormq_remoting::{Request, Response};
+
+use crate::core::Core;
+use crate::metadata::change_feed::{Revision, Tracked};
+
+/// In a response: names the master's process and the table's revision. The next request repeats it.
+const CURSOR_FIELD: &str = "changeCursor";
+/// In a response that has only the changes: the names of the removed entries.
+const REMOVED_FIELD: &str = "removedNames";
+/// After more changes the whole table is sent, in pages.
+const COUNT_MAX: u64 = 200;
+
+/// At a slave: the master's cursor and version of the last copy.
+#[derive(Default)]
+pub(super) struct Cursor(Option<(String, DataVersion)>);
+
+impl Cursor {
+    /// Makes a request ask for the changes, unless the table has changed here, and so has another `version`.
+    pub(super) fn add_to(&self, request: Request, version: DataVersion) -> Request {
+        let last = self.0.as_ref().filter(|(_, copied)| *copied == version);
+        request.field(CURSOR_FIELD, last.map_or("none", |(cursor, _)| cursor))
+    }
+
+    /// Continues after a response. Returns the removed names if it has only the changes.
+    pub(super) fn advance(&mut self, response: &Response, version: DataVersion) -> Result<Option<Vec<String>>, String> {
+        let removed = response.fields.get(REMOVED_FIELD).map(serde_json::from_str).transpose();
+        let removed = removed.map_err(|error| format!("cannot parse {REMOVED_FIELD}: {error}"))?;
+        self.0 = response.fields.get(CURSOR_FIELD).map(|cursor| (cursor.to_owned(), version));
+        Ok(removed)
+    }
+}
+
+/// At a master: the changes after the request's cursor; `None` if the whole table must be sent.
+pub(crate) fn requested<T: Tracked>(
+    core: &Core,
+    request: &Command<'_>,
+    table: &T,
+) -> Option<(Delta<T::Content>, Revision)> {
+    let (process, old): (u64, Revision) = serde_json::from_str(request.fields.get(CURSOR_FIELD)?).ok()?;
+    let is_recent = |(_, new): &(_, Revision)| new.change_count - old.change_count <= COUNT_MAX;
+    (process == core.members.copy_requests.first).then(|| table.changes_since(old))?.filter(is_recent)
+}
+
+/// What a response has of a table.
+pub(crate) enum Extent {
+    /// A page, with the name and value of the field for the table's size.
+    Page(&'static str, usize),
+    /// The changes, with the removed names.
+    Changes(Vec<String>),
+}
+
+impl Extent {
+    pub(crate) fn write(
+        &self,
+        core: &Core,
+        request: &Command<'_>,
+        revision: Revision,
+        field: &mut dyn FnMut(&str, FieldValue<'_>),
+    ) {
+        match self {
+            Extent::Page(name, total) => field(name, FieldValue::Integer(*total as i64)),
+            Extent::Changes(removed) => field(REMOVED_FIELD, FieldValue::Text(&serde_json::json!(removed).to_string())),
+        }
+        if request.fields.get(CURSOR_FIELD).is_some() {
+            let cursor = serde_json::json!([core.members.copy_requests.first, revision]);
+            field(CURSOR_FIELD, FieldValue::Text(&cursor.to_string()));
+        }
+    }
+}
