@@ -70,6 +70,8 @@ async fn fill(rig: &mut Rig, count: i64, offset: fn(i64) -> i64) {
 /// Starts a master, or with an id other than 0 a slave.
 fn member(name_server: &str, broker_id: i64) -> Rig {
     Rig::with(|settings| {
+        // A slave of a master with access control starts only with an explicit value.
+        settings.load(&raptormq_config::Properties::from_pairs("test", [("authenticationEnabled", "false")])).unwrap();
         with_lmqs(settings);
         settings.store.sync_from_last_file = true;
         (settings.broker.namesrv_addr, settings.broker.broker_id) = (name_server.into(), broker_id);
@@ -346,8 +348,7 @@ async fn a_slave_awaits_the_ends_while_its_master_rejects_its_credentials() {
     };
     let given_up = tokio::time::timeout(Duration::from_secs(2), until("the slave gives up", is_given_up));
     assert!(given_up.await.is_err());
-    let credentials = master.settings.auth.inner_client_authentication_credentials.clone();
-    slave.settings.auth.inner_client_authentication_credentials = credentials;
+    users::checking(&mut slave.settings);
     slave.restart().await;
     until("the slave has the ends", async || has_ends(&slave)).await;
 }
