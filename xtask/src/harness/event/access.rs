@@ -10,10 +10,10 @@ use raptormq_remoting::Request;
 use raptormq_testkit::peer::heartbeat_request;
 use serde_json::json;
 
-use super::{Scene, routing};
+use super::{Scene, routing, topics};
 use crate::harness::node::Node;
 use crate::harness::oracle::Kind;
-use crate::harness::topology::{APPLICATION, Topology};
+use crate::harness::topology::{APPLICATION, CLUSTER, Topology};
 use crate::harness::workload::remoting::Remoting;
 use crate::harness::workload::{Path, Workload};
 use crate::harness::{until, within};
@@ -49,17 +49,41 @@ pub(super) fn start_without_volume(scene: &mut Scene<'_>) -> Result<()> {
     Ok(fs::rename(&unmounted, &store)?)
 }
 
+/// A new slave's file lacks the keys of access control. It would serve its master's messages to everybody.
+pub(super) fn start_slave_without_keys(scene: &mut Scene<'_>) -> Result<()> {
+    let slave = scene.slave();
+    let node = scene.member(slave);
+    node.stop()?;
+    let keys = std::mem::take(&mut node.keys);
+    node.keys = keys.lines().filter(|line| !line.starts_with("auth")).flat_map(|line| [line, "\n"]).collect();
+    node.keys += &format!("storePathRootDir={}\n", node.home.join("other-store").display());
+    // Otherwise the master could count its copy of a message.
+    node.keys += &format!("haMasterAddress={}:1\n", node.host.address);
+    let failure = node.start().err().map(|error| error.to_string());
+    node.kill()?;
+    node.keys = keys;
+    let detail = format!("a slave's start without its group's access control must fail; it gave {failure:?}");
+    scene.replicas().expect(
+        failure.is_some_and(|it| it.contains("authenticationEnabled=false")),
+        Kind::Metadata,
+        detail,
+    );
+    scene.replicas().settle().map(drop)
+}
+
 /// The proxy copies the users of one broker name. It must not stay with one that has lost them or missed a deletion.
 pub(super) fn miss_changes_of_users(scene: &mut Scene<'_>) -> Result<()> {
     (0..2).for_each(|broker| scene.allow(scene.crash(broker)));
     lose_users(scene)?;
     mistype_policy(scene);
     for (user, stale) in [("ann", 1), ("bob", 0)] {
-        let create = about(RequestCode::AUTH_CREATE_USER, user).body(json!({ "password": PASSWORD }).to_string());
+        let create = create_user(user);
         scene.stage.brokers.iter_mut().try_for_each(|replicas| replicas.command(&create).map(drop))?;
         until("the proxy admits a new user", || Ok(is_admitted(scene, (user, PASSWORD)).filter(|it| *it)))?;
         let (delete, current) = (about(RequestCode::AUTH_DELETE_USER, user), 1 - stale);
         scene.stage.brokers[stale].stop_all()?;
+        let is_deleted = topics::run(scene, &format!("mqadmin deleteUser -c {CLUSTER} -u {user}"))?;
+        scene.replicas().expect(!is_deleted, Kind::Misreported, "deleteUser misses a broker, but succeeds".to_owned());
         scene.stage.brokers[current].command(&delete)?;
         expect_admission(scene, (user, PASSWORD), false)?;
         scene.stage.brokers[stale].settle()?;
@@ -108,6 +132,10 @@ fn mistype_policy(scene: &mut Scene<'_>) {
     let request = Request::new(RequestCode::AUTH_UPDATE_ACL).field("subject", &subject).body(acl.to_string());
     let is_accepted = scene.replicas().call_master(request).is_some_and(|response| response.is_success());
     scene.replicas().expect(!is_accepted, Kind::Metadata, "an Allow for Topic:*test* is accepted".to_owned());
+}
+
+pub(super) fn create_user(user: &str) -> Request {
+    about(RequestCode::AUTH_CREATE_USER, user).body(json!({ "password": PASSWORD }).to_string())
 }
 
 fn about(code: RequestCode, user: &str) -> Request {

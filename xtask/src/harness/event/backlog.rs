@@ -1,6 +1,8 @@
-//! A slave is replaced and promoted while lite consumers are away. It must deliver their whole backlog.
+//! While lite consumers are away, the master rebuilds its queues, and its slave is replaced and promoted. They must get
+//! their whole backlog.
 
 use std::fs;
+use std::time::Duration;
 
 use anyhow::Result;
 
@@ -8,7 +10,7 @@ use super::{Scene, bucket};
 use crate::harness::ledger::Allowance;
 use crate::harness::topology::{HA_PORT, Topology, pair_keys};
 use crate::harness::workload::{Attendance, Workload};
-use crate::harness::{TIMEOUT, archive, timeout, until};
+use crate::harness::{TIMEOUT, archive, timeout, until, within};
 
 /// Other messages would keep the log files that the event deletes.
 pub(super) fn with_only_lite_topics(topology: &mut Topology, workload: &mut Workload) {
@@ -32,6 +34,7 @@ pub(super) fn promote_before_copy(scene: &mut Scene<'_>) -> Result<()> {
     if !archive::evict(scene.replicas(), TIMEOUT)? {
         return Err(timeout("the members delete their files"));
     }
+    rebuild_queues(scene)?;
     scene.set_sending(false);
     let source = format!("namesrvAddr=\nhaMasterAddress={}:{HA_PORT}\n", scene.member(master).host.address);
     let node = scene.member(slave);
@@ -56,4 +59,15 @@ pub(super) fn promote_before_copy(scene: &mut Scene<'_>) -> Result<()> {
     scene.wait(3_000..5_000);
     scene.replicas().settle()?;
     scene.replicas().share_metadata()
+}
+
+/// The master finds only the messages in its log, and must copy the other entries from its slave.
+fn rebuild_queues(scene: &mut Scene<'_>) -> Result<()> {
+    let store = scene.member(scene.master).store();
+    // If the consumers have left nothing, there is no such file.
+    within(Duration::from_secs(10), || Ok(store.join("raptormq.lite-backlog").exists().then_some(())))?;
+    scene.member(scene.master).stop()?;
+    fs::remove_dir_all(store.join("consumequeue"))?;
+    scene.replicas().settle()?;
+    until("the master has the backlog", || Ok((!store.join("raptormq.incomplete").exists()).then_some(())))
 }

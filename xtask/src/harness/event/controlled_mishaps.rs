@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
@@ -12,11 +13,13 @@ use super::Scene;
 use super::controller::convert;
 use super::process::restart;
 use crate::harness::ledger::Allowance;
-use crate::harness::node::REJECTING;
+use crate::harness::node::{DELETING, Node, REJECTING};
 use crate::harness::oracle::Kind;
+use crate::harness::replicas::Replicas;
 use crate::harness::topology::{CLUSTER, Shape, Topology, broker_name};
-use crate::harness::until;
 use crate::harness::workload::Workload;
+use crate::harness::{archive, until, within};
+use crate::process::tool;
 
 /// Two replicas, either of which serves alone.
 pub(super) fn with_two_replicas(topology: &mut Topology, _: &mut Workload) {
@@ -33,6 +36,11 @@ pub(super) fn with_pair_to_convert(topology: &mut Topology, workload: &mut Workl
 pub(super) fn with_two_replicas_that_keep_files(topology: &mut Topology, workload: &mut Workload) {
     with_two_replicas(topology, workload);
     topology.deletes_forcibly = false;
+}
+
+pub(super) fn with_backlog_only_on_disks(topology: &mut Topology, workload: &mut Workload) {
+    with_two_replicas_that_keep_files(topology, workload);
+    (topology.is_tiered, topology.slaves_serve_reads) = (false, false);
 }
 
 /// The master must not hand over to the slave, or the group would wait for that alone.
@@ -146,6 +154,57 @@ pub(super) fn replace_full_slave(scene: &mut Scene<'_>) -> Result<()> {
     slave.start()?;
     scene.replicas().serves_without(master)?;
     scene.member(master).free_disk()
+}
+
+/// The slave is in the sync state set, but may lack messages that the absent master has.
+pub(super) fn leave_unfit_slave(scene: &mut Scene<'_>) -> Result<()> {
+    scene.allow(Allowance { loses_index: true, ..scene.crash(scene.broker) });
+    start_recent_copy(scene)?;
+    stop_beside_incomplete_slave(scene)
+}
+
+/// The copy is newer than the confirm offset that the controllers have saved.
+fn start_recent_copy(scene: &mut Scene<'_>) -> Result<()> {
+    let slave = scene.slave();
+    scene.stage.controller_nodes().iter_mut().try_for_each(Node::kill)?;
+    scene.replicas().members.iter_mut().try_for_each(Node::kill)?;
+    let store = scene.member(slave).store();
+    let original = store.with_extension("original");
+    fs::rename(&store, &original)?;
+    tool(Command::new("cp").args(["-a", "--sparse=always"]).args([&original, &store]))?;
+    fs::remove_dir_all(original)?;
+    scene.stage.start_controllers()?;
+    scene.member(slave).start()?;
+    expect_long_vacancy(scene, "a recent copy of a store")?;
+    scene.replicas().settle().map(drop)
+}
+
+fn stop_beside_incomplete_slave(scene: &mut Scene<'_>) -> Result<()> {
+    let replicas = scene.replicas();
+    let (master, slave) = (replicas.master, 1 - replicas.master);
+    let log_start = |replicas: &Replicas| replicas.statistic(slave, "commitLogMinOffset");
+    archive::create_topics().iter().try_for_each(|create| replicas.command(create).map(drop))?;
+    archive::fill_file(replicas)?;
+    replicas.witness.record.lock().has_gaps = true;
+    replicas.configure(slave, "cleanFileForciblyEnable=true")?;
+    replicas.members[slave].fill_disk(DELETING)?;
+    until("the slave deletes a file", || Ok(log_start(replicas).filter(|start| *start > 0)))?;
+    // Its next heartbeats report that.
+    scene.wait(3_000..4_000);
+    scene.member(master).stop()?;
+    scene.member(slave).free_disk()?;
+    expect_long_vacancy(scene, "a slave that has deleted unexpired files")?;
+    let replicas = scene.replicas();
+    replicas.configure(slave, "cleanFileForciblyEnable=false")?;
+    replicas.settle()?;
+    until("the slave copies the log again", || Ok((log_start(replicas) == Some(0)).then_some(())))
+}
+
+/// Outlasts the 20 s for which the controllers wait for a better member in other cases.
+fn expect_long_vacancy(scene: &mut Scene<'_>, candidate: &str) -> Result<()> {
+    let master = within(Duration::from_secs(24), || Ok(scene.replicas().find_master()))?;
+    scene.replicas().expect(master.is_none(), Kind::Lost, format!("the controllers have elected {candidate}"));
+    Ok(())
 }
 
 /// Waits until the controllers hear the running members, and gives them the time for an election.

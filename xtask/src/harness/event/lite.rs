@@ -42,12 +42,16 @@ pub(super) fn omit_type(scene: &mut Scene<'_>) -> Result<()> {
     scene.stage.brokers[1].command(&sequence::send(PARENT, "__LITE_TOPIC\u{1}remoting\u{2}", 0))?;
     let count = end_of(&mut scene.stage.brokers[1], &format!("%LMQ%${PARENT}$remoting"))?;
     scene.replicas().expect(count > 0, Kind::Lost, "a remoting producer's message is not in its lite topic".to_owned());
-    let mut body = Vec::new();
-    batch::encode(&InnerMessage { flag: 0, body: b"0", properties: "__LITE_TOPIC\u{1}batched" }, &mut body)?;
-    let header = send_header(witness::GROUP, PARENT);
-    scene.stage.brokers[1].command(&Request::new(RequestCode::SEND_BATCH_MESSAGE).header(&header).body(body))?;
-    let count = end_of(&mut scene.stage.brokers[1], &format!("%LMQ%${PARENT}$batched"))?;
-    scene.replicas().expect(count > 0, Kind::Lost, "a batch is not in its lite topic".to_owned());
+    for (name, messages) in [("first", ["__LITE_TOPIC\u{1}first", ""]), ("second", ["", "__LITE_TOPIC\u{1}second"])] {
+        let mut body = Vec::new();
+        for properties in messages {
+            batch::encode(&InnerMessage { flag: 0, body: b"0", properties }, &mut body)?;
+        }
+        let header = send_header(witness::GROUP, PARENT);
+        scene.stage.brokers[1].command(&Request::new(RequestCode::SEND_BATCH_MESSAGE).header(&header).body(body))?;
+        let count = end_of(&mut scene.stage.brokers[1], &format!("%LMQ%${PARENT}${name}"))?;
+        scene.replicas().expect(count > 0, Kind::Lost, format!("a batch's {name} message is not in its lite topic"));
+    }
     Ok(())
 }
 

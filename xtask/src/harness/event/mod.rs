@@ -26,6 +26,7 @@ mod retention;
 mod retries;
 mod returning;
 mod routing;
+mod succession;
 mod topics;
 mod transactions;
 mod upgrade;
@@ -246,6 +247,17 @@ pub(super) static MISHAPS: &[Mishap] = &[
     mishap("a broker starts at the address of one that is down", &[Single], routing::take_address)
         .beside(Single)
         .with(routing::with_open_proxy),
+    mishap(
+        "a slave is misconfigured, lags, and replaces a stopped and a hung master",
+        &[Pair],
+        succession::replace_master,
+    )
+    .with(succession::prepare),
+    mishap("the master is down beside a copied or incomplete slave", CONTROLLED, controlled_mishaps::leave_unfit_slave)
+        .with(controlled_mishaps::with_backlog_only_on_disks),
+    mishap("the master reaches no name server", &[Group], routing::hide_master),
+    mishap("log files expire while a message waits for its delay level", &[Single], waiting::expire_delayed)
+        .with(topics::without_other_senders),
 ];
 
 /// These can only be a schedule's first event.

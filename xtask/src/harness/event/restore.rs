@@ -8,10 +8,11 @@ use std::time::Duration;
 use anyhow::Result;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::{PopMessageRequestHeader, PullMessageRequestHeader, SendMessageRequestHeaderV2};
+use raptormq_protocol::names::RETRY_PREFIX;
 use raptormq_remoting::{Request, Response};
 use raptormq_testkit::peer::{pull_header, send_header};
 
-use super::{Scene, bucket, retention, topics};
+use super::{Scene, bucket, lite, retention, retries, topics};
 use crate::harness::oracle::Kind;
 use crate::harness::replicas::Replicas;
 use crate::harness::topology::Topology;
@@ -42,7 +43,7 @@ pub(super) fn restore_busy_broker(scene: &mut Scene<'_>) -> Result<()> {
     let tables = scene.member(master).home.join("cold/bucket/metadata");
     grow_after_upload(scene.replicas(), &tables)?;
     drop(no_outage);
-    retention::lose_and_restore(scene, |_, _| tool(Command::new("umount").arg("--lazy").arg(&tables)))?;
+    retention::lose_and_restore(scene, |_| Ok(()), |_, _| tool(Command::new("umount").arg("--lazy").arg(&tables)))?;
 
     let replicas = scene.replicas();
     for topic in POPPED {
@@ -54,10 +55,30 @@ pub(super) fn restore_busy_broker(scene: &mut Scene<'_>) -> Result<()> {
     let found =
         within(Duration::from_secs(10), || Ok(replicas.call_master(pull.clone()).filter(Response::is_success)))?;
     replicas.expect(found.is_some(), Kind::Lost, format!("the restore has left out the new queue of {GROWN}"));
-    topics::check_moved(scene, 2)
+    topics::check_moved(scene, 2)?;
+    lose_retry(scene)
 }
 
-fn leave_pop_open(replicas: &mut Replicas, topic: &str) -> Result<()> {
+/// The store is lost again, when a popped message has become a retry and the bucket accepts only tables.
+fn lose_retry(scene: &mut Scene<'_>) -> Result<()> {
+    const NAME: &str = "revived";
+    let (segments, pop) =
+        (scene.member(scene.master).home.join("cold/bucket/segments"), retries::pop(NAME, NAME, false));
+    retries::create_with_message(scene.replicas(), NAME)?;
+    let revive = |scene: &mut Scene<'_>| {
+        tool(Command::new("mount").args(["--bind", "-o", "ro"]).args([&segments, &segments]))?;
+        scene.replicas().command(&pop)?;
+        let retry_topic = format!("{RETRY_PREFIX}{NAME}_{NAME}");
+        until("the message is revived", || Ok((lite::end_of(scene.replicas(), &retry_topic)? > 0).then_some(())))?;
+        // The tables are uploaded every two seconds.
+        scene.wait(7_000..8_000);
+        Ok(())
+    };
+    retention::lose_and_restore(scene, revive, |_, _| tool(Command::new("umount").arg("--lazy").arg(&segments)))?;
+    retries::expect_message(scene.replicas(), pop, "a restored message whose retry was not uploaded")
+}
+
+pub(super) fn leave_pop_open(replicas: &mut Replicas, topic: &str) -> Result<()> {
     replicas.command(&witness::create_topic(topic, 1))?;
     replicas.command(&sequence::send(topic, "", 0))?;
     until("a message is popped", || Ok(pop(replicas, topic)))

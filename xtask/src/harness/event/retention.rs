@@ -70,29 +70,34 @@ pub(super) fn shorten_local_retention(scene: &mut Scene<'_>) -> Result<()> {
 
 /// A supervisor starts the master on a new volume before the operator restores it.
 pub(super) fn lose_volume(scene: &mut Scene<'_>) -> Result<()> {
-    lose_and_restore(scene, |scene, end| {
-        let master = scene.master;
-        scene.member(master).start()?;
-        let replicas = scene.replicas();
-        // A master without its slave stores the message too, but responds with another code.
-        let offset = within(Duration::from_secs(3), || {
-            let response = replicas.call(master, archive::request("", "at an empty master"));
-            Ok(response.and_then(|response| response.fields.get("queueOffset")?.parse::<i64>().ok()))
-        })?;
-        let detail = format!("an empty master gave out offset {offset:?} of a queue that ended at {end}");
-        replicas.expect(offset.is_none_or(|offset| offset >= end), Kind::Diverged, detail);
-        replicas.members[master].kill()?;
-        Ok(fs::remove_dir_all(replicas.members[master].store())?)
-    })
+    lose_and_restore(
+        scene,
+        |_| Ok(()),
+        |scene, end| {
+            let master = scene.master;
+            scene.member(master).start()?;
+            let replicas = scene.replicas();
+            // A master without its slave stores the message too, but responds with another code.
+            let offset = within(Duration::from_secs(3), || {
+                let response = replicas.call(master, archive::request("", "at an empty master"));
+                Ok(response.and_then(|response| response.fields.get("queueOffset")?.parse::<i64>().ok()))
+            })?;
+            let detail = format!("an empty master gave out offset {offset:?} of a queue that ended at {end}");
+            replicas.expect(offset.is_none_or(|offset| offset >= end), Kind::Diverged, detail);
+            replicas.members[master].kill()?;
+            Ok(fs::remove_dir_all(replicas.members[master].store())?)
+        },
+    )
 }
 
 pub(super) fn restore(scene: &mut Scene<'_>) -> Result<()> {
-    lose_and_restore(scene, |_, _| Ok(()))
+    lose_and_restore(scene, |_| Ok(()), |_, _| Ok(()))
 }
 
 /// All volumes are lost while the clients keep running. `meanwhile` gets the uploaded end of the archive's queue.
 pub(super) fn lose_and_restore(
     scene: &mut Scene<'_>,
+    after_upload: impl FnOnce(&mut Scene<'_>) -> Result<()>,
     meanwhile: impl FnOnce(&mut Scene<'_>, i64) -> Result<()>,
 ) -> Result<()> {
     // A broker that has neither a store nor its bucket is a new one.
@@ -104,6 +109,7 @@ pub(super) fn lose_and_restore(
     let compacted_count = scene.stage.compacted[scene.broker].acknowledged_count();
     let witnessed_count = scene.replicas().witness.record.lock().acknowledged.len();
     let_master_act(scene)?;
+    after_upload(scene)?;
     let last_offset = archive::send(scene.replicas(), "", "probably not uploaded")?;
     for member in &mut scene.replicas().members {
         member.kill()?;

@@ -54,6 +54,13 @@ fn share_retry_topic(replicas: &mut Replicas) -> Result<()> {
         let found = bodies(&replicas.command(&request)?);
         replicas.expect(found == [topic], Kind::Misrouted, format!("the group of {topic} gets retries of {found:?}"));
     }
+    // RocketMQ 5.3.3 names neither the group nor the topic in the retry of a pop.
+    replicas.command(&sequence::send(&retry_topic, "1ST_POP_TIME\u{1}1\u{2}", 0).body("unnamed"))?;
+    until("the retry is stored", || {
+        Ok(replicas.read(replicas.master, &retry_topic)?.into_iter().find(|it| *it.body == *b"unnamed"))
+    })?;
+    let found = bodies(&replicas.command(&pull(PULLER, &retry_topic))?);
+    replicas.expect(found == ["invoices"], Kind::Misrouted, format!("a pull gets RocketMQ's pop retries: {found:?}"));
     Ok(())
 }
 
@@ -121,7 +128,7 @@ fn pop_batch_and_reset(replicas: &mut Replicas) -> Result<()> {
 }
 
 /// The message's body is the topic's name.
-fn create_with_message(replicas: &mut Replicas, topic: &str) -> Result<()> {
+pub(super) fn create_with_message(replicas: &mut Replicas, topic: &str) -> Result<()> {
     replicas.command(&witness::create_topic(topic, 1))?;
     replicas.command(&sequence::send(topic, "", 0).body(topic.to_owned())).map(drop)
 }
@@ -136,7 +143,7 @@ fn send_back(replicas: &mut Replicas, group: &str, topic: &str, delay_level: i32
 }
 
 /// Its messages become visible again after a second.
-fn pop(consumer_group: &str, topic: &str, order: bool) -> Request {
+pub(super) fn pop(consumer_group: &str, topic: &str, order: bool) -> Request {
     Request::new(RequestCode::POP_MESSAGE).header(&PopMessageRequestHeader {
         consumer_group,
         topic,
@@ -158,7 +165,7 @@ fn bodies(response: &Response) -> Vec<String> {
 }
 
 /// Repeats a pull or a pop until it returns a message.
-fn expect_message(replicas: &mut Replicas, request: Request, what: &str) -> Result<()> {
+pub(super) fn expect_message(replicas: &mut Replicas, request: Request, what: &str) -> Result<()> {
     let found = within(DELIVERY_TIMEOUT, || Ok(replicas.call_master(request.clone()).filter(Response::is_success)))?;
     replicas.expect(found.is_some(), Kind::Lost, format!("{what} is not delivered"));
     Ok(())

@@ -1,5 +1,7 @@
-//! Mishaps of the name servers and of addresses that a proxy must hide from its clients.
+//! Mishaps of the name servers and of addresses that clients must not notice.
 
+use std::fs::{self, File};
+use std::process::{Child, Command};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -12,7 +14,7 @@ use crate::harness::oracle::Kind;
 use crate::harness::stage::{Stage, create_group};
 use crate::harness::topology::{BROKER_PORT, Topology, broker_name};
 use crate::harness::workload::{Path, Workload, is_told_to_keep_order};
-use crate::harness::{until, within, witness};
+use crate::harness::{sequence, until, within, witness};
 
 pub(super) fn with_grpc_producer(_: &mut Topology, workload: &mut Workload) {
     workload.topics[0].path = Path::Grpc;
@@ -54,6 +56,15 @@ pub(super) fn strand_at_empty_name_server(scene: &mut Scene<'_>) -> Result<()> {
     scene.members().iter().try_for_each(|member| member.host.unblock(&scene.stage.name_servers[1].host))
 }
 
+/// Clients cannot find the master, so it must hand over to a member that is registered.
+pub(super) fn hide_master(scene: &mut Scene<'_>) -> Result<()> {
+    scene.allow_crash();
+    let master = scene.master;
+    scene.stage.name_servers.iter().try_for_each(|it| scene.host(master).block(&it.host))?;
+    scene.replicas().serves_without(master)?;
+    scene.stage.name_servers.iter().try_for_each(|it| scene.host(master).unblock(&it.host))
+}
+
 /// The second broker name starts at the address of the first, which is down, as containers do. Members of ordered groups
 /// start before, during and after that.
 pub(super) fn take_address(scene: &mut Scene<'_>) -> Result<()> {
@@ -67,7 +78,7 @@ pub(super) fn take_address(scene: &mut Scene<'_>) -> Result<()> {
         }
         scene.stage.brokers[ordered_at].command(&create_group(name, true, 16, &json!({})))?;
     }
-    let Stage { brokers, proxy, load, .. } = &mut *scene.stage;
+    let Stage { brokers, proxy, load, name_servers, binary, .. } = &mut *scene.stage;
     let (Some(proxy), [first, second]) = (proxy, &mut brokers[..]) else { bail!("the topology does not fit") };
     let (runtime, client) = (first.runtime.clone(), first.witness.client.clone());
     let is_ordered = |name| runtime.block_on(is_told_to_keep_order(load, name, name));
@@ -87,6 +98,12 @@ pub(super) fn take_address(scene: &mut Scene<'_>) -> Result<()> {
     let is_spread_ordered = until("a consumer gets its settings", || Ok(is_ordered(SPREAD)))?;
     first.expect(is_spread_ordered, Kind::Reordered, "a broker that lacks a group makes it unordered".to_owned());
 
+    // Without its name server, this consumer keeps the first broker's address.
+    second.command(&sequence::send(SPREAD, "", 0))?;
+    let receiver = Receiver::start(binary, &name_servers[1].address(), SPREAD)?;
+    until("recv prints the message", || Ok((Receiver::count()? > 0).then_some(())))?;
+    name_servers[1].kill()?;
+
     first.stop_all()?;
     second.stop_all()?;
     // The direct clients keep a route for two seconds.
@@ -101,9 +118,39 @@ pub(super) fn take_address(scene: &mut Scene<'_>) -> Result<()> {
     let detail = "a group is reported as unordered while its broker is down".to_owned();
     first.expect(is_ordered(LOCAL) != Some(false), Kind::Reordered, detail);
 
+    let is_repeated = within(Duration::from_secs(10), || Ok((Receiver::count()? > 1).then_some(())))?.is_some();
+    first.expect(!is_repeated, Kind::Misrouted, "a Rust consumer reads one broker's queue at the other".to_owned());
+    drop(receiver);
+    name_servers[1].start()?;
+
     first.settle()?;
     until("the proxy reaches the first broker again", || Ok(is_proxied(0).then_some(())))?;
     let is_local_ordered = until("a consumer gets its settings", || Ok(is_ordered(LOCAL)))?;
     first.expect(is_local_ordered, Kind::Reordered, "a group stays unordered after its broker's return".to_owned());
     second.stop_all()
+}
+
+/// Runs `raptormq recv` until it is dropped.
+struct Receiver(Child);
+
+impl Receiver {
+    const OUTPUT: &str = "received.txt";
+
+    fn start(binary: &std::path::Path, name_server: &str, topic: &str) -> Result<Receiver> {
+        let mut command = Command::new(binary);
+        command.args(["recv", topic, "--from", "first", "-n", name_server]).stdout(File::create(Self::OUTPUT)?);
+        Ok(Receiver(command.spawn()?))
+    }
+
+    /// The number of messages that it has printed.
+    fn count() -> Result<usize> {
+        Ok(fs::read_to_string(Self::OUTPUT)?.lines().count())
+    }
+}
+
+impl Drop for Receiver {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
 }

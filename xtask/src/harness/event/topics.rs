@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Result;
+use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;
 use raptormq_protocol::route::TopicRouteData;
@@ -67,9 +68,12 @@ pub(super) fn start_without_volume(scene: &mut Scene<'_>) -> Result<()> {
     let store = scene.member(master).store();
     let away = store.with_extension("away");
     scene.set_sending(false);
+    insist(scene, &format!("wipeWritePerm -b {}", broker_name(0)))?;
     scene.member(master).stop()?;
     fs::rename(&store, &away)?;
-    scene.member(master).start()?;
+    // It fails for a broker that is down, but must end the drain.
+    run(scene, &format!("mqadmin addWritePerm -b {}", broker_name(0)))?;
+    send_without_neighbor(scene)?;
     use_empty_broker(scene)?;
     scene.member(master).stop()?;
     fs::remove_dir_all(&store)?;
@@ -79,9 +83,21 @@ pub(super) fn start_without_volume(scene: &mut Scene<'_>) -> Result<()> {
     check_moved(scene, 2)
 }
 
-fn use_empty_broker(scene: &mut Scene<'_>) -> Result<()> {
+/// The empty broker starts while no running one has the static topic.
+fn send_without_neighbor(scene: &mut Scene<'_>) -> Result<()> {
+    scene.stage.brokers[1].stop_all()?;
+    scene.replicas().start_all()?;
     scene.replicas().command(&witness::create_topic("registered", 1))?;
-    until("the empty broker has a route", || Ok(route(scene, 0, "registered")))?;
+    let queues = until("the empty broker has a route", || Ok(route(scene, 0, "registered")))?.queue_datas;
+    let replicas = scene.replicas();
+    let is_writable = queues.iter().all(|queues| queues.perm == TopicConfig::default().perm);
+    replicas.expect(is_writable, Kind::Stuck, "a broker stays drained after addWritePerm".to_owned());
+    let is_created = replicas.call_master(sequence::send(MOVED, "", 9)).is_some_and(|it| it.is_success());
+    replicas.expect(!is_created, Kind::Lost, format!("a send has created {MOVED} while its other broker was down"));
+    scene.stage.brokers[1].settle().map(drop)
+}
+
+fn use_empty_broker(scene: &mut Scene<'_>) -> Result<()> {
     let is_remapped = run(scene, &format!("mqadmin remappingStaticTopic -t {MOVED} -b {}", broker_name(1)))?;
     let replicas = scene.replicas();
     replicas.expect(!is_remapped, Kind::Lost, format!("an empty broker has got the mapping of {MOVED}"));
@@ -163,7 +179,7 @@ fn insist(scene: &Scene<'_>, line: &str) -> Result<()> {
 }
 
 /// Runs a command of the binary as the operator. Returns whether it has succeeded.
-fn run(scene: &Scene<'_>, line: &str) -> Result<bool> {
+pub(super) fn run(scene: &Scene<'_>, line: &str) -> Result<bool> {
     let home = std::path::absolute("topic-tools")?;
     fs::create_dir_all(home.join("conf"))?;
     fs::write(home.join("conf/tools.yml"), format!("accessKey: {}\nsecretKey: {}\n", OPERATOR.0, OPERATOR.1))?;

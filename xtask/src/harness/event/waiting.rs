@@ -11,12 +11,12 @@ use raptormq_remoting::{Request, Response};
 use raptormq_store::DELAY_LEVELS;
 use raptormq_testkit::peer::send_header;
 
-use super::Scene;
+use super::{Scene, disk};
 use crate::harness::oracle::Kind;
 use crate::harness::replicas::Replicas;
 use crate::harness::topology::{ROLL_WINDOW_S, Topology};
 use crate::harness::workload::Workload;
-use crate::harness::{within, witness};
+use crate::harness::{archive, within, witness};
 
 pub(super) const TOPIC: &str = "waiting";
 /// Long enough for a roll, and for all steps of an event.
@@ -56,6 +56,19 @@ pub(super) fn change_settings(scene: &mut Scene<'_>) -> Result<()> {
     let slow = roll_back_at_check(scene.replicas(), "slow")?;
     scene.replicas().command(&end(&slow, "slow", sys_flag::TRANSACTION_COMMIT)?)?;
     expect_only(scene.replicas(), &["again", "half", "last", "level", "slow"])
+}
+
+/// The message must keep its file.
+pub(super) fn expire_delayed(scene: &mut Scene<'_>) -> Result<()> {
+    let replicas = scene.replicas();
+    for create in archive::create_topics().into_iter().chain([witness::create_topic(TOPIC, 1)]) {
+        replicas.command(&create)?;
+    }
+    // The fourth level has 30 s.
+    send(replicas, "level", &[("DELAY", "4")])?;
+    archive::fill_file(replicas)?;
+    disk::expire_files(scene)?;
+    expect_only(scene.replicas(), &["level"])
 }
 
 /// Leaves waiting messages of a deleted topic, which the new one must not get.
