@@ -240,7 +240,7 @@ pub(super) static MISHAPS: &[Mishap] = &[
     )
     .with(access::with_users),
     mishap("consumers fail in groups with unusual names or settings", ANY, retries::fail_in_unusual_groups)
-        .with(retries::without_limits),
+        .with(retries::prepare),
     mishap("broker names behind a proxy lose their users or miss a deletion", &[Single], access::miss_changes_of_users)
         .beside(Single)
         .with(access::with_users_and_proxy),
@@ -257,6 +257,8 @@ pub(super) static MISHAPS: &[Mishap] = &[
         .with(controlled_mishaps::with_backlog_only_on_disks),
     mishap("the master reaches no name server", &[Group], routing::hide_master),
     mishap("log files expire while a message waits for its delay level", &[Single], waiting::expire_delayed)
+        .with(topics::without_other_senders),
+    mishap("a FIFO lock outlives its last message", &[Single], retries::ack_lost_message)
         .with(topics::without_other_senders),
 ];
 

@@ -1,11 +1,13 @@
-//! Consumers fail in groups with unusual names or settings.
+//! Consumers fail in groups with unusual names or settings, or acknowledge too late.
 
+use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::{
-    ConsumerSendMsgBackRequestHeader, PopMessageRequestHeader, SendMessageRequestHeaderV2,
+    AckMessageRequestHeader, ConsumerSendMsgBackRequestHeader, PopMessageRequestHeader, SendMessageRequestHeaderV2,
 };
 use raptormq_protocol::heartbeat::HeartbeatData;
 use raptormq_protocol::message::MessageExt;
@@ -15,19 +17,21 @@ use raptormq_remoting::{Request, Response};
 use raptormq_testkit::peer::{consumer_data, heartbeat_request, pull_header, send_header};
 
 use super::Scene;
+use crate::harness::ledger::Allowance;
 use crate::harness::oracle::Kind;
 use crate::harness::replicas::Replicas;
-use crate::harness::topology::Topology;
+use crate::harness::topology::{Topology, broker_name};
 use crate::harness::workload::reader::Reader;
 use crate::harness::workload::remoting::decode;
 use crate::harness::workload::{Mode, Workload};
-use crate::harness::{sequence, until, within, witness};
+use crate::harness::{sequence, session, until, within, witness};
+use crate::process::tool;
 
 /// The master looks for stranded retries every ten seconds.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) fn without_limits(topology: &mut Topology, _: &mut Workload) {
-    topology.has_limits = false;
+pub(super) fn prepare(topology: &mut Topology, _: &mut Workload) {
+    (topology.has_limits, topology.has_sessions) = (false, true);
 }
 
 pub(super) fn fail_in_unusual_groups(scene: &mut Scene<'_>) -> Result<()> {
@@ -36,6 +40,7 @@ pub(super) fn fail_in_unusual_groups(scene: &mut Scene<'_>) -> Result<()> {
     return_to_pulling(replicas)?;
     give_up_without_retry_queues(replicas)?;
     block_ordered_queue(replicas)?;
+    retry_in_lmq(replicas)?;
     pop_batch_and_reset(replicas)
 }
 
@@ -125,6 +130,60 @@ fn pop_batch_and_reset(replicas: &mut Replicas) -> Result<()> {
     replicas.expect(is_reset, Kind::Stuck, "a group that pops is not reset".to_owned());
     expect_message(replicas, pop(NAME, NAME, true), "the batch after a reset")?;
     replicas.configure(replicas.master, "useServerSideResetOffset=true")
+}
+
+/// An MQTT topic may have a backslash, and its unacknowledged messages must return too.
+fn retry_in_lmq(replicas: &mut Replicas) -> Result<()> {
+    const LMQ: &str = "%LMQ%home%a\\b%";
+    replicas.command(&sequence::send(session::TOPIC, &format!("INNER_MULTI_DISPATCH\u{1}{LMQ}\u{2}"), 0))?;
+    let request = pop("gateways", LMQ, false);
+    replicas.command(&request)?;
+    expect_message(replicas, request, "the retry of an LMQ with a backslash")
+}
+
+/// As after a power loss, the table of locks is newer than the log. Late acks must not skip the next message.
+pub(super) fn ack_lost_message(scene: &mut Scene<'_>) -> Result<()> {
+    const NAME: &str = "locked";
+    const LOCKS: &str = "config/consumerOrderInfo.json";
+    scene.allow(Allowance { broker: Some(scene.broker), ..Allowance::rewind() });
+    scene.set_sending(false);
+    // The sends in flight end meanwhile.
+    scene.wait(3_000..4_000);
+    let replicas = scene.replicas();
+    let store = replicas.members[0].store();
+    let older = store.with_extension("older");
+    create_with_message(replicas, NAME)?;
+    replicas.stop_all()?;
+    tool(Command::new("cp").args(["-a", "--sparse=always"]).args([&store, &older]))?;
+    replicas.start_all()?;
+    replicas.command(&sequence::send(NAME, "", 1))?;
+    let request = pop(NAME, NAME, true);
+    let held = until("both messages are popped", || {
+        Ok(replicas.call_master(request.clone()).filter(|it| bodies(it).len() > 1))
+    })?;
+    replicas.stop_all()?;
+    fs::copy(store.join(LOCKS), older.join(LOCKS))?;
+    fs::remove_dir_all(&store)?;
+    fs::rename(older, store)?;
+    replicas.start_all()?;
+    replicas.command(&sequence::send(NAME, "", 2))?;
+    let pop_time = held.fields.get("popTime").context("no popTime")?;
+    for offset in 0..2 {
+        // The revive queue 999 marks an ordered pop.
+        let extra_info = &format!("0 {pop_time} 1000 999 0 {} 0 {offset}", broker_name(replicas.broker));
+        let ack = AckMessageRequestHeader {
+            consumer_group: NAME,
+            topic: NAME,
+            queue_id: 0,
+            extra_info,
+            offset,
+            invisible_time: None,
+        };
+        replicas.call_master(Request::new(RequestCode::ACK_MESSAGE).header(&ack));
+    }
+    expect_message(replicas, request, "the message at the offset of a lost one")?;
+    scene.set_sending(true);
+    Ok(())
 }
 
 /// The message's body is the topic's name.

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::route::TopicRouteData;
 use raptormq_remoting::Request;
 use serde_json::json;
 
-use super::Scene;
+use super::{Scene, topics};
 use crate::harness::oracle::Kind;
 use crate::harness::stage::{Stage, create_group};
 use crate::harness::topology::{BROKER_PORT, Topology, broker_name};
@@ -78,6 +79,7 @@ pub(super) fn take_address(scene: &mut Scene<'_>) -> Result<()> {
         }
         scene.stage.brokers[ordered_at].command(&create_group(name, true, 16, &json!({})))?;
     }
+    topics::create_moved(scene, &[0])?;
     let Stage { brokers, proxy, load, name_servers, binary, .. } = &mut *scene.stage;
     let (Some(proxy), [first, second]) = (proxy, &mut brokers[..]) else { bail!("the topology does not fit") };
     let (runtime, client) = (first.runtime.clone(), first.witness.client.clone());
@@ -98,6 +100,14 @@ pub(super) fn take_address(scene: &mut Scene<'_>) -> Result<()> {
     let is_spread_ordered = until("a consumer gets its settings", || Ok(is_ordered(SPREAD)))?;
     first.expect(is_spread_ordered, Kind::Reordered, "a broker that lacks a group makes it unordered".to_owned());
 
+    let has_mapping = || {
+        let request = Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).field("topic", topics::MOVED);
+        let response = runtime.block_on(client.success(&load.proxy_address(), request))?;
+        let route: TopicRouteData = raptormq_protocol::json::from_slice(&response.body).ok()?;
+        Some(route.topic_queue_mapping_by_broker.is_some())
+    };
+    until("the proxy has the static topic's route", || Ok(has_mapping()))?;
+
     // Without its name server, this consumer keeps the first broker's address.
     second.command(&sequence::send(SPREAD, "", 0))?;
     let receiver = Receiver::start(binary, &name_servers[1].address(), SPREAD)?;
@@ -106,8 +116,9 @@ pub(super) fn take_address(scene: &mut Scene<'_>) -> Result<()> {
 
     first.stop_all()?;
     second.stop_all()?;
-    // The direct clients keep a route for two seconds.
-    std::thread::sleep(Duration::from_secs(3));
+    // This also outlasts the two seconds for which the direct clients keep a route.
+    let is_ordinary = within(Duration::from_secs(6), || Ok(has_mapping().filter(|it| !it)))?.is_some();
+    first.expect(!is_ordinary, Kind::Misrouted, "the proxy drops a mapping while its brokers are down".to_owned());
     second.members[0].host.take_alias(&first.members[0].host, &proxy.host)?;
     second.members[0].start_at(&alias)?;
     until("the proxy reaches the second broker", || Ok(is_proxied(1).then_some(())))?;
@@ -139,7 +150,7 @@ impl Receiver {
     fn start(binary: &std::path::Path, name_server: &str, topic: &str) -> Result<Receiver> {
         let mut command = Command::new(binary);
         command.args(["recv", topic, "--from", "first", "-n", name_server]).stdout(File::create(Self::OUTPUT)?);
-        Ok(Receiver(command.spawn()?))
+        Ok(Receiver(command.stderr(File::create("recv.log")?).spawn()?))
     }
 
     /// The number of messages that it has printed.

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;
@@ -23,7 +23,9 @@ use crate::harness::{sequence, until, within, witness};
 const OWN_TABLE: &str = "ownTable";
 const SHARED_TABLE: &str = "sharedTable";
 /// A static topic with segments at both broker names.
-const MOVED: &str = "moved";
+pub(super) const MOVED: &str = "moved";
+/// Also has the files of mappings that `mqadmin` writes.
+const TOOLS_HOME: &str = "topic-tools";
 
 /// No key may reach another queue, and a group that was reset must keep its position.
 pub(super) fn stop_broker_name(scene: &mut Scene<'_>) -> Result<()> {
@@ -80,7 +82,31 @@ pub(super) fn start_without_volume(scene: &mut Scene<'_>) -> Result<()> {
     fs::rename(&away, &store)?;
     scene.member(master).start()?;
     scene.set_sending(true);
-    check_moved(scene, 2)
+    check_moved(scene, 2)?;
+    give_up_segment(scene)
+}
+
+/// A forced mapping omits the segment that has a group's only offset. The group must continue in the next one.
+fn give_up_segment(scene: &mut Scene<'_>) -> Result<()> {
+    scene.stage.brokers[1].command(&about_offset(RequestCode::UPDATE_CONSUMER_OFFSET).field("commitOffset", "0"))?;
+    let remap = format!("remappingStaticTopic -t {MOVED} -b {}", broker_name(1));
+    insist(scene, &remap)?;
+    let paths = fs::read_dir(TOOLS_HOME)?.flatten().map(|entry| entry.path());
+    let path =
+        paths.filter(|path| path.extension().is_some_and(|it| it == "after")).max().context("no mapping file")?;
+    let mut file = json::parse_value(&fs::read(&path)?)?;
+    for copy in file["brokerConfigMap"].as_object_mut().context("the file has no brokers")?.values_mut() {
+        if let Some(segments) = copy.pointer_mut("/mappingDetail/hostedQueues/0").and_then(|it| it.as_array_mut()) {
+            segments.remove(0);
+        }
+    }
+    fs::write(&path, file.to_string())?;
+    insist(scene, &format!("{remap} -mf {} -fr true", path.display()))?;
+    let leader = &mut scene.stage.brokers[1];
+    let query = about_offset(RequestCode::QUERY_CONSUMER_OFFSET).field("setZeroIfNotFound", "false");
+    let found = within(Duration::from_secs(10), || Ok(leader.call_master(query.clone()).filter(Response::is_success)))?;
+    leader.expect(found.is_some(), Kind::Lost, format!("a group of {MOVED} has lost its offset with a segment"));
+    Ok(())
 }
 
 /// The empty broker starts while no running one has the static topic.
@@ -180,7 +206,7 @@ fn insist(scene: &Scene<'_>, line: &str) -> Result<()> {
 
 /// Runs a command of the binary as the operator. Returns whether it has succeeded.
 pub(super) fn run(scene: &Scene<'_>, line: &str) -> Result<bool> {
-    let home = std::path::absolute("topic-tools")?;
+    let home = std::path::absolute(TOOLS_HOME)?;
     fs::create_dir_all(home.join("conf"))?;
     fs::write(home.join("conf/tools.yml"), format!("accessKey: {}\nsecretKey: {}\n", OPERATOR.0, OPERATOR.1))?;
     let mut command = Command::new(&scene.stage.binary);
