@@ -232,6 +232,9 @@ impl Replicas {
 
     /// Waits until another member acknowledges sends.
     pub(super) fn serves_without(&mut self, member: usize) -> Result<usize> {
+        if self.controllers.is_some() && self.witness.record.lock().has_gaps {
+            until("another member is the master", || Ok(self.master_besides(member)))?;
+        }
         self.served_by(|master| master != member)
     }
 
