@@ -193,6 +193,11 @@ pub(super) fn evict(replicas: &mut Replicas, limit: Duration) -> Result<bool> {
     replicas.witness.record.lock().has_gaps = true;
     let goal = fill_file(replicas)?;
     wait_for_upload(replicas)?;
+    expire(replicas, goal, limit)
+}
+
+/// Has the members delete the log files before an offset as expired. Returns whether all did so in time.
+pub(super) fn expire(replicas: &Replicas, goal: u64, limit: Duration) -> Result<bool> {
     let deleted = within(limit, || {
         let mut has_deleted = true;
         for (member, node) in replicas.members.iter().enumerate() {

@@ -1,5 +1,6 @@
 /* Preloaded into a server. The file `machine` in its working directory has the seconds by which its wall clock is
- * shifted, and what hangs: 1 for syncs, 2 for writes too. The file `boot_id` there replaces the kernel's. */
+ * shifted, and what hangs: 1 for syncs, 2 for writes too, -1 for syncs briefly.
+ * The file `boot_id` there replaces the kernel's. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -28,6 +29,7 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
 }
 
 static void hang(int64_t level) {
+    if (machine != MAP_FAILED && machine->hang == -level) usleep(50000);
     while (machine != MAP_FAILED && machine->hang >= level) usleep(20000);
 }
 

@@ -14,6 +14,7 @@ mod archive;
 mod balancer;
 mod bucket;
 mod compacted;
+mod console;
 mod controllers;
 mod elections;
 mod event;

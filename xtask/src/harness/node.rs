@@ -21,6 +21,8 @@ use crate::process::{signal, tool};
 /// Disk usage in percent: above `diskSpaceCleanForciblyRatio`, and above `diskSpaceWarningLevelRatio`.
 pub(super) const DELETING: u64 = 87;
 pub(super) const REJECTING: u64 = 93;
+/// Above the numbers of all other hosts.
+const SPARE_HOST: usize = 40;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Program {
@@ -58,6 +60,8 @@ pub(super) struct Injection(Child);
 /// What does not return at a server.
 #[derive(Clone, Copy)]
 pub(super) enum Hang {
+    /// Each sync takes 50 ms longer.
+    SyncsBriefly = -1,
     Nothing,
     Syncs,
     /// Syncs too.
@@ -92,6 +96,15 @@ impl Node {
             machine,
             server: None,
         })
+    }
+
+    /// A broker on another machine, with a copy of this one's keys and its own store. A schedule can have one.
+    pub(super) fn spare(&self) -> anyhow::Result<Node> {
+        let mut spare =
+            Node::new(self.program, self.home.with_file_name("spare"), &self.binary, Host::new(SPARE_HOST)?)?;
+        fs::create_dir(spare.disk())?;
+        spare.keys = format!("{}storePathRootDir={}\n", self.keys, spare.store().display());
+        Ok(spare)
     }
 
     /// Gives it its own small file system.

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::heartbeat::HeartbeatData;
 use raptormq_remoting::Request;
@@ -11,7 +11,7 @@ use raptormq_testkit::peer::heartbeat_request;
 use serde_json::json;
 
 use super::{Scene, routing, topics};
-use crate::harness::node::Node;
+use crate::harness::console::Console;
 use crate::harness::oracle::Kind;
 use crate::harness::topology::{APPLICATION, CLUSTER, Topology};
 use crate::harness::workload::remoting::Remoting;
@@ -71,7 +71,8 @@ pub(super) fn start_slave_without_keys(scene: &mut Scene<'_>) -> Result<()> {
     scene.replicas().settle().map(drop)
 }
 
-/// The proxy copies the users of one broker name. It must not stay with one that has lost them or missed a deletion.
+/// The proxy and the console copy the users of one broker name. They must not stay with one that has lost them or missed
+/// a deletion.
 pub(super) fn miss_changes_of_users(scene: &mut Scene<'_>) -> Result<()> {
     (0..2).for_each(|broker| scene.allow(scene.crash(broker)));
     lose_users(scene)?;
@@ -80,21 +81,25 @@ pub(super) fn miss_changes_of_users(scene: &mut Scene<'_>) -> Result<()> {
         let create = create_user(user);
         scene.stage.brokers.iter_mut().try_for_each(|replicas| replicas.command(&create).map(drop))?;
         until("the proxy admits a new user", || Ok(is_admitted(scene, (user, PASSWORD)).filter(|it| *it)))?;
+        let console = (stale == 1).then(|| Console::start(scene.stage, Some((user, PASSWORD)))).transpose()?;
         let (delete, current) = (about(RequestCode::AUTH_DELETE_USER, user), 1 - stale);
         scene.stage.brokers[stale].stop_all()?;
         let is_deleted = topics::run(scene, &format!("mqadmin deleteUser -c {CLUSTER} -u {user}"))?;
         scene.replicas().expect(!is_deleted, Kind::Misreported, "deleteUser misses a broker, but succeeds".to_owned());
         scene.stage.brokers[current].command(&delete)?;
         expect_admission(scene, (user, PASSWORD), false)?;
+        expect_session(scene, console.as_ref(), false)?;
         scene.stage.brokers[stale].settle()?;
         if stale == 0 {
             // The stale broker is the first by name.
-            proxy(scene)?.stop()?;
-            proxy(scene)?.start()?;
+            scene.proxy()?.stop()?;
+            scene.proxy()?.start()?;
         } else {
             scene.stage.brokers[current].stop_all()?;
             until("the other broker stands in", || Ok(is_admitted(scene, (user, PASSWORD)).filter(|it| *it)))?;
+            expect_session(scene, console.as_ref(), true)?;
             scene.stage.brokers[current].settle()?;
+            expect_session(scene, console.as_ref(), false)?;
         }
         expect_admission(scene, APPLICATION, true)?;
         expect_admission(scene, (user, PASSWORD), false)?;
@@ -106,11 +111,11 @@ pub(super) fn miss_changes_of_users(scene: &mut Scene<'_>) -> Result<()> {
 /// The first broker returns without its users before the proxy has noticed its absence.
 fn lose_users(scene: &mut Scene<'_>) -> Result<()> {
     expect_admission(scene, APPLICATION, true)?;
-    proxy(scene)?.signal("STOP")?;
+    scene.proxy()?.signal("STOP")?;
     scene.replicas().stop_all()?;
     fs::remove_file(scene.member(0).store().join("config/auth.json"))?;
     scene.replicas().settle()?;
-    proxy(scene)?.signal("CONT")?;
+    scene.proxy()?.signal("CONT")?;
     // The proxy copies the users every five seconds.
     scene.wait(6_000..7_000);
     expect_admission(scene, APPLICATION, true)?;
@@ -120,8 +125,8 @@ fn lose_users(scene: &mut Scene<'_>) -> Result<()> {
     // The proxy now has the second broker's users. It chooses again when it starts.
     scene.stage.brokers[1].stop_all()?;
     scene.stage.brokers[1].settle()?;
-    proxy(scene)?.stop()?;
-    proxy(scene)?.start()
+    scene.proxy()?.stop()?;
+    scene.proxy()?.start()
 }
 
 /// A prefix ends at the first `*`, so this entry would allow every topic.
@@ -142,10 +147,6 @@ fn about(code: RequestCode, user: &str) -> Request {
     Request::new(code).field("username", user)
 }
 
-fn proxy<'a>(scene: &'a mut Scene<'_>) -> Result<&'a mut Node> {
-    scene.stage.proxy.as_mut().context("the event needs a proxy in cluster mode")
-}
-
 /// `None` if the proxy does not respond.
 fn is_admitted(scene: &Scene<'_>, user: (&str, &str)) -> Option<bool> {
     let (client, address) = (Remoting::new(Vec::new(), Path::Port8080, Some(user)), scene.stage.load.proxy_address());
@@ -157,5 +158,14 @@ fn expect_admission(scene: &mut Scene<'_>, user: (&str, &str), expected: bool) -
     let outcome = within(Duration::from_secs(20), || Ok(is_admitted(scene, user).filter(|it| *it == expected)))?;
     let detail = format!("the proxy {} {}", if expected { "rejects the user" } else { "admits the deleted" }, user.0);
     scene.replicas().expect(outcome.is_some(), Kind::Metadata, detail);
+    Ok(())
+}
+
+fn expect_session(scene: &mut Scene<'_>, console: Option<&Console>, expected: bool) -> Result<()> {
+    let Some(console) = console else { return Ok(()) };
+    let outcome = within(Duration::from_secs(30), || Ok((console.is_logged_in()? == expected).then_some(())))?;
+    let detail =
+        if expected { "the console ignores the only running broker" } else { "the console admits a deleted user" };
+    scene.replicas().expect(outcome.is_some(), Kind::Metadata, detail.to_owned());
     Ok(())
 }

@@ -12,9 +12,10 @@ use super::Scene;
 use super::network::{between, without};
 use super::process::{Fault, hand_over, restart};
 use crate::harness::ledger::Allowance;
-use crate::harness::node::Node;
-use crate::harness::topology::{CLUSTER, Shape, broker_name};
-use crate::harness::{Draw as _, until};
+use crate::harness::node::{Hang, Node};
+use crate::harness::topology::{CLUSTER, Shape, Topology, broker_name};
+use crate::harness::workload::Workload;
+use crate::harness::{Draw as _, until, within};
 
 /// How long the controllers wait for a master to hand over, before they elect its successor anyway.
 const HAND_OVER_MAX: Duration = Duration::from_secs(2);
@@ -144,6 +145,32 @@ pub(super) fn wipe_one(scene: &mut Scene<'_>) -> Result<()> {
     [victim, behind].into_iter().try_for_each(|controller| scene.controller(controller).start())?;
     scene.wait(2_000..8_000);
     Ok(())
+}
+
+pub(super) fn with_three_standalone(topology: &mut Topology, _: &mut Workload) {
+    for control in topology.control.iter_mut() {
+        (control.controller_count, control.is_in_name_server) = (3, false);
+    }
+}
+
+/// A rollout with new volumes, which trusts `/readyz`. Slow disks prolong each change of the voters.
+pub(super) fn wipe_in_turn(scene: &mut Scene<'_>) -> Result<()> {
+    scene.allow_crash();
+    scene.stage.controller_nodes().iter().try_for_each(|node| node.hang(Hang::SyncsBriefly))?;
+    let mut number = 0;
+    for _ in 0..6 {
+        // The leader is next, unless it has just been replaced.
+        let leader = scene.controllers()?.leader()?;
+        number = if leader == number { (leader + 1) % 3 } else { leader };
+        let node = scene.controller(number);
+        wipe(node)?;
+        node.spawn()?;
+        // The inner wait keeps the polls frequent.
+        until("an emptied controller is ready", || {
+            within(Duration::from_millis(300), || Ok(node.is_ready().then_some(())))
+        })?;
+    }
+    scene.stage.controller_nodes().iter().try_for_each(|node| node.hang(Hang::Nothing))
 }
 
 /// The controllers rebuild their state from a running master. If that has been restarted too, the operator elects it.

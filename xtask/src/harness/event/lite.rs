@@ -1,20 +1,26 @@
 //! Mishaps that concern lite topics and LMQs.
 
 use std::fs;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use raptormq_protocol::body::LiteClientInfo;
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::header::LiteSessionHeader;
 use raptormq_protocol::message::batch::{self, InnerMessage};
 use raptormq_remoting::Request;
 use raptormq_testkit::peer::send_header;
+use serde_json::json;
 
-use super::Scene;
+use super::{Scene, disk, topics};
 use crate::harness::oracle::Kind;
 use crate::harness::replicas::Replicas;
+use crate::harness::stage::create_group;
 use crate::harness::topology::Topology;
+use crate::harness::workload::reader::{LITE_TOPIC, Reader};
 use crate::harness::workload::remoting::offset;
-use crate::harness::workload::{Workload, send_lite};
-use crate::harness::{sequence, session, until, witness};
+use crate::harness::workload::{Mode, Sharing, Workload, send_lite};
+use crate::harness::{archive, sequence, session, until, within, witness};
 
 pub(super) fn with_proxies(topology: &mut Topology, _: &mut Workload) {
     (topology.has_local_proxies, topology.has_access_control, topology.has_limits) = (true, false, false);
@@ -22,6 +28,11 @@ pub(super) fn with_proxies(topology: &mut Topology, _: &mut Workload) {
 
 pub(super) fn with_lmqs(topology: &mut Topology, _: &mut Workload) {
     topology.has_sessions = true;
+}
+
+pub(super) fn with_acting_master(topology: &mut Topology, workload: &mut Workload) {
+    topics::without_other_senders(topology, workload);
+    (topology.has_acting_master, topology.slaves_serve_reads) = (true, true);
 }
 
 /// The second broker name gets a parent topic without its type. Every acknowledged message must be in its lite topic.
@@ -73,6 +84,88 @@ pub(super) fn lack_lmq_ends(scene: &mut Scene<'_>) -> Result<()> {
     fs::remove_file(&marker)?;
     scene.member(master).start()?;
     until("the delayed message is in its LMQ", || Ok((end_of(scene.replicas(), LMQ)? > 0).then_some(())))
+}
+
+/// A new slave begins with the last log file, and acts as master. The group must still get the earlier messages.
+pub(super) fn act_without_backlog(scene: &mut Scene<'_>) -> Result<()> {
+    const PARENT: &str = "actingParent";
+    scene.allow_crash();
+    let (master, slave) = (scene.master, scene.slave());
+    let replicas = scene.replicas();
+    replicas.members[master].stop()?;
+    replicas.members[master].keys += "syncFromLastFile=true\n";
+    replicas.settle()?;
+    create_with_group(replicas, PARENT, "Shared")?;
+    let reader = Reader::new(&replicas.load, replicas.broker, PARENT, Mode::Fifo, Some(Sharing::Shared));
+    replicas.command(&send(PARENT, LITE_TOPIC, 0))?;
+    until("the group has an offset", || Ok(replicas.runtime.block_on(reader.process()).pop()))?;
+    replicas.command(&send(PARENT, LITE_TOPIC, 1))?;
+    archive::create_topics().iter().try_for_each(|create| replicas.command(create).map(drop))?;
+    archive::fill_file(replicas)?;
+    replicas.command(&send(PARENT, LITE_TOPIC, 2))?;
+    replicas.members[slave].stop()?;
+    disk::empty_slave(scene, slave)?;
+    let start = scene.replicas().statistic(slave, "commitLogMinOffset");
+    ensure!(start != Some(0), "the new slave has copied the whole log");
+
+    let (replicas, mut bodies) = (scene.replicas(), Vec::new());
+    let mut consume = |replicas: &Replicas, seconds| {
+        within(Duration::from_secs(seconds), || {
+            bodies.extend(replicas.runtime.block_on(reader.process()));
+            Ok(bodies.iter().position(|body| body == "1"))
+        })
+    };
+    replicas.members[master].stop()?;
+    until("the slave acts as master", || {
+        Ok(replicas.call(slave, subscribe(PARENT, "observer", "other")).filter(|it| it.is_success()))
+    })?;
+    consume(replicas, 6)?;
+    replicas.settle()?;
+    let is_delivered = consume(replicas, 30)?.is_some();
+    replicas.expect(is_delivered, Kind::Lost, format!("a lite group skips message 1, and gets {bodies:?}"));
+    Ok(())
+}
+
+/// A broker reads the takeovers of two proxies in the wrong order, as after a stall. The later one must win, as it does at
+/// other brokers.
+pub(super) fn take_over_late(replicas: &mut Replicas) -> Result<()> {
+    const PARENT: &str = "exclusiveParent";
+    create_with_group(replicas, PARENT, "Exclusive")?;
+    until("two takeovers arrive together", || {
+        let (begun, now_us) = (Instant::now(), UNIX_EPOCH.elapsed()?.as_micros() as i64);
+        for (session, client_id, version) in [(1, "later", now_us), (2, "earlier", now_us - 500_000)] {
+            let header = LiteSessionHeader { session, version, has_expired: false };
+            replicas.command(&subscribe(PARENT, client_id, LITE_TOPIC).header(&header))?;
+        }
+        Ok((begun.elapsed() < Duration::from_secs(1)).then_some(()))
+    })?;
+    let query = Request::new(RequestCode::GET_LITE_CLIENT_INFO).field("parentTopic", PARENT).field("group", PARENT);
+    let later: LiteClientInfo =
+        raptormq_protocol::json::from_slice(&replicas.command(&query.field("clientId", "later"))?.body)?;
+    replicas.expect(
+        later.lite_topic_count == 1,
+        Kind::Stuck,
+        "the last subscriber loses an exclusive lite topic".to_owned(),
+    );
+    Ok(())
+}
+
+/// Creates a parent topic, and binds a group of the same name to it.
+pub(super) fn create_with_group(replicas: &mut Replicas, parent: &str, model: &str) -> Result<()> {
+    replicas.command(&witness::create_topic(parent, 1).field("attributes", "+message.type=LITE"))?;
+    let attributes = json!({ "+lite.bind.topic": parent, "+lite.sub.model": model });
+    replicas.command(&create_group(parent, true, 16, &attributes)).map(drop)
+}
+
+pub(super) fn send(parent: &str, lite_topic: &str, number: u64) -> Request {
+    sequence::send(parent, &format!("__LITE_TOPIC\u{1}{lite_topic}\u{2}"), number)
+}
+
+fn subscribe(parent: &str, client_id: &str, lite_topic: &str) -> Request {
+    let change = json!({
+        "action": "PARTIAL_ADD", "clientId": client_id, "group": parent, "topic": parent, "liteTopicSet": [lite_topic],
+    });
+    Request::new(RequestCode::LITE_SUBSCRIPTION_CTL).body(json!({ "subscriptionSet": [change] }).to_string())
 }
 
 pub(super) fn end_of(replicas: &mut Replicas, queue: &str) -> Result<i64> {

@@ -6,18 +6,24 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use super::{Scene, disk};
+use super::{Scene, disk, topics};
 use crate::harness::ledger::Allowance;
-use crate::harness::node::Hang;
+use crate::harness::node::{Hang, Node};
 use crate::harness::oracle::{Kind, Violation};
-use crate::harness::topology::Topology;
-use crate::harness::within;
+use crate::harness::replicas::Replicas;
+use crate::harness::topology::{LOG_FILE_BYTES, Topology, group_keys};
 use crate::harness::workload::Workload;
+use crate::harness::{sequence, until, within};
 use crate::process::{Flush, tool};
 
 /// With tiered storage, the bucket decides who may lead.
 pub(super) fn without_bucket(topology: &mut Topology, _: &mut Workload) {
     (topology.is_tiered, topology.archive) = (false, None);
+}
+
+pub(super) fn with_unread_slaves(topology: &mut Topology, workload: &mut Workload) {
+    topics::without_other_senders(topology, workload);
+    (topology.slaves_serve_reads, topology.has_limits) = (false, false);
 }
 
 pub(super) fn with_async_flush(topology: &mut Topology, _: &mut Workload) {
@@ -75,6 +81,45 @@ pub(super) fn regroup_with_stale_logs(scene: &mut Scene<'_>) -> Result<()> {
     scene.replicas().start_all()?;
     scene.wait(3_000..5_000);
     Ok(fs::remove_dir(obstacle)?)
+}
+
+/// A member gets the volume of another group without `raptormq.group`, and joins before the others have elected a master.
+pub(super) fn start_foreign_log(scene: &mut Scene<'_>) -> Result<()> {
+    scene.allow_crash();
+    let member = scene.slave();
+    let foreign = write_longer_log(scene.replicas())?;
+    fs::remove_file(foreign.store().join("raptormq.group"))?;
+    let keys = scene.member(member).keys.clone();
+    scene.member(member).keys += &format!("storePathRootDir={}\n", foreign.store().display());
+    let others = scene.others(member);
+    scene.host(others[0]).block(scene.host(others[1]))?;
+    scene.replicas().start_all()?;
+    scene.wait(3_000..4_000);
+    scene.host(others[0]).unblock(scene.host(others[1]))?;
+    let master = until("the group has a master", || Ok(scene.replicas().find_master()))?;
+    ensure!(master != member, Violation::new(Kind::Lost, "the log of another group is elected".to_owned()));
+    scene.replicas().serves_without(member)?;
+    scene.member(member).keys = keys;
+    scene.member(member).kill()
+}
+
+/// Kills the members, and returns the only member of another group, whose log is longer than theirs.
+fn write_longer_log(replicas: &mut Replicas) -> Result<Node> {
+    const BODY_BYTES: u64 = LOG_FILE_BYTES / 4;
+    let goal = replicas.log_end(replicas.master)? + 2 * LOG_FILE_BYTES;
+    replicas.members.iter_mut().try_for_each(Node::kill)?;
+    let mut spare = replicas.members[0].spare()?;
+    let host = spare.host.address.clone();
+    spare.keys += &format!("namesrvAddr=\nbrokerIP1={host}\nbrokerIP2={host}\n");
+    spare.role_keys = group_keys(replicas.broker, 0, &[host]);
+    spare.start()?;
+    let (address, send) = (spare.address(), sequence::send("foreign", "", 0).body(vec![0; BODY_BYTES as usize]));
+    for _ in 0..goal / BODY_BYTES {
+        until("the other group stores a message", || {
+            Ok(replicas.runtime.block_on(replicas.witness.client.success(&address, send.clone())))
+        })?;
+    }
+    spare.stop().map(|()| spare)
 }
 
 /// A slave loses records that only it and the master have. It must not elect the member that was away.

@@ -15,12 +15,14 @@ mod controlled_mishaps;
 mod controller;
 mod degraded;
 mod disk;
+mod grpc_clients;
 mod lite;
 mod lmqs;
 mod membership;
 mod network;
 mod operator;
 mod process;
+mod rehearsal;
 mod restore;
 mod retention;
 mod retries;
@@ -260,6 +262,19 @@ pub(super) static MISHAPS: &[Mishap] = &[
         .with(topics::without_other_senders),
     mishap("a FIFO lock outlives its last message", &[Single], retries::ack_lost_message)
         .with(topics::without_other_senders),
+    mishap("gRPC clients fail at servers with low limits", &[Single], grpc_clients::run_at_low_limits)
+        .with(grpc_clients::prepare),
+    mishap("a second cluster registers beside a proxy's", &[Single], routing::add_cluster)
+        .beside(Single)
+        .with(grpc_clients::prepare),
+    mishap("a restore and an older catalog are rehearsed", &[Single], rehearsal::rehearse)
+        .with(bucket::without_pending_messages),
+    mishap("a new slave acts as master without the lite backlog", &[Pair], lite::act_without_backlog)
+        .with(lite::with_acting_master),
+    mishap("all members start together, one with the log of another group", &[Group], membership::start_foreign_log)
+        .with(membership::with_unread_slaves),
+    mishap("each controller is emptied as soon as the previous one is ready", CONTROLLED, controller::wipe_in_turn)
+        .with(controller::with_three_standalone),
 ];
 
 /// These can only be a schedule's first event.
@@ -347,6 +362,10 @@ impl Scene<'_> {
 
     fn member(&mut self, member: usize) -> &mut Node {
         &mut self.replicas().members[member]
+    }
+
+    fn proxy(&mut self) -> Result<&mut Node> {
+        self.stage.proxy.as_mut().context("the event needs a proxy in cluster mode")
     }
 
     fn controllers(&self) -> Result<Arc<Controllers>> {

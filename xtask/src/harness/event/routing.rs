@@ -5,9 +5,10 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::route::TopicRouteData;
 use raptormq_remoting::Request;
+use raptormq_testkit::raw::{self, Outcome, Raw};
 use serde_json::json;
 
 use super::{Scene, topics};
@@ -47,14 +48,70 @@ pub(super) fn strand_at_empty_name_server(scene: &mut Scene<'_>) -> Result<()> {
     }
     // The proxy keeps a lost route for ten seconds.
     scene.wait(12_000..13_000);
+    let is_serving = accepts_sends(scene)?;
+    let detail = "the proxy accepts no sends, although a name server has the broker".to_owned();
+    scene.replicas().expect(is_serving, Kind::Stuck, detail);
+    scene.members().iter().try_for_each(|member| member.host.unblock(&scene.stage.name_servers[1].host))
+}
+
+/// Whether the proxy acknowledges a new message of the gRPC producer.
+fn accepts_sends(scene: &Scene<'_>) -> Result<bool> {
     let (load, since) = (&scene.stage.load, scene.stage.load.now());
     let sent = within(Duration::from_secs(20), || {
         let ledger = load.ledger.lock();
         Ok(ledger.messages.iter().position(|it| it.topic == 0 && it.sent > since && it.acknowledged.is_some()))
     })?;
-    let detail = "the proxy accepts no sends, although a name server has the broker".to_owned();
-    scene.replicas().expect(sent.is_some(), Kind::Stuck, detail);
-    scene.members().iter().try_for_each(|member| member.host.unblock(&scene.stage.name_servers[1].host))
+    Ok(sent.is_some())
+}
+
+/// The proxy has the default `rocketMQClusterName`, and its cluster has another name. The second broker name is down, and
+/// returns in a cluster of its own.
+pub(super) fn add_cluster(scene: &mut Scene<'_>) -> Result<()> {
+    (0..2).for_each(|broker| scene.allow(scene.crash(broker)));
+    scene.proxy()?.stop()?;
+    for (replicas, name) in scene.stage.brokers.iter_mut().zip(["Shop", "Logs"]) {
+        replicas.stop_all()?;
+        replicas.members[0].role_keys = format!("brokerClusterName={name}\n");
+    }
+    scene.replicas().settle()?;
+    scene.proxy()?.start()?;
+    until("the proxy accepts sends", || Ok(accepts_sends(scene)?.then_some(())))?;
+    query_as_4_x_client(scene)?;
+    scene.stage.brokers[1].settle()?;
+    // The proxy's copy of the access control settings lasts for a minute.
+    scene.wait(62_000..64_000);
+    let is_serving = accepts_sends(scene)?;
+    scene.replicas().expect(is_serving, Kind::Stuck, "the proxy accepts no sends beside a second cluster".to_owned());
+    for replicas in &mut scene.stage.brokers {
+        replicas.stop_all()?;
+        replicas.members[0].role_keys.clear();
+    }
+    Ok(())
+}
+
+/// Java's client 4.x takes any error for a missing offset, and skips its backlog. Only the first broker name runs.
+fn query_as_4_x_client(scene: &Scene<'_>) -> Result<()> {
+    let replicas = &scene.stage.brokers[0];
+    let query = async |broker| {
+        let header = json!({
+            "code": RequestCode::QUERY_CONSUMER_OFFSET.0, "language": "JAVA", "version": 409, "opaque": 1, "flag": 0,
+            "extFields": {
+                "consumerGroup": witness::GROUP, "topic": witness::TOPIC, "queueId": "0", "bname": broker_name(broker),
+            },
+        });
+        let mut client = Raw::connect(&replicas.load.proxy_address()).await.ok()?;
+        client.say(&raw::frame(header.to_string().as_bytes(), &[])).await;
+        match tokio::time::timeout(Duration::from_secs(5), client.outcome()).await.ok()? {
+            Outcome::Answered(code, _) => Some(code),
+            Outcome::Closed => None,
+        }
+    };
+    until("a 4.x client gets its offset", || {
+        Ok(replicas.runtime.block_on(query(0)).filter(|code| *code == ResponseCode::SUCCESS))
+    })?;
+    let code = replicas.runtime.block_on(query(1));
+    replicas.expect(code.is_none(), Kind::Lost, format!("a 4.x client gets {code:?} for a broker that is down"));
+    Ok(())
 }
 
 /// Clients cannot find the master, so it must hand over to a member that is registered.

@@ -12,6 +12,7 @@ use raptormq_protocol::route::TopicRouteData;
 use raptormq_remoting::{Request, Response};
 
 use super::{Scene, bucket, process};
+use crate::harness::console::Console;
 use crate::harness::ledger::Allowance;
 use crate::harness::oracle::Kind;
 use crate::harness::topology::{CLUSTER, OPERATOR, Topology, broker_name};
@@ -34,6 +35,8 @@ pub(super) fn stop_broker_name(scene: &mut Scene<'_>) -> Result<()> {
         scene.stage.brokers[broker].command(&create)?;
     }
     move_and_reset(scene)?;
+    let console = Console::start(scene.stage, None)?;
+    extend_table(scene, &console)?;
 
     process::stop_together(scene)?;
     let has_left = |route: TopicRouteData| route.broker_datas.iter().all(|data| data.broker_name != broker_name(0));
@@ -42,6 +45,8 @@ pub(super) fn stop_broker_name(scene: &mut Scene<'_>) -> Result<()> {
             Ok(route(scene, name_server, SHARED_TABLE).is_some_and(has_left).then_some(()))
         })?;
     }
+    extend_table(scene, &console)?;
+    drop(console);
     check_keys(scene)?;
     let commit = about_offset(RequestCode::UPDATE_CONSUMER_OFFSET).field("commitOffset", "0");
     scene.stage.brokers[1].call_master(commit);
@@ -51,6 +56,23 @@ pub(super) fn stop_broker_name(scene: &mut Scene<'_>) -> Result<()> {
     let response = leader.command(&about_offset(RequestCode::QUERY_CONSUMER_OFFSET))?;
     let offset = response.fields.get("offset");
     leader.expect(offset == Some("0"), Kind::Lost, format!("a group of {MOVED} was reset to 0, but is at {offset:?}"));
+    Ok(())
+}
+
+/// The operator saves the console's form of a compacted topic for the other broker name.
+fn extend_table(scene: &mut Scene<'_>, console: &Console) -> Result<()> {
+    let form = serde_json::json!({
+        "topic": OWN_TABLE, "brokers": [broker_name(1)], "readQueues": 1, "writeQueues": 1, "perm": 6, "compacted": true,
+    });
+    let is_rejection =
+        |response: &str| ["would move its keys", "whose brokers are down"].iter().any(|it| response.contains(it));
+    let rejected =
+        within(Duration::from_secs(20), || Ok(is_rejection(&console.post("topic/save", &form)?).then_some(())))?;
+    scene.replicas().expect(
+        rejected.is_some(),
+        Kind::Reordered,
+        format!("the console does not refuse to extend {OWN_TABLE}"),
+    );
     Ok(())
 }
 

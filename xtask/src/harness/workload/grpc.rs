@@ -28,7 +28,7 @@ const POLLING_TIME: Duration = Duration::from_secs(5);
 const DATE: &str = "20250101T000000Z";
 
 pub(super) struct Grpc {
-    channel: Channel,
+    pub(super) channel: Channel,
     headers: Vec<(&'static str, String)>,
 }
 
@@ -40,6 +40,7 @@ macro_rules! call {
         timeout(REQUEST_TIMEOUT, call).await.ok().and_then(Result::ok).map(tonic::Response::into_inner)
     }};
 }
+pub(super) use call;
 
 impl Grpc {
     pub(super) fn producer(load: &Load, topic: &str) -> Arc<Grpc> {
@@ -56,7 +57,7 @@ impl Grpc {
         Grpc::start(load, id, client_type, subscribing(group, topic))
     }
 
-    fn new(load: &Load, id: String) -> Grpc {
+    pub(super) fn new(load: &Load, id: String) -> Grpc {
         let endpoint =
             Endpoint::from_shared(format!("http://{}:8081", load.proxy_host)).expect("the host is an address");
         let mut headers = vec![("x-mq-client-id", id), ("x-mq-date-time", DATE.to_owned())];
@@ -91,7 +92,7 @@ impl Grpc {
         grpc
     }
 
-    fn request<T>(&self, message: T, deadline: Option<Duration>) -> tonic::Request<T> {
+    pub(super) fn request<T>(&self, message: T, deadline: Option<Duration>) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         for (name, value) in &self.headers {
             request.metadata_mut().insert(*name, value.parse().expect("the headers are ASCII"));
@@ -100,16 +101,19 @@ impl Grpc {
         request
     }
 
-    async fn open_telemetry(&self, settings: pb::Settings) -> Option<tonic::Streaming<pb::TelemetryCommand>> {
-        let first = pb::TelemetryCommand { status: None, command: Some(Command::Settings(settings)) };
-        let commands = futures_util::stream::iter([first]).chain(futures_util::stream::pending());
+    pub(super) async fn open_telemetry(
+        &self,
+        settings: Option<pb::Settings>,
+    ) -> Option<tonic::Streaming<pb::TelemetryCommand>> {
+        let first = settings.map(|it| pb::TelemetryCommand { status: None, command: Some(Command::Settings(it)) });
+        let commands = futures_util::stream::iter(first).chain(futures_util::stream::pending());
         let mut stub = MessagingServiceClient::new(self.channel.clone());
         Some(stub.telemetry(self.request(commands, None)).await.ok()?.into_inner())
     }
 
     /// Responds to transaction checks until the stream ends.
     async fn telemetry(&self, settings: pb::Settings) -> Option<()> {
-        let mut stream = self.open_telemetry(settings).await?;
+        let mut stream = self.open_telemetry(Some(settings)).await?;
         loop {
             if let Some(Command::RecoverOrphanedTransactionCommand(check)) = stream.message().await.ok()??.command {
                 let message = check.message?;
@@ -200,17 +204,11 @@ impl Grpc {
     }
 
     pub(super) async fn receive(&self, subscription: &Subscription) -> Option<Vec<Received>> {
-        let broker = Some(pb::Broker { name: broker_name(subscription.broker).to_owned(), ..Default::default() });
-        let queue = pb::MessageQueue { topic: pb::resource(&subscription.topic), id: -1, broker, ..Default::default() };
-        let request = pb::ReceiveMessageRequest {
-            group: pb::resource(&subscription.group),
-            message_queue: Some(queue),
-            filter_expression: everything(),
-            batch_size: subscription.batch_max as i32,
-            invisible_duration: Some(pb::duration(INVISIBLE_TIME.as_millis() as i64)),
-            long_polling_timeout: Some(pb::duration(POLLING_TIME.as_millis() as i64)),
-            ..Default::default()
-        };
+        let Subscription { group, topic, broker, batch_max, .. } = subscription;
+        self.messages(receive_request(group, topic, *broker, *batch_max)).await?.into_iter().map(received).collect()
+    }
+
+    pub(super) async fn messages(&self, request: pb::ReceiveMessageRequest) -> Option<Vec<pb::Message>> {
         let deadline = POLLING_TIME + REQUEST_TIMEOUT;
         let receive = async {
             let mut stub = MessagingServiceClient::new(self.channel.clone());
@@ -219,7 +217,7 @@ impl Grpc {
             while let Some(part) = parts.message().await.ok()? {
                 match part.content? {
                     Content::Status(status) => code = status.code,
-                    Content::Message(message) => messages.push(received(message)?),
+                    Content::Message(message) => messages.push(message),
                     Content::DeliveryTimestamp(_) => {}
                 }
             }
@@ -264,13 +262,27 @@ pub(in crate::harness) async fn is_told_to_keep_order(load: &Load, group: &str, 
     let (client_type, pub_sub) = (Some(pb::ClientType::PushConsumer.into()), Some(subscribing(group, topic)));
     let grpc = Grpc::new(load, format!("{group}@starting"));
     let exchange = async {
-        let mut stream = grpc.open_telemetry(pb::Settings { client_type, pub_sub, ..Default::default() }).await?;
+        let mut stream = grpc.open_telemetry(Some(pb::Settings { client_type, pub_sub, ..Default::default() })).await?;
         match stream.message().await.ok()??.command? {
             Command::Settings(pb::Settings { pub_sub: Some(PubSub::Subscription(told)), .. }) => Some(told.fifo()),
             _ => None,
         }
     };
     timeout(REQUEST_TIMEOUT, exchange).await.ok()?
+}
+
+pub(super) fn receive_request(group: &str, topic: &str, broker: usize, batch_max: usize) -> pb::ReceiveMessageRequest {
+    let broker = Some(pb::Broker { name: broker_name(broker).to_owned(), ..Default::default() });
+    let queue = pb::MessageQueue { topic: pb::resource(topic), id: -1, broker, ..Default::default() };
+    pb::ReceiveMessageRequest {
+        group: pb::resource(group),
+        message_queue: Some(queue),
+        filter_expression: everything(),
+        batch_size: batch_max as i32,
+        invisible_duration: Some(pb::duration(INVISIBLE_TIME.as_millis() as i64)),
+        long_polling_timeout: Some(pb::duration(POLLING_TIME.as_millis() as i64)),
+        ..Default::default()
+    }
 }
 
 fn subscribing(group: &str, topic: &str) -> PubSub {
@@ -282,7 +294,7 @@ fn everything() -> Option<pb::FilterExpression> {
     Some(pb::FilterExpression { r#type: pb::FilterType::Tag.into(), expression: "*".to_owned() })
 }
 
-fn is_ok(status: &Option<pb::Status>) -> bool {
+pub(super) fn is_ok(status: &Option<pb::Status>) -> bool {
     status.as_ref().is_some_and(|status| status.code == i32::from(pb::Code::Ok))
 }
 

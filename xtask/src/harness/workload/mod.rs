@@ -7,6 +7,7 @@
 mod consumer;
 mod grpc;
 mod lite;
+pub(super) mod probe;
 mod producer;
 mod push;
 pub(super) mod reader;
