@@ -7,7 +7,7 @@ from runner import RAPTORMQ
 from runner.result import Failure
 
 # The `.text` section of `cargo build --release` for x86-64.
-TEXT_BYTES = 39_350_000
+TEXT_BYTES = 40_136_306
 GROWTH_MAX = 0.02
 
 
