@@ -8,6 +8,7 @@ import frames, launcher
 
 SEND, PULL, QUERY, OFFSET, COMMIT, CREATE_TOPIC, TOPICS, UPDATE_BROKER, MAX, MIN = 10, 11, 12, 14, 15, 17, 21, 25, 30, 31
 VIEW, END, UPDATE_ACCOUNT, PUT_KV, GET_KV, CREATE_GROUP, GROUPS, UPDATE_NAMESRV = 33, 37, 50, 100, 101, 200, 201, 318
+ROUTE, DRAIN = 105, 205
 PREPARED, COMMITTED, ROLLED_BACK = 4, 8, 12
 PATIENCE_S = 60
 
@@ -15,6 +16,7 @@ ADMIN, READER = ("operator", "operator-secret"), ("accountant", "accountant-secr
 QUEUES = {"Orders": 2, "Delayed": 1, "Payments": 1, "Empty": 3}
 OFFSETS = [("billing", 0, 7), ("billing", 1, 3), ("audit", 1, 11)]
 KV = {"namespace": "ORDER_TOPIC_CONFIG", "key": "Orders"}
+REMEMBERED = {"namespace": "COMPACTED_TOPICS", "key": "Prices"}
 BROKER = """\
 brokerName=broker-a
 brokerIP1=127.0.0.1
@@ -118,6 +120,19 @@ def configure(namesrv, broker):
         broker.do(CREATE_GROUP, json.dumps(group).encode())
 
 
+def fill_namesrv(namesrv, broker, directory):
+    """Makes it remember a compacted topic and a drain. Returns the request for a route, which is now read-only."""
+    def has(name, text):
+        return (directory / name).exists() and text in (directory / name).read_text()
+
+    broker.do(CREATE_TOPIC, topic="Prices", defaultTopic="TBW102", readQueueNums=1, writeQueueNums=1, perm=6,
+              topicFilterType="SINGLE_TAG", order="false", attributes="+cleanup.policy=COMPACTION")
+    until("the compacted topic on disk", lambda: has("kvConfig.json", "Prices"))
+    namesrv.do(DRAIN, brokerName="broker-a")
+    until("the drain on disk", lambda: has("kvConfig.json.drained", "broker-a"))
+    return signed(ROUTE, topic="Payments")
+
+
 def fill(broker, store):
     """Returns the request that commits the open transaction."""
     def has(name, text):
@@ -170,10 +185,12 @@ def record(binary, folder, how):
         namesrv = Server(stack, binary, home, "namesrv", "")
         broker = Server(stack, binary, home, "broker", f"namesrvAddr=127.0.0.1:{namesrv.port}\n{BROKER}")
         configure(namesrv, broker)
+        route = fill_namesrv(namesrv, broker, home / "namesrv")
         answers = {"commit": fill(broker, home / "store"), "pullCommitted": pull("Payments", 0, 1),
                    "pullDelayed": pull("Delayed", 0, 1), "broker": list(questions(broker)),
-                   "namesrv": [namesrv.noted(signed(GET_KV, **KV))]}
-        for server in (broker, namesrv):
+                   "namesrv": [namesrv.noted(signed(GET_KV, **entry)) for entry in (KV, REMEMBERED)], "drainedRoute": route}
+        # In the other order, the broker's next start would end the drain.
+        for server in (namesrv, broker):
             server.process.stop(how, PATIENCE_S)
             assert server.process.status == (0 if how == signal.SIGTERM else -how)
         shutil.rmtree(home / "logs")

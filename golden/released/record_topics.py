@@ -35,7 +35,7 @@ from record_features import ACK, status, take_sparse_files
 
 CREATE_TOPICS, DELETE_TOPIC, CREATE_GROUPS, EXPIRE, TOPIC, GROUP = 18, 215, 225, 329, 351, 352
 CREATE_STATIC_TOPIC, CONTROLLER_STATUS, POP_LITE, SUBSCRIBE_LITE = 513, 29005, 200070, 200071
-CLEAN_QUEUES, SET_COLD_THRESHOLD, COLD_READS = 306, 2001, 2003
+RESET_OFFSET, CLEAN_QUEUES, SET_COLD_THRESHOLD, COLD_READS = 222, 306, 2001, 2003
 TOPIC_NOT_EXIST = 17
 LOG_FILE_BYTES = 32768
 CENTURY_HOURS = 876000
@@ -113,7 +113,10 @@ def expire(master: Server, brokers: list[Server]) -> None:
         broker.do(UPDATE_BROKER, f"fileReservedTime={CENTURY_HOURS}\n".encode())
 
 
-def fill_bucket(master: Server, brokers: list[Server]) -> None:
+def fill_bucket(master: Server, brokers: list[Server], bucket: Path) -> None:
+    def has(pattern: str, text: bytes) -> bool:
+        return any(text in path.read_bytes() for path in bucket.glob(pattern))
+
     master.do(CREATE_GROUP, b'{"groupName":"billing"}')
     create(master, "Filler")
     for topic in ("Archive", "Prices", "RecreatedArchive", "RecreatedPrices", "Deleted"):
@@ -127,6 +130,10 @@ def fill_bucket(master: Server, brokers: list[Server]) -> None:
         recreate(master, topic)
     expire(master, brokers)
     until("the compaction", lambda: all(status(broker)["compactionDirtyBytes"] == "0" for broker in brokers))
+    until("a compacted copy in the bucket", lambda: has("compacted/*.index", b'"Prices"'))
+    for broker in brokers:
+        broker.do(UPDATE_BROKER, f"tieredStoreFileReservedTime={CENTURY_HOURS // 2}\n".encode())
+    until("the previous retention in the catalog", lambda: has("catalog/entries/" + "[0-9]" * 20, b"#held:"))
 
 
 def fill_lmqs(master: Server, store: Path) -> None:
@@ -139,13 +146,16 @@ def fill_lmqs(master: Server, store: Path) -> None:
 
 
 def fill_lite_topics(broker: Server) -> dict[str, Any]:
-    """Acknowledges the first message of the lite topic alice. Returns the requests that consume the others."""
+    """Skips the lite topic carol, and acknowledges the first message of alice. Returns the requests that consume the rest."""
     create(broker, "Chats")
     broker.do(CREATE_GROUP, json.dumps({"groupName": "chat", "attributes": {"+lite.bind.topic": "Chats"}}).encode())
-    change = {"action": "COMPLETE_ADD", "clientId": "phone", "group": "chat", "topic": "Chats", "liteTopicSet": ["alice", "bob"]}
-    subscription = json.dumps({"subscriptionSet": [change]})
+    send(broker, "Chats", 0, b"carol 0", __LITE_TOPIC="carol")
+    broker.do(RESET_OFFSET, topic="Chats", group="chat", timestamp=-1, isForce="true")
+    change = {"action": "COMPLETE_ADD", "clientId": "phone", "group": "chat", "topic": "Chats"}
+    # Only a later release subscribes to carol, so the group has no offset there, just its start.
+    subscription = json.dumps({"subscriptionSet": [{**change, "liteTopicSet": ["alice", "bob", "carol"]}]})
     send(broker, "Chats", 0, b"alice 0", __LITE_TOPIC="alice")
-    broker.do(SUBSCRIBE_LITE, subscription.encode())
+    broker.do(SUBSCRIBE_LITE, json.dumps({"subscriptionSet": [{**change, "liteTopicSet": ["alice", "bob"]}]}).encode())
     pop = signed(POP_LITE, clientId="phone", consumerGroup="chat", topic="Chats", maxMsgNum=32, invisibleTime=60000,
                  pollTime=0, bornTime=2**62)  # fmt: skip
     popped = broker.ask(pop)[0]
@@ -234,7 +244,7 @@ def record(binary: Path, directory: Path, count: int, signum: signal.Signals) ->
         brokers = [master, *(start(f"n{n}", "broker", settings) for n in range(1, count))]
         if count > 1:
             until("a full set", lambda: sum(it["inSync"] for it in controller_status()["groups"][0]["replicas"]) == count)
-        fill_bucket(master, brokers)
+        fill_bucket(master, brokers, home / "bucket")
         fill_lmqs(master, home / "n0/store")
         answers = fill_lite_topics(master)
         answers["endOfExpiredLmq"] = signed(MAX, topic=EXPIRED_LMQ, queueId=0)

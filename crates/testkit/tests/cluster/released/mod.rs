@@ -13,6 +13,7 @@ use raptormq_broker::RunningBroker;
 use raptormq_config::{BrokerSettings, Environment, NamesrvSettings, Properties};
 use raptormq_namesrv::RunningNamesrv;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::route::TopicRouteData;
 use raptormq_remoting::{Request, Response};
 use raptormq_store::disk::Disk as _;
 use raptormq_store::disk::read_only::ReadOnlyDisk;
@@ -62,6 +63,9 @@ async fn assert_opens_intact(home: &Home) {
     assert_recorded_responses(&Peer::new(namesrv.local_addr().to_string()), &recording["namesrv"]).await;
     let (broker, peer) = home.broker(&namesrv, MINUTE_MS);
     assert_recorded_responses(&peer, &recording["broker"]).await;
+    if let Some(route) = recording.get("drainedRoute") {
+        assert_is_read_only(&Peer::new(namesrv.local_addr().to_string()), route).await;
+    }
     broker.shutdown().await;
 
     let (broker, peer) = home.broker(&namesrv, 10 * YEAR_MS);
@@ -97,6 +101,12 @@ fn includes(found: &Value, recorded: &Value) -> bool {
         Value::Object(fields) => fields.iter().all(|(key, value)| includes(&found[key], value)),
         _ => found == recorded,
     }
+}
+
+async fn assert_is_read_only(namesrv: &Peer, route: &Value) {
+    let found = until("a route", async || Some(namesrv.call(request(route)).await).filter(Response::is_success)).await;
+    let route: TopicRouteData = raptormq_protocol::json::from_slice(&found.body).unwrap();
+    assert_eq!(route.queue_datas[0].perm, 4, "the broker is still drained");
 }
 
 /// Waits until a pull returns this message, which must be the last one.

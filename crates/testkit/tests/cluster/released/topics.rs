@@ -107,7 +107,7 @@ async fn assert_clients_continue(home: &Home, brokers: &Brokers) {
     assert!(brokers.call(Request::new(RequestCode::LITE_SUBSCRIPTION_CTL).body(subscription)).await.is_success());
     let mut popped = bodies(&brokers.call_until(request(&home.recording["popLite"]), Response::is_success).await);
     popped.sort();
-    assert_eq!(popped, ["alice 1", "bob 0"], "alice 0 was acknowledged");
+    assert_eq!(popped, ["alice 1", "bob 0"], "the others were acknowledged or skipped");
 
     assert_eq!(send(brokers, "Payments", "UNIQ_KEY", "paid").await, 0, "a repeated send is recognized");
     let ends = [("Payments", 1), ("Prices", 7), ("Static", 1001), ("Archive", 4)];
