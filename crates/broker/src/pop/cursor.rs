@@ -12,7 +12,7 @@ use super::inspect::{Popped, Unacked};
 use super::order::OrderInfo;
 use super::pull_retries::Search;
 use super::record::{PopId, Receipt, Record};
-use super::written_checkpoints::WrittenCheckpoints;
+use super::written_checkpoints::{Round, WrittenCheckpoints};
 use super::{PopPosition, PopTerm};
 use crate::metadata::offsets::{GroupQueue, Offsets, Progress};
 
@@ -69,7 +69,7 @@ pub(super) struct State {
     is_listed: bool,
     /// This is no longer the group's cursor. Requests in flight may still use it, but their changes are not stored.
     is_retired: bool,
-    written: WrittenCheckpoints,
+    pub(super) written: WrittenCheckpoints,
     /// Messages without an ack, by [`Receipt::key`].
     pub(super) checkpoints: BTreeMap<(i64, i64), Buffered>,
     /// Acks whose checkpoints are not here, by the same key.
@@ -202,24 +202,23 @@ impl Cursor {
         })
     }
 
-    /// Moves all acks into `records`, and the checkpoints that are due or were here for `stay_ms`. `remembered` counts
-    /// those that [`WrittenCheckpoints`] retains.
+    /// Moves all acks into `records`, and the checkpoints that are due or were here for `stay_ms`.
     pub(super) fn drain(
         self: &Arc<Self>,
-        now_ms: i64,
+        round: Round<'_>,
         stay_ms: i64,
-        remembered: &Buffer,
         records: &mut Vec<Record>,
     ) -> (Option<Settled>, Counts) {
+        let now_ms = round.now_ms;
         let stays = |checkpoint: &Buffered| {
             let is_young = checkpoint.held_since_ms.is_some_and(|since_ms| (0..stay_ms).contains(&(now_ms - since_ms)));
             is_young && now_ms < checkpoint.receipt.due_ms()
         };
         self.with(|state| {
             if !state.is_retired {
-                state.written.expire(now_ms);
+                state.written.expire(round.settled_ms);
                 for (_, checkpoint) in state.checkpoints.extract_if(.., |_, checkpoint| !stays(checkpoint)) {
-                    state.written.add(remembered, checkpoint.receipt, &checkpoint.offsets, checkpoint.unacked());
+                    state.written.add(round, checkpoint.receipt, &checkpoint.offsets, checkpoint.unacked());
                     records.push(self.record(checkpoint));
                 }
                 let acks = std::mem::take(&mut state.acks).into_values();
@@ -354,6 +353,11 @@ impl State {
             oldest_unacked: unacked().min(),
             fifo_count: self.order.as_ref().map_or(0, |info| info.open(next).count()),
         }
+    }
+
+    /// The first offset from `skipped` on whose message may have an open checkpoint.
+    pub(super) fn first_open(&self, skipped: i64) -> Option<i64> {
+        self.position(skipped).oldest_unacked.into_iter().chain(self.written.first_forgotten(skipped)).min()
     }
 
     /// What is known here about the pops of a message.

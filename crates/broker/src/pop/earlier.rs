@@ -60,7 +60,8 @@ impl Pops {
     pub(crate) fn find_earlier(&self) -> io::Result<()> {
         let EarlierPops { found, failing } = &mut *self.earlier.lock();
         let since_ms = self.current.get().map(|pops| pops.since_ms);
-        found.take_if(|found| found.since_ms.zip(since_ms).is_some_and(|(old, new)| old != new));
+        // The result from a term that has ended lacks that term's own pops.
+        found.take_if(|found| found.since_ms.is_some() && found.since_ms != since_ms);
         let of_term = found.as_ref().filter(|found| since_ms.is_some() && found.since_ms == since_ms);
         if of_term.is_some_and(|found| found.open.is_empty() || Instant::now() < found.rests_until) {
             return Ok(());
@@ -87,7 +88,7 @@ impl Pops {
     }
 
     /// Visits the topic, group, queue id and oldest unacknowledged offset of each open checkpoint of an earlier term.
-    pub(crate) fn for_each_earlier(&self, mut visit: impl FnMut(&str, &str, i32, i64)) {
+    pub(super) fn for_each_earlier(&self, mut visit: impl FnMut(&str, &str, i32, i64)) {
         let earlier = self.earlier.lock();
         for (id, checkpoint) in earlier.found.iter().flat_map(|found| &found.open) {
             let is_deleted = |log_offset| self.core.deletions.is_of_earlier_topic(&id.topic, log_offset);

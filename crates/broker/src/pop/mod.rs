@@ -135,6 +135,20 @@ impl Pops {
         Some(self.cursor(progress)?.with(|state| state.position(progress.skipped())))
     }
 
+    /// Visits the topic, group, queue id and first offset of the pops that may be open, a queue possibly several times.
+    /// Every other popped message is acknowledged, or its retry is in the log.
+    pub(crate) fn for_each_open(&self, mut visit: impl FnMut(&str, &str, i32, i64)) {
+        self.for_each_earlier(&mut visit);
+        let Some(pops) = self.current.get() else { return };
+        // A revival in progress has released its messages, but not stored their retries.
+        let _paused = pops.worker.lock();
+        for cursor in pops.cursors.all() {
+            if let Some(first) = cursor.with(|state| state.first_open(cursor.progress.skipped())) {
+                visit(&cursor.topic, &cursor.group, cursor.queue_id, first);
+            }
+        }
+    }
+
     /// Messages that were popped and not acknowledged or revived; `None` if the group does not pop from that queue.
     pub(crate) fn in_flight(&self, progress: &Progress) -> Option<usize> {
         let of_cursor = self.cursor(progress).map(|cursor| cursor.with(|state| state.in_flight));

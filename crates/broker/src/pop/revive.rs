@@ -72,6 +72,8 @@ pub(super) struct Reviver {
     loaded: VecDeque<Entry>,
     /// The first offset that was not scanned for acks.
     scanned: i64,
+    /// See [`Reviver::mark_end`].
+    mark: i64,
     acked: Acked,
     /// After the clock was set back: an offset, and the time by which the records before it are due.
     due_limit: (i64, i64),
@@ -92,12 +94,22 @@ impl Reviver {
         let next = core.offsets.get(GROUP, &queue.topic, queue.queue_id).map_or(0, |last| last.saturating_add(1));
         let next = next.min(queue.max_offset());
         let (loaded, acked, archive_wait) = Default::default();
-        Reviver { queue, next, loaded, scanned: next, acked, due_limit: (0, 0), archive_wait }
+        Reviver { queue, next, loaded, scanned: next, mark: next, acked, due_limit: (0, 0), archive_wait }
     }
 
     /// The offset up to which everything is settled.
     pub(super) fn settled(&self) -> i64 {
         self.next - 1
+    }
+
+    /// Marks the current end of the queue. Records are not sorted by due time, so only an offset can tell when all
+    /// that are due now have been settled.
+    pub(super) fn mark_end(&mut self) {
+        self.mark = self.queue.max_offset();
+    }
+
+    pub(super) fn has_reached_mark(&self) -> bool {
+        self.next >= self.mark
     }
 
     /// Settles a batch of the records that were due by `until_ms`, whose acks are all in the queue. If there is more to
@@ -119,7 +131,10 @@ impl Reviver {
         if first_ms > until_ms {
             return Ok(None);
         }
-        let count = self.settle(pops, until_ms)?;
+        let count = self.settle(pops, until_ms).inspect_err(|_| {
+            let records = self.loaded.iter().filter_map(|entry| entry.record.as_ref());
+            records.filter(|record| !record.is_ack).for_each(|checkpoint| keep_open(pops, checkpoint));
+        })?;
         Ok(Some(if count == 0 { ARCHIVE_POLL_MS } else { 0 }))
     }
 
@@ -224,8 +239,17 @@ fn revive(pops: &PopTerm, staging: &mut Staging, checkpoint: &Record, offset: i6
         }
         let id = PopId { start_offset: offset, ..id.clone() };
         let later = Record { id, offsets: vec![offset], due_ms: pops.core.now_ms() + POSTPONE_MS, ..*checkpoint };
+        keep_open(pops, &later);
         later.stage(pops, staging).map(Some).map_err(|error| error.to_string())
     })
+}
+
+/// Tells the cursor that a checkpoint is still open, after a failed revival has released its messages.
+fn keep_open(pops: &PopTerm, checkpoint: &Record) {
+    let progress = pops.core.offsets.progress(&checkpoint.id.group, &checkpoint.id.topic, checkpoint.id.queue_id);
+    if let Some(cursor) = progress.and_then(|progress| pops.cursors.get(&progress)) {
+        cursor.with(|state| state.written.forget(&checkpoint.offsets, checkpoint.due_ms.max(pops.core.now_ms())));
+    }
 }
 
 /// Stages the message at `offset` for its retry topic. Returns `None` if the message has expired, it or its group was

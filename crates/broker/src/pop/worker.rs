@@ -16,6 +16,7 @@ use super::cursor::{Buffer, Cursor, Settled};
 use super::record::Record;
 use super::revive::{self, Reviver};
 use super::stranded_retries::StrandedRetries;
+use super::written_checkpoints::Round;
 use super::{PopTerm, Pops, pull_retries};
 use crate::consume::start_log;
 use crate::core::Core;
@@ -53,6 +54,10 @@ pub(super) struct Worker {
     stranded_retries: StrandedRetries,
     /// The due time up to which this round revives; `None` once it has finished.
     revives_until_ms: Option<i64>,
+    /// The due time up to which all checkpoints are settled. It falls behind the clock while revivals are held up.
+    settled_ms: i64,
+    /// The value of `settled_ms` once every reviver has reached its [mark](Reviver::mark_end).
+    marked_ms: i64,
     /// The version of the rules that suspended requests were last woken for.
     rules: u64,
     /// How many records of the [`start_log`] there were in the last round.
@@ -155,6 +160,10 @@ impl Worker {
             let key = (queue.topic.to_string(), queue.queue_id);
             self.revivers.entry(key).or_insert_with(|| Reviver::new(&pops.core, queue));
         }
+        if self.revivers.values().all(Reviver::has_reached_mark) {
+            self.settled_ms = std::mem::replace(&mut self.marked_ms, until_ms);
+            self.revivers.values_mut().for_each(Reviver::mark_end);
+        }
         self.revives_until_ms = Some(until_ms);
         let poppers = pops.poppers.take(pops.core.now_ms());
         let moved = pull_retries::move_all(pops, &poppers, &mut self.log_end);
@@ -166,10 +175,12 @@ impl Worker {
     fn write(&mut self, pops: &PopTerm, stay_ms: i64) -> Result<(), String> {
         let earlier = self.write_drained(pops);
         let (mut records, mut free, begun, now_ms) = (Vec::new(), Vec::new(), Instant::now(), pops.core.now_ms());
+        // The clock may have been set back.
+        let round = Round { now_ms, settled_ms: self.settled_ms.min(now_ms), remembered: &self.remembered };
         for cursor in pops.active.take() {
             let (address, drained) = (Arc::as_ptr(&cursor).addr(), records.len());
             let (settled, counts) = match earlier {
-                Ok(()) => cursor.drain(now_ms, stay_ms, &self.remembered, &mut records),
+                Ok(()) => cursor.drain(round, stay_ms, &mut records),
                 Err(_) => cursor.settle(),
             };
             pops.stats.note(Event::Checkpoint, &cursor.topic, &cursor.group, counts.checkpoints);

@@ -1,8 +1,8 @@
 //! The unacknowledged messages of a cursor's written checkpoints. They let the broker recognize an acknowledged
 //! receipt, so that it opens no new checkpoint when its invisible time is changed.
 //!
-//! This only prevents duplicates and serves queries. It is not persisted, and has no information on pops before this
-//! term's first or beyond its limit.
+//! They also serve queries, and hold back the offsets in the bucket. They are not persisted, so there is no information
+//! on pops before this term's first. Of those beyond the limit, only the range of offsets is known.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,10 @@ use super::record::Receipt;
 
 /// Maximum number of written checkpoints that a broker remembers.
 const COUNT_MAX: usize = 65_536;
-/// A checkpoint is remembered this long after its invisible time. It has been revived by then.
+/// A checkpoint is remembered until the revive queues are settled this far beyond its due time.
 const LATE_MS: i64 = 10_000;
+/// Forgotten checkpoints share an entry if they are due in the same interval of this length.
+const FORGOTTEN_INTERVAL_MS: i64 = 60_000;
 
 #[derive(Default)]
 pub(super) struct WrittenCheckpoints {
@@ -21,13 +23,27 @@ pub(super) struct WrittenCheckpoints {
     known_from: Option<(i64, i64)>,
     /// The greatest offset of a checkpoint that was open and is not remembered.
     forgotten_max: Option<i64>,
+    /// The smallest offset of those checkpoints, by the end of the interval in which they are due.
+    forgotten_min: BTreeMap<i64, i64>,
     /// By [`Receipt::key`].
     open: BTreeMap<(i64, i64), Open>,
+}
+
+/// What the cursors share in one round of the worker.
+#[derive(Clone, Copy)]
+pub(super) struct Round<'a> {
+    pub(super) now_ms: i64,
+    /// The due time up to which the revive queues are settled.
+    pub(super) settled_ms: i64,
+    /// Counts the remembered checkpoints of all cursors.
+    pub(super) remembered: &'a Buffer,
 }
 
 struct Open {
     offsets: Vec<i64>,
     pop: Unacked,
+    /// The end of the invisible time, or when the checkpoint was written if that is later.
+    due_ms: i64,
     _counted: Buffer,
 }
 
@@ -41,17 +57,32 @@ impl WrittenCheckpoints {
         self.known_from.get_or_insert((receipt.pop_time_ms, receipt.start_offset));
     }
 
-    /// Remembers a checkpoint that is being written. `count` counts the entries of all cursors.
-    pub(super) fn add(&mut self, count: &Buffer, receipt: Receipt, offsets: &[i64], pop: Unacked) {
-        if count.len() < COUNT_MAX {
-            let open = Open { offsets: offsets.to_vec(), pop, _counted: count.clone() };
+    /// Remembers a checkpoint that is being written.
+    pub(super) fn add(&mut self, round: Round<'_>, receipt: Receipt, offsets: &[i64], pop: Unacked) {
+        let due_ms = pop.due_ms.max(round.now_ms);
+        if round.remembered.len() < COUNT_MAX {
+            let open = Open { offsets: offsets.to_vec(), pop, due_ms, _counted: round.remembered.clone() };
             self.open.insert(receipt.key(), open);
             return;
         }
-        self.forgotten_max = self.forgotten_max.max(offsets.last().copied());
+        self.forget(offsets, due_ms);
         if let Some((pop_time_ms, _)) = &mut self.known_from {
             *pop_time_ms = receipt.pop_time_ms.saturating_add(1).max(*pop_time_ms);
         }
+    }
+
+    /// Keeps only the range of these messages, whose checkpoint may be open until `due_ms`.
+    pub(super) fn forget(&mut self, offsets: &[i64], due_ms: i64) {
+        let Some(first) = offsets.iter().copied().min() else { return };
+        let end_ms = (due_ms / FORGOTTEN_INTERVAL_MS + 1).saturating_mul(FORGOTTEN_INTERVAL_MS);
+        self.forgotten_min.entry(end_ms).and_modify(|min| *min = first.min(*min)).or_insert(first);
+        self.forgotten_max = self.forgotten_max.max(offsets.iter().copied().max());
+    }
+
+    /// The first offset from `start` on that a forgotten checkpoint may still have open.
+    pub(super) fn first_forgotten(&self, start: i64) -> Option<i64> {
+        let first = start.max(*self.forgotten_min.values().min()?);
+        (Some(first) <= self.forgotten_max).then_some(first)
     }
 
     pub(super) fn ack(&mut self, receipt: Receipt, offset: i64) {
@@ -85,13 +116,36 @@ impl WrittenCheckpoints {
         Some(self.forgotten_max.map_or(first, |forgotten| first.max(forgotten.saturating_add(1))))
     }
 
-    pub(super) fn expire(&mut self, now_ms: i64) {
-        for (_, open) in self.open.extract_if(.., |_, open| now_ms >= open.pop.due_ms.saturating_add(LATE_MS)) {
+    /// Drops what has ended, given that the revive queues are settled up to the due time `settled_ms`.
+    pub(super) fn expire(&mut self, settled_ms: i64) {
+        let ended_ms = settled_ms.saturating_sub(LATE_MS);
+        self.forgotten_min.retain(|end_ms, _| *end_ms > ended_ms);
+        for (_, open) in self.open.extract_if(.., |_, open| open.due_ms <= ended_ms) {
             self.forgotten_max = self.forgotten_max.max(open.offsets.last().copied());
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.open.is_empty()
+        self.open.is_empty() && self.forgotten_min.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checkpoints_beyond_the_limit_count_until_their_due_time_is_settled() {
+        let (mut written, count) = (WrittenCheckpoints::default(), Buffer::default());
+        let _others = vec![count.clone(); COUNT_MAX];
+        let round = Round { now_ms: 0, settled_ms: 0, remembered: &count };
+        for (offsets, due_ms) in [([7, 8], 30_000), ([5, 6], 40_000), ([20, 21], 90_000)] {
+            written.add(round, Receipt::default(), &offsets, Unacked { due_ms, ..Unacked::default() });
+        }
+        assert_eq!([0, 6, 22].map(|start| written.first_forgotten(start)), [Some(5), Some(6), None]);
+        for (settled_ms, first) in [(39_000, Some(5)), (89_000, Some(20)), (130_000, None)] {
+            written.expire(settled_ms);
+            assert_eq!((written.first_forgotten(0), written.is_empty()), (first, first.is_none()));
+        }
     }
 }

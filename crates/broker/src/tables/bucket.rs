@@ -8,7 +8,6 @@ use raptormq_tier::{Error, ErrorKind};
 use super::declaration::Bucket;
 use super::{State, TABLES, files};
 use crate::lite::Lite;
-use crate::pop::worker;
 use crate::tiering::MetadataSource;
 
 pub(crate) fn source(lite: Arc<Lite>) -> MetadataSource {
@@ -17,6 +16,7 @@ pub(crate) fn source(lite: Arc<Lite>) -> MetadataSource {
 
 fn metadata(state: State<'_>) -> Result<Metadata, Error> {
     let unknown = |error| Error::new(ErrorKind::Unavailable, format!("cannot find the unacknowledged pops: {error}"));
+    let term = state.pops.current.get();
     state.pops.find_earlier().map_err(unknown)?;
     let mut metadata = Metadata::default();
     // Backwards, so that the topics and groups are not older than the offsets that refer to them.
@@ -30,6 +30,9 @@ fn metadata(state: State<'_>) -> Result<Metadata, Error> {
         let text = text.map_err(|error| Error::new(ErrorKind::Local, format!("cannot encode {name}: {error}")))?;
         metadata.files.insert(name.to_owned(), text.into());
     }
-    // A revival in progress has released its messages already. Its retries must be in the log before this returns.
-    worker::while_paused(state.pops, || Ok(metadata))
+    // The cursors that hold back the offsets are dropped with their term.
+    if term.is_some_and(|old| state.pops.current.get().is_none_or(|new| !Arc::ptr_eq(&old, &new))) {
+        return Err(Error::new(ErrorKind::Unavailable, "the broker's role changed while its offsets were read"));
+    }
+    Ok(metadata)
 }

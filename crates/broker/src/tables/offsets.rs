@@ -10,7 +10,7 @@ use super::rows::{Feed, RowAccess, decode, decode_keys, encode};
 use super::{State, offset_sync};
 use crate::consume::start_log;
 use crate::metadata::history_files;
-use crate::metadata::offsets::{row_keys, split_key};
+use crate::metadata::offsets::row_keys;
 use crate::metadata::persister::Table;
 
 const REPEATS_RESET: &str = "a late copy would repeat a reset";
@@ -66,17 +66,8 @@ pub(crate) const OFFSETS: Declaration = Declaration {
 
 /// Pop checkpoints are not uploaded, so a restored group continues at its oldest unacknowledged message.
 fn for_restore(state: State<'_>) -> ConsumerOffsetSerializeWrapper {
-    let offsets = &state.core.offsets;
-    let mut offset_table = offsets.snapshot().offset_table;
-    for (key, queues) in &mut offset_table {
-        let Some((topic, group)) = split_key(key) else { continue };
-        for (queue_id, offset) in queues {
-            let position = offsets.view(group, topic, *queue_id).and_then(|progress| state.pops.position(&progress));
-            *offset =
-                position.and_then(|position| position.oldest_unacked).map_or(*offset, |oldest| oldest.min(*offset));
-        }
-    }
-    state.pops.for_each_earlier(|topic, group, queue_id, oldest| {
+    let mut offset_table = state.core.offsets.snapshot().offset_table;
+    state.pops.for_each_open(|topic, group, queue_id, oldest| {
         let queues = offset_table.get_mut(format!("{topic}@{group}").as_str());
         if let Some(offset) = queues.and_then(|queues| queues.get_mut(&queue_id)) {
             *offset = oldest.min(*offset);

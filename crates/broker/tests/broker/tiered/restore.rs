@@ -402,12 +402,23 @@ async fn the_compacted_copy_of_a_store_that_was_started_by_mistake_hides_no_late
     assert_eq!(read_all(&rig.peer()).await.last().unwrap(), "key=new");
 }
 
+/// Waits until the bucket's catalog has the current offsets. One object is committed before the next is written.
+async fn commit_offsets(tiered: &Tiered) {
+    for _ in 0..2 {
+        tiered.clock.advance(1);
+        let topic = format!("Marker{}", tiered.clock.now_ms());
+        ok(&tiered.peer, create(&topic)).await;
+        until("the metadata is written", async || tiered.bucket.contains(&topic)).await;
+    }
+}
+
 #[tokio::test]
 async fn a_restore_repeats_the_pops_that_were_not_acknowledged() {
     let mut tiered = Tiered::new(|_| ());
     tiered.send(0..3).await;
     let popped = pop_all(&tiered.peer, 3).await;
     ok(&tiered.peer, Request::new(RequestCode::ACK_MESSAGE).header(&popped[0].header(None))).await;
+    uploaded(&tiered.peer).await;
     tiered.rig.stop().await;
     assert!(tiered.rig.persisted("consumerOffset.json").contains("T@g"));
     let (rig, _) = restored(&tiered.bucket, &tiered.clock, |_| ());
@@ -421,11 +432,48 @@ async fn a_restore_repeats_the_unacknowledged_pops_of_an_earlier_run() {
     let popped = pop_all(&tiered.peer, 3).await;
     ok(&tiered.peer, Request::new(RequestCode::ACK_MESSAGE).header(&popped[0].header(None))).await;
     tiered.restart().await;
-    ok(&tiered.peer, create("AfterRestart")).await;
-    until("this run has uploaded its offsets", async || tiered.bucket.contains("AfterRestart")).await;
+    commit_offsets(&tiered).await;
     tiered.rig.stop().await;
     let (rig, _) = restored(&tiered.bucket, &tiered.clock, |_| ());
     assert_eq!(names(&pop_all(&rig.peer(), 2).await), "1 2");
+}
+
+/// The number of checkpoints and acks that were given to the timer.
+async fn timer_record_count(peer: &Peer) -> i64 {
+    offset(&peer.call(about(RequestCode::GET_MAX_OFFSET, "rmq_sys_wheel_timer")).await)
+}
+
+#[tokio::test]
+async fn a_restore_repeats_a_pop_whose_revival_is_overdue() {
+    let mut tiered = Tiered::new(|settings| settings.store.timer_stop_dequeue = true);
+    tiered.send(0..1).await;
+    pop_all(&tiered.peer, 1).await;
+    tiered.clock.advance(1000);
+    until("the checkpoint is written", async || timer_record_count(&tiered.peer).await == 1).await;
+    uploaded(&tiered.peer).await;
+    tiered.clock.advance(HOUR_MS);
+    commit_offsets(&tiered).await;
+    tiered.rig.stop().await;
+    let (rig, _) = restored(&tiered.bucket, &tiered.clock, |_| ());
+    assert_eq!(names(&pop_all(&rig.peer(), 1).await), "0");
+}
+
+#[tokio::test]
+async fn a_restore_repeats_a_pop_whose_revival_an_outage_postponed() {
+    let (mut tiered, _) = Tiered::with_archived(2).await;
+    let popped = pop_all(&tiered.peer, 2).await;
+    ok(&tiered.peer, Request::new(RequestCode::ACK_MESSAGE).header(&popped[0].header(None))).await;
+    tiered.restart().await;
+    commit_offsets(&tiered).await;
+    tiered.bucket.disconnect();
+    let count = timer_record_count(&tiered.peer).await;
+    tiered.clock.advance(2 * wanted(1).invisible_time);
+    until("the revival is postponed", async || timer_record_count(&tiered.peer).await > count).await;
+    tiered.bucket.connect();
+    commit_offsets(&tiered).await;
+    tiered.rig.stop().await;
+    let (rig, _) = restored(&tiered.bucket, &tiered.clock, |_| ());
+    assert_eq!(names(&pop_all(&rig.peer(), 1).await), "1");
 }
 
 #[tokio::test]
