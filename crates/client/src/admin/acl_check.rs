@@ -4,7 +4,7 @@
 //! may still be allowed, and it reports its own errors.
 
 use raptormq_protocol::body::KVTable;
-use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::GetKVListByNamespaceRequestHeader;
 use raptormq_protocol::route::AUTHENTICATING_BROKERS;
 use raptormq_remoting::Request;
@@ -14,12 +14,20 @@ use crate::error::{Error, Result};
 
 impl Admin {
     /// The name of each broker with users that a change misses, and a warning about it. `is_missed` gets the cluster and
-    /// the name of each one that the name server remembers, whether it is running or not.
+    /// the name of each one that the name server remembers, whether it is running or not. A name server that does not
+    /// answer gets a warning itself.
     #[doc(hidden)]
     pub async fn check_missed_brokers(&self, is_missed: impl Fn(&str, &str) -> bool) -> Vec<(String, String)> {
         let header = GetKVListByNamespaceRequestHeader { namespace: AUTHENTICATING_BROKERS };
         let request = Request::new(RequestCode::GET_KVLIST_BY_NAMESPACE).header(&header);
-        let known: KVTable = self.fetch_from_name_server(request, "a list of brokers").await.unwrap_or_default();
+        let known: KVTable = match self.fetch_from_name_server(request, "a list of brokers").await {
+            Ok(known) => known,
+            Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => return Vec::new(),
+            Err(error) => {
+                let warning = format!("cannot tell whether a broker with users is down: {error}; repeat the change");
+                return vec![("name server".to_owned(), warning)];
+            }
+        };
         let with_warning = |(name, _): (String, String)| {
             let warning = format!(
                 "broker {name} is down, and keeps its users and policies; repeat the change when it is back, or if it \

@@ -42,6 +42,13 @@ pub(crate) async fn apply(cluster: &Cluster, file: &Definitions, consent: &Conse
             }
         },
     };
+    // A file that lists its brokers is rejected if one of them is down.
+    let changes_policies = plan.changes.iter().any(|change| change.key.kind.policy_type().is_some());
+    if plan.error.is_none() && file.brokers.is_none() && changes_policies {
+        let is_missed = |_: &str, name: &str| plan.members.iter().all(|member| member.server.name != name);
+        let warnings = cluster.admin.check_missed_brokers(is_missed).await.into_iter().map(|(_, warning)| warning);
+        plan.error = warnings.reduce(|all, next| format!("{all}; {next}"));
+    }
     Ok(plan)
 }
 

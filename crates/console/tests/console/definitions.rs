@@ -297,6 +297,22 @@ async fn a_failure_stops_the_changes_before_any_deletion_and_a_second_run_comple
 }
 
 #[tokio::test]
+async fn a_policy_that_may_have_missed_a_broker_is_a_failure() {
+    let mut setup = Setup::start().await;
+    let absent = Cluster::builder().set("namesrvAddr", setup.a.namesrv_addr()).set("brokerName", "absent");
+    absent.set("authenticationEnabled", "true").start().await.unwrap().shutdown().await;
+    setup.apply("version: 1\ntopics: {New: {queues: 1}}", json!({})).await;
+    let file = "version: 1\npolicies: {app: {'*': {decision: Deny, actions: [Get]}}}";
+    let partial = setup.caller.post("definitions/apply", upload(file, json!({}))).await;
+    assert_eq!(column(&partial["changes"], "status"), ["done"], "{partial}");
+    assert!(partial["error"].to_string().contains("broker absent is down"), "{partial}");
+
+    setup.a.stop_name_server().await;
+    let missed = setup.admin.check_missed_brokers(|_, _| false).await;
+    assert!(matches!(&missed[..], [(_, warning)] if warning.starts_with("cannot tell whether")), "{missed:?}");
+}
+
+#[tokio::test]
 async fn slaves_get_the_limits_and_a_broker_without_a_master_stops_everything() {
     let mut setup = Setup::start().await;
     let file = "version: 1\nlimits: {groups: {g: {consumeMessages: 5}}}";
