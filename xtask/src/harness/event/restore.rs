@@ -22,6 +22,8 @@ use crate::process::tool;
 
 /// Topics with a popped message that is not acknowledged: from before the broker's last start, and from after it.
 const POPPED: [&str; 2] = ["poppedEarlier", "poppedLater"];
+/// Its popped message is not revived, because the timer is stopped.
+const OVERDUE: &str = "overdue";
 /// It gets its second queue after the last upload of the tables.
 const GROWN: &str = "grown";
 
@@ -40,12 +42,15 @@ pub(super) fn restore_busy_broker(scene: &mut Scene<'_>) -> Result<()> {
     scene.member(master).stop()?;
     scene.replicas().settle()?;
     leave_pop_open(scene.replicas(), POPPED[1])?;
+    leave_pop_overdue(scene)?;
     let tables = scene.member(master).home.join("cold/bucket/metadata");
     grow_after_upload(scene.replicas(), &tables)?;
     drop(no_outage);
     retention::lose_and_restore(scene, |_| Ok(()), |_, _| tool(Command::new("umount").arg("--lazy").arg(&tables)))?;
 
     let replicas = scene.replicas();
+    replicas.configure(master, "timerStopDequeue=false")?;
+    retries::expect_message(replicas, retries::pop(OVERDUE, OVERDUE, false), "a restored message that was overdue")?;
     for topic in POPPED {
         let is_repeated = within(Duration::from_secs(10), || Ok(pop(replicas, topic)))?.is_some();
         replicas.expect(is_repeated, Kind::Lost, format!("the restore has skipped the open pop of {topic}"));
@@ -82,6 +87,16 @@ pub(super) fn leave_pop_open(replicas: &mut Replicas, topic: &str) -> Result<()>
     replicas.command(&witness::create_topic(topic, 1))?;
     replicas.command(&sequence::send(topic, "", 0))?;
     until("a message is popped", || Ok(pop(replicas, topic)))
+}
+
+fn leave_pop_overdue(scene: &mut Scene<'_>) -> Result<()> {
+    let replicas = scene.replicas();
+    replicas.configure(replicas.master, "timerStopDequeue=true")?;
+    retries::create_with_message(replicas, OVERDUE)?;
+    replicas.command(&retries::pop(OVERDUE, OVERDUE, false))?;
+    // Longer than the broker allows for a revival that is on time.
+    scene.wait(13_000..14_000);
+    Ok(())
 }
 
 /// Hides a message for longer than the schedule lasts.
