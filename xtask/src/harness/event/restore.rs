@@ -50,8 +50,7 @@ pub(super) fn restore_busy_broker(scene: &mut Scene<'_>) -> Result<()> {
 
     let replicas = scene.replicas();
     replicas.configure(master, "timerStopDequeue=false")?;
-    retries::expect_message(replicas, retries::pop(OVERDUE, OVERDUE, false), "a restored message that was overdue")?;
-    for topic in POPPED {
+    for topic in POPPED.into_iter().chain([OVERDUE]) {
         let is_repeated = within(Duration::from_secs(10), || Ok(pop(replicas, topic)))?.is_some();
         replicas.expect(is_repeated, Kind::Lost, format!("the restore has skipped the open pop of {topic}"));
     }
@@ -89,19 +88,24 @@ pub(super) fn leave_pop_open(replicas: &mut Replicas, topic: &str) -> Result<()>
     until("a message is popped", || Ok(pop(replicas, topic)))
 }
 
+/// Returns when the revival is more than ten seconds late.
 fn leave_pop_overdue(scene: &mut Scene<'_>) -> Result<()> {
     let replicas = scene.replicas();
     replicas.configure(replicas.master, "timerStopDequeue=true")?;
     retries::create_with_message(replicas, OVERDUE)?;
-    replicas.command(&retries::pop(OVERDUE, OVERDUE, false))?;
-    // Longer than the broker allows for a revival that is on time.
-    scene.wait(13_000..14_000);
+    // With a shorter time, the checkpoint would be due when it is written, and bypass the timer.
+    until("a message is popped", || Ok(pop_for(replicas, OVERDUE, 10_000)))?;
+    scene.wait(23_000..24_000);
     Ok(())
 }
 
 /// Hides a message for longer than the schedule lasts.
 fn pop(replicas: &mut Replicas, topic: &str) -> Option<()> {
-    let (consumer_group, invisible_time) = (witness::GROUP, 3_600_000);
+    pop_for(replicas, topic, 3_600_000)
+}
+
+fn pop_for(replicas: &mut Replicas, topic: &str, invisible_time: i64) -> Option<()> {
+    let consumer_group = witness::GROUP;
     let header =
         PopMessageRequestHeader { consumer_group, topic, max_msg_nums: 1, invisible_time, ..Default::default() };
     replicas.call_master(Request::new(RequestCode::POP_MESSAGE).header(&header)).filter(Response::is_success).map(drop)
