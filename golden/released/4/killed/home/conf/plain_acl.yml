@@ -1,0 +1,16 @@
+accounts:
+- accessKey: operator
+  secretKey: operator-secret
+  admin: true
+- accessKey: accountant
+  admin: false
+  defaultGroupPerm: DENY
+  defaultTopicPerm: DENY
+  groupPerms:
+  - billing=SUB
+  secretKey: accountant-secret
+  topicPerms:
+  - Orders=SUB
+dataVersion:
+- counter: 1
+  timestamp: 1798715351568
