@@ -20,7 +20,7 @@ use crate::process::{binary, tool};
 use crate::verdict::{self, inconclusive};
 
 /// The commit that `upgrade` starts from, unless `RAPTORMQ_OLD_BIN` is set.
-const LAST_RELEASE: &str = "ad4af1fd";
+const LAST_RELEASE: &str = "4cd34df5";
 /// Starts each line of a child's output that names a violation.
 const VIOLATION: &str = "VIOLATION ";
 /// The kind of failure of a schedule that the harness itself could not run.
