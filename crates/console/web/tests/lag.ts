@@ -9,6 +9,8 @@ import type { GroupDetail, LagCause } from "../src/api/types";
 
 /** A queue counts as blocked after a minute. */
 const BLOCKED_TIMEOUT_MS = 180_000;
+/** A Java client that stops during a rebalance can leave a queue locked for a minute. */
+const HANDOVER_TIMEOUT_MS = 120_000;
 
 const diagnosis = () => page.getByTestId("diagnosis");
 const detail = async (group: string) =>
@@ -31,7 +33,7 @@ async function start(kind: ConsumerKind, name: string, options: ConsumerOptions 
 }
 
 async function catchesUp(group: string, consumer: Consumer) {
-  await until(`${group} gets the last message`, () => consumer.received.includes("last"));
+  await until(`${group} gets the last message`, () => consumer.received.includes("last"), HANDOVER_TIMEOUT_MS);
   await until(`${group} has no lag`, async () => (await detail(group)).group.lag === 0);
 }
 
