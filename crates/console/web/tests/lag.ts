@@ -33,7 +33,7 @@ async function start(kind: ConsumerKind, name: string, options: ConsumerOptions 
 }
 
 async function catchesUp(group: string, consumer: Consumer) {
-  await until(`${group} gets the last message`, () => consumer.received.includes("last"), HANDOVER_TIMEOUT_MS);
+  await until(`${group} gets the last message`, () => consumer.received.includes("last"));
   await until(`${group} has no lag`, async () => (await detail(group)).group.lag === 0);
 }
 
@@ -133,6 +133,7 @@ export const lag: Cases = {
     await catchesUp("lag-pull", pull);
     await catchesUp("lag-orderly", orderly);
     await catchesUp("lag-fifo", fifo);
+    await until("lag-hung has its queue again", () => restarted.received.length > 0, HANDOVER_TIMEOUT_MS);
     await catchesUp("lag-hung", restarted);
     await catchesUp("lag-lite", lite);
     assert.deepEqual(restarted.received, ["last"]);
