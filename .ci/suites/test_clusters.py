@@ -10,6 +10,7 @@ from runner import INTEROP, clients, definitions, grpc
 from runner.cluster import BROKER_A, BROKER_B, NAMESRV, PORT_B, Cluster, booted
 from runner.kits import GO, PYTHON, java
 from runner.plugin import variants
+from runner.remoting import UPDATE_OFFSET, call
 from runner.result import Failure, is_rpc_timeout
 
 pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
@@ -37,6 +38,10 @@ def test_two_masters(job):
         for topic in ["Ordered_go", "Ordered_cpp"]:
             check_java_mqadmin(job, [f"create topic to {one} success" for one in [BROKER_A, BROKER_B]], *ON_ALL_MASTERS, topic)
         job.count(job.start("Ordered", GO / "Ordered", NAMESRV, "Ordered_go"))
+        # The C++ client starts at the end of a queue for which the broker has no offset. Java's has none for an empty queue.
+        cluster.change("updateSubGroup", "-g", "g_Ordered_cpp")
+        for queue_id in range(4):
+            call(job, PORT_B, UPDATE_OFFSET, consumerGroup="g_Ordered_cpp", topic="Ordered_cpp", queueId=queue_id, commitOffset=0)
         job.count(job.start("ordered", PYTHON, INTEROP / "programs/python/ordered.py", NAMESRV, "Ordered_cpp", 8))
         # Some cases are left out. A client that is faster than `spread_topics` learns the second broker's queues late, with
         # any broker: its delayed messages are late, an ordered shard moves to another queue, and the C++ client broadcasts
