@@ -79,7 +79,9 @@ def check(job: Job, *files: str, **env: Word) -> None:
     """Applies each file in turn, and then the first export with --delete. `env` selects the account."""
 
     def run(status: int, *words: Word) -> str:
-        call = job.run("definitions", RAPTORMQ, "definitions", *words, "-n", NAMESRV, **env)
+        call, may_have_timed_out = job.call("definitions", RAPTORMQ, "definitions", *words, "-n", NAMESRV, **env)
+        if call.status == 1 and may_have_timed_out:
+            raise TimeoutError(call.ending())
         assert call.status == status, call.ending()
         return call.output
 

@@ -55,6 +55,7 @@ public class Shop {
 
     private static DefaultMQProducer started(DefaultMQProducer producer, String namesrv) throws Exception {
         producer.setNamesrvAddr(namesrv);
+        producer.setMqClientApiTimeout(30_000);
         producer.setSendMsgTimeout(60_000);
         producer.setHeartbeatBrokerInterval(2000);
         producer.start();
@@ -63,6 +64,7 @@ public class Shop {
 
     private static void consume(DefaultMQPushConsumer consumer, String namesrv, List<String> topics) throws Exception {
         consumer.setNamesrvAddr(namesrv);
+        consumer.setMqClientApiTimeout(30_000);
         consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
         consumer.setMaxReconsumeTimes(1);
         for (String topic : topics) {
