@@ -36,8 +36,8 @@ async fn a_group_of_a_release_that_was_killed_keeps_users_timers_and_pops() {
 /// Orders 2 and 3 are in flight for the group shipping, and order 1 for the FIFO group ledger.
 async fn assert_every_release_resumes(case: &str) {
     for fixture in fixtures(case) {
-        println!("{}", fixture.display());
-        let home = Home::copy_of(&fixture);
+        println!("{fixture}");
+        let home = Home::copy_of(fixture);
 
         let brokers = start(&home, MINUTE_MS);
         assert_eq!(brokers.call(signed(READER, pull("Timers"))).await.code, ResponseCode::NO_PERMISSION);
@@ -45,7 +45,7 @@ async fn assert_every_release_resumes(case: &str) {
         assert_eq!(bodies(&brokers.call(signed(READER, pop("shipping", false))).await), ["order 4", "order 5"]);
         assert!(brokers.call(request(&home.recording["ack"])).await.is_success());
         // In a DLedger group, 0.2.0 did not persist the FIFO table where the next master reads it.
-        if members(&home).count() == 1 || !fixture.parent().unwrap().ends_with("2") {
+        if members(&home).count() == 1 || fixture.release != 2 {
             assert_eq!(brokers.call(signed(ADMIN, pop("ledger", true))).await.code, ResponseCode::POLLING_TIMEOUT);
             assert!(brokers.call(request(&home.recording["fifoAck"])).await.is_success());
             assert_eq!(bodies(&brokers.call(signed(ADMIN, pop("ledger", true))).await)[0], "order 2");

@@ -2,11 +2,12 @@
 
 mod brokers;
 mod features;
+mod fixtures;
 mod topics;
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use raptormq_broker::RunningBroker;
@@ -24,6 +25,8 @@ use raptormq_testkit::{Peer, free_broker_port, until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use self::fixtures::{Fixture, fixtures};
+
 const MINUTE_MS: i64 = 60_000;
 const YEAR_MS: i64 = 365 * 24 * 60 * MINUTE_MS;
 
@@ -37,20 +40,12 @@ async fn a_store_of_a_release_that_was_killed_opens_intact() {
     every_release_opens("killed").await;
 }
 
-/// The case, from each release that has it.
-fn fixtures(case: &str) -> Vec<PathBuf> {
-    let releases = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../golden/released")).unwrap();
-    let found: Vec<_> = releases.map(|entry| entry.unwrap().path().join(case)).filter(|path| path.is_dir()).collect();
-    assert!(!found.is_empty(), "no release has the case {case}");
-    found
-}
-
 async fn every_release_opens(case: &str) {
     for fixture in fixtures(case) {
-        println!("{}, as a copy", fixture.display());
-        assert_opens_intact(&Home::copy_of(&fixture)).await;
-        println!("{}, upgraded in place", fixture.display());
-        let home = Home::copy_of(&fixture);
+        println!("{fixture}, as a copy");
+        assert_opens_intact(&Home::copy_of(fixture)).await;
+        println!("{fixture}, upgraded in place");
+        let home = Home::copy_of(fixture);
         home.stamp();
         assert_opens_intact(&home).await;
     }
@@ -132,16 +127,15 @@ struct Home {
 }
 
 impl Home {
-    fn copy_of(fixture: &Path) -> Home {
-        let recording: Value = serde_json::from_slice(&fs::read(fixture.join("answers.json")).unwrap()).unwrap();
+    fn copy_of(fixture: &Fixture) -> Home {
+        let recording: Value = serde_json::from_slice(&fixture.files[Path::new("answers.json")]).unwrap();
         let directory = tempfile::tempdir().unwrap();
         for name in recording["folders"].as_array().unwrap().iter().map(|name| name.as_str().unwrap()) {
-            let into = directory.path().join(name);
-            fs::create_dir_all(&into).unwrap();
-            // An empty directory is not in a checkout.
-            let entries = fs::read_dir(fixture.join("home").join(name)).into_iter().flatten().map(Result::unwrap);
-            for file in entries.filter(|entry| entry.path().is_file()) {
-                fs::write(into.join(file.file_name()), fs::read(file.path()).unwrap()).unwrap();
+            fs::create_dir_all(directory.path().join(name)).unwrap();
+        }
+        for (path, content) in &fixture.files {
+            if let Ok(name) = path.strip_prefix("home") {
+                fs::write(directory.path().join(name), content).unwrap();
             }
         }
         for (name, sparse) in recording["sparseFiles"].as_object().into_iter().flatten() {

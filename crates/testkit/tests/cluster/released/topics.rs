@@ -42,8 +42,8 @@ async fn a_controller_and_its_group_of_a_release_that_were_killed_keep_every_kin
 #[tokio::test]
 async fn a_store_is_restored_from_the_bucket_of_a_release() {
     for fixture in ["topics-stopped", "topics-killed"].into_iter().flat_map(fixtures) {
-        println!("{}", fixture.display());
-        let home = Home::copy_of(&fixture);
+        println!("{fixture}");
+        let home = Home::copy_of(fixture);
         let member = members(&home).next().unwrap();
         fs::remove_dir_all(member.join("store")).unwrap();
         let mut restored = settings(&home, &member, "");
@@ -65,8 +65,8 @@ async fn a_store_is_restored_from_the_bucket_of_a_release() {
 
 async fn assert_every_release_resumes(case: &str) {
     for fixture in fixtures(case) {
-        println!("{}", fixture.display());
-        let home = Home::copy_of(&fixture);
+        println!("{fixture}");
+        let home = Home::copy_of(fixture);
         let address = format!("127.0.0.1:{}", free_broker_port());
         let controller = start_controller(&home, &address).await;
         let mut brokers = start_brokers(&home, &address).await;
