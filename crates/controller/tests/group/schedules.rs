@@ -5,7 +5,7 @@ use tokio::time::sleep;
 use crate::simulation::{Defect, Transcript, World, ms, note, play};
 use crate::steps::Step::{self, *};
 use crate::steps::Target::*;
-use crate::steps::{check_seeds, follow, number, repair, rounds, take};
+use crate::steps::{check_defect, check_repetition, check_seeds, follow, repair, rounds, take};
 
 #[rustfmt::skip]
 const SCHEDULES: &[(&str, &[Step])] = &[
@@ -103,30 +103,22 @@ fn an_election_is_left_to_the_member_that_started_it() {
 
 #[test]
 fn a_seed_repeats() {
-    for seed in 0..number("RAPTORMQ_GROUP_SEEDS").unwrap_or(8) {
-        let [once, again] = [(); 2].map(|()| play_seed(seed, None).lines.join("\n"));
-        assert!(once == again, "{once}\n\n{again}");
-    }
+    check_repetition(8, |seed| play_seed(seed, None));
 }
 
 #[test]
 fn planted_defects_are_found() {
-    for (defect, name) in [
-        (Defect::AcknowledgesAlone, "master cut off"),
-        (Defect::AcknowledgesBeforeOwnFlush, "master loses what it has sent, and leads again"),
-        (Defect::AcknowledgesUnflushed, "slaves return first from a power loss"),
-        (Defect::IgnoresEnds, "slave, then master"),
-        (Defect::IgnoresStarts, "incomplete slave has the last records"),
-        (Defect::TrustsEmptied, "damaged beside a slave that lags"),
-        (Defect::SkipsJoin, "emptied beside the old master"),
-        (Defect::TrustsEmptied, "emptied beside a slave that lags"),
+    for case in [
+        (Defect::AcknowledgesAlone, "master cut off", 5),
+        (Defect::AcknowledgesBeforeOwnFlush, "master loses what it has sent, and leads again", 7),
+        (Defect::AcknowledgesUnflushed, "slaves return first from a power loss", 7),
+        (Defect::IgnoresEnds, "slave, then master", 1),
+        (Defect::IgnoresStarts, "incomplete slave has the last records", 0),
+        (Defect::TrustsEmptied, "damaged beside a slave that lags", 2),
+        (Defect::SkipsJoin, "emptied beside the old master", 0),
+        (Defect::TrustsEmptied, "emptied beside a slave that lags", 0),
     ] {
-        let first = position_of(name) as u64;
-        let mut seeds = (first..).step_by(SCHEDULES.len()).take(20);
-        let loses =
-            |seed: &u64| play_seed(*seed, Some(defect)).failure.is_some_and(|it| it.contains("a message is lost"));
-        let seed = seeds.find(loses).unwrap_or_else(|| panic!("{defect:?} is not found"));
-        assert_eq!(play_seed(seed, None).failure, None);
+        check_defect(SCHEDULES, case, "a message is lost", play_seed);
     }
 }
 

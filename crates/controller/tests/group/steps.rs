@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::Step::*;
 use self::Target::*;
-use crate::simulation::{FIRST_CONTROLLER, Quality, Transcript, World, ms, note};
+use crate::simulation::{Defect, FIRST_CONTROLLER, Quality, Transcript, World, ms, note};
 
 const HANG: Duration = Duration::from_secs(20);
 const STALE_NAME: Duration = Duration::from_secs(8);
@@ -102,7 +102,44 @@ pub(crate) fn check_seeds(default_count: u64, play_seed: impl Fn(u64) -> Transcr
     assert!(failed.is_empty(), "RAPTORMQ_GROUP_SEEDS=1 RAPTORMQ_GROUP_SEED=N repeats each of {failed:?}");
 }
 
-/// How many seeds each schedule gets: one, or `long` under `.ci/run --long`.
+/// Checks that a seed gives the same transcript twice.
+pub(crate) fn check_repetition(full_count: u64, play_seed: impl Fn(u64) -> Transcript) {
+    for seed in 0..number("RAPTORMQ_GROUP_SEEDS").unwrap_or(seed_count(full_count)) {
+        let [once, again] = [(); 2].map(|()| play_seed(seed).lines.join("\n"));
+        assert!(once == again, "{once}\n\n{again}");
+    }
+}
+
+/// Checks that one of 20 seeds of a schedule shows the symptom with the defect, and passes without it. The search
+/// starts at `first_round`, which saves playing the seeds that are known to miss.
+pub(crate) fn check_defect(
+    schedules: &[(&str, &[Step])],
+    (defect, name, first_round): (Defect, &str, usize),
+    symptom: &str,
+    play_seed: impl Fn(u64, Option<Defect>) -> Transcript,
+) {
+    let at = schedules.iter().position(|schedule| schedule.0 == name).unwrap();
+    let failure = |round, defect| play_seed((round * schedules.len() + at) as u64, defect).failure;
+    let shows = |round: &usize| failure(*round, Some(defect)).is_some_and(|it| it.contains(symptom));
+    let round =
+        (first_round..20).chain(0..first_round).find(shows).unwrap_or_else(|| panic!("{defect:?} is not found"));
+    println!("{defect:?} is found in round {round} of {name:?}");
+    // Each schedule is also played without a defect, so this adds only a seed.
+    if is_full() {
+        assert_eq!(failure(round, None), None);
+    }
+}
+
+/// One, or `full` under `.ci/run --full`.
+pub(crate) fn seed_count(full: u64) -> u64 {
+    if is_full() { full } else { 1 }
+}
+
+pub(crate) fn is_full() -> bool {
+    std::env::var_os("RAPTORMQ_FULL").is_some()
+}
+
+/// How many seeds each schedule gets: one, or `long` in a campaign.
 pub(crate) fn rounds(long: u64) -> u64 {
     if std::env::var_os("RAPTORMQ_LONG").is_some() { long } else { 1 }
 }
@@ -222,7 +259,8 @@ pub(crate) async fn take(world: &mut World, cast: &[usize], step: Step) {
         Heal => world.net.heal(),
         BadNetwork => {
             let [delay_ms, loss_percent] = [[0, 20, 200], [1, 5, 20]].map(|it| world.random.choice(it).unwrap());
-            *world.net.quality.lock() = Quality { delay_ms, loss_percent, bytes_per_ms: Some(125) };
+            *world.net.quality.lock() =
+                Quality { delay_ms, loss_percent, bytes_per_ms: Some(125), ..Quality::default() };
         }
         Cut(from, to) => {
             for from in targets(world, cast, from) {

@@ -15,7 +15,7 @@ pub(crate) async fn running(world: &mut World) -> usize {
     world.served().await
 }
 
-fn longest_pause(world: &World) -> Duration {
+pub(crate) fn longest_pause(world: &World) -> Duration {
     world.ledger.lock().acks.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap()
 }
 

@@ -5,7 +5,7 @@ use tokio::time::sleep;
 use crate::simulation::{Defect, Transcript, Vendor, World, ms, note, play};
 use crate::steps::Step::{self, *};
 use crate::steps::Target::*;
-use crate::steps::{check_seeds, follow, number, repair, rounds, take};
+use crate::steps::{check_defect, check_repetition, check_seeds, follow, is_full, repair, rounds, take};
 
 /// A store is wiped only while another member of the sync state set is intact, because a set of one is one copy.
 #[rustfmt::skip]
@@ -162,12 +162,12 @@ const TOPOLOGIES: [(Vendor, usize); 5] = [
 
 #[test]
 fn no_schedule_loses_a_message_or_leaves_the_group_without_a_master() {
-    check_seeds(SCHEDULES.len() as u64, |seed| play_seed(seed, None));
+    check_seeds(played_count(SCHEDULES), |seed| play_seed(seed, None));
 }
 
 #[test]
 fn no_schedule_of_crashes_stalls_or_partial_networks_loses_a_message_or_stops_sends() {
-    check_seeds(rounds(2) * OWN_SCHEDULES.len() as u64, |seed| play_own_seed(seed, None));
+    check_seeds(rounds(2) * played_count(OWN_SCHEDULES), |seed| play_own_seed(seed, None));
 }
 
 /// RocketMQ's controller is emptied, and elects a broker in an epoch that the brokers already know as vacant.
@@ -189,46 +189,40 @@ fn a_controller_that_cannot_win_does_not_hold_up_the_one_that_can() {
 
 #[test]
 fn planted_defects_of_eligibility_are_found() {
-    for (defect, name, symptom) in [
-        (Defect::TrustsCrashed, "power loss at the master's site", "a message is lost"),
-        (Defect::IgnoresStalls, "writes hang", "sends have paused"),
-        (Defect::IgnoresSilence, "log does not arrive", "timed out"),
+    for (case, symptom) in [
+        ((Defect::TrustsCrashed, "power loss at the master's site", 6), "a message is lost"),
+        ((Defect::IgnoresStalls, "writes hang", 0), "sends have paused"),
+        ((Defect::IgnoresSilence, "log does not arrive", 3), "timed out"),
     ] {
-        let first = OWN_SCHEDULES.iter().position(|schedule| schedule.0 == name).unwrap() as u64;
-        let mut seeds = (first..).step_by(OWN_SCHEDULES.len()).take(20);
-        let fails = |seed: &u64| play_own_seed(*seed, Some(defect)).failure.is_some_and(|it| it.contains(symptom));
-        let seed = seeds.find(fails).unwrap_or_else(|| panic!("{defect:?} is not found"));
-        assert_eq!(play_own_seed(seed, None).failure, None);
+        check_defect(OWN_SCHEDULES, case, symptom, play_own_seed);
     }
 }
 
 #[test]
 fn a_seed_repeats() {
-    for seed in 0..number("RAPTORMQ_GROUP_SEEDS").unwrap_or(2) {
-        let [once, again] = [(); 2].map(|()| play_seed(seed, None).lines.join("\n"));
-        assert!(once == again, "{once}\n\n{again}");
-    }
+    check_repetition(2, |seed| play_seed(seed, None));
 }
 
 #[test]
 fn planted_defects_are_found() {
-    for (defect, name) in [
-        (Defect::AcknowledgesAlone, "master cut off"),
-        (Defect::ShrinksBeforeCommit, "master cut off"),
-        (Defect::AcknowledgesBeforeOwnFlush, "master loses what it has sent, and leads again"),
-        (Defect::AcknowledgesUnflushed, "power loss of all"),
-        (Defect::TrustsEmptied, "slave emptied without a master"),
+    for case in [
+        (Defect::AcknowledgesAlone, "master cut off", 0),
+        (Defect::ShrinksBeforeCommit, "master cut off", 0),
+        (Defect::AcknowledgesBeforeOwnFlush, "master loses what it has sent, and leads again", 2),
+        (Defect::AcknowledgesUnflushed, "power loss of all", 1),
+        (Defect::TrustsEmptied, "slave emptied without a master", 0),
     ] {
-        let first = SCHEDULES.iter().position(|schedule| schedule.0 == name).unwrap() as u64;
-        let mut seeds = (first..).step_by(SCHEDULES.len()).take(20);
         // The master's longer log would hide this defect.
         let slave_first = [Start(Controllers), Start(First), Wait(20_000)];
-        let more = if defect == Defect::AcknowledgesUnflushed { &slave_first[..] } else { &[] };
-        let failure = |seed, defect| play_seed_and(seed, more, defect).failure;
-        let loses = |seed: &u64| failure(*seed, Some(defect)).is_some_and(|it| it.contains("a message is lost"));
-        let seed = seeds.find(loses).unwrap_or_else(|| panic!("{defect:?} is not found"));
-        assert_eq!(failure(seed, None), None);
+        let more = if case.0 == Defect::AcknowledgesUnflushed { &slave_first[..] } else { &[] };
+        check_defect(SCHEDULES, case, "a message is lost", |seed, defect| play_seed_and(seed, more, defect));
     }
+}
+
+/// A list ends with two fully random schedules. The second is only another seed, which is left to the full run.
+fn played_count(schedules: &[(&str, &[Step])]) -> u64 {
+    assert!(matches!(schedules, [.., (_, []), (_, [])]));
+    schedules.len() as u64 - u64::from(!is_full())
 }
 
 fn play_seed(seed: u64, defect: Option<Defect>) -> Transcript {

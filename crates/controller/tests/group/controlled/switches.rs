@@ -1,7 +1,5 @@
 //! When the master changes, and when it does not. Times are the simulated clock's.
 
-use std::time::Duration;
-
 use raptormq_controller::Role;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
@@ -10,11 +8,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{VENDORS, check, running, warned};
 use crate::simulation::{BROKER_NAME, CLUSTER, FIRST_CONTROLLER, Vendor, World, address_of, ms};
-use crate::switches::epoch_count;
-
-fn longest_pause(world: &World) -> Duration {
-    world.ledger.lock().acks.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap()
-}
+use crate::switches::{epoch_count, longest_pause};
 
 fn epoch_of(world: &World, machine: usize) -> Option<i32> {
     match world.broker(machine).role() {
@@ -120,9 +114,7 @@ fn without_controllers_roles_stay_and_a_broker_that_starts_says_why_it_has_none(
     for vendor in VENDORS {
         check(vendor, 2, async |world| {
             let master = running(world).await;
-            for controller in world.all_controllers() {
-                world.kill(controller).await;
-            }
+            world.kill_controllers().await;
             warned(world, master, "no controller responds").await;
             assert_eq!((world.served().await, world.broker(master).agent().problem()), (master, None));
             world.kill(master).await;

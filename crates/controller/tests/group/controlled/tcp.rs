@@ -5,28 +5,21 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raptormq_config::{ControllerSettings, Environment};
 use raptormq_controller::agent::{Agent, AgentOptions, BoundAgent, check_identity};
 use raptormq_controller::{Elector as _, Role, Running};
 use raptormq_controller_server::RunningController;
 use raptormq_remoting::{Client, ClientOptions};
 use raptormq_wait::until_blocking;
 
+use crate::simulation::controller_settings;
 use crate::tcp::{Empty, port};
 
 fn start_controller(root: &Path, credentials: &str) -> RunningController {
-    // The controller listens on all addresses, where another test may take the port first.
-    until_blocking("a free port", || {
-        let mut settings = ControllerSettings::new(&Environment::example());
-        let config = &mut settings.controller;
-        config.controller_dleger_group = "controllers".into();
-        config.controller_dleger_peers = format!("n0-127.0.0.1:{}", port(20).local_addr().unwrap().port());
-        config.controller_dleger_self_id = "n0".into();
-        config.controller_store_path = root.join("controller").to_str().unwrap().into();
-        config.controller_write_credentials = credentials.into();
-        raptormq_controller_server::check_settings(&settings).unwrap();
-        raptormq_controller_server::start(settings).ok()
-    })
+    let mut settings = controller_settings("n0", "n0-127.0.0.1:0");
+    settings.controller.controller_store_path = root.join("controller").to_str().unwrap().into();
+    settings.controller.controller_write_credentials = credentials.into();
+    raptormq_controller_server::check_settings(&settings).unwrap();
+    raptormq_controller_server::start(settings).unwrap()
 }
 
 fn start_agent(identity_path: &Path, controller: &RunningController, host: Arc<Empty>) -> (Agent, Running) {

@@ -11,6 +11,7 @@ use raptormq_controller_server::simulation::{self, Node};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::ElectMasterRequestHeader;
 use raptormq_remoting::{Request, Response};
+use raptormq_wait::until;
 use tokio::time::{Instant, sleep};
 
 use super::agent::{AgentSettings, BROKER_NAME, CLUSTER};
@@ -46,6 +47,10 @@ pub(super) enum Controller {
 }
 
 impl Controller {
+    pub(super) fn node(&self) -> Option<&Node> {
+        if let Controller::RaptorMq(node) = self { node.get() } else { None }
+    }
+
     pub(super) fn sync_state(&self) -> Option<SyncState> {
         match self {
             Controller::RocketMq(model) => Some(model.sync_state()),
@@ -54,13 +59,6 @@ impl Controller {
                 let members = group.replicas.iter().filter(|it| it.in_sync).map(|it| it.broker_id as u32).collect();
                 Some(SyncState { master_epoch: group.master_epoch, epoch: group.sync_state_set_epoch, members })
             }
-        }
-    }
-
-    fn is_leader(&self) -> bool {
-        match self {
-            Controller::RaptorMq(node) => node.get().is_some_and(Node::is_leader),
-            Controller::RocketMq(_) => true,
         }
     }
 }
@@ -87,17 +85,21 @@ impl World {
 
     /// The machine of a controller that considers itself the leader.
     pub(crate) fn leader(&self) -> Option<usize> {
-        let is_leader = |machine: &ControllerMachine| machine.process.as_ref().is_some_and(|(it, _)| it.is_leader());
-        self.controllers.iter().position(is_leader).map(|at| FIRST_CONTROLLER + at)
+        self.all_controllers().into_iter().find(|it| self.passes(*it, Node::is_leader))
+    }
+
+    /// The same among those that are not isolated, which cuts a machine's route to itself too.
+    pub(crate) fn reachable_leader(&self) -> Option<usize> {
+        self.all_controllers().into_iter().find(|it| self.passes(*it, Node::is_leader) && self.net.reaches((*it, *it)))
     }
 
     /// Whether a controller runs, and its `/readyz` passes.
     pub(crate) fn is_ready(&self, machine: usize) -> bool {
-        self.controllers[machine - FIRST_CONTROLLER].process.as_ref().is_some_and(|(controller, _)| match &**controller
-        {
-            Controller::RaptorMq(node) => node.get().is_some_and(|node| node.health().is_ready()),
-            Controller::RocketMq(_) => true,
-        })
+        self.passes(machine, |node| node.health().is_ready())
+    }
+
+    pub(crate) fn node(&self, machine: usize) -> Node {
+        self.running(machine).and_then(Controller::node).unwrap().clone()
     }
 
     pub(crate) fn has_own_controllers(&self) -> bool {
@@ -112,8 +114,15 @@ impl World {
         &mut self.controllers[machine - FIRST_CONTROLLER]
     }
 
-    pub(super) fn start_controller(&mut self, machine: usize) {
-        let (net, seed, settings) = (self.net.clone(), self.random.u64(..), self.controller_settings(machine));
+    /// Kills a controller if it runs, starts it with these settings, and waits until it has loaded its state.
+    pub(crate) async fn boot_with(&mut self, machine: usize, settings: ControllerSettings) {
+        self.kill_controller(machine).await;
+        self.start_controller(machine, settings);
+        until("the controller's start", async || self.passes(machine, |_| true)).await;
+    }
+
+    pub(super) fn start_controller(&mut self, machine: usize, settings: ControllerSettings) {
+        let (net, seed) = (self.net.clone(), self.random.u64(..));
         let at = self.controller(machine);
         if at.process.is_some() {
             return;
@@ -158,6 +167,12 @@ impl World {
         }
     }
 
+    pub(crate) async fn kill_controllers(&mut self) {
+        for machine in self.all_controllers() {
+            self.kill_controller(machine).await;
+        }
+    }
+
     pub(super) async fn wipe_controller(&mut self, machine: usize) {
         self.kill_controller(machine).await;
         let at = self.controller(machine);
@@ -168,10 +183,7 @@ impl World {
 
     /// A planned stop.
     pub(crate) async fn stop_controller(&mut self, machine: usize) {
-        if let Some((controller, _)) = &self.controller(machine).process
-            && let Controller::RaptorMq(node) = &**controller
-            && let Some(node) = node.get()
-        {
+        if let Some(node) = self.running(machine).and_then(Controller::node) {
             node.leave().await;
         }
         self.kill_controller(machine).await;
@@ -206,15 +218,23 @@ impl World {
         None
     }
 
-    fn controller_settings(&self, machine: usize) -> ControllerSettings {
-        let mut settings = ControllerSettings::new(&Environment::example());
-        let config = &mut settings.controller;
-        config.controller_dleger_group = "controllers".into();
-        config.controller_dleger_peers =
-            self.all_controllers().iter().map(|it| format!("n{it}-{};", address_of(*it))).collect();
-        config.controller_dleger_self_id = format!("n{machine}");
-        settings
+    fn running(&self, machine: usize) -> Option<&Controller> {
+        Some(&self.controllers[machine - FIRST_CONTROLLER].process.as_ref()?.0)
     }
+
+    /// RocketMQ's only controller passes every check while it runs.
+    fn passes(&self, machine: usize, check: fn(&Node) -> bool) -> bool {
+        self.running(machine).is_some_and(|it| matches!(it, Controller::RocketMq(_)) || it.node().is_some_and(check))
+    }
+}
+
+pub(crate) fn controller_settings(id: &str, peers: &str) -> ControllerSettings {
+    let mut settings = ControllerSettings::new(&Environment::example());
+    settings.controller.controller_dleger_group = "group1".to_owned();
+    settings.controller.controller_dleger_self_id = id.to_owned();
+    settings.controller.controller_dleger_peers = peers.to_owned();
+    settings.server.bind_address = "127.0.0.1".to_owned();
+    settings
 }
 
 impl Service for Node {

@@ -12,6 +12,7 @@ mod rocketmq;
 mod roster;
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 use std::sync::{Arc, Once};
@@ -24,18 +25,19 @@ use raptormq_store::clock::ManualClock;
 use raptormq_store::disk::faulty::{FaultKind, FaultPlan, FaultyDisk};
 use raptormq_store::disk::memory::{Fate, MemoryDisk};
 use raptormq_store::disk::{Disk as _, Usage};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use self::agent::AgentSettings;
 pub(crate) use self::agent::{BROKER_NAME, CLUSTER};
 use self::broker::{Broker, Process, append, open_store};
 use self::controllers::ControllerMachine;
-pub(crate) use self::controllers::{FIRST_CONTROLLER, Vendor};
+pub(crate) use self::controllers::{FIRST_CONTROLLER, Vendor, controller_settings};
 use self::hardware::Hardware;
 use self::ledger::Ledger;
 use self::network::Net;
 pub(crate) use self::network::Quality;
-pub(crate) use self::remoting::address_of;
+pub(crate) use self::remoting::{Stub, address_of};
 use self::roster::Roster;
 
 const ROOT: &str = "/store";
@@ -140,6 +142,8 @@ pub(crate) struct World {
     pub controllers: Vec<ControllerMachine>,
     pub ledger: Arc<Mutex<Ledger>>,
     pub roster: Arc<Mutex<Roster>>,
+    /// The task of each broker that a script stands in for, by id.
+    pub heartbeats: Mutex<BTreeMap<i64, JoinSet<()>>>,
     pub is_sync_flush: bool,
     /// `minInSyncReplicas`.
     pub size_min: usize,
@@ -150,7 +154,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    fn new(seed: u64, count: usize) -> World {
+    pub(crate) fn new(seed: u64, count: usize) -> World {
         let machine = |me| {
             let (disk, hardware, process) = Default::default();
             Machine { options: options(me, count), agent: None, disk, hardware, process }
@@ -162,6 +166,7 @@ impl World {
             controllers: Vec::new(),
             ledger: Arc::default(),
             roster: Arc::default(),
+            heartbeats: Mutex::default(),
             is_sync_flush: false,
             size_min: 1,
             has_expired_files: false,
@@ -202,7 +207,8 @@ impl World {
     /// Starts a machine's broker or controller, unless it runs.
     pub(crate) fn start(&mut self, machine: usize) {
         if machine >= FIRST_CONTROLLER {
-            self.start_controller(machine);
+            let peers: String = self.all_controllers().iter().map(|it| format!("n{it}-{};", address_of(*it))).collect();
+            self.start_controller(machine, controller_settings(&format!("n{machine}"), &peers));
         } else if self.machines[machine].process.is_none() {
             let disk = self.machines[machine].disk.clone();
             self.machines[machine].process = Some(Process::start(self, machine, disk));

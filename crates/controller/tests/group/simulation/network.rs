@@ -30,6 +30,8 @@ type Port = mpsc::UnboundedSender<Box<dyn Connection>>;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Quality {
     pub delay_ms: u64,
+    /// The delay in overloaded processes. It does not apply to handshakes, which the kernel completes.
+    pub process_delay_ms: u64,
     pub loss_percent: u64,
     pub bytes_per_ms: Option<u64>,
 }
@@ -162,10 +164,12 @@ impl Net {
 
     fn send(&self, pipe: &mut Pipe, bytes: &[u8]) {
         if !pipe.is_closed {
-            let first = self.arrival(pipe.route).max(pipe.packets.back().map_or(self.began, |last| last.0));
+            let quality = *self.quality.lock();
+            let first = self.arrival(pipe.route) + ms(quality.process_delay_ms);
+            let first = first.max(pipe.packets.back().map_or(self.began, |last| last.0));
             let holds = [pipe.route.0, pipe.route.1].map(|machine| self.holds.lock().get(&machine).copied());
             let first = holds.into_iter().flatten().filter(|_| pipe.port == 1).fold(first, Instant::max);
-            let takes_ms = self.quality.lock().bytes_per_ms.map_or(0, |rate| bytes.len() as u64 / rate);
+            let takes_ms = quality.bytes_per_ms.map_or(0, |rate| bytes.len() as u64 / rate);
             pipe.packets.push_back((first + ms(takes_ms), Bytes::copy_from_slice(bytes)));
             pipe.is_closed = bytes.is_empty();
             pipe.reader.take().into_iter().for_each(Waker::wake);

@@ -2,7 +2,7 @@
 //! only the number of a parcel that the network keeps, which saves encoding it.
 
 use std::collections::BTreeMap;
-use std::future::pending;
+use std::future::{pending, ready};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,6 +37,27 @@ pub(super) trait Service: Send + Sync + 'static {
     fn handle(&self, connection: u64, request: Request) -> BoxFuture<'static, Response>;
 
     fn closed(&self, _connection: u64) {}
+}
+
+/// A server that gives the same response to every request.
+pub(crate) struct Stub {
+    pub response: Mutex<Response>,
+    pub requests: Mutex<Vec<Request>>,
+}
+
+impl Stub {
+    pub(crate) fn start(net: &Arc<Net>, machine: usize, response: Response) -> Arc<Stub> {
+        let stub = Arc::new(Stub { response: response.into(), requests: Mutex::default() });
+        tokio::spawn(serve(net.clone(), net.listen_on(machine, PORT), stub.clone()));
+        stub
+    }
+}
+
+impl Service for Stub {
+    fn handle(&self, _: u64, request: Request) -> BoxFuture<'static, Response> {
+        self.requests.lock().push(request);
+        Box::pin(ready(self.response.lock().clone()))
+    }
 }
 
 pub(super) async fn serve(net: Arc<Net>, mut listener: Box<dyn Listener>, service: Arc<dyn Service>) {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use raptormq_controller::{Controllers as _, Elector as _, Epoch, MemberId, SyncState};
+use raptormq_controller_server::simulation::Node;
 
 use super::broker::Broker;
 use super::controllers::Controller;
@@ -34,6 +35,10 @@ impl Roster {
 
     pub(super) fn add_controller(&mut self, controller: &Arc<Controller>) {
         self.controllers.push((Arc::downgrade(controller), SyncState::default()));
+    }
+
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = Node> {
+        self.controllers.iter().filter_map(|(it, _)| it.upgrade()?.node().cloned())
     }
 
     /// After the controllers have lost their data, a set that only they knew no longer counts.

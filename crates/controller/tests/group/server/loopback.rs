@@ -3,8 +3,8 @@
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use raptormq_auth::Credentials;
@@ -13,9 +13,10 @@ use raptormq_controller_server::{RunningController, check_settings, start};
 use raptormq_protocol::body::{BrokerGroupStatus, ControllerStatus, ReplicaStatus};
 use raptormq_protocol::code::{RequestCode as Code, ResponseCode};
 use raptormq_remoting::{Client, ClientOptions, Request, Response};
+use raptormq_wait::until;
 
-use crate::broker::{Broker, settings};
-use crate::world::until;
+use super::requests::Broker;
+use crate::simulation::controller_settings as settings;
 
 const CREDENTIALS: &str = r#"{"accessKey":"admin","secretKey":"swordfish"}"#;
 
@@ -26,6 +27,12 @@ fn free_addresses<const N: usize>() -> (String, [String; N]) {
     let host = Ipv4Addr::new(127, 128 | high, low, NEXT.fetch_add(1, Ordering::Relaxed));
     let listeners = [(); N].map(|()| TcpListener::bind((host, 0)).unwrap());
     (host.to_string(), listeners.each_ref().map(|listener| listener.local_addr().unwrap().to_string()))
+}
+
+/// Broker 1 or 2, at an address where nothing listens.
+fn broker(id: i64) -> Broker {
+    static ADDRESSES: LazyLock<[String; 2]> = LazyLock::new(|| free_addresses().1);
+    Broker { address: ADDRESSES[id as usize - 1].clone(), ..Broker::java(id) }
 }
 
 fn stored(directory: &Path, mut settings: ControllerSettings) -> ControllerSettings {
@@ -64,7 +71,7 @@ async fn call_until(
 fn import() -> Request {
     let replica = |broker_id| ReplicaStatus {
         broker_id,
-        broker_address: Broker::java(broker_id).address,
+        broker_address: broker(broker_id).address,
         in_sync: true,
         ..Default::default()
     };
@@ -92,7 +99,7 @@ async fn three_fail_over(settings: [ControllerSettings; 3]) {
     let (master, slave) = (client(), client());
     for controller in &controllers {
         for (client, id) in [(&master, 1), (&slave, 2)] {
-            let heartbeat = Broker::java(id).heartbeat().field("heartbeatTimeoutMills", "600000");
+            let heartbeat = broker(id).heartbeat().field("heartbeatTimeoutMills", "600000");
             assert!(call(client, controller, signed(heartbeat)).await.is_success());
         }
     }
@@ -101,7 +108,7 @@ async fn three_fail_over(settings: [ControllerSettings; 3]) {
     let leader = leader.fields.get("controllerLeaderAddress").unwrap();
     drop(controllers.remove(controllers.iter().position(|one| one.local_addr().to_string() == leader).unwrap()));
     master.close();
-    let info = Broker::java(2).request(Code::CONTROLLER_GET_REPLICA_INFO);
+    let info = broker(2).request(Code::CONTROLLER_GET_REPLICA_INFO);
     let elected = call_until(&controllers, info, |response| response.fields.get("masterBrokerId") == Some("2")).await;
     assert_eq!(elected.fields.get("masterEpoch"), Some("6"));
     for controller in controllers {

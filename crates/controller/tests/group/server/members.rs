@@ -4,41 +4,55 @@ use std::time::Duration;
 
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{Request, Response};
+use raptormq_wait::until;
 use tokio::time::{Instant, sleep};
 
-use crate::broker::{Broker, settings};
-use crate::world::{ALL, THREE, World, change_peers, until};
+use super::requests::Broker;
+use super::{ALL, N0, N1, N2, ONE, THREE, connection_of, id_of, one, stopped, three};
+use crate::simulation::{Stub, World, address_of, controller_settings as settings};
+use crate::steps::{number, seed_count};
 
 const A_WHILE: Duration = Duration::from_secs(6);
 
-fn others(host: &str) -> Vec<&'static str> {
+fn others(host: usize) -> Vec<usize> {
     ALL.into_iter().filter(|other| *other != host).collect()
 }
 
-fn assert_reports(world: &World, host: &str, problem: &str) {
+fn change_peers(action: &str, host: usize) -> Request {
+    let request = Request::new(RequestCode::CHANGE_CONTROLLER_PEERS).field("action", action);
+    request.field("id", &id_of(host)).field("address", &address_of(host))
+}
+
+/// Adds to the time that each message and each write takes. A write has two syncs.
+fn slow_down(world: &World, delay_ms: u64) {
+    world.net.quality.lock().process_delay_ms = delay_ms;
+    world.controllers.iter().for_each(|it| it.hardware.lock().sync_ms = delay_ms / 2);
+}
+
+fn assert_reports(world: &World, host: usize, problem: &str) {
     let health = world.node(host).health();
     assert!(health.is_live() && !health.is_ready() && health.to_string().contains(problem), "{health}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_blank_majority_founds_the_group_and_the_last_controller_joins() {
-    let world = World::new();
-    world.start("n2", THREE).await;
+    let mut world = stopped();
+    world.boot(N2, THREE).await;
     sleep(A_WHILE).await;
-    assert_reports(&world, "n2", "1 of 3 controllers");
-    world.start("n1", THREE).await;
+    assert_reports(&world, N2, "1 of 3 controllers");
+    world.boot(N1, THREE).await;
     world.pair(Broker::ours).await;
-    world.start("n0", THREE).await;
+    world.boot(N0, THREE).await;
     world.ready(&ALL).await;
-    world.kill("n1");
+    world.kill(N1).await;
     world.ok(Broker::ours(1).alter(1, &[1], 2)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_master_is_replaced_at_once_when_it_dies_together_with_the_leader() {
-    let world = World::three().await;
+    let mut world = three().await;
     world.pair(Broker::ours).await;
-    world.kill(&world.leader().await);
+    world.kill(world.elected_leader().await).await;
     world.kill_broker(1);
     assert!(world.master_becomes(Some(2)).await < Duration::from_millis(100));
     assert_eq!(world.roles().await, (Some(2), 2, vec![2]));
@@ -46,69 +60,68 @@ async fn the_master_is_replaced_at_once_when_it_dies_together_with_the_leader() 
 
 #[tokio::test(start_paused = true)]
 async fn an_isolated_leader_is_replaced_commits_nothing_and_returns_as_a_follower() {
-    let world = World::three().await;
+    let world = three().await;
     world.pair(Broker::ours).await;
-    let (old, since) = (world.leader().await, Instant::now());
-    world.with(|hosts| hosts.isolated.insert(old.clone()));
-    let stale = tokio::spawn(world.node(&old).handle(0, Broker::ours(1).alter(1, &[1], 2)));
-    let new = world.leader().await;
+    let (old, since) = (world.elected_leader().await, Instant::now());
+    world.isolate(old);
+    let stale = tokio::spawn(world.node(old).handle(0, Broker::ours(1).alter(1, &[1], 2)));
+    let new = world.elected_leader().await;
     assert!(since.elapsed() < Duration::from_secs(1));
     assert_eq!(stale.await.unwrap().code, ResponseCode::SYSTEM_ERROR, "its result is unknown");
-    assert!(!world.node(&old).is_leader());
+    assert!(!world.node(old).is_leader());
 
-    world.with(|hosts| hosts.isolated.clear());
+    world.net.heal();
     sleep(A_WHILE).await;
-    assert_eq!(world.leader().await, new);
+    assert_eq!(world.elected_leader().await, new);
     assert_eq!(world.roles().await, (Some(1), 1, vec![1, 2]));
-    assert_eq!(world.node(&old).status().groups, world.node(&new).status().groups);
+    assert_eq!(world.node(old).status().groups, world.node(new).status().groups);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_lasts_on_a_machine_that_is_slower_than_the_first_timeout() {
-    let world = World::three().await;
-    world.with(|hosts| hosts.delay = Duration::from_millis(700));
+    let world = three().await;
+    slow_down(&world, 700);
     sleep(Duration::from_secs(30)).await;
-    let leader = world.leader().await;
+    let leader = world.elected_leader().await;
     for _ in 0..600 {
         sleep(Duration::from_millis(100)).await;
-        assert_eq!(world.current_leader().as_ref(), Some(&leader));
+        assert_eq!(world.reachable_leader(), Some(leader));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_stopping_leader_has_a_successor_and_deposes_nobody() {
-    let world = World::three().await;
+    let mut world = three().await;
     world.pair(Broker::ours).await;
-    let (old, since) = (world.leader().await, Instant::now());
-    world.kill(others(&old)[0]);
-    world.node(&old).leave().await;
-    world.node(&old).closed(1);
-    assert_eq!(world.leader().await, others(&old)[1]);
+    let (old, since) = (world.elected_leader().await, Instant::now());
+    world.kill(others(old)[0]).await;
+    world.node(old).leave().await;
+    world.node(old).closed(connection_of(1));
+    assert_eq!(world.elected_leader().await, others(old)[1]);
     assert!(since.elapsed() < Duration::from_millis(100));
     assert_eq!(world.roles().await, (Some(1), 1, vec![1, 2]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_state_survives_a_restart_of_all_controllers_and_the_log_stays_short() {
-    let world = World::three().await;
+    let mut world = three().await;
     world.pair(Broker::ours).await;
-    let absent = others(&world.leader().await)[0];
-    world.kill(absent);
+    let absent = others(world.elected_leader().await)[0];
+    world.kill(absent).await;
     for set_epoch in 2..60 {
         world.ok(Broker::ours(1).alter(1, &[1, 2], set_epoch)).await;
     }
     // Entries are kept while a call that carries them is in flight.
     sleep(Duration::from_secs(10)).await;
     world.ok(Broker::ours(1).alter(1, &[1, 2], 60)).await;
-    for (host, content) in world.with(|hosts| hosts.disks.clone()) {
+    for host in ALL {
+        let content = world.controller(host).hardware.lock().saved.clone().unwrap();
         let entry_count =
             serde_json::from_slice::<serde_json::Value>(&content).unwrap()["log"].as_object().unwrap().len();
-        assert!(entry_count <= 24, "{host} has {entry_count} entries");
+        assert!(entry_count <= 24, "host{host} has {entry_count} entries");
     }
-    ALL.into_iter().for_each(|host| world.kill(host));
-    for host in ALL {
-        world.start(host, THREE).await;
-    }
+    world.kill_controllers().await;
+    world.boot_three().await;
     sleep(A_WHILE).await;
     assert_eq!(world.roles().await, (Some(1), 1, vec![1, 2]));
     assert_eq!(world.node(absent).status().groups[0].sync_state_set_epoch, 61);
@@ -116,155 +129,148 @@ async fn the_state_survives_a_restart_of_all_controllers_and_the_log_stays_short
 
 #[tokio::test(start_paused = true)]
 async fn a_wiped_controller_does_not_vote_until_it_has_caught_up() {
-    let world = World::three().await;
+    let mut world = three().await;
     world.pair(Broker::ours).await;
-    let leader = world.leader().await;
-    let (wiped, behind) = (others(&leader)[0], others(&leader)[1]);
-    world.kill(behind);
+    let leader = world.elected_leader().await;
+    let (wiped, behind) = (others(leader)[0], others(leader)[1]);
+    world.kill(behind).await;
     world.ok(Broker::ours(1).alter(1, &[1], 2)).await;
-    world.kill(&leader);
-    world.wipe(wiped);
-    world.start(wiped, THREE).await;
-    world.start(behind, THREE).await;
+    world.kill(leader).await;
+    world.wipe(wiped).await;
+    world.boot(wiped, THREE).await;
+    world.boot(behind, THREE).await;
     sleep(A_WHILE).await;
-    assert_eq!(world.current_leader(), None, "only the old leader has the last commit");
-    assert_reports(&world, behind, &format!("cannot vote before the group has had a leader; start {leader},"));
+    assert_eq!(world.reachable_leader(), None, "only the old leader has the last commit");
+    assert_reports(&world, behind, &format!("cannot vote before the group has had a leader; start {},", id_of(leader)));
 
-    world.start(&leader, THREE).await;
+    world.boot(leader, THREE).await;
     world.ready(&ALL).await;
-    world.kill(&leader);
+    world.kill(leader).await;
     assert_eq!(world.roles().await, (Some(1), 1, vec![1]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_leader_can_be_replaced_as_soon_as_the_previous_replacement_is_ready() {
-    let world = World::three().await;
+    let mut world = three().await;
     world.pair(Broker::ours).await;
-    world.with(|hosts| hosts.delay = Duration::from_millis(50));
-    let mut last = world.leader().await;
+    let mut last = world.elected_leader().await;
     for _ in 0..6 {
-        let leader = world.leader().await;
-        last = if leader == last { others(&leader)[0].to_owned() } else { leader };
-        world.wipe(&last);
-        world.start(&last, THREE).await;
-        world.ready(&[&last]).await;
+        let leader = world.elected_leader().await;
+        last = if leader == last { others(leader)[0] } else { leader };
+        world.wipe(last).await;
+        slow_down(&world, 50);
+        world.boot(last, THREE).await;
+        world.ready(&[last]).await;
     }
     assert_eq!(world.roles().await, (Some(1), 1, vec![1, 2]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_wiped_majority_founds_no_second_group() {
-    let world = World::three().await;
-    for host in ["n0", "n1"] {
-        world.wipe(host);
+    let mut world = three().await;
+    for host in [N0, N1] {
+        world.wipe(host).await;
     }
-    for host in ["n0", "n1"] {
-        world.start(host, THREE).await;
+    for host in [N0, N1] {
+        world.boot(host, THREE).await;
     }
     sleep(A_WHILE).await;
-    assert_eq!(world.current_leader(), None);
-    assert_reports(&world, "n2", "have lost their data");
+    assert_eq!(world.reachable_leader(), None);
+    assert_reports(&world, N2, "have lost their data");
 }
 
 #[tokio::test(start_paused = true)]
 async fn controllers_are_added_and_removed_one_at_a_time() {
-    let world = World::new();
-    world.start("n0", "n0-n0:1").await;
+    let mut world = one().await;
     world.pair(Broker::ours).await;
     let remark = |response: Response| response.remark.unwrap();
-    assert!(remark(world.call(change_peers("add", "n1")).await).contains("start it first"));
-    assert!(remark(world.call(change_peers("remove", "n0")).await).contains("no majority"));
-    assert!(remark(world.call(change_peers("remove", "n7")).await).contains("there is no controller"));
+    assert!(remark(world.call(change_peers("add", N1)).await).contains("start it first"));
+    assert!(remark(world.call(change_peers("remove", N0)).await).contains("no majority"));
+    assert!(remark(world.call(change_peers("remove", N0 + 7)).await).contains("there is no controller"));
 
-    world.start("n1", THREE).await;
-    world.start("n2", THREE).await;
+    world.boot(N1, THREE).await;
+    world.boot(N2, THREE).await;
     sleep(A_WHILE).await;
-    assert_reports(&world, "n1", "not a member");
-    for id in ["n1", "n2", "n2"] {
-        world.ok(change_peers("add", id)).await;
+    assert_reports(&world, N1, "not a member");
+    for host in [N1, N2, N2] {
+        world.ok(change_peers("add", host)).await;
     }
     world.ready(&ALL).await;
     // Its list is out of date, but must not make it found a group of its own.
-    world.wipe("n0");
-    world.start("n0", "n0-n0:1").await;
+    world.wipe(N0).await;
+    world.boot(N0, ONE).await;
     world.ready(&ALL).await;
-    assert_eq!(world.node("n0").status().groups.len(), 1);
+    assert_eq!(world.node(N0).status().groups.len(), 1);
 
-    world.ok(change_peers("remove", "n0")).await;
+    world.ok(change_peers("remove", N0)).await;
     sleep(A_WHILE).await;
-    assert_reports(&world, "n0", "not a member");
-    world.kill("n0");
+    assert_reports(&world, N0, "not a member");
+    world.kill(N0).await;
     let metadata = world.ok(Request::new(RequestCode::CONTROLLER_GET_METADATA_INFO)).await;
-    assert_eq!(metadata.fields.get("peers"), Some("n1:n1:1;n2:n2:1;"));
+    assert_eq!(metadata.fields.get("peers"), Some("n1:host9:2;n2:host10:2;"));
 
-    world.ok(change_peers("remove", &world.leader().await)).await;
+    world.ok(change_peers("remove", world.elected_leader().await)).await;
     sleep(A_WHILE).await;
     world.ok(Broker::ours(1).alter(1, &[1], 2)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_longer_list_on_all_controllers_adds_the_blank_ones_but_a_shorter_one_removes_none() {
-    let world = World::new();
-    world.start("n0", "n0-n0:1").await;
+    let mut world = one().await;
     world.pair(Broker::ours).await;
-    for host in ALL {
-        world.start(host, THREE).await;
-    }
+    world.boot_three().await;
     world.ready(&ALL).await;
-    world.kill("n0");
+    world.kill(N0).await;
     assert_eq!(world.roles().await, (Some(1), 1, vec![1, 2]));
 
-    ALL.into_iter().for_each(|host| world.kill(host));
-    world.start("n0", "n0-n0:1").await;
+    world.kill_controllers().await;
+    world.boot(N0, ONE).await;
     sleep(A_WHILE).await;
-    assert_reports(&world, "n0", "raptormq-n0 is of a group with the controllers n0, n1, n2");
+    assert_reports(&world, N0, "raptormq-n0 is of a group with the controllers n0, n1, n2");
 }
 
 #[tokio::test(start_paused = true)]
 async fn new_controllers_wait_for_the_old_one_while_it_restarts() {
-    let world = World::new();
-    world.start("n0", "n0-n0:1").await;
+    let mut world = one().await;
     world.pair(Broker::ours).await;
-    world.start("n1", THREE).await;
-    world.start("n2", THREE).await;
+    world.boot(N1, THREE).await;
+    world.boot(N2, THREE).await;
     sleep(A_WHILE).await;
-    world.kill("n0");
+    world.kill(N0).await;
     sleep(A_WHILE).await;
-    assert_eq!(world.current_leader(), None);
-    assert_reports(&world, "n1", "waits for n0");
-    world.start("n0", THREE).await;
+    assert_eq!(world.reachable_leader(), None);
+    assert_reports(&world, N1, "waits for n0");
+    world.boot(N0, THREE).await;
     world.ready(&ALL).await;
     assert_eq!(world.roles().await, (Some(1), 1, vec![1, 2]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_controller_makes_way_for_a_group_that_was_founded_in_its_absence() {
-    for list in ["n0-n0:1", THREE] {
-        let world = World::new();
-        world.start("n0", "n0-n0:1").await;
-        world.ready(&["n0"]).await;
+    for list in [ONE, THREE] {
+        let mut world = one().await;
+        world.ready(&[N0]).await;
         sleep(A_WHILE).await;
-        world.kill("n0");
-        world.start("n1", THREE).await;
-        world.start("n2", THREE).await;
-        world.ready(&["n1", "n2"]).await;
-        world.start("n0", list).await;
+        world.kill(N0).await;
+        world.boot(N1, THREE).await;
+        world.boot(N2, THREE).await;
+        world.ready(&[N1, N2]).await;
+        world.boot(N0, list).await;
         for _ in 0..15 {
             sleep(Duration::from_secs(1)).await;
-            assert!(!world.node("n0").is_leader() && world.current_leader().is_some());
+            assert!(!world.node(N0).is_leader() && world.reachable_leader().is_some());
         }
-        assert_reports(&world, "n0", "leads a new group");
-        world.wipe("n0");
-        world.start("n0", THREE).await;
+        assert_reports(&world, N0, "leads a new group");
+        world.wipe(N0).await;
+        world.boot(N0, THREE).await;
         world.ready(&ALL).await;
-        ALL.into_iter().for_each(|host| world.kill(host));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_burst_of_reports_does_not_delay_other_requests() {
-    let world = World::three().await;
-    let node = world.node(&world.leader().await);
+    let world = three().await;
+    let node = world.node(world.elected_leader().await);
     let request = |code| tokio::spawn(node.handle(0, Request::new(code)));
     let reports: Vec<_> = (0..100).map(|_| request(RequestCode::GET_CONTROLLER_STATUS)).collect();
     assert!(request(RequestCode::CONTROLLER_GET_METADATA_INFO).await.unwrap().is_success());
@@ -276,15 +282,16 @@ async fn a_burst_of_reports_does_not_delay_other_requests() {
 
 #[tokio::test(start_paused = true)]
 async fn a_controller_moves_to_another_host_without_a_restart_of_the_others() {
-    let world = World::three().await;
-    world.kill("n2");
-    world.start_with("new", settings("n2", "n0-n0:1;n1-n1:1;n2-new:1")).await;
-    world.ready(&["n0", "n1", "new"]).await;
-    until("the new address", async || (world.node("n0").status().peers[2].address == "new:1").then_some(())).await;
+    let mut world = three().await;
+    let [new, twin] = [N2 + 1, N2 + 2];
+    world.kill(N2).await;
+    world.boot_with(new, settings("n2", "n0-host8:2;n1-host9:2;n2-host11:2")).await;
+    world.ready(&[N0, N1, new]).await;
+    until("the new address", async || world.node(N0).status().peers[2].address == "host11:2").await;
 
-    world.start_with("twin", settings("n1", "n0-n0:1;n1-twin:1;n2-new:1")).await;
+    world.boot_with(twin, settings("n1", "n0-host8:2;n1-host12:2;n2-host11:2")).await;
     sleep(A_WHILE).await;
-    assert_reports(&world, "twin", "another controller with the id n1");
+    assert_reports(&world, twin, "another controller with the id n1");
 }
 
 #[tokio::test(start_paused = true)]
@@ -294,87 +301,86 @@ async fn controllers_that_disagree_found_no_group() {
     for (other, problem) in [
         (renamed, "has controllerDLegerGroup=group2"),
         (settings("n2", THREE), "has controllerDLegerSelfId=n2"),
-        (settings("n1", "n0-n0:1;n1-n1:1"), "names n0, n1, n2 here, but n0, n1 at the controller n1"),
+        (settings("n1", "n0-host8:2;n1-host9:2"), "names n0, n1, n2 here, but n0, n1 at the controller n1"),
     ] {
-        let world = World::new();
-        world.start("n0", THREE).await;
-        world.start_with("n1", other).await;
+        let mut world = stopped();
+        world.boot(N0, THREE).await;
+        world.boot_with(N1, other).await;
         sleep(A_WHILE).await;
-        assert_eq!(world.current_leader(), None);
-        assert_reports(&world, "n0", problem);
+        assert_eq!(world.reachable_leader(), None);
+        assert_reports(&world, N0, problem);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_group_is_founded_beside_a_java_controller() {
-    let world = World::new();
-    world
-        .with(|hosts| hosts.servers.insert("n2:1".to_owned(), Response::new(ResponseCode::REQUEST_CODE_NOT_SUPPORTED)));
-    world.start("n0", THREE).await;
-    world.start("n1", THREE).await;
+    let mut world = stopped();
+    Stub::start(&world.net, N2, Response::new(ResponseCode::REQUEST_CODE_NOT_SUPPORTED));
+    world.boot(N0, THREE).await;
+    world.boot(N1, THREE).await;
     sleep(A_WHILE).await;
-    assert_eq!(world.current_leader(), None);
-    assert_reports(&world, "n0", "is not a RaptorMQ controller");
+    assert_eq!(world.reachable_leader(), None);
+    assert_reports(&world, N0, "is not a RaptorMQ controller");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_with_a_full_disk_makes_way() {
-    let world = World::three().await;
+    let mut world = three().await;
     world.pair(Broker::ours).await;
-    let full = world.leader().await;
-    world.with(|hosts| hosts.full_disks.insert(full.clone()));
+    let full = world.elected_leader().await;
+    world.controller(full).hardware.lock().refuses_votes = true;
     world.kill_broker(1);
     until("a master", async || {
-        let node = world.node(others(&full)[0]);
+        let node = world.node(others(full)[0]);
         node.status().groups.into_iter().find(|group| group.master_broker_id == Some(2))
     })
     .await;
-    assert_reports(&world, &full, "no storage space");
+    assert_reports(&world, full, "no storage space");
 
     // Long enough for Raft's queue to fill up. RocketMQ's brokers believe the first controller that names a leader.
     sleep(Duration::from_secs(70)).await;
-    let successor = world.leader().await;
-    world.kill(&successor);
-    until("no leader", async || world.node(&full).status().leader_id.is_none().then_some(())).await;
-    world.start(&successor, THREE).await;
-    world.with(|hosts| hosts.full_disks.clear());
+    let successor = world.elected_leader().await;
+    world.kill(successor).await;
+    until("no leader", async || world.node(full).status().leader_id.is_none().then_some(())).await;
+    world.boot(successor, THREE).await;
+    world.controller(full).hardware.lock().refuses_votes = false;
     world.ready(&ALL).await;
 }
 
 /// Whatever happens to a minority at a time, an acknowledged change is never lost, and the group recovers.
 #[tokio::test(start_paused = true)]
 async fn random_faults_lose_no_commit() {
-    let seeds = std::env::var("SEEDS").map_or(2, |count| count.parse().unwrap());
-    for seed in 0..seeds {
+    for seed in 0..number("SEEDS").unwrap_or(seed_count(2)) {
         println!("seed {seed}");
-        let (mut random, world) = (fastrand::Rng::with_seed(seed), World::new());
+        let (mut random, mut world) = (fastrand::Rng::with_seed(seed), stopped());
         let pause =
             |random: &mut fastrand::Rng| sleep(Duration::from_millis(random.u64(..1 << random.clone().u32(..12))));
         // Isolation during the founding makes rival founders.
         for host in ALL {
-            world.with(|hosts| hosts.isolated = [ALL[random.usize(..3)].to_owned()].into());
-            world.start(host, THREE).await;
+            world.net.heal();
+            world.isolate(ALL[random.usize(..3)]);
+            world.boot(host, THREE).await;
             pause(&mut random).await;
         }
-        world.with(|hosts| hosts.isolated.clear());
+        world.net.heal();
         world.ready(&ALL).await;
         world.pair(Broker::ours).await;
         let mut acknowledged = 2;
         for _ in 0..12 {
             let (host, alter) = (ALL[random.usize(..3)], Broker::ours(1).alter(1, &[1, 2], acknowledged));
-            let pending = tokio::spawn(world.node(&world.leader().await).handle(0, alter));
+            let pending = tokio::spawn(world.node(world.elected_leader().await).handle(0, alter));
             sleep(Duration::from_millis(random.u64(..8))).await;
             let fault = random.u8(..4);
             match fault {
-                0 => world.kill(host),
-                1 => world.wipe(host),
-                2 => drop(world.with(|hosts| hosts.isolated.insert(host.to_owned()))),
-                _ => ALL.into_iter().for_each(|host| world.kill(host)),
+                0 => world.kill(host).await,
+                1 => world.wipe(host).await,
+                2 => world.isolate(host),
+                _ => world.kill_controllers().await,
             }
             pause(&mut random).await;
-            world.with(|hosts| hosts.isolated.clear());
+            world.net.heal();
             for stopped in ALL.into_iter().filter(|other| fault == 3 || (fault < 2 && *other == host)) {
-                world.start(stopped, THREE).await;
+                world.boot(stopped, THREE).await;
             }
             acknowledged += i32::from(pending.await.unwrap().is_success());
             sleep(Duration::from_secs(2)).await;
@@ -383,6 +389,5 @@ async fn random_faults_lose_no_commit() {
             assert!(group.sync_state_set_epoch >= acknowledged && group.master_epoch == 1, "{group:?}");
             acknowledged = group.sync_state_set_epoch;
         }
-        ALL.into_iter().for_each(|host| world.kill(host));
     }
 }

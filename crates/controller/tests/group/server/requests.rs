@@ -1,19 +1,11 @@
-//! The requests of a broker, and the settings of a controller.
+//! The requests of a broker.
 
-use raptormq_config::{ControllerSettings, Environment};
 use raptormq_controller::ReplicaReport;
 use raptormq_protocol::body::SyncStateSet;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
 
-pub(crate) fn settings(id: &str, peers: &str) -> ControllerSettings {
-    let mut settings = ControllerSettings::new(&Environment::example());
-    settings.controller.controller_dleger_group = "group1".to_owned();
-    settings.controller.controller_dleger_self_id = id.to_owned();
-    settings.controller.controller_dleger_peers = peers.to_owned();
-    settings.server.bind_address = "127.0.0.1".to_owned();
-    settings
-}
+use crate::simulation::address_of;
 
 /// A replica of `broker-a` in the cluster `East`.
 #[derive(Clone)]
@@ -33,7 +25,7 @@ pub(crate) struct Broker {
 
 impl Broker {
     pub(crate) fn java(id: i64) -> Broker {
-        let address = format!("127.0.0.{id}:1");
+        let address = address_of(id as usize);
         Broker { id, address, epoch: -1, max_offset: 0, has_crashed: false, flags: &[], report: None }
     }
 

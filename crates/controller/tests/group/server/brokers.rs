@@ -6,22 +6,16 @@ use raptormq_controller::{Coverage, Mastership, ReplicaReport, Space};
 use raptormq_protocol::body::{BrokerGroupStatus, ElectionCause, EpochEntryCache, EpochRange, ReplicaStatus};
 use raptormq_protocol::code::{RequestCode as Code, ResponseCode};
 use raptormq_remoting::{Request, Response};
+use raptormq_wait::until;
 use tokio::time::{Instant, advance, sleep};
 
-use crate::broker::Broker;
-use crate::world::{ALL, World, until};
+use super::requests::Broker;
+use super::{ALL, N0, ONE, connection_of, id_of, one, three};
+use crate::simulation::{Stub, World, address_of};
 
-const ONE: &str = "n0-n0:1";
-
-async fn one() -> World {
-    let world = World::new();
-    world.start("n0", ONE).await;
-    world
-}
-
-async fn lose_data(world: &World) {
-    world.wipe("n0");
-    world.start("n0", ONE).await;
+async fn lose_data(world: &mut World) {
+    world.wipe(N0).await;
+    world.boot(N0, ONE).await;
 }
 
 /// The code, then the fields, the remark and the body.
@@ -32,7 +26,7 @@ fn text(response: &Response) -> String {
 }
 
 fn last_cause(world: &World) -> ElectionCause {
-    world.node("n0").status().recent_elections[0].cause
+    world.node(N0).status().recent_elections[0].cause
 }
 
 /// Broker 1 as the master of epoch 1 with broker 2 in its set.
@@ -49,7 +43,7 @@ async fn a_java_pair_gets_rocketmqs_responses() {
     let info = first.request(Code::CONTROLLER_GET_REPLICA_INFO);
     let expect = async |request: Request, expected: &str| assert_eq!(text(&world.call(request).await), expected);
     let names = "clusterName=East brokerName=broker-a";
-    let master = "masterBrokerId=1 masterAddress=127.0.0.1:1 masterEpoch=1";
+    let master = "masterBrokerId=1 masterAddress=host1:2 masterEpoch=1";
     sleep(Duration::from_secs(5)).await;
 
     expect(info.clone(), "2008||Broker metadata is not existed|").await;
@@ -61,7 +55,7 @@ async fn a_java_pair_gets_rocketmqs_responses() {
         .await;
     expect(first.register(), &format!(r#"0|{names}||{{"syncStateSet":[],"syncStateSetEpoch":0}}"#)).await;
     world.run_broker(&first);
-    let members = r#"{"brokerAddrs":{1:"127.0.0.1:1"},"brokerName":"broker-a","cluster":"East"}"#;
+    let members = r#"{"brokerAddrs":{1:"host1:2"},"brokerName":"broker-a","cluster":"East"}"#;
     let body = format!(r#"{{"brokerMemberGroup":{members},"syncStateSet":[1]}}"#);
     expect(first.elect(), &format!("0|{master} syncStateSetEpoch=1||{body}")).await;
 
@@ -75,20 +69,21 @@ async fn a_java_pair_gets_rocketmqs_responses() {
     expect(first.alter(1, &[1, 2], 1), &format!("0|newSyncStateSetEpoch=2||{set}")).await;
     expect(info.clone(), &format!("0|{master}||{set}")).await;
 
+    let slave = Stub::start(&world.net, 2, Response::new(ResponseCode::SUCCESS));
     world.kill_broker(1);
     world.master_becomes(Some(2)).await;
-    let (address, notice) = world.with(|hosts| hosts.notices.pop().unwrap());
-    assert_eq!((&*address, notice.code), ("127.0.0.2:1", Code::NOTIFY_BROKER_ROLE_CHANGED));
+    let notice = until("a notice", async || slave.requests.lock().pop()).await;
+    assert_eq!(notice.code, Code::NOTIFY_BROKER_ROLE_CHANGED);
     assert_eq!((notice.fields.get("masterBrokerId"), notice.fields.get("masterEpoch")), (Some("2"), Some("2")));
     assert_eq!(&notice.body[..], br#"{"syncStateSet":[2],"syncStateSetEpoch":3}"#);
 
     let replica = |alive, id| {
-        format!(r#"[{{"alive":{alive},"brokerAddress":"127.0.0.{id}:1","brokerId":{id},"brokerName":"broker-a"}}]"#)
+        format!(r#"[{{"alive":{alive},"brokerAddress":"host{id}:2","brokerId":{id},"brokerName":"broker-a"}}]"#)
     };
     let expected = format!(
         r#"0|||{{"replicasInfoTable":{{"broker-a":{{"inSyncReplicas":{},{},"notInSyncReplicas":{},{}}}}}}}"#,
         replica(true, 2),
-        r#""masterAddress":"127.0.0.2:1","masterBrokerId":2,"masterEpoch":2"#,
+        r#""masterAddress":"host2:2","masterBrokerId":2,"masterEpoch":2"#,
         replica(false, 1),
         r#""syncStateSetEpoch":3"#
     );
@@ -101,13 +96,14 @@ async fn a_java_pair_gets_rocketmqs_responses() {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_names_the_leader_and_decides_nothing() {
-    let world = World::three().await;
-    let leader = world.leader().await;
+    let world = three().await;
+    let leader = world.elected_leader().await;
     let follower = world.node(ALL.into_iter().find(|host| *host != leader).unwrap());
     let metadata = text(&follower.handle(0, Request::new(Code::CONTROLLER_GET_METADATA_INFO)).await);
-    let expected =
-        format!("0|group=group1 controllerLeaderId={leader} controllerLeaderAddress={leader}:1 isLeader=false");
-    assert!(metadata.starts_with(&format!("{expected} peers=n0:n0:1;n1:n1:1;n2:n2:1; raptormqVersion=")), "{metadata}");
+    let (id, address) = (id_of(leader), address_of(leader));
+    let expected = format!("0|group=group1 controllerLeaderId={id} controllerLeaderAddress={address} isLeader=false");
+    let peers = "n0:host8:2;n1:host9:2;n2:host10:2;";
+    assert!(metadata.starts_with(&format!("{expected} peers={peers} raptormqVersion=")), "{metadata}");
     for request in [Broker::java(1).apply(), Broker::java(1).register(), Broker::java(1).elect()] {
         assert_eq!(text(&follower.handle(0, request).await), "2007||The controller is not in leader state|");
     }
@@ -128,7 +124,7 @@ async fn a_stalled_controller_deposes_nobody() {
     world.pair(Broker::ours).await;
     world.silence_broker(1);
     advance(Duration::from_secs(60)).await;
-    world.node("n0").closed(1);
+    world.node(N0).closed(connection_of(1));
     sleep(Duration::from_secs(2)).await;
     world.run_broker(&Broker::ours(1));
     sleep(Duration::from_secs(20)).await;
@@ -137,11 +133,11 @@ async fn a_stalled_controller_deposes_nobody() {
 
 #[tokio::test(start_paused = true)]
 async fn a_master_that_died_while_the_controller_was_down_is_replaced_after_its_timeout() {
-    let world = one().await;
+    let mut world = one().await;
     world.pair(Broker::ours).await;
-    world.kill("n0");
+    world.kill(N0).await;
     world.kill_broker(1);
-    world.start("n0", ONE).await;
+    world.boot(N0, ONE).await;
     assert!((9900..10_300).contains(&world.master_becomes(Some(2)).await.as_millis()));
 }
 
@@ -150,7 +146,7 @@ async fn an_operators_election_lets_our_master_hand_over_first() {
     let world = one().await;
     world.pair(Broker::ours).await;
     let designate = |id| Broker::java(id).elect().field("designateElect", "true");
-    let operator = tokio::spawn(world.node("n0").handle(0, designate(2)));
+    let operator = tokio::spawn(world.node(N0).handle(0, designate(2)));
     sleep(Duration::from_millis(500)).await;
     let info = world.ok(Broker::ours(1).request(Code::CONTROLLER_GET_REPLICA_INFO)).await;
     assert_eq!((info.fields.get("masterBrokerId"), info.fields.get("handOverTo")), (Some("1"), Some("2")));
@@ -167,15 +163,15 @@ async fn an_operators_election_lets_our_master_hand_over_first() {
 
 #[tokio::test(start_paused = true)]
 async fn lost_data_is_rebuilt_from_our_running_master_and_a_blank_broker_waits() {
-    let world = one().await;
+    let mut world = one().await;
     world.pair(Broker::ours).await;
     world.run_broker(&running_master());
-    lose_data(&world).await;
-    let blank = Broker { address: "blank:1".to_owned(), ..Broker::ours(1) };
+    lose_data(&mut world).await;
+    let blank = Broker { address: address_of(7), ..Broker::ours(1) };
     for _ in 0..3 {
         assert_eq!(world.call(blank.apply()).await.code, ResponseCode::SYSTEM_BUSY);
     }
-    let heartbeat = world.node("n0").handle(1, running_master().heartbeat()).await;
+    let heartbeat = world.node(N0).handle(connection_of(1), running_master().heartbeat()).await;
     assert_eq!(heartbeat.code, ResponseCode::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED);
     world.ok(running_master().register()).await;
     world.master_becomes(Some(1)).await;
@@ -191,7 +187,7 @@ async fn lost_data_is_rebuilt_from_a_running_java_master() {
         let epoch_list = vec![EpochRange { epoch: 7, ..Default::default() }];
         let cache = EpochEntryCache { broker_id, broker_name: "broker-a".to_owned(), epoch_list, ..Default::default() };
         let response = Response::new(ResponseCode::SUCCESS).body(serde_json::to_vec(&cache).unwrap());
-        world.with(|hosts| hosts.servers.insert(broker.address.clone(), response));
+        Stub::start(&world.net, id as usize, response);
         world.run_broker(&broker);
     }
     world.ok(Broker::java(1).register()).await;
@@ -204,12 +200,12 @@ async fn lost_data_is_rebuilt_from_a_running_java_master() {
 #[tokio::test(start_paused = true)]
 async fn an_import_works_before_and_after_the_brokers_have_registered() {
     for registers_first in [false, true] {
-        let world = one().await;
+        let mut world = one().await;
         world.pair(Broker::java).await;
         let state = serde_json::to_vec(&[world.group().unwrap()]).unwrap();
         let import = Request::new(Code::IMPORT_CONTROLLER_STATE).body(state);
         world.silence_broker(1);
-        lose_data(&world).await;
+        lose_data(&mut world).await;
         if registers_first {
             world.ok(Broker::java(2).register()).await;
         }
@@ -244,12 +240,12 @@ async fn designate(world: &World, id: i64) -> String {
 
 /// Imports the state of a pair into blank controllers, which hear neither broker.
 async fn imported_pair() -> World {
-    let world = one().await;
+    let mut world = one().await;
     world.pair(Broker::ours).await;
     let state = serde_json::to_vec(&[world.group().unwrap()]).unwrap();
     world.silence_broker(1);
     world.silence_broker(2);
-    lose_data(&world).await;
+    lose_data(&mut world).await;
     world.ok(Request::new(Code::IMPORT_CONTROLLER_STATE).body(state)).await;
     world
 }
@@ -276,7 +272,7 @@ async fn after_a_crash_the_operator_is_led_to_the_fullest_running_log() {
 
 #[tokio::test(start_paused = true)]
 async fn an_empty_broker_does_not_become_the_first_master_of_a_group_with_a_log() {
-    let (world, empty) = (one().await, Broker::ours(2));
+    let (mut world, empty) = (one().await, Broker::ours(2));
     let report = Broker::ours(1).report.map(|report| ReplicaReport { defers_first_election: true, ..report });
     for broker in [&Broker { max_offset: 100, report, ..Broker::ours(1) }, &empty] {
         world.ok(broker.apply()).await;
@@ -285,8 +281,8 @@ async fn an_empty_broker_does_not_become_the_first_master_of_a_group_with_a_log(
     assert!(designate(&world, 2).await.contains("broker 1 has a fuller log"));
     sleep(Duration::from_secs(1)).await;
     world.kill_broker(1);
-    world.kill("n0");
-    world.start("n0", ONE).await;
+    world.kill(N0).await;
+    world.boot(N0, ONE).await;
     assert!(text(&world.call(empty.elect()).await).contains("waiting for its running master"));
 
     let master = Broker { max_offset: 200, ..Broker::ours(3) };
@@ -299,13 +295,13 @@ async fn an_empty_broker_does_not_become_the_first_master_of_a_group_with_a_log(
 #[tokio::test(start_paused = true)]
 async fn an_older_copy_is_not_elected_after_the_controllers_have_failed_with_the_master() {
     for (max_offset, expected) in [(100, Some(1)), (99, None)] {
-        let world = one().await;
+        let mut world = one().await;
         world.pair(Broker::ours).await;
         world.run_broker(&Broker { max_offset: 100, ..running_master() });
         sleep(Duration::from_secs(15)).await;
-        world.kill("n0");
+        world.kill(N0).await;
         (1..=2).for_each(|id| world.kill_broker(id));
-        world.start("n0", ONE).await;
+        world.boot(N0, ONE).await;
         start_broker(&world, &restarted(1, max_offset)).await;
         sleep(Duration::from_secs(15)).await;
         assert_eq!(world.roles().await.0, expected);
@@ -335,11 +331,11 @@ async fn an_empty_broker_that_has_seen_the_earlier_master_does_not_win_after_a_r
 #[tokio::test(start_paused = true)]
 async fn a_copy_that_is_newer_than_the_saved_confirm_offset_loses_to_the_other_member() {
     for (copy, other_returns) in [(1, true), (2, true), (1, false)] {
-        let (world, other) = (one().await, 3 - copy);
+        let (mut world, other) = (one().await, 3 - copy);
         world.pair(Broker::ours).await;
-        world.kill("n0");
+        world.kill(N0).await;
         (1..=2).for_each(|id| world.kill_broker(id));
-        world.start("n0", ONE).await;
+        world.boot(N0, ONE).await;
         start_broker(&world, &restarted(copy, 99)).await;
         sleep(Duration::from_secs(2)).await;
         if other_returns {
@@ -363,17 +359,17 @@ async fn pair_without_master(flags: &'static [&'static str]) -> World {
 
 #[tokio::test(start_paused = true)]
 async fn an_incomplete_member_waits_for_the_master_unless_it_keeps_less_by_choice() {
-    let world = pair_without_master(&["isIncomplete"]).await;
+    let mut world = pair_without_master(&["isIncomplete"]).await;
     assert_eq!(world.roles().await.0, None);
     start_broker(&world, &restarted(1, 100)).await;
     world.master_becomes(Some(1)).await;
 
-    let world = pair_without_master(&["isIncomplete"]).await;
+    world = pair_without_master(&["isIncomplete"]).await;
     sleep(Duration::from_secs(700)).await;
     assert!(text(&world.call(Broker::ours(2).elect()).await).contains("lacks unexpired log files"));
     assert!(designate(&world, 2).await.starts_with("0|"));
 
-    let world = pair_without_master(&["isIncomplete", "keepsLess"]).await;
+    world = pair_without_master(&["isIncomplete", "keepsLess"]).await;
     assert_eq!(world.roles().await.0, Some(2));
 }
 
@@ -441,12 +437,12 @@ async fn an_imported_member_with_less_than_the_restarted_master_is_not_elected()
 
 #[tokio::test(start_paused = true)]
 async fn an_imported_member_stays_in_the_set_while_it_runs_under_the_earlier_controllers() {
-    let (world, master, other) = (imported_pair().await, running_master(), Broker::ours(2).address);
+    let (world, master) = (imported_pair().await, running_master());
     start_broker(&world, &master).await;
-    for (broker_name, expected) in [("broker-a", "2013||the broker at 127.0.0.2:1 is running"), ("broker-b", "0|")] {
+    let other = Stub::start(&world.net, 2, Response::new(ResponseCode::SUCCESS));
+    for (broker_name, expected) in [("broker-a", "2013||the broker at host2:2 is running"), ("broker-b", "0|")] {
         let cache = EpochEntryCache { broker_name: broker_name.to_owned(), ..Default::default() };
-        let response = Response::new(ResponseCode::SUCCESS).body(serde_json::to_vec(&cache).unwrap());
-        world.with(|hosts| hosts.servers.insert(other.clone(), response));
+        *other.response.lock() = Response::new(ResponseCode::SUCCESS).body(serde_json::to_vec(&cache).unwrap());
         let response = text(&world.call(master.alter(1, &[1], 2)).await);
         assert!(response.starts_with(expected), "{response}");
     }
@@ -465,7 +461,7 @@ async fn bad_requests_are_rejected_and_change_nothing() {
     for (request, expected) in [
         (broker.register().field("clusterName", "West"), "2005||brokerName=broker-a belongs to the cluster East"),
         (broker.apply().field("clusterName", "West"), "2005||brokerName=broker-a belongs to the cluster East"),
-        (broker.register().field("brokerAddress", "copy:1"), "2014||broker 1 of broker-a is running at 127.0.0.1:1"),
+        (broker.register().field("brokerAddress", &address_of(7)), "2014||broker 1 of broker-a is running at host1:2"),
         (broker.register().field("brokerName", &"x".repeat(999)), "2005||brokerName: expected 1 to 260 bytes"),
         (broker.register().field("brokerId", &i64::MAX.to_string()), "2010||BrokerId: "),
         (broker.heartbeat().field("epoch", &i32::MAX.to_string()), "2005||expected epochs below"),
@@ -487,7 +483,7 @@ async fn bad_requests_are_rejected_and_change_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_group_has_a_limited_number_of_replicas() {
     let world = one().await;
-    let replica = |broker_id| ReplicaStatus { broker_id, broker_address: "a:1".to_owned(), ..Default::default() };
+    let replica = |broker_id| ReplicaStatus { broker_id, broker_address: address_of(7), ..Default::default() };
     let (broker_name, cluster_name) = ("broker-a".to_owned(), "East".to_owned());
     let group = BrokerGroupStatus {
         broker_name,
