@@ -162,15 +162,7 @@ pub async fn follow<H: Host>(host: Arc<H>) {
             continue;
         };
         let before = host.store().log_max_offset();
-        // A stopping master unregisters before it appends its last records, so a stream outlasts the master's address.
-        let replaced = async {
-            let is_connected = || host.following().is_connected.load(Ordering::Acquire);
-            while masters.changed().await.is_ok() && masters.borrow().is_none() && is_connected() {}
-        };
-        let end = tokio::select! {
-            end = follow_one(&host, &master) => end,
-            () = replaced => Disconnect::MasterChanged,
-        };
+        let end = follow_one(&host, &master, &mut masters).await;
         let has_grown = host.store().log_max_offset() > before;
         let text = end.to_string();
         // Repeated failures without progress are logged once for each reason.
@@ -200,10 +192,24 @@ pub async fn follow<H: Host>(host: Arc<H>) {
     }
 }
 
-async fn follow_one<H: Host>(host: &Arc<H>, master: &str) -> Disconnect {
-    if let Err(reason) = host.same_past(master).await {
+/// Compares the logs, and replicates until the connection ends or `masters` names another master.
+async fn follow_one<H: Host>(host: &Arc<H>, master: &str, masters: &mut watch::Receiver<Option<String>>) -> Disconnect {
+    let compared = tokio::select! {
+        compared = host.same_past(master) => compared,
+        _ = masters.changed() => return Disconnect::MasterChanged,
+    };
+    if let Err(reason) = compared {
         return Disconnect::Diverged(reason);
     }
+    // A stopping master unregisters before it appends its last records, so the connection outlasts its address. A name
+    // server's late response may also bring that address back.
+    tokio::select! {
+        end = replicate(host, master) => end,
+        _ = masters.wait_for(|known| known.as_deref().is_some_and(|known| known != master)) => Disconnect::MasterChanged,
+    }
+}
+
+async fn replicate<H: Host>(host: &Arc<H>, master: &str) -> Disconnect {
     let (frames, intervals) = (FrameReader::default(), host.slaves().options.intervals());
     let Err(end) = match connect(&**host, master).await {
         Ok(Transport::Plain(stream)) => Link::new(host, stream, frames, None).run(master, intervals).await,

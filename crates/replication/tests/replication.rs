@@ -59,6 +59,35 @@ async fn the_first_report_of_a_slave_waits_for_its_flush() {
     assert_eq!(stream.read_i64().await.unwrap(), slave.store.log_max_offset());
 }
 
+/// A stopping master unregisters before its last records, and a name server's late response may list it again.
+#[tokio::test]
+async fn a_slave_keeps_its_connection_until_it_knows_another_master() {
+    let master = node(None, |_| ());
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let slave = Arc::new(node(Some(address), |_| ()));
+    tokio::spawn(follow(slave.clone()));
+    let (mut stream, _) = listener.accept().await.unwrap();
+    assert_eq!(stream.read_i64().await.unwrap(), 0);
+    for is_listed in [false, true, false] {
+        match is_listed {
+            true => slave.following.set_master(&address.to_string()),
+            false => slave.following.forget_master(),
+        }
+        tokio::task::yield_now().await;
+        let from = master.store.log_max_offset();
+        put(&master.store, 1, 100);
+        let record = master.store.log_part(from, 4096).unwrap().unwrap();
+        stream.write_i64(from).await.unwrap();
+        stream.write_i32(record.len() as i32).await.unwrap();
+        stream.write_all(&record).await.unwrap();
+        while stream.read_i64().await.unwrap() < master.store.log_max_offset() {}
+    }
+    let other = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    slave.following.set_master(&other.local_addr().unwrap().to_string());
+    tokio::time::timeout(TIMEOUT, other.accept()).await.unwrap().unwrap();
+}
+
 #[tokio::test]
 async fn slaves_follow_each_at_its_own_pace() {
     let master = Arc::new(node(None, |_| ()));

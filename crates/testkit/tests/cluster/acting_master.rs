@@ -425,6 +425,15 @@ async fn a_slave_receives_what_its_stopping_master_appends_after_unregistering()
     let peer = Peer::new(slave.addr());
     until("the slave has the message", async || peer.pull("T", 0, 0).await.messages.len() == 1).await;
     assert_eq!(pop(&master, 3_600_000).await.len(), 1);
+    // The notification that the master has left can overtake a name server's response that still lists it.
+    let notification = Request::new(RequestCode::NOTIFY_MIN_BROKER_ID_CHANGE).field("minBrokerId", "1");
+    peer.ok(notification.field("minBrokerAddr", &slave.addr())).await;
+    let addresses = master.ok(Request::new(RequestCode::EXCHANGE_BROKER_HA_INFO)).await.fields;
+    let notification = Request::new(RequestCode::NOTIFY_MIN_BROKER_ID_CHANGE)
+        .field("minBrokerId", "0")
+        .field("minBrokerAddr", addresses.get("masterAddress").unwrap())
+        .field("haBrokerAddr", addresses.get("masterHaAddress").unwrap());
+    peer.ok(notification).await;
     cluster.stop_broker().await;
     let copied_end = runtime_info(&peer, "commitLogMaxOffset").await;
     cluster.restart_broker().await.unwrap();
