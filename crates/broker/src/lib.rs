@@ -9,10 +9,11 @@
 //! # Layers
 //!
 //! A module may use only the modules that are listed after it, and only those marked with * may use [`Broker`].
-//! `tests/layers.rs` enforces both rules.
+//! `tests/broker/layers.rs` enforces both rules.
 //!
 //! | Module | Job |
 //! |---|---|
+//! | [`unstable`] * | hooks with which tests kill a broker, or wait for its background work |
 //! | `startup` * | builds the layers, starts and stops the threads |
 //! | `preflight` | the checks that a start and `raptormq doctor` share |
 //! | `request` * | receives, admits and dispatches requests |
@@ -77,6 +78,7 @@ mod stats;
 mod tables;
 mod takeover;
 mod tiering;
+pub mod unstable;
 
 pub use broker::Broker;
 pub use consume::filter::sql;

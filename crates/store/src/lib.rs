@@ -33,6 +33,7 @@ mod read;
 mod startup;
 mod store;
 pub mod timer;
+pub mod unstable;
 mod watermark;
 mod write;
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
-use raptormq_broker::RunningBroker;
+use raptormq_broker::{RunningBroker, unstable};
 use raptormq_config::{BrokerSettings, Environment, LoadWarnings, NamesrvSettings, Properties};
 use raptormq_namesrv::RunningNamesrv;
 use raptormq_remoting::StartError as ListenError;
@@ -171,10 +171,15 @@ impl Cluster {
         self.directory()
     }
 
+    /// Waits for a round of all background work of the running broker; see [`unstable::settle`].
+    pub async fn settle(&self) {
+        unstable::settle(self.broker().expect("the broker is running")).await;
+    }
+
     /// Shuts the broker down cleanly, if it is running.
     pub async fn stop_broker(&mut self) {
         if let Some(broker) = self.broker.take() {
-            broker.shutdown().await;
+            unstable::shutdown(broker).await;
         }
     }
 
@@ -319,7 +324,7 @@ impl Slave {
     /// Shuts it down cleanly, if it is running.
     pub async fn stop(&mut self) {
         if let Some(broker) = self.broker.take() {
-            broker.shutdown().await;
+            unstable::shutdown(broker).await;
         }
     }
 

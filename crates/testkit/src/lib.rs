@@ -20,8 +20,9 @@ mod random;
 pub mod raw;
 mod rejections;
 pub mod request_table;
+pub mod requests;
 
-pub use raptormq_wait::{Readiness, TIMEOUT, repeat_until, try_until_blocking, until, until_blocking};
+pub use raptormq_wait::{Readiness, TIMEOUT, repeat_until, try_until_blocking, until, until_blocking, usual_or_full};
 
 #[doc(hidden)]
 pub use self::TIMEOUT as PATIENCE;

@@ -1,18 +1,20 @@
 //! [`Peer`]: a low-level client for requests that our client would never send.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raptormq_protocol::body::TopicConfig;
+use raptormq_protocol::body::{KVTable, TopicConfig};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::command::Command;
+use raptormq_protocol::command::{Command, Language};
 use raptormq_protocol::frame::Serialization;
 use raptormq_protocol::header::{
-    CreateTopicRequestHeader, GetMaxOffsetRequestHeader, PullMessageRequestHeader, PullMessageResponseHeader,
-    QueryConsumerOffsetRequestHeader, SendMessageRequestHeaderV2, SendMessageResponseHeader,
+    CreateTopicRequestHeader, GetConsumerListByGroupRequestHeader, GetMaxOffsetRequestHeader, Header,
+    PullMessageRequestHeader, PullMessageResponseHeader, QueryConsumerOffsetRequestHeader, SendMessageRequestHeaderV2,
+    SendMessageResponseHeader,
 };
 use raptormq_protocol::heartbeat::{
-    ConsumeFromWhere, ConsumeType, ConsumerData, HeartbeatData, MessageModel, SubscriptionData,
+    ConsumeFromWhere, ConsumeType, ConsumerData, HeartbeatData, MessageModel, ProducerData, SubscriptionData,
 };
 use raptormq_protocol::json;
 use raptormq_protocol::message::MessageExt;
@@ -21,11 +23,8 @@ use raptormq_remoting::{
 };
 use tokio::sync::{Mutex, mpsc};
 
-use crate::TIMEOUT;
-
-/// Bits of a pull's `sysFlag`. Java: `common/sysflag/PullSysFlag.java`.
-const PULL_SUSPEND: i32 = 0x2;
-const PULL_SUBSCRIPTION: i32 = 0x4;
+use crate::requests::{Message, Pull, SUBSCRIPTION, SUSPEND, consumer};
+use crate::{TIMEOUT, until};
 
 /// The largest body that a peer decompresses, in bytes.
 const BODY_BYTES_MAX: usize = 8 << 20;
@@ -47,6 +46,8 @@ pub struct Notice {
     pub fields: Vec<(String, String)>,
     /// Whether it is a one-way request.
     pub is_oneway: bool,
+    /// The body.
+    pub body: Vec<u8>,
 }
 
 impl Notice {
@@ -57,14 +58,24 @@ impl Notice {
 }
 
 /// Queues notices for [`Peer::notice`]. The test bounds their number.
-struct Notices(mpsc::UnboundedSender<Notice>);
+struct Notices {
+    sender: mpsc::UnboundedSender<Notice>,
+    response_body: &'static [u8],
+}
 
 impl Inbound for Notices {
     fn handle(&self, _: &Connection, request: &Command<'_>, out: &mut Output) {
         let fields = request.fields.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         // The test may have ended.
-        let _ = self.0.send(Notice { code: RequestCode(request.code), fields, is_oneway: request.is_oneway() });
-        out.respond(request, ResponseCode::SUCCESS, None);
+        let _ = self.sender.send(Notice {
+            code: RequestCode(request.code),
+            fields,
+            is_oneway: request.is_oneway(),
+            body: request.body.to_vec(),
+        });
+        if let Some(response) = out.write_response(request, ResponseCode::SUCCESS, None) {
+            response.finish(self.response_body);
+        }
     }
 }
 
@@ -84,17 +95,30 @@ pub struct Pulled {
 impl Peer {
     /// A peer of the process at `address` (`host:port`). It connects with its first call.
     pub fn new(address: impl Into<String>) -> Peer {
-        Peer::with(address.into(), ClientOptions::default())
+        Peer::with(address.into(), ClientOptions::default(), b"")
     }
 
     /// A peer that writes its headers in RocketMQ's binary form.
     pub fn binary(address: impl Into<String>) -> Peer {
-        Peer::with(address.into(), ClientOptions { serialization: Serialization::Rocketmq, ..Default::default() })
+        Peer::with(address.into(), ClientOptions { serialization: Serialization::Rocketmq, ..Default::default() }, b"")
     }
 
-    fn with(address: String, options: ClientOptions) -> Peer {
+    /// A peer that claims to be a client in this language.
+    pub fn speaking(address: impl Into<String>, language: Language) -> Peer {
+        Peer::with(address.into(), ClientOptions { language, ..Default::default() }, b"")
+    }
+
+    /// A peer that responds to the server's requests with this body, instead of an empty one.
+    pub fn responding(address: impl Into<String>, body: &'static [u8]) -> Peer {
+        Peer::with(address.into(), ClientOptions::default(), body)
+    }
+
+    fn with(address: String, options: ClientOptions, response_body: &'static [u8]) -> Peer {
         let (sender, notices) = mpsc::unbounded_channel();
-        let client = Client::new(ClientOptions { connect_timeout: TIMEOUT, ..options }, Arc::new(Notices(sender)));
+        let client = Client::new(
+            ClientOptions { connect_timeout: TIMEOUT, ..options },
+            Arc::new(Notices { sender, response_body }),
+        );
         Peer { client, address, notices: Mutex::new(notices) }
     }
 
@@ -111,6 +135,11 @@ impl Peer {
     /// There is no response, because the server has exited or is not running.
     pub async fn try_call(&self, request: Request) -> Result<Response, CallError> {
         self.client.call(&self.address, request, TIMEOUT).await
+    }
+
+    /// Like [`Peer::call`], for a request without a body.
+    pub async fn get<'h>(&self, code: RequestCode, header: &impl Header<'h>) -> Response {
+        self.call(Request::new(code).header(header)).await
     }
 
     /// Sends a request without waiting. The result is a future of the response.
@@ -151,6 +180,21 @@ impl Peer {
         notice.expect("timed out waiting for a request from the server").expect("the client owns the sender")
     }
 
+    /// Waits for the next transaction check, reply or loss of a lite topic, and drops the requests about consumer groups
+    /// before it. Returns it as a `Response`, which can decode its header.
+    pub async fn next_request(&self) -> Response {
+        loop {
+            let Notice { code, fields, is_oneway, body } = self.notice().await;
+            match code {
+                RequestCode::NOTIFY_CONSUMER_IDS_CHANGED | RequestCode::GET_CONSUMER_RUNNING_INFO => continue,
+                RequestCode::CHECK_TRANSACTION_STATE | RequestCode::NOTIFY_UNSUBSCRIBE_LITE => assert!(is_oneway),
+                _ => assert_eq!(code, RequestCode::PUSH_REPLY_MESSAGE_TO_CLIENT),
+            }
+            let copy = Response::new(ResponseCode(code.0)).body(body);
+            return fields.iter().fold(copy, |copy, (key, value)| copy.field(key, value));
+        }
+    }
+
     /// Takes the requests from the server that have not been read yet.
     pub async fn unread_notices(&self) -> Vec<Notice> {
         let mut notices = self.notices.lock().await;
@@ -160,6 +204,11 @@ impl Peer {
     /// Closes the connection without unregistering.
     pub fn leave(&self) {
         self.client.close();
+    }
+
+    /// Like [`Peer::leave`], but the next call connects again.
+    pub fn disconnect(&self) {
+        self.client.disconnect(&self.address);
     }
 
     /// Creates a topic with this number of queues.
@@ -187,6 +236,27 @@ impl Peer {
         let response = self.ok(request).await;
         let header: SendMessageResponseHeader<'_> = response.header().expect("a send response has a header");
         header.queue_offset
+    }
+
+    /// Sends a [`Message`] to queue 0 and returns the response, whatever its code.
+    pub async fn try_send(&self, topic: &str, body: &str) -> Response {
+        self.call(Message::new(topic).request(body)).await
+    }
+
+    /// Like [`Peer::try_send`], for this many numbered messages, which are pipelined.
+    pub async fn send_together(&self, topic: &str, count: usize) -> Vec<Response> {
+        let mut sends = tokio::task::JoinSet::new();
+        for number in 0..count {
+            let (client, address) = (self.client.clone(), self.address.clone());
+            let request = Message::new(topic).request(&number.to_string());
+            sends.spawn(async move { client.call(&address, request, TIMEOUT).await.expect("a send gets a response") });
+        }
+        sends.join_all().await
+    }
+
+    /// Sends a [`Pull`] and returns the response, whatever its code.
+    pub async fn try_pull(&self, pull: Pull<'_>) -> Response {
+        self.call(pull.request()).await
     }
 
     /// Pulls without long polling.
@@ -231,6 +301,34 @@ impl Peer {
         }))
         .await
     }
+
+    /// Sends the heartbeat of a producer of the group `producers` that is also a [`consumer`] in each of `groups`.
+    pub async fn heartbeat(&self, client_id: &str, groups: &[(&str, &[(&str, &str)])]) -> Response {
+        let data = HeartbeatData {
+            client_id: client_id.into(),
+            consumer_data_set: groups.iter().map(|(group, topics)| consumer(group, topics)).collect(),
+            producer_data_set: vec![ProducerData { group_name: "producers".into() }],
+            ..HeartbeatData::default()
+        };
+        self.call(heartbeat_request(&data)).await
+    }
+
+    /// Requests the client ids of a group.
+    pub async fn consumer_ids(&self, group: &str) -> Response {
+        let header = GetConsumerListByGroupRequestHeader { consumer_group: group };
+        self.get(RequestCode::GET_CONSUMER_LIST_BY_GROUP, &header).await
+    }
+
+    /// The broker's runtime information.
+    pub async fn runtime(&self) -> BTreeMap<String, String> {
+        let response = self.ok(Request::new(RequestCode::GET_BROKER_RUNTIME_INFO)).await;
+        json::from_slice::<KVTable>(&response.body).expect("runtime information is a table").table
+    }
+
+    /// Waits until this many pulls are suspended.
+    pub async fn wait_for_suspended(&self, count: usize) {
+        until("the suspended pulls", async || self.runtime().await["pullRequestsHeld"] == count.to_string()).await;
+    }
 }
 
 impl Pulled {
@@ -269,7 +367,7 @@ pub fn pull_header<'a>(consumer_group: &'a str, topic: &'a str) -> PullMessageRe
         consumer_group,
         topic,
         max_msg_nums: 32,
-        sys_flag: PULL_SUBSCRIPTION,
+        sys_flag: SUBSCRIPTION,
         subscription: Some("*"),
         expression_type: Some("TAG"),
         ..PullMessageRequestHeader::default()
@@ -279,7 +377,7 @@ pub fn pull_header<'a>(consumer_group: &'a str, topic: &'a str) -> PullMessageRe
 /// Like [`pull_header`], but the broker suspends the pull for up to `timeout_ms` if there is no message.
 pub fn long_poll_header<'a>(consumer_group: &'a str, topic: &'a str, timeout_ms: i64) -> PullMessageRequestHeader<'a> {
     PullMessageRequestHeader {
-        sys_flag: PULL_SUBSCRIPTION | PULL_SUSPEND,
+        sys_flag: SUBSCRIPTION | SUSPEND,
         suspend_timeout_millis: timeout_ms,
         ..pull_header(consumer_group, topic)
     }

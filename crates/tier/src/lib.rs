@@ -13,6 +13,7 @@
 //! * `write` uploads new segments, and reclaims the space of expired messages.
 //! * `service` runs all that for a broker, as its master or as a slave: see [`Tier`].
 //! * [`offline`] checks a bucket, restores a store from it, and imports RocketMQ's tiered files.
+//! * [`unstable`] has hooks for tests.
 
 pub mod bucket;
 pub mod catalog;
@@ -25,6 +26,7 @@ mod read;
 pub mod segment;
 mod service;
 pub mod state;
+pub mod unstable;
 mod write;
 
 pub use error::{Error, ErrorKind, Result};

@@ -1,4 +1,5 @@
-//! Polls a condition until it holds, for state whose changes are not signalled. It is for RaptorMQ's tests only.
+//! Polls a condition until it holds, for state whose changes are not signalled, and sizes expensive tests. It is for
+//! RaptorMQ's tests only.
 //!
 //! `raptormq-testkit` re-exports all of it. The crates that the test kit is built on use it directly.
 #![forbid(unsafe_code)]
@@ -8,6 +9,12 @@ use std::time::{Duration, Instant};
 
 /// The timeout of every wait in a test. It is generous because the machine may be heavily loaded.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The size of an expensive test: `usual` in a plain `cargo test`, and `full` if `RAPTORMQ_FULL` is set, as it is by
+/// `.ci/run --full`.
+pub fn usual_or_full<T>(usual: T, full: T) -> T {
+    if std::env::var_os("RAPTORMQ_FULL").is_some() { full } else { usual }
+}
 
 /// The result of checking a condition once: a `bool`, an `Option`, or a `Result` whose error describes the current state.
 pub trait Readiness {

@@ -1,6 +1,6 @@
 //! Building blocks that every layer uses: the [`failure`] with which a request is rejected, common [`responses`], the
-//! memory [`budget`] for client state, the [`limits`] on waiting requests, the [`location`] of messages, and reads of
-//! [`records`].
+//! memory [`budget`] for client state, the [`limits`] on waiting requests, the [`location`] of messages, reads of
+//! [`records`], and the [`rounds`] of background threads.
 //!
 //! Layer: the lowest. It uses nothing else in this crate.
 
@@ -12,3 +12,4 @@ pub(crate) mod location;
 pub(crate) mod parallel;
 pub(crate) mod records;
 pub(crate) mod responses;
+pub(crate) mod rounds;

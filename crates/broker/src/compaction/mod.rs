@@ -12,9 +12,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use self::marks::Marks;
+use crate::base::rounds::Rounds;
 use crate::core::Core;
 
 /// The broker's compacted topics, and the state of the thread `broker-compact`.
@@ -22,6 +23,9 @@ pub(crate) struct Compaction {
     pub(crate) core: Arc<Core>,
     marks: Mutex<Marks>,
     is_stopped: watch::Sender<bool>,
+    rounds: Rounds,
+    /// Ends the pause between two steps.
+    pub(crate) wake: Notify,
     /// Failed compactions since the start.
     pub(crate) error_count: AtomicU64,
     /// The last error, while some queue cannot be compacted.
@@ -35,6 +39,8 @@ impl Compaction {
             marks: Mutex::new(Marks::new(&core)),
             core,
             is_stopped: watch::Sender::new(false),
+            rounds: Rounds::default(),
+            wake: Notify::new(),
             error_count: AtomicU64::new(0),
             failure: Mutex::default(),
         }
@@ -58,6 +64,14 @@ impl Compaction {
     /// The names of the compacted topics, sorted.
     pub(crate) fn topics(&self) -> Vec<String> {
         self.marks.lock().topics.iter().cloned().collect()
+    }
+
+    /// Makes a round over all queues due. The result tells whether it has ended.
+    pub(crate) fn request_round(&self) -> impl Fn() -> bool {
+        self.update_marks();
+        let is_finished = self.rounds.request();
+        self.wake.notify_one();
+        is_finished
     }
 
     /// Cancels the running compaction, and ends the thread.

@@ -35,6 +35,7 @@ impl Schedule {
     /// before the next call.
     pub(crate) fn step(&mut self, compaction: &Compaction) -> Duration {
         let (core, start) = (&*compaction.core, Instant::now());
+        let is_requested = compaction.rounds.begin();
         for queue in core.store.queues_awaiting_compaction() {
             self.compact(compaction, &queue);
         }
@@ -45,7 +46,7 @@ impl Schedule {
         let polls_topics = core.is_slave() && !core.role.is_elected();
         if !is_enabled || polls_topics && core.deletions.may_have_old_settings(&core.store) {
             self.due.clear();
-        } else if self.due.is_empty() && self.round_start.elapsed() >= interval {
+        } else if is_requested || self.due.is_empty() && self.round_start.elapsed() >= interval {
             (self.round_start, self.due) = (Instant::now(), core.store.compacted_queues().into());
         }
         while let Some(queue) = self.due.pop_front() {
@@ -58,7 +59,11 @@ impl Schedule {
         if self.failed.is_empty() {
             *compaction.failure.lock() = None;
         }
-        if self.due.is_empty() { interval.min(POLL_INTERVAL) } else { Duration::ZERO }
+        if !self.due.is_empty() {
+            return Duration::ZERO;
+        }
+        compaction.rounds.finish();
+        interval.min(POLL_INTERVAL)
     }
 
     fn compact(&mut self, compaction: &Compaction, queue: &Arc<Queue>) {

@@ -5,23 +5,32 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
+use crate::base::rounds::Rounds;
+
 /// A wake-up signal that one thread waits for and any thread may ring.
 pub(crate) struct Alarm {
     state: Mutex<State>,
     changed: Condvar,
     /// The thread's planned wake-up; `i64::MAX` while it is busy, so that no ring is missed.
     armed_ms: AtomicI64,
+    rounds: Rounds,
 }
 
 #[derive(Default)]
 struct State {
     is_rung: bool,
     is_stopped: bool,
+    is_killed: bool,
 }
 
 impl Default for Alarm {
     fn default() -> Alarm {
-        Alarm { state: Mutex::default(), changed: Condvar::new(), armed_ms: AtomicI64::new(i64::MAX) }
+        Alarm {
+            state: Mutex::default(),
+            changed: Condvar::new(),
+            armed_ms: AtomicI64::new(i64::MAX),
+            rounds: Rounds::default(),
+        }
     }
 }
 
@@ -43,16 +52,35 @@ impl Alarm {
         self.armed_ms.store(i64::MAX, Ordering::SeqCst);
         let mut state = self.state.lock();
         state.is_rung = false;
+        self.rounds.begin();
         !state.is_stopped
     }
 
     /// Waits until `due_ms`, for at most `timeout`, or until it rings.
     pub(crate) fn wait(&self, due_ms: i64, timeout: Duration) {
+        self.rounds.finish();
         let mut state = self.state.lock();
         self.armed_ms.store(due_ms, Ordering::SeqCst);
         if !(state.is_rung || state.is_stopped) {
             self.changed.wait_for(&mut state, timeout);
         }
+    }
+
+    /// Wakes the thread. The result tells whether it has since begun an iteration and run out of work, or is stopped.
+    pub(crate) fn request_round(&self) -> impl Fn() -> bool {
+        let is_finished = self.rounds.request();
+        self.ring(i64::MIN);
+        move || is_finished() || self.state.lock().is_stopped
+    }
+
+    /// Ends the thread, and tells it not to save its progress.
+    pub(crate) fn kill(&self) {
+        self.state.lock().is_killed = true;
+        self.stop();
+    }
+
+    pub(crate) fn is_killed(&self) -> bool {
+        self.state.lock().is_killed
     }
 
     /// Ends the thread.

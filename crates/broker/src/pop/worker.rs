@@ -110,6 +110,11 @@ pub(crate) fn step(pops: &PopTerm) -> i64 {
     core.now_ms().saturating_add(i64::try_from(wait_ms).unwrap_or(i64::MAX))
 }
 
+/// Makes the next step begin a round, without waiting for `reviveInterval`.
+pub(crate) fn make_due(pops: &PopTerm) {
+    pops.worker.lock().rested_since = None;
+}
+
 /// Writes all checkpoints and acks to the log, before the broker stops or hands its role over.
 pub(crate) fn write_all(pops: &PopTerm) {
     assert!(!pops.is_acting, "an acting master must not write to its log");

@@ -24,7 +24,10 @@ pub(super) fn run(broker: &Broker, client: Client) {
         loop {
             broker.core.store.check_compacted_logs_set_aside();
             copier.step().await;
-            tokio::time::sleep(schedule.step(compaction)).await;
+            tokio::select! {
+                () = tokio::time::sleep(schedule.step(compaction)) => {}
+                () = compaction.wake.notified() => {}
+            }
         }
     };
     runtime.block_on(async {

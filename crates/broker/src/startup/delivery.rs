@@ -34,7 +34,7 @@ pub(crate) fn run(broker: &Broker) {
             broker.deferred.alarm.wait(next_ms, Duration::from_millis(wait_ms as u64).min(WAIT_MAX));
         }
     }
-    if let Some(delivery) = delivery.get() {
+    if let Some(delivery) = delivery.get().filter(|_| !broker.deferred.alarm.is_killed()) {
         delivery.shut_down(&broker.deferred);
     }
 }

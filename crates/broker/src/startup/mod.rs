@@ -1,7 +1,7 @@
 //! Starts and stops the broker: [`assembly`] builds its layers, and this module runs the server and the threads for
 //! [`housekeeping`], [`delivery`], [`persistence`], the [`compactor`], replication and timers.
 //!
-//! Layer: the highest.
+//! Layer: the highest, apart from the hooks for tests.
 
 mod assembly;
 mod compactor;
@@ -51,11 +51,11 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A running broker. Dropping it stops it at once; [`RunningBroker::shutdown`] stops it gracefully.
 pub struct RunningBroker {
-    broker: Arc<Broker>,
+    pub(crate) broker: Arc<Broker>,
     broker_addr: String,
     server: Server,
-    housekeeping: Thread,
-    replication: Thread,
+    pub(crate) housekeeping: Thread,
+    pub(crate) replication: Thread,
     deliverer: Thread,
     timer: Thread,
     persister: Thread,

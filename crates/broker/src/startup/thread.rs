@@ -7,7 +7,7 @@ use crate::preflight::LaunchError;
 
 /// A thread and its stop signal.
 pub(crate) struct Thread {
-    pub(super) handle: Mutex<Option<std::thread::JoinHandle<()>>>,
+    pub(crate) handle: Mutex<Option<std::thread::JoinHandle<()>>>,
     stop: Mutex<Option<oneshot::Sender<()>>>,
 }
 

@@ -171,7 +171,7 @@ async fn without_access_control_everybody_is_served_and_account_requests_are_uns
         let expected = (ResponseCode::REQUEST_CODE_NOT_SUPPORTED.0, format!(" request type {code} not supported"));
         assert_eq!(call(&peer, &format!("- - {code} accessKey=a")).await, expected);
     }
-    assert_eq!(peer.send("T", "x").await.code, ResponseCode::SUCCESS);
+    assert_eq!(peer.try_send("T", "x").await.code, ResponseCode::SUCCESS);
 }
 
 /// Sends a message as the administrator. Returns its id, log offset and queue offset.

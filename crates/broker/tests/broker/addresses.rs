@@ -10,7 +10,7 @@ use crate::support::{Peer, Pull, Rig, messages};
 /// A client whose load balancer reports the address `ip` through the PROXY protocol.
 async fn proxied(rig: &Rig, ip: &str) -> Peer {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let peer = Peer::new(listener.local_addr().unwrap().port());
+    let peer = Peer::new(listener.local_addr().unwrap().to_string());
     let mut broker = TcpStream::connect(("127.0.0.1", rig.settings.server.listen_port)).await.unwrap();
     broker.write_all(format!("PROXY TCP4 {ip} 127.0.0.1 7 8\r\n").as_bytes()).await.unwrap();
     tokio::spawn(async move { tokio::io::copy_bidirectional(&mut listener.accept().await?.0, &mut broker).await });
@@ -20,9 +20,9 @@ async fn proxied(rig: &Rig, ip: &str) -> Peer {
 #[tokio::test]
 async fn messages_name_their_client_and_their_broker() {
     let rig = Rig::with(|settings| settings.broker.broker_ip1 = "[::1]".into());
-    rig.peer().send("T", "direct").await;
-    proxied(&rig, "192.0.2.1").await.send("T", "proxied").await;
-    let stored = messages(&rig.peer().pull(Pull::new("T", 0)).await);
+    rig.peer().try_send("T", "direct").await;
+    proxied(&rig, "192.0.2.1").await.try_send("T", "proxied").await;
+    let stored = messages(&rig.peer().try_pull(Pull::new("T", 0)).await);
     let born: Vec<_> = stored.iter().map(|message| message.born_host.ip().to_string()).collect();
     assert_eq!(born, ["127.0.0.1", "192.0.2.1"]);
     assert_eq!(stored[0].store_host.ip().to_string(), "::1");

@@ -50,9 +50,9 @@ fn reset(group: &'static str, topic: &'static str, timestamp: i64) -> ResetOffse
 async fn rig_with_messages(rig: &Rig) -> Peer {
     let peer = rig.peer();
     for body in ["a", "b", "c", "d", "e"] {
-        assert_eq!(peer.send("T", body).await.code, ResponseCode::SUCCESS);
+        assert_eq!(peer.try_send("T", body).await.code, ResponseCode::SUCCESS);
     }
-    let response = peer.pull(Pull { count: 3, ..Pull::new("T", 0) }).await;
+    let response = peer.try_pull(Pull { count: 3, ..Pull::new("T", 0) }).await;
     assert_eq!(bodies(&response), ["a", "b", "c"]);
     assert_eq!(commit(&peer, "g", "T", 0, 2).await.code, ResponseCode::SUCCESS);
     peer
@@ -121,7 +121,7 @@ async fn an_offset_set_on_the_broker_reaches_the_group_with_its_next_pull() {
         (rejected.code, rejected.remark.as_deref()),
         (ResponseCode::SUCCESS, Some("Offset has been previously reset"))
     );
-    let told = peer.pull(Pull::new("T", 3)).await;
+    let told = peer.try_pull(Pull::new("T", 3)).await;
     assert_eq!((told.code, told.remark.as_deref()), (ResponseCode::PULL_OFFSET_MOVED, Some("OFFSET_RESET")));
     assert_eq!(told.header::<PullMessageResponseHeader>().unwrap().next_begin_offset, 5);
     assert_eq!(offset(&consumed(&peer, "g", "T", 0).await), 5);
@@ -147,7 +147,7 @@ async fn a_reset_ends_the_groups_pulls_that_wait() {
     let rig = Rig::new();
     let peer = rig_with_messages(&rig).await;
     let other = rig.peer();
-    let waiting = peer.pull(Pull::new("T", 5).waiting(60_000));
+    let waiting = peer.try_pull(Pull::new("T", 5).waiting(60_000));
     let set = async {
         other.wait_for_suspended(1).await;
         other.get(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, &reset("g", "T", 0)).await
@@ -211,7 +211,7 @@ async fn requests_are_relayed_to_a_client() {
     let nobody = peer.get(RequestCode::GET_CONSUMER_RUNNING_INFO, &info("c9")).await;
     assert_rejected(&nobody, ResponseCode::SYSTEM_ERROR, "The Consumer <g> <c9> not online");
 
-    let sent = peer.send("T", "direct").await;
+    let sent = peer.try_send("T", "direct").await;
     let id = sent.header::<SendMessageResponseHeader<'_>>().unwrap().msg_id.to_owned();
     assert!(id.parse::<OffsetMessageId>().is_ok());
     let header = ConsumeMessageDirectlyResultRequestHeader {
@@ -402,13 +402,13 @@ async fn a_group_can_be_forbidden_to_read_a_topic() {
     let forbid = |readable| UpdateGroupForbiddenRequestHeader { group: "g", topic: "T", readable };
     let response = peer.get(RequestCode::UPDATE_AND_GET_GROUP_FORBIDDEN, &forbid(Some(false))).await;
     assert_eq!(body::<GroupForbidden>(&response).readable, Some(false));
-    let rejected = peer.pull(Pull { flags: 0, ..Pull::new("T", 0) }).await;
+    let rejected = peer.try_pull(Pull { flags: 0, ..Pull::new("T", 0) }).await;
     assert_rejected(&rejected, ResponseCode::NO_PERMISSION, "the consumer group[g] is forbidden for topic[T]");
     assert_eq!(rejected.fields.get("forbiddenType"), Some("5"));
     peer.get(RequestCode::UPDATE_AND_GET_GROUP_FORBIDDEN, &forbid(Some(true))).await;
     let response = peer.get(RequestCode::UPDATE_AND_GET_GROUP_FORBIDDEN, &forbid(None)).await;
     assert_eq!(body::<GroupForbidden>(&response).readable, Some(true));
-    assert_eq!(peer.pull(Pull { flags: 0, ..Pull::new("T", 0) }).await.code, ResponseCode::SUCCESS);
+    assert_eq!(peer.try_pull(Pull { flags: 0, ..Pull::new("T", 0) }).await.code, ResponseCode::SUCCESS);
 }
 
 #[tokio::test]
@@ -449,7 +449,7 @@ async fn settings_change_atomically_in_the_file_and_in_effect() {
         assert_eq!(update(text).await.code, code, "{text}");
     }
     assert!(shown().await.0.contains("autoCreateTopicEnable=true\n"));
-    assert_eq!(peer.send("Made", "x").await.code, ResponseCode::SUCCESS);
+    assert_eq!(peer.try_send("Made", "x").await.code, ResponseCode::SUCCESS);
 
     let text =
         "autoCreateTopicEnable=false\nregionId=moon\nautoCreateSubscriptionGroup=false\nflushConsumerOffsetInterval=10";
@@ -461,13 +461,13 @@ async fn settings_change_atomically_in_the_file_and_in_effect() {
         saved.starts_with("# mine\nautoCreateTopicEnable=false\n") && saved.contains("\nregionId=moon\n"),
         "{saved}"
     );
-    assert_eq!(peer.send("Other", "x").await.code, ResponseCode::TOPIC_NOT_EXIST);
+    assert_eq!(peer.try_send("Other", "x").await.code, ResponseCode::TOPIC_NOT_EXIST);
     assert_eq!(
-        peer.pull(Pull { group: "h", ..Pull::new("Made", 0) }).await.code,
+        peer.try_pull(Pull { group: "h", ..Pull::new("Made", 0) }).await.code,
         ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST
     );
-    peer.send("Made", "y").await;
-    let found = messages(&peer.pull(Pull { group: "TOOLS_CONSUMER", ..Pull::new("Made", 1) }).await);
+    peer.try_send("Made", "y").await;
+    let found = messages(&peer.try_pull(Pull { group: "TOOLS_CONSUMER", ..Pull::new("Made", 1) }).await);
     assert_eq!(found[0].property("MSG_REGION"), Some("moon"));
 
     assert_eq!(update("brokerPermission=4").await.code, ResponseCode::SUCCESS);
@@ -481,7 +481,7 @@ async fn settings_change_atomically_in_the_file_and_in_effect() {
 async fn a_dead_letter_is_not_counted_in_todays_messages() {
     let rig = Rig::new();
     let peer = rig.peer();
-    peer.send("T", "hopeless").await;
+    peer.try_send("T", "hopeless").await;
     let back = Request::new(RequestCode::CONSUMER_SEND_MSG_BACK).field("group", "G").field("offset", "0");
     assert_eq!(peer.call(back.field("delayLevel", "-1")).await.code, ResponseCode::SUCCESS);
     let figures = peer.runtime().await;

@@ -14,7 +14,7 @@ async fn topics_are_deleted_together_or_not_at_all() {
     let rig = Rig::new();
     let peer = rig.peer();
     for topic in ["One", "Two", "Kept"] {
-        assert!(peer.send(topic, "x").await.is_success());
+        assert!(peer.try_send(topic, "x").await.is_success());
     }
     let delete = async |body| call(&peer, RequestCode::DELETE_TOPIC_IN_BROKER_LIST, body).await;
     for body in [r#"{"topicList":[]}"#, r#"{"topicList":["Kept",""]}"#, r#"{"topicList":["Kept","TBW102"]}"#] {
@@ -29,7 +29,7 @@ async fn topics_are_deleted_together_or_not_at_all() {
 async fn groups_are_deleted_together_or_not_at_all() {
     let rig = Rig::new();
     let peer = rig.peer();
-    peer.send("T", "x").await;
+    peer.try_send("T", "x").await;
     for group in ["one", "two", "kept"] {
         let body = format!(r#"{{"groupName":"{group}"}}"#);
         assert!(call(&peer, RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP, &body).await.is_success());

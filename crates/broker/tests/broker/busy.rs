@@ -101,7 +101,7 @@ async fn half(peer: &Peer, body: &str) -> EndTransactionRequestHeader<'static> {
 async fn a_rejected_commit_leaves_the_transaction_open() {
     let (mut rig, disk) = narrow(|_| ());
     let peer = rig.peer();
-    peer.send("T", "before").await;
+    peer.try_send("T", "before").await;
     let mut half_messages = Vec::new();
     for body in ["one", "two", "three"] {
         half_messages.push(half(&peer, body).await);
@@ -113,7 +113,7 @@ async fn a_rejected_commit_leaves_the_transaction_open() {
     let [first, second, third] = crowd(&peer, &disk, "EndTransactionQueueSize", end, async {}).await;
     assert_eq!((first.code, second.code), (ResponseCode::SUCCESS, ResponseCode::SUCCESS));
     assert_rejected(&third, ResponseCode::SYSTEM_BUSY, OVERLOAD);
-    assert_eq!(bodies(&peer.pull(Pull::new("T", 0)).await), ["before", "one", "two"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await), ["before", "one", "two"]);
     // The transaction can still be ended, exactly once, and the result is durable.
     for _ in 0..2 {
         assert_eq!(end(2).await.code, ResponseCode::SUCCESS);
@@ -123,14 +123,14 @@ async fn a_rejected_commit_leaves_the_transaction_open() {
     for half in &half_messages {
         assert_eq!(peer.get(RequestCode::END_TRANSACTION, half).await.code, ResponseCode::SUCCESS);
     }
-    assert_eq!(bodies(&peer.pull(Pull::new("T", 0)).await), ["before", "one", "two", "three"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await), ["before", "one", "two", "three"]);
 }
 
 #[tokio::test]
 async fn a_request_that_queued_too_long_is_rejected_without_effect() {
     let (mut rig, disk) = narrow(|settings| settings.broker.wait_time_mills_in_transaction_queue = WAIT_MS);
     let peer = rig.peer();
-    peer.send("T", "before").await;
+    peer.try_send("T", "before").await;
     let half_messages = [half(&peer, "one").await, half(&peer, "two").await, half(&peer, "three").await];
     rig.restart().await;
     let peer = rig.peer();
@@ -143,7 +143,7 @@ async fn a_request_that_queued_too_long_is_rejected_without_effect() {
     let remark = second.remark.unwrap();
     let (period, left) = remark.strip_prefix(WAITED).unwrap().split_once("ms, size of queue: ").unwrap();
     assert!(period.parse::<u64>().unwrap() >= WAIT_MS && left == "0", "{remark}");
-    assert_eq!(bodies(&peer.pull(Pull::new("T", 0)).await), ["before", "one"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await), ["before", "one"]);
 }
 
 #[tokio::test]
@@ -151,10 +151,10 @@ async fn a_rejected_send_back_is_not_stored() {
     let (mut rig, disk) = narrow(|_| ());
     let peer = rig.peer();
     for body in ["one", "two", "three"] {
-        peer.send("T", body).await;
+        peer.try_send("T", body).await;
     }
     let offsets: Vec<i64> =
-        messages(&peer.pull(Pull::new("T", 0)).await).iter().map(|message| message.commit_log_offset).collect();
+        messages(&peer.try_pull(Pull::new("T", 0)).await).iter().map(|message| message.commit_log_offset).collect();
     rig.restart().await;
     let peer = rig.peer();
     let back = |number: usize| {
@@ -170,17 +170,17 @@ async fn a_rejected_send_back_is_not_stored() {
     let [first, second, third] = crowd(&peer, &disk, "sendThreadPoolQueueSize", back, async {}).await;
     assert_eq!((first.code, second.code), (ResponseCode::SUCCESS, ResponseCode::SUCCESS));
     assert_rejected(&third, ResponseCode::SYSTEM_BUSY, OVERLOAD);
-    assert_eq!(bodies(&peer.pull(Pull::new("%DLQ%g", 0)).await), ["one", "two"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("%DLQ%g", 0)).await), ["one", "two"]);
 }
 
 #[tokio::test]
 async fn pulls_and_lite_pulls_have_separate_queues() {
     let (mut rig, disk) = narrow(|settings| settings.broker.wait_time_mills_in_pull_queue = WAIT_MS);
     let peer = rig.peer();
-    peer.send("T", "one").await;
+    peer.try_send("T", "one").await;
     rig.restart().await;
     let peer = rig.peer();
-    let pull = |_| peer.pull(Pull::new("T", 0));
+    let pull = |_| peer.try_pull(Pull::new("T", 0));
     let [first, second, third] =
         crowd(&peer, &disk, "pullThreadPoolQueueSize", pull, waiting(&peer, "pullThreadPoolQueueSize", "0")).await;
     assert_eq!(bodies(&first), ["one"]);
@@ -226,5 +226,5 @@ async fn a_rejected_reply_is_neither_stored_nor_pushed() {
         silent.disconnect(&address);
     });
     assert_eq!(first.remark.as_deref(), Some("push reply message to askerfail."));
-    assert_eq!(bodies(&peer.pull(Pull::new("Replies", 0)).await), ["one"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("Replies", 0)).await), ["one"]);
 }

@@ -88,7 +88,7 @@ async fn expired_files_are_deleted_on_request_and_offsets_continue() {
     make_topic(&peer, "Wide", 2).await;
     // Send other messages, so that the file with the topic's messages is not the last one.
     for _ in 0..4 {
-        let sent = peer.send("Filler", &"x".repeat(SEGMENT_BYTES as usize / 2)).await;
+        let sent = peer.try_send("Filler", &"x".repeat(SEGMENT_BYTES as usize / 2)).await;
         assert_eq!(sent.code, ResponseCode::SUCCESS, "{:?}", sent.remark);
     }
     let first = rig.directory.path().join("store/commitlog/00000000000000000000");
@@ -110,7 +110,7 @@ async fn expired_files_are_deleted_on_request_and_offsets_continue() {
         peer.runtime().await["commitLogMinOffset"] == (3 * SEGMENT_BYTES).to_string()
     })
     .await;
-    let pulled = peer.pull(Pull::new("Wide", 0)).await;
+    let pulled = peer.try_pull(Pull::new("Wide", 0)).await;
     assert_eq!(pulled.code, ResponseCode::PULL_OFFSET_MOVED);
 
     request_cleanup(&peer, RequestCode::CLEAN_EXPIRED_CONSUMEQUEUE).await;
@@ -118,9 +118,9 @@ async fn expired_files_are_deleted_on_request_and_offsets_continue() {
     rig.restart().await;
     let peer = rig.peer();
     assert_eq!(ranges(&peer, "Wide").await, [(1, 1), (1, 1)]);
-    let sent = peer.send("Wide", "next").await;
+    let sent = peer.try_send("Wide", "next").await;
     assert_eq!(sent.header::<SendMessageResponseHeader<'_>>().unwrap().queue_offset, 1);
-    assert_eq!(bodies(&peer.pull(Pull::new("Wide", 1)).await), ["next"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("Wide", 1)).await), ["next"]);
     // A queue that is added to the topic again starts empty.
     make_topic(&peer, "Wide", 4).await;
     assert_eq!(ranges(&peer, "Wide").await, [(1, 1 + 1), (1, 1), (0, 0), (0, 0)]);
@@ -132,7 +132,7 @@ async fn queues_of_deleted_topics_are_removed_on_request() {
     let peer = rig.peer();
     for topic in ["Kept", "Lost"] {
         make_topic(&peer, topic, 1).await;
-        peer.send(topic, "x").await;
+        peer.try_send(topic, "x").await;
     }
     rig.stop().await;
     let path = rig.directory.path().join("store/config/topics.json");
@@ -144,7 +144,7 @@ async fn queues_of_deleted_topics_are_removed_on_request() {
     assert_eq!(queue_directories(&rig, "Lost"), ["0"]);
     request_cleanup(&peer, RequestCode::CLEAN_UNUSED_TOPIC).await;
     assert!(!rig.directory.path().join("store/consumequeue/Lost").exists());
-    assert_eq!(bodies(&peer.pull(Pull::new("Kept", 0)).await), ["x"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("Kept", 0)).await), ["x"]);
 }
 
 #[tokio::test]
@@ -164,7 +164,7 @@ async fn an_invalid_retention_deletes_nothing_until_it_is_corrected() {
         std::fs::read_to_string(&file).unwrap()
     };
     for _ in 0..3 {
-        assert!(peer.send("T", &"x".repeat(SEGMENT_BYTES as usize / 2)).await.is_success());
+        assert!(peer.try_send("T", &"x".repeat(SEGMENT_BYTES as usize / 2)).await.is_success());
     }
     age(&rig);
     request_cleanup(&peer, RequestCode::DELETE_EXPIRED_COMMITLOG).await;

@@ -18,6 +18,13 @@ fn ids(response: &Response) -> Vec<String> {
     ids
 }
 
+/// The group of the next membership notification.
+async fn changed_group(peer: &Peer) -> String {
+    let notice = peer.notice().await;
+    assert_eq!((notice.code, notice.is_oneway), (RequestCode::NOTIFY_CONSUMER_IDS_CHANGED, true));
+    notice.field("consumerGroup").unwrap().to_owned()
+}
+
 #[tokio::test]
 async fn members_are_notified_when_others_join_and_leave() {
     let rig = Rig::new();
@@ -27,26 +34,26 @@ async fn members_are_notified_when_others_join_and_leave() {
 
     let subscribed: &[(&str, &[(&str, &str)])] = &[("g", &[("T", "*")])];
     one.heartbeat("c1", subscribed).await;
-    assert_eq!(one.notice().await, "g");
+    assert_eq!(changed_group(&one).await, "g");
     two.heartbeat("c2", subscribed).await;
-    assert_eq!((one.notice().await, two.notice().await), ("g".to_owned(), "g".to_owned()));
+    assert_eq!((changed_group(&one).await, changed_group(&two).await), ("g".to_owned(), "g".to_owned()));
     assert_eq!(ids(&one.consumer_ids("g").await), ["c1", "c2"]);
 
     // An unchanged heartbeat causes no notification; leaving does.
     two.heartbeat("c2", subscribed).await;
     let leave = UnregisterClientRequestHeader { client_id: "c2", producer_group: None, consumer_group: Some("g") };
     assert_eq!(two.get(RequestCode::UNREGISTER_CLIENT, &leave).await.code, ResponseCode::SUCCESS);
-    assert_eq!(one.notice().await, "g");
+    assert_eq!(changed_group(&one).await, "g");
     assert_eq!(ids(&one.consumer_ids("g").await), ["c1"]);
 
     // A closed connection and an added topic also cause notifications.
     three.heartbeat("c3", subscribed).await;
-    assert_eq!(one.notice().await, "g");
+    assert_eq!(changed_group(&one).await, "g");
     three.disconnect();
-    assert_eq!(one.notice().await, "g");
+    assert_eq!(changed_group(&one).await, "g");
     assert_eq!(ids(&one.consumer_ids("g").await), ["c1"]);
     one.heartbeat("c1", &[("g", &[("T", "*"), ("U", "*")])]).await;
-    assert_eq!(one.notice().await, "g");
+    assert_eq!(changed_group(&one).await, "g");
 }
 
 #[tokio::test]
@@ -59,7 +66,7 @@ async fn an_idle_member_expires() {
     lively.heartbeat("lively", &[("g", &[("T", "*")])]).await;
     clock.advance(200);
     until("only the silent one is gone", async || ids(&lively.consumer_ids("g").await) == ["lively"]).await;
-    assert_eq!((lively.notice().await, lively.notice().await), ("g".to_owned(), "g".to_owned()));
+    assert_eq!((changed_group(&lively).await, changed_group(&lively).await), ("g".to_owned(), "g".to_owned()));
 }
 
 #[tokio::test]
@@ -98,9 +105,9 @@ async fn a_group_can_disable_notifications() {
     let request = Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP);
     assert_eq!(one.call(request.body(json::to_vec(&quiet).unwrap())).await.code, ResponseCode::SUCCESS);
     one.heartbeat("c1", &[("quiet", &[("T", "*")]), ("g", &[("T", "*")])]).await;
-    assert_eq!(one.notice().await, "g");
+    assert_eq!(changed_group(&one).await, "g");
     two.heartbeat("c2", &[("quiet", &[("T", "*")]), ("g", &[("T", "*")])]).await;
-    assert_eq!(one.notice().await, "g");
+    assert_eq!(changed_group(&one).await, "g");
 }
 
 #[tokio::test]
@@ -154,8 +161,8 @@ async fn omitted_subscriptions_are_requested_when_unknown() {
     assert_eq!(changed(&peer.call(heartbeat_request(&short)).await), "true");
     assert_eq!(changed(&peer.call(heartbeat_request(&full)).await), "false");
     assert_eq!(changed(&peer.call(heartbeat_request(&short)).await), "false");
-    peer.send("T", "x").await;
-    let pulled = peer.pull(Pull { flags: 0, ..Pull::new("T", 0) }).await;
+    peer.try_send("T", "x").await;
+    let pulled = peer.try_pull(Pull { flags: 0, ..Pull::new("T", 0) }).await;
     assert_eq!(bodies(&pulled), ["x"], "the short form leaves the subscription as it is");
 }
 
@@ -163,7 +170,7 @@ async fn omitted_subscriptions_are_requested_when_unknown() {
 async fn a_new_group_starts_at_0_unless_it_opts_out() {
     let rig = Rig::new();
     let peer = rig.peer();
-    peer.send("T", "x").await;
+    peer.try_send("T", "x").await;
     peer.heartbeat("c1", &[("g", &[("T", "*")])]).await;
     let call = |topic, queue_id, zero| QueryConsumerOffsetRequestHeader {
         consumer_group: "g",
@@ -214,9 +221,9 @@ async fn queue_offsets_are_reported() {
     let rig = Rig::new();
     let peer = rig.peer();
     for body in ["a", "b", "c"] {
-        peer.send("T", body).await;
+        peer.try_send("T", body).await;
     }
-    let stored = messages(&peer.pull(Pull::new("T", 0)).await)[0].store_timestamp_ms;
+    let stored = messages(&peer.try_pull(Pull::new("T", 0)).await)[0].store_timestamp_ms;
     let max = GetMaxOffsetRequestHeader { topic: "T", queue_id: 0, committed: true };
     assert_eq!(offset(&peer.get(RequestCode::GET_MAX_OFFSET, &max).await), 3);
     let min = GetMinOffsetRequestHeader { topic: "T", queue_id: 0 };
@@ -309,5 +316,5 @@ async fn malformed_requests_get_errors_and_affect_nobody_else() {
     assert_rejected(&unknown, ResponseCode::REQUEST_CODE_NOT_SUPPORTED, " request type 7777 not supported");
     let bad = peer.call(Request::new(RequestCode::SEND_MESSAGE_V2).field("e", "zero")).await;
     assert_eq!(bad.code, ResponseCode::SYSTEM_ERROR);
-    assert_eq!(peer.send("T", "x").await.code, ResponseCode::SUCCESS);
+    assert_eq!(peer.try_send("T", "x").await.code, ResponseCode::SUCCESS);
 }

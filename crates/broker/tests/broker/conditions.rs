@@ -55,7 +55,7 @@ async fn a_group_receives_the_messages_that_match_its_expression() {
         send(&peer, &format!("costs {price}"), price).await;
     }
     join(&peer, "g", vec![sql_subscription("T", "price > 10", 7)]).await;
-    let pulled = peer.pull(of_group("T", 0, 7)).await;
+    let pulled = peer.try_pull(of_group("T", 0, 7)).await;
     assert_eq!((bodies(&pulled), next_offset(&pulled)), (vec!["costs 15".to_owned(), "costs 25".into()], 5));
     let pulled = own(&peer, Pull { expression: "price IS NULL OR price = 'none'", ..Pull::new("T", 0) }, "SQL92").await;
     assert_eq!(bodies(&pulled), ["costs none", "costs "]);
@@ -75,7 +75,7 @@ async fn a_suspended_pull_is_woken_only_by_a_matching_message() {
     send(&producer, "old", "99").await;
     join(&consumer, "g", vec![sql_subscription("T", "price > 10", 7)]).await;
     for offset in [1, 3, 5, 7] {
-        let held = consumer.pull(Pull { flags: SUSPEND, suspend_ms: 60_000, ..of_group("T", offset, 7) });
+        let held = consumer.try_pull(Pull { flags: SUSPEND, suspend_ms: 60_000, ..of_group("T", offset, 7) });
         let sending = async {
             producer.wait_for_suspended(1).await;
             let began = Instant::now();
@@ -100,10 +100,10 @@ async fn pulls_are_rejected_with_rocketmq_remarks() {
     send(&peer, "m", "5").await;
     join(&peer, "g", vec![sql_subscription("T", "price >", 7)]).await;
     let words = "The broker's consumer filter data is not exist!Your expression may be wrong!";
-    assert_rejected(&peer.pull(of_group("T", 0, 7)).await, ResponseCode::FILTER_DATA_NOT_EXIST, words);
+    assert_rejected(&peer.try_pull(of_group("T", 0, 7)).await, ResponseCode::FILTER_DATA_NOT_EXIST, words);
     join(&peer, "g", vec![sql_subscription("T", "price > 1", 8)]).await;
-    assert_eq!(bodies(&peer.pull(of_group("T", 0, 8)).await), ["m"]);
-    let pulled = peer.pull(of_group("T", 0, 9)).await;
+    assert_eq!(bodies(&peer.try_pull(of_group("T", 0, 8)).await), ["m"]);
+    let pulled = peer.try_pull(of_group("T", 0, 9)).await;
     assert_rejected(&pulled, ResponseCode::SUBSCRIPTION_NOT_LATEST, "the consumer's subscription not latest");
     for (expression, kind) in [("price >", "SQL92"), ("", "SQL92"), ("price > 1", "XPATH")] {
         let pulled = own(&peer, Pull { expression, ..Pull::new("T", 0) }, kind).await;
@@ -120,7 +120,7 @@ async fn sql_filters_can_be_disabled() {
     let pulled = own(&peer, Pull { expression: "price > 1", ..Pull::new("T", 0) }, "SQL92").await;
     assert_rejected(&pulled, ResponseCode::SYSTEM_ERROR, words);
     join(&peer, "g", vec![sql_subscription("T", "price > 1", 7)]).await;
-    assert_rejected(&peer.pull(of_group("T", 0, 7)).await, ResponseCode::SYSTEM_ERROR, words);
+    assert_rejected(&peer.try_pull(of_group("T", 0, 7)).await, ResponseCode::SYSTEM_ERROR, words);
     assert_rejected(&check(&peer, "price > 1").await, ResponseCode::SYSTEM_ERROR, words);
 }
 
@@ -172,7 +172,7 @@ async fn filters_survive_a_restart() {
     let pulled = own(&peer, Pull { expression: "price > 10", ..Pull::new("T", 0) }, "SQL92").await;
     assert_eq!(bodies(&pulled), ["dear"]);
     join(&peer, "g", vec![sql_subscription("T", "price > 10", 7)]).await;
-    assert_eq!(bodies(&peer.pull(of_group("T", 0, 7)).await), ["dear"]);
+    assert_eq!(bodies(&peer.try_pull(of_group("T", 0, 7)).await), ["dear"]);
 }
 
 #[tokio::test]
@@ -192,18 +192,18 @@ async fn bit_maps_hide_no_matching_message() {
         send(&peer, price, price).await;
     }
     for group in ["g", "heavy"] {
-        let pulled = peer.pull(Pull { group, ..of_group("T", 0, 7) }).await;
+        let pulled = peer.try_pull(Pull { group, ..of_group("T", 0, 7) }).await;
         assert_eq!((bodies(&pulled), next_offset(&pulled)), (vec!["before".to_owned(), "50".into()], 3), "{group}");
     }
     rig.restart().await;
     let peer = rig.peer();
     join(&peer, "g", vec![sql_subscription("T", "price > 10", 7)]).await;
     send(&peer, "after", "60").await;
-    assert_eq!(bodies(&peer.pull(of_group("T", 0, 7)).await), ["before", "50", "after"]);
+    assert_eq!(bodies(&peer.try_pull(of_group("T", 0, 7)).await), ["before", "50", "after"]);
     // A new expression matches messages that the old one's bit map excludes.
     join(&peer, "g", vec![sql_subscription("T", "price < 10", 8)]).await;
     send(&peer, "cheap", "1").await;
-    assert_eq!(bodies(&peer.pull(of_group("T", 0, 8)).await), ["5", "cheap"]);
+    assert_eq!(bodies(&peer.try_pull(of_group("T", 0, 8)).await), ["5", "cheap"]);
 }
 
 #[tokio::test]
@@ -219,5 +219,5 @@ async fn retries_use_the_filter_of_their_original_topic_if_enabled() {
         let message = Message::new(retry).property("price", price).property("RETRY_TOPIC", "T");
         assert_eq!(peer.call(message.request(price)).await.code, ResponseCode::SUCCESS);
     }
-    assert_eq!(bodies(&peer.pull(of_group(retry, 0, 7)).await), ["50"]);
+    assert_eq!(bodies(&peer.try_pull(of_group(retry, 0, 7)).await), ["50"]);
 }

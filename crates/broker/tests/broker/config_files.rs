@@ -14,7 +14,7 @@ const MISTYPED: &str = "{\n\t\"topicConfigTable\":{\n\t\t\"Edited\" {}\n\t}\n}";
 async fn a_damaged_file_is_kept_under_another_name_and_never_becomes_the_backup() {
     let clock = still_clock();
     let mut rig = Rig::with_clock(clock.clone(), |_| ());
-    rig.peer().send("T", "x").await;
+    rig.peer().try_send("T", "x").await;
     rig.stop().await;
     let config = rig.directory.path().join("store/config");
     for damage in [MISTYPED, ""] {
@@ -24,7 +24,7 @@ async fn a_damaged_file_is_kept_under_another_name_and_never_becomes_the_backup(
         rig.start();
         let aside = config.join(format!("topics.json.damaged-{}", clock.now_ms()));
         assert_eq!(fs::read_to_string(aside).unwrap(), damage);
-        assert_eq!(bodies(&rig.peer().pull(Pull::new("T", 0)).await), ["x"]);
+        assert_eq!(bodies(&rig.peer().try_pull(Pull::new("T", 0)).await), ["x"]);
         rig.stop().await;
         assert!(rig.persisted("topics.json.bak").contains("\"T\":{"));
     }
@@ -66,7 +66,7 @@ async fn a_compacted_topic_of_an_earlier_version_still_takes_messages_with_keys(
     fs::write(rig.directory.path().join("store/config/topics.json"), topics).unwrap();
     rig.start();
     let peer = rig.peer();
-    assert_eq!(peer.send("T", "x").await.remark.as_deref(), Some("Required message key is missing"));
+    assert_eq!(peer.try_send("T", "x").await.remark.as_deref(), Some("Required message key is missing"));
     assert!(peer.call(Message::new("T").property("KEYS", "k").request("x")).await.is_success());
 }
 
@@ -74,7 +74,7 @@ async fn a_compacted_topic_of_an_earlier_version_still_takes_messages_with_keys(
 async fn offsets_survive_switching_lmqs_on_and_off() {
     let mut rig = Rig::with_clock(still_clock(), |_| ());
     rig.peer().send_together("T", 5).await;
-    rig.peer().pull(Pull::new("T", 0)).await;
+    rig.peer().try_pull(Pull::new("T", 0)).await;
     let plain = rig.directory.path().join("store/config/consumerOffset.json");
     for (committed, enable_lmq) in [(1, true), (2, false), (3, true), (4, false)] {
         let before = rig.persisted("consumerOffset.json");

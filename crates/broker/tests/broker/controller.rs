@@ -145,10 +145,10 @@ async fn without_controllers_a_group_serves_but_its_set_does_not_shrink() {
     let master = group.settled().await;
     group.controllers.as_mut().unwrap().stop(0).await;
     let peer = group.rigs[master].peer();
-    until("a send succeeds", async || peer.send("T", "kept").await.is_success()).await;
+    until("a send succeeds", async || peer.try_send("T", "kept").await.is_success()).await;
     group.rigs[1 - master].kill();
     assert_eq!(peer.call(Message::new("T").queue(1).request("held")).await.code, ResponseCode::SERVICE_NOT_AVAILABLE);
-    assert_eq!(peer.pull(Pull { queue_id: 1, ..Pull::new("T", 0) }).await.code, ResponseCode::PULL_NOT_FOUND);
+    assert_eq!(peer.try_pull(Pull { queue_id: 1, ..Pull::new("T", 0) }).await.code, ResponseCode::PULL_NOT_FOUND);
     group.controllers.as_mut().unwrap().restart(0).await.unwrap();
     assert_eq!(group.bodies("T", 1).await, ["held"]);
 }
@@ -163,8 +163,8 @@ async fn with_all_ack_turned_off_sends_do_not_wait_but_consumers_do() {
     group.controllers.as_mut().unwrap().stop(0).await;
     group.rigs[1 - master].kill();
     let peer = group.rigs[master].peer();
-    assert!(peer.send("T", "unconfirmed").await.is_success());
-    assert_eq!(peer.pull(Pull::new("T", 0)).await.code, ResponseCode::PULL_NOT_FOUND);
+    assert!(peer.try_send("T", "unconfirmed").await.is_success());
+    assert_eq!(peer.try_pull(Pull::new("T", 0)).await.code, ResponseCode::PULL_NOT_FOUND);
 }
 
 #[tokio::test]
@@ -186,7 +186,7 @@ async fn a_forged_notification_changes_no_role() {
 async fn a_converted_slave_that_reaches_no_name_server_leaves_the_first_election_to_its_master() {
     let controllers = Controllers::start(1).unwrap();
     let mut rig = Rig::with(metrics::serve);
-    assert!(rig.peer().send("T", "first").await.is_success());
+    assert!(rig.peer().try_send("T", "first").await.is_success());
     let BrokerSettings { broker, store, .. } = &mut rig.settings;
     (broker.enable_controller_mode, broker.controller_addr) = (true, controllers.addresses());
     store.broker_role = BrokerRole::Slave;
@@ -202,7 +202,7 @@ async fn a_converted_slave_waits_for_a_master_that_is_down() {
     names.stop_broker().await;
     let join = |settings: &mut BrokerSettings| settings.broker.namesrv_addr = names.namesrv_addr().to_owned();
     let mut master = Rig::with(join);
-    assert!(master.peer().send("T", "first").await.is_success());
+    assert!(master.peer().try_send("T", "first").await.is_success());
     let mut slave = Rig::with(|settings| {
         join(settings);
         metrics::serve(settings);
@@ -210,7 +210,7 @@ async fn a_converted_slave_waits_for_a_master_that_is_down() {
     });
     until("the slave has the message", async || slave.peer().runtime().await["commitLogMaxOffset"] != "0").await;
     slave.stop().await;
-    assert!(master.peer().send("T", "second").await.is_success());
+    assert!(master.peer().try_send("T", "second").await.is_success());
     master.stop().await;
     for BrokerSettings { broker, store, .. } in [&mut master.settings, &mut slave.settings] {
         // RocketMQ's samples for controller mode give every broker this role.
@@ -300,7 +300,7 @@ async fn a_member_that_was_imported_as_a_slave_waits_for_the_master() {
     group.controllers.as_mut().unwrap().stop(0).await;
     for member in [1 - master, master] {
         let rig = &mut group.rigs[member];
-        rig.crash().await;
+        rig.kill();
         let mut options = ImportOptions::default();
         options.is_master = Some(member == master);
         import_store(&rig.settings, options, Arc::new(RealDisk), group.clock.clone()).unwrap();
@@ -317,15 +317,7 @@ async fn a_member_that_was_imported_as_a_slave_waits_for_the_master() {
 /// Copies a store. The original keeps its inodes, in case the file system records no creation times.
 fn copy_store(rig: &Rig) -> TempDir {
     let copy = TempDir::new().unwrap();
-    assert!(
-        std::process::Command::new("cp")
-            .arg("-a")
-            .arg(rig.store_path("."))
-            .arg(copy.path())
-            .status()
-            .unwrap()
-            .success()
-    );
+    copy_directory(&rig.store_path(""), copy.path());
     copy
 }
 
@@ -340,7 +332,7 @@ async fn a_recent_copy_of_a_store_waits_for_the_other_member() {
     // Both stay in the sync state set, and the controller cannot know what they have confirmed since.
     group.controllers.as_mut().unwrap().stop(0).await;
     for rig in &mut group.rigs {
-        rig.crash().await;
+        rig.kill();
     }
     group.controllers.as_mut().unwrap().restart(0).await.unwrap();
     let slave = &mut group.rigs[1 - master];
@@ -375,7 +367,7 @@ async fn a_slave_is_not_elected_without_the_state_that_its_master_keeps_in_rocks
             _ => Response::new(ResponseCode::REQUEST_CODE_NOT_SUPPORTED),
         })
     });
-    let (controller, address) = (Peer::new(controllers.port(0)), rocketmq.addr());
+    let (controller, address) = (Peer::new(loopback(controllers.port(0))), rocketmq.addr());
     let about_broker = |code, id: &str| {
         Request::new(code).field("clusterName", "DefaultCluster").field("brokerName", "broker-a").field("brokerId", id)
     };

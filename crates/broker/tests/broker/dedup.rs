@@ -219,7 +219,8 @@ async fn every_kind_of_send_is_recognized_also_after_a_restart_with_a_skewed_clo
     assert!(first[0][2].split(',').count() == 3 && !first[3][4].is_empty(), "{first:?}");
     assert_eq!(send_all(&peer, 2).await, first);
     clock.advance(2000);
-    until("the delayed message is delivered", async || count(&peer, "T").await == 74).await;
+    rig.settle().await;
+    assert_eq!(count(&peer, "T").await, 74);
     for skew_ms in [30_000, -20_000_000] {
         clock.advance(skew_ms);
         rig.restart().await;
@@ -259,7 +260,7 @@ async fn a_batch_with_one_new_message_is_stored_whole() {
     let peer = prepared(&rig).await;
     ok(&peer, batch_of("T", 0, &["1", "2"])).await;
     ok(&peer, batch_of("T", 0, &["2", "3"])).await;
-    assert_eq!(bodies(&peer.pull(Pull::new("T", 0)).await), ["<1>", "<2>", "<2>", "<3>"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await), ["<1>", "<2>", "<2>", "<3>"]);
 }
 
 #[tokio::test]
@@ -350,7 +351,7 @@ async fn a_retried_transaction_has_its_own_timeout() {
         ok(&peer, attempt()).await;
         clock.advance(5900);
         let retry = ok(&peer, attempt()).await;
-        let half_messages = async || messages(&peer.pull(Pull::new("RMQ_SYS_TRANS_HALF_TOPIC", 0)).await);
+        let half_messages = async || messages(&peer.try_pull(Pull::new("RMQ_SYS_TRANS_HALF_TOPIC", 0)).await);
         repeat_until("the first attempt is checked", async || {
             clock.advance(20);
             half_messages().await.len() > 2
@@ -554,7 +555,7 @@ async fn a_failed_disk_acknowledges_no_duplicate() {
     ok(&peer, request.clone()).await;
     repeat_until("the disk has failed", async || {
         disk.fail_next(Fault::Sync);
-        peer.send("Other", "x").await;
+        peer.try_send("Other", "x").await;
         peer.runtime().await.contains_key("storeFailure")
     })
     .await;
@@ -572,7 +573,7 @@ async fn a_full_disk_rejects_both_attempts_of_a_new_message_and_acknowledges_a_d
         disk.set_usage(Path::new(&rig.settings.store.store_path_root_dir), usage);
         repeat_until("the store has noticed", async || {
             clock.advance(10);
-            peer.send("Other", "x").await.is_success() == (free_bytes >= 1 << 39)
+            peer.try_send("Other", "x").await.is_success() == (free_bytes >= 1 << 39)
         })
         .await;
     };

@@ -12,7 +12,7 @@ use crate::support::*;
 /// Waits until a queue has this many messages, and returns them.
 async fn wait_for(peer: &Peer, topic: &str, queue_id: i32, count: usize) -> Vec<MessageExt> {
     until(topic, async || {
-        let found = messages(&peer.pull(Pull { queue_id, ..Pull::new(topic, 0).waiting(5_000) }).await);
+        let found = messages(&peer.try_pull(Pull { queue_id, ..Pull::new(topic, 0).waiting(5_000) }).await);
         if found.len() >= count { Ok(found) } else { Err(format!("{} of {count} messages", found.len())) }
     })
     .await
@@ -121,7 +121,7 @@ async fn a_message_that_is_sent_back_is_retried_until_it_is_dead_lettered() {
 async fn invalid_send_backs_get_rocketmq_remarks() {
     let rig = Rig::new();
     let peer = rig.peer();
-    peer.send("T", "x").await;
+    peer.try_send("T", "x").await;
     let message = wait_for(&peer, "T", 0, 1).await.remove(0);
     for offset in [99_999_999, -5] {
         let other = MessageExt { commit_log_offset: offset, ..message.clone() };
@@ -137,14 +137,14 @@ async fn invalid_send_backs_get_rocketmq_remarks() {
     let request = Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).body(json::to_vec(&group).unwrap());
     assert_eq!(peer.call(request).await.code, ResponseCode::SUCCESS);
     assert_eq!(send_back(&peer, &message, "none", 0).await.code, ResponseCode::SUCCESS);
-    assert_eq!(peer.pull(Pull::new("%DLQ%none", 0)).await.code, ResponseCode::TOPIC_NOT_EXIST);
+    assert_eq!(peer.try_pull(Pull::new("%DLQ%none", 0)).await.code, ResponseCode::TOPIC_NOT_EXIST);
     assert_eq!(send_back(&peer, &message, "none", -1).await.code, ResponseCode::SUCCESS);
-    assert_eq!(messages(&peer.pull(Pull::new("%DLQ%none", 0)).await).len(), 1);
-    assert_eq!(peer.pull(Pull::new("%RETRY%none", 0)).await.code, ResponseCode::TOPIC_NOT_EXIST);
+    assert_eq!(messages(&peer.try_pull(Pull::new("%DLQ%none", 0)).await).len(), 1);
+    assert_eq!(peer.try_pull(Pull::new("%RETRY%none", 0)).await.code, ResponseCode::TOPIC_NOT_EXIST);
 
     let rig = Rig::with(|settings| settings.broker.auto_create_subscription_group = false);
     let peer = rig.peer();
-    peer.send("T", "x").await;
+    peer.try_send("T", "x").await;
     let rejected = send_back(&peer, &message, "nobody", 0).await;
     assert_eq!(rejected.code, ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST);
     assert!(
@@ -170,20 +170,21 @@ async fn a_level_that_is_no_longer_configured_delivers_its_messages_once_and_on_
     let send = async |peer: &Peer, level: &str, body: &str| {
         assert!(peer.call(Message::new("T").property("DELAY", level).request(body)).await.is_success());
     };
-    let has = async |peer: &Peer, expected: &[&str]| {
-        until("the due messages are delivered", async || bodies(&peer.pull(Pull::new("T", 0)).await) == expected).await;
+    let has = async |rig: &Rig, expected: &[&str]| {
+        rig.settle().await;
+        assert_eq!(bodies(&rig.peer().try_pull(Pull::new("T", 0)).await), expected);
     };
     send(&rig.peer(), "2", "done").await;
     clock.advance(60_000);
-    has(&rig.peer(), &["done"]).await;
+    has(&rig, &["done"]).await;
     send(&rig.peer(), "3", "waits").await;
     rig.settings.store.message_delay_level = "1s".into();
     rig.restart().await;
     send(&rig.peer(), "3", "capped").await;
     clock.advance(60_000);
-    has(&rig.peer(), &["done", "capped"]).await;
+    has(&rig, &["done", "capped"]).await;
     clock.advance(3_600_000);
-    has(&rig.peer(), &["done", "capped", "waits"]).await;
+    has(&rig, &["done", "capped", "waits"]).await;
 }
 
 /// An operator retires a broker when these counts are 0.

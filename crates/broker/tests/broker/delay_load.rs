@@ -29,7 +29,7 @@ async fn delayed_messages_all_arrive_in_order_and_never_early() {
     let (mut next, begin) = (0, Instant::now());
     while next < count {
         assert!(begin.elapsed() < LONG, "only {next} of {count} messages arrived");
-        let pulled = peer.pull(Pull::new("T", next as i64).waiting(1000)).await;
+        let pulled = peer.try_pull(Pull::new("T", next as i64).waiting(1000)).await;
         for (message, body) in messages(&pulled).iter().zip(bodies(&pulled)) {
             assert_eq!(body, next.to_string());
             let early_ms = due[next] - message.store_timestamp_ms;
@@ -66,7 +66,7 @@ async fn a_backlog_is_delivered_completely_while_sends_continue() {
     rig.start();
     let (peer, begin) = (rig.peer(), Instant::now());
     loop {
-        assert_eq!(peer.send("U", "m").await.code, ResponseCode::SUCCESS);
+        assert_eq!(peer.try_send("U", "m").await.code, ResponseCode::SUCCESS);
         let count = delivered(&peer).await;
         if count >= BACKLOG as i64 {
             assert_eq!(count, BACKLOG as i64, "messages were duplicated");

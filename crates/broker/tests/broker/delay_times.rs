@@ -21,7 +21,7 @@ async fn send(rig: &Rig, topic: &str, level: &str) {
 }
 
 async fn has_come(peer: &Peer, topic: &str) -> bool {
-    peer.pull(Pull::new(topic, 0)).await.code == ResponseCode::SUCCESS
+    peer.try_pull(Pull::new(topic, 0)).await.code == ResponseCode::SUCCESS
 }
 
 /// Asserts that the message for "Late" is overtaken by one with a short delay, and arrives within three hours.
@@ -61,7 +61,7 @@ async fn delays_are_honored_after_the_clock_was_ahead() {
     for restarts in [false, true] {
         let clock = still_clock();
         let mut rig = Rig::with_clock(clock.clone(), |settings| settings.store.message_delay_level = LEVELS.into());
-        rig.peer().send("T", "ahead").await;
+        rig.peer().try_send("T", "ahead").await;
         clock.advance(-8 * HOUR_MS);
         send(&rig, "Late", "1").await;
         if restarts {
@@ -81,12 +81,12 @@ async fn first_level_offset(peer: &Peer) -> i64 {
 async fn a_slave_takes_delay_and_revive_offsets_only_with_the_deliveries() {
     const REVIVE_GROUP: &str = "CID_RMQ_SYS_REVIVE_GROUP";
     let cluster = Cluster::start().await.unwrap();
-    let master = Peer::new(cluster.broker_addr().rsplit(':').next().unwrap().parse().unwrap());
+    let master = Peer::new(cluster.broker_addr());
     assert!(master.call(Message::new("T").property("DELAY", "1").request("x")).await.is_success());
     until("the master has delivered", async || first_level_offset(&master).await == 1).await;
     let cursor = [("consumerGroup", REVIVE_GROUP), ("topic", "T"), ("queueId", "0"), ("commitOffset", "1")];
     let request = |code| cursor.iter().fold(Request::new(code), |request, (key, value)| request.field(key, value));
-    master.pull(Pull { group: REVIVE_GROUP, ..Pull::new("T", 0) }).await;
+    master.try_pull(Pull { group: REVIVE_GROUP, ..Pull::new("T", 0) }).await;
     assert!(master.call(request(RequestCode::UPDATE_CONSUMER_OFFSET)).await.is_success());
     let has_cursor = async |peer: &Peer| {
         let offsets = peer.call(Request::new(RequestCode::GET_ALL_CONSUMER_OFFSET)).await;
@@ -131,10 +131,10 @@ async fn a_delayed_message_keeps_its_expired_file_until_it_is_delivered() {
     let (peer, large) = (rig.peer(), "x".repeat(FILE_BYTES * 2 / 3));
     // The message is in the second of three files.
     for _ in 0..2 {
-        assert!(peer.send("Other", &large).await.is_success());
+        assert!(peer.try_send("Other", &large).await.is_success());
     }
     assert!(peer.call(Message::new("T").property("DELAY", "1").request("waits")).await.is_success());
-    assert!(peer.send("Other", &large).await.is_success());
+    assert!(peer.try_send("Other", &large).await.is_success());
     for entry in std::fs::read_dir(rig.store_path("commitlog")).unwrap() {
         let file = std::fs::File::options().write(true).open(entry.unwrap().path()).unwrap();
         file.set_modified(std::time::UNIX_EPOCH).unwrap();
@@ -149,6 +149,7 @@ async fn a_delayed_message_keeps_its_expired_file_until_it_is_delivered() {
         assert_eq!(expire().await, 1);
     }
     clock.advance(7 * 86_400_000);
-    until("it is delivered", async || bodies(&peer.pull(Pull::new("T", 0)).await) == ["waits"]).await;
+    rig.settle().await;
+    assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await), ["waits"]);
     until("its file is deleted", async || expire().await == 2).await;
 }

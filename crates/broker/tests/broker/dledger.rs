@@ -86,7 +86,7 @@ async fn without_a_majority_nothing_is_acknowledged_or_delivered_and_the_old_mas
     );
     assert_eq!([responses.0.code, responses.1.code, responses.2.code], [ResponseCode::SERVICE_NOT_AVAILABLE; 3]);
     assert!(!responses.3.is_success() && !responses.4.is_success());
-    assert_eq!(peer.pull(Pull { queue_id: 1, ..Pull::new("T", 0) }).await.code, ResponseCode::PULL_NOT_FOUND);
+    assert_eq!(peer.try_pull(Pull { queue_id: 1, ..Pull::new("T", 0) }).await.code, ResponseCode::PULL_NOT_FOUND);
 
     group.rigs[master].stop().await;
     others.iter().for_each(|other| group.rigs[*other].start());
@@ -101,9 +101,9 @@ async fn without_a_majority_nothing_is_acknowledged_or_delivered_and_the_old_mas
         peer.wait_for_suspended(1).await;
         until("it is taken", async || peer.call(Message::new("T").queue(1).request("new")).await.is_success()).await;
     };
-    let (pulled, ()) = tokio::join!(peer.pull(Pull { queue_id: 1, ..Pull::new("T", 0) }.waiting(90_000)), sending);
+    let (pulled, ()) = tokio::join!(peer.try_pull(Pull { queue_id: 1, ..Pull::new("T", 0) }.waiting(90_000)), sending);
     assert_eq!(bodies(&pulled)[0], "new");
-    assert_eq!(bodies(&peer.pull(Pull::new("T", 0)).await)[0], "kept");
+    assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await)[0], "kept");
 }
 
 #[tokio::test]
@@ -111,8 +111,7 @@ async fn a_retry_of_the_go_client_gets_a_response_only_if_it_is_safe() {
     let mut group = Group::new(3, |_| ());
     let retry = send_back(log_offset(&group.ok(Message::new("T").request("kept")).await));
     let master = group.settled().await;
-    let (go, other) =
-        (Peer::speaking(group.rigs[master].settings.server.listen_port, Language(9)), group.rigs[master].peer());
+    let (go, other) = (Peer::speaking(group.rigs[master].addr(), Language(9)), group.rigs[master].peer());
     let call = || tokio::time::timeout(Duration::from_secs(5), go.call(retry.clone()));
     until("a retry is taken", async || call().await.is_ok_and(|response| response.is_success())).await;
     for slave in [1, 2] {
@@ -153,10 +152,7 @@ async fn a_restored_copy_of_a_store_does_not_elect_a_member_that_lags() {
     group.settled().await;
     group.rigs[0].stop().await;
     let (store, backups) = (group.rigs[0].store_path(""), tempfile::tempdir().unwrap());
-    let copy = |from: &Path, to: &Path| {
-        assert!(std::process::Command::new("cp").arg("-a").arg(from.join(".")).arg(to).status().unwrap().success());
-    };
-    copy(&store, backups.path());
+    copy_directory(&store, backups.path());
     group.rigs[0].start();
     group.settled().await;
     group.rigs[1].stop().await;
@@ -167,7 +163,7 @@ async fn a_restored_copy_of_a_store_does_not_elect_a_member_that_lags() {
     // The old files keep their inodes, in case the file system records no creation times.
     let aside = tempfile::tempdir().unwrap();
     std::fs::rename(&store, aside.path().join("store")).unwrap();
-    copy(backups.path(), &store);
+    copy_directory(backups.path(), &store);
 
     group.rigs[..2].iter_mut().for_each(Rig::start);
     let election = tokio::time::timeout(Duration::from_secs(3), group.settled()).await;

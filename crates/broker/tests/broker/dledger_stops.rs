@@ -54,7 +54,7 @@ async fn offsets_reach_the_log_when_all_disks_are_too_full_for_producers() {
         let usage = Usage { total_bytes: 100 << 30, used_bytes: 95 << 30, free_bytes: 5 << 30 };
         disk.set_usage(Path::new(&rig.settings.store.store_path_root_dir), usage);
     }
-    until("sends are rejected", async || !group.master().await.send("T", "more").await.is_success()).await;
+    until("sends are rejected", async || !group.master().await.try_send("T", "more").await.is_success()).await;
     group.ok(commit(2)).await;
     stop_together(&mut group).await;
     group.rigs.iter_mut().for_each(Rig::start);

@@ -186,7 +186,7 @@ async fn a_master_that_is_stopped_forwards_to_its_successor_until_its_producers_
     let mut acknowledged = 0;
     let sending = async {
         until("another broker stores it", async || {
-            let sent = peer.send("T", "message").await;
+            let sent = peer.try_send("T", "message").await;
             acknowledged += i64::from(sent.is_success());
             sent.fields.get("msgId").is_some_and(|id| id[8..16] != own_port)
         })

@@ -61,7 +61,7 @@ impl Limited {
         let rig = Rig::with_clock(clock.clone(), metrics::serve);
         let peer = rig.peer();
         for number in 0..count {
-            assert!(peer.send("T", &number.to_string()).await.is_success());
+            assert!(peer.try_send("T", &number.to_string()).await.is_success());
         }
         configure(&peer, settings).await;
         Limited { rig, peer, clock }
@@ -70,13 +70,13 @@ impl Limited {
     async fn sends<const N: usize>(&self, topic: &str) -> [ResponseCode; N] {
         let mut codes = [OK; N];
         for code in &mut codes {
-            *code = self.peer.send(topic, "x").await.code;
+            *code = self.peer.try_send(topic, "x").await.code;
         }
         codes
     }
 
     async fn pull(&self, group: &str, offset: i64) -> Response {
-        self.peer.pull(Pull { group, ..Pull::new("T", offset) }).await
+        self.peer.try_pull(Pull { group, ..Pull::new("T", offset) }).await
     }
 }
 
@@ -91,7 +91,7 @@ async fn sends_over_a_limit_are_rejected_counted_and_not_stored() {
     let broker = Limited::new(0, "topicRateLimits=*:sendMessages=2;Free:sendMessages=unlimited").await;
     assert_eq!(broker.sends("T").await, [OK, OK]);
     let remark = "[RATE_LIMIT]topic T is over its send limit in topicRateLimits; retry in 1 ms";
-    assert_rejected(&broker.peer.send("T", "x").await, LIMITED, remark);
+    assert_rejected(&broker.peer.try_send("T", "x").await, LIMITED, remark);
     assert_eq!(metrics::values(&broker.rig, "raptormq_rate_limit_rejected_total"), [1]);
     assert_eq!(bodies(&broker.pull("g", 0).await).len(), 2);
     assert_eq!(broker.sends("Other").await, [OK, OK, LIMITED]);
@@ -119,7 +119,7 @@ async fn a_reply_is_limited_like_a_send() {
 async fn a_send_larger_than_the_burst_passes_and_is_paid_back() {
     let broker = Limited::new(0, "topicRateLimits=T:sendMessages=10;Large:sendBytes=1KiB").await;
     assert!(broker.peer.call(batch_of(50)).await.is_success());
-    assert!(broker.peer.send("Large", &"x".repeat(5 * 1024)).await.is_success());
+    assert!(broker.peer.try_send("Large", &"x".repeat(5 * 1024)).await.is_success());
     broker.clock.advance(3999);
     assert_eq!([broker.sends("T").await, broker.sends("Large").await], [[LIMITED]; 2]);
     broker.clock.advance(500);
@@ -151,7 +151,7 @@ async fn pulls_over_a_limit_wait_and_are_served_in_order() {
     assert_eq!(bodies(&broker.pull("other", 0).await), ["0", "1"]);
     assert_eq!(bodies(&broker.pull("TOOLS_CONSUMER", 0).await).len(), 8);
 
-    let waiting = |offset| broker.peer.pull(Pull::new("T", offset).waiting(60_000));
+    let waiting = |offset| broker.peer.try_pull(Pull::new("T", offset).waiting(60_000));
     let first = async {
         let response = waiting(2).await;
         // The second is still waiting, since the first has filled the bucket again. A change of the limit frees it.
@@ -176,7 +176,7 @@ async fn groups_take_turns_and_a_short_poll_keeps_its_place() {
     assert_eq!(bodies(&broker.pull("g", 0).await), ["0", "1"]);
     let served = Cell::new(0);
     let backlog = join_all((1..6).map(async |batch| {
-        assert!(broker.peer.pull(Pull::new("T", 2 * batch).waiting(60_000)).await.is_success());
+        assert!(broker.peer.try_pull(Pull::new("T", 2 * batch).waiting(60_000)).await.is_success());
         served.set(served.get() + 1);
     }));
     let short_polls = async {
@@ -215,9 +215,9 @@ async fn a_long_poll_is_charged_when_its_message_arrives_and_a_delayed_one_still
                 broker.clock.advance(1000);
             }
             broker.peer.wait_for_suspended(1).await;
-            broker.peer.send("T", "new").await
+            broker.peer.try_send("T", "new").await
         };
-        let (pulled, _) = tokio::join!(broker.peer.pull(Pull::new("T", offset).waiting(60_000)), send);
+        let (pulled, _) = tokio::join!(broker.peer.try_pull(Pull::new("T", offset).waiting(60_000)), send);
         assert_eq!(bodies(&pulled), ["new"]);
     }
     assert_eq!(broker.pull("other", 0).await.code, LIMITED);
@@ -294,7 +294,7 @@ async fn a_delayed_pull_at_the_end_of_its_queue_follows_an_offset_reset() {
         assert_eq!(broker.peer.call(request).await.code, OK);
         broker.clock.advance(1000);
     };
-    let (pulled, ()) = tokio::join!(broker.peer.pull(Pull::new("T", 1).waiting(600_000)), reset);
+    let (pulled, ()) = tokio::join!(broker.peer.try_pull(Pull::new("T", 1).waiting(600_000)), reset);
     assert_eq!(pulled.fields.get("nextBeginOffset"), Some("0"), "{pulled:?}");
 }
 

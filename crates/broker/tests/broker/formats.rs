@@ -38,7 +38,7 @@ async fn a_batch_to_a_batch_topic_is_one_record_and_stays_one() {
         assert!(!field("msgId").contains(','), "one record has one id");
     }
     rig.restart().await;
-    let found = messages(&rig.peer().pull(Pull::new("B", 1)).await);
+    let found = messages(&rig.peer().try_pull(Pull::new("B", 1)).await);
     assert_eq!(found.iter().map(|record| record.queue_offset).collect::<Vec<_>>(), [0, 3]);
     assert_ne!(found[1].sys_flag & sys_flag::INNER_BATCH, 0);
     assert_eq!(batch::decode(&found[1].body).count(), 3);
@@ -51,10 +51,10 @@ async fn an_lmq_is_pulled_as_a_topic() {
         settings.store.enable_multi_dispatch = true;
     });
     let peer = rig.peer();
-    peer.send("T", "for all").await;
+    peer.try_send("T", "for all").await;
     let message = Message::new("T").queue(0).property("INNER_MULTI_DISPATCH", "%LMQ%a,%LMQ%b");
     assert_eq!(peer.call(message.request("for two as well")).await.code, ResponseCode::SUCCESS);
-    let response = peer.pull(Pull::new("%LMQ%b", 0)).await;
+    let response = peer.try_pull(Pull::new("%LMQ%b", 0)).await;
     assert_eq!(bodies(&response), ["for two as well"]);
     assert_eq!(messages(&response)[0].property("INNER_MULTI_QUEUE_OFFSET"), Some("0,0"));
 }
@@ -63,7 +63,7 @@ async fn an_lmq_is_pulled_as_a_topic() {
 async fn files_of_unsupported_features_are_left_unchanged() {
     let mut rig = Rig::new();
     let peer = rig.peer();
-    peer.send("T", "kept").await;
+    peer.try_send("T", "kept").await;
     rig.stop().await;
     let directory = rig.directory.path().join("store/config");
     let names = ["consumerOrderInfo.json", "topicQueueMapping.json"];
@@ -74,7 +74,7 @@ async fn files_of_unsupported_features_are_left_unchanged() {
         std::fs::write(directory.join(name), format!("{{\n\t\"of\":\"{name}\"\n}}")).unwrap();
     }
     rig.start();
-    rig.peer().send("T", "more").await;
+    rig.peer().try_send("T", "more").await;
     rig.restart().await;
     for name in &names {
         let text = std::fs::read_to_string(directory.join(name)).unwrap();

@@ -103,7 +103,7 @@ impl Group {
     }
 
     pub(crate) fn controller(&self) -> Peer {
-        Peer::new(self.controllers.as_ref().unwrap().port(0))
+        Peer::new(loopback(self.controllers.as_ref().unwrap().port(0)))
     }
 
     pub(crate) async fn master(&self) -> Peer {

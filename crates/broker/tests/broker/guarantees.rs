@@ -43,7 +43,7 @@ fn after_power_loss(disk: &MemoryDisk) -> MemoryDisk {
 async fn send(peer: &Peer) -> i64 {
     let mut count = None;
     until("a send is acknowledged", async || {
-        let response = peer.send("T", "kept").await;
+        let response = peer.try_send("T", "kept").await;
         count = response
             .fields
             .get("queueOffset")

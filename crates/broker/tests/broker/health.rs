@@ -18,7 +18,7 @@ async fn broker_on(disk: impl Disk + 'static, flush: FlushDiskType) -> Rig {
     serve(&mut settings);
     (settings.broker.health_stall_timeout_millis, settings.store.flush_disk_type) = (1000, flush);
     let rig = Rig::on(settings, Arc::new(disk));
-    assert!(rig.peer().send("T", "x").await.is_success());
+    assert!(rig.peer().try_send("T", "x").await.is_success());
     probe(&rig, "/readyz", 200, "[ok] io").await;
     rig
 }
@@ -46,7 +46,7 @@ async fn a_frozen_disk_fails_readiness_and_blocks_neither_probes_nor_the_page() 
         assert!(is_published_as_failing(&rig, "disk") && is_published_as_failing(&rig, "io"));
         drop(frozen);
     };
-    let (sent, ()) = tokio::join!(peer.send("T", "x"), observe);
+    let (sent, ()) = tokio::join!(peer.try_send("T", "x"), observe);
     assert!(sent.is_success());
     probe(&rig, "/readyz", 200, "[ok] io").await;
 }
@@ -62,7 +62,7 @@ async fn a_master_whose_sync_hangs_takes_no_messages() {
         until("the page says so", async || values(&rig, "raptormq_master") == [0]).await;
         disk.hang(false);
     };
-    tokio::join!(peer.send("T", "x"), observe);
+    tokio::join!(peer.try_send("T", "x"), observe);
     probe(&rig, "/readyz", 200, "[ok] disk").await;
     until("the page says so", async || values(&rig, "raptormq_master") == [1]).await;
 }

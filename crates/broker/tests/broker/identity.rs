@@ -75,7 +75,11 @@ impl Step {
             }
             assert_eq!(committed_offset(peer, topic).await, committed, "{topic} {self:?}");
             if self == Step::Commit {
-                assert_eq!(bodies(&peer.pull(Pull { group: "other", ..Pull::new(topic, 0) }).await), NEW, "{topic}");
+                assert_eq!(
+                    bodies(&peer.try_pull(Pull { group: "other", ..Pull::new(topic, 0) }).await),
+                    NEW,
+                    "{topic}"
+                );
             }
         }
         let info = peer.call(Request::new(RequestCode::GET_BROKER_LITE_INFO)).await;
@@ -123,7 +127,7 @@ async fn a_single_broker_that_is_killed_or_rebuilds_its_queues() {
             rig.restart().await;
         }
         for rebuilds in [false, true] {
-            rig.crash().await;
+            rig.kill();
             if rebuilds {
                 std::fs::remove_dir_all(rig.store_path("consumequeue")).unwrap();
             }
@@ -191,7 +195,7 @@ async fn a_returning_master_takes_no_offsets_from_a_slave_that_missed_the_deleti
     .await;
     let has_registered = async |rig: &Rig| {
         let request = Request::new(RequestCode::GET_BROKER_CLUSTER_INFO);
-        let brokers = raptormq_testkit::peer::Peer::new(names.namesrv_addr()).call(request).await.body;
+        let brokers = Peer::new(names.namesrv_addr()).call(request).await.body;
         String::from_utf8_lossy(&brokers).contains(rig.broker().broker_addr())
     };
     slave.stop().await;
@@ -221,11 +225,11 @@ async fn a_topic_that_is_recreated_with_other_settings_keeps_its_messages() {
     for request in requests {
         assert!(peer.call(request).await.is_success());
     }
-    let has_all = async |rig: &Rig, topic| bodies(&rig.peer().pull(Pull::new(topic, 0)).await) == NEW;
+    let has_all = async |rig: &Rig, topic| bodies(&rig.peer().try_pull(Pull::new(topic, 0)).await) == NEW;
     for topic in topics {
         until("the slave has the new messages", async || has_all(&slave, topic).await).await;
     }
-    master.crash().await;
+    master.kill();
     master.start();
     assert!(has_all(&master, "Batch").await);
 }
@@ -238,9 +242,9 @@ async fn slave_takes_over(last: usize, is_restarted: bool) {
     }
     let log_end = async |rig: &Rig| rig.peer().runtime().await["commitLogMaxOffset"].clone();
     until("the slave has the log", async || log_end(&slave).await == log_end(&master).await).await;
-    master.crash().await;
+    master.kill();
     if is_restarted {
-        slave.crash().await;
+        slave.kill();
         (slave.settings.store.broker_role, slave.settings.broker.broker_id) = (BrokerRole::AsyncMaster, 0);
         slave.start();
     } else {
@@ -268,7 +272,7 @@ async fn masters_are_killed(mode: Mode) {
         step.check(&group.master().await).await;
         group.rigs.iter_mut().filter(|rig| !rig.is_running()).for_each(Rig::start);
         let master = group.settled().await;
-        group.rigs[master].crash().await;
+        group.rigs[master].kill();
         step.check(&group.master().await).await;
     }
 }

@@ -35,7 +35,7 @@ async fn topics_groups_offsets_and_messages_come_back_after_a_restart() {
     let peer = rig.peer();
     let header = CreateTopicRequestHeader { attributes: Some("+message.type=FIFO"), ..create_topic("Made") };
     assert_eq!(peer.get(RequestCode::UPDATE_AND_CREATE_TOPIC, &header).await.code, ResponseCode::SUCCESS);
-    peer.send("T", "kept").await;
+    peer.try_send("T", "kept").await;
     peer.heartbeat("c1", &[("g", &[("T", "*")])]).await;
     let update = UpdateConsumerOffsetRequestHeader {
         consumer_group: "g",
@@ -47,7 +47,7 @@ async fn topics_groups_offsets_and_messages_come_back_after_a_restart() {
     rig.restart().await;
 
     let peer = rig.peer();
-    assert_eq!(bodies(&peer.pull(Pull::new("T", 0)).await), ["kept"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await), ["kept"]);
     let response = peer.get(RequestCode::GET_TOPIC_CONFIG, &GetTopicConfigRequestHeader { topic: "Made" }).await;
     let made: TopicConfig = json::from_slice(&response.body).unwrap();
     assert_eq!((made.read_queue_nums, made.attributes["message.type"].as_str()), (2, "FIFO"));
@@ -79,10 +79,10 @@ async fn admin_changes_are_on_disk_before_the_response() {
     let delete = DeleteTopicRequestHeader { topic: "Made" };
     assert_eq!(peer.get(RequestCode::DELETE_TOPIC_IN_BROKER, &delete).await.code, ResponseCode::SUCCESS);
     assert!(!rig.persisted("topics.json").contains("\"Made\":{"));
-    assert_eq!(peer.pull(Pull::new("Made", 0)).await.code, ResponseCode::TOPIC_NOT_EXIST);
+    assert_eq!(peer.try_pull(Pull::new("Made", 0)).await.code, ResponseCode::TOPIC_NOT_EXIST);
     // A new topic with the same name starts empty.
-    peer.send("Made", "again").await;
-    assert_eq!(bodies(&peer.pull(Pull::new("Made", 0)).await), ["again"]);
+    peer.try_send("Made", "again").await;
+    assert_eq!(bodies(&peer.try_pull(Pull::new("Made", 0)).await), ["again"]);
     let header = DeleteSubscriptionGroupRequestHeader { group_name: "made", clean_offset: true };
     assert_eq!(peer.get(RequestCode::DELETE_SUBSCRIPTIONGROUP, &header).await.code, ResponseCode::SUCCESS);
     assert!(!rig.persisted("subscriptionGroup.json").contains("\"made\":{"));
@@ -92,7 +92,7 @@ async fn admin_changes_are_on_disk_before_the_response() {
 async fn a_change_that_cannot_be_persisted_fails_and_is_retried() {
     let rig = Rig::with(|settings| settings.broker.flush_consumer_offset_interval = 50);
     let peer = rig.peer();
-    peer.send("T", "x").await;
+    peer.try_send("T", "x").await;
     let config = rig.directory.path().join("store/config");
     std::fs::remove_dir_all(&config).unwrap();
     std::fs::write(&config, "no folder").unwrap();
@@ -105,7 +105,7 @@ async fn a_change_that_cannot_be_persisted_fails_and_is_retried() {
         assert_eq!(rejected.code, ResponseCode::SYSTEM_ERROR, "{remark}");
         assert!(remark.starts_with("cannot write ") && remark.contains("topics.json"), "{remark}");
     }
-    assert_eq!(peer.send("T", "y").await.code, ResponseCode::SUCCESS, "nothing has to be kept for it");
+    assert_eq!(peer.try_send("T", "y").await.code, ResponseCode::SUCCESS, "nothing has to be kept for it");
     std::fs::remove_file(&config).unwrap();
     until("the topic is written", async || rig.persisted("topics.json").contains("\"Made\":{")).await;
 }
@@ -178,7 +178,7 @@ async fn tools_see_topics_groups_settings_and_state() {
     // With a stopped clock, no day ends and no rate is measured.
     let rig = Rig::with_clock(still_clock(), |_| ());
     let peer = rig.peer();
-    peer.send("T", "x").await;
+    peer.try_send("T", "x").await;
     let response = peer.call(Request::new(RequestCode::GET_ALL_TOPIC_CONFIG)).await;
     let all: TopicConfigAndMappingSerializeWrapper = json::from_slice(&response.body).unwrap();
     assert!(all.topic_config_table.contains_key("T") && all.topic_config_table.contains_key("TBW102"));
@@ -257,7 +257,7 @@ async fn the_broker_is_registered_with_every_name_server_and_leaves_them() {
     assert!(registered.topic_config_table.contains_key("TBW102"));
 
     // A new topic is registered at once, alone and with a new version, if the name server has the last version.
-    rig.peer().send("T", "x").await;
+    rig.peer().try_send("T", "x").await;
     assert_eq!(next().await.0, RequestCode::QUERY_DATA_VERSION);
     let (code, _, body) = next().await;
     assert_eq!(code, RequestCode::REGISTER_BROKER);
@@ -306,7 +306,7 @@ async fn a_failed_start_reports_the_cause_and_releases_everything() {
         std::fs::write(format!("{config}/subscriptionGroup.json"), "{\"subscription").unwrap();
     });
     assert!(rejected.to_string().contains("subscriptionGroup.json is damaged"), "{rejected}");
-    assert_eq!(rig.peer().send("T", "x").await.code, ResponseCode::SUCCESS);
+    assert_eq!(rig.peer().try_send("T", "x").await.code, ResponseCode::SUCCESS);
 }
 
 /// The replication port is bound to the advertised and the loopback address; the client port to all addresses.
@@ -338,7 +338,7 @@ async fn the_port_for_slaves_is_open_at_the_broker_s_own_address() {
 async fn a_stop_is_quick_also_while_pulls_are_suspended() {
     let mut rig = Rig::new();
     let peer = rig.peer();
-    peer.send("T", "x").await;
+    peer.try_send("T", "x").await;
     let other = rig.peer();
     let held = tokio::spawn(async move { other.try_call(Pull::new("T", 1).waiting(60_000).request()).await });
     peer.wait_for_suspended(1).await;

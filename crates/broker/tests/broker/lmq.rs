@@ -85,24 +85,24 @@ fn member(name_server: &str, broker_id: i64) -> Rig {
 /// Sends the commits, deletes session 1, and kills the broker while it has a change log.
 async fn crash_with_log(rig: &mut Rig, commits: fn() -> Vec<Request>) {
     let paths = ["json", "changes"].map(|extension| rig.store_path(&format!("config/lmqConsumerOffset.{extension}")));
-    let (peer, mut files, mut next) = (rig.peer(), None, 0);
-    // The first write after a start is a rewrite.
-    ok(&peer, delete("%LMQ%unknown")).await;
-    repeat_until("changes go to the log", async || {
+    let mut next = 0;
+    repeat_until("the kill comes before the next rewrite", async || {
+        if !rig.is_running() {
+            rig.start();
+        }
+        let peer = rig.peer();
+        // The first write after a start is a rewrite.
+        ok(&peer, delete("%LMQ%unknown")).await;
         let file = std::fs::read(&paths[0]).unwrap();
         next += 1;
         // The response to a deletion waits until the offsets are on disk.
         for request in commits().into_iter().chain([commit(LAMP, &long_session(0), next), delete(&long_session(1))]) {
             ok(&peer, request).await;
         }
-        let log = std::fs::read(&paths[1]).ok().filter(|_| std::fs::read(&paths[0]).unwrap() == file);
-        files = log.map(|log| [file, log]);
-        files.is_some()
+        rig.kill();
+        paths[1].exists() && std::fs::read(&paths[0]).unwrap() == file
     })
     .await;
-    // Unlike a process, a broker that is dropped still writes its tables.
-    rig.crash().await;
-    paths.iter().zip(files.unwrap()).for_each(|(path, content)| std::fs::write(path, content).unwrap());
 }
 
 fn has_ends(slave: &Rig) -> bool {
@@ -119,7 +119,7 @@ async fn roll_log(peer: &Peer) {
 /// What the gateway delivers to a session at this offset.
 async fn read(peer: &Peer, lmq: &str, mut offset: i64) -> Vec<String> {
     loop {
-        let response = peer.pull(Pull { group: "CID_RMQ_SYS_LMQ_PULL", ..Pull::new(lmq, offset) }).await;
+        let response = peer.try_pull(Pull { group: "CID_RMQ_SYS_LMQ_PULL", ..Pull::new(lmq, offset) }).await;
         if response.code != ResponseCode::PULL_OFFSET_MOVED {
             return bodies(&response);
         }
@@ -156,7 +156,7 @@ async fn sessions_of_any_name_keep_their_offsets_without_becoming_groups() {
         ok(&peer, publish(lmq, "m")).await;
         ok(&peer, commit(lmq, session, offset)).await;
     }
-    assert_eq!(bodies(&peer.pull(Pull { group: SESSION, ..Pull::new(LAMP, 5) }).await), ["m"]);
+    assert_eq!(bodies(&peer.try_pull(Pull { group: SESSION, ..Pull::new(LAMP, 5) }).await), ["m"]);
     assert_eq!(peer.call(commit("%LMQ%a@%LMQ%", SESSION, 1)).await.code, ResponseCode::INVALID_PARAMETER);
     assert_eq!(peer.call(publish("%LMQ%../a", "m")).await.code, ResponseCode::MESSAGE_ILLEGAL);
     let too_long = commit(LAMP, &long.repeat(3), 1);
@@ -205,7 +205,7 @@ async fn an_expired_lmq_frees_its_quota_and_continues_at_its_offset() {
     }
     for is_killed in [true, false] {
         if is_killed {
-            rig.crash().await;
+            rig.kill();
         } else {
             rig.stop().await;
             std::fs::remove_file(rig.store_path("raptormq.queues")).unwrap();
@@ -229,7 +229,7 @@ async fn an_expired_lmq_frees_its_quota_and_continues_at_its_offset() {
 async fn an_empty_lmq_stays_while_a_pull_waits_for_it() {
     let rig = Rig::with(with_lmqs);
     let peer = rig.peer();
-    let waiting = peer.pull(Pull { group: SESSION, ..Pull::new(LAMP, 0) }.waiting(30_000));
+    let waiting = peer.try_pull(Pull { group: SESSION, ..Pull::new(LAMP, 0) }.waiting(30_000));
     let (pulled, _) = tokio::join!(waiting, async {
         peer.wait_for_suspended(1).await;
         ok(&peer, Request::new(RequestCode::CLEAN_EXPIRED_CONSUMEQUEUE)).await;
@@ -368,7 +368,7 @@ async fn a_new_slave_continues_the_lmqs_that_ended_before_its_log() {
     roll_log(&master.peer()).await;
     let slave = member(names.namesrv_addr(), 1);
     // This creates the queue, usually before the ends arrive.
-    slave.peer().pull(Pull { group: SESSION, ..Pull::new(LAMP, 0) }).await;
+    slave.peer().try_pull(Pull { group: SESSION, ..Pull::new(LAMP, 0) }).await;
     until("the slave has the ends", async || has_ends(&slave)).await;
     master.kill();
     let peer = promote(&slave).await;

@@ -4,6 +4,7 @@
 mod acl;
 mod addresses;
 mod admin;
+mod background;
 mod batch_deletion;
 mod busy;
 mod clean;
@@ -28,6 +29,7 @@ mod guarantees;
 mod health;
 mod identity;
 mod import;
+mod layers;
 mod lifecycle;
 mod lite;
 mod lite_state;

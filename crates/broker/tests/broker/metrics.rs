@@ -54,7 +54,7 @@ fn in_memory() -> (Rig, MemoryDisk) {
 #[tokio::test]
 async fn probes_are_served_while_the_store_recovers() {
     let (killed, memory) = in_memory();
-    assert!(killed.peer().send("T", "x").await.is_success());
+    assert!(killed.peer().try_send("T", "x").await.is_success());
     let disk = FaultyDisk::new(memory.after_kill(), None);
     let mut settings = killed.settings.clone();
     let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
@@ -80,14 +80,14 @@ async fn a_full_disk_is_not_ready_and_a_broken_one_not_alive() {
         probe(&rig, "/readyz", status, words).await;
         assert_eq!(get(&rig, "/healthz").0, 200);
         let is_full = status == 503;
-        assert_eq!(rig.peer().send("T", "x").await.is_success(), !is_full);
+        assert_eq!(rig.peer().try_send("T", "x").await.is_success(), !is_full);
         assert_eq!(values(&rig, "raptormq_master"), [i64::from(!is_full)]);
         assert_eq!(values(&rig, "raptormq_put_failures_total"), [1]);
     }
     // Repeat, because the injected fault may hit a metadata file instead.
     until("the store fails", async || {
         disk.fail_next(Fault::Sync);
-        rig.peer().send("T", "x").await;
+        rig.peer().try_send("T", "x").await;
         !rig.broker().health().is_live()
     })
     .await;
@@ -100,7 +100,7 @@ async fn an_oversized_message_is_no_failure_of_the_store() {
         serve(settings);
         settings.store.max_message_size = 1024;
     });
-    assert_eq!(rig.peer().send("T", &"x".repeat(1025)).await.code, ResponseCode::MESSAGE_ILLEGAL);
+    assert_eq!(rig.peer().try_send("T", &"x".repeat(1025)).await.code, ResponseCode::MESSAGE_ILLEGAL);
     assert_eq!(values(&rig, "raptormq_put_failures_total"), [0]);
     assert_eq!(values(&rig, "raptormq_invalid_messages_total"), [1]);
     assert_eq!(rig.peer().runtime().await["putMessageFailedTimes"], "1");
@@ -123,7 +123,7 @@ async fn sends_that_no_slave_confirms_are_counted_by_reason() {
         });
         // The first response also waits for the new topic.
         for _ in 0..2 {
-            assert_eq!(rig.peer().send("T", "x").await.code, code);
+            assert_eq!(rig.peer().try_send("T", "x").await.code, code);
         }
         let page = get(&rig, "/metrics").1;
         assert!(page.contains(&format!("reason=\"{reason}\"}} 2\n")), "{page}");
@@ -165,7 +165,7 @@ async fn lag_outlasts_consumers_a_restart_odd_offsets_and_a_clock_that_is_set_ba
 #[tokio::test]
 async fn legacy_metrics_include_consumer_statistics_and_escape_client_ids() {
     let rig = Rig::with(serve);
-    let peer = rig.peer();
+    let peer = Peer::responding(rig.addr(), br#"{"statusTable":{"T":{"consumeFailedMsgs":7},"Unsubscribed":{}}}"#);
     assert!(peer.heartbeat("a\"\nb", &[("g", &[("T", "*")])]).await.is_success());
     // A round that timed out is repeated only after a minute.
     let deadline = Instant::now() + 3 * LONG;
@@ -187,7 +187,7 @@ fn histogram(rig: &Rig, name: &str, labels: &[&str]) -> Vec<f64> {
 async fn message_sizes_are_counted_in_buckets() {
     let rig = Rig::with(serve);
     for bytes in [1, 2000, 2000, 600_000] {
-        assert!(rig.peer().send("T", &"x".repeat(bytes)).await.is_success());
+        assert!(rig.peer().try_send("T", &"x".repeat(bytes)).await.is_success());
     }
     let of_topic = |name| histogram(&rig, name, &[r#"topic="T""#]);
     assert_eq!(of_topic("rocketmq_message_size_bucket"), [1., 3., 3., 4., 4., 4., 4.]);
@@ -200,7 +200,7 @@ async fn requests_are_timed_by_code_and_unknown_codes_share_a_series() {
     let peer = rig.peer();
     // The first response is deferred until the topic is persisted, and the second is precomputed.
     for _ in 0..2 {
-        assert!(peer.send("T", "x").await.is_success());
+        assert!(peer.try_send("T", "x").await.is_success());
     }
     for code in [9001, 9002, -7] {
         assert_eq!(peer.call(Request::new(RequestCode(code))).await.code, ResponseCode::REQUEST_CODE_NOT_SUPPORTED);
@@ -225,7 +225,7 @@ async fn the_histograms_can_be_disabled() {
         serve(settings);
         (settings.broker.enable_remoting_metrics, settings.broker.enable_request_metrics) = (false, false);
     });
-    assert!(rig.peer().send("T", "x").await.is_success());
+    assert!(rig.peer().try_send("T", "x").await.is_success());
     let page = get(&rig, "/metrics").1;
     assert!(page.contains("rocketmq_topic_number") && !page.contains("rpc_latency") && !page.contains("message_size"));
 }
@@ -237,7 +237,7 @@ async fn the_limit_and_the_switches_cut_the_page() {
         (settings.broker.metrics_otel_cardinality_limit, settings.broker.enable_message_store_metrics) = (2, false);
     });
     for topic in ["A", "B", "C", "D", "E"] {
-        assert!(rig.peer().send(topic, "x").await.is_success());
+        assert!(rig.peer().try_send(topic, "x").await.is_success());
     }
     assert_eq!(values(&rig, "rocketmq_messages_in_total"), [1, 1, 3]);
     assert!(values(&rig, "rocketmq_storage_size_bytes").is_empty());
@@ -251,7 +251,7 @@ async fn a_broker_whose_metrics_port_is_taken_serves_messages() {
         settings.broker.metrics_prom_exporter_port = taken.local_addr().unwrap().port();
     });
     assert_eq!(rig.broker().exporter().local_addr(), None);
-    assert!(rig.peer().send("T", "x").await.is_success() && rig.broker().health().is_ready());
+    assert!(rig.peer().try_send("T", "x").await.is_success() && rig.broker().health().is_ready());
 }
 
 #[tokio::test]

@@ -134,7 +134,7 @@ async fn an_invalid_name_is_never_used_as_a_path_or_stored() {
     let peer = rig.peer();
     let names = hostile_names();
     try_every_request(&peer, &names).await;
-    assert_eq!(peer.send("T", "still served").await.code, ResponseCode::SUCCESS);
+    assert_eq!(peer.try_send("T", "still served").await.code, ResponseCode::SUCCESS);
     rig.stop().await;
     assert_eq!(std::fs::read(home.join("sentinel/0/00000000000000000000")).unwrap(), b"kept");
     for path in tree(&home) {

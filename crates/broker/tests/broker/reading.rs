@@ -82,19 +82,19 @@ async fn uncached_messages_read_the_same_as_cached_ones() {
     for number in 0..20 {
         peer.call(Message::new("T").property("KEYS", "k").request(&format!("message {number}"))).await;
     }
-    let warm = peer.pull(Pull::new("T", 3)).await;
+    let warm = peer.try_pull(Pull::new("T", 3)).await;
     assert_eq!(bodies(&warm).len(), 17);
     rig.restart().await;
     disk.set_cold(true);
     let peer = rig.peer();
-    let cold = peer.pull(Pull::new("T", 3)).await;
+    let cold = peer.try_pull(Pull::new("T", 3)).await;
     assert_eq!((cold.code, &cold.body, &cold.remark), (warm.code, &warm.body, &warm.remark));
     // A long poll is suspended only if there is no message.
-    assert_eq!(peer.pull(Pull::new("T", 19).waiting(60_000)).await.code, ResponseCode::SUCCESS);
-    let ended = peer.pull(Pull::new("T", 20).waiting(50)).await;
+    assert_eq!(peer.try_pull(Pull::new("T", 19).waiting(60_000)).await.code, ResponseCode::SUCCESS);
+    let ended = peer.try_pull(Pull::new("T", 20).waiting(50)).await;
     assert_rejected(&ended, ResponseCode::PULL_NOT_FOUND, "OFFSET_OVERFLOW_ONE");
     // No message has these tags, and the consume queue entries are not cached either.
-    let unmatched = peer.pull(Pull { expression: "Other", ..Pull::new("T", 0) }).await;
+    let unmatched = peer.try_pull(Pull { expression: "Other", ..Pull::new("T", 0) }).await;
     assert_rejected(&unmatched, ResponseCode::PULL_RETRY_IMMEDIATELY, "NO_MATCHED_MESSAGE");
     // A send-back also reads from disk, and a missing message gets the same remark.
     let back = |offset| ConsumerSendMsgBackRequestHeader {
@@ -105,7 +105,7 @@ async fn uncached_messages_read_the_same_as_cached_ones() {
     };
     let offset = messages(&cold)[0].commit_log_offset;
     assert_eq!(peer.get(RequestCode::CONSUMER_SEND_MSG_BACK, &back(offset)).await.code, ResponseCode::SUCCESS);
-    let dead = peer.pull(Pull::new("%DLQ%g", 0)).await;
+    let dead = peer.try_pull(Pull::new("%DLQ%g", 0)).await;
     assert_eq!(bodies(&dead), ["message 3"]);
     let missed = peer.get(RequestCode::CONSUMER_SEND_MSG_BACK, &back(offset + 1)).await;
     assert_rejected(&missed, ResponseCode::SYSTEM_ERROR, &format!("look message by offset failed, {}", offset + 1));
@@ -115,15 +115,15 @@ async fn uncached_messages_read_the_same_as_cached_ones() {
 #[tokio::test]
 async fn a_pull_that_cannot_be_read_is_an_error_and_keeps_its_offset() {
     let mut rig = Rig::new();
-    rig.peer().send("T", "kept").await;
+    rig.peer().try_send("T", "kept").await;
     rig.restart().await;
     let file = rig.directory.path().join("store/consumequeue/T/0/00000000000000000000");
     let aside = rig.directory.path().join("aside");
     std::fs::rename(&file, &aside).unwrap();
     std::fs::create_dir(&file).unwrap();
-    let failed = rig.peer().pull(Pull::new("T", 0).waiting(60_000)).await;
+    let failed = rig.peer().try_pull(Pull::new("T", 0).waiting(60_000)).await;
     assert_eq!((failed.code, failed.fields.get("nextBeginOffset")), (ResponseCode::SYSTEM_ERROR, Some("0")));
     std::fs::remove_dir(&file).unwrap();
     std::fs::rename(&aside, &file).unwrap();
-    assert_eq!(bodies(&rig.peer().pull(Pull::new("T", 0)).await), ["kept"]);
+    assert_eq!(bodies(&rig.peer().try_pull(Pull::new("T", 0)).await), ["kept"]);
 }

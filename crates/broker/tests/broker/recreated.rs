@@ -15,7 +15,7 @@ async fn read_five(peer: &Peer) {
 
 /// How many messages a pull gets.
 async fn read(peer: &Peer, offset: i64) -> usize {
-    messages(&peer.pull(Pull::new("T", offset)).await).len()
+    messages(&peer.try_pull(Pull::new("T", offset)).await).len()
 }
 
 async fn recreate(peer: &Peer, count: usize) {
@@ -43,7 +43,7 @@ async fn a_group_is_sent_to_the_start_whether_the_new_queue_is_shorter_or_longer
         peer.get(RequestCode::UPDATE_CONSUMER_OFFSET, &old).await;
         // The first response may get lost.
         for _ in 0..2 {
-            assert_eq!(moved_to(&peer.pull(Pull::new("T", 5)).await), 0);
+            assert_eq!(moved_to(&peer.try_pull(Pull::new("T", 5)).await), 0);
         }
         let query = QueryConsumerOffsetRequestHeader { consumer_group, topic, ..Default::default() };
         assert_eq!(offset(&peer.get(RequestCode::QUERY_CONSUMER_OFFSET, &query).await), 0);
@@ -57,11 +57,11 @@ async fn a_restart_forgets_no_deletion_and_a_broker_that_is_merely_behind_sends_
     read_five(&rig.peer()).await;
     recreate(&rig.peer(), 2).await;
     rig.restart().await;
-    assert_eq!(moved_to(&rig.peer().pull(Pull { group: "other", ..Pull::new("T", 5) }).await), 2);
-    assert_eq!(moved_to(&rig.peer().pull(Pull::new("T", 5)).await), 0);
+    assert_eq!(moved_to(&rig.peer().try_pull(Pull { group: "other", ..Pull::new("T", 5) }).await), 2);
+    assert_eq!(moved_to(&rig.peer().try_pull(Pull::new("T", 5)).await), 0);
     assert_eq!(read(&rig.peer(), 0).await, 2);
     rig.restart().await;
-    assert_eq!(moved_to(&rig.peer().pull(Pull::new("T", 5)).await), 2);
+    assert_eq!(moved_to(&rig.peer().try_pull(Pull::new("T", 5)).await), 2);
 }
 
 #[tokio::test]
@@ -73,8 +73,8 @@ async fn a_pull_that_waited_through_the_deletion_skips_nothing() {
         let peer = rig.peer();
         read_five(&peer).await;
         let pull = Pull::new("T", 5).waiting(timeouts_ms.next().expect("no pull has outlasted the deletion"));
-        let (waited, ()) = tokio::join!(biased; peer.pull(pull), recreate(&peer, 8));
-        assert_eq!(moved_to(&peer.pull(Pull::new("T", 5)).await), 0);
+        let (waited, ()) = tokio::join!(biased; peer.try_pull(pull), recreate(&peer, 8));
+        assert_eq!(moved_to(&peer.try_pull(Pull::new("T", 5)).await), 0);
         if ![ResponseCode::PULL_NOT_FOUND, ResponseCode::TOPIC_NOT_EXIST].contains(&waited.code) {
             return assert_eq!(moved_to(&waited), 0);
         }
@@ -93,7 +93,7 @@ async fn each_member_of_a_broadcasting_group_is_sent_to_the_start() {
     read_five(&members[0]).await;
     recreate(&members[0], 8).await;
     for peer in &members {
-        assert_eq!(moved_to(&peer.pull(Pull::new("T", 5)).await), 0);
+        assert_eq!(moved_to(&peer.try_pull(Pull::new("T", 5)).await), 0);
         assert_eq!((read(peer, 0).await, read(peer, 5).await), (8, 3));
     }
 }
@@ -106,6 +106,6 @@ async fn an_offset_that_an_administrator_sets_in_the_new_topic_counts() {
     recreate(&peer, 8).await;
     let reset = ResetOffsetRequestHeader { topic: "T", group: "g", queue_id: 0, offset: Some(3), ..Default::default() };
     peer.get(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, &reset).await;
-    assert_eq!(moved_to(&peer.pull(Pull::new("T", 5)).await), 3);
+    assert_eq!(moved_to(&peer.try_pull(Pull::new("T", 5)).await), 3);
     assert_eq!(read(&peer, 3).await, 5);
 }

@@ -16,20 +16,20 @@ async fn send_back(peer: &Peer, group: &str, delay_level: i32) -> ResponseCode {
 async fn groups_with_long_names_get_messages_retries_and_dead_letters() {
     let mut rig = Rig::new();
     let peer = rig.peer();
-    peer.send("T", "x").await;
+    peer.try_send("T", "x").await;
     for (length, code) in
         [(121, ResponseCode::SUCCESS), (248, ResponseCode::SUCCESS), (255, ResponseCode::INVALID_PARAMETER)]
     {
         let group = &"g".repeat(length);
         peer.heartbeat("c1", &[(group, &[("T", "*")])]).await;
-        assert_eq!(bodies(&peer.pull(Pull { group, flags: 0, ..Pull::new("T", 0) }).await), ["x"], "{length}");
+        assert_eq!(bodies(&peer.try_pull(Pull { group, flags: 0, ..Pull::new("T", 0) }).await), ["x"], "{length}");
         assert_eq!([send_back(&peer, group, 1).await, send_back(&peer, group, -1).await], [code; 2], "{length}");
     }
     rig.restart().await;
     let peer = rig.peer();
     for prefix in ["%RETRY%", "%DLQ%"] {
         let topic = format!("{prefix}{}", "g".repeat(248));
-        until(prefix, async || bodies(&peer.pull(Pull::new(&topic, 0)).await) == ["x"]).await;
+        until(prefix, async || bodies(&peer.try_pull(Pull::new(&topic, 0)).await) == ["x"]).await;
     }
     assert!(!rig.persisted("topics.json").contains(&"g".repeat(255)), "no directory could have that name");
 }
@@ -38,7 +38,7 @@ async fn groups_with_long_names_get_messages_retries_and_dead_letters() {
 async fn the_retry_topic_grows_with_the_retry_queues_of_its_group() {
     let rig = Rig::new();
     let peer = rig.peer();
-    peer.send("T", "x").await;
+    peer.try_send("T", "x").await;
     peer.heartbeat("c1", &[("g", &[("T", "*")])]).await;
     let update = Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP);
     assert_eq!(peer.call(update.body("{groupName:'g',retryQueueNums:4}")).await.code, ResponseCode::SUCCESS);
@@ -48,7 +48,7 @@ async fn the_retry_topic_grows_with_the_retry_queues_of_its_group() {
     until("all retries can be read", async || {
         let mut count = 0;
         for queue_id in 0..4 {
-            count += messages(&peer.pull(Pull { queue_id, ..Pull::new("%RETRY%g", 0) }).await).len();
+            count += messages(&peer.try_pull(Pull { queue_id, ..Pull::new("%RETRY%g", 0) }).await).len();
         }
         count == 20
     })

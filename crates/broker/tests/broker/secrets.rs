@@ -148,7 +148,7 @@ async fn a_start_closes_the_log_and_the_users_to_others_and_leaves_the_group_its
     rig.start();
     assert!(before.iter().chain(&others).all(|path| mode(path) == 0o770));
     repeat_until("another file", async || {
-        assert!(rig.peer().send("t", &"x".repeat(1000)).await.is_success());
+        assert!(rig.peer().try_send("t", &"x".repeat(1000)).await.is_success());
         with_files(&log).len() > before.len()
     })
     .await;

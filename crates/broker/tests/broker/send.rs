@@ -22,7 +22,7 @@ async fn a_send_to_an_unknown_topic_creates_it_and_can_be_pulled() {
     assert_eq!((sent.fields.get("MSG_REGION"), sent.fields.get("TRACE_ON")), (Some("DefaultRegion"), Some("true")));
     assert!(rig.persisted("topics.json").contains("\"Orders\":{"), "the topic is persisted before the response");
 
-    let pulled = peer.pull(Pull { queue_id: 2, ..Pull::new("Orders", 0) }).await;
+    let pulled = peer.try_pull(Pull { queue_id: 2, ..Pull::new("Orders", 0) }).await;
     assert_eq!((pulled.code, pulled.remark.as_deref()), (ResponseCode::SUCCESS, Some("FOUND")));
     let pull_header: PullMessageResponseHeader = pulled.header().unwrap();
     assert_eq!((pull_header.next_begin_offset, pull_header.min_offset, pull_header.max_offset), (1, 0, 1));
@@ -51,7 +51,7 @@ async fn a_changed_region_is_in_the_next_response_and_message() {
         let sent = peer.call(Message::new("Orders").request("hello")).await;
         assert_eq!(sent.fields.get("MSG_REGION"), Some(region));
     }
-    let stored = messages(&peer.pull(Pull::new("Orders", 0)).await);
+    let stored = messages(&peer.try_pull(Pull::new("Orders", 0)).await);
     assert_eq!(stored.iter().map(|message| message.property("MSG_REGION")).collect::<Vec<_>>(), regions.map(Some));
 }
 
@@ -109,7 +109,7 @@ async fn a_message_without_id_or_queue_gets_them() {
     assert!((0..4).contains(&header.queue_id));
     let key = header.transaction_id.unwrap();
     assert_eq!(key.len(), 32);
-    let pulled = peer.pull(Pull { queue_id: header.queue_id, ..Pull::new("T", 0) }).await;
+    let pulled = peer.try_pull(Pull { queue_id: header.queue_id, ..Pull::new("T", 0) }).await;
     assert_eq!(messages(&pulled)[0].unique_key(), Some(key));
 }
 
@@ -126,17 +126,17 @@ async fn old_headers_and_oneway_sends_are_stored() {
     };
     let request = Request::new(RequestCode::SEND_MESSAGE).header(&header);
     assert_eq!(peer.call(request.clone().body("one")).await.code, ResponseCode::SUCCESS);
-    peer.oneway(request.clone().body("two")).await;
+    peer.oneway(&request.clone().body("two")).await;
     // A later request on the connection is completed after it.
     assert_eq!(peer.call(request.body("three")).await.code, ResponseCode::SUCCESS);
-    assert_eq!(bodies(&peer.pull(Pull::new("T", 0)).await), ["one", "two", "three"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await), ["one", "two", "three"]);
 }
 
 #[tokio::test]
 async fn a_batch_is_stored_as_its_messages() {
     let rig = Rig::new();
     let peer = rig.peer();
-    peer.send("T", "before").await;
+    peer.try_send("T", "before").await;
     let mut body = Vec::new();
     for text in ["a", "b", "c"] {
         let properties = format!("UNIQ_KEY\u{1}key-{text}\u{2}");
@@ -152,7 +152,7 @@ async fn a_batch_is_stored_as_its_messages() {
     let ids: Vec<&str> = response.msg_id.split(',').collect();
     assert!(ids.len() == 3 && ids.iter().all(|id| id.len() == 32) && ids[0] < ids[1], "{ids:?}");
 
-    let pulled = peer.pull(Pull::new("T", 0)).await;
+    let pulled = peer.try_pull(Pull::new("T", 0)).await;
     assert_eq!(bodies(&pulled), ["before", "a", "b", "c"]);
     assert_eq!(messages(&pulled)[2].unique_key(), Some("key-b"));
     assert_eq!(messages(&pulled)[2].property("CLUSTER"), Some("DefaultCluster"));
@@ -174,7 +174,7 @@ async fn each_message_of_a_batch_keeps_its_own_properties_but_cannot_replace_the
     let list = Message::new("T");
     let header = list.header("UNIQ_KEY\u{1}LIST\u{2}KEYS\u{1}all");
     assert!(peer.call(Request::new(RequestCode::SEND_BATCH_MESSAGE).header(&header).body(body)).await.is_success());
-    let stored = messages(&peer.pull(Pull::new("T", 0)).await);
+    let stored = messages(&peer.try_pull(Pull::new("T", 0)).await);
     let values = |name| stored.iter().map(|message| message.property(name).unwrap()).collect::<Vec<_>>();
     assert_eq!(values("UNIQ_KEY"), ["ID0", "ID1", "LIST"]);
     assert_eq!(values("KEYS"), ["own", "all", "all"]);
@@ -193,7 +193,7 @@ const ILLEGAL: &str = "the message is illegal, maybe msg body or properties leng
 async fn sends_are_rejected_with_rocketmq_remarks() {
     let rig = Rig::new();
     let peer = rig.peer();
-    assert_eq!(peer.send("T", "x").await.code, ResponseCode::SUCCESS);
+    assert_eq!(peer.try_send("T", "x").await.code, ResponseCode::SUCCESS);
     let local = "TopicConfig [topicName=T, readQueueNums=4, writeQueueNums=4, perm=RW-, topicFilterType=SINGLE_TAG, \
                  topicSysFlag=0, order=false, attributes={}] Producer: 127.0.0.1:";
     let rejected = peer.call(Message::new("T").queue(4).request("x")).await;
@@ -222,33 +222,33 @@ async fn sends_are_rejected_with_rocketmq_remarks() {
         let rejected = peer.call(message.request(body)).await;
         assert_rejected(&rejected, ResponseCode(code), remark);
     }
-    assert_eq!(bodies(&peer.pull(Pull::new("T", 0)).await), ["x"], "no rejected message is stored");
+    assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await), ["x"], "no rejected message is stored");
 }
 
 #[tokio::test]
 async fn too_long_messages_are_rejected_and_others_of_the_turn_are_not() {
     let rig = Rig::with(|settings| settings.store.max_message_size = 1000);
     let peer = rig.peer();
-    peer.send("T", "first").await;
+    peer.try_send("T", "first").await;
     let (long, properties) = ("x".repeat(1001), "x".repeat(32_767));
     let wide = Message::new("T").property("wide", &properties);
     let (rejected, too_wide, taken) =
-        tokio::join!(peer.send("T", &long), peer.call(wide.request("x")), peer.send("T", "second"));
+        tokio::join!(peer.try_send("T", &long), peer.call(wide.request("x")), peer.try_send("T", "second"));
     let remark = ILLEGAL.replace("4194304", "1000");
     assert_rejected(&rejected, ResponseCode::MESSAGE_ILLEGAL, &remark);
     assert_rejected(&too_wide, ResponseCode::MESSAGE_ILLEGAL, &remark);
     assert_eq!(taken.code, ResponseCode::SUCCESS);
-    assert_eq!(bodies(&peer.pull(Pull::new("T", 0)).await), ["first", "second"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await), ["first", "second"]);
 }
 
 #[tokio::test]
 async fn settings_can_forbid_sends() {
     let rig = Rig::with(|settings| settings.broker.auto_create_topic_enable = false);
-    let rejected = rig.peer().send("T", "x").await;
+    let rejected = rig.peer().try_send("T", "x").await;
     assert_rejected(&rejected, ResponseCode::TOPIC_NOT_EXIST, &format!("topic[T] not exist, apply first please!{FAQ}"));
 
     let rig = Rig::with(|settings| settings.broker.start_accept_send_request_time_stamp = i64::MAX / 1_000_000);
-    let rejected = rig.peer().send("T", "x").await;
+    let rejected = rig.peer().try_send("T", "x").await;
     let remark = rejected.remark.unwrap();
     assert!(remark.starts_with("broker unable to service, until 2262-") && remark.contains(','), "{remark}");
 
@@ -270,7 +270,7 @@ async fn exhausted_retries_go_to_the_dead_letter_queue() {
     };
     let sent = peer.call(retry.request("dead")).await;
     assert_eq!(sent.code, ResponseCode::SUCCESS, "{:?}", sent.remark);
-    let pulled = peer.pull(Pull::new("%DLQ%g", 0)).await;
+    let pulled = peer.try_pull(Pull::new("%DLQ%g", 0)).await;
     assert_eq!(bodies(&pulled), ["dead"]);
     let message = &messages(&pulled)[0];
     assert_eq!((message.property("RETRY_TOPIC"), message.property("DELAY")), (Some("T"), Some("-1")));
@@ -285,14 +285,14 @@ async fn with_sync_flush_a_response_means_that_the_message_is_on_disk() {
     });
     let peer = rig.peer();
     for body in ["one", "two"] {
-        assert_eq!(peer.send("T", body).await.code, ResponseCode::SUCCESS);
+        assert_eq!(peer.try_send("T", body).await.code, ResponseCode::SUCCESS);
         assert_eq!(peer.runtime().await["remainHowManyDataToFlush"], "0 B");
     }
     let without_waiting = Message::new("T").property("WAIT", "false");
     assert_eq!(peer.call(without_waiting.request("three")).await.code, ResponseCode::SUCCESS);
     // It becomes readable after the flush that it triggered.
-    assert_eq!(bodies(&peer.pull(Pull::new("T", 2).waiting(60_000)).await), ["three"]);
-    assert_eq!(bodies(&peer.pull(Pull::new("T", 0)).await), ["one", "two", "three"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("T", 2).waiting(60_000)).await), ["three"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await), ["one", "two", "three"]);
 }
 
 #[tokio::test]
@@ -305,13 +305,13 @@ async fn sends_are_rejected_before_they_are_stored_while_too_many_responses_wait
         settings.broker.namesrv_addr = address;
     });
     let peer = rig.peer();
-    assert_eq!(peer.send("T", "first").await.code, ResponseCode::SUCCESS);
+    assert_eq!(peer.try_send("T", "first").await.code, ResponseCode::SUCCESS);
     let busy = (ResponseCode::SYSTEM_BUSY, Some("[OVERLOAD]system busy, start flow control for a while".to_owned()));
-    let (made, (stored, rejected)) = tokio::join!(peer.send("New", "waits"), async {
+    let (made, (stored, rejected)) = tokio::join!(peer.try_send("New", "waits"), async {
         let (mut stored, begun) = (1, std::time::Instant::now());
         loop {
             assert!(begun.elapsed() < LONG, "no send was rejected");
-            let response = peer.send("T", "more").await;
+            let response = peer.try_send("T", "more").await;
             if response.code != ResponseCode::SUCCESS {
                 return (stored, (response.code, response.remark));
             }
@@ -319,10 +319,10 @@ async fn sends_are_rejected_before_they_are_stored_while_too_many_responses_wait
         }
     });
     assert_eq!((made.code, rejected), (ResponseCode::SUCCESS, busy));
-    assert_eq!(peer.send("T", "last").await.code, ResponseCode::SUCCESS);
+    assert_eq!(peer.try_send("T", "last").await.code, ResponseCode::SUCCESS);
     let mut found = Vec::new();
     for queue_id in 0..4 {
-        found.extend(bodies(&peer.pull(Pull { queue_id, count: 32, ..Pull::new("T", 0) }).await));
+        found.extend(bodies(&peer.try_pull(Pull { queue_id, count: 32, ..Pull::new("T", 0) }).await));
     }
     assert!(found.len() <= stored + 1, "no rejected message is stored: {found:?}");
 }
@@ -351,7 +351,7 @@ async fn a_batch_whose_properties_are_not_utf8_is_stored_as_it_is() {
         let mut request = Message::new(topic).request("").body(body.clone());
         request.code = RequestCode::SEND_BATCH_MESSAGE;
         assert_eq!(peer.call(request).await.code, ResponseCode::SUCCESS, "{topic}");
-        let pulled = peer.pull(Pull { expression, ..Pull::new(topic, 0) }).await;
+        let pulled = peer.try_pull(Pull { expression, ..Pull::new(topic, 0) }).await;
         assert!(pulled.body.windows(7).any(|bytes| bytes == b"KEYS\x01\xc4\xe3"), "{topic}");
         assert_eq!(messages(&pulled)[0].property("UNIQ_KEY"), Some("7F0000010001"), "{topic}");
     }
@@ -366,7 +366,7 @@ async fn a_slave_that_may_act_as_master_does_not_respond_to_a_retry_of_the_go_cl
     let header = ConsumerSendMsgBackRequestHeader { group: "g", ..Default::default() };
     let retry = Request::new(RequestCode::CONSUMER_SEND_MSG_BACK).header(&header);
     assert_eq!(rig.peer().call(retry.clone()).await.code, ResponseCode::SYSTEM_ERROR);
-    let go = Peer::speaking(rig.settings.server.listen_port, raptormq_protocol::command::Language(9));
+    let go = Peer::speaking(rig.addr(), raptormq_protocol::command::Language(9));
     go.runtime().await;
     // A rejection would come before the response to the next request on the connection.
     tokio::select! {

@@ -157,7 +157,7 @@ async fn verify(rig: &Rig, known: &Known) {
         let mut found = BTreeMap::new();
         let mut offset = 0;
         loop {
-            let pulled = peer.pull(Pull { queue_id: *queue_id, group: "reader", ..Pull::new(topic, offset) }).await;
+            let pulled = peer.try_pull(Pull { queue_id: *queue_id, group: "reader", ..Pull::new(topic, offset) }).await;
             if pulled.code != ResponseCode::SUCCESS {
                 break;
             }

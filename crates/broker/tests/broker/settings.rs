@@ -25,12 +25,12 @@ async fn role_replicas_and_limits_take_effect_at_once() {
         ("maxMessageSize=5\nmaxTransferCountOnMessageInMemory=2", ResponseCode::SUCCESS),
     ] {
         assert_eq!(set(&peer, change).await, "");
-        let response = peer.send("T", "12345").await;
+        let response = peer.try_send("T", "12345").await;
         assert_eq!(response.code, code, "{change}");
         let names_key = response.remark.is_some_and(|remark| remark.contains("inSyncReplicas=1"));
         assert_eq!(names_key, code == ResponseCode::SLAVE_NOT_AVAILABLE, "{change}");
     }
-    assert_eq!(bodies(&peer.pull(Pull::new("T", 0)).await).len(), 2);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await).len(), 2);
     // mqadmin changes one key at a time.
     assert_eq!(set(&peer, "brokerId=1").await, "brokerId takes effect with brokerRole=SLAVE");
     for (change, is_active) in [("brokerRole=SLAVE", "false"), ("brokerRole=ASYNC_MASTER", "true")] {

@@ -33,16 +33,6 @@ fn hanging_with(change: impl FnOnce(&mut BrokerSettings)) -> (Rig, FaultyDisk, M
     (Rig::on(settings, Arc::new(disk.clone())), disk, memory)
 }
 
-/// Waits until the store has finished its start-up work, so that the next sync is a sender's.
-async fn rested(disk: &FaultyDisk) {
-    until("the disk rests", async || {
-        let calls = disk.calls();
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        disk.calls() == calls
-    })
-    .await;
-}
-
 async fn max_offset(peer: &Peer, topic: &str) -> i64 {
     let header = GetMaxOffsetRequestHeader { topic, queue_id: 0, committed: true };
     offset(&peer.get(RequestCode::GET_MAX_OFFSET, &header).await)
@@ -50,7 +40,7 @@ async fn max_offset(peer: &Peer, topic: &str) -> i64 {
 
 /// Sends until a message is flushed within `syncFlushTimeout`. A busy machine may miss a short timeout.
 async fn send_in_time(peer: &Peer) {
-    until("a send succeeds", async || peer.send("T", "old").await.code == ResponseCode::SUCCESS).await;
+    until("a send succeeds", async || peer.try_send("T", "old").await.code == ResponseCode::SUCCESS).await;
 }
 
 fn without_waiting(topic: &str) -> Message {
@@ -66,26 +56,26 @@ async fn appended(peer: &Peer) {
 async fn a_suspended_pull_gets_its_message_when_that_is_on_disk_and_not_before() {
     let (rig, disk, memory) = hanging();
     let (consumer, producer, other) = (rig.peer(), rig.peer(), rig.peer());
-    assert_eq!(producer.send("T", "old").await.code, ResponseCode::SUCCESS);
+    assert_eq!(producer.try_send("T", "old").await.code, ResponseCode::SUCCESS);
     disk.hang(true);
-    let held = consumer.pull(Pull::new("T", 1).waiting(60_000));
+    let held = consumer.try_pull(Pull::new("T", 1).waiting(60_000));
     let sent = async {
         other.wait_for_suspended(1).await;
-        producer.send("T", "n3west").await
+        producer.try_send("T", "n3west").await
     };
     let watched = async {
         appended(&other).await;
         // For every kind of request, the queue ends before the unflushed message.
         assert_eq!(max_offset(&other, "T").await, 1);
-        let pulled = other.pull(Pull::new("T", 0)).await;
+        let pulled = other.try_pull(Pull::new("T", 0)).await;
         assert_eq!(bodies(&pulled), ["old"]);
         assert_eq!(pulled.header::<PullMessageResponseHeader>().unwrap().max_offset, 1);
-        assert_rejected(&other.pull(Pull::new("T", 1)).await, ResponseCode::PULL_NOT_FOUND, "OFFSET_OVERFLOW_ONE");
+        assert_rejected(&other.try_pull(Pull::new("T", 1)).await, ResponseCode::PULL_NOT_FOUND, "OFFSET_OVERFLOW_ONE");
         // A pull that arrives now does not see it either: one with a short timeout expires, and one with a long timeout
         // waits.
-        let ended = other.pull(Pull::new("T", 1).waiting(20)).await;
+        let ended = other.try_pull(Pull::new("T", 1).waiting(20)).await;
         assert_rejected(&ended, ResponseCode::PULL_NOT_FOUND, "OFFSET_OVERFLOW_ONE");
-        let (late, ()) = tokio::join!(other.pull(Pull::new("T", 1).waiting(60_000)), async {
+        let (late, ()) = tokio::join!(other.try_pull(Pull::new("T", 1).waiting(60_000)), async {
             let watcher = rig.peer();
             watcher.wait_for_suspended(2).await;
             let crashed = memory.after_crash(|_, _| Fate::Lost);
@@ -110,11 +100,11 @@ async fn hang_inline(producer: &Arc<Peer>, disk: &FaultyDisk) -> JoinHandle<Resp
         assert!(begun.elapsed() < LONG, "the I/O thread never syncs itself");
         // The I/O thread syncs inline after fast syncs. The in-memory disk is fast unless the machine is very busy.
         for _ in 0..8 {
-            producer.send("T", "old").await;
+            producer.try_send("T", "old").await;
         }
         disk.hang(true);
         let sent = producer.clone();
-        let sent = tokio::spawn(async move { sent.send("T", "hung").await });
+        let sent = tokio::spawn(async move { sent.try_send("T", "hung").await });
         // The flusher may be syncing the checkpoint right now, which would then be the longest-running sync.
         until("a sync hangs", async || !disk.hanging().is_empty()).await;
         if disk.hanging()[0] == "broker-io-0" {
@@ -143,7 +133,7 @@ async fn readable(peer: &Peer) -> (i64, Vec<String>) {
     let end = max_offset(peer, "T").await;
     let mut found = Vec::new();
     repeat_until("all messages are read", async || {
-        found.extend(bodies(&peer.pull(Pull::new("T", found.len() as i64)).await));
+        found.extend(bodies(&peer.try_pull(Pull::new("T", found.len() as i64)).await));
         found.len() as i64 >= end
     })
     .await;
@@ -162,8 +152,8 @@ async fn a_disk_that_hangs_in_the_only_io_threads_sync_leaves_newcomers_served()
     let peer = late_client(&rig).await;
     let (end, others) = readable(&peer).await;
     assert!(end >= 8 && others.iter().all(|body| body == "hung"), "{others:?}");
-    assert_eq!(peer.send("T", "later").await.code, ResponseCode::FLUSH_DISK_TIMEOUT);
-    assert_rejected(&peer.pull(Pull::new("T", end)).await, ResponseCode::PULL_NOT_FOUND, "OFFSET_OVERFLOW_ONE");
+    assert_eq!(peer.try_send("T", "later").await.code, ResponseCode::FLUSH_DISK_TIMEOUT);
+    assert_rejected(&peer.try_pull(Pull::new("T", end)).await, ResponseCode::PULL_NOT_FOUND, "OFFSET_OVERFLOW_ONE");
     // The broker reports the running sync.
     until("the sync counts as long", async || peer.runtime().await.contains_key("storeSyncing")).await;
     let syncing = &peer.runtime().await["storeSyncing"];
@@ -198,9 +188,9 @@ async fn other_io_threads_do_not_wait_for_one_whose_sync_hangs() {
     let end = max_offset(&other, "T").await;
     // Sends wait for the flushed watermark, while other requests are served, even on the same connection.
     for _ in 0..3 {
-        let (late, ()) = tokio::join!(other.send("T", "later"), async {
+        let (late, ()) = tokio::join!(other.try_send("T", "later"), async {
             for _ in 0..20 {
-                assert_eq!(bodies(&other.pull(Pull::new("T", 0)).await)[0], "old");
+                assert_eq!(bodies(&other.try_pull(Pull::new("T", 0)).await)[0], "old");
                 let hastily = other.call(without_waiting("T").request("hasty")).await;
                 assert_eq!(hastily.code, ResponseCode::SUCCESS);
             }
@@ -222,26 +212,27 @@ async fn other_io_threads_do_not_wait_for_one_whose_sync_hangs() {
 async fn a_failed_sync_is_reported_and_reads_continue_until_the_next_start() {
     // After a restart, such a short log file is not prefilled. A sync for prefilling would consume the failure meant
     // for the sender.
-    let (mut rig, disk, memory) = hanging_with(|settings| settings.store.mapped_file_size_commit_log = 8 << 20);
-    assert_eq!(rig.peer().send("T", "old").await.code, ResponseCode::SUCCESS);
+    let (mut rig, _, memory) = hanging_with(|settings| settings.store.mapped_file_size_commit_log = 8 << 20);
+    assert_eq!(rig.peer().try_send("T", "old").await.code, ResponseCode::SUCCESS);
     rig.restart().await;
     let peer = rig.peer();
     assert!(!peer.runtime().await.contains_key("storeFailure"));
-    rested(&disk).await;
+    // After this, the next sync is a sender's.
+    rig.settle().await;
     memory.fail_next(Fault::Sync);
-    assert_ne!(peer.send("T", "unsure").await.code, ResponseCode::SUCCESS);
+    assert_ne!(peer.try_send("T", "unsure").await.code, ResponseCode::SUCCESS);
     for _ in 0..2 {
-        let rejected = peer.send("T", "refused").await;
+        let rejected = peer.try_send("T", "refused").await;
         assert_eq!(rejected.code, ResponseCode::SERVICE_NOT_AVAILABLE);
         let remark = rejected.remark.unwrap();
         assert!(remark.contains("The disk has failed and the broker must be restarted: "), "{remark}");
     }
     let failure = peer.runtime().await["storeFailure"].clone();
     assert!(failure.ends_with("; writes are rejected until the broker is restarted"), "{failure}");
-    assert_eq!(bodies(&peer.pull(Pull::new("T", 0)).await), ["old"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await), ["old"]);
     rig.restart().await;
     let peer = rig.peer();
-    assert_eq!(peer.send("T", "new").await.code, ResponseCode::SUCCESS);
+    assert_eq!(peer.try_send("T", "new").await.code, ResponseCode::SUCCESS);
     assert!(!peer.runtime().await.contains_key("storeFailure"));
 }
 
@@ -250,7 +241,7 @@ async fn a_failed_sync_is_reported_and_reads_continue_until_the_next_start() {
 async fn pipelined_sends_all_complete_when_the_disk_recovers_or_times_out() {
     let (mut rig, disk, _) = hanging();
     let producer = rig.peer();
-    assert_eq!(producer.send("T", "first").await.code, ResponseCode::SUCCESS);
+    assert_eq!(producer.try_send("T", "first").await.code, ResponseCode::SUCCESS);
     disk.hang(true);
     let (responses, ()) = tokio::join!(producer.send_together("T", 100), async {
         appended(&rig.peer()).await;
@@ -280,21 +271,21 @@ async fn pipelined_sends_all_complete_when_the_disk_recovers_or_times_out() {
 async fn a_send_without_wait_is_readable_after_the_next_flush() {
     let (rig, disk, _) = hanging();
     let (consumer, producer) = (rig.peer(), rig.peer());
-    assert_eq!(producer.send("T", "old").await.code, ResponseCode::SUCCESS);
+    assert_eq!(producer.try_send("T", "old").await.code, ResponseCode::SUCCESS);
     disk.hang(true);
     for body in ["one", "two"] {
         assert_eq!(producer.call(without_waiting("T").request(body)).await.code, ResponseCode::SUCCESS);
     }
     assert_eq!(max_offset(&producer, "T").await, 1);
-    let (pulled, ()) = tokio::join!(consumer.pull(Pull::new("T", 1).waiting(60_000)), async {
+    let (pulled, ()) = tokio::join!(consumer.try_pull(Pull::new("T", 1).waiting(60_000)), async {
         producer.wait_for_suspended(1).await;
         disk.hang(false);
     });
     assert_eq!(bodies(&pulled)[0], "one");
-    let rest = consumer.pull(Pull::new("T", 2).waiting(60_000)).await;
+    let rest = consumer.try_pull(Pull::new("T", 2).waiting(60_000)).await;
     assert_eq!(bodies(&rest), ["two"]);
     // With a healthy disk, they also wake a suspended pull.
-    let (pulled, _) = tokio::join!(consumer.pull(Pull::new("T", 3).waiting(60_000)), async {
+    let (pulled, _) = tokio::join!(consumer.try_pull(Pull::new("T", 3).waiting(60_000)), async {
         producer.wait_for_suspended(1).await;
         producer.call(without_waiting("T").request("three")).await
     });
@@ -309,13 +300,14 @@ async fn delayed_messages_and_suspended_pulls_continue_under_sync_flush() {
         settings.store.message_delay_level = "1s".into();
     });
     let (consumer, producer) = (rig.peer(), rig.peer());
-    assert_eq!(producer.send("T", "old").await.code, ResponseCode::SUCCESS);
+    assert_eq!(producer.try_send("T", "old").await.code, ResponseCode::SUCCESS);
     let sent = producer.call(Message::new("T").property("DELAY", "1").request("late")).await;
     assert_eq!(sent.code, ResponseCode::SUCCESS);
-    assert_eq!(bodies(&consumer.pull(Pull::new("T", 1).waiting(60_000)).await), ["late"]);
+    assert_eq!(bodies(&consumer.try_pull(Pull::new("T", 1).waiting(60_000)).await), ["late"]);
     // Many turns, flushed inline and by the other thread: none leaves a suspended pull waiting.
     for number in 2..60 {
-        let (pulled, _) = tokio::join!(consumer.pull(Pull::new("T", number).waiting(60_000)), producer.send("T", "x"));
+        let (pulled, _) =
+            tokio::join!(consumer.try_pull(Pull::new("T", number).waiting(60_000)), producer.try_send("T", "x"));
         assert_eq!(bodies(&pulled), ["x"]);
     }
 }
@@ -329,7 +321,7 @@ async fn after_a_crash_no_offset_is_beyond_the_end_of_its_queue() {
     let mut rig = Rig::on(settings.clone(), Arc::new(disk.clone()));
     let peer = rig.peer();
     for body in ["0", "1", "2"] {
-        peer.send("T", body).await;
+        peer.try_send("T", body).await;
     }
     let crashed = disk.after_kill();
     rig.stop().await;
@@ -348,7 +340,7 @@ async fn after_a_crash_no_offset_is_beyond_the_end_of_its_queue() {
     let delays = kept(&crashed, "delayOffset.json");
     assert!(delays.contains(r#"{3:0}"#), "{delays}");
     let peer = rig.peer();
-    peer.send("T", "again").await;
+    peer.try_send("T", "again").await;
     for (group, expected) in [("ahead", 3), ("within", 2)] {
         let header = QueryConsumerOffsetRequestHeader {
             consumer_group: group,
@@ -358,5 +350,5 @@ async fn after_a_crash_no_offset_is_beyond_the_end_of_its_queue() {
         };
         assert_eq!(offset(&peer.get(RequestCode::QUERY_CONSUMER_OFFSET, &header).await), expected);
     }
-    assert_eq!(bodies(&peer.pull(Pull { group: "ahead", ..Pull::new("T", 3) }).await), ["again"]);
+    assert_eq!(bodies(&peer.try_pull(Pull { group: "ahead", ..Pull::new("T", 3) }).await), ["again"]);
 }

@@ -27,15 +27,14 @@ async fn send(peer: &Peer, key: &str, name: &'static str, value: i64) -> Respons
     peer.call(Message::new("T").property("UNIQ_KEY", key).property(name, &value.to_string()).request(key)).await
 }
 
-/// The messages in `T` once the timer has read `queue_offset` records and caught up with the clock.
-async fn delivered(peer: &Peer, queue_offset: i64, clock: &ManualClock) -> Vec<String> {
-    until("the timer is at the present", async || {
-        let response = peer.call(Request::new(RequestCode::GET_TIMER_CHECK_POINT)).await;
-        let progress = TimerCheckpoint::decode(&response.body).map(|checkpoint| checkpoint.progress);
-        progress == Some(Progress { queue_offset, read_ms: clock.now_ms() })
-    })
-    .await;
-    bodies(&peer.pull(Pull::new("T", 0)).await)
+/// The messages in `T` once the timer has caught up with the clock. It must have read `queue_offset` records.
+async fn delivered(rig: &Rig, queue_offset: i64, clock: &ManualClock) -> Vec<String> {
+    rig.settle().await;
+    let peer = rig.peer();
+    let response = peer.call(Request::new(RequestCode::GET_TIMER_CHECK_POINT)).await;
+    let progress = TimerCheckpoint::decode(&response.body).unwrap().progress;
+    assert_eq!(progress, Progress { queue_offset, read_ms: clock.now_ms() });
+    bodies(&peer.try_pull(Pull::new("T", 0)).await)
 }
 
 #[tokio::test]
@@ -47,22 +46,22 @@ async fn each_kind_of_time_is_kept_over_a_restart_and_counted() {
     send(&peer, "time", "TIMER_DELIVER_MS", START_MS + 1000).await;
     send(&peer, "past", "TIMER_DELIVER_MS", START_MS).await;
     clock.advance(1000);
-    assert_eq!(delivered(&peer, 3, &clock).await, ["past", "time"]);
+    assert_eq!(delivered(&rig, 3, &clock).await, ["past", "time"]);
     rig.restart().await;
     let peer = rig.peer();
-    assert_eq!(delivered(&peer, 3, &clock).await, ["past", "time"]);
+    assert_eq!(delivered(&rig, 3, &clock).await, ["past", "time"]);
     assert_eq!(peer.runtime().await["timerCongestNum"], "2");
     let response = peer.call(Request::new(RequestCode::GET_TIMER_METRICS)).await;
     for text in [&response.body[..], rig.persisted("timermetrics").as_bytes()] {
         assert_eq!(json::from_slice::<TimerMetricsSerializeWrapper>(text).unwrap().timing_count["T"].count, 2);
     }
-    let (woken, ()) = tokio::join!(peer.pull(Pull::new("T", 2).waiting(600_000)), async {
+    let (woken, ()) = tokio::join!(peer.try_pull(Pull::new("T", 2).waiting(600_000)), async {
         peer.wait_for_suspended(1).await;
         clock.advance(1000);
     });
     assert_eq!(bodies(&woken), ["delay"]);
     clock.set(START_MS + 259_200_000);
-    assert_eq!(delivered(&peer, 4, &clock).await, ["past", "time", "delay", "days"]);
+    assert_eq!(delivered(&rig, 4, &clock).await, ["past", "time", "delay", "days"]);
 }
 
 #[tokio::test]
@@ -85,7 +84,7 @@ async fn the_handles_are_javas_and_recall_their_message_until_its_slot_begins() 
     clock.advance(1);
     assert_rejected(&recall("plain").await, ResponseCode::ILLEGAL_OPERATION, "recall failed, timestamp invalid");
     clock.advance(71_999);
-    assert_eq!(delivered(&peer, 7, &clock).await, ["done", "plain", "rolled", "far"]);
+    assert_eq!(delivered(&rig, 7, &clock).await, ["done", "plain", "rolled", "far"]);
 }
 
 #[tokio::test]
@@ -101,16 +100,16 @@ async fn a_recall_is_stored_in_the_form_of_each_rocketmq_version_and_counted_onc
         let recall_handle = sent.fields.get("recallHandle").unwrap();
         let header = RecallMessageRequestHeader { producer_group: None, topic: "T", recall_handle };
         assert!(peer.get(RequestCode::RECALL_MESSAGE, &header).await.is_success());
-        let markers = messages(&peer.pull(Pull::new("rmq_sys_wheel_timer", 2)).await);
+        let markers = messages(&peer.try_pull(Pull::new("rmq_sys_wheel_timer", 2)).await);
         assert_eq!(Vec::from_iter(markers.iter().filter_map(|marker| marker.property("TIMER_DEL_UNIQKEY"))), forms);
         let end = 2 + forms.len() as i64;
-        delivered(&peer, end, &clock).await;
+        delivered(&rig, end, &clock).await;
         rig.restart().await;
         let peer = rig.peer();
-        delivered(&peer, end, &clock).await;
+        delivered(&rig, end, &clock).await;
         assert_eq!(peer.runtime().await["timerCongestNum"], "1");
         clock.advance(10_000);
-        assert_eq!(delivered(&peer, end, &clock).await, ["b"]);
+        assert_eq!(delivered(&rig, end, &clock).await, ["b"]);
     }
 }
 
@@ -127,7 +126,7 @@ async fn a_recall_finds_a_message_that_was_sent_with_another_precision() {
     let header = RecallMessageRequestHeader { producer_group: None, topic: "T", recall_handle };
     assert!(peer.get(RequestCode::RECALL_MESSAGE, &header).await.is_success());
     clock.advance(6000);
-    assert_eq!(delivered(&peer, 4, &clock).await, ["kept"]);
+    assert_eq!(delivered(&rig, 4, &clock).await, ["kept"]);
 }
 
 #[tokio::test]
@@ -141,14 +140,14 @@ async fn a_full_slot_rejects_and_a_stopped_timer_shows_its_lag() {
     for key in ["a", "b"] {
         send(&peer, key, "TIMER_DELAY_MS", 100).await;
     }
-    assert!(delivered(&peer, 2, &clock).await.is_empty());
+    assert!(delivered(&rig, 2, &clock).await.is_empty());
     let rejected = send(&peer, "c", "TIMER_DELAY_MS", 100).await;
     assert!(rejected.remark.unwrap().starts_with("timer message is under flow control, max num limit is 2 "));
     send(&peer, "d", "TIMER_DELAY_MS", 101).await;
     clock.advance(5000);
     assert_eq!(peer.runtime().await["timerReadBehind"], "5");
     peer.call(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("timerStopDequeue=false")).await;
-    assert_eq!(delivered(&peer, 3, &clock).await, ["a", "b", "d"]);
+    assert_eq!(delivered(&rig, 3, &clock).await, ["a", "b", "d"]);
 }
 
 #[tokio::test]
@@ -162,14 +161,14 @@ async fn a_message_with_the_longest_properties_that_are_accepted_is_delivered() 
         }
     }
     clock.advance(1000);
-    assert_eq!(delivered(&peer, 1, &clock).await, ["long"]);
+    assert_eq!(delivered(&rig, 1, &clock).await, ["long"]);
 }
 
 #[tokio::test]
 async fn without_a_timer_message_there_is_no_timer_file() {
     let (mut rig, clock) = rig_at(START_MS, |_| ());
-    rig.peer().send("T", "plain").await;
-    assert_eq!(delivered(&rig.peer(), 0, &clock).await, ["plain"]);
+    rig.peer().try_send("T", "plain").await;
+    assert_eq!(delivered(&rig, 0, &clock).await, ["plain"]);
     rig.stop().await;
     for name in ["timerlog", "timerwheel", "config/timercheck", "config/timermetrics"] {
         assert!(!rig.directory.path().join("store").join(name).exists(), "{name}");
@@ -186,7 +185,8 @@ async fn waiting_messages_are_delivered_when_max_message_size_was_lowered() {
     assert!(peer.call(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("maxMessageSize=2048")).await.is_success());
     assert!(!peer.call(Message::new("T").request(&body)).await.is_success());
     clock.advance(2000);
-    until("both are delivered", async || bodies(&peer.pull(Pull::new("T", 0)).await) == [body.as_str(); 2]).await;
+    rig.settle().await;
+    assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await), [body.as_str(); 2]);
 }
 
 async fn set_queues(peer: &Peer, read_queue_nums: i32, write_queue_nums: i32) {
@@ -226,7 +226,8 @@ async fn messages_for_a_queue_that_was_removed_go_to_one_that_is_left() {
         set_queues(&peer, read_count, write_count).await;
         assert!(peer.get(RequestCode::END_TRANSACTION, &commit).await.is_success());
         clock.advance(2000);
-        until("all three are in queue 0", async || bodies(&peer.pull(Pull::new("T", 0)).await).len() == 3).await;
+        rig.settle().await;
+        assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await).len(), 3);
     }
 }
 
@@ -245,7 +246,8 @@ async fn messages_for_a_deleted_topic_do_not_create_its_queue_again() {
     assert!(peer.call(delete_group.field("cleanOffset", "true")).await.is_success());
     assert!(peer.get(RequestCode::END_TRANSACTION, &commit).await.is_success());
     clock.advance(2000);
-    until("the later ones are delivered", async || bodies(&peer.pull(Pull::new("Later", 0)).await).len() == 2).await;
+    rig.settle().await;
+    assert_eq!(bodies(&peer.try_pull(Pull::new("Later", 0)).await).len(), 2);
     set_queues(&peer, 4, 4).await;
     let end = peer.call(Request::new(RequestCode::GET_MAX_OFFSET).field("topic", "T").field("queueId", "2")).await;
     assert_eq!(offset(&end), 0);
@@ -266,16 +268,15 @@ async fn a_recreated_topic_gets_no_waiting_message_of_the_deleted_one() {
         assert!(peer.call(Message::new("T").queue(2).property(name, value).request("new")).await.is_success());
     }
     clock.advance(10_000);
-    let found = async || bodies(&peer.pull(Pull { queue_id: 2, ..Pull::new("T", 0) }).await);
-    until("the new ones are delivered", async || found().await.iter().filter(|body| *body == "new").count() == 2).await;
-    assert_eq!(found().await, ["new"; 2]);
+    rig.settle().await;
+    assert_eq!(bodies(&peer.try_pull(Pull { queue_id: 2, ..Pull::new("T", 0) }).await), ["new"; 2]);
 }
 
 #[tokio::test]
 async fn a_broker_without_write_permission_makes_dead_letters() {
     let rig = Rig::new();
-    let (java, go) = (rig.peer(), Peer::speaking(rig.settings.server.listen_port, Language(9)));
-    let offset = log_offset_of(&java.send("T", "fails").await);
+    let (java, go) = (rig.peer(), Peer::speaking(rig.addr(), Language(9)));
+    let offset = log_offset_of(&java.try_send("T", "fails").await);
     assert!(java.call(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("brokerPermission=4")).await.is_success());
     for (peer, delay_level, max, code) in [
         (&java, 0, 16, ResponseCode::NO_PERMISSION),
@@ -287,5 +288,5 @@ async fn a_broker_without_write_permission_makes_dead_letters() {
         let header = ConsumerSendMsgBackRequestHeader { delay_level, max_reconsume_times: Some(max), ..usual };
         assert_eq!(peer.get(RequestCode::CONSUMER_SEND_MSG_BACK, &header).await.code, code);
     }
-    assert_eq!(bodies(&java.pull(Pull::new("%DLQ%g", 0)).await), ["fails"; 2]);
+    assert_eq!(bodies(&java.try_pull(Pull::new("%DLQ%g", 0)).await), ["fails"; 2]);
 }

@@ -64,7 +64,7 @@ async fn end(peer: &Peer, sent: &Sent, what: i32) -> Response {
 }
 
 async fn at(peer: &Peer, topic: &str, queue_id: i32) -> Vec<MessageExt> {
-    messages(&peer.pull(Pull { queue_id, ..Pull::new(topic, 0) }).await)
+    messages(&peer.try_pull(Pull { queue_id, ..Pull::new(topic, 0) }).await)
 }
 
 #[tokio::test]
@@ -145,7 +145,7 @@ async fn invalid_commits_get_rocketmq_remarks() {
     let rig = Rig::new();
     let peer = rig.peer();
     let sent = send_half(&peer, "one").await;
-    let plain = peer.send("T", "plain").await;
+    let plain = peer.try_send("T", "plain").await;
     let plain: SendMessageResponseHeader<'_> = plain.header().unwrap();
     let plain_offset = i64::from_str_radix(&plain.msg_id[16..], 16).unwrap();
     let right = end_of(&sent, sys_flag::TRANSACTION_COMMIT);
@@ -244,7 +244,7 @@ async fn the_commit_of_a_slow_transaction_counts_after_the_rollback_of_its_check
     }
     rig.start();
     let peer = rig.peer();
-    assert!(peer.send("T", "plain").await.is_success());
+    assert!(peer.try_send("T", "plain").await.is_success());
     assert!(at(&peer, "T", 2).await.is_empty());
     for _ in 0..2 {
         assert!(end(&peer, &sent, sys_flag::TRANSACTION_COMMIT).await.is_success());
@@ -321,7 +321,7 @@ async fn a_transaction_uses_no_checks_while_its_group_has_no_producer() {
     let count = async || offset(&peer.call(crate::group::about(RequestCode::GET_MAX_OFFSET, HALF)).await);
     until("many rounds have passed", async || count().await > 100).await;
     assert!(end(&peer, &late, sys_flag::TRANSACTION_COMMIT).await.is_success());
-    let listed = bodies(&peer.pull(Pull::new(OP, 0)).await).remove(0);
+    let listed = bodies(&peer.try_pull(Pull::new(OP, 0)).await).remove(0);
     assert!(listed.starts_with("0,") && listed.matches(',').count() == 33, "{listed}");
 
     peer.heartbeat("p1", &[]).await;
@@ -393,7 +393,7 @@ async fn transactions_are_checked_after_the_clock_was_set_back() {
     clock.advance(AHEAD_MS);
     let rig = Rig::with_clock(clock.clone(), |settings| settings.broker.transaction_check_interval = 50);
     let peer = rig.peer();
-    peer.send("T", "ahead").await;
+    peer.try_send("T", "ahead").await;
     clock.advance(-AHEAD_MS);
     peer.heartbeat("p1", &[]).await;
     send_half(&peer, "one").await;
@@ -468,7 +468,7 @@ async fn a_reply_goes_to_the_client_that_waits() {
     assert_rejected(&rejected, ResponseCode::SYSTEM_ERROR, "push reply message fail, channel of <nobody> not found.");
     let rejected = reply(None).await;
     assert_rejected(&rejected, ResponseCode::SYSTEM_ERROR, "reply message properties[REPLY_TO_CLIENT] is null");
-    assert_eq!(bodies(&replier.pull(Pull::new("DefaultCluster_REPLY_TOPIC", 0)).await), ["pong"; 3]);
+    assert_eq!(bodies(&replier.try_pull(Pull::new("DefaultCluster_REPLY_TOPIC", 0)).await), ["pong"; 3]);
 }
 
 /// Kills the process between every two steps of two transactions.
@@ -610,7 +610,7 @@ async fn verify_checked_after_crash(settings: BrokerSettings, stamp: u64, image:
     let mut rig = Rig::on(settings, Arc::new(image));
     let peer = rig.peer();
     // Before the first half message is acknowledged, the topic may not be persisted yet.
-    assert_eq!(peer.send("T", "plain").await.code, ResponseCode::SUCCESS);
+    assert_eq!(peer.try_send("T", "plain").await.code, ResponseCode::SUCCESS);
     let (has_one, has_two) = (has(&peer, HALF, b"one").await, has(&peer, HALF, b"two").await);
     assert!((has_one || stamp < 1) && (has_two || stamp < 2), "{stamp}: an acknowledged half is lost");
     let delivered = at(&peer, "T", 2).await.len();

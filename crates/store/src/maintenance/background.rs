@@ -7,7 +7,7 @@
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -87,6 +87,8 @@ pub(crate) struct Signals {
     pub(crate) flusher: Signal,
     pub(crate) maintainer: Signal,
     watcher: Signal,
+    /// See [`crate::unstable::stop_flushing`].
+    pub(crate) is_flusher_stopped: AtomicBool,
 }
 
 /// The threads.
@@ -135,7 +137,9 @@ impl Background {
             let options = &shared.options;
             let interval = options.flush_log_interval_ms.min(options.flush_log_thorough_interval_ms).max(1);
             shared.signals.flusher.wait(Duration::from_millis(interval as u64));
-            shared.flush_step();
+            if !shared.signals.is_flusher_stopped.load(Ordering::Acquire) {
+                shared.flush_step();
+            }
         })?;
         let maintainer = spawn("store-keep", |shared| {
             let wait_ms = shared.maintenance_step(shared.clock.now_ms());

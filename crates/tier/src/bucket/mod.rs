@@ -186,6 +186,10 @@ impl Bucket {
         self.is_closed.send_replace(true);
     }
 
+    pub(crate) fn join_threads(&self) {
+        self.backend.runtime.join();
+    }
+
     /// Reads a whole object of at most `bytes_max`.
     pub async fn get(&self, name: &str, bytes_max: u64) -> Result<Bytes> {
         self.request(Operation::Get, name, |store, path| async move {

@@ -309,6 +309,12 @@ impl Tier {
         &self.shared.bucket
     }
 
+    /// See [`crate::unstable::request_round`].
+    pub(crate) fn request_round(&self) -> impl Fn() -> bool {
+        let round = self.shared.request_round();
+        move || self.shared.has_finished(round) || self.thread.lock().is_none()
+    }
+
     /// Stops after a master has uploaded its metadata and its flushed log, but not beyond `log_end`. Gives up after two
     /// seconds, and at once during an outage.
     pub async fn shutdown(&self, log_end: i64) {

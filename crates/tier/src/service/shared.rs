@@ -63,6 +63,9 @@ struct Signals {
     wants_refresh: bool,
     /// Counts the attempts to refresh the catalog.
     refresh_count: u64,
+    /// The numbers of the last round that a test has requested, and of the last one that has ended.
+    requested_round: u64,
+    finished_round: u64,
 }
 
 impl Shared {
@@ -167,6 +170,27 @@ impl Shared {
 
     pub(super) fn refresh_ended(&self) {
         self.signal(|signals| signals.refresh_count += 1);
+    }
+
+    pub(super) fn request_round(&self) -> u64 {
+        self.signal(|signals| {
+            signals.requested_round += 1;
+            (signals.wants_refresh, signals.is_woken) = (true, true);
+        });
+        self.signals.lock().requested_round
+    }
+
+    pub(super) fn awaited_round(&self) -> Option<u64> {
+        let signals = self.signals.lock();
+        (signals.requested_round > signals.finished_round).then_some(signals.requested_round)
+    }
+
+    pub(super) fn finish_round(&self, round: u64) {
+        self.signals.lock().finished_round = round;
+    }
+
+    pub(super) fn has_finished(&self, round: u64) -> bool {
+        self.signals.lock().finished_round >= round
     }
 
     fn signal(&self, change: impl FnOnce(&mut Signals)) {

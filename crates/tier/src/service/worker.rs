@@ -41,6 +41,8 @@ pub(super) struct Session {
     pub(super) host: Arc<dyn Host>,
     pub(super) shared: Arc<Shared>,
     pub(super) log: Log,
+    /// The round that a test waits for, in which every upload is due.
+    pub(super) awaited_round: Option<u64>,
 }
 
 /// How far a master has come in its term. It never returns to an earlier stage, so two masters cannot alternate.
@@ -53,7 +55,7 @@ enum Stage {
 
 impl Worker {
     pub(super) fn new(host: Arc<dyn Host>, shared: Arc<Shared>, log: Log, alive: watch::Sender<()>) -> Worker {
-        let session = Session { host, shared, log };
+        let session = Session { host, shared, log, awaited_round: None };
         Worker { session, term: None, stage: Stage::Claiming, refreshed_at: None, _alive: alive }
     }
 
@@ -61,6 +63,7 @@ impl Worker {
         let shared = Arc::clone(&self.session.shared);
         let mut backoff = Duration::ZERO;
         while shared.stopping().is_none() {
+            self.session.awaited_round = shared.awaited_round();
             let result = self.step();
             if shared.stopping().is_some() && result.is_err() {
                 return;
@@ -74,6 +77,11 @@ impl Worker {
             report.is_uploader = matches!(self.stage, Stage::Uploading(_));
             report.note(result.clone().err());
             drop(report);
+            if let Some(round) = self.session.awaited_round
+                && !result.as_ref().is_ok_and(|has_more| *has_more || self.is_writing())
+            {
+                shared.finish_round(round);
+            }
             match result {
                 Ok(has_more) => {
                     backoff = Duration::ZERO;
@@ -94,6 +102,10 @@ impl Worker {
         {
             tracing::warn!(%error, "the last upload did not finish; it continues after the next start");
         }
+    }
+
+    fn is_writing(&self) -> bool {
+        matches!(&self.stage, Stage::Uploading(master) if master.is_writing())
     }
 
     /// Returns whether there is more to do at once.

@@ -25,6 +25,8 @@ use crate::metadata::names::TIMER_TOPIC;
 pub(crate) struct Timer {
     pub(crate) options: TimerOptions,
     pub(crate) alarm: Alarm,
+    /// The alarm of the thread that flushes the latest wheel.
+    pub(crate) flusher: Mutex<Option<Arc<Alarm>>>,
     /// `None` until the store has had a timer message.
     pub(crate) wheel: ArcSwapOption<Wheel>,
     /// Whether that wheel has served a term, which may be over.
@@ -72,6 +74,7 @@ impl Timer {
         Timer {
             options: TimerOptions::new(config.timer_precision_ms, config.timer_roll_window_slot, file_bytes),
             alarm: Alarm::default(),
+            flusher: Mutex::default(),
             wheel: ArcSwapOption::empty(),
             has_delivered: AtomicBool::new(false),
             current: TermSlot::default(),

@@ -58,7 +58,8 @@ fn wait(deferred: &Deferred, time_ms: i64, timeout: Duration) {
 fn serve(deferred: &Deferred, wheel: Arc<Wheel>) -> io::Result<()> {
     deferred.timer.wheel.store(Some(Arc::clone(&wheel)));
     let shared =
-        Shared { deferred, wheel: &wheel, term: OnceLock::new(), earlier: OnceLock::new(), flusher: Alarm::default() };
+        Shared { deferred, wheel: &wheel, term: OnceLock::new(), earlier: OnceLock::new(), flusher: Arc::default() };
+    *deferred.timer.flusher.lock() = Some(Arc::clone(&shared.flusher));
     std::thread::scope(|scope| {
         let _guard = StopGuard(&shared);
         std::thread::Builder::new().name("broker-wheel".to_owned()).spawn_scoped(scope, || shared.flush())?;
@@ -74,7 +75,7 @@ struct Shared<'a> {
     term: OnceLock<(Arc<TimerTerm>, Option<Arc<Term>>)>,
     /// Set before the first delivery. An earlier wheel of the same term counts as an earlier run.
     earlier: OnceLock<EarlierDeliveries>,
-    flusher: Alarm,
+    flusher: Arc<Alarm>,
 }
 
 /// Withdraws the wheel and ends the flushing, also after a panic.
@@ -178,6 +179,9 @@ impl Shared<'_> {
         let (mut metrics_at, mut metrics_version) = (Instant::now(), None);
         loop {
             let is_last = !self.flusher.begin();
+            if is_last && deferred.timer.alarm.is_killed() {
+                return;
+            }
             let mut flushed = wheel.flush(&deferred.core.store, |log_end| self.is_final(log_end));
             let version = Some(wheel.checkpoint().version);
             if is_last || version != metrics_version && metrics_at.elapsed() >= METRICS_INTERVAL {

@@ -123,8 +123,9 @@ impl<C> Persister<C> {
         changes_since: impl FnOnce(Revision) -> Option<(Delta<T>, Revision)>,
     ) -> bool {
         // After any failure the content of the files is unknown, so the log is not put back.
-        let (log, is_stopped) = (self.logs.lock().remove(&table), self.pending.lock().is_stopped);
-        let Some(mut log) = log.filter(|log| !is_stopped && !log.is_due(Instant::now())) else { return false };
+        let log = self.logs.lock().remove(&table);
+        let is_clean_stop = self.pending.lock().is_clean_stop();
+        let Some(mut log) = log.filter(|log| !is_clean_stop && !log.is_due(Instant::now())) else { return false };
         let Some((delta, revision)) = changes_since(log.revision) else { return false };
         let is_appended = log.append(&*self.files.disk, &delta, revision).unwrap_or_else(|error| {
             tracing::warn!(path = %log.path.display(), %error, "cannot append; rewriting the table");

@@ -29,6 +29,7 @@ use self::change_logs::ChangeLog;
 use self::files::Files;
 pub use self::files::KeptError;
 use crate::base::failure::Failure;
+use crate::base::rounds::Rounds;
 
 /// Upper bound for a configured interval, so that adding it to an `Instant` cannot overflow.
 const INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -126,6 +127,7 @@ pub(crate) struct Persister<C> {
     wake: Condvar,
     /// Counts the changes to topics, groups and settings, after which a suspended pull must be validated again.
     rules: AtomicU64,
+    rounds: Rounds,
 }
 
 /// A request that waits for a table to be on disk.
@@ -148,6 +150,7 @@ struct Pending<C> {
     /// Queued settings changes.
     changes: Vec<C>,
     is_stopped: bool,
+    is_killed: bool,
 }
 
 /// Tables that could not be written, and why.
@@ -159,6 +162,9 @@ struct Work<C> {
     waiting: Vec<Waiter>,
     changes: Vec<C>,
     is_stopped: bool,
+    is_clean_stop: bool,
+    /// Whether the periodic writes are due ahead of their time.
+    is_requested: bool,
 }
 
 impl<C> Persister<C> {
@@ -174,6 +180,7 @@ impl<C> Persister<C> {
             pending: Mutex::new(Pending::new()),
             wake: Condvar::new(),
             rules: AtomicU64::default(),
+            rounds: Rounds::default(),
         }
     }
 
@@ -267,11 +274,26 @@ impl<C> Persister<C> {
         self.wake.notify_one();
     }
 
+    /// Like [`Persister::stop`], but only the changes that were reported are still written.
+    pub(crate) fn kill(&self) {
+        self.pending.lock().is_killed = true;
+        self.stop();
+    }
+
+    /// Makes the periodic writes due. The result tells whether they have ended.
+    pub(crate) fn request_round(&self) -> impl Fn() -> bool {
+        let pending = self.pending.lock();
+        let is_finished = self.rounds.request();
+        drop(pending);
+        self.wake.notify_one();
+        is_finished
+    }
+
     /// Waits for changes, or for the next periodic write.
     fn next(&self, until: Instant) -> Work<C> {
         let mut pending = self.pending.lock();
         while pending.dirty.is_empty() && pending.changes.is_empty() && !pending.is_stopped {
-            if self.wake.wait_until(&mut pending, until).timed_out() {
+            if self.rounds.is_requested() || self.wake.wait_until(&mut pending, until).timed_out() {
                 break;
             }
         }
@@ -280,6 +302,8 @@ impl<C> Persister<C> {
             waiting: std::mem::take(&mut pending.waiting),
             changes: std::mem::take(&mut pending.changes),
             is_stopped: pending.is_stopped,
+            is_clean_stop: pending.is_clean_stop(),
+            is_requested: self.rounds.begin(),
         };
         pending.writing.clone_from(&work.dirty);
         work
@@ -352,7 +376,12 @@ impl<C> Pending<C> {
             failures: Vec::new(),
             changes: Vec::new(),
             is_stopped: false,
+            is_killed: false,
         }
+    }
+
+    fn is_clean_stop(&self) -> bool {
+        self.is_stopped && !self.is_killed
     }
 
     fn mark(&mut self, table: Table) {
@@ -380,14 +409,14 @@ pub(crate) fn run<O: Owner>(persister: &Persister<O::Change>, owner: &O) {
                 .iter_mut()
                 .for_each(|next_write| next_write.due = next_write.due.min(persister.due(next_write.interval)));
         }
-        if work.is_stopped {
+        if work.is_clean_stop {
             work.dirty.extend(failures.iter().map(|(table, _)| *table));
             work.dirty.extend(schedules.iter().filter(|file| file.is_written_at_stop).map(|file| file.table));
             work.dirty.extend(next_writes.iter().map(|next| next.table).filter(|table| owner.take_dirty(*table)));
-        } else {
+        } else if !work.is_stopped {
             let now = Instant::now();
             work.dirty.extend(rewrites.iter().filter(|(_, due)| now >= *due).map(|(table, _)| *table));
-            for next_write in next_writes.iter_mut().filter(|next_write| now >= next_write.due) {
+            for next_write in next_writes.iter_mut().filter(|next_write| work.is_requested || now >= next_write.due) {
                 next_write.due = persister.due(next_write.interval);
                 work.dirty.extend(failures.iter().map(|(table, _)| *table));
                 if owner.take_dirty(next_write.table) {
@@ -405,6 +434,7 @@ pub(crate) fn run<O: Owner>(persister: &Persister<O::Change>, owner: &O) {
             }
         }
         persister.done(&work.dirty, work.waiting, &failures);
+        persister.rounds.finish();
         if work.is_stopped {
             return;
         }

@@ -25,7 +25,8 @@ async fn a_pulled_message_can_be_sent_back_for_retry() {
     let first = messages(&ok(&broker.peer, Pull::new("T", 2).request()).await).remove(0);
     ok(&broker.peer, send_back(first.commit_log_offset)).await;
     broker.clock.advance(2000);
-    until("the retry is due", async || pulled(&broker.peer, Pull::new("%RETRY%g", 0)).await == "0:a=2").await;
+    broker.rig.settle().await;
+    assert_eq!(pulled(&broker.peer, Pull::new("%RETRY%g", 0)).await, "0:a=2");
 }
 
 async fn ack(peer: &Peer, message: &PoppedMessage) {

@@ -64,7 +64,8 @@ impl Compacted {
     async fn with_history(change: impl FnOnce(&mut BrokerSettings)) -> Compacted {
         let broker = Compacted::new(change).await;
         broker.send(&HISTORY).await;
-        wait_for(&broker.peer, LATEST).await;
+        broker.rig.settle().await;
+        assert_eq!(content(&broker.peer).await, LATEST);
         broker.expire().await;
         broker
     }
@@ -145,7 +146,7 @@ async fn log_start(peer: &Peer) -> i64 {
 async fn pulled(peer: &Peer, mut pull: Pull<'_>) -> String {
     let mut all = Vec::new();
     loop {
-        let response = peer.pull(pull).await;
+        let response = peer.try_pull(pull).await;
         match response.header::<PullMessageResponseHeader>() {
             Ok(header) if header.next_begin_offset > pull.offset => pull.offset = header.next_begin_offset,
             _ => return all.join(" "),
@@ -185,7 +186,8 @@ async fn without_periodic_compaction_the_messages_are_still_saved_before_the_log
     assert_eq!(content(&broker.peer).await.split(' ').count(), HISTORY.len());
     broker.expire().await;
     // The log is deleted once it is copied, which may be before the copy is cleaned.
-    wait_for(&broker.peer, LATEST).await;
+    broker.rig.settle().await;
+    assert_eq!(content(&broker.peer).await, LATEST);
 }
 
 #[tokio::test]
@@ -199,7 +201,7 @@ async fn a_tombstone_removes_its_key_and_later_itself() {
     })
     .await;
     // A consumer still reaches the end of the queue.
-    let response = broker.peer.pull(Pull::new("T", 8)).await;
+    let response = broker.peer.try_pull(Pull::new("T", 8)).await;
     assert_eq!(response.header::<PullMessageResponseHeader>().unwrap().next_begin_offset, 9);
 }
 

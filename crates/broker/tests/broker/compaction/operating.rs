@@ -27,7 +27,7 @@ async fn the_default_counts_of_the_java_tool_do_not_change_a_compacted_topic() {
     let rig = Rig::new();
     let update = |count: &str| crate::group::create("T").field("readQueueNums", count).field("writeQueueNums", count);
     ok(&rig.peer(), update("16").field("attributes", COMPACTION)).await;
-    let java = Peer::speaking(rig.settings.server.listen_port, Language::JAVA);
+    let java = Peer::speaking(rig.addr(), Language::JAVA);
     assert!(java.call(update("8")).await.remark.unwrap_or_default().contains("give -r 16 -w 16"));
     ok(&java, update("16")).await;
     ok(&rig.peer(), update("8")).await;

@@ -42,7 +42,8 @@ async fn promote_after_deliveries(has_index: bool) {
     };
     send(["a=old", "b=old"]).await;
     master.clock.advance(3000);
-    until("the messages are delivered", async || count(&master.peer, "Plain").await == 2).await;
+    master.rig.settle().await;
+    assert_eq!(count(&master.peer, "Plain").await, 2);
     ok(&master.peer, keyed("a").property("TOMBSTONE", "true").request("deleted")).await;
     ok(&master.peer, put("b=new")).await;
     send(["c=1", "c=1"]).await;
@@ -52,7 +53,8 @@ async fn promote_after_deliveries(has_index: bool) {
 
     let peer = promote(&slave.rig).await;
     slave.clock.advance(60_000);
-    until("the ordinary topic has duplicates", async || count(&peer, "Plain").await == 6).await;
+    slave.rig.settle().await;
+    assert_eq!(count(&peer, "Plain").await, 6);
     wait_for(&peer, "2:deleted 3:b=new 5:c=1").await;
 }
 

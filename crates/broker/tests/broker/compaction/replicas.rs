@@ -60,8 +60,7 @@ async fn a_slave_that_is_promoted_before_its_copy_continues_the_queue_of_its_gro
     (master.rig.settings.store.broker_role, master.rig.settings.broker.broker_id) = (BrokerRole::Slave, 2);
     master.rig.settings.broker.slave_read_enable = true;
     master.start();
-    let (name_server, old) =
-        (raptormq_testkit::peer::Peer::new(names.namesrv_addr()), master.rig.broker().broker_addr());
+    let (name_server, old) = (Peer::new(names.namesrv_addr()), master.rig.broker().broker_addr());
     until("the old master is registered", async || {
         let brokers = name_server.call(Request::new(RequestCode::GET_BROKER_CLUSTER_INFO)).await.body;
         String::from_utf8_lossy(&brokers).contains(old)

@@ -23,7 +23,7 @@ async fn a_store_that_raptormq_has_run_on_opens_and_keeps_its_newer_state() {
     let mut rig = store.start();
     change_topic(&rig.peer(), "MetadataA").await;
     change_topic(&rig.peer(), "TimersA").await;
-    store.advance(&rig.peer(), 120_000).await;
+    store.advance(&rig, 120_000).await;
     rig.stop().await;
     store.settings.system.ignore_unsupported_store_data = false;
     store.start().stop().await;
@@ -58,7 +58,7 @@ async fn a_store_that_went_back_to_rocketmq_is_imported_again_without_repeating_
     change_topic(&peer, "MetadataA").await;
     change_topic(&peer, "New").await;
     assert_open_transaction_is_checked(&store, &peer).await;
-    store.advance(&peer, 120_000).await;
+    store.advance(&rig, 120_000).await;
     rig.stop().await;
     let before = store.state();
 

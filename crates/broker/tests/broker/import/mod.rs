@@ -137,13 +137,9 @@ impl JavaStore {
     }
 
     /// Moves the clock, and waits until the timer has delivered what is due.
-    async fn advance(&self, peer: &Peer, ms: i64) {
+    async fn advance(&self, rig: &Rig, ms: i64) {
         self.clock.advance(ms);
-        until("the timer is at the present", async || {
-            let response = peer.call(Request::new(RequestCode::GET_TIMER_CHECK_POINT)).await;
-            TimerCheckpoint::decode(&response.body).is_some_and(|of| of.progress.read_ms > self.clock.now_ms() - 1000)
-        })
-        .await;
+        rig.settle().await;
     }
 }
 
@@ -157,7 +153,7 @@ fn files_in(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 async fn read(peer: &Peer, topic: &str) -> Vec<String> {
-    bodies(&peer.pull(Pull::new(topic, 0)).await)
+    bodies(&peer.try_pull(Pull::new(topic, 0)).await)
 }
 
 async fn pop(peer: &Peer) -> Vec<(String, i32)> {
@@ -189,7 +185,7 @@ async fn assert_metadata(store: &JavaStore, peer: &Peer) {
 }
 
 async fn assert_open_transaction_is_checked(store: &JavaStore, peer: &Peer) {
-    let half = messages(&peer.pull(Pull::new(HALF_TOPIC, 0)).await).remove(0);
+    let half = messages(&peer.try_pull(Pull::new(HALF_TOPIC, 0)).await).remove(0);
     let group = half.property("PGROUP").unwrap();
     let producer_data_set = vec![ProducerData { group_name: group.into() }];
     peer.call(heartbeat_request(&HeartbeatData { client_id: "c".into(), producer_data_set, ..Default::default() }))
@@ -249,14 +245,14 @@ async fn assert_continues(name: &str, timer_topics: &[&str]) {
     );
     repeat_until("the ack is in the commit log", async || {
         store.clock.advance(10);
-        let timers = messages(&peer.pull(Pull::new("rmq_sys_wheel_timer", 0)).await);
+        let timers = messages(&peer.try_pull(Pull::new("rmq_sys_wheel_timer", 0)).await);
         timers
             .iter()
             .filter(|timer| timer.property("TAGS") == Some("ack"))
             .any(|ack| ack.body.starts_with(br#"{"ao":1,"#))
     })
     .await;
-    store.advance(&peer, 120_000).await;
+    store.advance(&rig, 120_000).await;
     let mut retried = Vec::new();
     repeat_until("the popped messages return", async || {
         retried.extend(pop(&peer).await);
@@ -266,7 +262,7 @@ async fn assert_continues(name: &str, timer_topics: &[&str]) {
     assert_eq!(retried, [("in flight".to_owned(), 1)]);
     let delivered = ["delivered", "last", "recalled by the next broker", "pending", "distant"];
     for (ms, count) in [(0, 4), (2 * DAY_MS, 5)] {
-        store.advance(&peer, ms).await;
+        store.advance(&rig, ms).await;
         for topic in timer_topics {
             assert_eq!(read(&peer, topic).await, delivered[..count], "{topic}");
         }
@@ -307,7 +303,7 @@ async fn the_empty_database_of_a_default_store_needs_no_import() {
     assert!(store.import().contains("nothing to import") && store.files() == before);
     fs::write(store.path("timerwheel.520"), "outdated").unwrap();
     let mut rig = store.start();
-    store.advance(&rig.peer(), 120_000).await;
+    store.advance(&rig, 120_000).await;
     assert_eq!(read(&rig.peer(), "TimersA").await, ["delivered", "last", "recalled by the next broker", "pending"]);
     rig.stop().await;
     assert!(!store.path("timerwheel.520").exists(), "RocketMQ would prefer the snapshot to the wheel");
@@ -412,7 +408,7 @@ async fn queues_whose_messages_have_expired_keep_their_offsets() {
         assert_eq!([&queues["MetadataA-0"], &queues["Later-0"]], [&json!([3, 3]), &json!([0, 1])]);
         fs::remove_file(store.path("raptormq.queues")).unwrap();
     }
-    assert_eq!(store.start().peer().send("MetadataA", "next").await.fields.get("queueOffset"), Some("3"));
+    assert_eq!(store.start().peer().try_send("MetadataA", "next").await.fields.get("queueOffset"), Some("3"));
 }
 
 #[test]

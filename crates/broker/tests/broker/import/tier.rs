@@ -62,7 +62,7 @@ async fn assert_served(store: &JavaStore) {
         end_timestamp: i64::MAX,
     };
     assert_eq!(messages(&peer.get(RequestCode::QUERY_MESSAGE, &query).await).len(), 1);
-    assert_eq!(peer.send("Idle", "new").await.fields.get("queueOffset"), Some("5"));
+    assert_eq!(peer.try_send("Idle", "new").await.fields.get("queueOffset"), Some("5"));
 }
 
 #[tokio::test]

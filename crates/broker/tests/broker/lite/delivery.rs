@@ -148,7 +148,7 @@ async fn a_dead_letter_leaves_its_lite_topic() {
     fixture.ok(Request::new(RequestCode::CONSUMER_SEND_MSG_BACK).header(&header)).await;
     fixture.ack(&failed).await;
     assert_eq!(fixture.consume("c").await, "a1");
-    let dead = fixture.peer.pull(Pull::new("%DLQ%g", 0)).await;
+    let dead = fixture.peer.try_pull(Pull::new("%DLQ%g", 0)).await;
     assert_eq!(bodies(&dead), ["a0"]);
     let properties = RecordView::parse(&dead.body).unwrap().properties();
     assert!(properties.contains("__LITE_TOPIC") && !properties.contains("INNER_MULTI"), "{properties}");
@@ -157,7 +157,7 @@ async fn a_dead_letter_leaves_its_lite_topic() {
 #[tokio::test]
 async fn invalid_pops_get_rocketmq_codes() {
     let fixture = subscribed("a0").await;
-    fixture.peer.send("Plain", "x").await;
+    fixture.peer.try_send("Plain", "x").await;
     fixture.ok(create_parent("Q")).await;
     let long = "x".repeat(1025);
     let usual = || wanted("c", 1);

@@ -98,14 +98,10 @@ async fn cluster_with_acting_masters() -> Cluster {
     builder.set("syncFromLastFile", "true").start().await.unwrap()
 }
 
-fn peer_at(address: &str) -> Peer {
-    Peer::new(address.rsplit(':').next().unwrap().parse().unwrap())
-}
-
 #[tokio::test]
 async fn a_new_slave_moves_no_group_past_the_messages_that_it_lacks() {
     let mut cluster = cluster_with_acting_masters().await;
-    let master = peer_at(cluster.broker_addr());
+    let master = Peer::new(cluster.broker_addr());
     let sends = ["a0", "a1", "b0"].map(|body| message(&body[..1]).request(body));
     for request in [create_parent("P"), create_group("g", &[])].into_iter().chain(sends) {
         assert!(master.call(request).await.is_success());
@@ -117,7 +113,7 @@ async fn a_new_slave_moves_no_group_past_the_messages_that_it_lacks() {
         assert!(master.call(request).await.is_success());
     }
     let slave = cluster.slave(1, &ACTING).await.unwrap();
-    let peer = peer_at(&slave.addr());
+    let peer = Peer::new(slave.addr());
     until("the slave has the offset", async || {
         let offsets = peer.call(Request::new(RequestCode::GET_ALL_CONSUMER_OFFSET)).await.body;
         String::from_utf8_lossy(&offsets).contains("$P$a@g")
@@ -129,7 +125,7 @@ async fn a_new_slave_moves_no_group_past_the_messages_that_it_lacks() {
     assert_eq!(peer.call(pop("c", 32)).await.code, ResponseCode::POLLING_TIMEOUT);
 
     cluster.restart_broker().await.unwrap();
-    let master = peer_at(cluster.broker_addr());
+    let master = Peer::new(cluster.broker_addr());
     assert!(master.call(subscribe("c", CompleteAdd, "a b")).await.is_success());
     assert_eq!(names_in(&master.call(pop("c", 32)).await), "a1 a2 b0 b1");
 }
@@ -137,13 +133,13 @@ async fn a_new_slave_moves_no_group_past_the_messages_that_it_lacks() {
 #[tokio::test]
 async fn an_acting_master_delivers_and_the_returning_master_continues_from_its_offsets() {
     let mut cluster = cluster_with_acting_masters().await;
-    let master = peer_at(cluster.broker_addr());
+    let master = Peer::new(cluster.broker_addr());
     for request in [create_parent("P"), create_group("g", &[]), message("a").request("a0"), message("a").request("a1")]
     {
         assert!(master.call(request).await.is_success());
     }
     let slave = cluster.slave(1, &ACTING).await.unwrap();
-    let peer = peer_at(&slave.addr());
+    let peer = Peer::new(slave.addr());
     let has_group = Request::new(RequestCode::TRIGGER_LITE_DISPATCH).field("group", "g");
     until("the slave has everything", async || {
         bodies(&peer.call(Pull::new("P", 0).request()).await).len() == 2
@@ -158,7 +154,7 @@ async fn an_acting_master_delivers_and_the_returning_master_continues_from_its_o
     assert!(peer.call(received[0].ack()).await.is_success());
 
     cluster.restart_broker().await.unwrap();
-    let master = peer_at(cluster.broker_addr());
+    let master = Peer::new(cluster.broker_addr());
     assert!(master.call(subscribe("c", CompleteAdd, "a")).await.is_success());
     assert_eq!(names_in(&master.call(pop("c", 32)).await), "a1");
     assert_eq!(peer.call(poll("c")).await.code, ResponseCode::SLAVE_NOT_AVAILABLE);

@@ -271,7 +271,7 @@ async fn a_group_that_is_rebound_or_made_a_wildcard_group_starts_without_subscri
 async fn invalid_changes_are_rejected_and_lose_nothing() {
     let fixture = Fixture::new(&[]).await;
     fixture.send("a0 b0").await;
-    fixture.peer.send("Plain", "x").await;
+    fixture.peer.try_send("Plain", "x").await;
     fixture.ok(create_parent("Q")).await;
     let disabled = SubscriptionGroupConfig { group_name: "off".into(), consume_enable: false, ..Default::default() };
     fixture.ok(put_group(&disabled)).await;

@@ -109,27 +109,23 @@ async fn requests_that_an_isolated_master_rejects_change_nothing() {
     assert_eq!(position(&peer, "a").await, Some((2, 3)));
 }
 
-fn peer_at(address: &str) -> Peer {
-    Peer::new(address.rsplit(':').next().unwrap().parse().unwrap())
-}
-
 #[tokio::test]
 async fn a_slave_copies_offsets_and_the_deletion_of_a_parent() {
     let cluster = Cluster::start().await.unwrap();
-    let master = peer_at(cluster.broker_addr());
+    let master = Peer::new(cluster.broker_addr());
     for request in setup().chain([reset("g", "P", None, -1), move_to("a", 2), to("b").request("b3")]) {
         ok(&master, request).await;
     }
     let mut slave = cluster.slave(1, &[]).await.unwrap();
-    wait_for(&peer_at(&slave.addr()), "a", Some((2, 3))).await;
-    wait_for(&peer_at(&slave.addr()), "b", Some((3, 4))).await;
+    wait_for(&Peer::new(slave.addr()), "a", Some((2, 3))).await;
+    wait_for(&Peer::new(slave.addr()), "b", Some((3, 4))).await;
     slave.stop().await;
     for request in [about(RequestCode::DELETE_TOPIC_IN_BROKER, "P"), parent(), to("b").request("x"), move_to("b", 1)] {
         ok(&master, request).await;
     }
     slave.start().await.unwrap();
-    wait_for(&peer_at(&slave.addr()), "b", Some((1, 1))).await;
-    wait_for(&peer_at(&slave.addr()), "a", None).await;
+    wait_for(&Peer::new(slave.addr()), "b", Some((1, 1))).await;
+    wait_for(&Peer::new(slave.addr()), "a", None).await;
     slave.stop().await;
     cluster.shutdown().await;
 }
@@ -175,7 +171,7 @@ async fn a_switch_by_hand_repeats_nothing() {
         (settings.store.broker_role, settings.broker.broker_id) = (BrokerRole::Slave, 1);
         settings.store.ha_master_address = format!("127.0.0.1:{}", master.settings.store.ha_listen_port);
     });
-    until("the slave follows", async || master.peer().send("T", "x").await.is_success()).await;
+    until("the slave follows", async || master.peer().try_send("T", "x").await.is_success()).await;
     let peer = prepared(&master).await;
     ok(&peer, move_to("a", 3)).await;
     ok(&peer, move_to("b", 2)).await;

@@ -32,7 +32,7 @@ async fn a_message_is_in_its_parent_and_its_lite_topic() {
     ok(&peer, Message::new("P").request("only in the parent")).await;
     assert_eq!(stored(&peer, "a").await, ["a0", "a1", "a2"]);
     assert_eq!(stored(&peer, "b").await, ["b0", "b1", "b2", "b3"]);
-    let all = messages(&peer.pull(Pull::new("P", 0)).await);
+    let all = messages(&peer.try_pull(Pull::new("P", 0)).await);
     let place = |at: usize| ["INNER_MULTI_DISPATCH", "INNER_MULTI_QUEUE_OFFSET"].map(|name| all[at].property(name));
     assert_eq!([place(2), place(6)], [[Some("%LMQ%$P$a"), Some("2")], [Some("%LMQ%$P$b"), Some("3")]]);
     assert_eq!(place(7), [None, None]);
@@ -55,7 +55,7 @@ async fn only_a_valid_name_sent_to_its_parent_makes_a_lite_topic() {
     let ordinary = Message::new("T").property("__LITE_TOPIC", "any text");
     ok(&peer, ordinary.request("plain")).await;
     ok(&peer, ordinary.property("INNER_MULTI_DISPATCH", "%LMQ%$P$a").request("copied")).await;
-    let found = messages(&peer.pull(Pull::new("T", 0)).await);
+    let found = messages(&peer.try_pull(Pull::new("T", 0)).await);
     assert_eq!(found.iter().map(|one| one.property("__LITE_TOPIC")).collect::<Vec<_>>(), [Some("any text"); 2]);
     assert_eq!(broker_info(&peer).await.current_lmq_num, 0);
     assert_eq!(offset(&peer.call(about(RequestCode::GET_MAX_OFFSET, "P")).await), 0);
@@ -133,7 +133,7 @@ async fn a_priority_selects_the_queue_of_a_priority_topic() {
         assert_illegal(&peer, with("R", priority).request("x"), "expected a number from 0").await;
     }
     for (queue_id, kept) in [(2, Some("9")), (1, None)] {
-        let first = &messages(&peer.pull(Pull { queue_id, ..Pull::new("R", 0) }).await)[0];
+        let first = &messages(&peer.try_pull(Pull { queue_id, ..Pull::new("R", 0) }).await)[0];
         assert_eq!(first.property("_SYS_MSG_PRIORITY_"), kept);
     }
 }
@@ -151,7 +151,7 @@ async fn an_lmq_that_is_only_named_like_a_lite_topic_works_as_before() {
         for lmq in ["%LMQ%$device$1", "%LMQ%$T$2"] {
             assert_eq!(offset(&peer.call(about(RequestCode::GET_MAX_OFFSET, lmq)).await), i64::from(is_enabled));
             if is_enabled {
-                assert_eq!(bodies(&peer.pull(Pull::new(lmq, 0)).await), ["x"]);
+                assert_eq!(bodies(&peer.try_pull(Pull::new(lmq, 0)).await), ["x"]);
             }
         }
     }

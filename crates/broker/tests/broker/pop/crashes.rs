@@ -148,7 +148,7 @@ async fn set_free_bytes(popper: &Popper, disk: &MemoryDisk, free_bytes: u64) {
     disk.set_usage(Path::new(ROOT), Usage { total_bytes: 1 << 40, used_bytes: (1 << 40) - free_bytes, free_bytes });
     repeat_until("the store has noticed", async || {
         popper.clock.advance(10);
-        popper.peer.send("Other", "x").await.is_success() == (free_bytes >= 1 << 39)
+        popper.peer.try_send("Other", "x").await.is_success() == (free_bytes >= 1 << 39)
     })
     .await;
 }
@@ -158,7 +158,7 @@ async fn a_checkpoint_that_a_full_disk_rejects_holds_back_its_own_queue_only() {
     for order in [false, true] {
         let disk = MemoryDisk::default();
         let mut popper = on(&disk, still_clock(), 6).await;
-        popper.peer.send("Other", "x").await;
+        popper.peer.try_send("Other", "x").await;
         // The commit log rejects appends, but the offsets file still fits.
         set_free_bytes(&popper, &disk, 1 << 35).await;
         let slow = PopMessageRequestHeader { consumer_group: "slow", invisible_time: DAY_MS, ..wanted(1) };
@@ -183,7 +183,7 @@ async fn a_checkpoint_that_a_full_disk_rejects_holds_back_its_own_queue_only() {
 async fn a_cold_disk_is_read_and_a_full_one_bounds_the_checkpoints_and_loses_none() {
     let disk = MemoryDisk::default();
     let mut popper = on(&disk, still_clock(), 60).await;
-    popper.peer.send("Other", "x").await;
+    popper.peer.try_send("Other", "x").await;
     popper.restart().await;
     disk.set_cold(true);
     set_free_bytes(&popper, &disk, 0).await;
@@ -211,7 +211,7 @@ async fn late_acks_of_ordered_messages_that_a_power_loss_took_skip_no_new_ones()
     std::fs::copy(from, to).unwrap();
     after.rig.start();
     after.peer = after.rig.peer();
-    assert!(after.peer.send("T", "new").await.is_success());
+    assert!(after.peer.try_send("T", "new").await.is_success());
     for got in &held {
         after.ack(got).await;
     }

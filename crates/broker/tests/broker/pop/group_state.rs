@@ -206,7 +206,7 @@ async fn pull_retries_reach_the_pops_of_their_topic_once_no_member_pulls() {
     let got = popper.next().await;
     assert_eq!((&*names(&got), got[0].topic), ("failed", RETRY));
     popper.ack(&got[0]).await;
-    assert_eq!(bodies(&popper.peer.pull(Pull::new("%DLQ%g", 0)).await), ["lost"]);
+    assert_eq!(bodies(&popper.peer.try_pull(Pull::new("%DLQ%g", 0)).await), ["lost"]);
 
     // A resent dead letter of a pop names the pop retry topic.
     popper.restart().await;
@@ -228,7 +228,7 @@ async fn retries_of_a_topic_that_the_group_pulls_stay_until_it_pops_that_topic()
     let fields = format!("consumerGroup=g topic={PULL_RETRY} queueId=0");
     let committed = async || offset(&popper.call(RequestCode::QUERY_CONSUMER_OFFSET, &fields).await);
     until("the offset has passed the moved retry", async || committed().await == 2).await;
-    let mut left = bodies(&popper.peer.pull(Pull::new(PULL_RETRY, 2)).await);
+    let mut left = bodies(&popper.peer.try_pull(Pull::new(PULL_RETRY, 2)).await);
     left.sort();
     assert_eq!(left, ["u1", "u2"]);
 
@@ -256,7 +256,7 @@ async fn a_group_that_pulls_again_gets_its_unacknowledged_pops_as_retries() {
         popper.end_of(PULL_RETRY).await > 0
     })
     .await;
-    let retries = messages(&popper.peer.pull(Pull::new(PULL_RETRY, 0)).await);
+    let retries = messages(&popper.peer.try_pull(Pull::new(PULL_RETRY, 0)).await);
     let facts = Vec::from_iter(retries.iter().map(|it| (&it.body[..], it.property("RETRY_TOPIC"), it.reconsume_times)));
     assert_eq!(facts, [(&b"1"[..], Some("T"), 1)]);
     assert_eq!(names(&popper.pop(32).await), "");

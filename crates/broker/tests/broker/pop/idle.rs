@@ -5,10 +5,11 @@ use super::*;
 impl Popper {
     /// Advances the clock until idle cursors were evicted, which shows when an ended ordered pop leaves its file.
     async fn evict(&self) {
-        self.peer.send("Ordered", "x").await;
+        self.peer.try_send("Ordered", "x").await;
         let ordered = pop(&self.peer, PopMessageRequestHeader { topic: "Ordered", order: true, ..wanted(1) }).await;
         self.ack(&PoppedMessage { topic: "Ordered", ..ordered[0].clone() }).await;
-        until("the ordered pop is persisted", async || self.order_file().contains("Ordered@g")).await;
+        self.rig.settle().await;
+        assert!(self.order_file().contains("Ordered@g"));
         repeat_until("the ordered pop is dropped", async || {
             self.clock.advance(10_000);
             !self.order_file().contains("Ordered@g")
@@ -45,7 +46,7 @@ async fn an_acknowledged_receipt_is_still_recognized_after_an_eviction() {
     popper.stored(2).await;
     popper.evict().await;
     popper.change(&got[0], 0).await;
-    popper.peer.send("T", "2").await;
+    popper.peer.try_send("T", "2").await;
     assert_eq!(names(&popper.after(INVISIBLE_MS).await), "2");
 }
 

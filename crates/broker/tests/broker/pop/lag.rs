@@ -34,7 +34,7 @@ async fn a_message_that_hangs_shows_its_own_age_while_later_ones_are_acknowledge
     popper.clock.advance(4000);
     // Its checkpoint is in the log now.
     popper.stored(1).await;
-    popper.peer.send("T", "later").await;
+    popper.peer.try_send("T", "later").await;
     let later = popper.pop(1).await.remove(0);
     assert_eq!(popper.in_flight_and_age().await, (2, 4000));
     popper.ack(&later).await;
@@ -50,7 +50,7 @@ async fn a_message_that_hangs_shows_its_own_age_while_later_ones_are_acknowledge
 async fn a_fifo_message_is_in_flight_until_its_ack() {
     let popper = Popper::new(1, metrics::serve).await;
     popper.clock.advance(3000);
-    popper.peer.send("T", "later").await;
+    popper.peer.try_send("T", "later").await;
     let got = pop(&popper.peer, PopMessageRequestHeader { order: true, ..wanted(2) }).await;
     popper.clock.advance(1000);
     assert_eq!(popper.in_flight_and_age().await, (2, 4000));
@@ -76,7 +76,7 @@ async fn a_dead_letter_from_a_pop_retry_topic_counts_for_its_origin() {
     let popper = Popper::new(1, metrics::serve).await;
     popper.pop(1).await;
     assert_eq!(names(&popper.after(INVISIBLE_MS).await), "0");
-    let retries = popper.peer.pull(Pull::new(RETRY, 0)).await;
+    let retries = popper.peer.try_pull(Pull::new(RETRY, 0)).await;
     let log_offset = raptormq_protocol::message::record::RecordView::parse(&retries.body).unwrap().log_offset;
     popper.call(RequestCode::CONSUMER_SEND_MSG_BACK, &format!("group=g offset={log_offset} delayLevel=-1")).await;
     let page = metrics::get(&popper.rig, "/metrics").1;

@@ -119,7 +119,7 @@ async fn deleting_a_topic_or_group_discards_its_pops() {
     assert_eq!(names(&popper.after(INVISIBLE_MS).await), "0 1");
     popper.call(RequestCode::DELETE_TOPIC_IN_BROKER, "topic=T").await;
     assert!(!popper.rig.persisted("topics.json").contains(RETRY));
-    popper.peer.send("T", "new").await;
+    popper.peer.try_send("T", "new").await;
     assert_eq!(names(&popper.after(DAY_MS).await), "new");
     popper.call(RequestCode::DELETE_SUBSCRIPTIONGROUP, "groupName=g cleanOffset=true").await;
     assert_eq!(names(&popper.after(DAY_MS).await), "new");
@@ -187,7 +187,8 @@ async fn a_slave_that_becomes_master_continues_with_the_log_and_the_offsets() {
     });
     let mut slave = Popper::at(rig, master.clock.clone(), 0).await;
     until("checkpoint and ack are at the slave", async || slave.end_of(TIMER).await == 2).await;
-    until("the offset is persisted", async || master.rig.persisted("consumerOffset.json").contains("{0:3,")).await;
+    master.rig.settle().await;
+    assert!(master.rig.persisted("consumerOffset.json").contains("{0:3,"));
     slave.rig.stop().await;
     // Copy the metadata files by hand: without a name server, the slave does not fetch them.
     for name in ["topics.json", "subscriptionGroup.json", "consumerOffset.json"] {
@@ -253,7 +254,7 @@ async fn pops_and_pulls_leave_out_the_retries_of_groups_that_share_their_retry_t
     assert!(popper.peer.call(pulled.request("pulled")).await.is_success());
     let popping = [("a", "b_c"), ("a_b", "c")];
     for (group, topic) in popping {
-        popper.peer.send(topic, topic).await;
+        popper.peer.try_send(topic, topic).await;
         assert_eq!(names(&pop(&popper.peer, of(group, topic)).await), topic);
     }
     repeat_until("both retries are stored", async || {
@@ -263,21 +264,21 @@ async fn pops_and_pulls_leave_out_the_retries_of_groups_that_share_their_retry_t
     .await;
     let pull = |group, offset| Pull { group, ..Pull::new("%RETRY%a_b_c", offset) };
     for (group, expected) in [("a_b_c", "pulled"), ("a", "b_c"), ("a_b", "c")] {
-        assert_eq!(bodies(&popper.peer.pull(pull(group, 0)).await), [expected]);
+        assert_eq!(bodies(&popper.peer.try_pull(pull(group, 0)).await), [expected]);
     }
-    assert_eq!(bodies(&popper.peer.pull(pull("tool", 0)).await).len(), 3);
+    assert_eq!(bodies(&popper.peer.try_pull(pull("tool", 0)).await).len(), 3);
     for (group, topic) in popping {
         assert_eq!(names(&pop(&popper.peer, of(group, topic)).await), topic);
     }
 
     let of_a = Message::new("%RETRY%a_b_c").property("ORIGIN_GROUP", "a");
-    let (woken, _) = tokio::join!(popper.peer.pull(pull("a_b_c", 3).waiting(60_000)), async {
+    let (woken, _) = tokio::join!(popper.peer.try_pull(pull("a_b_c", 3).waiting(60_000)), async {
         popper.peer.wait_for_suspended(1).await;
         popper.peer.call(of_a.request("foreign")).await
     });
     assert_eq!(woken.code, ResponseCode::PULL_RETRY_IMMEDIATELY);
     assert!(popper.peer.call(of_a.property("RETRY_TOPIC", "T").request("forwarded")).await.is_success());
-    assert_eq!(bodies(&popper.peer.pull(pull("a_b_c", 3)).await), ["forwarded"]);
+    assert_eq!(bodies(&popper.peer.try_pull(pull("a_b_c", 3)).await), ["forwarded"]);
 
     // RocketMQ 5.3.3 does not name the group. Where no other group pops, the message is not left out.
     for (group, topic, offset, expected) in
@@ -287,7 +288,7 @@ async fn pops_and_pulls_leave_out_the_retries_of_groups_that_share_their_retry_t
         let popped = Message::new(topic).property("1ST_POP_TIME", "1");
         assert!(popper.peer.call(popped.request("popped")).await.is_success());
         assert!(popper.peer.call(popped.property("RETRY_TOPIC", "T").request("own")).await.is_success());
-        assert_eq!(bodies(&popper.peer.pull(Pull { group, ..Pull::new(topic, offset) }).await).join(" "), expected);
+        assert_eq!(bodies(&popper.peer.try_pull(Pull { group, ..Pull::new(topic, offset) }).await).join(" "), expected);
     }
 }
 

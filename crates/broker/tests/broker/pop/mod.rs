@@ -121,7 +121,7 @@ impl Popper {
     async fn at(rig: Rig, clock: Arc<ManualClock>, count: usize) -> Popper {
         let peer = rig.peer();
         for number in 0..count {
-            assert!(peer.send("T", &number.to_string()).await.is_success());
+            assert!(peer.try_send("T", &number.to_string()).await.is_success());
         }
         Popper { rig, peer, clock }
     }
@@ -172,16 +172,12 @@ impl Popper {
         .await;
     }
 
-    /// Advances the clock, and pops whatever is due with an invisible time of one day. A message of another topic, due
-    /// slightly later, shows that everything before it was revived.
+    /// Advances the clock, and pops whatever is due with an invisible time of one day.
     async fn after(&self, ms: i64) -> Vec<PoppedMessage> {
-        let marker = |invisible_time| PopMessageRequestHeader { topic: "Marker", invisible_time, ..wanted(1) };
-        self.clock.advance(ms);
-        self.peer.send("Marker", "x").await;
-        // Revive the marker twice, so that the revive queues after its own in the first round have been processed too.
-        for invisible_ms in [0, 0, 3 * DAY_MS] {
-            self.clock.advance(3000);
-            until("the marker comes", async || !pop(&self.peer, marker(invisible_ms)).await.is_empty()).await;
+        // A checkpoint that is written late still needs the end of a timer slot, and the grace period for acks.
+        for step_ms in [ms + 3000, 6000] {
+            self.clock.advance(step_ms);
+            self.rig.settle().await;
         }
         pop(&self.peer, PopMessageRequestHeader { invisible_time: DAY_MS, ..wanted(32) }).await
     }

@@ -29,7 +29,7 @@ async fn a_checkpoint_of_a_deleted_topic_revives_no_message_of_the_new_one() {
     let popper = Popper::new(2, |_| ()).await;
     pop_written(&popper, 2).await;
     popper.call(RequestCode::DELETE_TOPIC_IN_BROKER, "topic=T").await;
-    popper.peer.send("T", "new").await;
+    popper.peer.try_send("T", "new").await;
     popper.ack(&popper.pop(1).await[0]).await;
     assert_eq!(names(&popper.after(INVISIBLE_MS).await), "");
 }
@@ -64,14 +64,10 @@ async fn a_checkpoint_keeps_the_file_of_its_message() {
     let popper = Popper::at(rig, clock, 0).await;
     // The message is in the second file, and its checkpoint in the third.
     for (topic, body) in [("Other", &*large), ("Other", &large), ("T", "fails"), ("Other", &large)] {
-        assert!(popper.peer.send(topic, body).await.is_success());
+        assert!(popper.peer.try_send(topic, body).await.is_success());
     }
     pop_written(&popper, 1).await;
-    let check = popper.rig.directory.path().join("store/config/timercheck");
-    until("the timer has flushed the checkpoint", async || {
-        std::fs::read(&check).is_ok_and(|bytes| bytes[24..32] == 1_i64.to_be_bytes())
-    })
-    .await;
+    popper.rig.settle().await;
     let files = popper.rig.directory.path().join("store/commitlog");
     for entry in std::fs::read_dir(&files).unwrap() {
         let long_ago = SystemTime::now() - Duration::from_secs(73 * 3600);
@@ -112,6 +108,7 @@ async fn checkpoints_are_revived_after_the_cluster_was_renamed() {
     popper.rig.settings.broker.broker_cluster_name = "Renamed".into();
     popper.restart().await;
     popper.ack(&waiting[0]).await;
-    until("the ack is written", async || popper.end_of(TIMER).await == 2).await;
+    popper.rig.settle().await;
+    assert_eq!(popper.end_of(TIMER).await, 2);
     assert_eq!(names(&popper.after(INVISIBLE_MS).await), "0 2");
 }

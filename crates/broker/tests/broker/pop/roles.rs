@@ -97,9 +97,9 @@ async fn pair() -> (Rig, Rig) {
         settings.store.ha_master_address = format!("127.0.0.1:{}", master.settings.store.ha_listen_port);
     });
     let peer = master.peer();
-    until("the slave follows", async || peer.send("Other", "x").await.is_success()).await;
+    until("the slave follows", async || peer.try_send("Other", "x").await.is_success()).await;
     for body in ["0", "1", "2", "3"] {
-        assert!(peer.send("T", body).await.is_success());
+        assert!(peer.try_send("T", body).await.is_success());
     }
     (master, slave)
 }
@@ -123,7 +123,7 @@ async fn a_group_that_has_just_started_at_the_end_continues_from_there_at_a_prom
     let peer = master.peer();
     assert_eq!(names(&pop(&peer, from_end()).await), "3");
     for body in ["4", "5"] {
-        assert!(peer.send("T", body).await.is_success());
+        assert!(peer.try_send("T", body).await.is_success());
     }
     assert_eq!(names(&pop(&peer, from_end()).await), "4 5");
     master.kill();

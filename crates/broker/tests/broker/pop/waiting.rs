@@ -100,7 +100,7 @@ async fn notifications_and_clients_that_left_take_nothing_and_a_deleted_topic_en
         }
         leaving.disconnect();
         popper.are_waiting(0).await;
-        popper.peer.send("T", "1").await
+        popper.peer.try_send("T", "1").await
     });
     assert_eq!(told.fields.get("hasMsg"), Some("true"));
     assert_eq!(names(&popper.pop(1).await), "1");
@@ -122,6 +122,6 @@ async fn a_notification_applies_its_tag_filter_to_a_short_backlog() {
     assert!(has_messages("*").await && !has_messages("A").await);
     popper.peer.call(Message::new("T").property("TAGS", "A").request("x")).await;
     assert!(has_messages("A").await && !has_messages("B").await);
-    popper.peer.send("T", "fifth").await;
+    popper.peer.try_send("T", "fifth").await;
     assert!(has_messages("B").await);
 }

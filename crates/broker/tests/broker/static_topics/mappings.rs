@@ -65,7 +65,7 @@ async fn a_slave_copies_the_mapping_and_uses_it_when_promoted() {
     ok(&peer, Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("brokerRole=ASYNC_MASTER\nbrokerId=0")).await;
     until("it is the master", async || peer.runtime().await["brokerActive"] == "true").await;
     assert_eq!(ok(&peer, message().request("x")).await.fields.get("queueOffset"), Some("10001"));
-    assert_eq!(bodies(&peer.pull(pull(2)).await), ["0.2"]);
+    assert_eq!(bodies(&peer.try_pull(pull(2)).await), ["0.2"]);
 }
 
 #[tokio::test]

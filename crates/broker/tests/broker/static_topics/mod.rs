@@ -53,7 +53,7 @@ impl Pair {
         for broker in [A, B] {
             pair.publish(broker).await;
             // Pulls create the group; commits need it.
-            let _ = pair.peers[broker].pull(Pull::new("TBW102", 0)).await;
+            let _ = pair.peers[broker].try_pull(Pull::new("TBW102", 0)).await;
         }
         pair.wait_for_route(|route| route.broker_datas.len() == 2).await;
         pair
@@ -110,7 +110,7 @@ impl Pair {
     }
 
     fn name_server(&self) -> Peer {
-        Peer::new(self.names.namesrv_addr().rsplit(':').next().unwrap().parse().unwrap())
+        Peer::new(self.names.namesrv_addr())
     }
 
     async fn route(&self) -> TopicRouteData {

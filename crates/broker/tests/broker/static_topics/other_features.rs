@@ -144,7 +144,8 @@ async fn the_gap_of_a_restored_broker_does_not_reach_into_the_next_item() {
     pair.fill_and_move().await;
     assert_eq!(pair.send("1.0").await, 10_000);
     ok(&pair.peers[B], commit(3)).await;
-    until("the log is uploaded", async || pair.peers[A].runtime().await["tieredStoreLagBytes"] == "0").await;
+    pair.rigs[A].settle().await;
+    assert_eq!(pair.peers[A].runtime().await["tieredStoreLagBytes"], "0");
     pair.rigs[A].stop().await;
     std::fs::remove_dir_all(pair.rigs[A].store_path("")).unwrap();
     let (settings, disk) = (pair.rigs[A].settings.clone(), std::sync::Arc::new(raptormq_store::disk::real::RealDisk));
@@ -181,7 +182,7 @@ async fn a_silent_broker_fails_only_the_requests_for_its_messages() {
         assert!(response.remark.unwrap().starts_with("a request to silent, which has earlier messages"));
     }
     ok(leader, message().request("new")).await;
-    assert_eq!(bodies(&leader.pull(pull(10_000)).await), ["new"]);
+    assert_eq!(bodies(&leader.try_pull(pull(10_000)).await), ["new"]);
     ok(leader, commit(10_001)).await;
     assert_eq!(offset(&leader.call(about(RequestCode::QUERY_CONSUMER_OFFSET)).await), 10_001);
 }

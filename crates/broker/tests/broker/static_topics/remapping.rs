@@ -57,7 +57,7 @@ async fn during_a_move_the_new_leader_takes_sends_and_consumers_wait_at_the_old_
         pair.peers[A].wait_for_suspended(1).await;
         pair.begin_move().await;
     };
-    let (ended, ()) = tokio::join!(peer.pull(pull(1).waiting(3_600_000)), moving);
+    let (ended, ()) = tokio::join!(peer.try_pull(pull(1).waiting(3_600_000)), moving);
     assert_eq!(summary(&ended), (19, [1, 0, 1, 0]));
     assert_eq!(pair.send("new").await, -1);
     assert_eq!(summary(&pair.at_leader(pull(1).waiting(50_000).request()).await), (19, [1, 0, 1, 0]));
@@ -76,7 +76,7 @@ async fn moves_under_load_lose_and_reorder_nothing() {
         let ports = [A, B].map(|broker| pair.rigs[broker].settings.server.listen_port);
         let (counts, is_done) = (RefCell::new([0; 4]), Cell::new(false));
         let produce = async |producer: usize| {
-            let (peers, mut broker) = (ports.map(Peer::new), A);
+            let (peers, mut broker) = (ports.map(loopback).map(Peer::new), A);
             while !is_done.get() {
                 let number = counts.borrow()[producer];
                 match peers[broker].call(message().request(&format!("{producer} {number}"))).await.code {
@@ -97,10 +97,10 @@ async fn moves_under_load_lose_and_reorder_nothing() {
             is_done.set(true);
         };
         let consume = async {
-            let (peers, mut broker, mut next, mut seen) = (ports.map(Peer::new), A, 0, [0; 4]);
+            let (peers, mut broker, mut next, mut seen) = (ports.map(loopback).map(Peer::new), A, 0, [0; 4]);
             // A send that is in flight at the end is counted before its producer stops.
             while !is_done.get() || seen != *counts.borrow() {
-                let response = peers[broker].pull(pull(next).waiting(20)).await;
+                let response = peers[broker].try_pull(pull(next).waiting(20)).await;
                 if response.code == ResponseCode::NOT_LEADER_FOR_QUEUE {
                     broker = 1 - broker;
                     continue;
@@ -159,17 +159,17 @@ async fn a_send_does_not_create_a_static_or_compacted_topic_that_the_broker_has_
     let wiped = Rig::with(|settings| in_cluster(settings, &pair.names, NAMES[A]));
     let peer = wiped.peer();
     for topic in ["T", TOPIC] {
-        let response = peer.send(topic, "old route").await;
+        let response = peer.try_send(topic, "old route").await;
         assert_eq!(response.code, ResponseCode::TOPIC_NOT_EXIST);
         assert!(response.remark.unwrap().contains("compacted or static"));
     }
-    assert!(peer.send("Other", "x").await.is_success());
+    assert!(peer.try_send("Other", "x").await.is_success());
 
     ok(&pair.name_server(), Request::new(RequestCode::DELETE_TOPIC_IN_NAMESRV).field("topic", "T")).await;
     // This causes a registration.
-    assert!(peer.send("Another", "x").await.is_success());
-    until("the name is free", async || peer.send("T", "x").await.is_success()).await;
-    assert!(!peer.send(TOPIC, "x").await.is_success());
+    assert!(peer.try_send("Another", "x").await.is_success());
+    until("the name is free", async || peer.try_send("T", "x").await.is_success()).await;
+    assert!(!peer.try_send(TOPIC, "x").await.is_success());
 }
 
 /// Acknowledged messages are invisible too, after a restart with an old confirm offset.

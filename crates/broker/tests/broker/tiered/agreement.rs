@@ -48,7 +48,7 @@ async fn a_stale_slave_continues_after_the_bucket_when_it_is_promoted_or_started
         slave.start();
         let peer = if is_promoted { promote(&slave).await } else { slave.peer() };
         until("a send is accepted", async || peer.call(numbered(6)).await.is_success()).await;
-        assert_eq!(bodies(&peer.pull(Pull::new("Late", 0)).await), ["late"]);
+        assert_eq!(bodies(&peer.try_pull(Pull::new("Late", 0)).await), ["late"]);
         delete_to(&peer, &master.clock, roll(&peer).await).await;
         assert_eq!(read_all(&peer).await, numbers(0..7));
     }
@@ -70,7 +70,7 @@ async fn a_stale_slave_does_not_revive_a_topic_that_was_deleted_meanwhile() {
     let peer = slave.peer();
     until("a send is accepted", async || peer.call(numbered(3)).await.is_success()).await;
     ok(&peer, Message::new("Gone").request("new")).await;
-    assert_eq!(bodies(&peer.pull(Pull::new("Gone", 0)).await), ["new"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("Gone", 0)).await), ["new"]);
 }
 
 #[tokio::test]
@@ -157,7 +157,7 @@ async fn a_master_copies_from_its_slave_what_neither_its_log_nor_the_bucket_has(
         master.bucket.disconnect();
         master.send(2..3).await;
         catch_up(&slave, &master).await;
-        master.rig.crash().await;
+        master.rig.kill();
         master.bucket.connect();
 
         backup.put_back(&master.rig);
@@ -368,7 +368,7 @@ async fn a_bucket_from_a_backup_is_continued_without_the_topics_that_were_delete
     assert_eq!(read_all(&peer).await, ["0", "1", "2", "5"]);
     ok(&peer, Message::new("Gone").request("new")).await;
     let start = offset(&peer.call(about(RequestCode::GET_MIN_OFFSET, "Gone")).await);
-    assert_eq!(bodies(&peer.pull(Pull::new("Gone", start)).await), ["new"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("Gone", start)).await), ["new"]);
 }
 
 #[tokio::test]

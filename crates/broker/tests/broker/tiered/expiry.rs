@@ -83,7 +83,7 @@ async fn a_topic_outlives_the_default_retention_and_space_returns_after_it() {
     .await;
     tiered.clock.advance(74 * HOUR_MS);
     tiered.evict().await;
-    assert_eq!(bodies(&peer.pull(Pull::new("Short", 0)).await), [""; 0]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("Short", 0)).await), [""; 0]);
     assert_eq!(pull_all(peer, Pull::new("T", 0).header()).await, numbers(0..2));
     repeat_until("the object is rewritten", async || {
         tiered.clock.advance(10_000);
@@ -128,7 +128,7 @@ async fn a_shortening_is_announced_and_can_be_undone() {
     for (shorten, raise) in [(default(30), default(720)), (reserve(30), reserve(720))] {
         let remark = ok(&tiered.peer, shorten).await.remark.unwrap();
         assert!(remark.contains("shortened to 30 h: up to") && remark.contains("from the bucket after"), "{remark}");
-        assert_eq!(bodies(&tiered.peer.pull(Pull::new("T", 0)).await), [""; 0]);
+        assert_eq!(bodies(&tiered.peer.try_pull(Pull::new("T", 0)).await), [""; 0]);
         tiered.restart().await;
         assert!(ok(&tiered.peer, raise).await.remark.is_none_or(|remark| !remark.contains("shortened")));
         until("the messages are back", async || read_from_start(&tiered.peer).await == numbers(0..3)).await;

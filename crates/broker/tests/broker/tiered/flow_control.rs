@@ -10,7 +10,7 @@ async fn a_group_over_its_threshold_gets_local_messages_but_no_archived_ones() {
     tiered.send(3..4).await;
     configure(peer, "coldDataFlowControlEnable=true\ncgColdReadThreshold=1").await;
     peer.heartbeat("c", &[("push", &[("T", "*")])]).await;
-    let pull = |offset| peer.pull(Pull { group: "push", ..Pull::new("T", offset) });
+    let pull = |offset| peer.try_pull(Pull { group: "push", ..Pull::new("T", offset) });
     assert_eq!(bodies(&pull(0).await)[0], "0");
     assert_eq!(pull(0).await.code, ResponseCode::SYSTEM_BUSY);
     assert_eq!(bodies(&pull(3).await), ["3"]);

@@ -186,17 +186,6 @@ impl Backup {
     }
 }
 
-/// Without `cp`: until a child process has started, it holds the store locks of the other tests.
-fn copy_directory(from: &Path, to: &Path) {
-    std::fs::create_dir(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
-        match entry.path().is_dir() {
-            true => copy_directory(&entry.path(), &to.join(entry.file_name())),
-            false => drop(std::fs::copy(entry.path(), to.join(entry.file_name())).unwrap()),
-        }
-    }
-}
-
 /// By this clock every log file is old enough to be deleted.
 pub(crate) fn clock_ahead() -> Arc<ManualClock> {
     let clock = still_clock();

@@ -16,7 +16,7 @@ async fn reads_fail_and_local_traffic_goes_on_until_the_bucket_returns() {
     peer.heartbeat("client", &[("g", &[("T", "*")])]).await;
     ok(peer, commit(1)).await;
     let failed = tokio::join!(
-        peer.pull(Pull::new("T", 0)),
+        peer.try_pull(Pull::new("T", 0)),
         peer.call(Request::new(RequestCode::POP_MESSAGE).header(&wanted(32))),
         peer.call(view(&sent[0])),
         peer.call(send_back(log_offset(&sent[0]))),
@@ -27,7 +27,7 @@ async fn reads_fail_and_local_traffic_goes_on_until_the_bucket_returns() {
     assert_eq!([failed.2.code, failed.3.code, failed.4.code, failed.5.code], [ResponseCode::SYSTEM_BUSY; 4]);
     assert_eq!(min_offset(peer).await, 0);
     assert_eq!(offset(&peer.call(about(RequestCode::QUERY_CONSUMER_OFFSET, "T")).await), 1);
-    assert_eq!(bodies(&peer.pull(Pull::new("T", 3)).await), ["3"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new("T", 3)).await), ["3"]);
     for code in [
         RequestCode::GET_TOPIC_STATS_INFO,
         RequestCode::GET_CONSUME_STATS,
@@ -79,7 +79,7 @@ async fn a_corrupt_object_is_an_error_until_it_is_repaired() {
     let mut corrupt = content.clone();
     corrupt[position(&content).unwrap()] = b'P';
     std::fs::write(&path, corrupt).unwrap();
-    assert_eq!(tiered.peer.pull(Pull::new("T", 0)).await.code, ResponseCode::SYSTEM_ERROR);
+    assert_eq!(tiered.peer.try_pull(Pull::new("T", 0)).await.code, ResponseCode::SYSTEM_ERROR);
     std::fs::write(&path, content).unwrap();
     assert_eq!(read_all(&tiered.peer).await, ["precious"]);
 }

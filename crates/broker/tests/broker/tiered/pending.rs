@@ -3,9 +3,8 @@
 use raptormq_config::BrokerRole;
 use raptormq_protocol::heartbeat::{HeartbeatData, ProducerData};
 use raptormq_protocol::message::sys_flag;
+use raptormq_store::disk::Usage;
 use raptormq_store::disk::memory::MemoryDisk;
-use raptormq_store::disk::{Disk as _, Usage};
-use raptormq_store::timer::TimerCheckpoint;
 
 use super::replicas::{catch_up, registered_pair};
 use super::*;
@@ -80,12 +79,7 @@ impl OnSmallDisk {
             ok(&self.peer, request).await;
         }
         // On this disk the timer's first flush is slow, and a deletion does not wait long for a count.
-        let path = Path::new(&self.rig.settings.store.store_path_root_dir).join("config/timercheck");
-        until("the timer is flushed", async || {
-            let checkpoint = self.disk.read(&path, 4096).unwrap_or_default();
-            TimerCheckpoint::decode(&checkpoint).is_some_and(|checkpoint| checkpoint.timer_log_end > 0)
-        })
-        .await;
+        self.rig.settle().await;
         roll(&self.peer).await
     }
 }
@@ -97,7 +91,7 @@ async fn the_log_stays_short_with_a_timer_of_days_in_every_file() {
         ok(&tiered.peer, timed(&number.to_string(), 60 * HOUR_MS + number * 1000)).await;
         tiered.evict().await;
         if number == 1 {
-            tiered.rig.crash().await;
+            tiered.rig.kill();
             tiered.rig.start();
             tiered.peer = tiered.rig.peer();
         }

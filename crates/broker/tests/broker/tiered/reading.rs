@@ -88,8 +88,8 @@ async fn messages_are_sent_back_and_dead_lettered_and_archived_retries_reach_a_g
     };
     ok(peer, Request::new(RequestCode::CONSUMER_SEND_MSG_BACK).header(&header)).await;
     tiered.clock.advance(2000);
-    until("the retry is due", async || offset(&peer.call(about(RequestCode::GET_MAX_OFFSET, "%RETRY%g")).await) == 1)
-        .await;
+    tiered.rig.settle().await;
+    assert_eq!(offset(&peer.call(about(RequestCode::GET_MAX_OFFSET, "%RETRY%g")).await), 1);
     tiered.evict().await;
     assert_eq!(pull_all(peer, Pull::new("%DLQ%g", 0).header()).await, ["1"]);
     assert_eq!(names(&pop_all(peer, 3).await), "0 0 1");

@@ -162,12 +162,14 @@ async fn a_new_slave_copies_the_waiting_messages_of_uploaded_files() {
     let mut master = Tiered::new(|settings| settings.store.file_reserved_time = 100);
     ok(&master.peer, timed("waiting", HOUR_MS)).await;
     roll(&master.peer).await;
-    until("the log is uploaded", async || master.peer.runtime().await["tieredStoreLagBytes"] == "0").await;
+    master.rig.settle().await;
+    assert_eq!(master.peer.runtime().await["tieredStoreLagBytes"], "0");
     let slave = slave_of(&master).await;
     master.rig.kill();
     let peer = promote(&slave).await;
     master.clock.advance(2 * HOUR_MS);
-    until("the message arrives", async || read_all(&peer).await == ["waiting"]).await;
+    slave.settle().await;
+    assert_eq!(read_all(&peer).await, ["waiting"]);
 }
 
 #[tokio::test]

@@ -136,7 +136,7 @@ async fn neither_a_kill_nor_a_restore_gives_a_recreated_topic_old_messages_or_of
     for request in [crate::group::commit(2), about(RequestCode::DELETE_TOPIC_IN_BROKER, "T"), create("T")] {
         ok(&tiered.peer, request).await;
     }
-    tiered.rig.crash().await;
+    tiered.rig.kill();
     tiered.rig.start();
     tiered.peer = tiered.rig.peer();
     assert_eq!(read_all(&tiered.peer).await, numbers(0..0));
@@ -323,7 +323,8 @@ async fn a_store_that_was_restored_before_the_last_upload_rejects_sends() {
     let (mut tiered, _) = Tiered::with_archived(3).await;
     let (mut copy, _) = restored(&tiered.bucket, &tiered.clock, |settings| settings.tier.read_only = true);
     tiered.send(3..4).await;
-    until("the message is uploaded", async || tiered.bucket.contains("ID3")).await;
+    tiered.rig.settle().await;
+    assert!(tiered.bucket.contains("ID3"));
     tiered.rig.stop().await;
     copy.settings.tier.read_only = false;
     copy.restart().await;
@@ -364,7 +365,8 @@ async fn lmqs_continue_after_every_earlier_offset_at_a_restored_master_and_its_s
     ok(&rig.peer(), publish("old")).await;
     for _ in 0..2 {
         let end = bound(&rig.peer(), RequestCode::GET_MAX_OFFSET).await;
-        until("the log is uploaded", async || rig.peer().runtime().await["tieredStoreLagBytes"] == "0").await;
+        rig.settle().await;
+        assert_eq!(rig.peer().runtime().await["tieredStoreLagBytes"], "0");
         rig.kill();
         rig = restored(&bucket, &clock, with_lmqs).0;
         ok(&rig.peer(), publish("new")).await;
@@ -591,6 +593,7 @@ async fn a_search_by_time_finds_the_last_message_before_the_gap() {
     clock.advance(1000);
     ok(&rig.peer(), numbered(3)).await;
     // A read of the gap fails while the master is recording it.
-    until("the log is uploaded", async || rig.peer().runtime().await["tieredStoreLagBytes"] == "0").await;
+    rig.settle().await;
+    assert_eq!(rig.peer().runtime().await["tieredStoreLagBytes"], "0");
     assert_eq!(offset(&rig.peer().get(RequestCode::SEARCH_OFFSET_BY_TIMESTAMP, &header).await), 2);
 }

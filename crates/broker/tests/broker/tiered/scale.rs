@@ -80,6 +80,7 @@ async fn a_reset_by_time_finds_the_offset_of_each_archived_queue() {
 }
 
 #[tokio::test]
+#[cfg(target_os = "linux")] // macOS lacks `mkfifoat`.
 async fn a_search_by_time_in_a_hanging_bucket_does_not_delay_statistics() {
     let tiered = Tiered::new(|settings| settings.broker.admin_broker_thread_pool_nums = 1);
     tiered.send(0..1).await;
@@ -88,7 +89,7 @@ async fn a_search_by_time_in_a_hanging_bucket_does_not_delay_statistics() {
     let mut pipes = Vec::from_iter(tiered.bucket.objects().into_iter().map(|(path, _)| path));
     pipes.retain(|path| path.parent().unwrap().ends_with("segments") && !path.to_str().unwrap().contains('#'));
     pipes.iter().for_each(|path| std::fs::remove_file(path).unwrap());
-    assert!(std::process::Command::new("mkfifo").args(&pipes).status().unwrap().success());
+    pipes.iter().for_each(|path| rustix::fs::mkfifoat(rustix::fs::CWD, path, rustix::fs::Mode::RWXU).unwrap());
 
     let search = tiered.peer.call(about(RequestCode::SEARCH_OFFSET_BY_TIMESTAMP, "T").field("timestamp", "0"));
     let mut search = std::pin::pin!(search);

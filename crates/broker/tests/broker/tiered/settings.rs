@@ -18,7 +18,7 @@ async fn a_missing_directory_is_created_only_for_a_store_that_was_never_tiered()
         ];
         settings.load(&Properties::from_pairs("b.conf", keys)).unwrap();
     });
-    assert!(rig.peer().send("T", "x").await.is_success());
+    assert!(rig.peer().try_send("T", "x").await.is_success());
     let state = rig.directory.path().join("store").join(raptormq_tier::state::DIRECTORY);
     let disk = raptormq_store::disk::real::RealDisk;
     until("the bucket is used", async || raptormq_tier::state::has_used_bucket(&disk, &state)).await;
@@ -44,5 +44,5 @@ async fn an_unreadable_reserve_time_does_not_fall_back_to_the_default() {
     tiered.rig.start();
     probe(&tiered.rig, "/readyz", 503, "[not ready] deletion: topic T: reserve.time=a year is invalid").await;
     let peer = tiered.rig.peer();
-    until("the messages are read", async || bodies(&peer.pull(Pull::new("T", 0)).await).len() == 3).await;
+    until("the messages are read", async || read_all(&peer).await == numbers(0..3)).await;
 }

@@ -1,5 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
+use raptormq_wait::usual_or_full;
+
 use super::*;
 
 const QUEUES: [(&str, i32); 4] = [("A", 0), ("A", 1), ("B", 0), ("B", 7)];
@@ -127,7 +129,7 @@ impl Model {
 
 #[test]
 fn the_state_follows_a_model_and_survives_snapshots() {
-    for seed in 0..100 {
+    for seed in 0..usual_or_full(20, 100) {
         println!("seed {seed}");
         let mut rng = fastrand::Rng::with_seed(seed);
         let (mut model, mut catalog) = (Model::default(), Catalog::with_marks_max(MARKS_MAX));

@@ -2,6 +2,8 @@
 
 use fastrand::Rng;
 
+use raptormq_wait::usual_or_full;
+
 use super::*;
 use crate::bucket::Fault;
 
@@ -9,7 +11,7 @@ const QUEUES: [Queue; 5] = [("a", 0), ("a", 1), ("b", 0), ("b", 1), ("c", 0)];
 
 #[test]
 fn lookups_agree_with_a_list_of_messages() {
-    (0..12).for_each(|seed| run(seed, false));
+    (0..usual_or_full(3, 12)).for_each(|seed| run(seed, false));
 }
 
 #[test]

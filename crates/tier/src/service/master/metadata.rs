@@ -100,7 +100,7 @@ impl MetadataUpload {
             let is_same = last.topics_version == topics_version;
             last.at.elapsed() >= if is_same { interval } else { interval.min(TOPICS_DELAY) }
         };
-        !self.deletions.is_empty() || self.uploaded.as_ref().is_none_or(is_outdated)
+        !self.deletions.is_empty() || session.awaited_round.is_some() || self.uploaded.as_ref().is_none_or(is_outdated)
     }
 
     /// Begins to write the metadata, if it has changed.

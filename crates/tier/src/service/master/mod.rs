@@ -77,6 +77,11 @@ impl Master {
         uploaded.and(recorded).and(self.metadata.finish(session, false))
     }
 
+    /// Whether a segment or the metadata is in flight, and no task is failing.
+    pub(super) fn is_writing(&self) -> bool {
+        self.uploads.first_id().or(self.metadata.id()).is_some() && self.tasks.errors().next().is_none()
+    }
+
     /// What frees space comes first, so that nothing else takes the headroom of a full bucket.
     fn run_tasks(&mut self, session: &mut Session) -> Result<bool> {
         let done = |()| Outcome::Done;

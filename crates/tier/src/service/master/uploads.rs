@@ -105,6 +105,7 @@ impl Uploads {
             || full_count > 0
             || store.awaited_upload().is_some_and(|awaited| (start + 1..=log_end).contains(&awaited))
             || metadata.awaited_record().is_some_and(|awaited| (start..log_end).contains(&awaited))
+            || session.awaited_round.is_some()
             || final_end.is_some();
         if !is_due || log_end <= start {
             return Ok(());

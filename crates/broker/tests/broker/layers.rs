@@ -37,10 +37,11 @@ const LAYERS: &[&str] = &[
     "request",
     "preflight",
     "startup",
+    "unstable",
 ];
 
 /// The modules that may use the whole `Broker`.
-const BROKER_USERS: &[&str] = &["metrics", "reconfiguration", "handlers", "request", "startup"];
+const BROKER_USERS: &[&str] = &["metrics", "reconfiguration", "handlers", "request", "startup", "unstable"];
 
 /// File contents by path, relative to `src`.
 type Sources = BTreeMap<String, String>;
@@ -129,7 +130,7 @@ fn violations(sources: &Sources) -> Vec<String> {
         let from = path[0];
         if rank(from).is_none() {
             violations.push(format!(
-                "src/{file}: `{from}` has no layer. Add it to LAYERS in tests/layers.rs and to the table in src/lib.rs."
+                "src/{file}: `{from}` has no layer. Add it to LAYERS in tests/broker/layers.rs and to the table in src/lib.rs."
             ));
             continue;
         }
