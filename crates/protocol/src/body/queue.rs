@@ -38,7 +38,8 @@ impl PartialOrd for MessageQueue {
 
 /// Java compares strings by UTF-16 units, which differs from bytes above the basic plane.
 fn java_order(left: &str, right: &str) -> Ordering {
-    left.encode_utf16().cmp(right.encode_utf16())
+    // Most queues of a table have the same names.
+    if left == right { Ordering::Equal } else { left.encode_utf16().cmp(right.encode_utf16()) }
 }
 
 /// Prints as Java's `MessageQueue.toString`.
