@@ -260,6 +260,8 @@ fn marks(key: &Key) -> Vec<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashSet;
+
     use super::*;
 
     #[test]
@@ -281,21 +283,18 @@ mod tests {
         }
     }
 
-    fn unread<F: Family>(text: &str) -> Vec<&'static str> {
+    fn unread<F: Family>(accessed: &HashSet<&str>) -> Vec<&'static str> {
         let effective = F::KEYS.iter().filter(|key| !key.flags.is_no_effect && key.name != "rocketmqHome");
-        let is_read = |field: &str| {
-            let follows = |at: usize| text[at + field.len() + 1..].chars().next();
-            let mut places = text.match_indices(&format!(".{field}")).map(|(at, _)| at).collect::<Vec<_>>().into_iter();
-            places.any(|at| !follows(at).is_some_and(|next| next.is_alphanumeric() || next == '_'))
-        };
-        effective.filter(|key| !is_read(key.field)).map(|key| key.name).collect()
+        effective.filter(|key| !accessed.contains(key.field)).map(|key| key.name).collect()
     }
 
     #[test]
     fn keys_that_nothing_reads_are_marked_as_without_effect() {
         let mut text = String::new();
         sources(&crate::root().join("crates"), &mut text);
-        let families: [fn(&str) -> Vec<&'static str>; 9] = [
+        let ends_name = |next: char| !next.is_alphanumeric() && next != '_';
+        let accessed: HashSet<&str> = text.split('.').filter_map(|rest| rest.split(ends_name).next()).collect();
+        let families = [
             unread::<TierConfig>,
             unread::<SystemConfig>,
             unread::<BrokerConfig>,
@@ -306,7 +305,7 @@ mod tests {
             unread::<ControllerConfig>,
             unread::<TlsConfig>,
         ];
-        let unread: Vec<_> = families.into_iter().flat_map(|unread| unread(&text)).collect();
+        let unread: Vec<_> = families.into_iter().flat_map(|unread| unread(&accessed)).collect();
         assert!(unread.is_empty(), "mark them no_effect, or read them: {unread:?}");
     }
 }

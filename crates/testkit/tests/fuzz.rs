@@ -6,10 +6,8 @@ pub mod targets;
 
 use std::path::Path;
 
-use raptormq_testkit::Random;
+use raptormq_testkit::{Random, usual_or_full};
 
-/// For each target.
-const MUTATIONS: usize = 20_000;
 /// Lengths and offsets at which decoders go wrong.
 const NUMBERS: [i64; 10] = [0, 1, -1, 0x7F, 0x80, 0x7FFF, 0x8000, 0x7FFF_FFFF, i64::MAX, i64::MIN];
 /// Bytes with a special meaning in JSON, conditions and properties.
@@ -19,7 +17,7 @@ macro_rules! tests {
     ($($target:ident),*) => {$(
         #[test]
         fn $target() {
-            fuzz(stringify!($target), targets::$target, MUTATIONS);
+            fuzz(stringify!($target), targets::$target, usual_or_full(4_000, 20_000));
         }
     )*};
 }

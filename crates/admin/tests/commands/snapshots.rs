@@ -1,4 +1,4 @@
-//! Snapshots of every command's output, from one scenario against a RaptorMQ name server and broker. `.ci/run` compares
+//! Snapshots of every command's output, from one scenario against a RaptorMQ name server and broker. The full run compares
 //! the output with RocketMQ's line by line; these snapshots show the effect of a change and provide the examples in
 //! `docs/reference/mqadmin.md`.
 
@@ -17,19 +17,19 @@ use crate::cluster::call;
 /// A standard output that reports a broken pipe after some lines, which stops commands that run forever.
 struct LimitedOutput {
     text: Vec<u8>,
-    lines_max: usize,
+    lines_left: usize,
 }
 
 impl Write for LimitedOutput {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.flush()?;
         self.text.extend_from_slice(bytes);
+        self.lines_left = self.lines_left.saturating_sub(bytes.iter().filter(|byte| **byte == b'\n').count());
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        let lines = self.text.iter().filter(|byte| **byte == b'\n').count();
-        if lines < self.lines_max { Ok(()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
+        if self.lines_left > 0 { Ok(()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
     }
 }
 
@@ -218,11 +218,11 @@ impl Scenario<'_> {
         let mut words: Vec<String> = self.filled(line).split(' ').map(str::to_owned).collect();
         words.extend(["-n".to_owned(), self.cluster.namesrv_addr().to_owned()]);
         let endless = ENDLESS.iter().find(|(name, _)| *name == words[0]);
-        let lines_max = endless.map_or(LINES_MAX, |(_, lines)| *lines);
+        let lines_left = endless.map_or(LINES_MAX, |(_, lines)| *lines);
         let system_properties = BTreeMap::from([("java.io.tmpdir".to_owned(), self.directory.clone())]);
         let (done, outcome) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || {
-            let (mut out, mut errors) = (LimitedOutput { text: Vec::new(), lines_max }, Vec::new());
+            let (mut out, mut errors) = (LimitedOutput { text: Vec::new(), lines_left }, Vec::new());
             let invocation = Invocation { style: Style::Raptormq, words, system_properties };
             let status = run_on(invocation, &mut out, &mut errors);
             // The receiver is dropped if the test has already ended.

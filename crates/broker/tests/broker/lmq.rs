@@ -239,7 +239,8 @@ async fn an_empty_lmq_stays_while_a_pull_waits_for_it() {
 }
 
 #[tokio::test]
-async fn a_slave_gets_more_sessions_than_fit_in_one_response() {
+#[ignore = "expensive: .ci/run --only at_scale"]
+async fn a_slave_gets_more_sessions_than_fit_in_one_response_at_scale() {
     let names = name_server().await;
     let mut master = member(names.namesrv_addr(), 0);
     fill(&mut master, 9000, |number| number).await;

@@ -1,7 +1,7 @@
 //! Random valid requests from several concurrent clients. None causes an internal error, nothing acknowledged is lost,
 //! and the store is consistent after the broker stops.
 //!
-//! `RAPTORMQ_SEQUENCE_REQUESTS` sets the number of requests (default 20,000), and `RAPTORMQ_SEQUENCE_SEED` the seed
+//! `RAPTORMQ_SEQUENCE_REQUESTS` sets the number of requests, and `RAPTORMQ_SEQUENCE_SEED` the seed
 //! (default 1).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +18,7 @@ use raptormq_remoting::{Request, Response};
 use raptormq_store::disk::read_only::ReadOnlyDisk;
 use raptormq_store::disk::real::RealDisk;
 use raptormq_store::{Offline, StoreOptions};
+use raptormq_testkit::usual_or_full;
 
 use crate::support::*;
 
@@ -91,7 +92,7 @@ fn setting(name: &str, default: u64) -> u64 {
 
 #[tokio::test]
 async fn any_sequence_of_valid_requests_is_served_and_leaves_a_consistent_store() {
-    let count = setting("RAPTORMQ_SEQUENCE_REQUESTS", 20_000);
+    let count = setting("RAPTORMQ_SEQUENCE_REQUESTS", usual_or_full(4_000, 20_000));
     let seed = setting("RAPTORMQ_SEQUENCE_SEED", 1);
     println!("RAPTORMQ_SEQUENCE_SEED={seed} RAPTORMQ_SEQUENCE_REQUESTS={count}");
     let mut rig = Rig::with(|settings| {
@@ -139,7 +140,7 @@ async fn a_topic_that_is_deleted_while_messages_come_starts_empty() {
         }
     };
     let delete = async {
-        for _ in 0..200 {
+        for _ in 0..usual_or_full(40, 200) {
             let deleted = tool.get(RequestCode::DELETE_TOPIC_IN_BROKER, &DeleteTopicRequestHeader { topic: "P" }).await;
             assert_eq!(deleted.code, ResponseCode::SUCCESS);
         }

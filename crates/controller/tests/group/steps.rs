@@ -5,6 +5,7 @@ use std::time::Duration;
 use raptormq_controller::Role;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_store::disk::memory::{Fault, MemoryDisk};
+use raptormq_wait::usual_or_full;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::Step::*;
@@ -132,11 +133,11 @@ pub(crate) fn check_defect(
 
 /// One, or `full` under `.ci/run --full`.
 pub(crate) fn seed_count(full: u64) -> u64 {
-    if is_full() { full } else { 1 }
+    usual_or_full(1, full)
 }
 
 pub(crate) fn is_full() -> bool {
-    std::env::var_os("RAPTORMQ_FULL").is_some()
+    usual_or_full(false, true)
 }
 
 /// How many seeds each schedule gets: one, or `long` in a campaign.

@@ -132,7 +132,8 @@ fn commands_that_read_queues_use_bounded_memory() {
 }
 
 #[test]
-fn commands_that_send_messages_use_bounded_memory() {
+#[ignore = "expensive: .ci/run --only at_scale"]
+fn commands_that_send_messages_use_bounded_memory_at_scale() {
     let home = tempfile::tempdir().unwrap();
     let (_server, namesrv) = standalone(home.path());
     assert_bounded_memory(home.path(), &namesrv, &format!("checkMsgSendRT -t Probed -a {PROBES}"), PROBES);
@@ -168,7 +169,8 @@ fn join_all_groups(broker: &str) -> (tokio::runtime::Runtime, Peer) {
 }
 
 #[test]
-fn commands_that_list_all_topics_and_groups_use_bounded_memory() {
+#[ignore = "expensive: .ci/run --only at_scale"]
+fn commands_that_list_all_topics_and_groups_use_bounded_memory_at_scale() {
     let home = tempfile::tempdir().unwrap();
     let (_server, namesrv) = standalone(home.path());
     let broker = with_client(&namesrv, async |client| {

@@ -1,7 +1,7 @@
 //! A broker with many queues and few file descriptors. It registers the queues, stores and serves a message in each,
 //! and restarts after a shutdown and after a crash. The test prints what that costs.
 //!
-//! The default is 4,000 topics of 4 queues. `cargo xtask queues` runs the release binary with 50,000 topics, also
+//! Each topic has 4 queues. `cargo xtask queues` runs the release binary with 50,000 topics, also
 //! measures idle CPU and the cost of sends to one and to many topics, and prints a summary. That takes six minutes plus
 //! the cleanup, and needs an otherwise idle machine.
 
@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use raptormq_testkit::process::{Launcher, Server};
-use raptormq_testkit::{Peer, free_broker_port};
+use raptormq_testkit::{Peer, free_broker_port, usual_or_full};
 
 use crate::common::memory;
 
 const QUEUES: i32 = 4;
-/// Topics without `RAPTORMQ_TOPICS`.
+/// Topics in the full run, without `RAPTORMQ_TOPICS`.
 const TOPICS: usize = 4_000;
 /// The open file limit without `RAPTORMQ_DESCRIPTORS`. It is far below the number of queues.
 const DESCRIPTORS: usize = 256;
@@ -171,7 +171,7 @@ async fn check(peer: &Peer, topics: usize, step: usize) {
 
 #[tokio::test]
 async fn many_queues_cost_little_and_start_at_once() {
-    let topics = env_var("RAPTORMQ_TOPICS").map_or(TOPICS, |text| text.parse().unwrap());
+    let topics = env_var("RAPTORMQ_TOPICS").map_or(usual_or_full(TOPICS / 8, TOPICS), |text| text.parse().unwrap());
     let queues = topics * QUEUES as usize;
     let home = tempfile::tempdir().unwrap();
     let (namesrv_port, port) = (free_broker_port(), free_broker_port());

@@ -9,6 +9,7 @@ use raptormq_store::disk::Disk as _;
 use raptormq_store::disk::memory::MemoryDisk;
 use raptormq_store::disk::read_only::ReadOnlyDisk;
 use raptormq_store::{Finding, NewBatch, Offline, OpenError, PutResult, Store, StoreOptions, Summary};
+use raptormq_wait::usual_or_full;
 
 use crate::common::*;
 
@@ -103,6 +104,8 @@ fn is_unprotected(at: usize) -> bool {
 #[test]
 fn every_bit_that_the_formats_check_counts() {
     let (disk, records) = sample(true);
+    // Every seventh bit includes one of each byte, at a varying position.
+    let stride = usual_or_full(7, 1);
     let mut flipped = 0;
     let mut batch_flipped = 0;
     for (path, bytes) in disk.files() {
@@ -111,7 +114,7 @@ fn every_bit_that_the_formats_check_counts() {
         if !is_checked.iter().any(|directory| name.starts_with(directory)) {
             continue;
         }
-        for bit in 0..bytes.len() * 8 {
+        for bit in (0..bytes.len() * 8).step_by(stride) {
             let at = bit / 8;
             // One bit of a byte is enough where nothing was ever written.
             if bytes[at.saturating_sub(32)..bytes.len().min(at + 32)].iter().all(|byte| *byte == 0) && bit % 8 != at % 8
@@ -137,8 +140,8 @@ fn every_bit_that_the_formats_check_counts() {
         }
     }
     println!("{flipped} bits, {batch_flipped} of them of a batch queue");
-    assert!(flipped > 15_000, "{flipped}");
-    assert!(batch_flipped >= (BATCHES * BATCH_UNUSED.start * 8) as u64, "{batch_flipped}");
+    assert!(flipped > 15_000 / stride, "{flipped}");
+    assert!(batch_flipped >= (BATCHES * BATCH_UNUSED.start * (8 / stride)) as u64, "{batch_flipped}");
     assert_eq!(check(&disk).unwrap().1, []);
 }
 

@@ -107,11 +107,6 @@ pub(crate) fn mixed_options() -> StoreOptions {
     StoreOptions { batch_queue_file_bytes: 46 * 5, batch_topics: ["B".to_owned()].into(), ..small_options() }
 }
 
-/// The size of a test in a usual run, or under `.ci/run --long`.
-pub(crate) fn short_or_long(short: u64, long: u64) -> u64 {
-    if std::env::var_os("RAPTORMQ_LONG").is_some() { long } else { short }
-}
-
 /// Makes a property test draw the same cases in every run, unless `PROPTEST_RNG_SEED` names other ones.
 pub(crate) fn seeded(mut config: Config) -> Config {
     if matches!(config.rng_seed, RngSeed::Random) {

@@ -10,6 +10,7 @@ use raptormq_store::disk::memory::{Fate, MemoryDisk, Plan};
 use raptormq_store::disk::real::RealDisk;
 use raptormq_store::disk::{Disk, Usage};
 use raptormq_store::{Clock as _, EpochError, MasterLog, PutStatus, Store, StoreOptions};
+use raptormq_wait::usual_or_full;
 
 use crate::common::*;
 use crate::older_java::violations;
@@ -282,7 +283,7 @@ fn a_former_master_becomes_the_same_as_its_successor_and_leads_again() {
 
 #[test]
 fn a_crash_at_any_moment_of_a_truncation_is_recovered() {
-    run_cases("EPOCHS", 9, |random| {
+    run_cases("EPOCHS", usual_or_full(2, 9), |random| {
         let (options, disk) = (mixed_options(), MemoryDisk::default());
         let (old, new) = diverged(&options, &disk, random);
         disk.record(|| 0);

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use raptormq_protocol::message::MessageExt;
 use raptormq_store::disk::memory::{Fate, MemoryDisk};
 use raptormq_store::{PutStatus, Store};
+use raptormq_wait::usual_or_full;
 
 use crate::common::*;
 
@@ -151,7 +152,7 @@ fn run(actions: &[Action]) {
 }
 
 proptest! {
-    #![proptest_config(seeded(ProptestConfig::default()))]
+    #![proptest_config(seeded(usual_or_full(ProptestConfig::with_cases(64), ProptestConfig::default())))]
 
     #[test]
     fn the_store_holds_what_the_model_holds(actions in proptest::collection::vec(action(), 1..40)) {

@@ -11,7 +11,7 @@ use raptormq_protocol::frame::FRAME_BYTES_MAX;
 use raptormq_protocol::header::QueryDataVersionResponseHeader;
 use raptormq_protocol::json;
 use raptormq_remoting::{Connection, Listen, Outcome, Output, Request, Response, Server, ServerOptions, Service};
-use raptormq_testkit::{Cluster, Peer};
+use raptormq_testkit::{Cluster, Peer, TIMEOUT};
 use tokio::sync::watch;
 
 use crate::common::*;
@@ -143,7 +143,8 @@ async fn a_reader_of_pages_continues_in_its_version_while_topics_are_created() {
 }
 
 #[tokio::test]
-async fn a_table_larger_than_a_frame_is_registered_and_listed() {
+#[ignore = "expensive: .ci/run --only at_scale"]
+async fn a_table_larger_than_a_frame_is_registered_and_listed_at_scale() {
     let builder = Cluster::builder().set("splitRegistrationSize", "2").set("splitMetadataSize", "2");
     let mut cluster = builder.start().await.unwrap();
     cluster.stop_broker().await;
@@ -160,6 +161,7 @@ async fn a_table_larger_than_a_frame_is_registered_and_listed() {
         let route = Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).field("topic", name);
         until(name, async || name_server.call(route.clone()).await.is_success()).await;
     }
-    let listed = client(&cluster).await.admin().all_topics(cluster.broker_addr()).await.unwrap();
+    let admin = client(&cluster).await.admin().with_timeout(TIMEOUT);
+    let listed = admin.all_topics(cluster.broker_addr()).await.unwrap();
     assert!(names.iter().all(|name| listed.topic_config_table.contains_key(*name)));
 }

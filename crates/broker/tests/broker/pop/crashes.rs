@@ -9,6 +9,7 @@ use raptormq_protocol::message::record::RecordView;
 use raptormq_store::disk::memory::{MemoryDisk, Plan};
 use raptormq_store::disk::{Disk, Usage};
 use raptormq_store::{Clock, Store, StoreOptions};
+use raptormq_testkit::usual_or_full;
 use serde_json::Value;
 
 use super::*;
@@ -111,7 +112,7 @@ async fn no_crash_loses_a_message_without_an_ack() {
     };
     // For each stamp, a broker is started on the last crash image that lost data.
     let mut chosen = std::collections::BTreeMap::new();
-    let count = disk.recorded().images(&Plan { kind_max: 1, drawn: 2, seed: 1 }, &mut |image| {
+    let count = disk.recorded().images(&Plan { kind_max: 1, drawn: usual_or_full(1, 2), seed: 1 }, &mut |image| {
         let pending = pending(image.disk(), popper.clock.clone());
         assert!(
             pending.is_superset(&without_ack(image.stamp)),

@@ -15,12 +15,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use proptest::test_runner::{Config, RngAlgorithm, TestError, TestRng, TestRunner};
+use raptormq_wait::usual_or_full;
 
 use run::Setup;
 use workload::{Action, End, Run, Workload};
 
-/// Number of images that the long form of the test suite checks.
-const SUITE_IMAGES: u64 = 100_000;
+/// Number of images in the long form.
+const LONG_IMAGES: u64 = 100_000;
 
 /// Time limit for shrinking a failing workload, in milliseconds.
 const SHRINK_MS_MAX: u32 = 30_000;
@@ -86,7 +87,7 @@ fn every_crash_leaves_a_store_that_keeps_its_promises() {
         return;
     }
     let started = Instant::now();
-    let wanted = crate::common::short_or_long(SUITE_IMAGES / 5, SUITE_IMAGES);
+    let wanted = if std::env::var_os("RAPTORMQ_LONG").is_some() { LONG_IMAGES } else { usual_or_full(5_000, 20_000) };
     let (images, workloads) = run_images(wanted, 0);
     let believed = check::BELIEVED.load(Ordering::Relaxed);
     let took = started.elapsed();
@@ -99,7 +100,7 @@ fn every_crash_leaves_a_store_that_keeps_its_promises() {
 fn the_promises_hold_where_files_are_synced_one_by_one() {
     let setup = Setup { between: |disk| std::sync::Arc::new(crate::syncfs::NoopSyncfs(disk)), ..Setup::default() };
     let (mut images, mut seed) = (0, 0);
-    while images < SUITE_IMAGES / 10 {
+    while images < usual_or_full(2_000, 10_000) {
         images += run_seed(seed, &setup, 100).unwrap_or_else(|failure| panic!("{failure}"));
         seed += 1;
     }
@@ -109,7 +110,7 @@ fn the_promises_hold_where_files_are_synced_one_by_one() {
 fn the_promises_hold_for_lite_topics() {
     let setup = Setup { has_lite_topics: true, ..Setup::default() };
     let (mut images, mut seed) = (0, number("CRASH_FIRST_SEED").unwrap_or(0));
-    while images < number("CRASH_IMAGES").unwrap_or(SUITE_IMAGES / 20) {
+    while images < number("CRASH_IMAGES").unwrap_or(usual_or_full(1_000, 5_000)) {
         images += run_seed(seed, &setup, 100).unwrap_or_else(|failure| panic!("{failure}"));
         seed += 1;
     }
@@ -131,7 +132,7 @@ fn a_queue_that_was_deleted_before_an_orderly_stop_stays_deleted() {
 #[test]
 #[ignore = "runs for as long as it is told to"]
 fn as_many_images_as_wanted() {
-    let wanted = number("CRASH_IMAGES").unwrap_or(SUITE_IMAGES);
+    let wanted = number("CRASH_IMAGES").unwrap_or(LONG_IMAGES);
     let first_seed = number("CRASH_FIRST_SEED").unwrap_or(0);
     let started = Instant::now();
     let (mut images, mut workloads) = (0, 0);

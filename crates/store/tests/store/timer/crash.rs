@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use raptormq_store::disk::faulty::{FaultKind, FaultPlan, FaultyDisk};
 use raptormq_store::disk::memory::Plan;
+use raptormq_wait::usual_or_full;
 
 use super::*;
 
@@ -15,7 +16,7 @@ const END_MS: i64 = 1_000_000;
 #[test]
 fn no_crash_loses_a_timer_message_or_a_recall() {
     let mut images = 0;
-    run_cases("TIMER_CRASH", 5, |random| {
+    run_cases("TIMER_CRASH", usual_or_full(1, 5), |random| {
         let disk = MemoryDisk::default();
         let rig = Rig::on(&disk, 0);
         // Up to this many seconds everything is delivered and flushed.
