@@ -91,6 +91,10 @@ fn steps(packages: &BTreeSet<&str>) -> [(&'static str, Command); 3] {
         command
     };
     let mut test = step("test", &["--no-fail-fast"]);
+    // The controllers are tested in the simulation of broker groups.
+    if packages.contains("raptormq-controller-server") && !packages.contains("raptormq-controller") {
+        test.args(["-p", "raptormq-controller"]);
+    }
     // With CI=true, which hosted runners set, a test that needs root or a missing tool fails instead of printing SKIPPED.
     test.env_remove("CI");
     [
