@@ -8,9 +8,12 @@ ROOT = Path(__file__).resolve().parents[2]
 INTEROP = ROOT / "interop"
 CACHE = Path(os.environ["RAPTORMQ_CI_CACHE"])
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
-RAPTORMQ = Path(os.environ.get("RAPTORMQ_BIN", TARGET / "release/raptormq"))
-# Set by `.ci/run --long`. The programs of a job inherit it.
+# The first is set in the full run and in the campaign, and the second only in the campaign. A job's programs inherit them.
+IS_FULL = "RAPTORMQ_FULL" in os.environ
 IS_LONG = "RAPTORMQ_LONG" in os.environ
+# The binary under test, and the job that provides it.
+RAPTORMQ = Path(os.environ.get("RAPTORMQ_BIN", TARGET / ("release" if IS_FULL else "debug") / "raptormq"))
+BINARY_JOB = "release" if IS_FULL or "RAPTORMQ_BIN" in os.environ else "build"
 
 Word = str | Path | int
 

@@ -1,72 +1,139 @@
-"""Runs the jobs in parallel, retries the retryable failures one at a time, and prints the report."""
+"""Selects the jobs, runs them, retries the retryable failures one at a time, and prints the report."""
 
 import argparse
 import os
-import re
 import shutil
+import signal
 import subprocess
 import sys
 import time
+from dataclasses import dataclass
 from pathlib import Path
 
-from runner import CACHE
-from runner.report import report, times_table
+from runner import CACHE, ROOT
+from runner.catalog import PYTEST, Catalog
+from runner.plan import Level, Plans, named, with_prerequisites
+from runner.report import report, times_table, underdeclared
 from runner.result import Result, after_retry
 
-LOGS = CACHE / "last"
 # A run with more flaky jobs than this fails.
 FLAKY_MAX = 3
-PYTEST = [sys.executable, "-m", "pytest", "-p", "runner.plugin", "-q", "suites"]
+COMMANDS = {"gate": ".ci/run", "full": ".ci/run --full", "campaign": ".ci/run --long"}
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog=".ci/run")
-    parser.add_argument("--list", action="store_true", help="list the jobs without running them")
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog=".ci/run", description="Runs the gate. See docs/internals/testing.md.")
+    levels = parser.add_mutually_exclusive_group()
+    levels.add_argument("--full", action="store_true", help="run the gate's jobs and the slower ones, with a release build")
+    levels.add_argument("--long", action="store_true", help="run the jobs of `cargo xtask campaign`")
+    parser.add_argument("--resume", action="store_true", help="repeat what the level's last run has not passed, and --only")
+    parser.add_argument("--list", action="store_true", help="describe the jobs without running them")
     parser.add_argument("--only", action="append", default=[], metavar="JOB[:CASE,...]", help="such as kit or 'kit[go]:orderly'")
-    parser.add_argument("-m", metavar="MARK", default="", help="interop: only the jobs with a foreign program")
-    parser.add_argument("--long", action="store_true", help="run the long forms, which `cargo xtask campaign` includes")
+    parser.add_argument("-m", choices=["interop"], help="only the jobs with a foreign program; implies --full")
     parser.add_argument("--times", type=int, default=1, metavar="N", help="run up to N times, until a run fails")
     parser.add_argument("--stalls", action="store_true", help="pause each job's processes for 0.5 to 3 s at random moments")
     arguments = parser.parse_args()
-    if arguments.long:
-        os.environ["RAPTORMQ_LONG"] = "1"
-    options = [*(f"--only={job}" for job in arguments.only), f"--marked={arguments.m}", *["--stalls"] * arguments.stalls]
+    if arguments.times < 1:
+        parser.error("--times must be at least 1")
+    if arguments.resume and (arguments.m or arguments.times > 1 or any(":" in job for job in arguments.only)):
+        parser.error("--resume completes a whole run, so it cannot be combined with -m, --times or single cases")
+    return arguments
+
+
+def main() -> int:
+    arguments = parse_arguments()
+    level: Level = "campaign" if arguments.long else "full" if arguments.full or arguments.m else "gate"
+    catalog = catalog_at(level)
+    requested = requested_jobs(catalog.plans, arguments.only)
+    if level == "gate" and not arguments.resume and any(catalog.plans[job].level != "gate" for job in requested):
+        level, catalog = "full", catalog_at("full")
+    whole = [job for job, plan in catalog.plans.items() if plan.runs_in(level) or (arguments.list and level == "gate")]
+    jobs = [job for job in requested or whole if not arguments.m or catalog.has_mark(job, arguments.m)]
+    if not jobs:
+        sys.exit(f"-m {arguments.m}: none of these jobs has that mark")
     if arguments.list:
-        print("\n".join(jobs(options)))
+        print(catalog.describe(jobs))
         return 0
-    return 0 if all(passes(options) for _ in range(arguments.times)) else 1
+
+    # Trying out some jobs leaves the results of the whole run in place, for --resume.
+    is_partial = (requested or arguments.m) and not arguments.resume
+    run = Run(catalog.plans, COMMANDS[level], CACHE / "logs" / ("only" if is_partial else level), arguments.stalls)
+    if arguments.resume:
+        if foreign := requested.keys() - set(whole):
+            sys.exit(f"--resume: `{run.command}` does not include {', '.join(sorted(foreign))}; see `.ci/run --list`")
+        unfinished = [job for job in whole if job in requested or not Result.load(run.logs, job).has_passed()]
+        print(f"resuming: {len(unfinished)} of {len(whole)} jobs are left", flush=True)
+        return 0 if run.passes(unfinished, whole) else 1
+    for _ in range(arguments.times):
+        shutil.rmtree(run.logs, ignore_errors=True)
+        if not run.passes([requested.get(job, job) for job in jobs], jobs):
+            return 1
+    return 0
 
 
-def passes(options: list[str]) -> bool:
-    started = time.monotonic()
-    shutil.rmtree(LOGS, ignore_errors=True)
-    results = run(options, LOGS)
-    (LOGS / "times.tsv").write_text(times_table(list(results.values())))
-    retryable = [result for result in results.values() if result.may_be_retried()]
-    if len(retryable) > FLAKY_MAX:
-        print(f"not retrying: {len(retryable)} jobs failed, and at most {FLAKY_MAX} may be flaky", flush=True)
-        retryable = []
-    for number, first in enumerate(retryable, 1):
+def catalog_at(level: Level) -> Catalog:
+    """Also sets the variables that tell the suites and their programs the level."""
+    for variable, is_set in {"RAPTORMQ_FULL": level != "gate", "RAPTORMQ_LONG": level == "campaign"}.items():
+        os.environ.pop(variable, None)
+        if is_set:
+            os.environ[variable] = "1"
+    return Catalog()
+
+
+def requested_jobs(plans: Plans, words: list[str]) -> dict[str, str]:
+    """The jobs of `--only`, each with its selector, which includes the cases."""
+    requested: dict[str, str] = {}
+    for name, colon, cases in (word.partition(":") for word in words):
+        if not (jobs := named(plans, name)):
+            sys.exit(f"--only {name}: no such job; see `.ci/run --list`")
+        requested |= {job: job + colon + cases for job in jobs}
+    return requested
+
+
+def current_revision() -> str:
+    describe = ["git", "-c", f"safe.directory={ROOT}", "describe", "--always", "--dirty"]
+    return subprocess.check_output(describe, cwd=ROOT, text=True).strip()
+
+
+@dataclass
+class Run:
+    plans: Plans
+    command: str
+    logs: Path
+    has_stalls: bool
+
+    def passes(self, selectors: list[str], reported: list[str]) -> bool:
+        """Runs `selectors`. The other jobs of `reported` keep their saved results."""
+        started = time.monotonic()
+        self._execute(selectors, self.logs, self.has_stalls)
+        results = [Result.load(self.logs, job) for job in sorted(with_prerequisites(self.plans, reported))]
+        (self.logs / "times.tsv").write_text(times_table(results))
+        if (count := sum(result.may_be_retried() for result in results)) > FLAKY_MAX:
+            print(f"not retrying: {count} jobs failed, and at most {FLAKY_MAX} may be flaky", flush=True)
+        else:
+            results = [self._retry(result) if result.may_be_retried() else result for result in results]
+        footer = [*underdeclared(results, self.plans), f"{(time.monotonic() - started) / 60:.1f} minutes; logs in {self.logs}"]
+        print(report(results, "\n".join(footer), self.command), flush=True)
+        return all(result.has_passed() for result in results)
+
+    def _retry(self, first: Result) -> Result:
         print(f"retrying alone: {first.selector()}", flush=True)
-        second = run([f"--only={first.selector()}"], LOGS / f"retry-{number}")[first.job]
-        results[first.job] = after_retry(first, second)
-    print(report(list(results.values()), f"{(time.monotonic() - started) / 60:.1f} minutes; logs in {LOGS}"), flush=True)
-    return not any(result.failures for result in results.values())
+        logs = self.logs / f"retry-{Path(first.logs).name}"
+        self._execute([first.selector()], logs, has_stalls=False)
+        result = after_retry(first, Result.load(logs, first.job))
+        result.save(self.logs)
+        return result
+
+    def _execute(self, selectors: list[str], logs: Path, has_stalls: bool) -> None:
+        """Prerequisites always run, so that a job never tests a stale build."""
+        logs.mkdir(parents=True, exist_ok=True)
+        for job in with_prerequisites(self.plans, (selector.partition(":")[0] for selector in selectors)):
+            Result.discard(logs, job)
+        options = [f"--logs={logs}", f"--revision={current_revision()}", *["--stalls"] * has_stalls]
+        options += [f"--job={selector}" for selector in selectors]
+        with open(logs / "pytest.log", "a") as log:
+            subprocess.run([*PYTEST, "--capture=no", *options], stdout=log, stderr=sys.stdout)
 
 
-def jobs(options: list[str]) -> list[str]:
-    listed = subprocess.run([*PYTEST, "--collect-only", *options], stdout=subprocess.PIPE, text=True)
-    if listed.returncode != 0:
-        sys.exit(listed.stdout)
-    return re.findall(r"::test_(\S+)", listed.stdout)
-
-
-def run(options: list[str], logs: Path) -> dict[str, Result]:
-    names = jobs(options)
-    logs.mkdir(parents=True)
-    with open(logs / "pytest.log", "w") as log:
-        subprocess.run([*PYTEST, "--capture=no", f"--logs={logs}", *options], stdout=log, stderr=sys.stdout)
-    return {name: Result.load(logs, name) for name in names}
-
-
+signal.signal(signal.SIGINT, signal.SIG_DFL)
 sys.exit(main())

@@ -95,7 +95,7 @@ def choose(job: Job, clients: Iterable[str] = CASES, only: str = "") -> list[Cas
 
 
 def choose_java(job: Job) -> list[Case]:
-    """The Java client's cases for a job with one of Java's servers. The short form has each type of message and of consumer."""
+    """The Java client's cases. The short form has each type of message and of consumer."""
     return choose(job, ["java"]) if IS_LONG or job.cases else choose(job, ["java"], "normal push fifo delay txn reconnect")
 
 

@@ -136,6 +136,12 @@ RECIPES: Recipes = {
         mv "$1"/target/release/{storecheck,loadgen} "$1"; rm -r "$1/target" """,
     ),
 }
+# What the gate needs of them.
+GATE_RECIPES: Recipes = {
+    name: RECIPES[name]
+    for name in ["jvm", "java-cluster", *(f"java-{version}" for version in JAVA_CLIENTS), "java-grpc", "python-grpc"]
+    + ["programs", "exchange-archive", "pages", "tools"]
+}
 # Only the job `helm` needs these programs, and micromamba. They are static, so their packages' dependencies are left out.
 KUBERNETES_RECIPES: Recipes = {
     "kubernetes": (

@@ -35,6 +35,8 @@ class Result:
     warnings: list[str] = field(default_factory=list)
     stall: str = ""
     logs: str = ""
+    # The commit that was tested, as `git describe` names it.
+    revision: str = ""
     # The local time of day at which the job started.
     started: str = ""
     wall_s: float = 0
@@ -43,6 +45,10 @@ class Result:
 
     def times(self) -> str:
         return f"{self.wall_s:.0f} s, CPU {self.cpu_s:.0f} s"
+
+    def has_passed(self) -> bool:
+        """False also for a job that did not run because of a prerequisite."""
+        return self.passed > 0 and not self.failures
 
     def may_be_retried(self) -> bool:
         return bool(self.failures) and not any(failure.is_final for failure in self.failures)
@@ -53,7 +59,13 @@ class Result:
         return f"{self.job}:{','.join(cases)}" if all(cases) else self.job
 
     def save(self, logs: Path) -> None:
-        (logs / f"{self.job}.json").write_text(json.dumps(asdict(self), indent=1))
+        partial = logs / f"{self.job}.partial"
+        partial.write_text(json.dumps(asdict(self), indent=1))
+        partial.rename(logs / f"{self.job}.json")
+
+    @staticmethod
+    def discard(logs: Path, job: str) -> None:
+        (logs / f"{job}.json").unlink(missing_ok=True)
 
     @staticmethod
     def load(logs: Path, job: str) -> "Result":
@@ -61,7 +73,7 @@ class Result:
         if not path.exists():
             return Result(job, failures=[Failure("the job exited without saving a result")], logs=str(logs / "pytest.log"))
         fields = json.loads(path.read_text())
-        return Result(**fields | {"failures": [Failure(**failure) for failure in fields["failures"]]})
+        return Result(**fields | {key: [Failure(**failure) for failure in fields[key]] for key in ["failures", "flaky"]})
 
 
 def after_retry(first: Result, second: Result) -> Result:

@@ -7,17 +7,19 @@ from runner import INTEROP, RAPTORMQ, TARGET, clients
 from runner.cluster import BROKER_A, NAMESRV, Cluster
 from runner.kits import GO, PYTHON, java
 from runner.machine import until
-from runner.plugin import variants
+from runner.plan import variants
 from runner.result import Failure, is_rpc_timeout
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
-# Its cases are a subset of those of 5.5.0, and most other jobs use this client.
-LONG_KIT = "java-5.3.3"
+pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["binary", "kits"])]
+GATE_KIT = pytest.param("java-5.5.0", marks=pytest.mark.job(level="gate", needs=["binary", "gate_kits"]))
+# The cases of 5.3.3 are a subset of those of 5.5.0, and most other jobs use that client.
+KITS = [GATE_KIT, *variants(full=["java-4.9.8", "go", "python", "node"], campaign=["java-5.3.3"])]
 
 
-@pytest.mark.job(cores=0, minutes=5)
-@pytest.mark.parametrize("kit", variants(*(kit for kit in clients.CASES if kit != LONG_KIT), long_only=[LONG_KIT]))
+@pytest.mark.job(cores=0.1, minutes=5)
+@pytest.mark.parametrize("kit", KITS)
 def test_kit(job, kit):
+    """The remoting clients in Java, Go, C++ (through Python) and Node work unchanged."""
     with Cluster(job).up() as cluster:
         clients.run(cluster, kit, clients.CASES[kit])
 
@@ -31,7 +33,7 @@ def test_resets(job):
 
 
 @pytest.mark.job(cores=0.2, minutes=2)
-@pytest.mark.parametrize("broker", variants("ours", long_only=["java"]))
+@pytest.mark.parametrize("broker", variants(full=["ours"], campaign=["java"]))
 def test_mixed(job, broker):
     """Java consumers and ours in one group; messages from our client to the others and back."""
     with Cluster(job).up(broker=broker):
@@ -41,8 +43,9 @@ def test_mixed(job, broker):
         exchange_messages(job, "cpp", [PYTHON, INTEROP / "programs/python/crossing.py"])
 
 
-@pytest.mark.job(cores=0.3, minutes=3, needs=["build", "release", "kits"])
+@pytest.mark.job(cores=0.3, minutes=3, needs=["build", "binary", "kits"])
 def test_our_client(job):
+    """Our client works at a Java broker."""
     with Cluster(job).up(broker="java"):
         job.count(job.start("cases", TARGET / "debug/examples/cases", NAMESRV))
 

@@ -9,18 +9,21 @@ from launcher import ExitedError
 from runner import INTEROP, clients, definitions, grpc
 from runner.cluster import BROKER_A, BROKER_B, NAMESRV, PORT_B, Cluster, booted
 from runner.kits import GO, PYTHON, java
-from runner.plugin import variants
+from runner.plan import variants
 from runner.remoting import UPDATE_OFFSET, call
 from runner.result import Failure, is_rpc_timeout
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["binary", "kits"])]
 ON_ALL_MASTERS = ["updateTopic", "-c", "DefaultCluster", "-r", 4, "-w", 4, "-t"]
 
 
 @pytest.mark.job(cores=0.4, minutes=1)
-@pytest.mark.parametrize("role", variants("namesrv", long_only=["broker"]))
+@pytest.mark.parametrize("role", variants(full=["namesrv"], campaign=["broker"]))
 def test_with_java(job, role):
-    """`two_masters` also has Java's broker at our name server."""
+    """One of our processes can replace one of Java's.
+
+    `two_masters` also has Java's broker at our name server.
+    """
     with Cluster(job).up(**{role: "java"}) as cluster:
         for kit in ["go", "java-5.3.3"]:
             clients.run(cluster, kit, "normal tag")
@@ -57,7 +60,7 @@ def test_two_masters(job):
 
 @pytest.mark.job(cores=0.4, minutes=2.5, has_long_form=True)
 def test_proxied(job):
-    """Java's proxy in front of our broker: clients at its remoting port and over gRPC."""
+    """Java's proxy works in front of our broker, for remoting and gRPC clients. Long form: all cases of Java's gRPC client."""
     home, port, remoting = job.directory / "java-proxy", 8081, 8080
     (home / "conf").mkdir(parents=True)
     settings = {"rocketMQClusterName": "DefaultCluster", "grpcServerPort": port, "remotingListenPort": remoting}

@@ -12,7 +12,7 @@ from runner.machine import until
 from runner.remoting import PULL, SEND, Connection, RejectedError, call
 from runner.result import Failure
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["binary", "kits"])]
 TOPIC, FILE_BYTES, GET_RUNTIME_INFO, DELETE_TOPIC = "Prices", 1 << 20, 28, 215
 # RocketMQ's compaction logs get nine messages per file.
 SETTINGS = {
@@ -30,6 +30,7 @@ SLAVE = {"brokerRole": "SLAVE", "brokerId": 1, "listenPort": PORT_SLAVE, "haList
 
 @pytest.mark.job(cores=0.3, minutes=0.3)
 def test_compacted_clients(job):
+    """Java's client reads a compacted topic after the commit log has expired."""
     def client(step):
         job.count(job.start(f"client-{step}", *java(job.directory / "client", "java-5.3.3"), "Compacted", NAMESRV, step))
 
@@ -86,6 +87,7 @@ def test_compacted_takeover(job):
 
 @pytest.mark.job(cores=0.5, minutes=1)
 def test_compacted_java_master(job):
+    """Our new slave copies a compacted topic from RocketMQ's master, and infers its deletion."""
     store, table = job.directory / "store", Table(job)
     with Cluster(job) as cluster:
         cluster.namesrv()
@@ -105,9 +107,12 @@ def test_compacted_java_master(job):
         job.result.passed += 1
 
 
-@pytest.mark.job(cores=0.5, minutes=1, on_request=True)
+@pytest.mark.job(cores=0.5, minutes=1, level="manual")
 def test_compacted_java_slave(job):
-    """RocketMQ 5.3.3 cannot copy a topic with attributes from any master, so the slave starts with the topic."""
+    """RocketMQ's new slave copies a compacted topic from our master.
+
+    RocketMQ 5.3.3 cannot copy a topic with attributes from any master, so the slave starts with the topic.
+    """
     store, table = job.directory / "store", Table(job)
     for directory in "config", f"compaction/compactionLog/{TOPIC}/0", f"compaction/compactionCq/{TOPIC}/0":
         (store / directory).mkdir(parents=True)

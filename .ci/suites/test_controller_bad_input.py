@@ -14,7 +14,7 @@ from runner.machine import until
 from runner.remoting import ROUTE, SEND, RejectedError, call
 from runner.result import Failure
 
-pytestmark = pytest.mark.job(cores=0.1, minutes=0.7, needs=["release"])
+pytestmark = pytest.mark.job(cores=0.1, minutes=0.7, needs=["binary"])
 
 
 @contextmanager
@@ -68,9 +68,12 @@ def check_kept_out(cluster: ControlledCluster, ledger: Ledger, pattern: str) -> 
 
 
 @pytest.mark.parametrize("controller", ["ours", pytest.param("java", marks=pytest.mark.interop)])
-@pytest.mark.job(needs=["release", "kits"])
+@pytest.mark.job(needs=["binary", "kits"])
 def test_controller_wrong_identity(job: Job, controller: str) -> None:
-    """Under Java's controller, our broker has to detect these mistakes itself."""
+    """A broker with a wrong identity gets one error, and does not become a second master.
+
+    Under Java's controller, our broker has to detect these mistakes itself.
+    """
     with ControlledCluster(job) as cluster:
         if controller == "ours":
             cluster.start_controllers()
@@ -89,6 +92,7 @@ def test_controller_wrong_identity(job: Job, controller: str) -> None:
 
 
 def test_controller_wrong_address(job: Job) -> None:
+    """A wrong controller address gets one error, and causes no second master."""
     with ControlledCluster(job) as cluster:
         cluster.start_controllers()
         cluster.controller("n3", **dledger_keys("n3", ["n3"]))
@@ -146,6 +150,7 @@ def test_controller_outage(job: Job) -> None:
 
 
 def test_controller_peers_disagree(job: Job) -> None:
+    """Controllers with different lists of peers report it, and elect no second master."""
     with ControlledCluster(job, "n0 n1 n2") as cluster:
         cluster.controller("n0")
         cluster.controller("n1", **dledger_keys("n1", ["n0", "n1", "n3"]))

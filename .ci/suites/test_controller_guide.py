@@ -13,7 +13,7 @@ from runner.kits import JARS, java
 from runner.machine import Process, until
 from runner.result import Failure
 
-pytestmark = pytest.mark.job(needs=["release", "kits"])
+pytestmark = pytest.mark.job(needs=["binary", "kits"])
 CONTROLLER = "localhost:9878"
 CONFS = {port: f"./conf/controller/quick-start/broker-n{number}.conf" for number, port in enumerate([30911, 30921])}
 # The first is thrown if the time passes before the request has been written.
@@ -65,6 +65,7 @@ class Guide(Installation):
 @pytest.mark.interop
 @pytest.mark.job(cores=0.2, minutes=2)
 def test_controller_quick_start(job: Job) -> None:
+    """RocketMQ's guide to controller mode works, with Java's client and mqadmin."""
     guide = Guide(job)
     guide.fast_try("fast-try", "start")
     guide.master(set(CONFS))

@@ -13,8 +13,8 @@ from runner.ledger import TOPIC, Ledger
 from runner.remoting import ALL_GROUPS, ALL_OFFSETS, ALL_TOPICS, UPDATE_OFFSET, call
 from runner.result import Failure
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
-ON_REQUEST = pytest.mark.job(on_request=True)
+pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["binary", "kits"])]
+ON_REQUEST = pytest.mark.job(level="manual")
 RELEASES = ["5.3.3", pytest.param("5.5.0", marks=ON_REQUEST)]
 
 

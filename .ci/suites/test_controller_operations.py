@@ -10,7 +10,7 @@ from runner.ledger import Ledger
 from runner.remoting import ALL_GROUPS, call
 from runner.result import Failure
 
-pytestmark = pytest.mark.job(cores=0.1, minutes=0.5, needs=["release"])
+pytestmark = pytest.mark.job(cores=0.1, minutes=0.5, needs=["binary"])
 
 
 def check_step(cluster: ControlledCluster, ledger: Ledger, step: str, in_sync: str, master: str) -> None:
@@ -20,6 +20,7 @@ def check_step(cluster: ControlledCluster, ledger: Ledger, step: str, in_sync: s
 
 
 def test_controller_replicas(job: Job) -> None:
+    """The procedures for replicas in controller mode lose no message, and fail no send at a proxy."""
     with ControlledCluster(job) as cluster:
         cluster.start_controllers()
         cluster.replica("a")
@@ -108,7 +109,7 @@ def test_controller_replacement(job: Job) -> None:
 
 
 def test_controller_from_pair(job: Job) -> None:
-    """There and back."""
+    """A master and its slave move to controller mode and back, and lose no message."""
     with ControlledCluster(job) as cluster:
 
         def start_pair(master: str, slave: str) -> None:
@@ -131,6 +132,7 @@ def test_controller_from_pair(job: Job) -> None:
 
 
 def test_controller_from_dledger(job: Job) -> None:
+    """A DLedger group moves to controller mode, and loses no message."""
     with ControlledCluster(job) as cluster:
         peers = ";".join(f"n{number}-{address(PORTS[name] + 5)}" for number, name in enumerate("abc"))
         for number, name in enumerate("abc"):

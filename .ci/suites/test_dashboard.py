@@ -7,7 +7,7 @@ from runner.kits import java
 from runner.machine import until_delivered
 from runner.result import Failure
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.4, minutes=1.5, needs=["release", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.4, minutes=1.5, needs=["binary", "kits"])]
 KIT = INTEROP / "console"
 SEEDED = "cluster topics groups messages dlq trace ops".split()
 # The settings of the recorded broker.
@@ -20,10 +20,11 @@ RECORDED = {"mappedFileSizeConsumeQueue": 600_000, "diskMaxUsedSpaceRatio": 95}
         pytest.param("ours", SEEDED, id="ours"),
         pytest.param("ours", ["acl"], id="acl"),
         # The ops page enables TLS, which is disabled on the Java servers here.
-        pytest.param("java", SEEDED[:-1], id="abroad", marks=pytest.mark.job(on_request=True)),
+        pytest.param("java", SEEDED[:-1], id="abroad", marks=pytest.mark.job(level="manual")),
     ],
 )
 def test_dashboard(job, broker, pages):
+    """The console responds to REST calls as RocketMQ's dashboard did; `abroad` is ours at a Java cluster."""
     with Cluster(job) as cluster:
         cluster.namesrv()
         if pages == ["acl"]:

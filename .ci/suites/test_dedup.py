@@ -11,7 +11,7 @@ from runner.machine import until
 from runner.remoting import MAX_OFFSET, call
 from runner.result import Failure
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["binary", "kits"])]
 GET_TOPIC_CONFIG = 351
 WINDOW = "+dedup.window.seconds=600"
 QUEUES = 2
@@ -120,7 +120,7 @@ def test_dedup_grpc(job):
             expect(job, name, (has_retried, stored(job, [PORT_A, PORT_B], f"Hello{name}")), (name in retrying, 1))
 
 
-@pytest.mark.job(cores=0.5, minutes=1, on_request=True)
+@pytest.mark.job(cores=0.5, minutes=1, level="manual")
 def test_dedup_back_to_java(job):
     """RocketMQ starts on a store with the attribute, takes messages for that topic and updates it."""
     with Cluster(job).up() as cluster:

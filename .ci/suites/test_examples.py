@@ -22,8 +22,9 @@ DEPENDENCIES = [
 
 
 @pytest.mark.interop
-@pytest.mark.job(cores=1, minutes=0.5, needs=["release", "kits"])
+@pytest.mark.job(cores=1, minutes=0.5, needs=["binary", "kits"])
 def test_examples(job):
+    """The programs of examples/ send and receive at a new `standalone`."""
     for example, pattern, kit in DEPENDENCIES:
         declared, tested = re.findall(pattern, (EXAMPLES / example).read_text()), (INTEROP / "clients" / kit).read_text()
         job.check(declared and all(one in tested for one in declared), Failure(f"examples/{example} differs from {kit}"))

@@ -7,22 +7,25 @@ from runner import CACHE, INTEROP, libtest
 from runner.cluster import BROKER_A, NAMESRV_PORT, OURS, PORT_A, PORT_SLAVE, RARE_TIMER_FLUSH, booted
 from runner.job import client_failure
 from runner.kits import JARS, LOADGEN, STORECHECK, java
-from runner.plugin import variants
+from runner.plan import variants
 from runner.result import Failure
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["binary", "gate_kits"])]
 KIT = INTEROP / "exchange"
 JAVA = {"JAVA_LIB": JARS, "CLIENT_LIB": CACHE / "java-5.3.3/lib", "JAVA_HEAP": "320m"}
 JAVA["CLIENT_ARCHIVE"] = CACHE / "exchange-archive/client.jsa"
 BROKERS = {"ours": shlex.join([*OURS, "{home}/ours", "broker", "-c", "{conf}"]), "java": ""}
 # In every run, `replication_5_5` has both directions too.
-PAIRS = variants("java-ours-async", "ours-ours-late", long_only=["ours-java-sync", "ours-java-async", "java-ours-sync"])
+PAIRS = variants(full=["java-ours-async", "ours-ours-late"], campaign=["ours-java-sync", "ours-java-async", "java-ours-sync"])
 
 
 @pytest.mark.job(cores=0.3, minutes=4)
-@pytest.mark.parametrize("variant", variants("ours-clean", "java-kill", long_only=["ours-kill", "java-clean"]))
+@pytest.mark.parametrize("variant", variants(gate=["ours-clean"], full=["java-kill"], campaign=["ours-kill", "java-clean"]))
 def test_store(job, variant):
-    """The first broker, and how it stops. After a clean stop the store is handed back, which covers both directions."""
+    """Java's broker and ours continue on each other's store.
+
+    The first broker, and how it stops. After a clean stop the store is handed back, which covers both directions.
+    """
     first, stop = variant.split("-")
     brokers = [first, "java" if first == "ours" else "ours"]
     run_script(job, brokers, (first, stop) == ("java", "kill"), "store.sh", stop, 2 if stop == "clean" else 1)
@@ -33,13 +36,16 @@ def test_store(job, variant):
 @pytest.mark.job(cores=0.4, minutes=4.5)
 @pytest.mark.parametrize("pair", PAIRS)
 def test_replication(job, pair):
-    """Master, slave, mode: catching up, following, kills of both under load, reads from the slave, the logs byte for byte."""
+    """A slave of either kind has all that its master has.
+
+    Master, slave, mode: catching up, following, kills of both under load, reads from the slave, the logs byte for byte.
+    """
     *brokers, mode = pair.split("-")
     # RocketMQ ignores the key. Our broker then falls back to plain text, and a TLS offer must not count as an acknowledgement.
     run_script(job, brokers, "java" in brokers, "ha.sh", mode, keys="haTlsMode=permissive" if mode == "sync" else "")
 
 
-@pytest.mark.job(cores=0.5, minutes=1, needs=["build", "kits"])
+@pytest.mark.job(cores=0.5, minutes=1, needs=["build", "gate_kits"])
 def test_store_formats(job):
     """Java's store classes read each kind of store that ours writes, and vice versa."""
     stores = job.directory / "stores"

@@ -11,7 +11,7 @@ from runner.machine import until
 from runner.remoting import ALL_GROUPS, ALL_OFFSETS, ALL_TOPICS, SEND, UPDATE_OFFSET, call
 from runner.result import Failure
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["binary", "kits"])]
 KIT = INTEROP / "exchange"
 # The kinds of state that a slave has, and those that fall due at the next broker.
 REPLICATED = ["metadata", "lite", "priority"]

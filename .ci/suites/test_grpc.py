@@ -12,7 +12,7 @@ from runner.machine import until
 from runner.result import Failure, is_rpc_timeout
 from runner.users import INNER
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["binary", "kits"])]
 SIGNED = {"ACCESS_KEY": "consumer", "PRODUCER_ACCESS_KEY": "producer", "BOTH_ACCESS_KEY": "both", "SECRET_KEY": "kit-secret"}
 AUTO_CREATE = {"grpcAutoCreateTopicEnable": True, "grpcAutoCreateTopicQueueNums": 4}
 # Together they cover each message type, and both kinds of consumer.
@@ -36,14 +36,24 @@ consumer.shutdown()
 """
 
 
+@pytest.mark.job(cores=0.3, minutes=2, needs=["binary", "gate_kits"], level="gate")
+def test_grpc_smoke(job):
+    """Java's gRPC client works in local mode with each type of message and of consumer."""
+    run_in_local_mode(job, grpc.choose_java(job))
+
+
 @pytest.mark.job(cores=0.5, minutes=3)
 def test_grpc(job):
-    """Most cases of every client in local mode, where restarting the proxy restarts the broker."""
+    """The gRPC clients in Java, Go, Python, Node and Rust work in local mode, also with priorities and lite topics."""
+    run_in_local_mode(job, grpc.choose(job) + grpc.choose_5_5(job, **LOCAL_CASES))
+
+
+def run_in_local_mode(job, cases):
+    """Restarting the proxy restarts the broker."""
     with Cluster(job) as cluster:
         cluster.namesrv()
         cluster.broker("a", "--enable-proxy", "-pc", cluster.proxy_file("a"), **grpc.BROKER)
         cluster.registered(BROKER_A)
-        cases = grpc.choose(job) + grpc.choose_5_5(job, **LOCAL_CASES)
         grpc.prepare(cluster, cases)
         grpc.run(job, cases, lambda: cluster.restart("a"))
 
@@ -59,7 +69,7 @@ def test_grpc_standalone(job):
         grpc.run(job, quota)
 
 
-@pytest.mark.job(cores=0.5, minutes=3, on_request=True)
+@pytest.mark.job(cores=0.5, minutes=3, level="manual")
 @pytest.mark.parametrize(("proxy", "broker"), [("java", "java"), ("java", "ours"), ("ours", "java"), ("ours", "ours")])
 def test_grpc_5_5(job, proxy, broker):
     """Every case of priorities and lite topics, with the proxy and the broker of RocketMQ 5.5 or ours."""
@@ -101,6 +111,7 @@ def test_grpc_auto_create(job):
 
 @pytest.mark.job(cores=0.4, minutes=2, has_long_form=True)
 def test_grpc_java_broker(job):
+    """Our proxy works in front of a Java broker. Long form: all cases of Java's gRPC client."""
     with Cluster(job) as cluster:
         cluster.namesrv()
         cluster.java("broker", **grpc.BROKER)

@@ -21,7 +21,7 @@ from runner.kits import java
 from runner.machine import until
 from runner.result import Failure
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["binary", "kits"])]
 # A name's addresses share one port, so each proxy binds one address. All of them are on the job's loopback interface.
 FIRST = {"first": "127.0.0.2", "first6": "fd00::2"}
 SECOND = {"second": "127.0.0.3", "second6": "fd00::3"}
@@ -65,7 +65,10 @@ PROGRAMS = {
 
 @pytest.mark.job(cores=1, minutes=0.5)
 def test_grpc_endpoints(job):
-    """The second proxies start only after the clients have exchanged messages, so the clients use the ones that stop."""
+    """Each gRPC client works with each form of `endpoints`, with and without TLS, and loses nothing when it fails over.
+
+    The second proxies start only after the clients have exchanged messages, so the clients use the ones that stop.
+    """
     cases = choose(job)
     add_addresses(job)
     tls = certify(job)

@@ -35,9 +35,10 @@ def is_excerpt(excerpt: str, program: Path) -> bool:
 
 
 @pytest.mark.interop
-@pytest.mark.job(cores=0.25, minutes=1.2, needs=["release", "kits"])
+@pytest.mark.job(cores=0.25, minutes=1.2, needs=["binary", "kits"])
 @pytest.mark.parametrize("page", [ROOT / f"docs/{page}.md" for page in PAGES], ids=lambda page: page.stem)
 def test_guide(job, page):
+    """The commands, output and excerpts of each application guide are true."""
     programs = {"java": f"java/src/main/java/{page.stem.title()}.java", "python": f"python/{page.stem}.py"}
     (_, start), *steps = blocks(page)
     script, outputs = [PRELUDE], {}

@@ -10,7 +10,7 @@ from runner.cluster import ACL_2, BROKER_A, NAMESRV, NAMESRV_PORT, PORT_A, PORT_
 from runner.machine import until
 from runner.result import Failure
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.2, minutes=1.5, needs=["release", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.2, minutes=1.5, needs=["binary", "kits"])]
 
 PAGE = (ROOT / "docs/operating/security.md").read_text()
 SECRETS = ["ADMIN_PASSWORD", "SERVER_PASSWORD", "APP_PASSWORD", "REPLICATION_SECRET"]
@@ -170,6 +170,7 @@ def rotate_inner_credentials(job, cluster, checklist):
 
 
 def test_hardened(job):
+    """The hardening checklist works as written, each port allows only what its table says, and secrets can be rotated."""
     # The probes include a request for a broker id without any field.
     job.expected_errors += ["haTlsMode=enforcing", "haSharedSecret", "rejected a broker: clusterName: expected"]
     checklist = Checklist(job)
@@ -196,6 +197,7 @@ def test_hardened(job):
 
 
 def test_java_registers_with_credentials(job):
+    """A Java broker registers at our name server with credentials."""
     inner = '{"accessKey":"servers","secretKey":"server-password"}'
     with Cluster(job) as cluster:
         cluster.namesrv(namesrvWriteCredentials=inner)

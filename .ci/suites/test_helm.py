@@ -65,15 +65,17 @@ SERVICE_MONITOR_CRD = {
 }
 
 
-# Jobs start in order of `minutes`, so this value must exceed that of the job that needs this one.
-@pytest.mark.job(cores=0, minutes=5)
+@pytest.mark.job(cores=0.5, minutes=2, stage="build")
 def test_helm_kit(job):
+    """Downloads Helm and the Kubernetes servers, with micromamba."""
     kits.install(job.directory, kits.KUBERNETES_RECIPES)
     job.result.passed += 1
 
 
-@pytest.mark.job(cores=0.5, minutes=4, needs=["release", "kits", "helm_kit"], has_long_form=True)
+@pytest.mark.job(cores=0.5, minutes=4, needs=["binary", "kits", "helm_kit"], has_long_form=True)
 def test_helm(job):
+    """The chart installs at a real API server, and its pods lose nothing in failovers and in the manual's procedures. Long form:
+    the rotation of all secrets."""
     # The controllers that `grow_and_open` starts before it adds them.
     job.expected_errors.append("to add it, run `raptormq controllers add`")
     chart = Chart(job)

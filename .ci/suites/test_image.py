@@ -22,8 +22,9 @@ GRPC_CHECK = r"""printf '\0\0\0\0\0' | curl -s --noproxy '*' --http2-prior-knowl
   --data-binary @- http://127.0.0.1:8081/grpc.health.v1.Health/Check | od -An -tx1 | grep '08 01$'"""
 
 
-@pytest.mark.job(cores=0.5, minutes=1.5, needs=["release", "kits"])
+@pytest.mark.job(cores=0.5, minutes=1.5, needs=["binary", "kits"])
 def test_image(job):
+    """The image works with the manual's commands, mounts and port mappings."""
     image = Image(job)
     of_rocketmq = [quick_start, compose, chart, operator, operator_controllers, in_testcontainers, old_version, other_users]
     cases = {case.__name__: case for case in [contents, *of_rocketmq, standalone, standalone_on_lan, bridged_cluster, size]}

@@ -8,7 +8,7 @@ from runner.machine import until, until_delivered
 from runner.remoting import MAX_OFFSET, PULL, SEND, call
 from runner.result import Failure, is_rpc_timeout
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["binary", "kits"])]
 UPDATE_CONFIG, COLD_INFO = 25, 2003
 QUEUES, COUNT = 2, 20
 # At one byte per second, this body keeps a name over its limit for longer than any job runs.

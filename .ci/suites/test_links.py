@@ -29,8 +29,9 @@ def mentioned_pages() -> str:
     return "".join(f"- [{page}]({ROOT.as_uri()}/{page})\n" for page in pages)
 
 
-@pytest.mark.job(cores=0.1, minutes=0.1, needs=["linters"])
+@pytest.mark.job(cores=0.1, minutes=0.1, needs=["linters"], level="gate", stage="lint")
 def test_links(job):
+    """Links in the manual and mentions of its pages resolve."""
     mentions = job.directory / "mentioned-in-source-files.md"
     mentions.write_text(mentioned_pages())
     pages = [ROOT / page for page in git("ls-files", "*.md")]

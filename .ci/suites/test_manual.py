@@ -43,8 +43,9 @@ def replace_broker_group(shell):
     shell.output("pkill -P $!")
 
 
-@pytest.mark.job(cores=0.2, minutes=1.5, needs=["release", "kits"])
+@pytest.mark.job(cores=0.2, minutes=1.5, needs=["binary", "kits"])
 def test_tutorial(job):
+    """The commands of the tutorial and of the pages on sizing, backups and brokers print what the pages show."""
     # When a whole group is stopped, a slave that has left the sync state set may be the last to exit.
     job.expected_errors.append("no master can be elected until a member")
     shell = Shell(job, tools=(PROMETHEUS,))
@@ -56,7 +57,8 @@ def test_tutorial(job):
     shell.follow(stopping)
 
 
-@pytest.mark.job(cores=0.1, minutes=0.1)
+@pytest.mark.job(cores=0.1, minutes=0.1, level="gate", stage="lint")
 def test_tutorial_in_chinese(job):
+    """The translated tutorial has the same commands."""
     assert BLOCK.findall(page("zh-CN/tutorial")) == BLOCK.findall(page("operating/tutorial"))
     job.result.passed += 1

@@ -26,7 +26,7 @@ from runner.machine import until
 from runner.result import Failure
 from runner.wire import Grpc, Peer, Remoting, command, headers, prefixed, proto, values
 
-pytestmark = pytest.mark.job(cores=0.6, minutes=1.5, needs=["release"])
+pytestmark = pytest.mark.job(cores=0.6, minutes=1.5, needs=["binary"])
 
 PAGE = (ROOT / "docs/operating/security.md").read_text().partition("## Running under a memory limit")[2]
 BYTES_MAX = int(re.search(r"limit of (\d+) MiB", PAGE)[1]) * MIB
@@ -669,6 +669,8 @@ def note(job, line):
 
 
 def test_memory_cap(job):
+    """With the budgets for 512 MiB, servers survive the most expensive input of each port, and no other client's call fails.
+    Without cgroup v1, only the peak of anonymous memory is checked."""
     job.expected_errors.append("rejected a slave")
     job.join_network()
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)

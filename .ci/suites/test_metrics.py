@@ -16,7 +16,7 @@ from runner.job import Job
 from runner.machine import until
 from runner.result import Failure
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.2, minutes=1, needs=["release", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.2, minutes=1, needs=["binary", "kits"])]
 
 JAVA_PAGE = (ROOT / "golden/vectors/metrics.txt").read_text()
 MONITORING = ROOT / "distribution/monitoring"
@@ -203,6 +203,7 @@ def check_slave_lag(job, cluster):
 
 
 def test_metrics(job):
+    """Our metrics match Java's, and the dashboards and rules work in Prometheus."""
     with Cluster(job) as cluster:
         cluster.namesrv()
         cluster.broker("a", **PROM, **RECORDED, maxHaTransferByteInSecond=10)
@@ -251,7 +252,7 @@ def hang_writes(job, name):
     return strace
 
 
-@pytest.mark.job(cores=0.2, minutes=2, needs=["release", "kits"])
+@pytest.mark.job(cores=0.2, minutes=2, needs=["binary", "kits"])
 def test_health(job):
     """Three outages in which the process runs: each fails /readyz with its reason, and fires a shipped alert."""
     inner = {"innerClientAuthenticationCredentials": json.dumps({"accessKey": "brokers", "secretKey": "first-secret"})}
@@ -306,6 +307,7 @@ def otlp_declared(metric):
 
 
 def test_otlp(job):
+    """A foreign collector accepts our OTLP export."""
     key, certificate = job.directory / "key.pem", job.directory / "certificate.pem"
     request = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=collector".split()
     extensions = ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"]

@@ -9,13 +9,13 @@ from runner import CACHE, INTEROP
 from runner.cluster import BROKER_A, NAMESRV, NAMESRV_PORT, PORT_A, PORT_B, PORT_SLAVE, Cluster
 from runner.kits import JARS, JARS_5_5
 from runner.machine import until
-from runner.plugin import variants
+from runner.plan import variants
 from runner.remoting import MAX_OFFSET, SEND, Connection
 from runner.result import Failure
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.1, minutes=5, needs=["release", "kits"])]
-ON_REQUEST = pytest.mark.job(on_request=True)
-PAIRINGS = [*variants("ours", "java", long_only=["java4"]), pytest.param("abroad", marks=ON_REQUEST)]
+pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.1, minutes=5, needs=["binary", "kits"])]
+ON_REQUEST = pytest.mark.job(level="manual")
+PAIRINGS = [*variants(full=["ours", "java"], campaign=["java4"]), pytest.param("abroad", marks=ON_REQUEST)]
 # The settings of the recorded brokers that appear in the output.
 RECORDED = {
     "brokerIP2": "127.0.0.1",
@@ -27,7 +27,10 @@ SUBSCRIBE_LITE, POP_LITE, ACK = 200071, 200070, 200051
 
 @pytest.mark.parametrize("pairing", PAIRINGS)
 def test_mqadmin(job, pairing):
-    """Ours, Java 5.3.3's and Java 4.9.8's on our cluster; `abroad` is ours on a Java cluster."""
+    """Our mqadmin and Java's print at our cluster what Java's printed at Java's.
+
+    Ours, Java 5.3.3's and Java 4.9.8's on our cluster; `abroad` is ours on a Java cluster.
+    """
     compare(job, pairing, "check")
 
 
@@ -40,6 +43,7 @@ def test_record_mqadmin(job, pairing):
 
 @ON_REQUEST
 def test_record_mqadmin4(job):
+    """Rewrites the record of the mqadmin of RocketMQ 4.9.8."""
     job.succeeds(scenario(job, "record4"))
 
 
@@ -52,6 +56,7 @@ def test_mqadmin_controller(job, pairing):
 @ON_REQUEST
 @pytest.mark.parametrize("pairing", ["ours", "java", "abroad"])
 def test_record_mqadmin_controller(job, pairing):
+    """Rewrites the expected differences of `mqadmin_controller`."""
     process = controller_scenario(job, pairing, ACTION="record").wait()
     judge(job, process)
     check_scenario(job, process)
@@ -74,6 +79,7 @@ def test_mqadmin_lite(job, pairing):
 @ON_REQUEST
 @pytest.mark.parametrize("pairing", ["ours", "java", "abroad"])
 def test_record_mqadmin_lite(job, pairing):
+    """Rewrites the expected differences of `mqadmin_lite`."""
     judge(job, lite_scenario(job, pairing, ACTION="record"))
 
 

@@ -6,6 +6,7 @@ import subprocess
 import pytest
 from runner import CACHE, RAPTORMQ, ROOT, systemd
 from runner.cluster import NO_FAST_FAILURE, properties
+from runner.plan import ALL_CORES
 
 UNITS = "raptormq-namesrv raptormq-broker@broker raptormq-proxy raptormq-console"
 MQADMIN = "NAMESRV_ADDR=127.0.0.1:9876 /usr/lib/raptormq/bin/mqadmin"
@@ -40,8 +41,9 @@ done
 """
 
 
-@pytest.mark.job(cores=0.7, minutes=1, needs=["release"])
+@pytest.mark.job(cores=0.7, minutes=1, needs=["binary"])
 def test_package(job):
+    """The deb and the rpm install, and their services run under systemd."""
     # `install` checks that systemd notices a broker that cannot start.
     job.expected_errors.append("wrong.conf line 1: messageDelayLevel")
     packages = job.directory / "packages"
@@ -125,9 +127,12 @@ def remove(system, kind):
     system.sh("cd /var/lib/raptormq/store; test ! -e abort; grep -q through-the-proxy commitlog/0*0")
 
 
-@pytest.mark.job(cores=2, minutes=30, on_request=True)
+@pytest.mark.job(cores=ALL_CORES, minutes=30, level="manual")
 def test_static(job):
-    """Installs the HEAD commit. `--only static:PROFILE` selects a profile other than release, such as dev or dist."""
+    """`cargo install --git` makes a static binary that works.
+
+    Installs the HEAD commit. `--only static:PROFILE` selects a profile other than release, such as dev or dist.
+    """
     target, binary = f"{platform.machine()}-unknown-linux-musl", job.directory / "installed/bin/raptormq"
     commit = subprocess.check_output(["git", "-C", ROOT, "rev-parse", "HEAD"], text=True).strip()
     cargo = ["cargo", "install", "--git", ROOT.as_uri(), "--rev", commit, "--locked", "raptormq", "--target", target]

@@ -10,6 +10,7 @@ from runner.kits import java
 from runner.machine import until
 
 CRATE = ROOT / "crates/console"
+SMOKE_CASES = ["topic-create-edit-delete", "search-by-key-id-offset", "text-stays-text", "look-dashboard"]
 
 
 def npm(job):
@@ -21,8 +22,9 @@ def npm(job):
     return ["env", f"RAPTORMQ_EXAMPLES={ROOT}/examples", "npm", "--prefix", web, "--silent", "--no-update-notifier", "run"]
 
 
-@pytest.mark.job(cores=1, minutes=1, needs=["kits"])
+@pytest.mark.job(cores=1, minutes=1, needs=["gate_kits"], level="gate", stage="lint")
 def test_pages(job):
+    """The console's TypeScript passes tsc, eslint and prettier, and builds exactly the committed assets."""
     run = npm(job)
     job.succeeds(job.start("check", *run, "check"))
     job.succeeds(job.start("build", *run, "build"))
@@ -68,12 +70,26 @@ def guarded(job, cluster):
     serve(job, home, "console", "-n", NAMESRV, "--login", "--bind", "127.0.0.1", "--data-dir", home, *account)
 
 
-@pytest.mark.job(cores=0.5, minutes=6, needs=["release", "kits"], has_long_form=True)
+def browse(job, cases):
+    # Chromium's socket needs a short path.
+    env = {"PICTURES": job.directory, "TMPDIR": "/tmp", **consumers(job)}
+    job.count(job.start("browser", *npm(job), "test", "--", *cases, **env))
+
+
+@pytest.mark.job(cores=0.8, minutes=1, needs=["binary", "gate_kits"], level="gate")
+def test_browser_smoke(job):
+    """In Chromium, the console shows its dashboard, manages a topic and finds messages."""
+    with Cluster(job) as cluster:
+        shop(job, cluster)
+        browse(job, job.cases or SMOKE_CASES)
+
+
+@pytest.mark.job(cores=0.5, minutes=6, needs=["binary", "gate_kits"], has_long_form=True)
 def test_browser(job):
+    """In Chromium, each page fits and is accessible, each action changes the cluster, and the answers about real consumers are
+    true. Long form: all eight combinations of language, theme and width."""
     with Cluster(job) as cluster:
         # In this order: the standalone's proxy takes port 8080 if it is free.
         guarded(job, cluster)
         shop(job, cluster)
-        # Chromium's socket needs a short path.
-        env = {"PICTURES": job.directory, "TMPDIR": "/tmp", **consumers(job)}
-        job.count(job.start("browser", *npm(job), "test", "--", *job.cases, **env))
+        browse(job, job.cases)

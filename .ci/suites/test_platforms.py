@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 from runner import CACHE, ROOT, TARGET, Word, kits, libtest
 from runner.job import Job
+from runner.plan import ALL_CORES
 from runner.result import Failure
 
-pytestmark = pytest.mark.job(cores=2, minutes=15, needs=["platforms_kit"], on_request=True)
+pytestmark = pytest.mark.job(cores=ALL_CORES, minutes=15, needs=["platforms_kit"], level="manual")
 
 MACOS, ARM64 = "aarch64-apple-darwin", "aarch64-unknown-linux-gnu"
 TOOLCHAIN = CACHE / "cross-rust/env"
@@ -43,9 +44,9 @@ SKIPPED = [
 ]
 
 
-# Jobs start in descending order of `minutes`, and this one must start before those that need it.
-@pytest.mark.job(cores=0.5, minutes=41, needs=[])
+@pytest.mark.job(cores=0.5, minutes=5, needs=[], stage="build")
 def test_platforms_kit(job: Job) -> None:
+    """Downloads the toolchains for arm64 and macOS."""
     kits.install(job.directory, kits.CROSS_RECIPES)
     # Jobs have no network, and other platforms have other dependencies.
     for project in [ROOT, TOOLCHAIN / "lib/rustlib/src/rust/library"]:
@@ -55,7 +56,10 @@ def test_platforms_kit(job: Job) -> None:
 
 
 def test_macos(job: Job) -> None:
-    """Checks all Rust code. The build scripts of C libraries need Apple's SDK, so they are replaced by empty results."""
+    """The workspace passes `cargo check` for macOS.
+
+    Checks all Rust code. The build scripts of C libraries need Apple's SDK, so they are replaced by empty results.
+    """
     metadata = job.run("metadata", CARGO, "metadata", "--quiet", "--format-version=1", "--filter-platform", MACOS, **BUILD)
     libraries = [package["links"] for package in json.loads(metadata.output)["packages"] if package["links"]]
     overrides = [f"--config=target.{MACOS}.{library}.rustc-link-lib=[]" for library in libraries]
@@ -66,6 +70,7 @@ def test_macos(job: Job) -> None:
 
 @pytest.mark.job(minutes=40)
 def test_arm64(job: Job) -> None:
+    """`quickstart` and the store's faster tests pass under qemu-user."""
     build = job.run("build", CARGO, "build", *ARM64_OPTIONS, "-p", "raptormq", **ARM64_BUILD)
     assert build.status == 0, build.ending()
     binary = TARGET / "arm64" / ARM64 / "debug/raptormq"

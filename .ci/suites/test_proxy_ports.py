@@ -7,7 +7,7 @@ from runner import CACHE, INTEROP, ROOT, clients
 from runner.cluster import BROKER_A, NAMESRV, Cluster
 from runner.kits import java
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["release", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["binary", "kits"])]
 GRPC, REMOTING = 8081, 8080
 PROXY = f"127.0.0.1:{REMOTING}"
 # The kits' topics are created by their first messages, so they all have the type NORMAL.
@@ -18,6 +18,7 @@ ADMIN_CASES = {"pop", "priority", "offsets", "query", "admin"}
 
 @pytest.mark.job(cores=0.2, minutes=3)
 def test_remoting_port(job):
+    """Java's and Go's remoting clients work through our proxy."""
     with Cluster(job).up() as cluster:
         cluster.proxy("proxy", **ANY_TYPE)
         job.count(job.start("Proxied", *java(job.directory), "Proxied", NAMESRV, BROKER_A, "127.0.0.1", REMOTING, REMOTING))
@@ -25,11 +26,12 @@ def test_remoting_port(job):
         clients.run(cluster, "go", "normal orderly", PROXY)
 
 
-@pytest.mark.job(cores=0.2, minutes=6, on_request=True)
+@pytest.mark.job(cores=0.2, minutes=6, level="manual")
 @pytest.mark.parametrize(
     ("kit", "broker"), [("java-4.9.8", "ours"), ("java-5.5.0", "ours"), ("go", "ours"), ("java-5.3.3", "java")]
 )
 def test_remoting_kit(job, kit, broker):
+    """All cases of the remoting clients pass through our proxy, also in front of a Java broker."""
     with Cluster(job).up(broker=broker) as cluster:
         cluster.proxy("proxy", traceOn=True, regionId="DefaultRegion", **ANY_TYPE)
         clients.run(cluster, kit, " ".join(case for case in clients.CASES[kit].split() if case not in ADMIN_CASES), PROXY)
@@ -50,6 +52,7 @@ def test_remoting_secured(job):
 
 @pytest.mark.job(cores=0.2, minutes=0.5)
 def test_proxy_tls(job):
+    """TLS modes, health and reflection work at both ports of the proxy."""
     certificate, key = job.directory / "proxy.crt", job.directory / "proxy.key"
     request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=proxy -addext subjectAltName=IP:127.0.0.1"
     job.succeeds(job.start("openssl", "openssl", *request.split(), "-keyout", key, "-out", certificate))

@@ -41,8 +41,9 @@ def crates_with_features(*options):
     return {line.removesuffix(" (*)") for line in subprocess.check_output(tree, cwd=ROOT, text=True).splitlines()}
 
 
-@pytest.mark.job(cores=0.5, minutes=0.5, needs=["build", "kits"])
+@pytest.mark.job(cores=0.5, minutes=0.5, needs=["build", "gate_kits"], level="gate")
 def test_readme(job):
+    """The README's commands work in order, its first two share one build, and its translation agrees with it."""
     english, chinese = "README.md", "README.zh-CN.md"
     assert commands(chinese) == commands(english) and blocks(chinese, "python") == blocks(english, "python")
     assert figures(chinese) == figures(english) != []

@@ -9,7 +9,7 @@ from runner.cluster import BROKER_A, NAMESRV, Cluster
 from runner.kits import GO, java
 from runner.machine import until, until_delivered
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.3, minutes=1, needs=["release", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.3, minutes=1, needs=["binary", "kits"])]
 PROXY = "127.0.0.1:8080"
 COMMON_CASES = ["retry", "orderly", "txn", "reply"]
 CASES = {"java-5.3.3": [*COMMON_CASES, "pull", "pop"], "java-4.9.8": [*COMMON_CASES, "pull"], "go": COMMON_CASES}
@@ -17,17 +17,22 @@ QUICK = {"messageDelayLevel": " ".join(["1s"] * 18), "transactionCheckInterval":
 
 
 def test_roles(job):
+    """Java and Go clients retry, dead-letter, transact, reply and trace with nothing but a granted role."""
     run_cases(job, {"java-5.3.3": NAMESRV, "java-4.9.8": PROXY, "go": NAMESRV})
 
 
-@pytest.mark.job(on_request=True)
+@pytest.mark.job(level="manual")
 def test_roles_swapped(job):
+    """The job `roles`, with proxy and broker swapped for each client."""
     run_cases(job, {"java-5.3.3": PROXY, "java-4.9.8": NAMESRV, "go": PROXY})
 
 
-@pytest.mark.job(on_request=True)
+@pytest.mark.job(level="manual")
 def test_roles_java_broker(job):
-    """With the entries that docs/reference/permissions.md lists for RocketMQ 5.3.3."""
+    """The job `roles` at a Java broker.
+
+    With the entries that docs/reference/permissions.md lists for RocketMQ 5.3.3.
+    """
     run_cases(job, dict.fromkeys(CASES, NAMESRV), is_java=True)
 
 

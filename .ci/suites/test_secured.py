@@ -10,9 +10,10 @@ from runner.kits import GO, java
 pytestmark = pytest.mark.interop
 
 
-@pytest.mark.job(cores=0.2, minutes=1.5, needs=["release", "kits"])
+@pytest.mark.job(cores=0.2, minutes=1.5, needs=["binary", "kits"])
 @pytest.mark.parametrize("mode", ["disabled", "permissive", "enforcing"])
 def test_secured(job, mode):
+    """Java's and Go's clients work with accounts in each TLS mode."""
     plain = "refuse" if mode == "enforcing" else "serve"
     encrypted = "refuse" if mode == "disabled" else "serve"
     with Cluster(job) as cluster:

@@ -5,7 +5,7 @@ from runner import RAPTORMQ, definitions
 from runner.cluster import ACL_2, BROKER_A, NAMESRV, PORT_SLAVE, Cluster
 from runner.machine import until
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.4, minutes=1, needs=["release", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.4, minutes=1, needs=["binary", "kits"])]
 INNER = '{"accessKey":"inner","secretKey":"inner-secret"}'
 CHECKING = {
     **ACL_2,
@@ -23,6 +23,7 @@ def mqadmin(job, user, *words, namesrv=NAMESRV):
 
 
 def test_bound_signatures(job):
+    """A Java broker accepts the bound signatures of our mqadmin, slave and proxy."""
     with Cluster(job) as cluster:
         cluster.namesrv()
         cluster.java("broker", **CHECKING)

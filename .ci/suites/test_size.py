@@ -11,8 +11,9 @@ TEXT_BYTES = 40_136_306
 GROWTH_MAX = 0.02
 
 
-@pytest.mark.job(cores=0.1, minutes=0.1, needs=["release"])
+@pytest.mark.job(cores=0.1, minutes=0.1, needs=["binary"])
 def test_size(job):
+    """The release binary's machine code is at most 2 % above its recorded size."""
     sections = job.start("size", "size", "-A", RAPTORMQ).wait()
     found = re.search(r"^\.text +(\d+)", sections.output, re.MULTILINE)
     assert found, f"cannot find the .text section of {RAPTORMQ}: {sections.ending()}"
@@ -20,7 +21,7 @@ def test_size(job):
     reason = (
         f"{RAPTORMQ} has {text_bytes:,} bytes of .text, {text_bytes / TEXT_BYTES - 1:+.1%} against the {TEXT_BYTES:,} recorded"
         f" for a release build; the limit is {GROWTH_MAX:+.0%}."
-        " Remove copies of generic code (docs/internals/testing.md#code-size),"
+        " Remove copies of generic code (docs/internals/builds.md#code-size),"
         f" or set TEXT_BYTES = {text_bytes:_} in .ci/suites/test_size.py and give the reason in the commit message."
     )
     job.check(text_bytes <= TEXT_BYTES * (1 + GROWTH_MAX), Failure(reason))

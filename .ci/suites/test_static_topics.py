@@ -17,8 +17,9 @@ PORTS = {"broker-a": PORT_A, "broker-b": PORT_B, "broker-java": PORT_SLAVE}
 
 
 @pytest.mark.interop
-@pytest.mark.job(cores=0.8, minutes=0.7, needs=["release", "kits"])
+@pytest.mark.job(cores=0.8, minutes=0.7, needs=["binary", "kits"])
 def test_static_topics(job):
+    """Java's client sends, consumes in order and commits while both tools move queues among our brokers and Java's."""
     def ours(command, *words):
         process = job.run("mqadmin", RAPTORMQ, "admin", command, "-t", TOPIC, *words, "-n", NAMESRV)
         assert process.status == 0, process.ending()
@@ -71,8 +72,9 @@ def test_static_topics(job):
 
 
 @pytest.mark.interop
-@pytest.mark.job(cores=0.5, minutes=0.4, needs=["release", "kits"], on_request=True)
+@pytest.mark.job(cores=0.5, minutes=0.4, needs=["binary", "kits"], level="manual")
 def test_static_topics_proxy(job):
+    """Java's client uses a static topic through the proxy while its queues move."""
     with Cluster(job) as cluster:
         cluster.namesrv()
         cluster.broker("a")

@@ -13,7 +13,7 @@ from runner.remoting import UPDATE_OFFSET, call
 from runner.tiered import BUCKET, PREFIX, tiered
 from s3 import Effect
 
-NEEDS = ["release", "tiered_kit"]
+NEEDS = ["binary", "tiered_kit"]
 QUERY_OFFSET, GET_CONFIG, GET_RUNTIME_INFO = 14, 26, 28
 # Patterns for the requests that the proxy sees.
 PUT_SEGMENT, GET_SEGMENT, PUT_METADATA = "PUT .*/segments/", "GET .*/segments/", "PUT .*/metadata/"
@@ -23,9 +23,9 @@ UPLOAD_STEPS = [[PUT_SEGMENT], [PUT_SEGMENT, PUT_CATALOG], [PUT_METADATA], [PUT_
 DELETION_STEPS = [[PUT_CATALOG], [GET_SEGMENT], [PUT_SEGMENT], [PUT_SEGMENT, PUT_CATALOG], [DELETE], [DELETE, PUT_CATALOG]]
 
 
-# Jobs start in order of `minutes`, so this value must exceed that of every job that needs this one.
-@pytest.mark.job(cores=0.1, minutes=3)
+@pytest.mark.job(cores=0.5, minutes=1, stage="build")
 def test_tiered_kit(job):
+    """Downloads MinIO, with micromamba."""
     kits.install(job.directory, kits.S3_RECIPES)
     job.result.passed += 1
 
@@ -88,6 +88,7 @@ def mqadmin(*words):
 
 @pytest.mark.job(cores=0.2, minutes=0.4, needs=NEEDS)
 def test_tiered_faults(job):
+    """Outages, lost responses and damaged objects lose nothing, a wrong setting gives one error, and no credential is shown."""
     with tiered(job) as broker:
         outages(broker)
         brief_faults(broker)

@@ -9,7 +9,7 @@ from runner.cluster import ACL_2, BROKER, BROKER_A, BROKER_B, NAMESRV, OURS, POR
 from runner.kits import java
 from runner.result import Failure, is_rpc_timeout
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.4, minutes=1, needs=["release", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.4, minutes=1, needs=["binary", "kits"])]
 RECORD = ROOT / "golden/access/5.3.3.txt"
 ROOT_USER = "root:root-secret"
 CHECKING = {
@@ -82,6 +82,7 @@ def compare_ours(job):
 
 @pytest.mark.parametrize("compare", [compare_java, compare_ours], ids=["java", "ours"])
 def test_users(job, compare):
+    """Under access control 2.0, Java's clients and both mqadmins get the responses of a Java broker. Users survive a kill."""
     with Cluster(job) as cluster:
         cluster.namesrv()
         doomed = booted(broker(job, cluster))
@@ -108,7 +109,7 @@ def check_proxy(job, cluster):
         job.check(expected in actual, differs(f"{login} queries the proxy for {topic}", expected, actual, True))
 
 
-@pytest.mark.job(on_request=True)
+@pytest.mark.job(level="manual")
 def test_record_users(job):
     """Records at a Java broker, puts our proxy in front of it, and migrates its store by the steps in our broker's error."""
     job.expected_errors.append("RocksDB")

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from runner import CACHE, IS_LONG, ROOT, TARGET, kits, libtest
 from runner.artifacts import cached
+from runner.plan import ALL_CORES
 from runner.result import Failure
 
 TOOLS = ["bench/loadgen", "interop/storecheck"]
@@ -28,51 +29,71 @@ cp -al "$1"/deps/lib* "$2/deps"
 """
 
 
-@pytest.mark.job(cores=2, minutes=12)
+@pytest.mark.job(cores=ALL_CORES, minutes=12, level="gate", stage="build")
 def test_build(job):
+    """Runs the README's first command, and compiles the Rust tests."""
     with cached(job, TARGET / "debug", "debug"):
         job.succeeds(job.start("quickstart", "cargo", "dev", "quickstart", "--brief", "--data", job.directory / "data"))
         job.succeeds(job.start("cargo", "cargo", "test", "--workspace", "--locked", "--no-run"))
 
 
-@pytest.mark.job(cores=0, minutes=18)
+@pytest.mark.job(cores=1, minutes=6, level="gate", stage="build")
+def test_gate_kits(job):
+    """Downloads and builds RocketMQ, its Java clients and the other programs that the gate needs."""
+    kits.install(job.directory, kits.GATE_RECIPES)
+    job.result.passed += 1
+
+
+@pytest.mark.job(cores=1, minutes=12, needs=["gate_kits"], stage="build")
 def test_kits(job):
+    """Downloads and builds the remaining foreign programs."""
     kits.install(job.directory)
     job.result.passed += 1
 
 
-@pytest.mark.job(cores=2, minutes=10, needs=["build"], has_long_form=True)
+@pytest.mark.job(cores=ALL_CORES, minutes=10, needs=["build"], level="gate", stage="workspace", has_long_form=True)
 def test_workspace(job):
+    """Runs the README's test command. The full run and the long form have more crash images, requests and seeds."""
     only = ["--tests", "--", "--exact", *job.cases] if job.cases else []
     command = ["env", "-u", "RAPTORMQ_BIN", "cargo", "test", "--workspace", "--no-fail-fast", *only]
     sizes = {"RAPTORMQ_SEQUENCE_REQUESTS": 50_000} if IS_LONG else {}
     libtest.count(job, job.start("cargo", *command, RAPTORMQ_SEQUENCE_SEED=1, **sizes))
 
 
-@pytest.mark.job(cores=0, minutes=25)
+@pytest.mark.job(cores=ALL_CORES, minutes=2, needs=["build"], stage="workspace")
+def test_at_scale(job):
+    """Runs the Rust tests that prove nothing at a small size, which `cargo test` ignores."""
+    command = ["env", "-u", "RAPTORMQ_BIN", "cargo", "test", "--workspace", "--no-fail-fast", "--tests", "--", "--ignored"]
+    libtest.count(job, job.start("cargo", *command, *(job.cases or ["_at_scale"])))
+
+
+@pytest.mark.job(cores=ALL_CORES, minutes=25, stage="build")
 def test_release(job):
-    """Runs at a lower priority than the tests, on the CPU time that they leave."""
+    """Builds the release binary, unless RAPTORMQ_BIN is set."""
     if binary := os.environ.get("RAPTORMQ_BIN"):
         job.check(os.access(binary, os.X_OK), Failure(f"RAPTORMQ_BIN={binary} is not executable; use an absolute path"))
     else:
         with cached(job, TARGET / "release", "release", with_libraries=True):
-            job.succeeds(job.start("cargo", "nice", "-n5", "cargo", "build", "--release", "--locked"))
+            job.succeeds(job.start("cargo", "cargo", "build", "--release", "--locked"))
 
 
-@pytest.mark.job(cores=1, minutes=2, needs=["release"])
+@pytest.mark.job(cores=1, minutes=2, needs=["binary"])
 def test_instructions(job):
-    """The gRPC rows include the servers' timers, which add up to 2 % on a busy machine. So a failure is retried alone."""
+    """No instruction count is more than 3 % above its recorded value, or for gRPC above its limit.
+
+    The gRPC rows include the servers' timers, which add up to 2 % on a busy machine. So a failure is retried alone.
+    """
     counting = job.run("instructions", "bench/instructions")
     has_counted = "Reduce these counts" in counting.output
     job.check(counting.status == 0, Failure(counting.ending(), is_final=not has_counted))
 
 
-@pytest.mark.job(cores=0, minutes=25, needs=["build"])
+@pytest.mark.job(cores=ALL_CORES, minutes=6, needs=["build"], level="gate", stage="lint")
 def test_clippy(job):
-    """Runs at a low priority, on the CPU time that other jobs leave while they wait."""
+    """All Rust code passes rustfmt and Clippy."""
     # Cargo locks its target directory, so sharing one would block other jobs.
     target = TARGET / "clippy"
-    clippy = ["nice", "-n15", "cargo", "clippy", "-q", "--workspace", "--all-targets", "--keep-going", "--message-format=short"]
+    clippy = ["cargo", "clippy", "-q", "--workspace", "--all-targets", "--keep-going", "--message-format=short"]
     with cached(job, target / "debug", "clippy"):
         if not target.exists():
             job.succeeds(job.start("seed", "sh", "-ec", SEED_TARGET, "sh", TARGET / "debug", target / "debug"))
@@ -82,13 +103,15 @@ def test_clippy(job):
             job.succeeds(job.start("clippy", *clippy, manifest, f"--target-dir={target}", "--", "-D", "warnings"))
 
 
-@pytest.mark.job(cores=0.1, minutes=0.1, needs=["build"])
+@pytest.mark.job(cores=0.5, minutes=0.1, needs=["build"], level="gate", stage="lint")
 def test_docs(job):
+    """The generated pages of the manual are current."""
     job.succeeds(job.start("docs", TARGET / "debug/xtask", "docs", "--check"))
 
 
-@pytest.mark.job(cores=2, minutes=4, on_request=True)
+@pytest.mark.job(cores=ALL_CORES, minutes=4, level="manual", stage="lint")
 def test_generated(job):
+    """crates/grpc/src/generated is what its generator makes of messaging.proto."""
     fresh = job.directory / "generated"
     fresh.mkdir()
     options = ["--locked", "--manifest-path=crates/grpc/generator/Cargo.toml", f"--target-dir={TARGET}/generator"]
@@ -96,8 +119,9 @@ def test_generated(job):
     job.succeeds(job.start("diff", "diff", "-r", "crates/grpc/src/generated", fresh))
 
 
-@pytest.mark.job(cores=0.5, minutes=0.5)
+@pytest.mark.job(cores=1, minutes=1, level="gate", stage="lint")
 def test_python(job):
+    """Python code passes ruff and mypy, and the runner passes its own tests."""
     exempt = {f"{directory}/{name}" for directory, names in UNLINTED.items() for name in names.split()}
     files = sorted(set(python_files()) - exempt)
     recorders = [file for file in files if file.startswith("golden/released/")]

@@ -7,7 +7,6 @@ import pytest
 from runner import libtest
 from runner.job import Job, client_failure
 from runner.machine import until_delivered
-from runner.plugin import Plan
 from runner.report import report, times_table
 from runner.result import Failure, Result, after_retry
 
@@ -117,16 +116,3 @@ def test_no_process_outlives_its_job(job):
     processes = psutil.Process().children(recursive=True)
     job.end()
     assert processes and not any(process.is_running() for process in processes)
-
-
-@pytest.mark.parametrize(
-    ("mark", "runs"),
-    [
-        ({}, [True, False]),
-        ({"has_long_form": True}, [True, True]),
-        ({"is_long_only": True}, [False, True]),
-        ({"on_request": True}, [False, False]),
-    ],
-)
-def test_what_a_usual_run_leaves_out_is_in_the_long_one(mark, runs):
-    assert [Plan(1, 1, **mark).is_selected(is_long) for is_long in (False, True)] == runs

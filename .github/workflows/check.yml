@@ -1,4 +1,4 @@
-# The short loop: format, clippy, tests and the dependency policy. The full suite, .ci/run, needs root and is not run here.
+# The short loop: format, clippy, tests and the dependency policy. The gate, .ci/run, needs root and is not run here.
 #
 # This workflow has not run on GitHub yet. Only actionlint has checked it.
 name: Check

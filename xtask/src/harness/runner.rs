@@ -20,7 +20,7 @@ use crate::process::{binary, tool};
 use crate::verdict::{self, inconclusive};
 
 /// The commit that `upgrade` starts from, unless `RAPTORMQ_OLD_BIN` is set.
-const LAST_RELEASE: &str = "4cd34df5";
+const LAST_RELEASE: &str = "96842075";
 /// Starts each line of a child's output that names a violation.
 const VIOLATION: &str = "VIOLATION ";
 /// The kind of failure of a schedule that the harness itself could not run.
@@ -29,6 +29,7 @@ const HARNESS: &str = "Harness";
 pub(crate) fn run(root: &Path, preset: Preset, options: &ScheduleOptions) -> Result<()> {
     let first_seed = options.seed.or_now();
     let fixed_seeds = options.fixed_seeds.then(|| preset.fixed_seeds());
+    let fixed_seeds = fixed_seeds.as_deref();
     ensure!(fixed_seeds != Some(&[]), "{} has no fixed seeds", preset.command());
     let cycles = fixed_seeds.map_or(options.cycles.into(), |seeds| seeds.len() as u64);
     let mut binaries = vec![("RAPTORMQ_BIN", binary(root)?)];
@@ -133,17 +134,17 @@ fn in_namespaces() -> Command {
     command
 }
 
-/// `RAPTORMQ_OLD_BIN`, or else a build of the last release.
+/// `RAPTORMQ_OLD_BIN`, or else an unoptimized build of the last release, which takes a third of the time to compile.
 fn old_binary(root: &Path) -> Result<PathBuf> {
     if let Some(path) = std::env::var_os("RAPTORMQ_OLD_BIN") {
         return Path::new(&path).canonicalize().map_err(|error| inconclusive(format!("RAPTORMQ_OLD_BIN: {error}")));
     }
     let source = root.join("target").join(LAST_RELEASE);
-    let binary = source.join("target/release/raptormq");
+    let binary = source.join("target/debug/raptormq");
     if !binary.exists() {
         println!("upgrade: building {LAST_RELEASE} in {}", source.display());
-        let script =
-            r#"mkdir -p "$1"; git archive "$0" | tar -xC "$1"; cd "$1"; cargo build --release --target-dir target"#;
+        let script = r#"mkdir -p "$1"; git archive "$0" | tar -xC "$1"; cd "$1"
+            CARGO_INCREMENTAL=0 cargo build --locked --target-dir target"#;
         tool(Command::new("sh").args(["-ec", script, LAST_RELEASE]).arg(&source).current_dir(root))?;
     }
     Ok(binary)

@@ -1,5 +1,6 @@
 //! Draws a schedule from a seed.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -69,18 +70,11 @@ impl Preset {
         }
     }
 
-    /// The seeds that CI runs. A test below checks that together they cover every event and every dimension. `upgrade` has
-    /// none, because it needs a build of the last release, and `proxy` and `mishaps`, because they take too much CPU.
-    pub(super) fn fixed_seeds(self) -> &'static [u64] {
-        match self {
-            Preset::Any => &[2422, 2632, 2718, 4370, 5858],
-            Preset::Failover => &[138, 1654, 5227, 6203, 7064, 7976],
-            Preset::Controller => &[1470, 2632, 4087, 4177, 4347, 4391, 5046],
-            Preset::Degraded => &[0, 3],
-            Preset::Pair => &[7418, 7511],
-            Preset::Cluster => &[8091],
-            Preset::Mishaps | Preset::Proxy | Preset::Upgrade => &[],
-        }
+    /// The seeds that `.ci/run --full` runs. Tests below check what they cover. `proxy` takes too much CPU to have any.
+    pub(super) fn fixed_seeds(self) -> Vec<u64> {
+        let mut seeds: BTreeMap<&str, Vec<u64>> =
+            serde_json::from_str(include_str!("../../seeds.json")).expect("seeds.json maps presets to seeds");
+        seeds.remove(self.command()).unwrap_or_default()
     }
 
     fn shapes(self, seed: u64, random: &mut Random) -> Vec<Shape> {
@@ -363,13 +357,23 @@ mod tests {
     /// A change to the generator or to the order of draws changes what a seed means. Choose new seeds if this fails.
     #[test]
     fn the_fixed_seeds_cover_every_event_and_dimension() {
-        let draw = |preset: Preset| preset.fixed_seeds().iter().map(move |seed| Schedule::draw(preset, *seed));
+        let draw = |preset: Preset| preset.fixed_seeds().into_iter().map(move |seed| Schedule::draw(preset, seed));
         let covered: BTreeSet<_> = Preset::ALL.into_iter().flat_map(draw).flat_map(|it| features(&it)).collect();
         let possible: BTreeSet<_> = (0..1000).flat_map(|seed| features(&Schedule::draw(Preset::Any, seed))).collect();
         let mut events = EVENTS.iter().chain(&ABSENCES).chain(&RETENTION).chain([&MIGRATE, &CONVERT]);
         assert!(events.all(|event| possible.contains(event.name)));
         assert!(DEGRADED.iter().all(|event| covered.contains(event.name)));
         assert_eq!(&possible - &covered, BTreeSet::new(), "not covered by the fixed seeds");
+    }
+
+    #[test]
+    fn the_fixed_seeds_cover_every_mishap_and_an_upgrade_of_each_replication_mode() {
+        let covered = BTreeSet::from_iter(Preset::Mishaps.fixed_seeds().into_iter().map(|it| mishap_of(it).event.name));
+        assert_eq!(covered, MISHAPS.iter().map(|mishap| mishap.event.name).collect(), "add a seed to xtask/seeds.json");
+
+        let shape = |seed| Schedule::draw(Preset::Upgrade, seed).topology.shapes[0];
+        let upgraded = Vec::from_iter(Preset::Upgrade.fixed_seeds().into_iter().map(shape));
+        assert!([Shape::Pair, Shape::Group, Shape::Controlled].iter().all(|shape| upgraded.contains(shape)));
     }
 
     #[test]
