@@ -162,7 +162,8 @@ pub async fn follow<H: Host>(host: Arc<H>) {
             continue;
         };
         let before = host.store().log_max_offset();
-        let end = follow_one(&host, &master, &mut masters).await;
+        // With a clone, a master that has returned meanwhile still ends the delay below.
+        let end = follow_one(&host, &master, &mut masters.clone()).await;
         let has_grown = host.store().log_max_offset() > before;
         let text = end.to_string();
         // Repeated failures without progress are logged once for each reason.
