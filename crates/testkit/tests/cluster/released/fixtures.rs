@@ -36,10 +36,12 @@ impl fmt::Display for Fixture {
     }
 }
 
-/// The case, from each release that has it.
+/// The case, from the first release that has it and from every later one.
 pub(super) fn fixtures(case: &str) -> Vec<&'static Fixture> {
     let found: Vec<_> = FIXTURES.iter().filter(|fixture| fixture.case == case).collect();
-    assert!(!found.is_empty(), "no release has the case {case}");
+    let releases: Vec<_> = found.iter().map(|fixture| fixture.release).collect();
+    assert!(!releases.is_empty(), "no release has the case {case}");
+    assert_eq!(releases, Vec::from_iter(releases[0]..=FIXTURES.last().unwrap().release), "an archive lacks {case}");
     found
 }
 
