@@ -41,7 +41,8 @@ async fn a_consumer_receives_the_last_message_or_the_tombstone_of_each_key() {
         client.sent(message).await;
     }
     let min_offset = Request::new(RequestCode::GET_MIN_OFFSET).field("topic", "C").field("queueId", "0");
-    until("the topic is compacted", async || fixture.broker.offset(min_offset.clone()).await == Some(1)).await;
+    fixture.cluster.settle().await;
+    assert_eq!(fixture.broker.offset(min_offset).await, Some(1));
     let mut received = Vec::new();
     until("the messages", async || {
         received.extend(client.receive("G", "C").await.1);
