@@ -14,6 +14,8 @@ IS_LONG = "RAPTORMQ_LONG" in os.environ
 # The binary under test, and the job that provides it.
 RAPTORMQ = Path(os.environ.get("RAPTORMQ_BIN", TARGET / ("release" if IS_FULL else "debug") / "raptormq"))
 BINARY_JOB = "release" if IS_FULL or "RAPTORMQ_BIN" in os.environ else "build"
+# The prefix for a command outside a job's namespaces, so that none of its processes outlives an interrupted run.
+ENDS_WITH_CALLER = ["setpriv", "--pdeathsig=KILL", "unshare", "--pid", "--fork", "--kill-child", "--mount-proc"]
 
 Word = str | Path | int
 

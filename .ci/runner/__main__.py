@@ -13,11 +13,13 @@ from pathlib import Path
 from runner import CACHE, ROOT
 from runner.catalog import PYTEST, Catalog
 from runner.plan import Level, Plans, named, with_prerequisites
-from runner.report import report, times_table, underdeclared
+from runner.report import report, revisions, times_table, underdeclared
 from runner.result import Result, after_retry
 
 # A run with more flaky jobs than this fails.
 FLAKY_MAX = 3
+# What a run tests. All clones share the directory of the results.
+SUBJECT = os.environ.get("RAPTORMQ_BIN", "a build") + f" in {ROOT}"
 COMMANDS = {"gate": ".ci/run", "full": ".ci/run --full", "campaign": ".ci/run --long"}
 
 
@@ -61,11 +63,9 @@ def main() -> int:
     if arguments.resume:
         if foreign := requested.keys() - set(whole):
             sys.exit(f"--resume: `{run.command}` does not include {', '.join(sorted(foreign))}; see `.ci/run --list`")
-        unfinished = [job for job in whole if job in requested or not Result.load(run.logs, job).has_passed()]
-        print(f"resuming: {len(unfinished)} of {len(whole)} jobs are left", flush=True)
-        return 0 if run.passes(unfinished, whole) else 1
+        return 0 if run.resumes(whole, list(requested)) else 1
     for _ in range(arguments.times):
-        shutil.rmtree(run.logs, ignore_errors=True)
+        run.begin()
         if not run.passes([requested.get(job, job) for job in jobs], jobs):
             return 1
     return 0
@@ -86,6 +86,8 @@ def requested_jobs(plans: Plans, words: list[str]) -> dict[str, str]:
     for name, colon, cases in (word.partition(":") for word in words):
         if not (jobs := named(plans, name)):
             sys.exit(f"--only {name}: no such job; see `.ci/run --list`")
+        if repeated := requested.keys() & jobs:
+            sys.exit(f"--only names {min(repeated)} twice; separate its cases with commas")
         requested |= {job: job + colon + cases for job in jobs}
     return requested
 
@@ -101,6 +103,23 @@ class Run:
     command: str
     logs: Path
     has_stalls: bool
+
+    def begin(self) -> None:
+        shutil.rmtree(self.logs, ignore_errors=True)
+        self.logs.mkdir(parents=True)
+        (self.logs / "subject").write_text(SUBJECT)
+
+    def resumes(self, jobs: list[str], requested: list[str]) -> bool:
+        """Runs the requested jobs, and those that have not passed at their first attempt."""
+        subject = self.logs / "subject"
+        if not subject.exists() or subject.read_text() != SUBJECT:
+            sys.exit(f"--resume: {self.logs} has no run of {SUBJECT}; start one with `{self.command}`")
+        saved = [Result.load(self.logs, job) for job in jobs]
+        left = [result.job for result in saved if result.job in requested or result.flaky or not result.has_passed()]
+        if not left:
+            sys.exit(f"--resume: the last run has passed ({revisions(saved)}); add --only JOB, or start a new run")
+        print(f"resuming at {current_revision()}: {len(left)} of {len(jobs)} jobs are left", flush=True)
+        return self.passes(left, jobs)
 
     def passes(self, selectors: list[str], reported: list[str]) -> bool:
         """Runs `selectors`. The other jobs of `reported` keep their saved results."""

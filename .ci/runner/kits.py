@@ -7,13 +7,13 @@ from pathlib import Path
 
 from s3 import MINIO_PACKAGE
 
-from runner import CACHE, INTEROP, Word
+from runner import CACHE, ENDS_WITH_CALLER, INTEROP, Word
 
 JAVA_CLIENTS = ["5.3.3", "4.9.8", "5.5.0"]
 JARS = CACHE / "java-cluster/lib"
 JARS_5_5 = CACHE / "java-cluster-5.5/lib"
-STORECHECK = CACHE / "tools/storecheck"
-LOADGEN = CACHE / "tools/loadgen"
+STORECHECK = CACHE / "storecheck/storecheck"
+LOADGEN = CACHE / "loadgen/loadgen"
 PYTHON = CACHE / "python/bin/python"
 GO = CACHE / "go"
 KUBERNETES = CACHE / "kubernetes"
@@ -126,21 +126,21 @@ RECIPES: Recipes = {
         ["../distribution/docker/system-layer.sh"],
         'thrice sh ../distribution/docker/system-layer.sh "$(dpkg --print-architecture)" "$1/system"',
     ),
-    "tools": (
-        ["storecheck", "../bench/loadgen"],
-        """export CARGO_TARGET_DIR=$1/target CARGO_PROFILE_RELEASE_OPT_LEVEL=1 CARGO_PROFILE_RELEASE_DEBUG=false
-        for tool in storecheck ../bench/loadgen; do
-          cargo build --release --locked --manifest-path $tool/Cargo.toml \\
-            --config profile.release.package.clap_builder.opt-level=0
-        done
-        mv "$1"/target/release/{storecheck,loadgen} "$1"; rm -r "$1/target" """,
-    ),
+    **{
+        Path(tool).name: (
+            [tool],
+            f"""CARGO_PROFILE_RELEASE_OPT_LEVEL=1 CARGO_PROFILE_RELEASE_DEBUG=false cargo build --release --locked \\
+              --manifest-path {tool}/Cargo.toml --target-dir "$1/target" --config profile.release.package.clap_builder.opt-level=0
+            mv "$1/target/release/$0" "$1"; rm -r "$1/target" """,
+        )
+        for tool in ["storecheck", "../bench/loadgen"]
+    },
 }
 # What the gate needs of them.
 GATE_RECIPES: Recipes = {
     name: RECIPES[name]
     for name in ["jvm", "java-cluster", *(f"java-{version}" for version in JAVA_CLIENTS), "java-grpc", "python-grpc"]
-    + ["programs", "exchange-archive", "pages", "tools"]
+    + ["programs", "exchange-archive", "pages", "storecheck"]
 }
 # Only the job `helm` needs these programs, and micromamba. They are static, so their packages' dependencies are left out.
 KUBERNETES_RECIPES: Recipes = {
@@ -186,7 +186,8 @@ def install(logs: Path, recipes: Recipes = RECIPES) -> None:
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir()
         with open(log, "w") as out:
-            status = subprocess.call(["bash", "-ec", PRELUDE + script, name, directory], cwd=INTEROP, stdout=out, stderr=out)
+            command = [*ENDS_WITH_CALLER, "bash", "-ec", PRELUDE + script, name, str(directory)]
+            status = subprocess.call(command, cwd=INTEROP, stdout=out, stderr=out)
         assert status == 0, f"cannot install {name}:\n{log.read_text()[-2000:]}"
         stamp.touch()
 

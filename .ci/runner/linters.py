@@ -6,7 +6,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from runner import CACHE, ROOT, TARGET
+from runner import CACHE, ENDS_WITH_CALLER, ROOT, TARGET
 
 RETRY_DELAYS_S = [5, 20]
 # The checks share this directory with the clippy job, which has already compiled their dependencies.
@@ -53,6 +53,6 @@ def download(command: list[str], log: Path) -> None:
     for delay_s in [0, *RETRY_DELAYS_S]:
         time.sleep(delay_s)
         with open(log, "w") as output:
-            if subprocess.call(command, cwd=ROOT, stdout=output, stderr=output) == 0:
+            if subprocess.call([*ENDS_WITH_CALLER, *command], cwd=ROOT, stdout=output, stderr=output) == 0:
                 return
     raise AssertionError(f"{log.stem} failed three times:\n{log.read_text()[-2000:]}")

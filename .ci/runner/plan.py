@@ -9,7 +9,7 @@ import pytest
 
 # The full run includes the gate. Only `--only` runs a manual job.
 Level = Literal["gate", "full", "campaign", "manual"]
-# A stage begins when the previous one has ended, so that no test competes with a compiler.
+# A stage begins when the previous one has ended, so that tests of servers do not compete with the builds.
 Stage = Literal["build", "workspace", "lint", "servers"]
 # Nothing in these stages fails on a busy machine, so their jobs may overlap to fill each other's pauses.
 OVERCOMMIT: dict[Stage, int] = {"build": 2, "lint": 2}

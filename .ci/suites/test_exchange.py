@@ -15,7 +15,7 @@ KIT = INTEROP / "exchange"
 JAVA = {"JAVA_LIB": JARS, "CLIENT_LIB": CACHE / "java-5.3.3/lib", "JAVA_HEAP": "320m"}
 JAVA["CLIENT_ARCHIVE"] = CACHE / "exchange-archive/client.jsa"
 BROKERS = {"ours": shlex.join([*OURS, "{home}/ours", "broker", "-c", "{conf}"]), "java": ""}
-# In every run, `replication_5_5` has both directions too.
+# In the full run, `replication_5_5` has both directions too.
 PAIRS = variants(full=["java-ours-async", "ours-ours-late"], campaign=["ours-java-sync", "ours-java-async", "java-ours-sync"])
 
 
@@ -33,7 +33,7 @@ def test_store(job, variant):
         check_same_messages(job)
 
 
-@pytest.mark.job(cores=0.4, minutes=4.5)
+@pytest.mark.job(cores=0.4, minutes=4.5, needs=["binary", "kits"])
 @pytest.mark.parametrize("pair", PAIRS)
 def test_replication(job, pair):
     """A slave of either kind has all that its master has.

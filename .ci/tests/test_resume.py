@@ -14,6 +14,7 @@ from runner import ROOT
 SUITE = """
 import pytest
 from pathlib import Path
+from runner.linters import download
 
 def variant(name, **plan):
     return pytest.param(name, marks=pytest.mark.job(cores=1, minutes=1, **plan))
@@ -29,7 +30,8 @@ def test_step(job, name):
     Path(f"{name}.ran").touch()
     assert not Path(f"{name}.fails").exists()
     if Path(f"{name}.hangs").exists():
-        job.run("hang", "sh", "-c", 'touch "$0"; sleep 1000', Path("hanging").absolute())
+        job.start("hang", "sleep", 1000)
+        download(["sh", "-c", 'touch "$0"; sleep 1000', Path("hanging").absolute()], job.directory / "download.out")
 """
 
 
@@ -49,12 +51,13 @@ class Runner:
     def run(self, *options):
         """Returns the exit status, the jobs that ran, and the last line."""
         process = self.start(*options)
-        last = process.communicate()[0].splitlines()[-1]
+        last = process.communicate()[0].strip().rpartition("\n")[2]
         return process.returncode, sorted(marker.stem for marker in self.directory.glob("*.ran")), last
 
 
 def test_resume_repeats_only_what_has_not_passed(tmp_path):
     runner = Runner(tmp_path)
+    assert runner.run("--full", "--resume") == (1, [], ""), "there is no run yet"
     (tmp_path / "build.fails").touch()
     assert runner.run("--full") == (1, ["build", "lint"], "2 passed, 1 failed")
     (tmp_path / "build.fails").unlink()
@@ -62,6 +65,7 @@ def test_resume_repeats_only_what_has_not_passed(tmp_path):
     assert runner.run("--only=step[slow]") == (0, ["build", "slow"], "2 passed, 0 failed")
     assert runner.run("--full", "--resume") == (0, ["build", "slow"], "3 passed, 0 failed")
     assert runner.run("--full", "--resume", "--only=step[lint]") == (0, ["lint"], "3 passed, 0 failed")
+    assert runner.run("--full", "--resume") == (1, [], ""), "a run of no job must not pass"
 
 
 @pytest.mark.parametrize(("send", "number"), [(os.killpg, signal.SIGINT), (os.kill, signal.SIGKILL)])

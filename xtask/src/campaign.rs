@@ -62,8 +62,9 @@ fn parts(minutes: u64, seed: u64) -> Vec<String> {
         // Half an hour for the eight targets.
         format!("FUZZ_SEED={seed} fuzz/run.sh {}", scaled(225)),
         ".ci/run --long".to_owned(),
-        ".ci/run --stalls -m interop".to_owned(),
         ".ci/run --only static".to_owned(),
+        // Last, because the next run of selected jobs deletes its logs.
+        ".ci/run --stalls -m interop".to_owned(),
     ]
 }
 
