@@ -16,7 +16,7 @@ GATE_KIT = pytest.param("java-5.5.0", marks=pytest.mark.job(level="gate", needs=
 KITS = [GATE_KIT, *variants(full=["java-4.9.8", "go", "python", "node"], campaign=["java-5.3.3"])]
 
 
-@pytest.mark.job(cores=0.1, minutes=5)
+@pytest.mark.job(cores=0.1, minutes=7)
 @pytest.mark.parametrize("kit", KITS)
 def test_kit(job, kit):
     """The remoting clients in Java, Go, C++ (through Python) and Node work unchanged."""

@@ -36,7 +36,7 @@ consumer.shutdown()
 """
 
 
-@pytest.mark.job(cores=0.3, minutes=2, needs=["binary", "gate_kits"], level="gate")
+@pytest.mark.job(cores=0.15, minutes=1.5, needs=["binary", "gate_kits"], level="gate")
 def test_grpc_smoke(job):
     """Java's gRPC client works in local mode with each type of message and of consumer."""
     run_in_local_mode(job, grpc.choose_java(job))

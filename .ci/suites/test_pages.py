@@ -76,7 +76,7 @@ def browse(job, cases):
     job.count(job.start("browser", *npm(job), "test", "--", *cases, **env))
 
 
-@pytest.mark.job(cores=0.8, minutes=1, needs=["binary", "gate_kits"], level="gate")
+@pytest.mark.job(cores=1.2, minutes=0.4, needs=["binary", "gate_kits"], level="gate")
 def test_browser_smoke(job):
     """In Chromium, the console shows its dashboard, manages a topic and finds messages."""
     with Cluster(job) as cluster:

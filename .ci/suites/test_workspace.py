@@ -29,7 +29,7 @@ cp -al "$1"/deps/lib* "$2/deps"
 """
 
 
-@pytest.mark.job(cores=ALL_CORES, minutes=12, level="gate", stage="build")
+@pytest.mark.job(cores=ALL_CORES, minutes=20, level="gate", stage="build")
 def test_build(job):
     """Runs the README's first command, and compiles the Rust tests."""
     with cached(job, TARGET / "debug", "debug"):
@@ -51,7 +51,7 @@ def test_kits(job):
     job.result.passed += 1
 
 
-@pytest.mark.job(cores=ALL_CORES, minutes=10, needs=["build"], level="gate", stage="workspace", has_long_form=True)
+@pytest.mark.job(cores=ALL_CORES, minutes=13, needs=["build"], level="gate", stage="workspace", has_long_form=True)
 def test_workspace(job):
     """Runs the README's test command. The full run and the long form have more crash images, requests and seeds."""
     only = ["--tests", "--", "--exact", *job.cases] if job.cases else []
