@@ -20,6 +20,7 @@ from runner import CACHE, RAPTORMQ, ROOT, Word
 REQUEST_TIMEOUT_S = 3
 CLONE_NEWNET = 0x40000000
 # Clients derive their ID from a non-loopback address. The shell is process 1, and exits when its input is closed.
+# mqadmin writes to /tmp/rocketmq, where root's files would make the tests fail for other users.
 INIT = """
 ip link set lo up
 ip link add eth0 type veth peer name eth1
@@ -28,6 +29,8 @@ ip link set eth0 up
 ip link set eth1 up
 mkdir -p /run/netns
 mount -t tmpfs none /run/netns
+mkdir -p -m 1777 /tmp/rocketmq
+mount -t tmpfs none /tmp/rocketmq
 echo ready
 cat
 exit

@@ -10,6 +10,7 @@
 
 mod cluster;
 mod controllers;
+mod descriptors;
 mod impostor;
 mod machine;
 mod page;

@@ -21,10 +21,13 @@ const BROKER_PORT: u16 = 10_911;
 /// A free port for a broker. The VIP port (two below) and the HA port (one above) are free too. No other call returns
 /// it, in any process, while this process runs.
 ///
+/// Every server begins here, so a test's first call also waits until the process has enough open files for it.
+///
 /// # Panics
 /// The whole range is in use.
 pub fn free_broker_port() -> u16 {
     static BROKERS: Mutex<Ports> = Mutex::new(Ports::new(20_000..32_000));
+    crate::descriptors::reserve();
     BROKERS.lock().allocate()
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::net::TcpListener;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use raptormq_protocol::body::{RegisterBrokerBody, TopicConfig};
@@ -24,6 +25,8 @@ const UNREACHABLE: &str = "127.0.0.1:1";
 const ESCAPE: char = '\u{1b}';
 /// The time limit for a command whose server does not respond: the request or query timeout plus a margin.
 const TIME_MAX: Duration = Duration::from_secs(25);
+/// Each has a runtime and connections, which take open files.
+const CONCURRENT_COMMANDS: usize = 32;
 /// The command that runs until it is stopped, even after failures.
 const ENDLESS: &str = "startMonitoring";
 /// Commands that contact no server.
@@ -381,12 +384,24 @@ fn assert_broker_is_reported(address: &str) {
     let fixture = Fixture::new(registered.cluster.namesrv_addr(), address);
     let others = [NAME_SERVER_COMMANDS, FILE_COMMANDS, &[ENDLESS]].concat();
     let broker_commands = working().filter(|command| !others.contains(&command.name));
-    std::thread::scope(|scope| {
-        let calls: Vec<_> = broker_commands.map(|command| scope.spawn(|| call(fixture.line(command, None)))).collect();
-        let result: Vec<CallResult> = calls.into_iter().map(|call| call.join().unwrap()).collect();
-        assert_no_problems(result.iter().filter_map(|result| result.problem_unless_failed(address)));
-    });
+    let results = concurrently(broker_commands, |command| call(fixture.line(command, None)));
+    assert_no_problems(results.iter().filter_map(|result| result.problem_unless_failed(address)));
     registered.end();
+}
+
+/// Runs [`CONCURRENT_COMMANDS`] at a time. The results are in no particular order.
+fn concurrently<T: Send>(
+    commands: impl Iterator<Item = &'static Command>,
+    run: impl Fn(&'static Command) -> T + Sync,
+) -> Vec<T> {
+    let commands: Vec<_> = commands.collect();
+    let taken = AtomicUsize::new(0);
+    let take = || commands.get(taken.fetch_add(1, Ordering::Relaxed)).copied();
+    let work = || std::iter::from_fn(take).map(&run).collect::<Vec<T>>();
+    std::thread::scope(|scope| {
+        let workers: Vec<_> = (0..CONCURRENT_COMMANDS).map(|_| scope.spawn(work)).collect();
+        workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
+    })
 }
 
 #[test]
@@ -599,20 +614,16 @@ fn watched(words: Vec<String>) -> (Ending, String) {
 #[test]
 fn watch_repeats_the_output_without_colors() {
     with_cluster(|fixture| {
-        std::thread::scope(|scope| {
-            let shown = working().filter(|command| command.kind.extras().contains(&WATCH));
-            let calls: Vec<_> =
-                shown.map(|command| (command.name, scope.spawn(|| watched(fixture.line(command, None))))).collect();
-            for (name, call) in calls {
-                let (ending, out) = call.join().unwrap();
-                let rounds: Vec<&str> = out.split(CLEAR).skip(1).collect();
-                assert!(matches!(ending, Ending::Done | Ending::Failed), "{name}: {ending:?} {out}");
-                assert_eq!(rounds.len(), ROUNDS, "{name}: {out}");
-                let is_empty = rounds.iter().map(|round| round.is_empty());
-                assert!(is_empty.clone().all(|empty| empty) || !is_empty.clone().any(|empty| empty), "{name}: {out}");
-                assert!(!rounds.concat().contains(ESCAPE), "{name}: {out}");
-            }
-        });
+        let shown = working().filter(|command| command.kind.extras().contains(&WATCH));
+        for (name, (ending, out)) in concurrently(shown, |command| (command.name, watched(fixture.line(command, None))))
+        {
+            let rounds: Vec<&str> = out.split(CLEAR).skip(1).collect();
+            assert!(matches!(ending, Ending::Done | Ending::Failed), "{name}: {ending:?} {out}");
+            assert_eq!(rounds.len(), ROUNDS, "{name}: {out}");
+            let is_empty = rounds.iter().map(|round| round.is_empty());
+            assert!(is_empty.clone().all(|empty| empty) || !is_empty.clone().any(|empty| empty), "{name}: {out}");
+            assert!(!rounds.concat().contains(ESCAPE), "{name}: {out}");
+        }
     });
 }
 

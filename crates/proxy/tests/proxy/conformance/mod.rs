@@ -88,10 +88,19 @@ fn the_manual_lists_the_combinations() {
     );
 }
 
-#[tokio::test]
-async fn every_combination_obeys_every_rule_or_is_rejected() {
-    let runs = stream::iter(TopicType::ALL).map(|topic_type| Box::pin(run_topic_type(topic_type)));
-    assert_all_pass(&runs.buffer_unordered(CONCURRENT_TOPIC_TYPES).concat().await);
+#[test]
+fn every_combination_obeys_every_rule_or_is_rejected() {
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let waiting = parking_lot::Mutex::new(TopicType::ALL.into_iter());
+    let run = |topic_type| runtime().block_on(Box::pin(run_topic_type(topic_type)));
+    let work = || std::iter::from_fn(|| waiting.lock().next()).flat_map(run).collect::<Vec<_>>();
+    let results: Vec<_> = std::thread::scope(|scope| {
+        // A topic type needs as many open files as a whole test. The test kit reserves them for a thread with such a name.
+        let spawn = |_| std::thread::Builder::new().name(module_path!().to_owned()).spawn_scoped(scope, work).unwrap();
+        let workers: Vec<_> = (0..CONCURRENT_TOPIC_TYPES).map(spawn).collect();
+        workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
+    });
+    assert_all_pass(&results);
 }
 
 fn assert_all_pass(outcomes: &[Result<(), String>]) {
