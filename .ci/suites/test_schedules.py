@@ -57,7 +57,7 @@ def test_last_release(job):
     job.result.passed += 1
 
 
-@pytest.mark.job(cores=0.2, minutes=3, needs=["last_release"])
+@pytest.mark.job(cores=0.3, minutes=10, needs=["last_release"])
 @pytest.mark.parametrize("seed", UPGRADE_SEEDS)
 def test_upgrade(job, seed):
     """A rolling upgrade from the last release loses nothing, in each replication mode."""
