@@ -190,6 +190,8 @@ fn a_shortening_can_be_undone_within_the_delay_even_after_a_failover() {
         assert!(choose(&group, &master, YEAR).is_none());
         await_read(&master, ALL);
 
+        // The undo applies to reads at once, but the first hold remains until the catalog has recorded it.
+        let master = settled(master);
         choose(&group, &master, 30);
         await_removal(&group, &master);
     }
