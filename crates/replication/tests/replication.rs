@@ -309,7 +309,7 @@ async fn both_sides_must_know_the_shared_secret() {
 }
 
 #[tokio::test]
-async fn a_thousand_connections_do_not_disturb_a_slave() {
+async fn hundreds_of_connections_do_not_disturb_a_slave() {
     let master = Arc::new(node(None, |options| options.connections_max = 8));
     put(&master.store, 10, 500);
     let address = start_serving(&master);
@@ -317,7 +317,7 @@ async fn a_thousand_connections_do_not_disturb_a_slave() {
     tokio::spawn(follow(slave.clone()));
     until("it follows", async || slave.store.log_max_offset() == master.store.log_max_offset()).await;
     let mut streams = Vec::new();
-    for number in 0..1000_i64 {
+    for number in 0..raptormq_wait::usual_or_full(250, 1000) {
         // Some send nothing; the others request the log and never read it.
         let mut stream = TcpStream::connect(address).await.unwrap();
         if number % 2 == 0 {

@@ -408,21 +408,22 @@ async fn a_slow_handshake_times_out() {
 
 #[tokio::test]
 async fn half_open_handshakes_count_against_the_budget_and_the_oldest_are_closed() {
+    let budget = raptormq_wait::usual_or_full(32 << 10, 128 << 10);
     let (server, _) = server(|options| {
         options.tls = Some(mode(TlsMode::Permissive));
-        options.frame_bytes_max = 64 << 10;
-        options.unfinished_bytes_max = 128 << 10;
+        options.frame_bytes_max = budget / 2;
+        options.unfinished_bytes_max = budget;
     });
     let mut other = Raw::served(&server).await;
     let hello = client_hello();
+    let bound = budget / (hello.len() - 1) + 2;
     let mut half_open = Vec::new();
-    for _ in 0..1000 {
+    for _ in 0..2 * bound {
         let mut raw = Raw::connect(&server).await;
         let _ = tokio::io::AsyncWriteExt::write_all(&mut raw.stream, &hello[..hello.len() - 1]).await;
         half_open.push(raw);
         other.round_trip().await;
     }
-    let bound = (128 << 10) / (hello.len() - 1) + 2;
     until("the surplus connections are closed", async || {
         other.round_trip().await;
         server.connections() <= bound
