@@ -50,7 +50,9 @@ pub enum StartError {
     )]
     InnerCredentials(String),
     /// A thread cannot be started.
-    #[error("cannot start the thread {name}: {source}; allow this process more threads (ulimit -u)")]
+    #[error(
+        "cannot start the thread {name}: {source}; allow this process more threads (ulimit -u) or open files (ulimit -n)"
+    )]
     Thread {
         /// The name of the thread.
         name: &'static str,
