@@ -105,7 +105,7 @@ pub(crate) fn check_seeds(default_count: u64, play_seed: impl Fn(u64) -> Transcr
 
 /// Checks that a seed gives the same transcript twice.
 pub(crate) fn check_repetition(full_count: u64, play_seed: impl Fn(u64) -> Transcript) {
-    for seed in 0..number("RAPTORMQ_GROUP_SEEDS").unwrap_or(seed_count(full_count)) {
+    for seed in 0..number("RAPTORMQ_GROUP_SEEDS").unwrap_or(usual_or_full(1, full_count)) {
         let [once, again] = [(); 2].map(|()| play_seed(seed).lines.join("\n"));
         assert!(once == again, "{once}\n\n{again}");
     }
@@ -126,18 +126,9 @@ pub(crate) fn check_defect(
         (first_round..20).chain(0..first_round).find(shows).unwrap_or_else(|| panic!("{defect:?} is not found"));
     println!("{defect:?} is found in round {round} of {name:?}");
     // Each schedule is also played without a defect, so this adds only a seed.
-    if is_full() {
+    if usual_or_full(false, true) {
         assert_eq!(failure(round, None), None);
     }
-}
-
-/// One, or `full` under `.ci/run --full`.
-pub(crate) fn seed_count(full: u64) -> u64 {
-    usual_or_full(1, full)
-}
-
-pub(crate) fn is_full() -> bool {
-    usual_or_full(false, true)
 }
 
 /// How many seeds each schedule gets: one, or `long` in a campaign.

@@ -5,7 +5,7 @@ use tokio::time::sleep;
 use crate::simulation::{Defect, Transcript, Vendor, World, ms, note, play};
 use crate::steps::Step::{self, *};
 use crate::steps::Target::*;
-use crate::steps::{check_defect, check_repetition, check_seeds, follow, is_full, repair, rounds, take};
+use crate::steps::{check_defect, check_repetition, check_seeds, follow, repair, rounds, take};
 
 /// A store is wiped only while another member of the sync state set is intact, because a set of one is one copy.
 #[rustfmt::skip]
@@ -222,7 +222,7 @@ fn planted_defects_are_found() {
 /// A list ends with two fully random schedules. The second is only another seed, which is left to the full run.
 fn played_count(schedules: &[(&str, &[Step])]) -> u64 {
     assert!(matches!(schedules, [.., (_, []), (_, [])]));
-    schedules.len() as u64 - u64::from(!is_full())
+    schedules.len() as u64 - raptormq_wait::usual_or_full(1, 0)
 }
 
 fn play_seed(seed: u64, defect: Option<Defect>) -> Transcript {

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::requests::Broker;
 use super::{ALL, N0, N1, N2, ONE, THREE, connection_of, id_of, one, stopped, three};
 use crate::simulation::{Stub, World, address_of, controller_settings as settings};
-use crate::steps::{number, seed_count};
+use crate::steps::number;
 
 const A_WHILE: Duration = Duration::from_secs(6);
 
@@ -350,7 +350,7 @@ async fn a_leader_with_a_full_disk_makes_way() {
 /// Whatever happens to a minority at a time, an acknowledged change is never lost, and the group recovers.
 #[tokio::test(start_paused = true)]
 async fn random_faults_lose_no_commit() {
-    for seed in 0..number("SEEDS").unwrap_or(seed_count(2)) {
+    for seed in 0..number("SEEDS").unwrap_or(raptormq_wait::usual_or_full(1, 2)) {
         println!("seed {seed}");
         let (mut random, mut world) = (fastrand::Rng::with_seed(seed), stopped());
         let pause =
