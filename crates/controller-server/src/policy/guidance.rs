@@ -21,7 +21,10 @@ pub(crate) fn successor(group: &Group, view: &View<'_>) -> Option<(BrokerId, Dur
     };
     let has_more = |other: &Heartbeat| lacks_records_of(master, other);
     let keeps_more = |other: &Heartbeat| {
-        space(master) == Some(Space::Exhausted) && !lacks_records_of(other, master) && !other.lacks_compacted
+        // Before 0.4.0, a broker reports neither this minimum nor that it lacks compacted messages.
+        let reports_lacks = other.condition.sync_state_size_min > 0;
+        let has_reason = space(master) == Some(Space::Exhausted) || master.lacks_compacted && reports_lacks;
+        has_reason && !lacks_records_of(other, master) && !other.lacks_compacted
     };
     let with_space = choose(&|other| space(other) == Some(Space::Enough) && (has_more(other) || keeps_more(other)));
     with_space.map(|id| (id, SETTLING_DELAY)).or_else(|| Some((choose(&has_more)?, Coverage::LOW_SPACE_DELAY)))

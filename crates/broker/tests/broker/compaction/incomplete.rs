@@ -79,9 +79,23 @@ async fn a_replica_that_is_elected_before_its_copy_moves_no_consumer_past_the_ol
     fs::remove_file(group.rigs[0].store_path("compacted/T")).unwrap();
     group.rigs[complete].start();
     probe(&group.rigs[0], "/readyz", 200, "").await;
+    // It may have been given the role during the copy.
+    group.rigs[complete].stop().await;
+    let peer = group.master().await;
     let mut popped = pop(&peer, from_start()).await;
     popped.extend(pop(&peer, from_start()).await);
     assert_eq!(names(&popped), "a=2 b=4 c=1 d=1 e=1");
+}
+
+#[tokio::test]
+async fn a_replica_that_is_elected_before_its_copy_hands_over_to_a_complete_one() {
+    let cluster = name_server().await;
+    let (mut group, complete) = group_after_a_failover(Mode::Controller, &cluster).await;
+    group.rigs[complete].kill();
+    assert_eq!(group.settled().await, 0);
+    group.rigs[complete].start();
+    until("the complete member is the master again", async || group.settled().await == complete).await;
+    assert_eq!(values(&group.master().await).await, "a=2 c=1 d=1 b=4");
 }
 
 /// A stopped master, and its new slave, which was restarted as master when it had only the topics and the commit log.

@@ -166,6 +166,26 @@ fn an_incomplete_member_waits_for_one_that_may_be_running_and_hands_back() {
 }
 
 #[test]
+fn a_master_that_lacks_compacted_messages_hands_over_only_to_a_member_that_would_keep_the_role() {
+    let condition = with(|it| it.sync_state_size_min = 1).condition;
+    let current = |start, space| Heartbeat { condition, ..covering(start, space) };
+    let lacking = || Heartbeat { lacks_compacted: true, ..current(0, Space::Enough) };
+    let of_0_3_0 = Heartbeat { condition: Default::default(), ..covering(0, Space::Enough) };
+    for (other, successor) in [
+        (current(0, Space::Enough), Some(2)),
+        (lacking(), None),
+        (of_0_3_0, None),
+        (current(50, Space::Enough), None),
+        (current(0, Space::Low), None),
+    ] {
+        let mut leader = Leader::running(&[1, 2]);
+        leader.hear(1, lacking());
+        leader.hear(2, other);
+        assert_eq!(guidance::successor(&leader.group, &leader.view()).map(|(id, _)| id), successor);
+    }
+}
+
+#[test]
 fn one_slave_refills_at_a_time_and_only_while_the_minimum_is_kept_without_it() {
     let wanting = || with(|it| it.wants_refill = true);
     for (set, size_min, third, dispensable) in [
