@@ -87,6 +87,8 @@ pub(super) fn miss_changes_of_users(scene: &mut Scene<'_>) -> Result<()> {
         let is_deleted = topics::run(scene, &format!("mqadmin deleteUser -c {CLUSTER} -u {user}"))?;
         scene.replicas().expect(!is_deleted, Kind::Misreported, "deleteUser misses a broker, but succeeds".to_owned());
         scene.stage.brokers[current].command(&delete)?;
+        // An unknown user makes the proxy copy the users now. A rejection of the deleted one may come from the broker.
+        expect_admission(scene, ("unknown", PASSWORD), false)?;
         expect_admission(scene, (user, PASSWORD), false)?;
         expect_session(scene, console.as_ref(), false)?;
         scene.stage.brokers[stale].settle()?;
