@@ -28,7 +28,7 @@ EXPIRY = {"fileReservedTime": 0, "deleteWhen": ";".join(f"{hour:02}" for hour in
 SLAVE = {"brokerRole": "SLAVE", "brokerId": 1, "listenPort": PORT_SLAVE, "haListenPort": PORT_SLAVE + 1}
 
 
-@pytest.mark.job(cores=0.3, minutes=0.3)
+@pytest.mark.job(cores=0.5, minutes=0.3)
 def test_compacted_clients(job):
     """Java's client reads a compacted topic after the commit log has expired."""
     def client(step):

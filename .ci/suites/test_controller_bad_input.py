@@ -14,7 +14,7 @@ from runner.machine import until
 from runner.remoting import ROUTE, SEND, RejectedError, call
 from runner.result import Failure
 
-pytestmark = pytest.mark.job(cores=0.1, minutes=0.7, needs=["binary"])
+pytestmark = pytest.mark.job(cores=0.15, minutes=0.7, needs=["binary"])
 
 
 @contextmanager

@@ -63,7 +63,7 @@ class Guide(Installation):
 
 
 @pytest.mark.interop
-@pytest.mark.job(cores=0.2, minutes=2)
+@pytest.mark.job(cores=0.2, minutes=3)
 def test_controller_quick_start(job: Job) -> None:
     """RocketMQ's guide to controller mode works, with Java's client and mqadmin."""
     guide = Guide(job)
@@ -128,7 +128,7 @@ def check_java_mqadmin(guide: Guide) -> None:
     guide.job.check(f":{slave}'" in shown and f":{master}'" not in shown, Failure(f"after cleanBrokerMetadata:\n{shown}"))
 
 
-@pytest.mark.job(cores=0.1, minutes=0.3)
+@pytest.mark.job(cores=0.2, minutes=0.3)
 @pytest.mark.parametrize("script", ["namesrv-plugin", "independent-deployment"])
 def test_controller_fast_try(job: Job, script: str) -> None:
     """Three controllers on one machine, with the default controllerStorePath."""

@@ -89,7 +89,7 @@ def replace_controllers(cluster: ControlledCluster, ledger: Ledger) -> None:
     cluster.job.check(after == before, Failure(f"the import has changed {before} into {after}"))
 
 
-@pytest.mark.job(cores=0.3, minutes=3)
+@pytest.mark.job(cores=0.4, minutes=3)
 @pytest.mark.parametrize("release", RELEASES)
 def test_controller_migration(job: Job, release: str) -> None:
     """From a cluster of Java's to one of ours, with a switch in each direction on the way."""

@@ -10,7 +10,7 @@ from runner.ledger import Ledger
 from runner.remoting import ALL_GROUPS, call
 from runner.result import Failure
 
-pytestmark = pytest.mark.job(cores=0.1, minutes=0.5, needs=["binary"])
+pytestmark = pytest.mark.job(cores=0.15, minutes=0.5, needs=["binary"])
 
 
 def check_step(cluster: ControlledCluster, ledger: Ledger, step: str, in_sync: str, master: str) -> None:

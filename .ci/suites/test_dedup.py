@@ -96,7 +96,7 @@ def test_dedup_remoting(job):
             expect(job, name, (has_retried, stored(job, [PORT_A], name)), (True, 1 if has_window and name != "Cpp" else 2))
 
 
-@pytest.mark.job(cores=0.3, minutes=0.5)
+@pytest.mark.job(cores=0.6, minutes=0.5)
 def test_dedup_grpc(job):
     """With two brokers, the proxy sends a retry to the first one, whichever queue the client has chosen."""
     programs = {

@@ -22,7 +22,7 @@ DEPENDENCIES = [
 
 
 @pytest.mark.interop
-@pytest.mark.job(cores=1, minutes=0.5, needs=["binary", "kits"])
+@pytest.mark.job(cores=0.3, minutes=0.5, needs=["binary", "kits"])
 def test_examples(job):
     """The programs of examples/ send and receive at a new `standalone`."""
     for example, pattern, kit in DEPENDENCIES:

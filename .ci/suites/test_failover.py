@@ -47,7 +47,7 @@ class Guide(Installation):
 
 
 @pytest.mark.interop
-@pytest.mark.job(cores=0.2, minutes=3, needs=["binary", "kits"], has_long_form=True)
+@pytest.mark.job(cores=0.3, minutes=3, needs=["binary", "kits"], has_long_form=True)
 def test_dledger(job: Job) -> None:
     """The failover guide works, and Java, Go and C++ clients lose nothing in four switches. Long form: ten."""
     guide = Guide(job)

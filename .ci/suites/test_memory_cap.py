@@ -26,7 +26,7 @@ from runner.machine import until
 from runner.result import Failure
 from runner.wire import Grpc, Peer, Remoting, command, headers, prefixed, proto, values
 
-pytestmark = pytest.mark.job(cores=0.6, minutes=1.5, needs=["binary"])
+pytestmark = pytest.mark.job(cores=0.6, minutes=3, needs=["binary"])
 
 PAGE = (ROOT / "docs/operating/security.md").read_text().partition("## Running under a memory limit")[2]
 BYTES_MAX = int(re.search(r"limit of (\d+) MiB", PAGE)[1]) * MIB

@@ -13,7 +13,7 @@ from runner.plan import variants
 from runner.remoting import MAX_OFFSET, SEND, Connection
 from runner.result import Failure
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.1, minutes=5, needs=["binary", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.15, minutes=5, needs=["binary", "kits"])]
 ON_REQUEST = pytest.mark.job(level="manual")
 PAIRINGS = [*variants(full=["ours", "java"], campaign=["java4"]), pytest.param("abroad", marks=ON_REQUEST)]
 # The settings of the recorded brokers that appear in the output.
@@ -26,6 +26,7 @@ SUBSCRIBE_LITE, POP_LITE, ACK = 200071, 200070, 200051
 
 
 @pytest.mark.parametrize("pairing", PAIRINGS)
+@pytest.mark.job(minutes=10)
 def test_mqadmin(job, pairing):
     """Our mqadmin and Java's print at our cluster what Java's printed at Java's.
 

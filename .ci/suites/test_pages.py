@@ -84,7 +84,7 @@ def test_browser_smoke(job):
         browse(job, job.cases or SMOKE_CASES)
 
 
-@pytest.mark.job(cores=0.5, minutes=6, needs=["binary", "gate_kits"], has_long_form=True)
+@pytest.mark.job(cores=0.5, minutes=15, needs=["binary", "gate_kits"], has_long_form=True)
 def test_browser(job):
     """In Chromium, each page fits and is accessible, each action changes the cluster, and the answers about real consumers are
     true. Long form: all eight combinations of language, theme and width."""

@@ -37,7 +37,7 @@ def test_remoting_kit(job, kit, broker):
         clients.run(cluster, kit, " ".join(case for case in clients.CASES[kit].split() if case not in ADMIN_CASES), PROXY)
 
 
-@pytest.mark.job(cores=0.2, minutes=1)
+@pytest.mark.job(cores=0.35, minutes=1)
 def test_remoting_secured(job):
     """Java 4.9.8 at a proxy in local mode, where only the broker is configured with accounts."""
     with Cluster(job) as cluster:
@@ -50,7 +50,7 @@ def test_remoting_secured(job):
             job.count(job.start("java", *jvm, "Secured", PROXY, "RocketMQ", "12345678", topic, "groupB", expected))
 
 
-@pytest.mark.job(cores=0.2, minutes=0.5)
+@pytest.mark.job(cores=0.5, minutes=0.5)
 def test_proxy_tls(job):
     """TLS modes, health and reflection work at both ports of the proxy."""
     certificate, key = job.directory / "proxy.crt", job.directory / "proxy.key"

@@ -9,7 +9,7 @@ from runner.cluster import BROKER_A, NAMESRV, Cluster
 from runner.kits import GO, java
 from runner.machine import until, until_delivered
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.3, minutes=1, needs=["binary", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.55, minutes=1, needs=["binary", "kits"])]
 PROXY = "127.0.0.1:8080"
 COMMON_CASES = ["retry", "orderly", "txn", "reply"]
 CASES = {"java-5.3.3": [*COMMON_CASES, "pull", "pop"], "java-4.9.8": [*COMMON_CASES, "pull"], "go": COMMON_CASES}

@@ -57,14 +57,14 @@ def test_last_release(job):
     job.result.passed += 1
 
 
-@pytest.mark.job(cores=0.3, minutes=10, needs=["last_release"])
+@pytest.mark.job(cores=0.2, minutes=8, needs=["last_release"])
 @pytest.mark.parametrize("seed", UPGRADE_SEEDS)
 def test_upgrade(job, seed):
     """A rolling upgrade from the last release loses nothing, in each replication mode."""
     xtask(job, "upgrade", seed)
 
 
-@pytest.mark.job(cores=0.5, minutes=0.5, needs=["build"], has_long_form=True)
+@pytest.mark.job(cores=1.2, minutes=0.5, needs=["build"], has_long_form=True)
 def test_crowd(job):
     """While consumers join and leave for 20 s, nothing is lost and no queue is held by two. Long form: 120 s."""
     command = ["cargo", "test", "--workspace", "--test", "cluster", "--", *(job.cases or ["crowd::"])]

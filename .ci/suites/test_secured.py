@@ -10,7 +10,7 @@ from runner.kits import GO, java
 pytestmark = pytest.mark.interop
 
 
-@pytest.mark.job(cores=0.2, minutes=1.5, needs=["binary", "kits"])
+@pytest.mark.job(cores=0.3, minutes=1.5, needs=["binary", "kits"])
 @pytest.mark.parametrize("mode", ["disabled", "permissive", "enforcing"])
 def test_secured(job, mode):
     """Java's and Go's clients work with accounts in each TLS mode."""

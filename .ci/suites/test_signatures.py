@@ -5,7 +5,7 @@ from runner import RAPTORMQ, definitions
 from runner.cluster import ACL_2, BROKER_A, NAMESRV, PORT_SLAVE, Cluster
 from runner.machine import until
 
-pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.4, minutes=1, needs=["binary", "kits"])]
+pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.75, minutes=1, needs=["binary", "kits"])]
 INNER = '{"accessKey":"inner","secretKey":"inner-secret"}'
 CHECKING = {
     **ACL_2,

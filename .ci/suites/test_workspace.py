@@ -67,7 +67,7 @@ def test_at_scale(job):
     libtest.count(job, job.start("cargo", *command, *(job.cases or ["_at_scale"])))
 
 
-@pytest.mark.job(cores=ALL_CORES, minutes=25, stage="build")
+@pytest.mark.job(cores=ALL_CORES, minutes=40, stage="build")
 def test_release(job):
     """Builds the release binary, unless RAPTORMQ_BIN is set."""
     if binary := os.environ.get("RAPTORMQ_BIN"):
