@@ -12,6 +12,8 @@ use raptormq_protocol::header::*;
 use raptormq_protocol::json;
 use raptormq_remoting::{Request, Response};
 use raptormq_store::clock::ManualClock;
+use raptormq_store::disk::Disk;
+use raptormq_store::disk::real::RealDisk;
 use raptormq_testkit::Controllers;
 use raptormq_testkit::peer::topic_request;
 
@@ -38,11 +40,20 @@ impl Group {
     }
 
     pub(crate) fn in_mode(mode: Mode, count: usize, change: impl Fn(&mut BrokerSettings)) -> Group {
+        Group::on_disks(mode, count, |_| Arc::new(RealDisk), change)
+    }
+
+    pub(crate) fn on_disks(
+        mode: Mode,
+        count: usize,
+        disk: impl Fn(usize) -> Arc<dyn Disk>,
+        change: impl Fn(&mut BrokerSettings),
+    ) -> Group {
         let controllers = (mode == Mode::Controller).then(|| Controllers::start(1).unwrap());
         let peers: Vec<_> = (0..count).map(|id| format!("n{id}-127.0.0.1:{}", free_port())).collect();
         let clock = still_clock();
         let member = |id| {
-            Rig::with_clock(clock.clone(), |settings| {
+            Rig::with_disk(disk(id), clock.clone(), |settings| {
                 let BrokerSettings { broker, store, .. } = &mut *settings;
                 if let Some(controllers) = &controllers {
                     (broker.enable_controller_mode, broker.controller_addr) = (true, controllers.addresses());

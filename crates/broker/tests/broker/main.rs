@@ -46,6 +46,7 @@ mod send;
 mod sequences;
 mod settings;
 mod static_topics;
+mod succession;
 #[path = "../support/mod.rs"]
 mod support;
 mod sync_flush;

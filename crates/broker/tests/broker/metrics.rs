@@ -35,7 +35,11 @@ pub(crate) fn get(rig: &Rig, path: &str) -> (u16, String) {
 
 /// Waits for the expected response.
 pub(crate) async fn probe(rig: &Rig, path: &str, status: u16, words: &str) {
-    until(words, async || matches!(get(rig, path), (got, text) if got == status && text.contains(words))).await;
+    until(&format!("{path} responds with {status} {words}"), async || match get(rig, path) {
+        (got, text) if got == status && text.contains(words) => Ok(()),
+        (_, text) => Err(format!("{text:?}")),
+    })
+    .await;
 }
 
 pub(crate) fn values(rig: &Rig, name: &str) -> Vec<i64> {

@@ -32,7 +32,7 @@ pub struct Rig {
     broker: Option<RunningBroker>,
     pub settings: BrokerSettings,
     pub directory: TempDir,
-    disk: Arc<dyn Disk>,
+    pub disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
 }
 
@@ -47,10 +47,14 @@ impl Rig {
 
     /// A broker that uses the given clock.
     pub fn with_clock(clock: Arc<dyn Clock>, change: impl FnOnce(&mut BrokerSettings)) -> Rig {
+        Rig::with_disk(Arc::new(RealDisk), clock, change)
+    }
+
+    pub fn with_disk(disk: Arc<dyn Disk>, clock: Arc<dyn Clock>, change: impl FnOnce(&mut BrokerSettings)) -> Rig {
         let directory = TempDir::new().unwrap();
         let mut settings = settings(&directory);
         change(&mut settings);
-        let mut rig = Rig { broker: None, settings, directory, disk: Arc::new(RealDisk), clock };
+        let mut rig = Rig { broker: None, settings, directory, disk, clock };
         rig.start();
         rig
     }

@@ -1,7 +1,7 @@
 //! Fills every table, and compares what is left after each event with the matrix in `docs/internals/formats.md`. A unit
 //! test keeps that matrix equal to the declarations, so a new table fails here until it has its [`probes`].
 
-mod probes;
+pub(crate) mod probes;
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::support::*;
 const MANUAL: &str = include_str!("../../../../../docs/internals/formats.md");
 
 #[derive(Clone, Copy, Debug)]
-enum Column {
+pub(crate) enum Column {
     File = 1,
     Journal,
     SlaveRequest,
@@ -46,7 +46,7 @@ fn tables() -> impl Iterator<Item = &'static str> {
     matrix().into_iter().map(|row| row[0])
 }
 
-fn configure(settings: &mut BrokerSettings) {
+pub(crate) fn configure(settings: &mut BrokerSettings) {
     settings.auth.authentication_metadata_provider = "local".into();
     settings.broker.enable_property_filter = true;
     (settings.store.mapped_file_size_commit_log, settings.store.max_message_size) = (1 << 20, 4096);
@@ -58,8 +58,13 @@ async fn ok(peer: &Peer, request: Request) {
     assert!(response.is_success(), "{request:?}: {response:?}");
 }
 
+/// The requests that put a row into every table.
+pub(crate) fn requests() -> impl Iterator<Item = Request> {
+    probes::setup().chain(tables().flat_map(probes::fill))
+}
+
 async fn fill(clock: &ManualClock, call: impl AsyncFn(Request), master: impl AsyncFn() -> Peer) {
-    for request in probes::setup().chain(tables().flat_map(probes::fill)) {
+    for request in requests() {
         call(request).await;
     }
     clock.advance(2 * probes::DUE_MS);
@@ -84,10 +89,20 @@ async fn delivered_count(peer: &Peer) -> i64 {
     offset(&peer.call(request("30 topic=Due queueId=0")).await)
 }
 
-async fn wait_for_survivors(peer: &Peer, column: Column) {
+pub(crate) async fn wait_for_survivors(peer: &Peer, column: Column) {
     for table in tables().filter(|table| survives(table, column)) {
         until(&format!("{table} has its row ({column:?})"), async || has_row(peer, table).await).await;
     }
+}
+
+pub(crate) async fn missing_survivors(peer: &Peer, column: Column) -> Vec<&'static str> {
+    let mut missing = Vec::new();
+    for table in tables().filter(|table| survives(table, column)) {
+        if !has_row(peer, table).await {
+            missing.push(table);
+        }
+    }
+    missing
 }
 
 async fn check(peer: &Peer, column: Column) {

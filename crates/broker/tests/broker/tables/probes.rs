@@ -12,13 +12,13 @@ pub(super) const TOPICS: [&str; 3] = ["T", "Static", "Parent"];
 pub(super) const GROUPS: [&str; 2] = ["g", "lite"];
 
 /// The timer message is due at this time after the start of the test.
-pub(super) const DUE_MS: i64 = 2000;
+pub(crate) const DUE_MS: i64 = 2000;
 
 const FIFO_POP: &str = "200050 topic=T consumerGroup=g queueId=2 maxMsgNums=1 pollTime=0 \
                         bornTime=9000000000000 initMode=0 order=true";
 
 /// Parses `CODE field=value … body=text`.
-pub(super) fn request(text: &str) -> Request {
+pub(crate) fn request(text: &str) -> Request {
     crate::acl::request(&format!("- - {text}"))
 }
 
@@ -110,7 +110,7 @@ pub(super) async fn has_row(peer: &Peer, table: &str) -> bool {
     }
 }
 
-fn body(response: &Response) -> String {
+pub(crate) fn body(response: &Response) -> String {
     String::from_utf8_lossy(&response.body).into_owned()
 }
 

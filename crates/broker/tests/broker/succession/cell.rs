@@ -1,0 +1,94 @@
+//! The dimensions of the matrix.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Topology {
+    /// A `SYNC_MASTER` and its slave.
+    Configured,
+    /// Three members.
+    Dledger,
+    /// Two replicas and a controller.
+    Controller,
+}
+
+/// What happens to the successor while it is a slave. Unless it is lagging, it reports that it is ready afterwards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum History {
+    /// Nothing.
+    Current,
+    /// It misses the master's last writes, and returns when the master is gone.
+    Lagging,
+    /// It loses its store.
+    Empty,
+    /// It loses its store after the start of the log has expired.
+    SkippedLog,
+    /// It is away until the end of its log has expired at the master.
+    Refilled,
+    /// Its consume queues are deleted.
+    RebuiltQueues,
+    /// It loses all that it has not synced.
+    PowerLoss,
+    /// Its store is replaced with a backup.
+    OlderCopy,
+    /// It follows for a while with LMQs and the timer disabled.
+    OtherSettings,
+}
+
+/// How the master's term ends, right after its last acknowledgement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    Stop,
+    Kill,
+    /// The master is stopped. It gets the role back after the successor has acknowledged more.
+    SwitchBack,
+    /// The master is killed, and starts again at once.
+    Restart,
+    /// All machines lose power, and the master returns last.
+    PowerCut,
+    /// The same, but the slaves have just synced, and they return long after the master.
+    StaggeredPowerCut,
+    /// All members are lost after an upload. A single broker is restored from the bucket.
+    Restore,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Cell {
+    pub(super) topology: Topology,
+    pub(super) has_bucket: bool,
+    pub(super) history: History,
+    pub(super) change: Change,
+}
+
+impl Cell {
+    /// The history is varied only where the role moves to the slave.
+    pub(super) fn all() -> impl Iterator<Item = Cell> {
+        use Change::*;
+        use History::*;
+        let histories =
+            [Current, Lagging, Empty, SkippedLog, Refilled, RebuiltQueues, PowerLoss, OlderCopy, OtherSettings];
+        let switches =
+            histories.into_iter().flat_map(|history| [Stop, Kill, SwitchBack].map(|change| (history, change)));
+        let others = [Restart, PowerCut, StaggeredPowerCut, Restore].map(|change| (Current, change));
+        let cells = others.into_iter().chain(switches).flat_map(|(history, change)| {
+            [Topology::Configured, Topology::Dledger, Topology::Controller]
+                .map(|topology| [false, true].map(|has_bucket| Cell { topology, has_bucket, history, change }))
+        });
+        cells.flatten().filter(|cell| match (cell.history, cell.change) {
+            (_, Restore) => cell.has_bucket,
+            (Lagging, SwitchBack) => cell.topology == Topology::Dledger,
+            _ => true,
+        })
+    }
+
+    pub(super) fn name(self) -> String {
+        let storage = if self.has_bucket { "Bucket" } else { "Local" };
+        format!("{:?}_{storage}_{:?}_{:?}", self.topology, self.history, self.change)
+    }
+
+    pub(super) fn expires_log(self) -> bool {
+        matches!(self.history, History::SkippedLog | History::Refilled)
+    }
+
+    pub(super) fn cuts_all_power(self) -> bool {
+        matches!(self.change, Change::PowerCut | Change::StaggeredPowerCut)
+    }
+}

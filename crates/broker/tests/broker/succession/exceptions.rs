@@ -1,0 +1,28 @@
+//! The losses and refusals that the manual allows. Each names its page in `docs`. A bug does not belong here.
+
+use super::cell::{Cell, Change, History, Topology};
+use super::state::{Kind, Round};
+
+pub(super) fn may_lose(cell: Cell, round: Round, kind: Kind) -> bool {
+    use Kind::*;
+    let has_crashed = cell.cuts_all_power() || matches!(cell.change, Change::Kill | Change::Restart);
+    match kind {
+        // concepts/guarantees.md, "Retention".
+        Plain | LiteBacklog if round == Round::Expired && !cell.has_bucket => true,
+        // operating/tiered-storage.md: only the parent topic has the messages of an LMQ that have left the disk.
+        Lmq if round == Round::Expired => true,
+        // concepts/guarantees.md, "Duplicates".
+        Commit => round == Round::Last && has_crashed,
+        Backlog => false,
+        // operating/tiered-storage.md, "Restoring a broker".
+        User | Delayed | Timer | Half | Lmq | LiteBacklog if cell.change == Change::Restore => true,
+        // concepts/guarantees.md, "What an acknowledged message survives": power loss with ASYNC_FLUSH.
+        _ => round == Round::Last && cell.change == Change::PowerCut && !Kind::ADMINISTRATIVE.contains(&kind),
+    }
+}
+
+/// Whether the group may reject sends until its master returns.
+pub(super) fn may_wait_for_master(cell: Cell) -> bool {
+    // concepts/guarantees.md, "What an acknowledged message survives": only the master has its last writes.
+    cell.history == History::Lagging && cell.topology != Topology::Dledger
+}

@@ -1,0 +1,225 @@
+//! The course of one cell.
+
+use std::time::{Duration, Instant};
+
+use raptormq_remoting::Response;
+use raptormq_store::disk::memory::{Fate, MemoryDisk};
+
+use super::cell::{Cell, Change, History, Topology};
+use super::exceptions::{may_lose, may_wait_for_master};
+use super::site::Site;
+use super::state::{DUE_MS, Item, Problem, Round};
+use crate::support::*;
+use crate::tables::{self, Column};
+
+/// How much later a slow machine returns. It outlasts a heartbeat timeout, and a master's wait for its slaves.
+const BOOT_DELAY: Duration = Duration::from_secs(5);
+
+/// Returns the violations. Panics if the group does not serve.
+pub(super) async fn play(cell: Cell) -> Vec<String> {
+    let mut site = Site::start(cell).await;
+    let successor = (site.ready().await + 1) % site.group.rigs.len();
+    let mut scenario = Scenario { cell, site, successor, written: Vec::new() };
+    scenario.play_history().await;
+    scenario.change_master().await;
+    let violations = scenario.violations().await;
+    scenario.site.end().await;
+    violations
+}
+
+struct Scenario {
+    cell: Cell,
+    site: Site,
+    successor: usize,
+    /// What must survive, with its acknowledgement.
+    written: Vec<(Item, Response)>,
+}
+
+impl Scenario {
+    async fn play_history(&mut self) {
+        let (successor, backup) = (self.successor, tempfile::tempdir().unwrap());
+        let rig = self.site.rig(successor);
+        match self.cell.history {
+            History::Refilled => rig.stop().await,
+            History::OlderCopy => {
+                rig.stop().await;
+                copy_directory(&rig.store_path(""), backup.path());
+                rig.start();
+            }
+            History::OtherSettings => set_features(rig, false).await,
+            _ => {}
+        }
+        self.fill().await;
+        let site = &mut self.site;
+        match self.cell.history {
+            History::Current | History::Lagging | History::Refilled => {}
+            History::Empty | History::SkippedLog => site.delete(successor, "").await,
+            History::RebuiltQueues => site.delete(successor, "consumequeue").await,
+            History::PowerLoss => site.crash(successor..successor + 1, after_power_loss),
+            History::OlderCopy => {
+                site.delete(successor, "").await;
+                copy_directory(backup.path(), &site.rig(successor).store_path(""));
+            }
+            History::OtherSettings => set_features(site.rig(successor), true).await,
+        }
+        if !site.rig(successor).is_running() {
+            site.rig(successor).start();
+        }
+        site.ready().await;
+        if self.cell.topology == Topology::Configured {
+            tables::wait_for_survivors(&site.rig(successor).peer(), Column::SlaveRequest).await;
+        }
+        site.settle().await;
+    }
+
+    /// Writes all that precedes [`Round::Last`].
+    async fn fill(&mut self) {
+        self.site.master().await;
+        if self.cell.expires_log() {
+            self.prepare(Round::Expired).await;
+            self.write(Round::Expired).await;
+            self.site.expire_log().await;
+        }
+        self.prepare(Round::Early).await;
+        self.prepare(Round::Last).await;
+        if self.cell.change == Change::SwitchBack {
+            self.prepare(Round::Interim).await;
+        }
+        self.write(Round::Early).await;
+        for request in tables::requests() {
+            self.site.ok(request).await;
+        }
+        let master = &self.site.group.rigs[self.site.master().await];
+        self.site.group.clock.advance(2 * tables::probes::DUE_MS);
+        master.settle().await;
+        tables::wait_for_survivors(&master.peer(), self.column()).await;
+    }
+
+    async fn change_master(&mut self) {
+        let (cell, master, successor) = (self.cell, self.site.master().await, self.successor);
+        assert_ne!(master, successor, "the successor was elected while the master was running");
+        if cell.history == History::Lagging {
+            self.site.rig(successor).stop().await;
+        }
+        self.write(Round::Last).await;
+        let site = &mut self.site;
+        match cell.change {
+            Change::Stop | Change::SwitchBack => site.rig(master).stop().await,
+            Change::Kill => site.rig(master).kill(),
+            Change::Restart => {
+                site.crash(master..master + 1, MemoryDisk::after_kill);
+                return site.rig(master).start();
+            }
+            Change::PowerCut | Change::StaggeredPowerCut => return self.cut_all_power(master).await,
+            Change::Restore => {
+                site.settle().await;
+                site.kill_all();
+                return site.restore();
+            }
+        }
+        if cell.history == History::Lagging {
+            site.rig(successor).start();
+        }
+        if may_wait_for_master(cell) {
+            tokio::time::sleep(BOOT_DELAY).await;
+            return site.rig(master).start();
+        }
+        site.promote(successor).await;
+        if cell.change == Change::SwitchBack {
+            self.write(Round::Interim).await;
+            self.site.switch_back(master).await;
+        }
+    }
+
+    async fn cut_all_power(&mut self, master: usize) {
+        let (site, is_staggered) = (&mut self.site, self.cell.change == Change::StaggeredPowerCut);
+        let members = 0..site.group.rigs.len();
+        let slaves = members.clone().filter(|member| *member != master);
+        site.ok(Message::new("Probe").request("not synced at the master")).await;
+        for slave in slaves.clone().filter(|_| is_staggered) {
+            site.rig(slave).settle().await;
+        }
+        if let Some(controllers) = &mut site.group.controllers {
+            controllers.stop(0).await;
+        }
+        site.crash(members, after_power_loss);
+        if let Some(controllers) = &mut site.group.controllers {
+            controllers.restart(0).await.unwrap();
+        }
+        if is_staggered {
+            site.rig(master).start();
+            tokio::time::sleep(BOOT_DELAY).await;
+            site.rig(master).peer().try_send("Probe", "a producer is back").await;
+        }
+        slaves.chain((!is_staggered).then_some(master)).for_each(|member| site.rig(member).start());
+    }
+
+    async fn violations(&mut self) -> Vec<String> {
+        let master = &self.site.group.rigs[self.site.master().await];
+        let lost_tables = tables::missing_survivors(&master.peer(), self.column()).await;
+        let mut violations = Vec::from_iter(lost_tables.iter().map(|table| format!("table {table}: lost")));
+        master.settle().await;
+        for (item, _) in &self.written {
+            if item.is_delivered_early(&master.peer()).await {
+                violations.push(format!("{}: delivered early", item.name));
+            }
+        }
+        self.site.group.clock.advance(DUE_MS);
+        let began = Instant::now();
+        while !self.written.is_empty() {
+            let master = &self.site.group.rigs[self.site.master().await];
+            // A pop's checkpoint still needs the end of a timer slot, and the grace period for acks.
+            self.site.group.clock.advance(5000);
+            master.settle().await;
+            let (peer, is_last_attempt) = (master.peer(), began.elapsed() > LONG);
+            for (item, receipt) in std::mem::take(&mut self.written) {
+                match item.check(&peer, &receipt).await {
+                    Ok(()) => {}
+                    Err(Problem::Pending(_)) if !is_last_attempt => self.written.push((item, receipt)),
+                    Err(Problem::Pending(text) | Problem::Wrong(text)) => {
+                        violations.push(format!("{}: {text}", item.name))
+                    }
+                }
+            }
+            tokio::time::sleep(began.elapsed() / 10).await;
+        }
+        violations
+    }
+
+    /// How the tables reach the next master.
+    fn column(&self) -> Column {
+        match self.cell.topology {
+            _ if self.cell.change == Change::Restore => Column::Bucket,
+            Topology::Configured => Column::SlaveRequest,
+            Topology::Dledger | Topology::Controller => Column::Journal,
+        }
+    }
+
+    async fn prepare(&mut self, round: Round) {
+        for request in round.items().flat_map(|item| item.preparation()) {
+            self.site.ok(request).await;
+        }
+    }
+
+    async fn write(&mut self, round: Round) {
+        for item in round.items() {
+            let mut receipt = None;
+            for request in item.writes() {
+                receipt = Some(self.site.ok(request).await);
+            }
+            if !may_lose(self.cell, round, item.kind) {
+                self.written.push((item, receipt.unwrap()));
+            }
+        }
+    }
+}
+
+fn after_power_loss(disk: &MemoryDisk) -> MemoryDisk {
+    disk.after_crash(|_, _| Fate::Lost)
+}
+
+async fn set_features(rig: &mut Rig, are_enabled: bool) {
+    let store = &mut rig.settings.store;
+    [store.enable_lmq, store.enable_multi_dispatch, store.timer_wheel_enable] = [are_enabled; 3];
+    rig.restart().await;
+}

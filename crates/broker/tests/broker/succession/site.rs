@@ -1,0 +1,253 @@
+//! The servers of one cell, and what an operator or a fault does to them.
+
+use std::fs;
+use std::ops::Range;
+use std::sync::Arc;
+
+use raptormq_config::{BrokerRole, BrokerSettings};
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_remoting::{Request, Response};
+use raptormq_store::disk::Disk;
+use raptormq_store::disk::memory::MemoryDisk;
+use raptormq_store::disk::real::RealDisk;
+use raptormq_testkit::Cluster;
+
+use super::cell::{Cell, Change, History, Topology};
+use crate::compaction::replicas::name_server;
+use crate::group::{Group, Mode, log_offset};
+use crate::metrics;
+use crate::support::*;
+
+const FILE_BYTES: i64 = 256 << 10;
+const FILLER_BYTES: usize = 30 << 10;
+
+pub(super) struct Site {
+    pub(super) group: Group,
+    topology: Topology,
+    /// The members' disks in a cell that needs crash images. A member's votes and identity, which are always synced, are
+    /// real files even then.
+    disks: [MemoryDisk; 3],
+    /// A connection to the last known master.
+    master: Peer,
+    names: Cluster,
+    _bucket: tempfile::TempDir,
+}
+
+impl Site {
+    pub(super) async fn start(cell: Cell) -> Site {
+        let (names, bucket, disks) = (name_server().await, tempfile::tempdir().unwrap(), <[MemoryDisk; 3]>::default());
+        let needs_images =
+            cell.cuts_all_power() || cell.change == Change::Restart || cell.history == History::PowerLoss;
+        let disk = |member: usize| -> Arc<dyn Disk> {
+            if needs_images { Arc::new(disks[member].clone()) } else { Arc::new(RealDisk) }
+        };
+        let configure = |settings: &mut BrokerSettings| {
+            configure(settings, &names);
+            if cell.has_bucket {
+                settings.tier.url = format!("file://{}", bucket.path().display());
+            }
+            if needs_images {
+                settings.store.flush_interval_commit_log = 3_600_000;
+                fs::create_dir(&settings.store.store_path_root_dir).unwrap();
+            }
+        };
+        let group = match cell.topology {
+            Topology::Dledger => Group::on_disks(Mode::Dledger, 3, disk, configure),
+            Topology::Controller => Group::on_disks(Mode::Controller, 2, disk, configure),
+            Topology::Configured => {
+                let clock = still_clock();
+                let rigs = [(0, BrokerRole::SyncMaster), (1, BrokerRole::Slave)].map(|(id, role)| {
+                    Rig::with_disk(disk(id as usize), clock.clone(), |settings| {
+                        configure(settings);
+                        (settings.broker.broker_id, settings.store.broker_role) = (id, role);
+                    })
+                });
+                Group { rigs: rigs.into(), clock, controllers: None }
+            }
+        };
+        Site { master: group.rigs[0].peer(), group, topology: cell.topology, disks, names, _bucket: bucket }
+    }
+
+    pub(super) async fn end(mut self) {
+        self.kill_all();
+        self.names.shutdown().await;
+    }
+
+    pub(super) fn rig(&mut self, member: usize) -> &mut Rig {
+        &mut self.group.rigs[member]
+    }
+
+    /// Waits until a member acknowledges a send, and returns it.
+    pub(super) async fn master(&self) -> usize {
+        until("a member accepts sends", async || {
+            let mut rejections = String::new();
+            for (member, rig) in self.group.running() {
+                let peer = rig.peer();
+                let response = peer.try_send("Probe", "x").await;
+                // A slave of an elected master forwards sends.
+                if self.is_done(&response) && peer.runtime().await["brokerActive"] == "true" {
+                    return Ok(member);
+                }
+                rejections += &format!("[{member}: {:?} {}]", response.code, response.remark.unwrap_or_default());
+            }
+            Err(rejections)
+        })
+        .await
+    }
+
+    /// Has the master carry out a request. Unlike [`Group::ok`], it does not wait for the slaves first.
+    pub(super) async fn ok(&mut self, request: Request) -> Response {
+        until(&format!("request {} succeeds", request.code), async || {
+            match self.master.try_call(request.clone()).await {
+                Ok(response) if self.is_done(&response) => Ok(response),
+                other => {
+                    self.master = self.group.rigs[self.master().await].peer();
+                    Err(format!("{other:?}"))
+                }
+            }
+        })
+        .await
+    }
+
+    /// A `SYNC_MASTER` whose slave is down stores a message without acknowledging it.
+    fn is_done(&self, response: &Response) -> bool {
+        response.is_success() || response.code == ResponseCode::SLAVE_NOT_AVAILABLE && self.group.running().count() == 1
+    }
+
+    /// Waits for what an operator checks before a switch: all running members are ready and in sync. Returns the master.
+    pub(super) async fn ready(&mut self) -> usize {
+        for (_, rig) in self.group.running() {
+            metrics::probe(rig, "/readyz", 200, "").await;
+        }
+        if self.topology != Topology::Configured {
+            self.group.settled().await;
+        }
+        let master = self.master().await;
+        self.master = self.rig(master).peer();
+        master
+    }
+
+    /// Makes a member the master of a group that has lost its own.
+    pub(super) async fn promote(&mut self, member: usize) {
+        if self.topology == Topology::Configured {
+            self.master = promote(self.rig(member)).await;
+            return;
+        }
+        until("the member is elected", async || {
+            if self.master().await == member {
+                return true;
+            }
+            // A master that is restarted hands over. In DLedger mode, both members must prefer the successor.
+            let (master, preferred) = (self.ready().await, format!("n{member}"));
+            if self.topology == Topology::Dledger {
+                for id in [master, member] {
+                    let rig = self.rig(id);
+                    if rig.settings.store.preferred_leader_id != preferred {
+                        rig.settings.store.preferred_leader_id.clone_from(&preferred);
+                        rig.restart().await;
+                    }
+                }
+            } else if master != member {
+                self.rig(master).restart().await;
+            }
+            false
+        })
+        .await;
+        self.master = self.rig(member).peer();
+    }
+
+    /// Returns the role to a former master that is down.
+    pub(super) async fn switch_back(&mut self, member: usize) {
+        if self.topology == Topology::Configured {
+            for setting in ["brokerId=1", "brokerRole=SLAVE"] {
+                self.master.ok(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(setting)).await;
+            }
+            self.rig(member).start();
+        } else {
+            self.rig(member).start();
+            self.promote(member).await;
+        }
+    }
+
+    /// Has the running members delete the files with all that was written so far.
+    pub(super) async fn expire_log(&mut self) {
+        let filler = Message::new("Probe").request(&"x".repeat(FILLER_BYTES));
+        let end = (log_offset(&self.ok(filler.clone()).await) / FILE_BYTES + 1) * FILE_BYTES;
+        // The journal's last snapshot keeps its file, and a new file gets another.
+        while log_offset(&self.ok(filler.clone()).await) < end + FILE_BYTES {}
+        for (_, rig) in self.group.running() {
+            let peer = rig.peer();
+            until("the start of the log has expired", async || {
+                self.group.clock.advance(10);
+                for start in (0..end).step_by(FILE_BYTES as usize) {
+                    if let Ok(file) = fs::File::open(rig.store_path(&format!("commitlog/{start:020}"))) {
+                        file.set_modified(std::time::UNIX_EPOCH).unwrap();
+                    }
+                }
+                self.settle().await;
+                peer.ok(Request::new(RequestCode::DELETE_EXPIRED_COMMITLOG)).await;
+                peer.runtime().await["commitLogMinOffset"].parse::<i64>().unwrap() >= end
+            })
+            .await;
+        }
+    }
+
+    pub(super) async fn settle(&self) {
+        for (_, rig) in self.group.running() {
+            rig.settle().await;
+        }
+    }
+
+    pub(super) fn kill_all(&mut self) {
+        kill_together(&mut self.group.rigs);
+    }
+
+    /// Kills members, and replaces each one's disk with an image from just before. [`Rig::kill`] alone would complete
+    /// the queued writes of their tables.
+    pub(super) fn crash(&mut self, members: Range<usize>, image: fn(&MemoryDisk) -> MemoryDisk) {
+        for member in members.clone() {
+            self.disks[member] = image(&self.disks[member]);
+            self.group.rigs[member].disk = Arc::new(self.disks[member].clone());
+        }
+        kill_together(&mut self.group.rigs[members]);
+    }
+
+    /// Stops a member, and deletes a directory of its store, or all of it.
+    pub(super) async fn delete(&mut self, member: usize, directory: &str) {
+        self.rig(member).stop().await;
+        fs::remove_dir_all(self.rig(member).store_path(directory)).unwrap();
+    }
+
+    /// Adds a single broker whose store is restored from the bucket.
+    pub(super) fn restore(&mut self) {
+        let restored = Rig::with_clock(self.group.clock.clone(), |settings| {
+            configure(settings, &self.names);
+            settings.tier = self.group.rigs[0].settings.tier.clone();
+            let restore = || raptormq_broker::restore_store(settings, Arc::new(RealDisk));
+            std::thread::scope(|scope| scope.spawn(restore).join()).unwrap().unwrap();
+        });
+        self.group.rigs.push(restored);
+    }
+}
+
+/// No member has time to react to the death of another.
+fn kill_together(rigs: &mut [Rig]) {
+    std::thread::scope(|scope| {
+        for rig in rigs {
+            scope.spawn(|| rig.kill());
+        }
+    });
+}
+
+fn configure(settings: &mut BrokerSettings, names: &Cluster) {
+    crate::tables::configure(settings);
+    metrics::serve(settings);
+    let BrokerSettings { broker, store, .. } = settings;
+    broker.namesrv_addr = names.namesrv_addr().into();
+    (broker.broker_ip1, broker.broker_ip2) = ("127.0.0.1".into(), "127.0.0.1".into());
+    (store.mapped_file_size_commit_log, store.max_message_size) = (FILE_BYTES as u64, 32 << 10);
+    (store.mapped_file_size_consume_queue, store.mapped_file_size_timer_log) = (20_000, 1 << 20);
+    (store.enable_lmq, store.enable_multi_dispatch) = (true, true);
+    (store.delete_commit_log_files_interval, store.delete_consume_queue_files_interval) = (0, 0);
+    (store.clean_file_forcibly_enable, store.max_offset_map_size) = (false, 1 << 20);
+}

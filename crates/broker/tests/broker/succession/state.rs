@@ -1,0 +1,245 @@
+//! The kinds of state: how a client creates each, and how it sees that the successor has it.
+
+use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::message::sys_flag;
+use raptormq_remoting::{Request, Response};
+
+use self::Kind::*;
+use crate::group::{create, log_offset};
+use crate::support::*;
+use crate::tables::probes::{body, request};
+
+/// When waiting messages are due. It is the delay of level 9.
+pub(super) const DUE_MS: i64 = 300_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Plain,
+    QueueEnd,
+    Compacted,
+    Lmq,
+    LmqEnd,
+    LiteBacklog,
+    Delayed,
+    Timer,
+    Half,
+    OpenPop,
+    OrderedPop,
+    Topic,
+    DeletedTopic,
+    Group,
+    DeletedGroup,
+    User,
+    DeletedUser,
+    RequestMode,
+    Reset,
+    Commit,
+    /// The messages after a commit, which must not be skipped even if the commit is lost.
+    Backlog,
+}
+
+impl Kind {
+    const STORED: [Kind; 6] = [Plain, QueueEnd, Compacted, Lmq, LmqEnd, LiteBacklog];
+    /// These would keep the log from expiring.
+    const WAITING: [Kind; 5] = [Delayed, Timer, Half, OpenPop, OrderedPop];
+    /// No change may save an earlier one: a topic's deletion syncs the log, and topics and groups start a slave's copy.
+    pub(super) const ADMINISTRATIVE: [Kind; 8] =
+        [DeletedTopic, Topic, Group, DeletedGroup, User, DeletedUser, RequestMode, Reset];
+}
+
+/// When state is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Round {
+    /// In the part of the log that expires.
+    Expired,
+    /// During the successor's history.
+    Early,
+    /// Just before the master's term ends.
+    Last,
+    /// At the successor, before the role is switched back.
+    Interim,
+}
+
+impl Round {
+    pub(super) fn items(self) -> impl Iterator<Item = Item> {
+        let kinds = match self {
+            Round::Expired => Kind::STORED.to_vec(),
+            _ => [&Kind::STORED[..], &Kind::WAITING, &Kind::ADMINISTRATIVE, &[Commit, Backlog]].concat(),
+        };
+        kinds.into_iter().map(move |kind| Item { kind, name: format!("{self:?}{kind:?}") })
+    }
+}
+
+/// One piece of state.
+pub(super) struct Item {
+    pub(super) kind: Kind,
+    /// Of its own topic, group or user.
+    pub(super) name: String,
+}
+
+pub(super) enum Problem {
+    /// A client would try again.
+    Pending(String),
+    Wrong(String),
+}
+
+impl Item {
+    /// Creates what [`Item::writes`] uses, changes or deletes.
+    pub(super) fn preparation(&self) -> Vec<Request> {
+        let topic = create(&self.name);
+        match self.kind {
+            Topic | Group | User => vec![],
+            DeletedGroup => vec![self.create_group()],
+            DeletedUser => vec![self.create_user()],
+            Compacted => vec![topic.field("attributes", "+cleanup.policy=COMPACTION")],
+            LiteBacklog => vec![
+                topic.field("attributes", "+message.type=LITE"),
+                self.request(r#"200 body={"groupName":"@","attributes":{"+lite.bind.topic":"@"}}"#),
+            ],
+            OpenPop | OrderedPop | RequestMode => vec![topic, self.create_group()],
+            Reset | Commit | Backlog => {
+                let commit = self.commit(if self.kind == Reset { 2 } else { 0 });
+                vec![topic, self.create_group(), self.send("first"), self.send("second"), commit]
+            }
+            _ => vec![topic],
+        }
+    }
+
+    pub(super) fn writes(&self) -> Vec<Request> {
+        match self.kind {
+            Plain | QueueEnd | Compacted | Lmq | LmqEnd | Delayed | Timer | Half => vec![self.send("first")],
+            LiteBacklog => vec![self.subscribe(), self.send("first")],
+            OpenPop => vec![self.send("first"), self.pop()],
+            OrderedPop => vec![self.send("first"), self.send("second"), self.pop()],
+            Topic => vec![create(&self.name)],
+            DeletedTopic => vec![self.request("215 topic=@")],
+            Group => vec![self.create_group()],
+            DeletedGroup => vec![self.request("207 groupName=@ cleanOffset=true")],
+            User => vec![self.create_user()],
+            DeletedUser => vec![self.request("3003 username=@")],
+            RequestMode => vec![self.request(r#"401 body={"topic":"@","consumerGroup":"@","mode":"POP"}"#)],
+            Reset => vec![self.request("222 topic=@ group=@ queueId=0 offset=1 timestamp=0 isForce=true")],
+            Commit | Backlog => vec![self.commit(1)],
+        }
+    }
+
+    /// To be called before [`DUE_MS`]. An open pop may be repeated early, as a duplicate.
+    pub(super) async fn is_delivered_early(&self, peer: &Peer) -> bool {
+        matches!(self.kind, Delayed | Timer | Half) && peer.max_offset(&self.name, 0).await > 0
+    }
+
+    /// Checks the state after [`DUE_MS`]. `receipt` is the response to the last write.
+    pub(super) async fn check(&self, peer: &Peer, receipt: &Response) -> Result<(), Problem> {
+        let pull = |topic: &str| Pull::new(topic, 0).request();
+        let is_listed = async |code: &str| Ok(body(&call(peer, request(code)).await?).contains(&self.fill(r#""@""#)));
+        let continues_queue = async || {
+            let sent = call(peer, self.send("next")).await?;
+            expect(queue_offset(&sent) > queue_offset(receipt), "an offset is reused")
+        };
+        match self.kind {
+            Plain | Delayed | Timer => receives_first(peer, pull(&self.name)).await,
+            QueueEnd => continues_queue().await,
+            Compacted => {
+                receives_first(peer, pull(&self.name)).await?;
+                continues_queue().await
+            }
+            Lmq => receives_first(peer, pull(&self.fill("%LMQ%@"))).await,
+            LmqEnd => {
+                call(peer, self.send("next")).await?;
+                expect(peer.max_offset(&self.fill("%LMQ%@"), 0).await >= 2, "an offset is reused")
+            }
+            LiteBacklog => {
+                call(peer, self.subscribe()).await?;
+                let pop =
+                    "200070 clientId=c consumerGroup=@ topic=@ maxMsgNum=1 invisibleTime=9000 pollTime=0 bornTime=0";
+                receives_first(peer, self.request(pop)).await
+            }
+            Half => {
+                let commit = format!(
+                    "37 producerGroup=producers tranStateTableOffset={} commitLogOffset={} commitOrRollback={} msgId=@",
+                    queue_offset(receipt),
+                    log_offset(receipt),
+                    sys_flag::TRANSACTION_COMMIT
+                );
+                call(peer, self.request(&commit)).await?;
+                receives_first(peer, pull(&self.name)).await
+            }
+            OpenPop | OrderedPop => receives_first(peer, self.pop()).await,
+            Topic => expect(is_listed("21").await?, "lost"),
+            DeletedTopic => expect(!is_listed("21").await?, "revived"),
+            Group => expect(is_listed("201").await?, "lost"),
+            DeletedGroup => expect(!is_listed("201").await?, "revived"),
+            User => expect(is_listed("3005").await?, "lost"),
+            DeletedUser => expect(!is_listed("3005").await?, "revived"),
+            RequestMode => expect(is_listed("402").await?, "lost"),
+            Reset | Commit => expect(peer.consumer_offset(&self.name, &self.name, 0).await == Some(1), "lost"),
+            Backlog => expect(matches!(peer.consumer_offset(&self.name, &self.name, 0).await, Some(0 | 1)), "skipped"),
+        }
+    }
+
+    fn send(&self, body: &str) -> Request {
+        let message = Message::new(&self.name);
+        let message = match self.kind {
+            Compacted => message.property("KEYS", body),
+            Lmq | LmqEnd => message.property("INNER_MULTI_DISPATCH", &self.fill("%LMQ%@")),
+            LiteBacklog => message.property("__LITE_TOPIC", "a"),
+            Delayed => message.property("DELAY", "9"),
+            Timer => message.property("TIMER_DELAY_MS", &DUE_MS.to_string()),
+            Half => Message { topic: self.name.clone(), ..crate::transactions::half(&self.name).queue(0) },
+            _ => message,
+        };
+        message.request(body)
+    }
+
+    fn pop(&self) -> Request {
+        let pop = "200050 topic=@ consumerGroup=@ queueId=-1 maxMsgNums=1 pollTime=0 bornTime=9000000000000 initMode=0";
+        self.request(&format!("{pop} invisibleTime={DUE_MS} order={}", self.kind == OrderedPop))
+    }
+
+    fn subscribe(&self) -> Request {
+        let change = r#"{"action":"PARTIAL_ADD","clientId":"c","group":"@","topic":"@","liteTopicSet":["a"]}"#;
+        self.request(&format!(r#"200071 body={{"subscriptionSet":[{change}]}}"#))
+    }
+
+    fn commit(&self, offset: i64) -> Request {
+        self.request(&format!("15 topic=@ consumerGroup=@ queueId=0 commitOffset={offset}"))
+    }
+
+    fn create_group(&self) -> Request {
+        self.request(r#"200 body={"groupName":"@"}"#)
+    }
+
+    fn create_user(&self) -> Request {
+        self.request(r#"3001 username=@ body={"password":"app-secret"}"#)
+    }
+
+    fn request(&self, template: &str) -> Request {
+        request(&self.fill(template))
+    }
+
+    /// Replaces each `@` with the item's name.
+    fn fill(&self, template: &str) -> String {
+        template.replace('@', &self.name)
+    }
+}
+
+async fn call(peer: &Peer, request: Request) -> Result<Response, Problem> {
+    let response = peer.call(request).await;
+    match response.code {
+        ResponseCode::SUCCESS => Ok(response),
+        code => Err(Problem::Pending(format!("{code:?} {}", response.remark.unwrap_or_default()))),
+    }
+}
+
+async fn receives_first(peer: &Peer, request: Request) -> Result<(), Problem> {
+    let received = bodies(&call(peer, request).await?);
+    expect(received.first().is_some_and(|body| body == "first"), &format!("received {received:?}"))
+}
+
+fn expect(holds: bool, otherwise: &str) -> Result<(), Problem> {
+    if holds { Ok(()) } else { Err(Problem::Wrong(otherwise.to_owned())) }
+}
+
+fn queue_offset(sent: &Response) -> i64 {
+    sent.fields.get("queueOffset").unwrap().parse().unwrap()
+}
