@@ -1,4 +1,4 @@
-//! The losses and refusals that the manual allows. Each names its page in `docs`. A bug does not belong here.
+//! The losses and outages that the manual allows. Each names its page in `docs`. A bug does not belong here.
 
 use super::cell::{Cell, Change, History, Topology};
 use super::state::{Kind, Round};
