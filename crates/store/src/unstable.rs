@@ -1,10 +1,16 @@
-//! Hooks for RaptorMQ's own tests. Any release may change them.
+//! For RaptorMQ's own crates and tests. Any release may change this module.
 
 use std::sync::atomic::Ordering;
 
 use crate::Store;
+pub use crate::write::saved_tail::{read_saved_tail, record_before, save_tail};
 
 /// Stops the background flushes, so that dropping the store flushes nothing.
 pub fn stop_flushing(store: &Store) {
     store.shared.signals.is_flusher_stopped.store(true, Ordering::Release);
+}
+
+/// How often replication has begun the log anew since the store was opened, in order to skip a part or to refill it.
+pub fn log_restart_count(store: &Store) -> u64 {
+    store.shared.compaction.log_restart_count.load(Ordering::Acquire)
 }

@@ -134,6 +134,7 @@ impl Shared {
 
     /// Runs `skip`, which makes the log of a replica begin at `log_offset`.
     pub(crate) fn skip_log_to<T>(&self, log_offset: i64, skip: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        let skip = || skip().inspect(|_| _ = self.compaction.log_restart_count.fetch_add(1, Ordering::AcqRel));
         if log_offset == 0 || !self.compaction.awaits_after_skips.load(Ordering::Acquire) {
             return skip();
         }

@@ -39,6 +39,8 @@ pub(crate) struct Compaction {
     /// Held while the [awaited](super::awaited) topics are saved or the log skips. Taken before `maintenance`.
     pub(super) awaiting: Mutex<()>,
     pub(super) awaits_after_skips: AtomicBool,
+    /// See [`log_restart_count`](crate::unstable::log_restart_count).
+    pub(crate) log_restart_count: AtomicU64,
 }
 
 /// The topic, the queue id and the directory of each compacted log under a store's root.
@@ -187,6 +189,17 @@ impl Shared {
         }
         self.set_aside(&queue.topic, queue.queue_id, &log, "its queue has other messages at the same offsets")?;
         Ok(queue.bounds().restarts)
+    }
+
+    /// Sets aside the compacted logs that have records from a log offset on, which may have displaced earlier ones.
+    pub(crate) fn set_aside_compacted_from(&self, log_offset: i64) -> io::Result<()> {
+        for ((topic, queue_id), log) in self.compaction.logs() {
+            if log.manifest().end.last_log_offset >= log_offset {
+                self.await_again(&topic)?;
+                self.set_aside(&topic, queue_id, &log, "it has messages that the master lacks")?;
+            }
+        }
+        Ok(())
     }
 
     /// Whether no local entry of a queue contradicts the end of a compacted log.

@@ -207,6 +207,10 @@ impl LogFile for FusedFile {
         self.file.release_views(bytes_min);
     }
 
+    fn set_copies_views(&self, copies_views: bool) -> bool {
+        self.file.set_copies_views(copies_views)
+    }
+
     fn make_room(&self, at: u64, len: usize) {
         self.file.make_room(at, len);
     }

@@ -181,6 +181,13 @@ pub trait LogFile: Send + Sync {
     /// views stay valid.
     fn release_views(&self, _bytes_min: u64) {}
 
+    /// Sets whether new views are copies. Returns whether all existing views are, so that a range which was viewed may
+    /// be written again.
+    #[doc(hidden)]
+    fn set_copies_views(&self, _copies_views: bool) -> bool {
+        true
+    }
+
     /// Preallocates page cache for a range that will be written soon, in one step instead of page by page. The range's
     /// content is destroyed. Errors are reported by the later write.
     fn make_room(&self, _at: u64, _len: usize) {}

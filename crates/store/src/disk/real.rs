@@ -352,6 +352,21 @@ struct Mapping {
     /// The blocks that have been viewed.
     viewed: Blocks,
     found: ResidentBlocks,
+    /// See [`LogFile::set_copies_views`]. `bytes` is empty meanwhile.
+    is_suspended: bool,
+    /// Each mapping that still exists has a clone.
+    counter: Arc<()>,
+}
+
+struct CountedMapping {
+    memory: memmap2::Mmap,
+    _counter: Arc<()>,
+}
+
+impl AsRef<[u8]> for CountedMapping {
+    fn as_ref(&self) -> &[u8] {
+        &self.memory
+    }
 }
 
 impl Mapping {
@@ -434,30 +449,40 @@ impl RealFile {
         Ok(RealFile { file, len, mapping: Mutex::default(), is_in_memory: OnceLock::new() })
     }
 
-    /// Returns the current mapping, and records that the blocks in `view` are viewed.
-    fn mapped(&self, view: Range<u64>) -> io::Result<Bytes> {
+    /// Returns the current mapping, and records that the blocks in `view` are viewed. `None` while views are copies.
+    fn mapped(&self, view: Range<u64>) -> io::Result<Option<Bytes>> {
         // Dropped after the lock is released.
         let _replaced;
         let mut mapping = self.mapping.lock();
         if mapping.bytes.is_empty() || mapping.viewed.count >= MAPPING_BYTES_MAX / BLOCK_BYTES {
-            _replaced = mapping.replace(self.map()?);
+            if mapping.is_suspended {
+                return Ok(None);
+            }
+            let counted = CountedMapping { memory: self.map()?, _counter: Arc::clone(&mapping.counter) };
+            _replaced = mapping.replace(Bytes::from_owner(counted));
         }
         mapping.viewed.add(view);
-        Ok(mapping.bytes.clone())
+        Ok(Some(mapping.bytes.clone()))
+    }
+
+    #[cold]
+    fn copy_of(&self, at: u64, len: usize) -> io::Result<Bytes> {
+        let mut copy = vec![0; len];
+        self.read_at(at, &mut copy).map(|()| copy.into())
     }
 
     /// The whole file, mapped for reading.
-    fn map(&self) -> io::Result<Bytes> {
+    fn map(&self) -> io::Result<memmap2::Mmap> {
         let mut options = memmap2::MmapOptions::new();
         options.len(self.len as usize);
         // SAFETY: The store's lock excludes cooperating processes, the length was read at opening, and this process
         // never shortens a file, so every byte of the mapping exists as long as the mapping does. The range check and
         // the contract of `view` keep returned slices apart from ranges still to be written, so their content does not
-        // change. A truncation erases only unconfirmed records: consumers cannot read them, lookups get copies, and the
-        // stream to slaves ends before.
+        // change. With epochs, a truncation erases only unconfirmed records: consumers cannot read them, lookups get
+        // copies, and the stream to slaves ends before. Without epochs, it waits until no mapping is left.
         #[allow(unsafe_code)]
         let mapping = unsafe { options.map(&self.file)? };
-        Ok(Bytes::from_owner(mapping))
+        Ok(mapping)
     }
 }
 
@@ -529,7 +554,7 @@ impl LogFile for RealFile {
         if blocks.is_empty() {
             return Ok(true);
         }
-        let bytes = self.mapped(0..0)?;
+        let Some(bytes) = self.mapped(0..0)? else { return Ok(true) };
         let whole = (blocks.start * BLOCK_BYTES) as usize..(blocks.end * BLOCK_BYTES).min(self.len) as usize;
         if are_resident(&bytes[whole]) {
             self.mapping.lock().found.add(blocks);
@@ -550,7 +575,10 @@ impl LogFile for RealFile {
         if range.is_empty() {
             return Ok(Bytes::new());
         }
-        Ok(self.mapped(Blocks::of(at, len as u64))?.slice(range))
+        match self.mapped(Blocks::of(at, len as u64))? {
+            Some(bytes) => Ok(bytes.slice(range)),
+            None => self.copy_of(at, len),
+        }
     }
 
     fn view_unwritten(&self, at: u64, len: usize) -> io::Result<Bytes> {
@@ -559,8 +587,7 @@ impl LogFile for RealFile {
         if view.is_empty() || !self.is_in_memory.get_or_init(|| os::is_in_memory(&self.file)) || are_resident(&view) {
             return Ok(view);
         }
-        let mut copy = vec![0; len];
-        self.read_at(at, &mut copy).map(|()| copy.into())
+        self.copy_of(at, len)
     }
 
     fn release_views(&self, bytes_min: u64) {
@@ -570,6 +597,13 @@ impl LogFile for RealFile {
         if mapping.viewed.count * BLOCK_BYTES >= bytes_min {
             _replaced = mapping.replace(Bytes::new());
         }
+    }
+
+    fn set_copies_views(&self, copies_views: bool) -> bool {
+        let mut mapping = self.mapping.lock();
+        mapping.is_suspended = copies_views;
+        drop(mapping.replace(Bytes::new()));
+        Arc::get_mut(&mut mapping.counter).is_some()
     }
 
     fn make_room(&self, at: u64, len: usize) {

@@ -105,7 +105,9 @@ impl Store {
         let epochs = self.shared.epochs()?;
         match resumption {
             Resumption::At { log_offset, .. } if log_offset == self.log_max_offset() => {}
-            Resumption::At { log_offset, last_record } => self.shared.truncate(epochs, log_offset, last_record)?,
+            Resumption::At { log_offset, last_record } => {
+                self.shared.truncate(Some(epochs), log_offset, last_record)?
+            }
             Resumption::Refill => {
                 epochs.set_filling(files, true)?;
                 self.shared

@@ -11,7 +11,7 @@ use crate::write::replication::CopyError;
 
 impl Shared {
     /// Where the record before a log offset begins, -1 without one; `None` when the offset is inside a record.
-    pub(super) fn record_before(&self, log_offset: i64) -> io::Result<Option<i64>> {
+    pub(crate) fn record_before(&self, log_offset: i64) -> io::Result<Option<i64>> {
         let end = self.log.end();
         if log_offset == self.log.min_offset() {
             return Ok(Some(-1));
@@ -62,13 +62,19 @@ impl Shared {
     ///
     /// The log is truncated last. After an earlier crash, recovery rebuilds what the queues and the index lost; in the
     /// opposite order they could keep entries for records that no longer exist.
-    pub(super) fn truncate(&self, epochs: &Epochs, offset: i64, last_record: i64) -> io::Result<()> {
-        let confirmed = epochs.confirmed.value();
+    pub(crate) fn truncate(&self, epochs: Option<&Epochs>, offset: i64, last_record: i64) -> io::Result<()> {
+        let confirmed = epochs.map_or(0, |epochs| epochs.confirmed.value());
         assert!(offset >= confirmed, "truncation at {offset}, below the confirm offset {confirmed}");
         let stored_ms = self.log.try_probe_record(last_record, |record| record.store_timestamp_ms)?;
         let end = LogEnd { offset, last_record, store_timestamp_ms: stored_ms.unwrap_or(0) };
         let bytes = self.log.appended.value() - offset;
         self.roll_back(end, || {
+            // With epochs, the timer reads only confirmed records.
+            if let Some(timers) = self.queues.get(crate::timer::TOPIC, 0).filter(|_| epochs.is_none())
+                && timers.last_entry(&self.files)?.is_some_and(|last| last.log_offset >= offset)
+            {
+                self.outdate_timer()?;
+            }
             let mut messages = 0;
             for queue in self.queues.all() {
                 messages += queue.truncate(&self.files, offset)?;
@@ -76,7 +82,7 @@ impl Shared {
             self.files.sync()?;
             self.truncate_lite_topics(end)?;
             self.index.truncate(offset, self)?;
-            let _unconfirmed = epochs.unconfirmed.write();
+            let _unconfirmed = epochs.map(|epochs| epochs.unconfirmed.write());
             self.log.truncate(end)?;
             tracing::warn!(log_end = offset, bytes, messages, "truncated unconfirmed records that the master lacks");
             Ok(())

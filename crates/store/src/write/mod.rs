@@ -10,5 +10,6 @@ pub(crate) mod lmqs;
 pub(crate) mod offset_property;
 pub(crate) mod properties;
 pub(crate) mod replication;
+pub(crate) mod saved_tail;
 pub(crate) mod sizes;
 pub(crate) mod staging;

@@ -2,8 +2,10 @@
 
 use proptest::prelude::*;
 use raptormq_store::disk::Usage;
-use raptormq_store::disk::memory::MemoryDisk;
-use raptormq_store::{CopyError, LogCopy, Store};
+use raptormq_store::disk::memory::{Fate, MemoryDisk};
+use raptormq_store::disk::real::RealDisk;
+use raptormq_store::unstable::{read_saved_tail, save_tail};
+use raptormq_store::{CopyError, LogCopy, Store, StoreOptions};
 
 use crate::common::*;
 
@@ -178,4 +180,46 @@ fn a_slave_copies_on_a_disk_that_is_too_full_for_producers() {
     assert!(!slave.is_writeable());
     assert_eq!(copy_all(&master, &slave, &mut slave.log_copy(), 0, &[1000]).unwrap(), 20);
     assert_same(&master, &slave, 0);
+}
+
+#[test]
+fn a_saved_tail_survives_a_power_loss_and_the_copy_continues_before_it() {
+    let (disk, clock, directory) = (MemoryDisk::default(), clock(), small_options().root.join("saved/tail"));
+    let (master, slave) = (open(&MemoryDisk::default(), &clock), open(&disk, &clock));
+    fill(&master, 0, 10);
+    copy_all(&master, &slave, &mut slave.log_copy(), 0, &[700]).unwrap();
+    let start = slave.log_max_offset();
+    fill(&slave, 100, 60);
+    assert!(save_tail(&slave, start + 1, &directory).is_err());
+    save_tail(&slave, start, &directory).unwrap();
+    let (crashed, mut numbers) = (disk.after_crash(|_, _| Fate::Lost), Vec::new());
+    let read = read_saved_tail(&crashed, &directory, &mut |record| {
+        numbers.push(record.body[3]);
+        Ok(())
+    });
+    assert_eq!((read.ok(), numbers), (Some(()), Vec::from_iter(100..160)));
+    fill(&master, 10, 50);
+    for slave in [slave, open(&crashed, &clock)] {
+        copy_all(&master, &slave, &mut slave.log_copy(), start, &[700]).unwrap();
+        assert_same(&master, &slave, 0);
+        assert_eq!(bodies(&master, "T", 0), bodies(&slave, "T", 0));
+    }
+}
+
+#[test]
+fn a_tail_is_not_erased_under_a_reader() {
+    let root = tempfile::tempdir().unwrap();
+    let store = open_with(
+        StoreOptions { segment_bytes: 1 << 20, body_bytes_max: 2048, ..StoreOptions::new(root.path()) },
+        &RealDisk,
+        &clock(),
+    );
+    fill(&store, 0, 1);
+    let (start, directory) = (store.log_max_offset(), root.path().join("tail"));
+    fill(&store, 1, 1);
+    let view = store.log_part(start, 100).unwrap();
+    assert_eq!(save_tail(&store, start, &directory).unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+    drop(view);
+    save_tail(&store, start, &directory).unwrap();
+    assert_eq!(store.log_max_offset(), start);
 }
