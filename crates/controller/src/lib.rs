@@ -24,6 +24,7 @@ mod network;
 mod observed;
 mod refill;
 mod running;
+pub mod unstable;
 
 pub use futures_util::future::BoxFuture;
 

@@ -52,7 +52,7 @@ pub struct Condition {
     pub is_stalled: bool,
     /// It lacks unexpired records that its master has.
     pub is_incomplete: bool,
-    /// Its own settings exclude those records.
+    /// Its own settings exclude those records, or no consumer needs them.
     pub keeps_less: bool,
     /// It has no tiered storage, although its master's bucket may have records that its log lacks.
     pub lacks_bucket_url: bool,

@@ -106,7 +106,12 @@ pub(crate) fn choose<'a>(group: &Group, ballots: &'a [Ballot]) -> Option<&'a Bal
 /// message, so the absent members could not guarantee it either.
 pub(crate) fn choose_after_crashes<'a>(group: &Group, ballots: &'a [Ballot]) -> Option<&'a Ballot> {
     let are_enough = ballots.iter().filter(|ballot| ballot.has_crashed).count() >= group.majority();
-    let candidates = ballots.iter().filter(|ballot| are_enough && !ballot.is_unverified);
+    choose_longest(group, ballots).filter(|_| are_enough)
+}
+
+/// The member with the longest log of a majority. An absent member may have acknowledged messages that it lacks.
+pub(crate) fn choose_longest<'a>(group: &Group, ballots: &'a [Ballot]) -> Option<&'a Ballot> {
+    let candidates = ballots.iter().filter(|ballot| ballots.len() >= group.majority() && !ballot.is_unverified);
     candidates.max_by_key(|it| (it.log, it.fitness(), !it.is_unlisted, it.is_preferred, Reverse(it.process.id)))
 }
 

@@ -9,7 +9,7 @@
 mod consensus;
 mod election;
 mod group;
-mod member;
+pub(crate) mod member;
 mod peer;
 mod state;
 mod system;

@@ -55,8 +55,14 @@ pub(crate) struct Status {
     /// The leaving members that it no longer needs as master. `None` from a version that releases all of them
     /// immediately.
     pub released: Option<Vec<Process>>,
-    /// Whether its own `preferredLeaderId` names it, and it would stay master if elected.
+    /// Whether its own `preferredLeaderId` or an operator names it, and it would stay master if elected.
     pub is_preferred: bool,
+    /// Whether an operator has just chosen it as the next master.
+    #[serde(default)]
+    pub is_designated: bool,
+    /// Whether an operator has just told it not to wait for absent members. Another may have to run that election.
+    #[serde(default)]
+    pub forces_election: bool,
     /// `None` from an earlier release.
     #[serde(default)]
     pub coverage: Option<Coverage>,
@@ -139,6 +145,9 @@ pub(crate) struct View {
     last_role: Option<(Epoch, MemberId)>,
     /// Whether `preferredLeaderId` names this member.
     is_named_preferred: bool,
+    /// The ticks at which an [operator's requests](super::member::operator) end, unless an election ends them first.
+    pub designated_until: u64,
+    pub forced_until: u64,
     /// Ticks since startup.
     pub ticks: u64,
     /// The tick at which a broker last showed another configuration or history of this group.
@@ -166,6 +175,8 @@ impl View {
             role: Role::None,
             last_role: None,
             is_named_preferred: group.preferred.contains(&group.me),
+            designated_until: 0,
+            forced_until: 0,
             ticks: 0,
             disputed_at: None,
             is_new: false,
@@ -224,6 +235,7 @@ impl View {
     pub(crate) fn learn(&mut self, election: Option<Election>) {
         if election.is_some_and(|election| election.epoch > self.me.epoch()) {
             (self.me.election, self.unusable_ticks) = (election, 0);
+            self.designated_until = 0;
         }
     }
 
@@ -235,7 +247,13 @@ impl View {
         self.me.wants_election = self.is_epoch_over() || self.unusable_ticks >= self.failure_ticks;
         let is_incomplete = self.more_complete().next().is_some();
         self.me.is_incomplete = is_incomplete;
-        self.me.is_preferred = self.is_named_preferred
+        // Learning of an election is not enough: the first attempt may only commit an earlier one.
+        if !self.me.wants_election {
+            self.forced_until = 0;
+        }
+        self.me.forces_election = self.ticks < self.forced_until;
+        self.me.is_designated = self.ticks < self.designated_until;
+        self.me.is_preferred = (self.is_named_preferred || self.me.is_designated)
             && !is_incomplete
             && !self.me.is_unlisted
             && self.me.space() != Some(Space::Exhausted)

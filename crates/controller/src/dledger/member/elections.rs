@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::Node;
 use super::calls::Call;
 use crate::dledger::consensus::Consensus;
-use crate::dledger::election::{Ballot, Election, Process, choose, choose_after_crashes, is_quorum};
+use crate::dledger::election::{Ballot, Election, Process, choose, choose_after_crashes, choose_longest, is_quorum};
 use crate::dledger::view::{Status, TICK, View};
 use crate::{Epoch, MemberId};
 
@@ -85,8 +85,12 @@ fn can_succeed(node: &Node) -> bool {
     is_quorum(node.group(), &ballots.iter().collect::<Vec<_>>()) || last_resort(node, &ballots).is_some()
 }
 
-/// The choice after crashes of a majority, once the other members have had time to return with a longer log.
+/// The choice at an operator's request, or after crashes of a majority once the other members have had time to return
+/// with a longer log.
 fn last_resort<'a>(node: &Node, ballots: &'a [Ballot]) -> Option<&'a Ballot> {
+    if node.shared.view.read(|view| view.voters().any(|it| it.forces_election)) {
+        return choose_longest(node.group(), ballots);
+    }
     let has_waited = node.shared.view.read(|view| view.ticks >= CRASH_WAIT_TICKS && !view.is_anyone_starting());
     choose_after_crashes(node.group(), ballots).filter(|_| has_waited)
 }

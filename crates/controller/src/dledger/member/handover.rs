@@ -127,6 +127,7 @@ fn better(group: &Group, view: &View, incomplete_for: Duration) -> Option<(Vec<M
     };
     those(&has_more, "that has older unexpired records")
         .or_else(|| those(&keeps_more, "that has more disk space"))
+        .or_else(|| those(&|other| other.is_designated && other.is_preferred, "that an operator has chosen"))
         .or_else(|| those(&is_preferred, "listed in preferredLeaderId"))
 }
 

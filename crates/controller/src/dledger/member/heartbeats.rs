@@ -41,7 +41,7 @@ pub(super) async fn tick(node: &Node) {
     }
 }
 
-fn problem(group: &Group, view: &View) -> Option<String> {
+pub(super) fn problem(group: &Group, view: &View) -> Option<String> {
     if view.has_duplicate_id() {
         let me = group.name_of(group.me);
         return Some(format!(
@@ -78,7 +78,7 @@ fn problem(group: &Group, view: &View) -> Option<String> {
     } else if filling.is_empty() {
         format!(
             "a crash of the machine may have cost {crashed} the last messages; start or reconnect {missing}, with an empty \
-             store if its own is lost"
+             store if its own is lost. To continue without them, run `raptormq replicas resume`"
         )
     } else {
         format!(

@@ -9,6 +9,7 @@ mod elections;
 mod handover;
 mod heartbeats;
 mod join;
+pub(crate) mod operator;
 mod progress;
 mod refill;
 mod server;

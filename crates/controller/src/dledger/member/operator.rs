@@ -1,0 +1,32 @@
+//! What an operator can ask of a member.
+
+use super::{Member, heartbeats};
+
+/// For how many ticks a request holds: 20 s. It must not take effect much later, in another situation.
+const REQUEST_TICKS: u64 = 200;
+
+/// Why the group has no master, or this member does not join it.
+pub fn problem(member: &Member) -> Option<String> {
+    member.0.view.read(|view| heartbeats::problem(member.group(), view))
+}
+
+/// Asks the master to hand over to this member, which it does once this one has caught up.
+pub fn designate(member: &Member) {
+    member.0.change(|view| view.designated_until = view.ticks + REQUEST_TICKS);
+}
+
+/// Whether a majority can vote, but too few of its members are sure to have all that they have acknowledged.
+pub fn awaits_absent_member(member: &Member) -> bool {
+    let group = member.group();
+    member.0.view.read(|view| {
+        let sure_count = view.voters().filter(|status| !status.is_filling && !status.has_crashed).count();
+        view.me.has_joined
+            && (group.majority()..group.peers.len()).contains(&view.voters().count())
+            && sure_count < group.majority()
+    })
+}
+
+/// Lets the next election choose the longest log of a majority, although an absent member may have more.
+pub fn force_election(member: &Member) {
+    member.0.change(|view| view.forced_until = view.ticks + REQUEST_TICKS);
+}
