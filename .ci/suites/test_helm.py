@@ -309,7 +309,8 @@ def pod_options(chart):
     for name in ["options-raptormq-controller", "options-raptormq-namesrv"]:
         assert specs[name]["containers"][0]["readinessProbe"]["initialDelaySeconds"] > 30
     budgets = chart.kubernetes.items("poddisruptionbudgets").values()
-    assert {budget["spec"]["unhealthyPodEvictionPolicy"] for budget in budgets} == {"AlwaysAllow"}
+    policies = {(budget["metadata"]["name"].endswith("-a"), budget["spec"]["unhealthyPodEvictionPolicy"]) for budget in budgets}
+    assert policies == {(True, "IfHealthyBudget"), (False, "AlwaysAllow")}
     chart.helm("uninstall", "options")
     chart.node.until("the release is gone", lambda: not chart.kubernetes.items("statefulsets"))
 

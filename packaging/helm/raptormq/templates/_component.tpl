@@ -129,8 +129,8 @@ metadata:
 spec:
   maxUnavailable: {{ .values.disruptionBudget.maxUnavailable }}
   {{- if semverCompare ">=1.27.0-0" .root.Capabilities.KubeVersion.Version }}
-  # Otherwise a group without a ready pod would block the drain of its nodes.
-  unhealthyPodEvictionPolicy: AlwaysAllow
+  # A broker that is not ready may still serve, as with an expired key of its bucket. Other such pods must not block a drain.
+  unhealthyPodEvictionPolicy: {{ eq .role "broker" | ternary "IfHealthyBudget" "AlwaysAllow" }}
   {{- end }}
   selector:
     matchLabels:
