@@ -67,6 +67,13 @@ def test_at_scale(job):
     libtest.count(job, job.start("cargo", *command, *(job.cases or ["_at_scale"])))
 
 
+@pytest.mark.job(cores=ALL_CORES, minutes=15, needs=["build"], stage="workspace")
+def test_succession(job):
+    """Tests every kind of state against every change of master, in all replication modes."""
+    command = ["env", "-u", "RAPTORMQ_BIN", "cargo", "test", "--workspace", "--test", "broker", "--", "--ignored"]
+    libtest.count(job, job.start("cargo", *command, "every_successor"))
+
+
 @pytest.mark.job(cores=ALL_CORES, minutes=40, stage="build")
 def test_release(job):
     """Builds the release binary, unless RAPTORMQ_BIN is set."""

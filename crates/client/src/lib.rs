@@ -104,6 +104,8 @@ mod registry;
 mod route;
 mod shutdown;
 mod trace;
+#[doc(hidden)]
+pub mod unstable;
 
 pub use raptormq_auth::AccountConfig;
 pub use raptormq_config::{TlsClientAuth, TlsConfig, TlsMode};

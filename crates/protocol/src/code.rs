@@ -252,6 +252,12 @@ impl RequestCode {
     pub const GET_COMPACTED_RECORDS: RequestCode = RequestCode(29020);
     /// Reads a table that RocketMQ has no request for, for a slave.
     pub const GET_TABLE_ROWS: RequestCode = RequestCode(29030);
+    /// Reads the history, the log or the tables of a broker with a configured role, for another broker of its group.
+    pub const GET_REPLICA_STATE: RequestCode = RequestCode(29031);
+    /// Describes what a broker waits for. With the field `force=true`, it continues without that.
+    pub const RESUME_REPLICA: RequestCode = RequestCode(29032);
+    /// Makes a member of a DLedger group ask its master for the role.
+    pub const DESIGNATE_MASTER: RequestCode = RequestCode(29033);
 }
 
 codes! {

@@ -84,6 +84,12 @@ const COMMANDS: &[Command] = &[
         run: tool::controllers::run,
     },
     Command {
+        name: "replicas",
+        script: "",
+        about: "switch a group's master, end a broker's wait, or resend the messages that a slave has saved",
+        run: tool::replicas::run,
+    },
+    Command {
         name: "health",
         script: "",
         about: "check whether the servers on this machine or container are ready",

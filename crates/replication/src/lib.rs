@@ -7,7 +7,7 @@
 //!
 //! Slave ([`follow`]): gets the master's address from its [`Host`], checks that the two logs have not diverged, and
 //! appends the frames to its own store, which builds the consume queues and the index. Data that does not continue the
-//! slave's log is rejected and logged. The slave's log is never truncated.
+//! slave's log is rejected and logged.
 //!
 //! In a group with elections ([`Master`], [`follow_epoch`]) the same stream starts with a comparison of epochs, after
 //! which a slave does truncate records that were never confirmed. [`replicate`] applies the roles of DLedger mode, where
@@ -31,6 +31,7 @@ mod secret;
 mod slave;
 mod slaves;
 mod transport;
+pub mod unstable;
 mod wire;
 
 use std::future::Future;
@@ -86,6 +87,12 @@ pub trait Host: Send + Sync + 'static {
     /// Whether the group has messages in tiered storage that this broker cannot read. Must not block.
     #[doc(hidden)]
     fn lacks_archive(&self) -> bool {
+        false
+    }
+
+    /// With elections: whether a record has arrived since the last call that must be on disk before it is acknowledged.
+    #[doc(hidden)]
+    fn take_sync_request(&self) -> bool {
         false
     }
 

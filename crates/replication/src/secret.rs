@@ -23,7 +23,7 @@ const TAG_BYTES: usize = 32;
 
 /// The secret, as an HMAC key.
 #[derive(Clone)]
-pub(crate) struct Secret(Key);
+pub(crate) struct Secret(pub(crate) Key);
 
 impl std::fmt::Debug for Secret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

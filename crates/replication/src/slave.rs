@@ -76,10 +76,7 @@ pub(crate) enum Disconnect {
     /// The master, or a setting of this broker, rules the connection out.
     #[error("{0}")]
     Rejected(String),
-    #[error(
-        "the commit log has diverged from the master's: {0}. This slave's store is unchanged; empty it to copy the \
-         master's, unless the master has lost its store"
-    )]
+    #[error("the commit log has diverged from the master's: {0}")]
     Diverged(String),
     #[error("{0}")]
     Auth(AuthError),
@@ -394,6 +391,11 @@ impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin, D: Decoder> Link<'a, H, S, 
         if self.host.slaves().options.is_sync_flush {
             store.flush_soon();
             store.watermarks().flushed.reached(end).await.map_err(|_| Disconnect::Stopped)?;
+        } else if self.in_epoch.is_some() && self.host.take_sync_request() {
+            let host = Arc::clone(self.host);
+            #[allow(clippy::disallowed_methods, reason = "one call at a time, in a pool that the host bounds")]
+            let syncing = tokio::task::spawn_blocking(move || host.store().sync_log());
+            syncing.await.map_err(|_| Disconnect::Stopped)??;
         }
         self.report(end).await?;
         Ok(true)

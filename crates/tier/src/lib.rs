@@ -13,7 +13,7 @@
 //! * `write` uploads new segments, and reclaims the space of expired messages.
 //! * `service` runs all that for a broker, as its master or as a slave: see [`Tier`].
 //! * [`offline`] checks a bucket, restores a store from it, and imports RocketMQ's tiered files.
-//! * [`unstable`] has hooks for tests.
+//! * [`unstable`] is for RaptorMQ's own crates and tests.
 
 pub mod bucket;
 pub mod catalog;

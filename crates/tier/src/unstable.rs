@@ -1,4 +1,4 @@
-//! Hooks for RaptorMQ's own tests. Any release may change them.
+//! For RaptorMQ's own crates and tests. Any release may change this module.
 
 use crate::Tier;
 use crate::bucket::Bucket;
@@ -7,6 +7,11 @@ use crate::bucket::Bucket;
 /// whether that has ended, successfully or not.
 pub fn request_round(tier: &Tier) -> impl Fn() -> bool {
     tier.request_round()
+}
+
+/// Whether this broker cannot use its bucket until an operator acts. Does not block.
+pub fn is_unusable(tier: &Tier) -> bool {
+    tier.is_unusable()
 }
 
 /// Ends the threads of a closed bucket, and waits for the file operations that they have begun.

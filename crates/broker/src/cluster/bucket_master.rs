@@ -3,16 +3,21 @@
 
 use std::future::pending;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use raptormq_protocol::body::KVTable;
+use raptormq_protocol::code::RequestCode;
 use raptormq_tier::{Standing, Tier};
 use tokio::time::{Instant, timeout_at};
 
 use super::replica::Replica;
 use super::role_change::{NextRole, transition};
-use super::{Cluster, group_logs};
+use super::{Cluster, configured, group_clients};
 use crate::core::role::Admission;
 use crate::journal::handover;
+use crate::tables::peer;
+use crate::tiering::{CATALOG_ID_FIELD, UPLOADER_FIELD};
 
 /// How long sends are held. Clients time out after 3 s.
 const HOLD_MAX: Duration = Duration::from_millis(2500);
@@ -23,14 +28,26 @@ const CHECK_OVERDUE: &str = "this master is still reading the catalog of its buc
 pub(super) async fn lead(replica: Arc<Replica>) {
     let (cluster, core) = (&*replica.cluster, &*replica.cluster.core);
     // The slaves come before the bucket, which lacks the newest and the waiting messages. Only one of them may extend the
-    // log at a time, and neither extends an empty one.
+    // log at a time, and neither extends that of a new store.
     let is_empty = core.store.log_max_offset() == 0;
     let compares_logs = core.role.master.get().is_none() && (is_empty || !cluster.tiering.is_started());
-    if is_empty {
+    if is_empty && core.lineage.latest().is_none() {
         start_tier(cluster);
     }
-    if compares_logs && !group_logs::catch_up(&replica).await {
-        return;
+    if compares_logs {
+        if has_running_original(&replica).await {
+            return;
+        }
+        let is_follower = || core.lineage.snapshot(&core.store).is_follower;
+        let was_follower = is_follower();
+        if !configured::lead::prepare(&replica).await {
+            return;
+        }
+        // It has adopted the terms of its successor, and takes the bucket back as a promoted slave would.
+        if is_follower() && !was_follower && configured::lead::running_master(&replica.cluster).await.is_none() {
+            cluster.tiering.demote();
+            cluster.tiering.promote();
+        }
     }
     start_tier(cluster);
     loop {
@@ -39,10 +56,40 @@ pub(super) async fn lead(replica: Arc<Replica>) {
             transition(cluster, NextRole::Master(None));
         }
         handover::end(core);
-        until_behind(cluster).await;
+        tokio::select! {
+            () = until_behind(cluster) => {}
+            () = configured::watch_pauses(&replica) => return,
+        }
         cluster.terms.end();
         cluster.tiering.tier().inspect(|tier| tier.end_appending());
     }
+}
+
+/// Whether this store was just restored from the bucket of a running master. If so, sends are rejected until the next
+/// start. It is probably a rehearsal, so the name servers may not list that master.
+async fn has_running_original(replica: &Replica) -> bool {
+    let (cluster, core) = (&replica.cluster, &*replica.cluster.core);
+    // A restore begins the log after the bucket's, with one record.
+    let is_restored =
+        core.store.last_record_offset().is_some_and(|last| last > 0 && last == core.store.log_min_offset());
+    let uploader = cluster.tiering.tier().and_then(Tier::uploader_address);
+    let Some(uploader) = uploader.filter(|_| is_restored && !core.settings().tier.read_only) else { return false };
+    let client = group_clients::group_client(cluster, &replica.client, false);
+    let catalog_id = cluster.tiering.tier().and_then(Tier::catalog_id).map(|id| id.to_string());
+    let is_uploading = |KVTable { table }| {
+        table.get(UPLOADER_FIELD).is_some_and(|it| it == "true") && table.get(CATALOG_ID_FIELD) == catalog_id.as_ref()
+    };
+    let reason = format!(
+        "this store was restored from a bucket to which the master at {uploader} is uploading; stop that master and restore again, or set \
+         tieredStoreReadOnly=true for a rehearsal"
+    );
+    let is_running =
+        peer::fetch(&client, &uploader, RequestCode::GET_BROKER_RUNTIME_INFO).await.is_ok_and(is_uploading);
+    if is_running {
+        core.role.reject_sends(reason);
+        cluster.registrar.is_replaced.store(true, Ordering::Release);
+    }
+    is_running
 }
 
 /// Starts the tier's thread, unless it runs.

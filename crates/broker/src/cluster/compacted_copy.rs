@@ -21,6 +21,7 @@ use raptormq_remoting::{Client, Request, Response};
 use raptormq_store::{AwaitedTopics, Lack, Queue, Store};
 
 use super::compacted_ends;
+use super::missing::REMEDY;
 use super::{Cluster, group_clients, lmq_ends, membership};
 use crate::compaction::Compaction;
 use crate::consume::pull::validation::pull_flag;
@@ -33,10 +34,6 @@ use crate::takeover::compaction::append_detached;
 
 /// The field of GET_COMPACTED_RECORDS that a pull lacks: whether the responding broker has the whole queue.
 pub(crate) const COMPLETE_FIELD: &str = "complete";
-
-/// What an operator can do about an awaited topic.
-pub(crate) const REMEDY: &str = "start a broker of this group that has them; if none will return, delete \
-                                 raptormq.incomplete in this broker's store and restart it, which gives up their older messages";
 
 /// The timeout of a request, which may wait for the other broker's disk.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -14,14 +14,14 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::configured::{lead, saved};
 use super::elected::opening::Candidacy;
 use super::replica::Replica;
 use super::role_change::{NextRole, act_for_master, transition};
 use super::{
-    Cluster, bucket_master, bucket_slave, compacted_ends, elected, escape, group_clients, group_logs, rocksdb_master,
-    slave,
+    Cluster, bucket_master, bucket_slave, compacted_ends, elected, escape, group_clients, rocksdb_master, slave,
 };
-use crate::core::role;
+use crate::core::{copy_requests, role};
 use crate::error::StartError;
 use crate::journal::handover;
 use crate::options::parse_address;
@@ -94,13 +94,16 @@ pub(crate) fn run(
     };
     runtime.block_on(async {
         let master_client = group_clients::master_client(&cluster, &client);
-        let replica = Arc::new(Replica { cluster, client, master_client });
+        let replica = Arc::new(Replica { cluster, client, master_client, needs_sync: false.into() });
         let mut tasks = JoinSet::new();
         tasks.spawn(bucket_slave::compare_catalogs(Arc::clone(&replica.cluster), replica.client.clone()));
         tasks.spawn(bucket_slave::release_emptied_files(Arc::clone(&replica.cluster), replica.client.clone()));
         if let Some((elected, candidacy)) = replica.cluster.elected.clone().zip(candidacy) {
             tasks.spawn(elected::run(replica, elected, candidacy, listeners));
         } else {
+            // Removes the seal, before anything changes.
+            replica.cluster.core.lineage.save();
+            tasks.spawn(saved::watch(Arc::clone(&replica.cluster)));
             task::spawn(replication::serve(Arc::clone(&replica), listeners));
             tasks.spawn(follow_configured_role(replica));
         }
@@ -114,12 +117,13 @@ pub(crate) fn run(
 
 /// Keeps the broker in the role set by `brokerRole`, until the future is dropped.
 async fn follow_configured_role(replica: Arc<Replica>) {
-    let Replica { cluster, client, master_client } = &*replica;
+    let Replica { cluster, client, master_client, .. } = &*replica;
     loop {
         let mut following = JoinSet::new();
         let is_slave = cluster.core.is_slave();
         if !is_slave {
             rocksdb_master::mark(&cluster.core, false);
+            following.spawn(lead::record_replication(Arc::clone(cluster)));
         }
         if is_slave {
             bucket_master::start_tier(cluster);
@@ -130,10 +134,11 @@ async fn follow_configured_role(replica: Arc<Replica>) {
         } else if cluster.tiering.tier().is_some() {
             following.spawn(bucket_master::lead(Arc::clone(&replica)));
         } else {
-            following.spawn(group_logs::lead(Arc::clone(&replica)));
+            following.spawn(lead::run(Arc::clone(&replica)));
         }
         let _done = cluster.core.role.configured().await;
         following.shutdown().await;
+        cluster.configured.end_wait();
         let settings = cluster.core.settings();
         match settings.store.broker_role {
             BrokerRole::Slave => {
@@ -148,7 +153,7 @@ async fn follow_configured_role(replica: Arc<Replica>) {
                 // An acting master's term ends before the tables are replaced.
                 transition(cluster, NextRole::Slave(cluster.core.role.broker_id()));
                 if cluster.tiering.tier().is_some() {
-                    group_logs::copy_as_slave(&replica).await;
+                    lead::copy_as_slave(&replica).await;
                 }
                 if let Err(error) = handover::take(cluster.tables()) {
                     tracing::warn!(%error, "cannot read the last master's consumer offsets; messages may be repeated");
@@ -156,7 +161,7 @@ async fn follow_configured_role(replica: Arc<Replica>) {
                 compacted_ends::adopt_from_group(cluster, client).await;
                 let may_append = match cluster.tiering.tier() {
                     Some(_) => bucket_master::promote(cluster).await,
-                    None => group_logs::promote(cluster, client).await,
+                    None => lead::promote(cluster, client).await,
                 };
                 transition(cluster, if may_append { NextRole::Master(None) } else { NextRole::WaitingMaster });
             }
@@ -176,6 +181,7 @@ async fn leave_to_slaves(cluster: &Cluster) -> std::io::Result<()> {
         return Ok(());
     }
     cluster.terms.drain();
+    copy_requests::hand_over(core, CATCH_UP_MAX).await;
     handover::write(cluster.tables())?;
     Ok(caught_up().await?)
 }

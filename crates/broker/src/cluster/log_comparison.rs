@@ -110,7 +110,10 @@ async fn check_missing_record(cluster: &Cluster, client: &Client, master: &str, 
     if own.start >= min {
         return Err(format!("this slave has a message at log offset {} and the master does not", own.start));
     }
-    if cluster.core.store.log_max_offset() < min && cluster.tiering.tier().is_none() {
+    if cluster.core.store.log_max_offset() < min
+        && cluster.tiering.tier().is_none()
+        && cluster.core.lineage.latest().is_none()
+    {
         cluster.report_gap(min, "empty this slave's store");
     }
     Ok(())

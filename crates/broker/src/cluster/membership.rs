@@ -232,7 +232,8 @@ async fn prepare(cluster: &Arc<Cluster>, client: &Client) -> Result<(i64, String
         (_, Some((&MASTER_ID, master))) => {
             let ha_address = ha_address_of(client, master).await.map_err(|reason| format!("{master}: {reason}"))?;
             cluster.registrar.set_master(&cluster.following, master, &ha_address);
-            connected(|| cluster.following.status().is_connected).await?;
+            // A master finds a slave that has more only at the name servers.
+            connected(|| cluster.following.status().is_connected || cluster.configured.wait().is_some()).await?;
             Ok((MASTER_ID, master.clone()))
         }
         (_, Some((id, addr))) if *id < own_id => Ok((*id, addr.clone())),

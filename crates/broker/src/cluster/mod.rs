@@ -1,6 +1,6 @@
 //! The tasks that talk to other servers: name servers ([`registration`], [`routes`], [`address_server`]), the master or
-//! the slaves ([`role_change`], [`ha`], [`slave`], [`slave_lag`], [`membership`]), a group that elects its master
-//! ([`elected`]), and brokers with other names ([`escape`], [`static_topics`]).
+//! the slaves ([`role_change`], [`ha`], [`slave`], [`slave_lag`], [`membership`]), a group whose roles are
+//! [`configured`] or [`elected`], and brokers with other names ([`escape`], [`static_topics`]).
 //!
 //! Layer: above [`peers`](crate::peers), which has the state that they share. [`Cluster`] combines that with the lower
 //! layers, and uses none of the tasks.
@@ -10,14 +10,15 @@ mod bucket_master;
 mod bucket_slave;
 pub(crate) mod compacted_copy;
 pub(crate) mod compacted_ends;
+pub(crate) mod configured;
 pub(crate) mod elected;
 pub(crate) mod escape;
 mod group_clients;
-pub(crate) mod group_logs;
 pub(crate) mod ha;
 mod lmq_ends;
 pub(crate) mod log_comparison;
 pub(crate) mod membership;
+pub(crate) mod missing;
 pub(crate) mod registration;
 mod replica;
 mod rocksdb_master;
@@ -40,6 +41,7 @@ use crate::error::StartError;
 use crate::lite::Lite;
 use crate::mastership::Terms;
 use crate::peers::client;
+use crate::peers::configured::Configured;
 use crate::peers::controllers::Controlled;
 use crate::peers::copy_status::{SlaveLag, TableCopies};
 use crate::peers::elected::Elected;
@@ -66,6 +68,7 @@ pub(crate) struct Cluster {
     pub(crate) registrar: Registrar,
     pub(crate) routes: Routes,
     pub(crate) static_peers: Peers,
+    pub(crate) configured: Configured,
     /// `None` without elections.
     pub(crate) elected: Option<Arc<Elected>>,
     /// `None` with `haTlsMode=disabled`.
@@ -101,6 +104,7 @@ impl Cluster {
             registrar,
             routes: Routes::default(),
             static_peers,
+            configured: Configured::default(),
             elected,
             ha_tls,
             slave_lag: Mutex::default(),

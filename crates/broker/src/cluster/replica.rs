@@ -3,21 +3,25 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use raptormq_controller::Tls;
 use raptormq_remoting::Client;
 use raptormq_replication::{Following, Host, Slaves};
 use raptormq_store::{Arrival, Store};
 
-use super::log_comparison::compare_logs;
+use super::configured::follow;
 use super::{Cluster, bucket_slave};
 use crate::consume::long_polling;
+use crate::metadata::names::{METADATA_TOPIC, SYNC_QUEUE_ID};
 
 pub(super) struct Replica {
     pub(super) cluster: Arc<Cluster>,
     pub(super) client: Client,
     /// For a slave's requests to its master, without elections.
     pub(super) master_client: Client,
+    /// A record of [`SYNC_QUEUE_ID`] has arrived since the last acknowledgement.
+    pub(super) needs_sync: AtomicBool,
 }
 
 impl Host for Replica {
@@ -40,10 +44,19 @@ impl Host for Replica {
     fn arrived(&self, arrivals: &[Arrival<'_>]) {
         let log_end = arrivals.last().map_or(0, |last| last.log_offset + last.record.len() as i64);
         long_polling::wake_for(&self.cluster.consumers, arrivals.iter().copied(), log_end);
+        let core = &*self.cluster.core;
+        let is_marker = |it: &Arrival<'_>| it.queue.queue_id == SYNC_QUEUE_ID && it.queue.topic == METADATA_TOPIC;
+        if core.role.is_elected() && arrivals.iter().any(is_marker) {
+            self.needs_sync.store(true, Ordering::Relaxed);
+        }
+    }
+
+    fn take_sync_request(&self) -> bool {
+        self.needs_sync.load(Ordering::Relaxed) && self.needs_sync.swap(false, Ordering::Relaxed)
     }
 
     async fn same_past(&self, _ha_address: &str) -> Result<(), String> {
-        compare_logs(&self.cluster, &self.master_client).await?;
+        follow::prepare_log(&self.cluster, &self.master_client).await?;
         bucket_slave::skip_deleted(&self.cluster, &self.master_client).await;
         Ok(())
     }
@@ -57,7 +70,7 @@ impl Host for Replica {
     }
 
     fn lacks_archive(&self) -> bool {
-        self.cluster.tiering.lacks_bucket()
+        self.cluster.tiering.cannot_use_bucket()
     }
 
     fn sends_whole_log(&self) -> bool {

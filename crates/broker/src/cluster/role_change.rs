@@ -7,8 +7,11 @@ use super::Cluster;
 use crate::consume::start_log;
 use crate::core::members::MASTER_ID;
 use crate::core::quorum::Quorum;
+use crate::core::replicas::SyncRule;
 use crate::core::role::Admission;
+use crate::metadata::lineage::NewTerm;
 use crate::pop::{acting_master, revive};
+use crate::tables::merge::Base;
 
 /// The role that a broker takes.
 pub(crate) enum NextRole {
@@ -33,6 +36,9 @@ pub(crate) fn transition(cluster: &Cluster, next: NextRole) {
                 take_over(cluster);
             }
             start_log::restore(core);
+            if quorum.is_none() {
+                record_term(cluster);
+            }
             core.role.set_broker_id(MASTER_ID);
             terms.begin(quorum);
         }
@@ -62,6 +68,19 @@ pub(crate) fn transition(cluster: &Cluster, next: NextRole) {
         }
         cluster.registrar.topics_changed();
     }
+}
+
+/// Adds a configured master's term to its history. A broker that no other can find needs none.
+fn record_term(cluster: &Cluster) {
+    let core = &*cluster.core;
+    let (settings, record) = (core.settings(), core.lineage.snapshot(&core.store));
+    if record.history.terms.is_empty() && !cluster.registrar.has_name_servers() {
+        return;
+    }
+    let warn = |error: &std::io::Error| tracing::warn!(%error, "cannot record the tables with which this term begins");
+    let has_base = record.is_follower && Base::save(cluster.tables()).inspect_err(warn).is_ok();
+    let (is_sync, is_forced) = (SyncRule::of(&settings).is_some(), cluster.configured.end_wait());
+    core.lineage.begin(&settings, &core.store, NewTerm { is_sync, is_forced, has_base });
 }
 
 /// Makes a slave the acting master whenever its group has no better one, until the future is dropped.

@@ -1,10 +1,11 @@
 //! Copies the [tables](crate::tables) from the master to a slave.
 //!
-//! This runs every ten seconds, and about a second after a change of the topics or groups. Those two are also copied
+//! This runs every ten seconds, and about a second after a change of the topics or groups. Tables are also copied
 //! whenever the master [requests it](crate::core::copy_requests). RocketMQ copies once a minute, and until then its slaves
 //! report new topics as unknown. Java: `slave/SlaveSynchronize.java`.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -17,6 +18,7 @@ use raptormq_protocol::names::{is_lmq, is_system_topic};
 use raptormq_remoting::{Client, Connection, Request};
 use tokio::time::Instant;
 
+use super::configured::{self, follow};
 use super::{Cluster, log_comparison, rocksdb_master};
 use crate::metadata::names;
 use crate::tables::State;
@@ -32,26 +34,35 @@ struct Slave {
     client: Client,
     /// The connection over which the master's log was compared. At a new one, the master may have another store.
     compared: Mutex<Option<Connection>>,
+    /// The master at that connection is RocketMQ or a release before 0.5.0.
+    is_master_older: AtomicBool,
 }
 
 impl Slave {
     /// Fails if the master has lost its store or has another log. Its tables would then make this slave's messages
     /// unreadable, or skip them.
     async fn check_log(&self, master: &str) -> Result<(), String> {
-        let Slave { cluster, client, compared } = self;
+        let Slave { cluster, client, compared, .. } = self;
         if cluster.core.role.is_elected() {
             return Ok(());
-        } else if cluster.following.status().is_connected && self.master_address().is_some() {
-            cluster.core.role.set_diverged(false);
-            return Ok(());
         }
+        let is_following = cluster.following.status().is_connected && self.master_address().is_some();
         let comparison = async {
             if client.connection(master).is_none_or(|connection| connection.is_closed()) {
                 let request = Request::new(RequestCode::GET_BROKER_HA_STATUS);
                 client.call(master, request, TIMEOUT).await.map_err(|error| error.to_string())?;
             }
             let connection = client.connection(master);
-            log_comparison::compare_logs(cluster, client).await.map(|_| connection)
+            if is_following {
+                cluster.core.role.set_diverged(false);
+            }
+            let has_same_log = is_following || log_comparison::compare_logs(cluster, client).await?;
+            // RocketMQ logs each request that it does not know.
+            if !(is_following && self.is_master_older.load(Ordering::Relaxed)) {
+                let is_current = follow::prepare_tables(cluster, client, master, has_same_log).await?;
+                self.is_master_older.store(!is_current, Ordering::Relaxed);
+            }
+            Ok::<_, String>(connection)
         };
         let result = comparison.await;
         *compared.lock() = result.clone().ok().flatten();
@@ -109,12 +120,13 @@ impl LastCopy<'_> {
         while self.served.is_some()
             && is_compared()
             && let Some(wait) = end.checked_duration_since(Instant::now())
-            && let Some(Version { request, .. }) = self.session.master_version(slave, master, self.served, wait).await
+            && let Some(version @ Version { request, .. }) =
+                self.session.master_version(slave, master, self.served, wait).await
             && Some(request) != self.served
             && is_compared()
         {
             let log_end = self.state.core.store.log_max_offset();
-            match self.session.copy_definitions(slave, master).await {
+            match self.session.copy_requested(slave, master, version).await {
                 Ok(()) => self.note_copy(log_end, Some(request)),
                 // A copy of all tables follows, and reports the error.
                 Err(_) => (self.version, self.served) = (None, None),
@@ -192,7 +204,7 @@ impl Drop for LastCopy<'_> {
 
 /// Copies periodically until the future is dropped.
 pub(crate) async fn run(cluster: Arc<Cluster>, client: Client, interval: Duration) {
-    let slave = Slave { cluster, client, compared: Mutex::default() };
+    let slave = Slave { cluster, client, compared: Mutex::default(), is_master_older: false.into() };
     tokio::join!(copy_periodically(&slave, interval), polling::run_tasks(&slave));
 }
 
@@ -217,7 +229,10 @@ async fn copy_periodically(slave: &Slave, interval: Duration) {
                         examined = connection;
                     }
                     version = last.master_version(slave, &master).await;
-                    last.session.copy(slave, &master).await
+                    match last.session.copy(slave, &master, version).await {
+                        Ok(()) => configured::copy_queue_ends(cluster, client, &master).await,
+                        failure => failure,
+                    }
                 }
                 Err(reason) => Err(reason),
             },
@@ -266,7 +281,10 @@ async fn closes_within(
     let is_closed = || connection.as_ref().is_none_or(Connection::is_closed);
     while begin.elapsed() < interval {
         last.pause(slave, master).await;
-        if is_closed() || last.session.deletions.expects_topic(last.state.core) {
+        if is_closed()
+            || last.session.deletions.expects_topic(last.state.core)
+            || configured::lacks_queue_ends(&slave.cluster)
+        {
             break;
         }
         let version = last.master_version(slave, master).await.map(|version| version.tables);

@@ -7,6 +7,7 @@
 
 pub(crate) mod access_control;
 pub(crate) mod copy_requests;
+pub(crate) mod durability;
 pub(crate) mod identity;
 pub(crate) mod members;
 pub(crate) mod quorum;
@@ -38,6 +39,7 @@ use crate::base::failure::Failure;
 use crate::base::limits::RequestLimits;
 use crate::metadata::deleted_topics::DeletedTopics;
 use crate::metadata::groups::Groups;
+use crate::metadata::lineage::Lineage;
 use crate::metadata::lite_offsets::LiteOffsets;
 use crate::metadata::names;
 use crate::metadata::offsets::Offsets;
@@ -61,6 +63,7 @@ pub(crate) struct Core {
     pub(crate) offsets: Offsets,
     pub(crate) lite_offsets: LiteOffsets,
     pub(crate) request_modes: RequestModes,
+    pub(crate) lineage: Lineage,
     pub(crate) persister: Persister<SettingsChange>,
     /// Counts the changes that name servers must learn of. The registration tasks watch it.
     pub(crate) topic_changes: watch::Sender<u64>,

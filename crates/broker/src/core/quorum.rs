@@ -2,7 +2,7 @@
 //! of a DLedger group, or the whole sync state set in controller mode.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
@@ -24,6 +24,8 @@ pub(crate) enum Scope {
     Log,
     /// All metadata, too.
     Metadata,
+    /// All metadata on its disks, whatever `flushDiskType` is.
+    SyncedMetadata,
 }
 
 /// The quorum of one term.
@@ -37,6 +39,8 @@ pub(crate) struct Quorum {
     pub(crate) metadata_request_count: AtomicI64,
     pub(crate) metadata_confirmed: Watermark,
     pub(crate) metadata_requested: Notify,
+    /// Set before a request for [`Scope::SyncedMetadata`] is counted.
+    pub(crate) is_sync_requested: AtomicBool,
     /// The value of [`Persister::rules`](crate::metadata::persister::Persister::rules) that a quorum has confirmed.
     pub(crate) rules: AtomicU64,
     /// See [`after_confirmation`]. There is at most one for each deleted group.
@@ -63,11 +67,11 @@ pub(crate) fn respond_when_confirmed(
     });
 }
 
-/// Returns a receiver for whether all metadata changes would survive a failover.
+/// Returns a receiver for whether all metadata changes would survive a failover and a power cut.
 pub(crate) fn metadata_replicated(core: &Core) -> oneshot::Receiver<Result<(), Failure>> {
     let (sender, receiver) = oneshot::channel();
     // The receiver may have been dropped.
-    on_confirmation(core, Scope::Metadata, |outcome| drop(sender.send(outcome)));
+    on_confirmation(core, Scope::SyncedMetadata, |outcome| drop(sender.send(outcome)));
     receiver
 }
 
@@ -85,6 +89,9 @@ pub(crate) fn on_confirmation(core: &Core, scope: Scope, next: impl FnOnce(Resul
     let log_end = core.store.log_max_offset();
     let quorum = core.quorum.get().filter(|quorum| !quorum.term.is_over());
     let Some(quorum) = quorum else { return next(Err(unconfirmed())) };
+    if scope == Scope::SyncedMetadata {
+        quorum.is_sync_requested.store(true, Ordering::Release);
+    }
     let rules = if scope == Scope::Log { core.persister.rules() } else { u64::MAX };
     let deadline = deadline(core);
     quorum.runtime.clone().spawn(async move { next(quorum.has(log_end, rules, deadline).await) });
@@ -146,6 +153,7 @@ impl Quorum {
             metadata_request_count: AtomicI64::new(0),
             metadata_confirmed: Watermark::new(0),
             metadata_requested: Notify::new(),
+            is_sync_requested: AtomicBool::new(false),
             rules: AtomicU64::new(0),
             follow_ups: parking_lot::Mutex::default(),
         }
@@ -157,8 +165,8 @@ impl Quorum {
         self: Arc<Quorum>,
         core: &Core,
     ) -> Result<impl Future<Output = Result<(), Failure>> + use<>, Failure> {
-        let log_end =
-            append_probe(core).map_err(|error| unchanged(&format!("cannot append to the commit log: {error}")))?;
+        let log_end = append_marker(core, PROBE_QUEUE_ID)
+            .map_err(|error| unchanged(&format!("cannot append to the commit log: {error}")))?;
         let reason = match core.slaves.is_below_minimum() {
             true => "its sync state set is smaller than minInSyncReplicas",
             false => "too few replicas have responded",
@@ -209,9 +217,9 @@ fn deadline(core: &Core) -> Instant {
     Instant::now() + if core.slaves.is_below_minimum() { timeout / 2 } else { timeout }
 }
 
-/// Returns the log offset after the record.
-fn append_probe(core: &Core) -> Result<i64, Box<dyn std::error::Error>> {
-    let (queue, mut staging) = (core.store.queue_or_create(METADATA_TOPIC, PROBE_QUEUE_ID)?, core.store.staging());
+/// Appends a record without content to a queue of the metadata topic. Returns the log offset after it.
+pub(crate) fn append_marker(core: &Core, queue_id: i32) -> Result<i64, Box<dyn std::error::Error + Send + Sync>> {
+    let (queue, mut staging) = (core.store.queue_or_create(METADATA_TOPIC, queue_id)?, core.store.staging());
     let slot = staging.put(&queue, &core.system_message(b"{}", &[]))?;
     core.store.append_to_reserve(&mut staging);
     let placed = staging.placed(slot);

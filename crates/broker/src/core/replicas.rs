@@ -69,6 +69,12 @@ impl GroupRule {
     }
 }
 
+/// The fewest slaves with which a master with a configured role acknowledges a send; `None` if it can do without.
+pub(crate) fn slaves_needed(settings: &BrokerSettings) -> Option<usize> {
+    let lowered = GroupRule::of(settings).and_then(|rule| rule.minimum).map(|minimum| minimum.saturating_sub(1));
+    Some(lowered.unwrap_or(SyncRule::of(settings)?.slaves)).filter(|count| *count > 0)
+}
+
 /// Whether an elected master acknowledges a send only when its [quorum](super::quorum) has the message.
 pub(crate) fn sends_await_quorum(settings: &BrokerSettings) -> bool {
     let store = &settings.store;

@@ -130,6 +130,14 @@ impl Role {
         self.set_obstacle(UNADMITTED, !is_open);
     }
 
+    /// Closes the admission, and tells the operator if the reason is new.
+    pub(crate) fn reject_sends(&self, reason: String) {
+        if !matches!(self.admission(), Admission::Closed(known) if known == reason) {
+            tracing::warn!(target: raptormq_config::TERMINAL, "rejecting sends: {reason}");
+            self.set_admission(Admission::Closed(reason));
+        }
+    }
+
     /// Waits until sends are no longer held.
     pub(crate) async fn checked(&self) {
         // The sender lives as long as the role.

@@ -1,12 +1,14 @@
 //! The request that a handler receives, and the ways to respond to it.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::header::{FieldSink, FieldValue, Header};
 use raptormq_protocol::json;
 use raptormq_remoting::task;
-use raptormq_remoting::{Connection, Exchange, Output, Responder};
+use raptormq_remoting::{Connection, Exchange, Output, Responder, Response};
 use serde::Serialize;
 use tokio::sync::oneshot;
 
@@ -16,9 +18,10 @@ use crate::base::failure::Failure;
 use crate::base::responses::{reject, reject_pending, write_body, write_success};
 use crate::broker::Broker;
 use crate::consume::read_pools::ReadPool;
-use crate::core::Core;
-use crate::core::copy_requests::{self, CHANGE_WAIT_MAX};
+use crate::core::copy_requests::Changed;
 use crate::core::quorum::{self, Scope};
+use crate::core::{Core, durability};
+use crate::metadata::persister::Table;
 
 /// A request, and what a handler needs to respond to it.
 pub(crate) struct Call<'c, 'r> {
@@ -121,19 +124,47 @@ impl<'c, 'r> Call<'c, 'r> {
         Ok(Reply::Done)
     }
 
-    /// Like [`Call::json_when_replicated`] for a change of the groups, which also waits for configured slaves.
-    pub(crate) fn json_when_copied(&self, core: &Core, body: &impl Serialize) -> Result<Reply, Failure> {
-        if core.role.is_elected() {
-            return self.json_when_replicated(core, body);
-        }
-        let (body, responder) = (json::to_vec(body).map_err(Failure::encoding)?, self.responder());
-        let (permit, copied) = (core.limits.admin.acquire(), copy_requests::request(core, CHANGE_WAIT_MAX));
-        task::spawn_local(async move {
-            copied.await;
-            drop(permit);
-            responder.write_response(|to, out| write_body(body.into(), to, out));
+    /// Like [`Call::success_when_persisted`] for a change of the groups, with a JSON body.
+    pub(crate) fn json_when_persisted(&self, core: &Core, body: &impl Serialize) -> Result<Reply, Failure> {
+        let body = json::to_vec(body).map_err(Failure::encoding)?;
+        let lasting = durability::lasting(core, Changed::Definitions, Some(core.persister.persisted(Table::Groups)));
+        respond_after(core, self.responder(), async move {
+            lasting.await.map(|()| Response::new(ResponseCode::SUCCESS).body(body))
         });
         Ok(Reply::Done)
+    }
+
+    /// Runs `work` on a read pool. It makes an administrative change, and returns the body of the response, which is sent
+    /// when that change [lasts](durability::lasting). No thread of the pool waits for this, because slaves need them to
+    /// copy the change.
+    pub(crate) fn change_later(
+        &self,
+        broker: &Broker,
+        pool: &ReadPool,
+        changed: Changed,
+        work: impl FnOnce(&Broker) -> Result<Vec<u8>, Failure> + Send + 'static,
+    ) -> Reply {
+        let ((sender, receiver), core) = (oneshot::channel(), Arc::clone(&broker.core));
+        let term = core.quorum.get().map(|quorum| Arc::clone(&quorum.term));
+        pool.run(&broker.this, self.responder(), move |broker, responder| drop(sender.send((responder, work(broker)))));
+        task::spawn_local(async move {
+            match receiver.await {
+                // The quorum of a later term would confirm tables from which the change is gone.
+                Ok((responder, Ok(_))) if term.is_some_and(|term| term.is_over()) => {
+                    reject_pending(responder, &quorum::unconfirmed());
+                }
+                Ok((responder, Ok(body))) => {
+                    let lasting = durability::lasting(&core, changed, None);
+                    respond_after(&core, responder, async move {
+                        lasting.await.map(|()| Response::new(ResponseCode::SUCCESS).body(body))
+                    });
+                }
+                Ok((responder, Err(failure))) => reject_pending(responder, &failure),
+                // The pool has rejected the request.
+                Err(_) => {}
+            }
+        });
+        Reply::Done
     }
 
     /// Responds with SUCCESS once the change is replicated and on disk, or with SYSTEM_ERROR if it cannot be written.
@@ -205,20 +236,20 @@ pub(super) fn respond_when_persisted(
     persisted: oneshot::Receiver<Result<(), String>>,
     then: impl Future<Output = Option<String>> + 'static,
 ) {
+    let lasting = durability::lasting(core, Changed::Definitions, Some(persisted));
+    respond_after(core, responder, async move {
+        lasting.await?;
+        Ok(Response { remark: then.await, ..Response::new(ResponseCode::SUCCESS) })
+    });
+}
+
+fn respond_after(core: &Core, responder: Responder, result: impl Future<Output = Result<Response, Failure>> + 'static) {
     let permit = core.limits.admin.acquire();
-    let (shared, copied) = (quorum::metadata_replicated(core), copy_requests::request(core, CHANGE_WAIT_MAX));
     task::spawn_local(async move {
         let _permit = permit;
-        if let Err(failure) = shared.await.unwrap_or_else(|_| Err(quorum::unconfirmed())) {
-            return reject_pending(responder, &failure);
-        }
-        match persisted.await {
-            Ok(Ok(())) => {
-                let (remark, ()) = tokio::join!(then, copied);
-                responder.respond(ResponseCode::SUCCESS, remark.as_deref());
-            }
-            Ok(Err(reason)) => responder.respond(ResponseCode::SYSTEM_ERROR, Some(&reason)),
-            Err(_) => responder.respond(ResponseCode::SYSTEM_ERROR, Some("the broker is shutting down")),
+        match result.await {
+            Ok(response) => responder.respond_with(&response),
+            Err(failure) => reject_pending(responder, &failure),
         }
     });
 }

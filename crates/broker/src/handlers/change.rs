@@ -4,6 +4,7 @@
 //! offsets of lite topics are merged, and clients may have acted on a reset. So the master first has its quorum confirm
 //! the term, and only then calls the handler.
 
+use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::frame::Serialization;
 use raptormq_remoting::Output;
 use raptormq_remoting::task;
@@ -44,6 +45,11 @@ pub(crate) fn admit(
 ) -> Result<Reply, Failure> {
     let core = &*broker.core;
     if !core.role.is_elected() {
+        // The tables that it is about to copy would undo the change.
+        if let Some(wait) = core.role.awaits_bucket().then(|| broker.cluster.configured.wait()).flatten() {
+            let remark = format!("nothing was changed, because {}", wait.reason);
+            return Err(Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark));
+        }
         return handler(broker, call);
     }
     let term = core.role.master.get().ok_or_else(not_master)?;

@@ -14,7 +14,7 @@ use crate::access::rejection;
 use crate::access::sender::Sender;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
-use crate::cluster::group_logs;
+use crate::cluster::configured::lead;
 use crate::core::settings_change::SettingsChange;
 use crate::metadata::master_state::{self, FINDING, REMEDY};
 
@@ -82,7 +82,7 @@ pub(crate) fn update(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
     let (cluster, permit) = (Arc::clone(&broker.cluster), broker.core.limits.admin.acquire());
     raptormq_remoting::task::spawn_local(async move {
         let _permit = permit;
-        match group_logs::running_master(&cluster).await {
+        match lead::running_master(&cluster).await {
             None => cluster.core.persister.configure(change, SettingsChange::reject),
             Some(master) => change.reject(&Failure::invalid(format!(
                 "this slave cannot be promoted while its master at {master} is running; stop or demote that one first"

@@ -84,7 +84,7 @@ fn update_forbidden(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, F
         topic: topic.to_owned(),
     };
     if header.readable.is_some() {
-        call.json_when_copied(&broker.core, &response)
+        call.json_when_persisted(&broker.core, &response)
     } else {
         call.success_json(&response)
     }

@@ -23,10 +23,10 @@ use super::call::{Call, Reply};
 use super::offset;
 use crate::access::sender::Sender;
 use crate::base::failure::{Failure, not_master};
-use crate::base::responses;
 use crate::broker::Broker;
 use crate::cluster::static_topics::NO_OFFSET;
 use crate::core::Core;
+use crate::core::copy_requests::Changed;
 use crate::group_state::lag::{self, QueueLag};
 use crate::group_state::{self, is_consumed};
 use crate::lite;
@@ -382,11 +382,11 @@ pub(crate) fn clone_offsets(
             tracing::info!(topic, from, to, is_copied, by = %call.peer.peer_addr(), "cloned consumer offsets");
         }
     }
-    let Some(parent) = parent else { return Ok(call.success_when_replicated(core)) };
     let (from, to) = (from.to_owned(), to.to_owned());
-    Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
-        group_state::lite_group::clone(&broker.lite, &master, &parent, &from, &to).map_err(offset::disk_failure)?;
-        master.wait_until_replicated()?;
-        Ok(responses::write_success)
+    Ok(call.change_later(broker, &broker.consumers.read_pools.admin, Changed::Offsets, move |broker| {
+        if let Some(parent) = parent {
+            group_state::lite_group::clone(&broker.lite, &master, &parent, &from, &to).map_err(offset::disk_failure)?;
+        }
+        master.check_not_over().map(|()| Vec::new())
     }))
 }

@@ -31,7 +31,8 @@ use crate::broker::Broker;
 use crate::consume::clients::Member;
 use crate::consume::read_pools::may_search_archive;
 use crate::consume::recreated_topics;
-use crate::core::{Core, quorum};
+use crate::core::copy_requests::Changed;
+use crate::core::{Core, durability};
 use crate::group_state::reset::Reset;
 use crate::group_state::{history, lite_group};
 use crate::metadata::names;
@@ -83,24 +84,27 @@ fn begin_reset(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failur
                 on_broker(broker, &ResetOffsetRequestHeader { topic: &topic, group: &group, ..rest }, rewinds)
             };
             let body = json::to_vec(&ResetOffsetBody { offset_table: task.search(searched_ms, reset).await? });
+            durability::lasting(&task.broker.core, Changed::Offsets, None).await?;
             Ok(Response::new(ResponseCode::SUCCESS).body(body.map_err(Failure::encoding)?))
         });
     }
     // Searching by time may read old files, so run on a read pool.
-    Ok(call.json_later(broker, broker.consumers.read_pools.for_time(&broker.core.store, searched_ms), move |broker| {
+    let (core, pool) = (&*broker.core, broker.consumers.read_pools.for_time(&broker.core.store, searched_ms));
+    let parent = split_queue_name(&topic).map_or(topic.as_str(), |(parent, _)| parent);
+    let lite = core.groups.get(&group).filter(|config| LiteGroup::of(config).is_some_and(|it| it.parent == parent));
+    if !(lite.is_some() || core.settings().broker.use_server_side_reset_offset || only_pops(core, &group, &topic)) {
+        return Ok(call.json_later(broker, pool, move |broker| {
+            let header = ResetOffsetRequestHeader { topic: &topic, group: &group, ..rest };
+            Ok(ResetOffsetBody { offset_table: through_clients(broker, language, &header)? })
+        }));
+    }
+    Ok(call.change_later(broker, pool, Changed::Offsets, move |broker| {
         let header = ResetOffsetRequestHeader { topic: &topic, group: &group, ..rest };
-        let config = broker.core.groups.get(&group);
-        let parent = split_queue_name(&topic).map_or(topic.as_str(), |(parent, _)| parent);
-        if let Some(settings) = config.as_deref().and_then(LiteGroup::of).filter(|settings| settings.parent == parent) {
-            return Ok(ResetOffsetBody { offset_table: in_lite_topics(broker, &header, &settings)? });
-        }
-        let is_on_broker =
-            broker.core.settings().broker.use_server_side_reset_offset || only_pops(&broker.core, &group, &topic);
-        let offset_table = match is_on_broker {
-            true => on_broker(broker, &header, BTreeMap::new())?,
-            false => through_clients(broker, language, &header)?,
+        let offset_table = match lite.as_deref().and_then(LiteGroup::of) {
+            Some(settings) => in_lite_topics(broker, &header, &settings)?,
+            None => on_broker(broker, &header, BTreeMap::new())?,
         };
-        Ok(ResetOffsetBody { offset_table })
+        json::to_vec(&ResetOffsetBody { offset_table }).map_err(Failure::encoding)
     }))
 }
 
@@ -137,7 +141,7 @@ fn in_lite_topics(
         lite_group::reset(lite, &master, group, &queue, offset);
         (0, offset)
     };
-    master.wait_until_replicated()?;
+    master.check_not_over()?;
     Ok([(names::message_queue(name, &core.settings().broker.broker_name, queue_id), offset)].into())
 }
 
@@ -188,7 +192,6 @@ fn on_broker(
             progress.and_then(|progress| progress.take_reset());
         }
     }
-    quorum::wait_until_replicated(core)?;
     let broker_name = &core.settings().broker.broker_name;
     Ok(offsets
         .into_iter()

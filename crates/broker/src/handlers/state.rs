@@ -21,7 +21,7 @@ use crate::base::failure::{Failure, not_master};
 use crate::base::responses;
 use crate::broker::Broker;
 use crate::consume::read_pools::ReadPool;
-use crate::core::quorum;
+use crate::core::copy_requests::Changed;
 use crate::group_state::{blocking, lite_group};
 use crate::lite::lag::Position;
 use crate::message_state;
@@ -88,7 +88,7 @@ pub(crate) fn skip(
     };
     let (group, topic, is_dead_lettered) = (header.group.to_owned(), header.topic.to_owned(), header.dead_letter);
     let by = call.peer.peer_addr();
-    later(broker, call, &broker.consumers.read_pools.admin, move |broker, sender| {
+    let skip = move |broker: &Broker, sender: &Sender| {
         let (core, pops) = (&*broker.core, &*broker.pops);
         core.require_master("skip a message")?;
         if split_queue_name(&topic).is_some_and(|(parent, _)| parent_of(broker, &group).as_deref() == Some(parent)) {
@@ -116,9 +116,12 @@ pub(crate) fn skip(
             reset::notify_clients(broker, &group, &topic, queue_id, offset + 1)?;
         }
         drop(skipping);
-        quorum::wait_until_replicated(core)?;
         Ok(SkipOutcome::Skipped)
-    })
+    };
+    let sender = Sender::of(&broker.core, call.incoming())?;
+    Ok(call.change_later(broker, &broker.consumers.read_pools.admin, Changed::Offsets, move |broker| {
+        serde_json::to_vec(&skip(broker, &sender)?).map_err(Failure::encoding)
+    }))
 }
 
 /// The header's topic is the queue of a lite topic of the group's parent.
@@ -147,7 +150,7 @@ fn skip_in_lite_topic(
     tracing::info!(topic, group, offset, is_dead_lettered, %by, "skipping a message");
     lite_group::reset(lite, &master, group, &queue, position.offset + 1);
     drop(skipping);
-    master.wait_until_replicated()?;
+    master.check_not_over()?;
     Ok(SkipOutcome::Skipped)
 }
 

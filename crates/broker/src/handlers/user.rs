@@ -11,9 +11,10 @@ use serde_json::Value;
 use super::call::{Call, Reply};
 use crate::access::sender::Sender;
 use crate::base::failure::{self, Failure};
-use crate::base::responses::{write_body, write_success};
+use crate::base::responses::write_body;
 use crate::broker::Broker;
-use crate::core::{Core, quorum};
+use crate::core::Core;
+use crate::core::copy_requests::Changed;
 
 const ONLY_SUPER_CREATES: &str = "The super user can only be create by super user";
 const ONLY_SUPER_UPDATES: &str = "The super user can only be update by super user";
@@ -171,7 +172,7 @@ fn may_repeat(core: &Core) -> bool {
     core.role.is_elected() || core.is_slave()
 }
 
-/// Applies a change atomically, and responds once it is on disk and, with elections, replicated to a quorum.
+/// Applies a change atomically, and responds once it lasts.
 fn change(
     broker: &Broker,
     call: &Call<'_, '_>,
@@ -181,7 +182,7 @@ fn change(
     users(&broker.core, call)?;
     let (request, sender, from) =
         (RequestCode(call.request.code), Sender::of(&broker.core, call.incoming())?, call.peer.peer_addr());
-    Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
+    Ok(call.change_later(broker, &broker.consumers.read_pools.admin, Changed::Users, move |broker| {
         let mut is_changed = false;
         let carry_out = || {
             broker.core.access.file.change(&broker.core.access.control, |users| {
@@ -199,17 +200,13 @@ fn change(
         match broker.cluster.elected {
             None => carry_out()?,
             Some(_) => {
-                let shared = broker.core.role.as_master(|| {
-                    carry_out()
-                        .inspect(|()| broker.core.persister.rules_changed())
-                        .map(|()| quorum::metadata_replicated(&broker.core))
-                });
-                shared.ok_or_else(failure::not_master)??.blocking_recv().map_err(|_| quorum::unconfirmed())??;
+                let step = || carry_out().inspect(|()| broker.core.persister.rules_changed());
+                broker.core.role.as_master(step).ok_or_else(failure::not_master)??;
             }
         }
         let effect = if is_changed { "were changed" } else { "were already as requested" };
         tracing::info!(%request, subject, by = sender.name(), %from, "users or policies {effect}");
-        Ok(write_success)
+        Ok(Vec::new())
     }))
 }
 

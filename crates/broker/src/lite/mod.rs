@@ -175,9 +175,9 @@ impl LiteTerm {
         self.group(group).map(|group| group.with(batched)).unwrap_or_default()
     }
 
-    /// Waits until the resets of this term would survive a failover.
-    pub(crate) fn wait_until_replicated(&self) -> Result<(), Failure> {
-        if self.pops.term.is_over() { Err(quorum::unconfirmed()) } else { quorum::wait_until_replicated(&self.core) }
+    /// Fails if the term has ended, so that its latest resets may be undone.
+    pub(crate) fn check_not_over(&self) -> Result<(), Failure> {
+        if self.pops.term.is_over() { Err(quorum::unconfirmed()) } else { Ok(()) }
     }
 
     /// Ends the term. No earlier pop commits an offset after this.

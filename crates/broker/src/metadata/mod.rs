@@ -12,6 +12,7 @@ pub(crate) mod file_modes;
 pub(crate) mod groups;
 pub(crate) mod history;
 pub(crate) mod history_files;
+pub(crate) mod lineage;
 pub(crate) mod listings;
 pub(crate) mod lite_offsets;
 pub(crate) mod master_state;

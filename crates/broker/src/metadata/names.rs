@@ -18,6 +18,8 @@ pub(crate) const LITE_JOURNAL_QUEUE_ID: i32 = 2;
 pub(crate) const PROBE_QUEUE_ID: i32 = 3;
 /// The queue of that topic with the topic deletions of a group without elections.
 pub(crate) const DELETIONS_QUEUE_ID: i32 = 4;
+/// The queue of that topic with the records that a slave of an elected master acknowledges only after a sync.
+pub(crate) const SYNC_QUEUE_ID: i32 = 5;
 
 /// The built-in groups. Java: `SubscriptionGroupManager.init`.
 pub(crate) const PRESET_GROUPS: [&str; 8] = [

@@ -8,8 +8,8 @@ use raptormq_protocol::collections::CollectTree;
 use raptormq_store::Lack;
 
 use crate::broker::Broker;
-use crate::cluster::compacted_copy::REMEDY;
 use crate::cluster::compacted_ends::unknown_queues;
+use crate::cluster::missing::Missing;
 
 const SIZE: Metric = Metric::gauge("raptormq_compaction_size", "Size of a topic's compacted logs.").unit("bytes");
 const DIRTY: Metric =
@@ -87,17 +87,8 @@ pub(super) fn collect(broker: &Broker, out: &mut Snapshot) {
 }
 
 pub(super) fn check(broker: &Broker, health: &mut Health) {
-    let awaited = broker.core.store.awaited_topics().topics;
-    if let Some(first) = awaited.keys().next() {
-        let detail = format!("compacted topics that are not copied yet: {}, such as {first}; {REMEDY}", awaited.len());
-        health.note("compaction", Status::NotReady, detail);
-    }
-    if broker.core.store.awaited_topics().lacks_lmq_ends {
-        health.note("lmqs", Status::NotReady, format!("the ends of the LMQs are not copied yet; {REMEDY}"));
-    }
-    if broker.core.store.lacks_lite_backlog() && crate::lite::backlog::has_parents(&broker.core) {
-        let detail = format!("the backlog of the lite topics is not copied yet; {REMEDY}");
-        health.note("liteTopics", Status::NotReady, detail);
+    for missing in Missing::all(&broker.cluster) {
+        health.note(missing.health_check(), Status::NotReady, missing.to_string());
     }
     // The operator may be disabling them at one broker after the other, so this must not stop a rolling restart.
     if broker.core.store.has_disabled_lmqs() {

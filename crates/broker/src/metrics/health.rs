@@ -1,6 +1,7 @@
 //! The checks of `/healthz` and `/readyz`. None waits for a disk or a peer, or takes a lock that is held during such a
 //! wait.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raptormq_auth::Authority;
@@ -8,6 +9,7 @@ use raptormq_metrics::Health;
 use raptormq_metrics::Status::{self, Failed, NotReady};
 
 use crate::broker::Broker;
+use crate::cluster::configured;
 use crate::core::role::Admission;
 use crate::metadata::attributes;
 use crate::peers::copy_status::{CopyStatus, SlaveLag};
@@ -30,6 +32,14 @@ pub(super) fn check(broker: &Broker, health: &mut Health) {
         health.note(name, status, detail);
     }
     deletion(broker, health);
+    if broker.cluster.configured.has_saved_data.load(Ordering::Relaxed) {
+        let directory = configured::saved::directory(&broker.core);
+        health.note(
+            "saved",
+            Status::Ok,
+            format!("{} has messages or tables that the group lacks", directory.display()),
+        );
+    }
     super::compaction::check(broker, health);
     super::tier::check(broker, health);
 }
@@ -73,8 +83,11 @@ fn role(broker: &Broker) -> Finding {
     if let Admission::Closed(reason) = core.role.admission() {
         return (NotReady, format!("master, rejecting sends: {reason}"));
     }
+    // A slave keeps the address of a master that is gone until another is elected.
+    let is_cut_off = core.is_slave() && !broker.cluster.following.status().is_connected;
     match &broker.cluster.elected {
         Some(elected) if elected.master_addr().is_none() => (NotReady, elected.why_no_master()),
+        Some(elected) if let Some(problem) = elected.member_problem().filter(|_| is_cut_off) => (NotReady, problem),
         _ if !core.members.is_online() => (NotReady, "waiting for the other brokers of this name".into()),
         _ if core.members.is_acting_master() => (Status::Ok, "slave, acting as master".into()),
         _ if core.is_slave() => (Status::Ok, "slave".into()),
@@ -101,7 +114,7 @@ fn following(broker: &Broker) -> Finding {
     if !broker.cluster.following.status().is_connected {
         return (
             if broker.core.members.is_acting_master() { Status::Ok } else { NotReady },
-            "not connected to a master".into(),
+            broker.cluster.configured.wait().map_or_else(|| "not connected to a master".into(), |wait| wait.reason),
         );
     }
     // A rolling restart must not go on to the master before this slave can replace it.
@@ -146,6 +159,7 @@ fn tables(broker: &Broker, sample: &StallSample) -> Finding {
     match copy_failure("topics, groups and offsets", &broker.cluster.table_copies.tables, sample.tables).or_else(users)
     {
         Some(reason) => (NotReady, reason),
+        None if configured::lacks_queue_ends(&broker.cluster) => (NotReady, "copying the ends of the queues".into()),
         None => (Status::Ok, "copied from the master".into()),
     }
 }

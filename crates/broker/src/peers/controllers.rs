@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -20,6 +20,8 @@ pub(crate) struct Controlled {
     pub(crate) private: Mutex<PrivateAddresses>,
     /// Whether the store has [that mark](crate::metadata::master_state). Heartbeats must not wait for the disk.
     pub(crate) has_rocksdb_master: AtomicBool,
+    /// At an incomplete slave: no consumer needs a message before this log offset.
+    pub(crate) consumed_below: AtomicI64,
 }
 
 /// Where the group's masters have their client port on `brokerIP2`, if that differs from `brokerIP1`.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use raptormq_config::BrokerSettings;
-use raptormq_controller::Elector;
+use raptormq_controller::{Elector, Member};
 use tokio::sync::{Notify, watch};
 
 use super::client;
@@ -20,6 +20,8 @@ pub(crate) struct Elected {
     pub(crate) elector: Arc<dyn Elector>,
     /// `None` in DLedger mode.
     pub(crate) controlled: Option<Controlled>,
+    /// `None` in controller mode.
+    pub(crate) member: Option<Member>,
     pub(crate) forwarder: Forwarder,
     pub(crate) journal: Mutex<Journal>,
     pub(crate) floor: Floor,
@@ -34,11 +36,13 @@ impl Elected {
         settings: &BrokerSettings,
         elector: Arc<dyn Elector>,
         controlled: Option<Controlled>,
+        member: Option<Member>,
         floor: Floor,
     ) -> Result<Arc<Elected>, StartError> {
         Ok(Arc::new(Elected {
             elector,
             controlled,
+            member,
             forwarder: Forwarder::new(client::with_signer(settings, None)?),
             journal: Mutex::default(),
             floor,
@@ -67,8 +71,16 @@ impl Elected {
     pub(crate) fn why_no_master(&self) -> String {
         match &self.controlled {
             Some(controlled) => controlled.why_no_master(),
-            None => "no master that a majority of the DLedger group follows".to_owned(),
+            None => {
+                let cause = self.member_problem().map(|problem| format!("; {problem}")).unwrap_or_default();
+                format!("no master that a majority of the DLedger group follows{cause}")
+            }
         }
+    }
+
+    /// In DLedger mode: why the group elects nobody, or this member does not join it.
+    pub(crate) fn member_problem(&self) -> Option<String> {
+        raptormq_controller::unstable::problem(self.member.as_ref()?)
     }
 
     /// Whether the broker at this address is known to run RaptorMQ.

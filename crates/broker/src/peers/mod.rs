@@ -3,6 +3,7 @@
 //! Layer: above `journal`. The tasks that keep this state current are in `cluster`.
 
 pub(crate) mod client;
+pub(crate) mod configured;
 pub(crate) mod controllers;
 pub(crate) mod copy_status;
 pub(crate) mod dns;

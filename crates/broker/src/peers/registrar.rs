@@ -184,6 +184,11 @@ impl Registrar {
         !results.is_empty() && !results.values().any(|is_registered| *is_registered)
     }
 
+    /// Whether name servers are configured, through which the brokers of a group find each other.
+    pub(crate) fn has_name_servers(&self) -> bool {
+        !self.names().is_empty() || self.waits_for_names()
+    }
+
     /// Whether the broker is still waiting for the first list from a source.
     pub(crate) fn waits_for_names(&self) -> bool {
         let known = self.name_servers.borrow();

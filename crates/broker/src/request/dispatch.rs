@@ -187,6 +187,9 @@ requests! {
     GET_BROKER_RUNTIME_INFO => admin::runtime_info, Admin, Account;
     VIEW_BROKER_STATS_DATA(ViewBrokerStatsDataRequestHeader) => admin::stats, Admin, Account;
     EXCHANGE_BROKER_HA_INFO(ExchangeHAInfoRequestHeader) => ha::exchange, Admin, Replica("masterHaAddress");
+    GET_REPLICA_STATE => replica::state, Admin, Account;
+    RESUME_REPLICA => replica::resume, Admin, Admin;
+    DESIGNATE_MASTER => replica::designate, Admin, Admin;
     GET_BROKER_EPOCH_CACHE => ha::epochs, Admin, Account;
     NOTIFY_BROKER_ROLE_CHANGED => ha::role_changed, Client, Account;
     GET_BROKER_HA_STATUS => ha::status, Admin, Account;

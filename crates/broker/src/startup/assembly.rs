@@ -36,6 +36,7 @@ use crate::error::StartError;
 use crate::lite::Lite;
 use crate::metadata::groups::Groups;
 use crate::metadata::history_files;
+use crate::metadata::lineage::{Lineage, Seal};
 use crate::metadata::lite_offsets::LiteOffsets;
 use crate::metadata::offsets::Offsets;
 use crate::metadata::persister::Table;
@@ -139,6 +140,8 @@ impl Broker {
 
         let stats = Arc::new(Stats::new(&settings.broker));
         let timer = Timer::new(&settings.store);
+        let found = Seal { log_end: store.log_max_offset(), topics: topics.data_version, groups: groups.data_version };
+        let lineage = Lineage::open(&settings, Arc::clone(&disk), &store, found);
         let core = Arc::new(Core {
             clock,
             identity,
@@ -152,6 +155,7 @@ impl Broker {
             offsets: consumer_offsets,
             lite_offsets,
             request_modes: RequestModes::new(request_modes),
+            lineage,
             persister,
             topic_changes,
             role: Role::new(&settings),
@@ -189,8 +193,7 @@ impl Broker {
         let cluster = Cluster::new(lite, Arc::clone(&tiering), registrar, elected, ha_tls);
         let cluster =
             Arc::new(cluster.map_err(LaunchError::already_checked).inspect_err(|_| drop(core.store.close()))?);
-        let has_group = !cluster.registrar.names().is_empty() || cluster.registrar.waits_for_names();
-        match has_group || tiering.tier().is_some() {
+        match cluster.registrar.has_name_servers() || tiering.tier().is_some() {
             _ if core.is_slave() => {}
             // The thread `broker-ha` begins the term.
             true => core.role.set_admission(Admission::Checking),

@@ -31,6 +31,8 @@ use crate::core::role::Admission;
 use crate::deferred::alarm::Alarm;
 use crate::deferred::timer;
 use crate::error::StartError;
+use crate::metadata::change_feed::Tracked as _;
+use crate::metadata::lineage::Seal;
 use crate::metadata::persister;
 use crate::metrics::{self, Monitor};
 use crate::options::{VIP_LISTENER, store_options};
@@ -43,7 +45,7 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 /// How much longer a master with a configured role waits while no slave has its whole log, and for each progress.
 const LAST_COPY_MAX: Duration = Duration::from_secs(10);
 const PROGRESS_MAX: Duration = Duration::from_secs(2);
-/// How long it waits for its slaves to copy new topics and groups.
+/// How long it waits for its slaves to copy its tables.
 const TABLES_WAIT_MAX: Duration = Duration::from_secs(3);
 /// How long a start waits for a master's first check of its bucket or its group, and how often it looks.
 const CHECK_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -253,7 +255,7 @@ impl RunningBroker {
             elected.leave().await;
         } else {
             // The slaves need the main port for this.
-            copy_requests::request(&self.broker.core, TABLES_WAIT_MAX).await;
+            copy_requests::hand_over(&self.broker.core, TABLES_WAIT_MAX).await;
         }
         self.housekeeping.end().await;
         self.server.shutdown().await;
@@ -279,6 +281,9 @@ impl RunningBroker {
         }
         self.broker.core.persister.stop();
         self.persister.end().await;
+        let core = &*self.broker.core;
+        let (topics, groups) = (core.topics.version(), core.groups.revision().version);
+        core.lineage.close(Seal { log_end: core.store.log_max_offset(), topics, groups });
         if let Some(tier) = self.broker.tiering.tier() {
             tier.shutdown(last_upload_end).await;
         }

@@ -2,6 +2,7 @@
 
 use crate::broker::Broker;
 use crate::core::settings_change::SettingsChange;
+use crate::metadata::lineage;
 use crate::metadata::persister::{Owner, Schedule, Table};
 use crate::tables::files;
 
@@ -9,10 +10,16 @@ impl Owner for Broker {
     type Change = SettingsChange;
 
     fn schedules(&self) -> Vec<Schedule> {
-        files::schedules()
+        // Last, because it has the revision of the others.
+        let lineage = Schedule { table: lineage::FILE, interval: None, is_written_at_stop: false };
+        files::schedules().into_iter().chain([lineage]).collect()
     }
 
     fn write(&self, table: Table) -> Result<(), String> {
+        if table == lineage::FILE {
+            self.core.lineage.save();
+            return Ok(());
+        }
         files::write(self.cluster.tables(), table)
     }
 

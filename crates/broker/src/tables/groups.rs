@@ -11,7 +11,6 @@ use super::changes::Cursor;
 use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Polling};
 use super::peer::{Master, PAGE, PAGES_MAX, call, text_of, total_of};
 use super::rows::{Feed, RowAccess, decode, decode_keys, encode, rules};
-use crate::core::Core;
 use crate::metadata::change_feed::Tracked;
 use crate::metadata::persister::Table;
 
@@ -100,20 +99,8 @@ async fn copy(Master { state, client, address: master, .. }: Master<'_>, cursor:
     Ok(())
 }
 
-/// Like [`topics::merge_from_slave`](super::topics::merge_from_slave), for the groups.
-pub(crate) async fn merge_from_slave(core: &Core, client: &Client, slave: &str, changed_ms: i64) -> Result<(), String> {
-    let request = Request::new(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG);
-    if let Some((all, _)) = fetch(client, slave, request, |first| first.data_version.timestamp > changed_ms).await? {
-        tracing::info!(slave, count = all.subscription_group_table.len(), "copied groups from a slave");
-        core.groups.apply(Delta { changed: all.subscription_group_table, removed: Vec::new() }, core.now_ms());
-        core.groups.replace_forbidden(all.forbidden_table.unwrap_or_default(), core.now_ms());
-        core.persister.changed(Table::Groups);
-    }
-    Ok(())
-}
-
 /// All groups of another broker, and its last response; `None` if `is_wanted` rejects the first page.
-async fn fetch(
+pub(crate) async fn fetch(
     client: &Client,
     address: &str,
     request: Request,

@@ -103,6 +103,11 @@ pub(super) struct MasterOffsets {
     pub(super) log_end: i64,
 }
 
+/// Merges all offsets of another broker of the group.
+pub(crate) async fn merge_from(core: &Core, client: &Client, address: &str) -> Result<(), String> {
+    LiteSync::default().copy_pages(core, client, address).await
+}
+
 impl LiteSync {
     async fn copy_from_master(
         &mut self,
@@ -125,7 +130,7 @@ impl LiteSync {
     }
 
     /// Merges what has changed at the other broker since the last call.
-    pub(super) async fn copy_pages(&mut self, core: &Core, client: &Client, address: &str) -> Result<(), String> {
+    async fn copy_pages(&mut self, core: &Core, client: &Client, address: &str) -> Result<(), String> {
         let mut has_log = true;
         for _ in 0..PAGES_MAX {
             let cursor = serde_json::to_string(&self.cursor).map_err(|error| error.to_string())?;

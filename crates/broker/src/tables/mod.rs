@@ -12,6 +12,7 @@ pub(crate) mod declaration;
 pub(crate) mod files;
 #[cfg(test)]
 mod matrix;
+pub(crate) mod merge;
 pub(crate) mod peer;
 pub(crate) mod polling;
 pub(crate) mod rows;
@@ -64,6 +65,11 @@ pub(crate) static TABLES: &[Declaration] = &[
     consumers::LOCKS,
     consumers::FILTERS,
 ];
+
+/// The tables before the offsets: topics, groups, users and their settings.
+fn definitions() -> &'static [Declaration] {
+    &TABLES[..TABLES.iter().take_while(|table| table.name != offsets::OFFSETS.name).count()]
+}
 
 /// The tables that the journal has as rows, with their names.
 pub(crate) fn journaled() -> impl Iterator<Item = (&'static str, &'static RowAccess)> {

@@ -17,7 +17,7 @@ use raptormq_remoting::{Client, Request, Response};
 use super::State;
 use super::deletions;
 use super::deletions::follower::Follower;
-use super::lite_offsets::{self, LiteSync, MasterOffsets};
+use super::lite_offsets::{self, MasterOffsets};
 use super::peer::{self, Master, SCAN_TIMEOUT, TIMEOUT, body_of, log_end_of, wait_for_log};
 use super::polling::Session;
 use crate::core::Core;
@@ -105,7 +105,7 @@ pub(crate) async fn merge_from_slave(state: State<'_>, client: &Client, slave: &
     let count = state.core.offsets.merge_from_slave(offsets);
     state.deferred.schedule.merge_from_slave(&delays);
     if lite_offsets::has_pages(&response) {
-        LiteSync::default().copy_pages(state.core, client, slave).await?;
+        lite_offsets::merge_from(state.core, client, slave).await?;
     }
     tracing::info!(slave, count, "merged offsets that were committed at a slave");
     Ok(())

@@ -1,7 +1,7 @@
 //! Copies the tables from a master that writes no journal, and serves GET_TABLE_ROWS (29030) for what
 //! RocketMQ has no request for.
 
-use std::ops::Bound;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -14,16 +14,15 @@ use super::declaration::{Declaration, Polling};
 use super::deletions::follower::Follower;
 use super::lite_offsets::{LiteSync, backlog};
 use super::offset_sync::OffsetSync;
-use super::offsets::OFFSETS;
 use super::peer::{self, Link, Master, PAGES_MAX, TIMEOUT};
 use super::rows::{self, Rows};
 use super::session_sync::{SessionChanges, SessionSync};
-use super::{State, TABLES};
+use super::{State, TABLES, definitions, users};
 use crate::core::Core;
 use crate::metadata::change_feed::{Revision, Tracked as _};
+use crate::metadata::lineage;
+use crate::metadata::persister::Table;
 
-/// A page ends with the row that takes it to this size, which is far below the size of a frame.
-const PAGE_BYTES: usize = 4 << 20;
 /// The number of LMQ ends in a page, each of which takes up to 44 bytes.
 const PAGE_LMQS: usize = 50_000;
 
@@ -41,6 +40,9 @@ pub(crate) struct Session {
     pub(super) sessions: SessionSync,
     pub(super) lite: LiteSync,
     pub(crate) deletions: Follower,
+    /// The last [`Version::users`] and [`Version::offsets`] that were served.
+    copied_users: Option<u64>,
+    copied_offsets: Option<u64>,
     /// The master that has rejected GET_TABLE_ROWS. It is not asked again while it stays reachable.
     master_without_rows: Option<String>,
 }
@@ -63,6 +65,8 @@ impl Session {
             sessions: SessionSync::default(),
             lite: LiteSync::default(),
             deletions,
+            copied_users: None,
+            copied_offsets: None,
             master_without_rows: None,
         }
     }
@@ -72,19 +76,40 @@ impl Session {
         self.master_without_rows = None;
     }
 
-    /// Copies each table once, except those that have a [task](run_tasks).
-    pub(crate) async fn copy(&mut self, link: &dyn Link, address: &str) -> Result<(), String> {
-        self.copy_tables(link, address, TABLES).await
+    /// Copies each table once, except those that have a [task](run_tasks). `version` was queried just before.
+    pub(crate) async fn copy(
+        &mut self,
+        link: &dyn Link,
+        address: &str,
+        version: Option<Version>,
+    ) -> Result<(), String> {
+        self.copy_tables(link, address, version, TABLES).await
     }
 
-    /// Copies the tables before the offsets: the topics, the groups and their settings.
-    pub(crate) async fn copy_definitions(&mut self, link: &dyn Link, address: &str) -> Result<(), String> {
-        let count = TABLES.iter().take_while(|table| table.name != OFFSETS.name).count();
-        self.copy_tables(link, address, &TABLES[..count]).await
+    /// Copies the tables that the master's requests need.
+    pub(crate) async fn copy_requested(
+        &mut self,
+        link: &dyn Link,
+        address: &str,
+        version: Version,
+    ) -> Result<(), String> {
+        let tables = if version.offsets == self.copied_offsets { definitions() } else { TABLES };
+        self.copy_tables(link, address, Some(version), tables).await
     }
 
-    async fn copy_tables(&mut self, link: &dyn Link, address: &str, tables: &[Declaration]) -> Result<(), String> {
+    async fn copy_tables(
+        &mut self,
+        link: &dyn Link,
+        address: &str,
+        version: Option<Version>,
+        tables: &[Declaration],
+    ) -> Result<(), String> {
         let master = Master { link, state: link.state(), client: link.client(), address };
+        let wanted_users = version.and_then(|version| version.users);
+        // Their own task reports a failure.
+        if wanted_users.is_some() && wanted_users != self.copied_users && users::copy(link, address).await {
+            self.copied_users = wanted_users;
+        }
         for table in tables {
             match table.polling {
                 Polling::Rows => self.copy_rows(master, table).await?,
@@ -92,7 +117,19 @@ impl Session {
                 Polling::Task(..) | Polling::With(_) | Polling::No(_) => {}
             }
         }
+        version.inspect(|version| self.note_copied(master.state.core, version));
         Ok(())
+    }
+
+    fn note_copied(&mut self, core: &Core, version: &Version) {
+        if std::mem::replace(&mut self.copied_offsets, version.offsets) != version.offsets {
+            core.persister.changed(Table::Offsets);
+        }
+        if let Some((term_id, revision)) = version.revision.filter(|_| self.copied_users == version.users)
+            && core.lineage.note_copied(term_id, revision)
+        {
+            core.persister.changed(lineage::FILE);
+        }
     }
 
     /// The master's version, if it reports one. It responds when it has another request than the `served` one, or after
@@ -154,15 +191,26 @@ impl Session {
 /// Tells a slave whether to copy.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Version {
-    /// Changes with the topics and the groups.
+    /// Changes with the topics, the groups and the term.
     pub(crate) tables: i64,
     /// The number of the master's latest [request for a copy](crate::core::copy_requests).
     pub(crate) request: u64,
+    /// Each of these changes when a request needs that table too. Release 0.4.0 sends neither, and no `revision`.
+    users: Option<u64>,
+    offsets: Option<u64>,
+    /// The id of the master's term, and the [revision](crate::metadata::lineage) of its tables.
+    revision: Option<(u64, u64)>,
 }
 
 fn version(core: &Core) -> serde_json::Result<Version> {
+    let requests = &core.members.copy_requests;
+    // In the reverse order of their changes, so that a slave never claims more than it has copied.
+    let (request, revision) = (requests.latest(), core.lineage.latest().map(|(term, revision)| (term.id, revision)));
+    let [users, offsets] = [&requests.users, &requests.offsets].map(|count| Some(count.load(Ordering::Acquire)));
     let revisions = [("topics".to_owned(), core.topics.revision()), ("groups".to_owned(), core.groups.revision())];
-    Ok(Version { tables: rows::fingerprint(&rows::encode(revisions)?), request: core.members.copy_requests.latest() })
+    let tables =
+        rows::fingerprint(&rows::encode(revisions)?) ^ revision.map_or(0, |(term_id, _)| term_id.cast_signed());
+    Ok(Version { tables, request, users, offsets, revision })
 }
 
 /// Copies the tables that have their own interval, until the future is dropped.
@@ -281,16 +329,10 @@ impl Query {
         if self.fingerprint.is_some_and(|fingerprint| fingerprint == rows::fingerprint(rows)) {
             return Page::Unchanged;
         }
-        let (mut page, mut bytes) = (Rows::new(), 0);
-        let start = self.after.clone().map_or(Bound::Unbounded, Bound::Excluded);
-        for (key, value) in rows.range((start, Bound::Unbounded)) {
-            if bytes >= PAGE_BYTES {
-                return Page::Part(page);
-            }
-            bytes += key.len() + value.get().len();
-            page.insert(key.clone(), value.clone());
+        match rows::page(rows, self.after.as_deref()) {
+            (page, true) => Page::Last(page),
+            (page, false) => Page::Part(page),
         }
-        Page::Last(page)
     }
 }
 
@@ -307,7 +349,8 @@ mod tests {
 
     #[test]
     fn a_large_table_is_sent_in_pages_unless_the_slave_has_it() {
-        let rows = rows::encode([("a".to_owned(), "x".repeat(PAGE_BYTES)), ("b".to_owned(), String::new())]).unwrap();
+        let rows =
+            rows::encode([("a".to_owned(), "x".repeat(rows::PAGE_BYTES)), ("b".to_owned(), String::new())]).unwrap();
         let page = |fingerprint, after| Query { fingerprint, after, ..Query::default() }.page_of(&rows);
         assert!(matches!(page(Some(0), None), Page::Part(rows) if rows.keys().eq(["a"])));
         assert!(matches!(page(None, Some("a".to_owned())), Page::Last(rows) if rows.keys().eq(["b"])));

@@ -2,6 +2,7 @@
 //! copy in the bucket without further code.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use raptormq_protocol::change_log::Delta;
 use serde::Serialize;
@@ -12,6 +13,9 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::State;
 use crate::core::Core;
 use crate::metadata::change_feed::Revision;
+
+/// A page ends with the row that takes it to this size, which is far below the size of a frame.
+pub(super) const PAGE_BYTES: usize = 4 << 20;
 
 /// The values of a table as JSON, by key.
 pub(crate) type Rows = BTreeMap<String, Box<RawValue>>;
@@ -44,13 +48,13 @@ pub(super) fn rules(core: &Core) -> u64 {
     core.persister.rules()
 }
 
-pub(super) fn encode<T: Serialize>(table: impl IntoIterator<Item = (String, T)>) -> Result<Rows> {
+pub(crate) fn encode<T: Serialize>(table: impl IntoIterator<Item = (String, T)>) -> Result<Rows> {
     // Through a `Vec`, all tables share the code that builds the map.
     let rows: Result<Vec<_>> = table.into_iter().map(|(key, value)| Ok((key, to_raw_value(&value)?))).collect();
     rows.map(Rows::from_iter)
 }
 
-pub(super) fn decode<T: DeserializeOwned>(rows: &Rows) -> Result<BTreeMap<String, T>> {
+pub(crate) fn decode<T: DeserializeOwned>(rows: &Rows) -> Result<BTreeMap<String, T>> {
     rows.iter().map(|(key, value)| Ok((key.clone(), serde_json::from_str(value.get())?))).collect()
 }
 
@@ -67,6 +71,19 @@ pub(super) fn decode_keys<T: DeserializeOwned>(
         }
     }
     Ok(Delta { changed, removed })
+}
+
+/// The next rows after a key, and whether they are the last.
+pub(crate) fn page(rows: &Rows, after: Option<&str>) -> (Rows, bool) {
+    let (mut page, mut bytes) = (Rows::new(), 0);
+    for (key, value) in rows.range::<str, _>((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)) {
+        if bytes >= PAGE_BYTES {
+            return (page, false);
+        }
+        bytes += key.len() + value.get().len();
+        page.insert(key.clone(), value.clone());
+    }
+    (page, true)
 }
 
 /// Equal for equal rows, in every release.

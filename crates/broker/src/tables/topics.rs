@@ -40,7 +40,7 @@ pub(super) const QUEUE_MAPPINGS: Declaration = Declaration {
     group_deleted: OnDeletion::Unrelated,
 };
 
-pub(super) const TOPICS: Declaration = Declaration {
+pub(crate) const TOPICS: Declaration = Declaration {
     name: "topics",
     file: File::Custom(CustomFile {
         id: Table::Topics,
@@ -103,24 +103,6 @@ async fn copy(Master { state, client, address: master, .. }: Master<'_>, cursor:
         core.topics_changed();
     } else if core.topics.copy_from_master(all, version) {
         tracing::info!(master, count, "copied topics from the master");
-        core.topics_changed();
-    }
-    Ok(())
-}
-
-/// At a master that lacks a part of a slave's log: adopts that slave's topics if they have changed after `changed_ms`.
-/// Topics that only this broker has stay.
-pub(crate) async fn merge_from_slave(core: &Core, client: &Client, slave: &str, changed_ms: i64) -> Result<(), String> {
-    let is_newer = |first: &mut TopicConfigAndMappingSerializeWrapper| {
-        let is_newer = first.data_version.timestamp > changed_ms;
-        if is_newer {
-            core.topics.replace_mappings(std::mem::take(&mut first.topic_queue_mapping_detail_map), core.now_ms());
-        }
-        is_newer
-    };
-    if let Some((changed, _)) = fetch(client, slave, is_newer).await? {
-        tracing::info!(slave, count = changed.len(), "copied topics from a slave");
-        core.topics.apply(&core.settings(), Delta { changed, removed: Vec::new() }, core.now_ms());
         core.topics_changed();
     }
     Ok(())

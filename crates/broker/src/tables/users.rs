@@ -3,20 +3,17 @@
 
 use raptormq_auth::Users;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::{Client, Request};
+use serde_json::Value;
 
 use super::declaration::{Bucket, Declaration, File, Journal, OnDeletion, Polling};
 use super::peer::{INTERVAL, INTERVAL_SHORT, Link, TIMEOUT};
-use super::rows::{RowAccess, decode, encode, rules};
+use super::rows::{RowAccess, Rows, decode, encode, rules};
 use crate::core::Core;
 use crate::core::access_control::Access;
 
-/// How long a running slave takes at most to copy a change of the users.
-const COPIED_WITHIN_MS: i64 = 30_000;
-
 /// A single row, so that a master without user management does not delete the other members' users.
-pub(super) const USERS: Declaration = Declaration {
+pub(crate) const USERS: Declaration = Declaration {
     name: "users",
     file: File::Own("auth.json"),
     journal: Journal::Rows(RowAccess {
@@ -53,20 +50,12 @@ enum CopyError {
 /// Copies periodically until the future is dropped.
 async fn run(link: &dyn Link) {
     let (access, mut last_logged) = (&link.state().core.access, None);
-    while let Some(before) = access.control.users() {
+    while access.control.users().is_some() {
         let Some(master) = link.master_address() else {
             tokio::time::sleep(INTERVAL_SHORT).await;
             continue;
         };
-        let copied = fetch(access, link.client(), &master).await.map(|of_master| {
-            access.file.follow(&access.control, |users| {
-                // `mqadmin -c` changes slaves too, and may have done so since the master responded.
-                if *users == *before {
-                    access.file.back_up_replaced(users, &of_master);
-                    *users = of_master;
-                }
-            });
-        });
+        let copied = try_copy(link, &master).await;
         if let Some(reason) = copied.as_ref().err().filter(|reason| last_logged.as_ref() != Some(*reason)) {
             tracing::warn!(
                 master,
@@ -83,34 +72,55 @@ async fn run(link: &dyn Link) {
     }
 }
 
-/// At a master that lacks a part of a slave's log, which ends with `last`: adopts that slave's users, unless the local
-/// ones may be newer. The slave would otherwise replace them with this broker's.
-pub(crate) async fn merge_from_slave(core: &Core, client: &Client, slave: &str, last: &[u8]) -> Result<(), String> {
-    let access = &core.access;
-    let last = RecordView::parse(last).map_err(|error| error.to_string())?;
-    let own = core.store.last_record_offset().and_then(|offset| core.store.local_record(offset).ok());
-    let has_had_successor = last.store_host != core.identity.store_host
-        && own.is_some_and(|own| RecordView::parse(&own).is_ok_and(|own| own.store_host != last.store_host));
-    // A crash can cost the end of the log, but no change of the users. The slave may not have copied the last ones.
-    let was_copied = |changed_ms: i64| last.store_timestamp_ms > changed_ms.saturating_add(COPIED_WITHIN_MS);
-    let is_outdated =
-        has_had_successor || core.store.recovered().was_clean || access.file.changed_ms().is_ok_and(was_copied);
-    if access.control.users().is_none() || !is_outdated {
-        return Ok(());
+/// Copies now, and returns whether this slave has any users that the master has.
+pub(super) async fn copy(link: &dyn Link, master: &str) -> bool {
+    match try_copy(link, master).await {
+        Ok(false) => try_copy(link, master).await == Ok(true),
+        Ok(true) | Err(CopyError::NoUsers) => true,
+        Err(CopyError::Failed(_)) => false,
     }
-    let mut theirs = match fetch(access, client, slave).await {
-        Err(CopyError::NoUsers) => return Ok(()),
-        fetched => fetched.map_err(|error| error.to_string())?,
-    };
+}
+
+/// Returns `false` if the users have changed here since the master responded. `mqadmin -c` changes slaves too.
+async fn try_copy(link: &dyn Link, master: &str) -> Result<bool, CopyError> {
+    let access = &link.state().core.access;
+    let Some(before) = access.control.users() else { return Ok(true) };
+    let (of_master, mut is_copied) = (fetch(access, link.client(), master).await?, false);
     access.file.follow(&access.control, |users| {
-        // Only a successor proves a deletion. A slave may never have had this broker's users.
-        if !has_had_successor {
-            theirs.add_missing(users);
+        is_copied = *users == *before;
+        if is_copied {
+            access.file.back_up_replaced(users, &of_master);
+            *users = of_master;
         }
-        access.file.back_up_replaced(users, &theirs);
-        *users = theirs;
     });
-    tracing::info!(slave, "copied users and policies from a slave");
+    Ok(is_copied)
+}
+
+/// The users of another broker of the group; `None` unless both manage users.
+pub(crate) async fn of_peer(core: &Core, client: &Client, address: &str) -> Result<Option<Users>, String> {
+    if core.access.control.users().is_none() {
+        return Ok(None);
+    }
+    match fetch(&core.access, client, address).await {
+        Err(CopyError::NoUsers) => Ok(None),
+        fetched => fetched.map(Some).map_err(|error| error.to_string()),
+    }
+}
+
+/// One row for each user, with its policies.
+pub(crate) fn split(users: &Users) -> serde_json::Result<Rows> {
+    let all: Vec<Value> = serde_json::from_value(serde_json::to_value(users)?["users"].take())?;
+    encode(all.into_iter().map(|user| (user["username"].as_str().unwrap_or_default().to_owned(), user)))
+}
+
+/// Replaces the users with rows from [`split`].
+pub(super) fn replace(core: &Core, rows: &Rows) -> serde_json::Result<()> {
+    let all =
+        serde_json::from_value(serde_json::json!({ "users": Vec::from_iter(decode::<Value>(rows)?.into_values()) }))?;
+    core.access.file.follow(&core.access.control, |users| {
+        core.access.file.back_up_replaced(users, &all);
+        *users = all;
+    });
     Ok(())
 }
 

@@ -13,6 +13,7 @@ mod reserve_times;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use raptormq_config::{BrokerSettings, Properties, TERMINAL, TieredStorageLevel};
@@ -27,6 +28,9 @@ use self::master_bucket::MasterBucket;
 use self::reserve_times::ReserveTimes;
 use crate::core::Core;
 use crate::error::StartError;
+
+/// For how long at least elections pass over a broker that could not use its bucket as master.
+const FAILURE_MEMORY: Duration = Duration::from_secs(600);
 
 /// The lines of `mqadmin brokerStatus` that slaves read.
 pub(crate) const CATALOG_ID_FIELD: &str = "tieredStoreCatalogId";
@@ -46,6 +50,8 @@ pub(crate) struct Tiering {
     reserve_times: Mutex<ReserveTimes>,
     master_bucket: MasterBucket,
     is_started: AtomicBool,
+    /// When this broker last [failed](Tiering::cannot_use_bucket) as master, and how much had been uploaded.
+    pub(crate) failure_as_master: Mutex<Option<(Instant, i64)>>,
 }
 
 impl Tiering {
@@ -78,7 +84,14 @@ impl Tiering {
             }
         };
         let tier = bucket.map(open).transpose().map_err(failed)?;
-        let tiering = Tiering { host, tier, reserve_times: Mutex::default(), master_bucket, is_started: false.into() };
+        let tiering = Tiering {
+            host,
+            tier,
+            reserve_times: Mutex::default(),
+            master_bucket,
+            is_started: false.into(),
+            failure_as_master: Mutex::default(),
+        };
         tiering.apply_settings(&settings);
         Ok(tiering)
     }
@@ -112,6 +125,21 @@ impl Tiering {
             Some(tier) => tier.lacks_catalog(),
             None => self.master_bucket.is_needed(&self.host.core),
         }
+    }
+
+    /// For elections: whether this broker lacks the bucket, or fails to use it. Does not block.
+    ///
+    /// Only a master notices that it cannot write. It remembers that as a slave, or else members that all have the fault
+    /// would pass the role around. It forgets it after [`FAILURE_MEMORY`] if another master has uploaded since.
+    pub(crate) fn cannot_use_bucket(&self) -> bool {
+        let Some(tier) = self.tier() else { return self.lacks_bucket() };
+        let (is_unusable, role) = (raptormq_tier::unstable::is_unusable(tier), &self.host.core.role);
+        let mut failure = self.failure_as_master.lock();
+        if !role.is_slave() || role.awaits_bucket() {
+            *failure = is_unusable.then(|| (Instant::now(), tier.status().uploaded_to));
+        }
+        failure.take_if(|(at, uploaded_to)| at.elapsed() > FAILURE_MEMORY && tier.status().uploaded_to > *uploaded_to);
+        is_unusable || failure.is_some() || self.lacks_bucket()
     }
 
     /// Rejects the promotion of a slave that would pass over the messages in its master's bucket.

@@ -41,6 +41,7 @@ mod pull;
 mod reading;
 mod recreated;
 mod retry_topics;
+mod returning_master;
 mod secrets;
 mod send;
 mod sequences;

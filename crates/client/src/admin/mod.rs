@@ -127,7 +127,7 @@ impl Admin {
     }
 
     /// Calls a server. An unsuccessful response is an error.
-    async fn call(&self, address: &str, request: Request) -> Result<Response> {
+    pub(crate) async fn call(&self, address: &str, request: Request) -> Result<Response> {
         let Some(failed) = &self.failed else { return self.client.call_within(address, request, self.timeout).await };
         if let Some(error) = failed.lock().get(address) {
             return Err(error.clone());

@@ -32,6 +32,7 @@ mod lines;
 mod printer;
 pub(crate) mod quickstart;
 pub(crate) mod recv;
+pub(crate) mod replicas;
 mod restore;
 pub(crate) mod send;
 mod shell;

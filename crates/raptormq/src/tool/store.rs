@@ -256,7 +256,12 @@ fn line(entry: &QueueEntry, message: Option<&MessageExt>) -> String {
     let Some(message) = message else {
         return format!("log {}, {} bytes: no valid record at this offset", entry.log_offset, entry.size);
     };
-    let mut text = format!("log {}, {} bytes, {}", entry.log_offset, entry.size, time(message.store_timestamp_ms));
+    format!("log {}, {} bytes, {}", entry.log_offset, entry.size, summary(message))
+}
+
+/// A message's time, keys and body.
+pub(super) fn summary(message: &MessageExt) -> String {
+    let mut text = time(message.store_timestamp_ms);
     for name in ["TAGS", "KEYS", "UNIQ_KEY"] {
         if let Some(value) = message.property(name) {
             text.push_str(&format!(", {name} {value}"));

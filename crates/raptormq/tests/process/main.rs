@@ -22,6 +22,7 @@ mod producers;
 mod proxy;
 mod queues;
 mod readiness;
+mod replica_commands;
 mod replicas;
 mod roles;
 mod scripts;

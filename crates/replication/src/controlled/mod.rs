@@ -64,6 +64,12 @@ pub trait ControlledHost: MemberHost {
         false
     }
 
+    /// Whether every message from before this broker's log is known to have been consumed. Must not block.
+    #[doc(hidden)]
+    fn has_deleted_only_consumed(&self) -> bool {
+        false
+    }
+
     /// See [`Condition::lacks_bucket_url`].
     #[doc(hidden)]
     fn lacks_bucket_url(&self) -> bool {
@@ -208,8 +214,9 @@ impl<H: ControlledHost> Mode<H> for Controlled<H> {
         condition.lacks_bucket_url = self.host.lacks_bucket_url();
         condition.lacks_master_state = self.host.lacks_master_state();
         condition.is_copy = self.host.store().is_copy();
-        condition.keeps_less =
-            !self.copies_whole_log() || self.host.store().coverage().is_some_and(|own| own.lacks_only_expired);
+        condition.keeps_less = !self.copies_whole_log()
+            || self.host.store().coverage().is_some_and(|own| own.lacks_only_expired)
+            || self.host.has_deleted_only_consumed();
         condition
     }
 

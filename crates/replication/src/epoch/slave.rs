@@ -116,7 +116,11 @@ async fn shake_hands(
     stream.write_all(&request.encode()).await?;
     let response = Response::read(stream).await?;
     if !response.is_same_record {
-        return Err(Disconnect::Diverged(format!("the records at log offset {} differ", request.last_record)));
+        return Err(Disconnect::Diverged(format!(
+            "the records at log offset {} differ. This slave's store is unchanged; empty it to copy the master's, \
+             unless the master has lost its store",
+            request.last_record
+        )));
     }
     start.check_deadline()?;
     let term =

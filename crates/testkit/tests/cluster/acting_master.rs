@@ -439,3 +439,22 @@ async fn a_slave_receives_what_its_stopping_master_appends_after_unregistering()
     cluster.restart_broker().await.unwrap();
     assert_eq!(copied_end, runtime_info(&Peer::new(cluster.broker_addr()), "commitLogMaxOffset").await);
 }
+
+#[tokio::test]
+async fn a_master_copies_from_a_slave_that_starts_after_it_with_a_longer_log() {
+    let mut cluster = builder().start().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    master.create_topic("T", 1).await;
+    master.send("T", 0, "first").await;
+    let restore = back_up_store(&mut cluster).await;
+    Peer::new(cluster.broker_addr()).send("T", 0, "second").await;
+    let mut slave = cluster.slave(1, ACTING).await.unwrap();
+    let has_both = async |address: &str| Peer::new(address).pull("T", 0, 0).await.texts() == ["first", "second"];
+    until("the slave has both", async || has_both(&slave.addr()).await).await;
+    slave.stop().await;
+    cluster.stop_broker().await;
+    restore();
+    cluster.restart_broker().await.unwrap();
+    slave.start().await.unwrap();
+    until("the master has both", async || has_both(cluster.broker_addr()).await).await;
+}

@@ -23,7 +23,9 @@ async fn has_copied(slave: &Slave) {
 async fn slave_of_rocketmq(cluster: &Cluster, settings: &'static str) -> (Impostor, Slave) {
     let info = r#"{"table":{"commitLogMinOffset":"0","commitLogMaxOffset":"0","dispatchBehindBytes":"0"}}"#;
     let master = Impostor::start(cluster.broker_addr(), move |request| match request.code {
-        RequestCode::GET_TABLE_ROWS => Some(Response::new(ResponseCode::REQUEST_CODE_NOT_SUPPORTED)),
+        RequestCode::GET_TABLE_ROWS | RequestCode::GET_REPLICA_STATE => {
+            Some(Response::new(ResponseCode::REQUEST_CODE_NOT_SUPPORTED))
+        }
         RequestCode::GET_BROKER_CONFIG => Some(Response::new(ResponseCode::SUCCESS).body(settings)),
         RequestCode::GET_BROKER_RUNTIME_INFO => Some(Response::new(ResponseCode::SUCCESS).body(info)),
         _ => None,

@@ -121,7 +121,11 @@ async fn a_slave_accepts_neither_forged_users_nor_forged_policies_for_relayed_us
     const ACLS: &str = r#"[{"subject":"User:intruder","policies":[{"entries":[
         {"resource":"*","actions":["Get"],"decision":"Allow"}]}]}]"#;
     let admitted = tokio::join!(
-        admits_intruder(|request| success(if request.code == Code::AUTH_LIST_USER { USERS } else { "" })),
+        admits_intruder(|request| match request.code {
+            Code::GET_REPLICA_STATE => Some(Response::new(ResponseCode::REQUEST_CODE_NOT_SUPPORTED)),
+            Code::AUTH_LIST_USER => success(USERS),
+            _ => success(""),
+        }),
         admits_intruder(|request| success(ACLS).filter(|_| request.code == Code::AUTH_LIST_ACL)),
     );
     assert_eq!(admitted, (false, false));

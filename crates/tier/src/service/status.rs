@@ -88,6 +88,14 @@ impl Status {
     }
 }
 
+impl super::Tier {
+    /// Being fenced does not count: it happens to each deposed master.
+    pub(crate) fn is_unusable(&self) -> bool {
+        let report = self.shared.report.lock();
+        report.error.as_ref().is_some_and(|error| error.needs_operator() && error.kind != crate::ErrorKind::Fenced)
+    }
+}
+
 impl Report {
     /// Records the outcome of a step, and logs it if the kind of problem has changed.
     pub(super) fn note(&mut self, error: Option<Error>) {

@@ -117,8 +117,9 @@ pub(crate) fn open(broker: Opening<'_>) -> Result<(Arc<Elected>, Candidacy), Sta
         master: watch::Sender::new(None),
         private: Default::default(),
         has_rocksdb_master,
+        consumed_below: 0.into(),
     };
-    let elected = Elected::new(settings, Arc::new(bound.agent()), Some(controlled), floor)?;
+    let elected = Elected::new(settings, Arc::new(bound.agent()), Some(controlled), None, floor)?;
     Ok((elected, Candidacy::Controlled(bound)))
 }
 
@@ -209,6 +210,13 @@ impl ControlledHost for Replica {
     fn lacks_master_state(&self) -> bool {
         self.cluster.controlled().is_some_and(|controlled| controlled.has_rocksdb_master.load(Ordering::Relaxed))
             && !self.cluster.core.settings().system.ignore_unsupported_store_data
+    }
+
+    fn has_deleted_only_consumed(&self) -> bool {
+        let consumed_below = self.cluster.controlled().map_or(0, |it| it.consumed_below.load(Ordering::Relaxed));
+        // A damaged range within the log is another matter.
+        let coverage = self.cluster.core.store.coverage();
+        coverage.is_some_and(|own| own.intact_from == own.start && (1..=consumed_below).contains(&own.start))
     }
 
     fn lacks_bucket_url(&self) -> bool {

@@ -50,7 +50,10 @@ pub(crate) fn open(
     let bound = Bound::with_port(options, directory, port).map_err(|error| start_error(settings, error))?;
     store.enable_epochs().map_err(OpenError::from)?;
     let floor = Floor::open(disk, directory, store).map_err(OpenError::from)?;
-    Ok((Elected::new(settings, Arc::new(bound.member()), None, floor)?, Candidacy::Dledger(bound)))
+    Ok((
+        Elected::new(settings, Arc::new(bound.member()), None, Some(bound.member()), floor)?,
+        Candidacy::Dledger(bound),
+    ))
 }
 
 /// Starts the member's threads. Also returns the future that replicates the log.

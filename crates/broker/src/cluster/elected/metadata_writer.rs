@@ -8,7 +8,9 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::context::Context;
-use crate::core::quorum::Quorum;
+use crate::core::Core;
+use crate::core::quorum::{Quorum, append_marker};
+use crate::metadata::names::SYNC_QUEUE_ID;
 use crate::tables::deletions;
 
 /// How often changed offsets are appended. They can fall back by this much when the master fails.
@@ -16,9 +18,15 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Writes the metadata periodically and on request, until the future is dropped.
 pub(super) async fn run(quorum: &Quorum, context: &Context) {
-    let mut was_written = true;
+    let (mut was_written, mut needs_sync) = (true, false);
     loop {
-        let written = write(quorum, context).await;
+        let request_count = quorum.metadata_request_count.load(Ordering::Acquire);
+        needs_sync |= quorum.is_sync_requested.swap(false, Ordering::AcqRel);
+        let written = write(quorum, context, needs_sync).await;
+        if written.is_ok() {
+            quorum.metadata_confirmed.advance(request_count);
+            needs_sync = false;
+        }
         if let Err(error) = &written
             && was_written
             && !context.cluster.core.is_fenced()
@@ -31,9 +39,8 @@ pub(super) async fn run(quorum: &Quorum, context: &Context) {
     }
 }
 
-/// Writes the changes, carries out pending topic deletions, and releases the requests that waited for them.
-async fn write(quorum: &Quorum, context: &Context) -> io::Result<()> {
-    let metadata_request_count = quorum.metadata_request_count.load(Ordering::Acquire);
+/// Writes the changes, and carries out pending topic deletions.
+async fn write(quorum: &Quorum, context: &Context, needs_sync: bool) -> io::Result<()> {
     let follow_up_count = quorum.follow_ups.lock().len();
     let doomed = context.cluster.core.deletions.pending();
     write_changes(quorum, context).await?;
@@ -52,23 +59,36 @@ async fn write(quorum: &Quorum, context: &Context) -> io::Result<()> {
         follow_ups.into_iter().for_each(|change| change(&context.cluster.core));
         write_changes(quorum, context).await?;
     }
-    quorum.metadata_confirmed.advance(metadata_request_count);
+    if needs_sync {
+        let syncing = context.blocking(|Context { cluster, .. }, _| {
+            append_marker(&cluster.core, SYNC_QUEUE_ID).map_err(io::Error::other)?;
+            cluster.core.store.sync_log()
+        });
+        syncing.await?;
+        until_confirmed(quorum, &context.cluster.core).await?;
+    }
     Ok(())
 }
 
-/// Appends the changed metadata and waits until a quorum has it. Fails if the sync state set is too small for that, so
-/// that later changes are appended too.
+/// Appends the changed metadata and waits until a quorum has it.
 pub(super) async fn write_changes(quorum: &Quorum, context: &Context) -> io::Result<()> {
     let (rules, term) = (context.cluster.core.persister.rules(), Arc::clone(&quorum.term));
     context.blocking(move |context, journal| journal.write(context.cluster.tables(), &term)).await?;
-    let core = &*context.cluster.core;
+    until_confirmed(quorum, &context.cluster.core).await?;
+    quorum.rules.store(rules, Ordering::Release);
+    Ok(())
+}
+
+/// Waits until a quorum has the log. Fails if the sync state set is too small for that, so that later changes are
+/// appended too.
+async fn until_confirmed(quorum: &Quorum, core: &Core) -> io::Result<()> {
     let log_end = core.store.log_max_offset();
     loop {
         if core.slaves.is_below_minimum() && quorum.term.confirmed().value() < log_end {
             return Err(io::Error::other("the sync state set is smaller than minInSyncReplicas"));
         }
         if let Ok(reached) = timeout(WRITE_INTERVAL, quorum.term.confirmed().reached(log_end)).await {
-            return reached.map(|()| quorum.rules.store(rules, Ordering::Release)).map_err(io::Error::other);
+            return reached.map_err(io::Error::other);
         }
     }
 }

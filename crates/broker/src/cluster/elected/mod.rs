@@ -6,6 +6,7 @@
 //! [`metadata_writer`]), unless the master is [RocketMQ's](rocketmq_master). Other members send requests on to the
 //! master ([`forwarding`]).
 
+mod consumed;
 mod context;
 pub(crate) mod controlled;
 pub(crate) mod dledger;
@@ -78,7 +79,7 @@ pub(super) async fn run(
             }
         }
     };
-    tokio::join!(biased; serving, context.elected.pulse.respond());
+    tokio::join!(biased; serving, context.elected.pulse.respond(), consumed::watch(&context));
 }
 
 /// Follows the elections. `joined` has the elector's threads, and the future that replicates the log.

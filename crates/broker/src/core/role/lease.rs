@@ -15,7 +15,7 @@ const WAIT_MAX: Duration = Duration::from_millis(2500);
 /// The time until which this master cannot have been replaced because of a pause.
 #[derive(Default)]
 pub(crate) struct Lease {
-    /// `None` at a slave, with elections and with tiered storage.
+    /// `None` at a slave and with elections.
     end: Mutex<Option<Instant>>,
     changed: Condvar,
 }

@@ -15,8 +15,8 @@ use super::Task;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::consume::long_polling;
-use crate::core::copy_requests::{self, CHANGE_WAIT_MAX};
-use crate::core::{Core, quorum};
+use crate::core::copy_requests::Changed;
+use crate::core::{Core, durability, quorum};
 use crate::group_state::queue_count;
 use crate::handlers::call::{Call, Reply};
 use crate::handlers::topic;
@@ -60,16 +60,15 @@ pub(crate) fn update(
     tracing::info!(topic, epoch, by = %call.peer.peer_addr(), "static topic created or updated");
     let (persisted, registered) =
         (core.persister.persisted(Table::Topics), broker.cluster.registrar.topics_registered());
-    let (topic, copied) = (topic.to_owned(), copy_requests::request(core, CHANGE_WAIT_MAX));
+    let (topic, lasting) = (topic.to_owned(), durability::lasting(core, Changed::Definitions, Some(persisted)));
     Task::spawn(broker, call, async move |task| {
         let (broker, core) = (&*task.broker, &*task.broker.core);
         let late = |_| Failure::system("the mapping is set, but earlier sends still wait for the disk; try again");
         tokio::time::timeout(SETTLE_TIMEOUT, settle_sends(core)).await.map_err(late)??;
         quorum::metadata_replicated(core).await.unwrap_or_else(|_| Err(quorum::unconfirmed()))?;
-        persisted.await.unwrap_or_else(|_| Err("the broker is shutting down".to_owned())).map_err(Failure::system)?;
+        lasting.await?;
         registered.await;
         release_readers(broker, &topic);
-        copied.await;
         Ok(Response::new(ResponseCode::SUCCESS))
     })
 }

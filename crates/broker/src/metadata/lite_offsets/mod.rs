@@ -44,6 +44,8 @@ pub(crate) struct LiteOffsets {
     file: Mutex<OffsetsFile>,
     /// This broker's master is RocketMQ, which reports no [`Horizon`].
     pub(crate) follows_rocketmq: AtomicBool,
+    /// How often the log had begun anew when the journal was last merged.
+    pub(crate) log_restart_count: Mutex<Option<u64>>,
 }
 
 /// The state that all groups update.
@@ -100,6 +102,7 @@ impl LiteOffsets {
             feed: Mutex::new(Feed::new(now_ms)),
             file: Mutex::new(file),
             follows_rocketmq: AtomicBool::new(false),
+            log_restart_count: Mutex::default(),
         }
     }
 

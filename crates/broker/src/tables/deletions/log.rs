@@ -23,7 +23,7 @@ use crate::pop::revive::GROUP;
 const READ_COUNT: usize = 1024;
 
 /// Whether a queue or a lite topic with this name has had a message.
-pub(super) fn has_messages(core: &Core, topic: &str) -> bool {
+pub(crate) fn has_messages(core: &Core, topic: &str) -> bool {
     core.store.queues_of(topic).iter().any(|queue| queue.max_offset() > 0)
         || core.store.lite_topic_count(Some(topic)) > 0
 }

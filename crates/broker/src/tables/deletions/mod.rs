@@ -20,6 +20,7 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;
 
 pub(crate) use self::apply::{recover, verify};
+pub(crate) use self::log::has_messages;
 pub(super) use self::log::remove_outdated;
 use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Polling};
 use super::rows::{self, RowAccess, decode, encode};

@@ -132,7 +132,7 @@ async fn a_new_slave_that_is_restarted_as_master_reuses_no_offset() {
         assert_retryable(&peer, request).await;
     }
     ok(&peer, filler()).await;
-    probe(&new, "/readyz", 503, "delete raptormq.incomplete").await;
+    probe(&new, "/readyz", 503, "raptormq replicas resume").await;
 
     old.start();
     probe(&new, "/readyz", 200, "").await;
@@ -144,10 +144,9 @@ async fn a_new_slave_that_is_restarted_as_master_reuses_no_offset() {
 #[tokio::test]
 async fn an_operator_can_give_up_the_old_keys_and_a_copy_that_returns_is_kept() {
     let cluster = name_server().await;
-    let (mut old, mut new) = promoted_too_early(&cluster).await;
-    new.stop().await;
-    fs::remove_file(new.store_path("raptormq.incomplete")).unwrap();
-    new.start();
+    let (mut old, new) = promoted_too_early(&cluster).await;
+    probe(&new, "/readyz", 503, "not copied yet").await;
+    ok(&new.peer(), Request::new(RequestCode::RESUME_REPLICA).field("force", "true")).await;
     ok(&new.peer(), put("a=3")).await;
     assert_eq!(content(&new.peer()).await, "0:a=3");
     probe(&new, "/readyz", 200, "").await;

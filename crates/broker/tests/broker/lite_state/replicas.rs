@@ -1,5 +1,7 @@
 //! Offsets and expiry at slaves, and after a change of master.
 
+use std::path::Path;
+
 use raptormq_config::BrokerRole;
 use raptormq_store::Clock;
 use raptormq_testkit::Cluster;
@@ -52,6 +54,26 @@ async fn the_next_dledger_master_continues() {
 #[tokio::test]
 async fn the_next_controlled_master_continues() {
     the_next_master_continues(Mode::Controller).await;
+}
+
+#[tokio::test]
+async fn a_refill_brings_back_the_offsets_that_were_dropped_with_a_log_file() {
+    let mut group = Group::new(3, |settings| {
+        settings.store.preferred_leader_id = "n0".into();
+        settings.store.clean_file_forcibly_enable = false;
+    });
+    let fillers = (0..40).map(|_| Message::new("Filler").request(&"x".repeat(500)));
+    for request in setup().chain([move_to("a", 2)]).chain(fillers) {
+        group.ok(request).await;
+    }
+    until("n0 leads", async || group.settled().await == 0).await;
+    group.rigs[0].stop().await;
+    let store = Path::new(&group.rigs[0].settings.store.store_path_root_dir);
+    std::fs::remove_file(store.join("commitlog/00000000000000000000")).unwrap();
+
+    group.rigs[0].start();
+    until("n0 leads again", async || group.settled().await == 0).await;
+    assert_eq!(position(&group.rigs[0].peer(), "a").await.unwrap().0, 2);
 }
 
 /// A deposed master once rejected the deletion of a group, and still removed its offsets in lite topics.

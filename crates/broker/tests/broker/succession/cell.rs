@@ -4,10 +4,18 @@
 pub(super) enum Topology {
     /// A `SYNC_MASTER` and its slave.
     Configured,
+    /// An `ASYNC_MASTER` and its slave.
+    Asynchronous,
     /// Three members.
     Dledger,
     /// Two replicas and a controller.
     Controller,
+}
+
+impl Topology {
+    pub(super) fn has_elections(self) -> bool {
+        matches!(self, Topology::Dledger | Topology::Controller)
+    }
 }
 
 /// What happens to the successor while it is a slave. Unless it is lagging, it reports that it is ready afterwards.
@@ -31,6 +39,8 @@ pub(super) enum History {
     OlderCopy,
     /// It follows for a while with LMQs and the timer disabled.
     OtherSettings,
+    /// It has messages that the master loses in a power cut, and returns when the master has stored others.
+    LostTail,
 }
 
 /// How the master's term ends, right after its last acknowledgement.
@@ -46,6 +56,8 @@ pub(super) enum Change {
     PowerCut,
     /// The same, but the slaves have just synced, and they return long after the master.
     StaggeredPowerCut,
+    /// All machines lose power, and the master's does not return.
+    FatalPowerCut,
     /// All members are lost after an upload. A single broker is restored from the bucket.
     Restore,
 }
@@ -63,16 +75,32 @@ impl Cell {
     pub(super) fn all() -> impl Iterator<Item = Cell> {
         use Change::*;
         use History::*;
-        let histories =
-            [Current, Lagging, Empty, SkippedLog, Refilled, RebuiltQueues, PowerLoss, OlderCopy, OtherSettings];
+        let histories = [
+            Current,
+            Lagging,
+            Empty,
+            SkippedLog,
+            Refilled,
+            RebuiltQueues,
+            PowerLoss,
+            OlderCopy,
+            OtherSettings,
+            LostTail,
+        ];
         let switches =
             histories.into_iter().flat_map(|history| [Stop, Kill, SwitchBack].map(|change| (history, change)));
-        let others = [Restart, PowerCut, StaggeredPowerCut, Restore].map(|change| (Current, change));
+        let others = [Restart, PowerCut, StaggeredPowerCut, FatalPowerCut, Restore].map(|change| (Current, change));
         let cells = others.into_iter().chain(switches).flat_map(|(history, change)| {
-            [Topology::Configured, Topology::Dledger, Topology::Controller]
+            [Topology::Configured, Topology::Asynchronous, Topology::Dledger, Topology::Controller]
                 .map(|topology| [false, true].map(|has_bucket| Cell { topology, has_bucket, history, change }))
         });
         cells.flatten().filter(|cell| match (cell.history, cell.change) {
+            (LostTail, Stop | SwitchBack) => cell.topology == Topology::Asynchronous && !cell.has_bucket,
+            (LostTail, _) => false,
+            (Current, Stop | SwitchBack | Restart | PowerCut | StaggeredPowerCut) => true,
+            // In the other cells, it differs from a `SYNC_MASTER` only by the messages that it may lose.
+            _ if cell.topology == Topology::Asynchronous => false,
+            (_, FatalPowerCut) => cell.topology == Topology::Dledger,
             (_, Restore) => cell.has_bucket,
             (Lagging, SwitchBack) => cell.topology == Topology::Dledger,
             _ => true,
@@ -89,6 +117,6 @@ impl Cell {
     }
 
     pub(super) fn cuts_all_power(self) -> bool {
-        matches!(self.change, Change::PowerCut | Change::StaggeredPowerCut)
+        matches!(self.change, Change::PowerCut | Change::StaggeredPowerCut | Change::FatalPowerCut)
     }
 }

@@ -6,6 +6,8 @@ use super::state::{Kind, Round};
 pub(super) fn may_lose(cell: Cell, round: Round, kind: Kind) -> bool {
     use Kind::*;
     let has_crashed = cell.cuts_all_power() || matches!(cell.change, Change::Kill | Change::Restart);
+    let waits_for_slave = cell.change == Change::StaggeredPowerCut && cell.topology != Topology::Asynchronous;
+    let may_lose_unflushed = cell.cuts_all_power() && !waits_for_slave;
     match kind {
         // concepts/guarantees.md, "Retention".
         Plain | LiteBacklog if round == Round::Expired && !cell.has_bucket => true,
@@ -17,7 +19,7 @@ pub(super) fn may_lose(cell: Cell, round: Round, kind: Kind) -> bool {
         // operating/tiered-storage.md, "Restoring a broker".
         User | Delayed | Timer | Half | Lmq | LiteBacklog if cell.change == Change::Restore => true,
         // concepts/guarantees.md, "What an acknowledged message survives": power loss with ASYNC_FLUSH.
-        _ => round == Round::Last && cell.change == Change::PowerCut && !Kind::ADMINISTRATIVE.contains(&kind),
+        _ => round == Round::Last && may_lose_unflushed && !Kind::ADMINISTRATIVE.contains(&kind),
     }
 }
 

@@ -13,26 +13,27 @@ use std::thread;
 
 use parking_lot::Mutex;
 
-use self::cell::{Cell, Change, History, Topology};
+use self::cell::Cell;
 
 /// A cell mostly waits for elections and periodic copies.
 const CONCURRENT_CELLS: usize = 6;
 
-/// This cell has no election that a stalled machine could disturb.
-#[tokio::test]
-async fn a_broker_that_is_restored_from_the_bucket_succeeds_a_lost_pair() {
-    let (history, change) = (History::Current, Change::Restore);
-    let cell = Cell { topology: Topology::Configured, has_bucket: true, history, change };
-    assert_eq!(scenario::play(cell).await, [""; 0]);
+/// These cells have no election that a stalled machine could disturb.
+#[test]
+fn a_configured_pair_keeps_the_data_and_serves() {
+    play("Configured_Bucket_Current_Restore,Configured_Local_Current_,Configured_Local_Refilled_Stop,LostTail_Stop");
 }
 
 /// `SUCCESSION=Dledger_,_Kill` selects the cells whose name contains one of the words.
 #[test]
-#[ignore = "takes minutes, and some cells fail; see docs/internals/succession-test.md"]
+#[ignore = "takes minutes; see docs/internals/succession-test.md"]
 fn every_successor_keeps_the_data_and_serves() {
-    let words = std::env::var("SUCCESSION").unwrap_or_default();
+    play(&std::env::var("SUCCESSION").unwrap_or_default());
+}
+
+fn play(words: &str) {
     let cells = Vec::from_iter(Cell::all().filter(|cell| words.split(',').any(|word| cell.name().contains(word))));
-    assert!(!cells.is_empty(), "SUCCESSION={words} matches no cell");
+    assert!(!cells.is_empty(), "{words} matches no cell");
     let waiting = Mutex::new(cells.iter().copied());
     let work = || std::iter::from_fn(|| waiting.lock().next()).filter(|cell| !passes(*cell)).count();
     let failed_count: usize = thread::scope(|scope| {

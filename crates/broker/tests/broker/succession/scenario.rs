@@ -8,7 +8,7 @@ use raptormq_store::disk::memory::{Fate, MemoryDisk};
 use super::cell::{Cell, Change, History, Topology};
 use super::exceptions::{may_lose, may_wait_for_master};
 use super::site::Site;
-use super::state::{DUE_MS, Item, Problem, Round};
+use super::state::{DUE_MS, Item, Kind, Problem, Round};
 use crate::support::*;
 use crate::tables::{self, Column};
 
@@ -23,6 +23,8 @@ pub(super) async fn play(cell: Cell) -> Vec<String> {
     scenario.play_history().await;
     scenario.change_master().await;
     let violations = scenario.violations().await;
+    // The other members must rejoin without an operator too.
+    scenario.site.ready().await;
     scenario.site.end().await;
     violations
 }
@@ -50,9 +52,12 @@ impl Scenario {
             _ => {}
         }
         self.fill().await;
+        if self.cell.history == History::LostTail {
+            self.lose_tail().await;
+        }
         let site = &mut self.site;
         match self.cell.history {
-            History::Current | History::Lagging | History::Refilled => {}
+            History::Current | History::Lagging | History::Refilled | History::LostTail => {}
             History::Empty | History::SkippedLog => site.delete(successor, "").await,
             History::RebuiltQueues => site.delete(successor, "consumequeue").await,
             History::PowerLoss => site.crash(successor..successor + 1, after_power_loss),
@@ -66,7 +71,7 @@ impl Scenario {
             site.rig(successor).start();
         }
         site.ready().await;
-        if self.cell.topology == Topology::Configured {
+        if !self.cell.topology.has_elections() {
             tables::wait_for_survivors(&site.rig(successor).peer(), Column::SlaveRequest).await;
         }
         site.settle().await;
@@ -95,6 +100,26 @@ impl Scenario {
         tables::wait_for_survivors(&master.peer(), self.column()).await;
     }
 
+    /// The tail has messages in the queues of [`Round::Last`], whose offsets the master then uses again.
+    async fn lose_tail(&mut self) {
+        let (master, site) = (self.site.master().await, &mut self.site);
+        site.settle().await;
+        let image = after_power_loss(&site.disks[master]);
+        let kinds = [&Kind::STORED[..], &[Kind::Delayed, Kind::Timer, Kind::Half]].concat();
+        for item in Round::Last.items().filter(|item| kinds.contains(&item.kind)) {
+            site.ok(item.send("lost")).await;
+        }
+        let (log_end, slave) =
+            (async |rig: &Rig| rig.peer().runtime().await.remove("commitLogMaxOffset"), self.successor);
+        let rigs = &site.group.rigs;
+        until("the slave has the tail", async || log_end(&rigs[slave]).await == log_end(&rigs[master]).await).await;
+        site.rig(slave).settle().await;
+        site.rig(slave).stop().await;
+        site.crash(master..master + 1, |_| image.clone());
+        site.rig(master).start();
+        site.master().await;
+    }
+
     async fn change_master(&mut self) {
         let (cell, master, successor) = (self.cell, self.site.master().await, self.successor);
         assert_ne!(master, successor, "the successor was elected while the master was running");
@@ -110,7 +135,9 @@ impl Scenario {
                 site.crash(master..master + 1, MemoryDisk::after_kill);
                 return site.rig(master).start();
             }
-            Change::PowerCut | Change::StaggeredPowerCut => return self.cut_all_power(master).await,
+            Change::PowerCut | Change::StaggeredPowerCut | Change::FatalPowerCut => {
+                return self.cut_all_power(master).await;
+            }
             Change::Restore => {
                 site.settle().await;
                 site.kill_all();
@@ -151,7 +178,9 @@ impl Scenario {
             tokio::time::sleep(BOOT_DELAY).await;
             site.rig(master).peer().try_send("Probe", "a producer is back").await;
         }
-        slaves.chain((!is_staggered).then_some(master)).for_each(|member| site.rig(member).start());
+        slaves
+            .chain((self.cell.change == Change::PowerCut).then_some(master))
+            .for_each(|member| site.rig(member).start());
     }
 
     async fn violations(&mut self) -> Vec<String> {
@@ -190,7 +219,7 @@ impl Scenario {
     fn column(&self) -> Column {
         match self.cell.topology {
             _ if self.cell.change == Change::Restore => Column::Bucket,
-            Topology::Configured => Column::SlaveRequest,
+            Topology::Configured | Topology::Asynchronous => Column::SlaveRequest,
             Topology::Dledger | Topology::Controller => Column::Journal,
         }
     }

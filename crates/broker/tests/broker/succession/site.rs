@@ -26,7 +26,7 @@ pub(super) struct Site {
     topology: Topology,
     /// The members' disks in a cell that needs crash images. A member's votes and identity, which are always synced, are
     /// real files even then.
-    disks: [MemoryDisk; 3],
+    pub(super) disks: [MemoryDisk; 3],
     /// A connection to the last known master.
     master: Peer,
     names: Cluster,
@@ -36,8 +36,9 @@ pub(super) struct Site {
 impl Site {
     pub(super) async fn start(cell: Cell) -> Site {
         let (names, bucket, disks) = (name_server().await, tempfile::tempdir().unwrap(), <[MemoryDisk; 3]>::default());
-        let needs_images =
-            cell.cuts_all_power() || cell.change == Change::Restart || cell.history == History::PowerLoss;
+        let needs_images = cell.cuts_all_power()
+            || cell.change == Change::Restart
+            || matches!(cell.history, History::PowerLoss | History::LostTail);
         let disk = |member: usize| -> Arc<dyn Disk> {
             if needs_images { Arc::new(disks[member].clone()) } else { Arc::new(RealDisk) }
         };
@@ -54,9 +55,14 @@ impl Site {
         let group = match cell.topology {
             Topology::Dledger => Group::on_disks(Mode::Dledger, 3, disk, configure),
             Topology::Controller => Group::on_disks(Mode::Controller, 2, disk, configure),
-            Topology::Configured => {
+            Topology::Configured | Topology::Asynchronous => {
+                let role = if cell.topology == Topology::Configured {
+                    BrokerRole::SyncMaster
+                } else {
+                    BrokerRole::AsyncMaster
+                };
                 let clock = still_clock();
-                let rigs = [(0, BrokerRole::SyncMaster), (1, BrokerRole::Slave)].map(|(id, role)| {
+                let rigs = [(0, role), (1, BrokerRole::Slave)].map(|(id, role)| {
                     Rig::with_disk(disk(id as usize), clock.clone(), |settings| {
                         configure(settings);
                         (settings.broker.broker_id, settings.store.broker_role) = (id, role);
@@ -119,7 +125,7 @@ impl Site {
         for (_, rig) in self.group.running() {
             metrics::probe(rig, "/readyz", 200, "").await;
         }
-        if self.topology != Topology::Configured {
+        if self.topology.has_elections() {
             self.group.settled().await;
         }
         let master = self.master().await;
@@ -129,7 +135,7 @@ impl Site {
 
     /// Makes a member the master of a group that has lost its own.
     pub(super) async fn promote(&mut self, member: usize) {
-        if self.topology == Topology::Configured {
+        if !self.topology.has_elections() {
             self.master = promote(self.rig(member)).await;
             return;
         }
@@ -137,16 +143,10 @@ impl Site {
             if self.master().await == member {
                 return true;
             }
-            // A master that is restarted hands over. In DLedger mode, both members must prefer the successor.
-            let (master, preferred) = (self.ready().await, format!("n{member}"));
-            if self.topology == Topology::Dledger {
-                for id in [master, member] {
-                    let rig = self.rig(id);
-                    if rig.settings.store.preferred_leader_id != preferred {
-                        rig.settings.store.preferred_leader_id.clone_from(&preferred);
-                        rig.restart().await;
-                    }
-                }
+            // A master that is restarted hands over, and a DLedger group has a third member to choose from.
+            let master = self.ready().await;
+            if master != member && self.topology == Topology::Dledger {
+                self.rig(member).peer().ok(Request::new(RequestCode::DESIGNATE_MASTER)).await;
             } else if master != member {
                 self.rig(master).restart().await;
             }
@@ -158,7 +158,7 @@ impl Site {
 
     /// Returns the role to a former master that is down.
     pub(super) async fn switch_back(&mut self, member: usize) {
-        if self.topology == Topology::Configured {
+        if !self.topology.has_elections() {
             for setting in ["brokerId=1", "brokerRole=SLAVE"] {
                 self.master.ok(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(setting)).await;
             }
@@ -204,7 +204,7 @@ impl Site {
 
     /// Kills members, and replaces each one's disk with an image from just before. [`Rig::kill`] alone would complete
     /// the queued writes of their tables.
-    pub(super) fn crash(&mut self, members: Range<usize>, image: fn(&MemoryDisk) -> MemoryDisk) {
+    pub(super) fn crash(&mut self, members: Range<usize>, image: impl Fn(&MemoryDisk) -> MemoryDisk) {
         for member in members.clone() {
             self.disks[member] = image(&self.disks[member]);
             self.group.rigs[member].disk = Arc::new(self.disks[member].clone());
@@ -227,6 +227,7 @@ impl Site {
             std::thread::scope(|scope| scope.spawn(restore).join()).unwrap().unwrap();
         });
         self.group.rigs.push(restored);
+        self.topology = Topology::Asynchronous;
     }
 }
 

@@ -39,7 +39,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    const STORED: [Kind; 6] = [Plain, QueueEnd, Compacted, Lmq, LmqEnd, LiteBacklog];
+    pub(super) const STORED: [Kind; 6] = [Plain, QueueEnd, Compacted, Lmq, LmqEnd, LiteBacklog];
     /// These would keep the log from expiring.
     const WAITING: [Kind; 5] = [Delayed, Timer, Half, OpenPop, OrderedPop];
     /// No change may save an earlier one: a topic's deletion syncs the log, and topics and groups start a slave's copy.
@@ -177,7 +177,7 @@ impl Item {
         }
     }
 
-    fn send(&self, body: &str) -> Request {
+    pub(super) fn send(&self, body: &str) -> Request {
         let message = Message::new(&self.name);
         let message = match self.kind {
             Compacted => message.property("KEYS", body),

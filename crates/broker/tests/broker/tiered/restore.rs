@@ -332,6 +332,18 @@ async fn a_store_that_was_restored_before_the_last_upload_rejects_sends() {
 }
 
 #[tokio::test]
+async fn a_copy_that_is_started_by_mistake_leaves_the_bucket_to_its_running_master() {
+    let tiered = Tiered::new(|settings| settings.broker.broker_ip1 = "127.0.0.1".into());
+    tiered.send(0..3).await;
+    uploaded(&tiered.peer).await;
+    let (mut copy, _) = restored(&tiered.bucket, &tiered.clock, |_| ());
+    super::agreement::rejected_with(&copy.peer(), "tieredStoreReadOnly=true for a rehearsal").await;
+    copy.stop().await;
+    tiered.send(3..4).await;
+    uploaded(&tiered.peer).await;
+}
+
+#[tokio::test]
 async fn the_gaps_of_a_copy_that_was_started_by_mistake_are_taken_back() {
     let mut tiered = Tiered::new(|_| ());
     tiered.send(0..3).await;

@@ -106,6 +106,7 @@ impl Running {
         match &self.tier_outage {
             _ if !check.is_ok => Finding::Failure(text, command),
             Some(_) if check.name == "tier" => tier::outage(&text, command),
+            _ if check.name == "saved" => Finding::Warning(text, "raptormq replicas tail --help".to_owned()),
             _ => Finding::Ok(text),
         }
     }

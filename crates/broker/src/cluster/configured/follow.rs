@@ -1,0 +1,183 @@
+//! A slave with a configured role fits its log and its history to its master's, before it copies from there.
+
+use raptormq_config::TERMINAL;
+use raptormq_remoting::Client;
+use raptormq_store::unstable::record_before;
+
+use super::report::{Query, Report, Role};
+use super::rules::{self, Log, Tail};
+use super::survey::has_same_record;
+use super::{catch_up, saved};
+use crate::cluster::Cluster;
+use crate::cluster::log_comparison::compare_logs;
+use crate::cluster::role_change::clamp_offsets;
+use crate::deferred::timer;
+use crate::metadata::persister::Table;
+
+const TAIL_LOSS: &str =
+    "the messages that only this slave has. It saves them, and `raptormq replicas tail` can resend them";
+const LOG_LOSS: &str = "this slave's whole commit log, which is deleted. The master has none of its messages";
+const START_OVER: &str = "To copy the master's log, move this slave's store away, unless the master has lost its own";
+const MASTER_COPIES: &str = "waiting for the master to copy what this slave has more";
+
+/// Before each connection for the log. Fails while the log is not a part of the master's.
+pub(in crate::cluster) async fn prepare_log(cluster: &Cluster, client: &Client) -> Result<(), String> {
+    // Before the logs are compared, so that a master which leads has finished copying from this slave.
+    let master = leading_master(cluster, client).await;
+    let compared = compare_logs(cluster, client).await;
+    let Some((address, master)) = master else {
+        let compared = compared.map_err(|difference| format!("{difference}. {START_OVER}"));
+        match &compared {
+            Ok(_) => drop(cluster.configured.end_wait()),
+            Err(difference) => drop(cluster.configured.must_wait(&diverged(difference), None)),
+        }
+        return compared.map(drop);
+    };
+    let own = Report::of(cluster);
+    match compared {
+        Err(difference) => give_up_tail(cluster, client, &address, &master, &difference).await?,
+        Ok(_) if (1..master.log_start).contains(&own.log_end()) && cluster.tiering.tier().is_none() => {
+            skip_deleted(cluster, &own, &master)?;
+        }
+        // Before any record of a new term arrives. The copy of the tables repeats this, and reports a failure.
+        Ok(is_same) if is_same || own.log_end() == 0 => {
+            let _ = adopt_history(cluster, client, &address, &master, is_same).await;
+        }
+        Ok(_) => {}
+    }
+    cluster.configured.end_wait();
+    Ok(())
+}
+
+async fn leading_master(cluster: &Cluster, client: &Client) -> Option<(String, Report)> {
+    let is_past_known = cluster.core.lineage.latest().is_some() || cluster.core.store.log_max_offset() == 0;
+    let address = cluster.registrar.log_master_addr().filter(|_| is_past_known)?;
+    let report = Report::fetch(client, &address).await.ok()?.filter(Report::is_leading)?;
+    Some((address, report))
+}
+
+/// Before each copy of the tables. `has_same_log` is whether this log is known to be a part of the master's. Returns
+/// whether the master sends reports.
+pub(in crate::cluster) async fn prepare_tables(
+    cluster: &Cluster,
+    client: &Client,
+    address: &str,
+    has_same_log: bool,
+) -> Result<bool, String> {
+    let report = Report::fetch(client, address).await?;
+    let sends_reports = report.is_some();
+    let master = report.unwrap_or(Report { role: Role::Master, ..Report::default() });
+    if !master.is_leading() {
+        return Err("the master has not begun its term; see its /readyz".to_owned());
+    }
+    adopt_history(cluster, client, address, &master, has_same_log).await.map(|()| sends_reports)
+}
+
+/// Takes the master's terms, and first saves the tables if they have changes that the master will not copy.
+async fn adopt_history(
+    cluster: &Cluster,
+    client: &Client,
+    address: &str,
+    master: &Report,
+    has_same_log: bool,
+) -> Result<(), String> {
+    let core = &*cluster.core;
+    let (own, record) = (Report::of(cluster), core.lineage.snapshot(&core.store));
+    if has_same_log && master.role == Role::IdleMaster && rules::has_more(master, &own, Log::Same) {
+        Query::SlaveHasMore.send(client, address).await?;
+        return Err(MASTER_COPIES.to_owned());
+    }
+    let parting = own.parting(master);
+    let revision = parting.map_or(0, |parting| parting.common.revision);
+    if own.history.position.revision > revision || record.has_outside_changes {
+        saved::save_tables(cluster, "its master is not known to have them")?;
+    }
+    let is_part = has_same_log || own.last_record_offset.is_none();
+    core.lineage.adopt(if is_part { &master.history.terms } else { &own.history.terms }, revision);
+    Ok(())
+}
+
+/// Saves and truncates what the master lacks, if the rules or an operator allow it.
+async fn give_up_tail(
+    cluster: &Cluster,
+    client: &Client,
+    address: &str,
+    master: &Report,
+    difference: &str,
+) -> Result<(), String> {
+    let (core, own) = (&*cluster.core, Report::of(cluster));
+    let wait = |detail: &str, loss| {
+        let reason = format!("{difference}; {detail}");
+        if cluster.configured.must_wait(&diverged(&reason), loss) { Err(reason) } else { Ok(()) }
+    };
+    let Some(tail) = rules::tail(&own, master) else {
+        return wait(&format!("their histories do not show where they part. {START_OVER}"), None);
+    };
+    if master.role == Role::IdleMaster && master.log_end() == tail.start {
+        Query::SlaveHasMore.send(client, address).await?;
+        return wait(MASTER_COPIES, None);
+    } else if !is_confirmed(cluster, client, address, master, &tail).await? {
+        return wait(&format!("their records or the bucket contradict their histories. {START_OVER}"), None);
+    } else if core.deletions.applied().values().any(|deletion| deletion.log_offset > tail.start) {
+        return wait(
+            &format!("this slave has deleted the messages of a topic that the master has. {START_OVER}"),
+            None,
+        );
+    } else if let Some(objection) = tail.objection {
+        let detail = format!(
+            "this slave keeps its records from offset {} on, because {objection}. Promote it, or run `raptormq replicas \
+             resume` to have it save them and follow",
+            tail.start
+        );
+        wait(&detail, Some(TAIL_LOSS))?;
+    }
+    if let Err(failure) = saved::save_tail(cluster, &tail) {
+        return wait(&failure, tail.objection.map(|_| TAIL_LOSS)).and(Err(failure));
+    }
+    raptormq_replication::unstable::forget_acknowledgements(&core.slaves);
+    catch_up::apply_deletions(cluster);
+    timer::take_progress(&cluster.deferred, 0, 0);
+    core.lite_offsets.clamp_to_log(&core.store);
+    clamp_offsets(cluster);
+    [Table::Offsets, Table::DelayOffsets].into_iter().for_each(|table| core.persister.changed(table));
+    compare_logs(cluster, client).await?;
+    core.role.set_diverged(false);
+    adopt_history(cluster, client, address, master, true).await
+}
+
+/// Whether the records show the logs to part where the histories do, and none of the tail was uploaded.
+async fn is_confirmed(
+    cluster: &Cluster,
+    client: &Client,
+    address: &str,
+    master: &Report,
+    tail: &Tail,
+) -> Result<bool, String> {
+    let Ok(before) = record_before(&cluster.core.store, tail.start) else { return Ok(false) };
+    Ok(cluster.tiering.tier().is_none_or(|tier| tier.status().uploaded_to <= tail.start)
+        && (before < master.log_start || has_same_record(cluster, client, address, before).await?)
+        && !has_same_record(cluster, client, address, tail.start).await?)
+}
+
+/// Begins the log again where the master's does, which is after its end.
+fn skip_deleted(cluster: &Cluster, own: &Report, master: &Report) -> Result<(), String> {
+    let (end, start) = (own.log_end(), master.log_start);
+    let reason = format!(
+        "this slave's commit log ends at offset {end}, but the master's begins at {start} and may never have had its \
+         messages. Run `raptormq replicas resume` to delete them and follow"
+    );
+    let is_dispensable = own.last_record_offset.is_none() || rules::has_expired(own, master);
+    if !is_dispensable && cluster.configured.must_wait(&reason, Some(LOG_LOSS)) {
+        return Err(reason);
+    }
+    cluster.core.store.restart_log_at(start).map_err(|error| format!("cannot drop the expired log: {error}"))?;
+    tracing::warn!(
+        target: TERMINAL,
+        "this slave's commit log ended at offset {end}, but the master has deleted its own up to {start}; continuing there"
+    );
+    Ok(())
+}
+
+fn diverged(difference: &str) -> String {
+    format!("the commit log has diverged from the master's: {difference}")
+}

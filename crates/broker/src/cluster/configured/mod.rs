@@ -1,0 +1,19 @@
+//! Groups in which an operator configures the roles.
+//!
+//! Each broker has a recorded [history](crate::metadata::lineage), which it includes in its [`report`]. The pure functions
+//! of [`rules`] turn reports into decisions, which [`lead`] and [`follow`] carry out. [`legacy`] has all guesses about
+//! brokers without a history.
+
+mod catch_up;
+pub(crate) mod follow;
+pub(crate) mod lead;
+mod legacy;
+mod queue_ends;
+pub(crate) mod report;
+mod rules;
+pub(crate) mod saved;
+mod successor;
+mod survey;
+
+pub(crate) use self::queue_ends::{are_missing as lacks_queue_ends, copy as copy_queue_ends};
+pub(super) use self::successor::watch_pauses;

@@ -1,0 +1,137 @@
+//! Plays every short sequence of events on two replicas, and checks the rules against what each really has.
+
+use super::*;
+
+#[derive(Clone, Debug, Default)]
+struct Replica {
+    report: Report,
+    /// Each record and each change is the number of the event that made it.
+    records: Vec<u64>,
+    changes: Vec<u64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Event {
+    Append,
+    Change,
+    Restart,
+    LoseLastRecord,
+    Follow,
+}
+
+impl Replica {
+    fn begin(&mut self, id: u64, origin: Origin) {
+        let report = &mut self.report;
+        if !report.is_author {
+            report.base_term_id = Some(id);
+        }
+        report.history.begin(id, if report.is_author { origin } else { Origin::Promotion }, false);
+        report.is_author = true;
+    }
+
+    fn play(&mut self, number: u64, event: Event, other: &Replica) {
+        if matches!(event, Event::Restart) || !self.report.is_author {
+            self.begin(number, Origin::Restart);
+        }
+        match event {
+            Event::Append => self.records.push(number),
+            Event::Change => self.changes.push(number),
+            Event::LoseLastRecord => drop(self.records.pop()),
+            Event::Restart => {}
+            Event::Follow => *self = other.follower(),
+        }
+        let position = &mut self.report.history.position;
+        (position.log_end, position.revision) = (self.records.len() as i64, self.changes.len() as u64);
+        if matches!(event, Event::LoseLastRecord) {
+            self.begin(number + 100, Origin::Crash);
+        }
+    }
+
+    fn follower(&self) -> Replica {
+        Replica { report: Report { is_author: false, base_term_id: None, ..self.report.clone() }, ..self.clone() }
+    }
+
+    fn as_peer_of(&self, own: &Replica) -> Peer {
+        let log = match (own.records.starts_with(&self.records), self.records.starts_with(&own.records)) {
+            (true, true) => Log::Same,
+            (true, false) => Log::Shorter,
+            (false, true) => Log::Longer,
+            (false, false) => Log::Other,
+        };
+        Peer { address: String::new(), report: self.report.clone(), log, seems_later: None }
+    }
+}
+
+/// A master and its slave, with one record.
+fn pair() -> [Replica; 2] {
+    let mut master = Replica::default();
+    master.play(0, Event::Append, &Replica::default());
+    [master.clone(), master.follower()]
+}
+
+fn explore(replicas: &[Replica; 2], depth: u64) {
+    for (at, [own, other]) in [[&replicas[0], &replicas[1]], [&replicas[1], &replicas[0]]].into_iter().enumerate() {
+        check(own, other);
+        let events = [Event::Append, Event::Change, Event::Restart, Event::LoseLastRecord, Event::Follow];
+        for event in events.into_iter().filter(|_| depth > 0) {
+            let mut next = replicas.clone();
+            next[at].play(depth, event, other);
+            explore(&next, depth - 1);
+        }
+    }
+}
+
+fn check(own: &Replica, other: &Replica) {
+    let shared = |one: &[u64], two: &[u64]| one.iter().zip(two).take_while(|(one, two)| one == two).count();
+    let common = own.report.parting(&other.report).unwrap().common;
+    let truth = (shared(&own.records, &other.records), shared(&own.changes, &other.changes));
+    assert_eq!((common.log_end as usize, common.revision as usize), truth, "{own:?} {other:?}");
+    if tables(&own.report, &other.report) == Tables::Theirs {
+        assert!(other.changes.starts_with(&own.changes), "a change is discarded: {own:?} {other:?}");
+    }
+    let peers = [other.as_peer_of(own)];
+    match (decide(&own.report, &peers, false), peers[0].log) {
+        (Verdict::Lead, Log::Same | Log::Shorter | Log::Other) => {}
+        (Verdict::CopyFrom(_), Log::Same | Log::Shorter | Log::Longer) => {
+            assert!(matches!(decide(&other.follower().report, &[other.as_peer_of(other)], false), Verdict::Lead));
+        }
+        (Verdict::Outdated(_), Log::Other) => {
+            assert!(matches!(decide(&other.report, &[own.as_peer_of(other)], false), Verdict::Lead), "both wait");
+        }
+        wrong => panic!("{wrong:?}: {own:?} {other:?}"),
+    }
+    let gives_way = |slave: &Replica, master: &Replica| {
+        tail(&slave.report, &master.report).is_some_and(|tail| tail.objection.is_none())
+    };
+    assert!(!(gives_way(own, other) && gives_way(other, own)), "a fork is discarded: {own:?} {other:?}");
+}
+
+#[test]
+fn the_rules_hold_after_any_five_events() {
+    explore(&pair(), 5);
+}
+
+#[test]
+fn a_slave_gives_up_a_tail_by_itself_only_where_the_guarantees_allow_its_loss() {
+    use Origin::*;
+    for (origin, is_sync, is_author, bytes, is_automatic) in [
+        (Crash, false, false, TAIL_BYTES_MAX, true),
+        (Crash, false, false, TAIL_BYTES_MAX + 1, false),
+        (Crash, true, false, 1, false),
+        (Forced, true, false, 1, true),
+        (Promotion, false, false, 1, true),
+        (Promotion, true, false, 1, false),
+        (Promotion, true, true, 1, true),
+        (PromotionAfterCrash, true, true, 1, false),
+        (Restart, false, false, 1, false),
+        (Restore, false, false, 1, false),
+    ] {
+        let [mut master, mut slave] = pair().map(|replica| replica.report);
+        master.history.terms[0].is_sync = is_sync;
+        master.history.begin(1, origin, false);
+        (slave.is_author, slave.history.position.log_end) = (is_author, 1 + bytes);
+        assert_eq!(tail(&slave, &master).unwrap().objection.is_none(), is_automatic, "{origin:?} {is_sync} {bytes}");
+        master.history.terms[0].id = 9;
+        assert_eq!(tail(&slave, &master), None, "the master is foreign");
+    }
+}

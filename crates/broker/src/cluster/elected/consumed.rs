@@ -1,0 +1,42 @@
+//! Finds out whether anybody needs the files that a slave has deleted before its master, as one with a smaller disk does.
+//! If not, the controllers can elect it without waiting for that master.
+
+use std::collections::HashMap;
+use std::sync::atomic::Ordering;
+
+use raptormq_protocol::names::{METADATA_TOPIC, SCHEDULE_TOPIC};
+
+use super::context::Context;
+use crate::cluster::Cluster;
+use crate::deferred::timer;
+use crate::lite::backlog::has_parents;
+use crate::tables::peer::INTERVAL_SHORT;
+
+/// Runs until the future is dropped.
+pub(super) async fn watch(context: &Context) {
+    let Some(controlled) = context.cluster.controlled() else { return };
+    loop {
+        tokio::time::sleep(2 * INTERVAL_SHORT).await;
+        let log_start = context.cluster.core.store.log_min_offset();
+        let is_consumed = controlled.agent.is_incomplete()
+            && context.blocking(|context, _| Ok(is_consumed(&context.cluster))).await.unwrap_or(false);
+        controlled.consumed_below.store(if is_consumed { log_start } else { 0 }, Ordering::Relaxed);
+    }
+}
+
+/// Whether each queue that has lost messages has readers, and all are past them. Offsets do not tell that of lite topics,
+/// timer messages and pops, so nothing counts as consumed at a broker that has had any.
+fn is_consumed(cluster: &Cluster) -> bool {
+    let (core, mut slowest) = (&*cluster.core, HashMap::<(String, i32), i64>::new());
+    let mut note = |topic: &str, queue_id, offset: i64| {
+        slowest.entry((topic.to_owned(), queue_id)).and_modify(|least| *least = offset.min(*least)).or_insert(offset);
+    };
+    core.offsets.for_each(|_, topic, queue_id, progress| note(topic, queue_id, progress.consumed().unwrap_or(0)));
+    cluster.deferred.schedule.progress().for_each(|(level, offset)| note(SCHEDULE_TOPIC, level - 1, offset));
+    !has_parents(core)
+        && timer::queue_end(core) == 0
+        && core.settings().store.timer_wheel_enable
+        && core.store.queues().iter().filter(|queue| queue.topic != METADATA_TOPIC).all(|queue| {
+            queue.min_offset() <= slowest.get(&(queue.topic.to_string(), queue.queue_id)).copied().unwrap_or(0)
+        })
+}

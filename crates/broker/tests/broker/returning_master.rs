@@ -1,0 +1,155 @@
+//! A master with a configured role that returns after its slave has had a term of its own.
+
+use raptormq_config::BrokerRole;
+use raptormq_testkit::Cluster;
+
+use crate::compaction::replicas::name_server;
+use crate::support::*;
+use crate::tables::probes::{body, request};
+use crate::{metrics, tables};
+
+/// A master with one message and the users `a`, `b` and `c`, and its slave, which is stopped.
+async fn pair() -> (Cluster, Rig, Rig) {
+    let names = name_server().await;
+    let [master, mut slave] = [(0, BrokerRole::AsyncMaster), (1, BrokerRole::Slave)].map(|role| {
+        Rig::with(|settings| {
+            tables::configure(settings);
+            metrics::serve(settings);
+            settings.broker.namesrv_addr = names.namesrv_addr().into();
+            (settings.broker.broker_ip1, settings.broker.broker_ip2) = ("127.0.0.1".into(), "127.0.0.1".into());
+            (settings.broker.broker_id, settings.store.broker_role) = role;
+            settings.store.ha_shared_secret = "the secret of this group".into();
+        })
+    });
+    master.peer().send("T", 0, "first").await;
+    for name in ["a", "b", "c"] {
+        master.peer().ok(request(&format!(r#"3001 username={name} body={{"password":"initial"}}"#))).await;
+    }
+    until("the slave has the revision", async || {
+        std::fs::read_to_string(slave.store_path("config/terms.json")).is_ok_and(|it| it.contains(r#""revision":3"#))
+            && slave.peer().max_offset("T", 0).await == 1
+    })
+    .await;
+    slave.stop().await;
+    (names, master, slave)
+}
+
+/// Starts the slave, and has it make changes and store a message as master. Its next start is as a slave again.
+async fn lead(slave: &mut Rig, changes: &[&str]) {
+    slave.start();
+    let peer = promote(slave).await;
+    for change in changes {
+        peer.ok(request(change)).await;
+    }
+    peer.send("T", 0, "second").await;
+}
+
+async fn users(rig: &Rig) -> String {
+    let all: Vec<serde_json::Value> = serde_json::from_str(&body(&rig.peer().ok(request("3005")).await)).unwrap();
+    Vec::from_iter(all.iter().map(|user| format!("{}:{}", user["username"], user["password"])))
+        .join(" ")
+        .replace('"', "")
+}
+
+fn saved(rig: &Rig) -> Vec<std::path::PathBuf> {
+    let entries = std::fs::read_dir(rig.store_path("raptormq.saved")).into_iter().flatten();
+    let mut paths = Vec::from_iter(entries.map(|entry| entry.unwrap().path()));
+    paths.sort();
+    paths
+}
+
+#[tokio::test]
+async fn it_keeps_the_changes_that_were_never_copied_and_saves_those_that_are_overruled() {
+    for starts_first in [false, true] {
+        let (_names, mut master, mut slave) = pair().await;
+        for change in ["3003 username=a", r#"3002 username=c body={"password":"earlier"}"#] {
+            master.peer().ok(request(change)).await;
+        }
+        master.stop().await;
+        lead(&mut slave, &["3003 username=b", r#"3002 username=c body={"password":"later"}"#]).await;
+        slave.stop().await;
+        for rig in if starts_first { [&mut master, &mut slave] } else { [&mut slave, &mut master] } {
+            rig.start();
+            rig.broker().registered().await;
+        }
+        metrics::probe(&slave, "/readyz", 200, "").await;
+        assert_eq!([users(&master).await, users(&slave).await], ["c:later"; 2]);
+        assert_eq!(master.peer().send("T", 0, "third").await, 2);
+        assert!(std::fs::read_to_string(&saved(&master)[0]).unwrap().contains("earlier"));
+        assert!(saved(&slave).is_empty());
+    }
+}
+
+#[tokio::test]
+async fn as_a_slave_it_saves_the_messages_and_changes_that_its_successor_lacks() {
+    let (_names, mut former, mut successor) = pair().await;
+    former.peer().send("T", 0, "never copied").await;
+    former.peer().ok(request("3003 username=a")).await;
+    former.kill();
+    lead(&mut successor, &[]).await;
+    (former.settings.broker.broker_id, former.settings.store.broker_role) = (1, BrokerRole::Slave);
+    former.settings.broker.slave_read_enable = true;
+    former.start();
+    metrics::probe(&former, "/readyz", 200, "raptormq.saved").await;
+    until("it follows", async || former.peer().pull("T", 0, 0).await.texts() == ["first", "second"]).await;
+    let [_tables, tail] = &saved(&former)[..] else { panic!("{:?}", saved(&former)) };
+    let records = std::fs::read(std::fs::read_dir(tail).unwrap().next().unwrap().unwrap().path()).unwrap();
+    assert!(String::from_utf8_lossy(&records).contains("never copied"));
+}
+
+#[tokio::test]
+async fn it_does_not_revive_a_user_that_was_deleted_at_the_slave_before_the_promotion() {
+    let (_names, mut master, mut slave) = pair().await;
+    master.stop().await;
+    slave.start();
+    slave.peer().ok(request("3003 username=a")).await;
+    promote(&slave).await.send("T", 0, "second").await;
+    slave.restart().await;
+    master.start();
+    metrics::probe(&slave, "/readyz", 200, "").await;
+    assert_eq!(users(&master).await, "b:initial c:initial");
+}
+
+#[tokio::test]
+async fn it_copies_nothing_from_a_slave_with_another_secret_and_accepts_no_change_meanwhile() {
+    let (_names, mut master, mut slave) = pair().await;
+    master.stop().await;
+    lead(&mut slave, &[]).await;
+    slave.settings.store.ha_shared_secret = "the secret of another group".into();
+    slave.restart().await;
+    master.start();
+    metrics::probe(&master, "/readyz", 503, "haSharedSecret is missing or different").await;
+    let peer = master.peer();
+    assert!(peer.rejected(request("3003 username=a")).await.1.starts_with("nothing was changed"));
+    peer.ok(request("29032 force=true")).await;
+    metrics::probe(&master, "/readyz", 200, "").await;
+    assert_eq!(peer.send("T", 0, "other").await, 1);
+}
+
+#[tokio::test]
+async fn neither_side_of_a_fork_is_given_up() {
+    let (_names, mut master, mut slave) = pair().await;
+    master.stop().await;
+    lead(&mut slave, &[]).await;
+    slave.stop().await;
+    master.start();
+    master.peer().send("T", 0, "other").await;
+    slave.start();
+    metrics::probe(&slave, "/readyz", 503, "did not know of each other").await;
+    master.restart().await;
+    until("the master serves", async || master.peer().try_send("T", "more").await.is_success()).await;
+    assert!(saved(&slave).is_empty());
+}
+
+#[tokio::test]
+async fn only_a_member_of_the_group_reads_a_replica_and_never_its_users() {
+    use crate::users::{APP, ROOT, allow, ok, rejected, rig};
+
+    let (_rig, peer) = rig(&[("Topic:*", "All"), ("Group:*", "All")]).await;
+    ok(&peer, ROOT, &allow("Cluster:*", "Get", "127.0.0.0/8")).await;
+    rejected(&peer, APP, r#"29031 body={"log":{"offset":0}}"#, "only the brokers").await;
+    rejected(&peer, APP, "29032 force=true", "Cluster").await;
+    let open = Rig::with(tables::configure);
+    let (_, remark) = open.peer().rejected(request(r#"29031 body={"rows":{"of":{"table":"users"}}}"#)).await;
+    assert!(remark.contains("no such table"));
+}

@@ -1,0 +1,192 @@
+//! A planned switch of a group's master.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use raptormq_client::{Admin, unstable};
+use raptormq_config::host_port;
+use raptormq_protocol::code::RequestCode;
+use raptormq_remoting::Request;
+
+use super::until;
+
+const MASTER_ID: i64 = 0;
+
+/// A running broker, and its settings before the switch.
+struct Broker<'a> {
+    admin: &'a Admin,
+    address: String,
+    settings: BTreeMap<String, String>,
+    /// Its configuration file lacks its new role.
+    is_unsaved: Cell<bool>,
+}
+
+/// How far a broker with a configured role is.
+#[derive(serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Position {
+    log_end: u64,
+    revision: u64,
+}
+
+pub(super) async fn run(admin: &Admin, address: &str) -> anyhow::Result<()> {
+    let slave = Broker::read(admin, address).await?;
+    let name = slave.get("brokerName");
+    if slave.get("brokerRole") != "SLAVE" {
+        if let Some(failure) = slave.failed_check(Some("role")).await? {
+            bail!("{address} has a master's role, but does not serve: {failure}");
+        }
+        slave.until_listed(MASTER_ID).await?;
+        say!("{address} is already the master of {name}");
+        return Ok(());
+    }
+    let members = slave.members().await?;
+    let master = members.get(&MASTER_ID).with_context(|| {
+        format!(
+            "the name servers list no master of {name}; a planned switch needs one, so start it or promote the slave"
+        )
+    })?;
+    let master = Broker::read(admin, master).await?;
+    until(&format!("nothing was changed, because {address} is not ready"), async || slave.failed_check(None).await)
+        .await?;
+    if slave.get("enableControllerMode") == "true" {
+        elect(&slave).await?;
+    } else if slave.get("enableDLegerCommitLog") == "true" {
+        for broker in [&master, &slave] {
+            broker.require_unset("preferredLeaderId")?;
+        }
+        slave.designate().await?;
+    } else {
+        swap_roles(&master, &slave, members.keys().max().map_or(1, |id| id.saturating_add(1))).await?;
+    }
+    slave.until_listed(MASTER_ID).await?;
+    until(&format!("{address} is the master, but does not serve"), async || slave.failed_check(Some("role")).await)
+        .await?;
+    say!("{address} is now the master of {name}, and {} its slave", master.address);
+    for Broker { address, is_unsaved, .. } in [&master, &slave] {
+        ensure!(
+            !is_unsaved.get(),
+            "{address} has not saved its role; set brokerRole and brokerId in its file before it restarts"
+        );
+    }
+    Ok(())
+}
+
+async fn elect(slave: &Broker<'_>) -> anyhow::Result<()> {
+    slave.designate().await?;
+    let controllers = slave.admin.controllers(slave.get("controllerAddr"));
+    controllers.elect_master(slave.get("brokerClusterName"), slave.get("brokerName"), slave.id()?).await?;
+    Ok(())
+}
+
+async fn swap_roles(master: &Broker<'_>, slave: &Broker<'_>, free_id: i64) -> anyhow::Result<()> {
+    let (role, slave_id) = (master.get("brokerRole"), slave.id()?);
+    ensure!(role != "SLAVE", "{} is listed as the master, but is a slave; promote one of the slaves", master.address);
+    for broker in [master, slave] {
+        broker.require_unset("haMasterAddress")?;
+    }
+    until_copied(master, slave).await.map_err(|error| anyhow!("nothing was changed: {error}"))?;
+    master.set_role("SLAVE", free_id).await?;
+    let promoting = async {
+        master.until_listed(free_id).await?;
+        until_copied(master, slave).await?;
+        slave.set_role(role, MASTER_ID).await
+    };
+    if let Err(error) = promoting.await {
+        // The broker rejects this if the other has become the master after all.
+        match master.set_role(role, MASTER_ID).await {
+            Ok(()) => bail!("{error}; {} is the master again", master.address),
+            Err(undoing) => {
+                bail!("{error}; the group may have no master, so check both brokers' brokerRole: {undoing}")
+            }
+        }
+    }
+    slave.until_listed(MASTER_ID).await?;
+    // Slow consumers are sent to a slave by its id.
+    master.set_role("SLAVE", slave_id).await?;
+    until("the switch is done, but the former master does not follow", async || {
+        master.failed_check(Some("replication")).await
+    })
+    .await
+}
+
+/// Waits until the slave has all that the master has now. A slave whose link has just failed still looks ready.
+async fn until_copied(master: &Broker<'_>, slave: &Broker<'_>) -> anyhow::Result<()> {
+    let wanted = master.position().await?;
+    until(&format!("{} has not caught up", slave.address), async || {
+        let has = slave.position().await?;
+        let (bytes, changes) =
+            (wanted.log_end.saturating_sub(has.log_end), wanted.revision.saturating_sub(has.revision));
+        Ok((bytes > 0 || changes > 0).then(|| format!("it lacks {bytes} bytes of the log and {changes} changes")))
+    })
+    .await
+}
+
+impl<'a> Broker<'a> {
+    async fn read(admin: &'a Admin, address: &str) -> anyhow::Result<Broker<'a>> {
+        Ok(Broker {
+            admin,
+            address: address.to_owned(),
+            settings: admin.broker_config(address).await?,
+            is_unsaved: Cell::default(),
+        })
+    }
+
+    fn get(&self, key: &str) -> &str {
+        self.settings.get(key).map_or("", |value| value.trim())
+    }
+
+    fn id(&self) -> anyhow::Result<i64> {
+        self.get("brokerId").parse().with_context(|| format!("{} reports no brokerId", self.address))
+    }
+
+    fn require_unset(&self, key: &str) -> anyhow::Result<()> {
+        ensure!(self.get(key).is_empty(), "{key} at {} chooses the master; remove that key first", self.address);
+        Ok(())
+    }
+
+    async fn members(&self) -> anyhow::Result<BTreeMap<i64, String>> {
+        let group = self.admin.cluster_info().await?.broker_addr_table.remove(self.get("brokerName"));
+        Ok(group.unwrap_or_default().broker_addrs)
+    }
+
+    async fn until_listed(&self, id: i64) -> anyhow::Result<()> {
+        let registered = host_port::join(self.get("brokerIP1"), self.get("listenPort").parse::<u16>()?);
+        until(&format!("{registered} does not have the broker id {id}"), async || {
+            let members = self.members().await?;
+            Ok((members.get(&id) != Some(&registered)).then(|| format!("the name servers list {members:?}")))
+        })
+        .await
+    }
+
+    /// The first health check that fails, among all or with this name.
+    async fn failed_check(&self, name: Option<&str>) -> anyhow::Result<Option<String>> {
+        let checks = self.admin.health_checks(&self.address).await?;
+        let failed = checks.iter().find(|check| !check.is_ok && name.is_none_or(|name| name == check.name));
+        Ok(failed.map(|check| format!("{}: {}", check.name, check.detail)))
+    }
+
+    async fn position(&self) -> anyhow::Result<Position> {
+        let request = Request::new(RequestCode::GET_REPLICA_STATE).body(r#""report""#);
+        let response = unstable::call(self.admin, &self.address, request).await.map_err(|error| {
+            anyhow!("{error}; a switch needs an administrator, and RaptorMQ 0.5 or later at both brokers")
+        })?;
+        let report: serde_json::Value = serde_json::from_slice(&response.body)?;
+        Ok(serde_json::from_value(report["history"]["position"].clone())?)
+    }
+
+    async fn designate(&self) -> anyhow::Result<()> {
+        unstable::call(self.admin, &self.address, Request::new(RequestCode::DESIGNATE_MASTER)).await?;
+        Ok(())
+    }
+
+    async fn set_role(&self, role: &str, id: i64) -> anyhow::Result<()> {
+        let settings = [("brokerRole".to_owned(), role.to_owned()), ("brokerId".to_owned(), id.to_string())];
+        if let Some(remark) = self.admin.configure_broker(&self.address, &settings.into()).await? {
+            eprintln!("warning: {}: {remark}", self.address);
+            self.is_unsaved.set(true);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,237 @@
+//! `raptormq replicas`, in each replication mode.
+
+use std::path::PathBuf;
+
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::message::sys_flag;
+use raptormq_remoting::Request;
+use raptormq_testkit::peer::send_header;
+use raptormq_testkit::process::{Exit, Server};
+use raptormq_testkit::{Cluster, Controllers, Peer, free_broker_port, until};
+
+use crate::common::{run, start_role};
+
+const SYNC_MASTER: &str = "brokerRole=SYNC_MASTER";
+const SLAVE: &str = "brokerRole=SLAVE\nbrokerId=1\nslaveReadEnable=true";
+
+/// A name server in this process, and broker processes.
+struct Group {
+    names: Cluster,
+    brokers: Vec<Broker>,
+}
+
+struct Broker {
+    server: Option<Server>,
+    address: String,
+    settings: String,
+    home: tempfile::TempDir,
+}
+
+impl Group {
+    /// Returns when all brokers are ready.
+    async fn start(settings: &[impl AsRef<str>]) -> Group {
+        let mut names = Cluster::start().await.unwrap();
+        names.stop_broker().await;
+        let brokers = Vec::from_iter(settings.iter().map(|more| Broker::new(&names, more.as_ref())));
+        for broker in &brokers {
+            broker.ready().await;
+        }
+        Group { names, brokers }
+    }
+
+    async fn dledger() -> Group {
+        let peers = [0, 1, 2].map(|id| format!("n{id}-127.0.0.1:{}", free_broker_port())).join(";");
+        let keys = format!("enableDLegerCommitLog=true\ndLegerGroup=a\ndLegerPeers={peers}\ndLegerSelfId=");
+        Group::start(&["n0", "n1", "n2"].map(|id| keys.clone() + id)).await
+    }
+
+    fn run(&self, words: &[&str]) -> Exit {
+        run(self.names.directory(), &[&["replicas"], words, &["-n", self.names.namesrv_addr()]].concat())
+    }
+
+    fn output(&self, words: &[&str]) -> String {
+        let exit = self.run(words);
+        assert_eq!(exit.status, Some(0), "{exit:?}");
+        exit.stdout
+    }
+
+    /// Waits until a broker reports this reason, and ends its wait.
+    async fn resume(&self, number: usize, reason: &str) {
+        let address = &self.brokers[number].address;
+        until("the broker waits", async || {
+            let exit = self.run(&["resume", "-b", address]);
+            let is_explained = exit.stdout.contains(reason) && exit.stdout.contains("continuing gives up");
+            if is_explained && exit.status == Some(1) { Ok(()) } else { Err(format!("{exit:?}")) }
+        })
+        .await;
+        assert!(self.output(&["resume", "-b", address, "--force"]).contains("has resumed"));
+    }
+
+    async fn switch_to_each(&self, numbers: &[usize]) {
+        let mut sent = Vec::new();
+        for broker in numbers.iter().map(|number| &self.brokers[*number]) {
+            assert!(self.output(&["switch", "-b", &broker.address]).contains("the master of"));
+            assert_eq!(broker.peer().runtime().await["brokerActive"], "true");
+            broker.acknowledges(&broker.address).await;
+            sent.push(broker.address.as_str());
+            broker.serves(&sent).await;
+        }
+    }
+}
+
+impl Broker {
+    fn new(names: &Cluster, more: &str) -> Broker {
+        let (port, names) = (free_broker_port(), names.namesrv_addr());
+        let settings = format!(
+            "listenPort={port}\nbrokerName=a\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nnamesrvAddr={names}\n\
+             mappedFileSizeCommitLog=1048576\nmaxHashSlotNum=10000\nmaxIndexNum=40000\nforwardSendsOnStopMillis=0\n{more}\n"
+        );
+        let (address, home) = (format!("127.0.0.1:{port}"), tempfile::tempdir().unwrap());
+        let mut broker = Broker { server: None, address, settings, home };
+        broker.start();
+        broker
+    }
+
+    fn start(&mut self) {
+        self.server = Some(start_role(self.home.path(), "broker", &self.settings));
+    }
+
+    fn stop(&mut self) {
+        assert_eq!(self.server.take().unwrap().stop("TERM").status, Some(0));
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.home.path().join(name)
+    }
+
+    fn peer(&self) -> Peer {
+        Peer::new(&self.address)
+    }
+
+    async fn ready(&self) {
+        let (peer, request) =
+            (self.peer(), Request::new(RequestCode::GET_BROKER_RUNTIME_INFO).field("healthChecks", "true"));
+        until("the broker is ready", async || {
+            let status: serde_json::Value = serde_json::from_slice(&peer.ok(request.clone()).await.body).unwrap();
+            let mut checks = status["table"].as_object().unwrap().iter().filter(|(key, _)| key.starts_with("health."));
+            checks
+                .find(|(_, text)| !text.as_str().unwrap().starts_with("OK"))
+                .map_or(Ok(()), |it| Err(format!("{it:?}")))
+        })
+        .await;
+    }
+
+    async fn acknowledges(&self, body: &str) {
+        until("a send is acknowledged", async || self.peer().try_send("T", body).await.is_success()).await;
+    }
+
+    /// A send that was repeated may have been stored each time.
+    async fn serves(&self, expected: &[&str]) {
+        until("the broker has the messages", async || {
+            let mut texts = self.peer().pull("T", 0, 0).await.texts();
+            texts.dedup();
+            if texts == expected { Ok(()) } else { Err(format!("{texts:?}")) }
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_switch_swaps_configured_roles() {
+    Group::start(&[SYNC_MASTER, SLAVE]).await.switch_to_each(&[0, 1, 0]).await;
+}
+
+#[tokio::test]
+async fn a_switch_waits_for_a_slave_that_is_ready_but_lags() {
+    let group = Group::start(&["haFlowControlEnable=true\nmaxHaTransferByteInSecond=500000", SLAVE]).await;
+    for _ in 0..15 {
+        group.brokers[0].peer().send("T", 0, "x".repeat(200_000)).await;
+    }
+    group.output(&["switch", "-b", &group.brokers[1].address]);
+    assert_eq!(group.brokers[1].peer().max_offset("T", 0).await, 15);
+}
+
+#[tokio::test]
+async fn a_switch_chooses_a_dledger_member() {
+    Group::dledger().await.switch_to_each(&[2, 1]).await;
+}
+
+#[tokio::test]
+async fn a_switch_asks_the_controllers() {
+    let controllers = Controllers::start(1).unwrap();
+    let keys = format!("enableControllerMode=true\ncontrollerAddr={}", controllers.addresses());
+    Group::start(&[&keys, &keys]).await.switch_to_each(&[1, 0]).await;
+}
+
+#[tokio::test]
+async fn an_operator_lets_a_dledger_majority_elect_without_an_absent_member() {
+    let mut group = Group::dledger().await;
+    group.brokers[0].acknowledges("first").await;
+    for broker in &group.brokers {
+        until("all have it", async || broker.peer().max_offset("T", 0).await > 0).await;
+    }
+    group.brokers.iter_mut().for_each(Broker::stop);
+    std::fs::write(group.brokers[0].path("store/raptormq.boot"), "another-boot").unwrap();
+    group.brokers[..2].iter_mut().for_each(Broker::start);
+    group.resume(0, "a crash of the machine").await;
+    group.brokers[0].acknowledges("second").await;
+}
+
+#[tokio::test]
+async fn an_operator_lets_a_crashed_master_lead_without_its_slave() {
+    let mut group = Group::start(&[SYNC_MASTER, SLAVE]).await;
+    let [master, slave] = &mut group.brokers[..] else { unreachable!() };
+    master.acknowledges("first").await;
+    slave.stop();
+    master.stop();
+    std::fs::write(master.path("store/abort"), "").unwrap();
+    master.start();
+    // A clean stop does not make it forget the crash.
+    master.stop();
+    master.start();
+    group.resume(0, "waiting for a slave").await;
+    group.brokers[1].start();
+    group.brokers[0].acknowledges("second").await;
+}
+
+#[tokio::test]
+async fn a_slave_of_a_restored_master_saves_its_tail_when_told_to_and_its_messages_can_be_resent() {
+    let mut group = Group::start(&["recallMessageEnable=true", SLAVE]).await;
+    let [master, slave] = &mut group.brokers[..] else { unreachable!() };
+    let (store, backup) = (master.path("store"), master.path("backup"));
+    master.acknowledges("first").await;
+    master.stop();
+    assert!(std::process::Command::new("cp").arg("-R").args([&store, &backup]).status().unwrap().success());
+    master.start();
+    for (body, properties, sys_flag) in [
+        ("half", "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}producers", sys_flag::TRANSACTION_PREPARED),
+        ("timer", "TIMER_DELAY_MS\u{1}3600000", 0),
+        ("recalled", "TIMER_DELAY_MS\u{1}3600000\u{2}UNIQ_KEY\u{1}AB", 0),
+        ("plain", "KEYS\u{1}k", 0),
+    ] {
+        let mut header = send_header("producers", "T");
+        (header.properties, header.sys_flag) = (Some(properties), sys_flag);
+        let sent = master.peer().ok(Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body(body)).await;
+        if body == "recalled" {
+            let recall = Request::new(RequestCode::RECALL_MESSAGE).field("topic", "T");
+            master.peer().ok(recall.field("recallHandle", sent.fields.get("recallHandle").unwrap())).await;
+        }
+    }
+    slave.serves(&["first", "plain"]).await;
+    slave.stop();
+    master.stop();
+    std::fs::remove_dir_all(&store).and_then(|()| std::fs::rename(backup, store)).unwrap();
+    master.start();
+    master.acknowledges("second").await;
+
+    slave.start();
+    group.resume(1, "this slave keeps its records").await;
+    let [master, slave] = &group.brokers[..] else { unreachable!() };
+    slave.serves(&["first", "second"]).await;
+    let tail = std::fs::read_dir(slave.path("store/raptormq.saved")).unwrap().next().unwrap().unwrap().path();
+    let printed = group.output(&["tail", tail.to_str().unwrap()]);
+    assert_eq!(Vec::from_iter(printed.lines().filter_map(|line| line.rsplit(": ").next())), ["timer", "plain"]);
+    assert!(group.output(&["tail", tail.to_str().unwrap(), "--resend", &master.address]).starts_with("resent 2"));
+    slave.serves(&["first", "second", "plain"]).await;
+    assert_eq!(master.peer().max_offset("rmq_sys_wheel_timer", 0).await, 1);
+}

@@ -1,0 +1,31 @@
+//! For RaptorMQ's own crates. Any release may change this module.
+
+use ring::hmac;
+
+use crate::Slaves;
+use crate::secret::Secret;
+
+/// The length of a [`sign`]ature.
+pub const SIGNATURE_BYTES: usize = 32;
+
+/// Signs a part of the log that is sent outside a replication stream. Without a secret, the signature is all zeros.
+pub fn sign(secret: &str, broker_name: &str, bytes: &[u8]) -> Vec<u8> {
+    let sign = |Secret(key)| hmac::sign(&key, &signed_content(broker_name, bytes)).as_ref().to_vec();
+    Secret::new(secret).map_or_else(|| vec![0; SIGNATURE_BYTES], sign)
+}
+
+/// Whether the signature was made with this secret, which must not be empty.
+pub fn verify(secret: &str, broker_name: &str, bytes: &[u8], signature: &[u8]) -> bool {
+    Secret::new(secret)
+        .is_some_and(|Secret(key)| hmac::verify(&key, &signed_content(broker_name, bytes), signature).is_ok())
+}
+
+/// The prefix differs from those of the handshake.
+fn signed_content(broker_name: &str, bytes: &[u8]) -> Vec<u8> {
+    [b"log ", broker_name.as_bytes(), b"\0", bytes].concat()
+}
+
+/// Forgets what slaves have acknowledged, after the log was truncated.
+pub fn forget_acknowledgements(slaves: &Slaves) {
+    slaves.reset();
+}
