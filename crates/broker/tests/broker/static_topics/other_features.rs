@@ -155,8 +155,9 @@ async fn the_gap_of_a_restored_broker_does_not_reach_into_the_next_item() {
     let (mut next, mut all) = (0, Vec::new());
     repeat_until("the end of the queue", async || {
         let response = pair.at_leader(pull(next).request()).await;
-        if let Ok(header) = response.header::<PullMessageResponseHeader>() {
-            next = header.next_begin_offset;
+        // The restored broker passes the gap only after it has read the catalog.
+        if response.code != ResponseCode::SYSTEM_ERROR {
+            next = response.header::<PullMessageResponseHeader>().unwrap().next_begin_offset;
             all.extend(bodies(&response));
         }
         next > 10_000
