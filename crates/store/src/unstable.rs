@@ -10,7 +10,7 @@ pub fn stop_flushing(store: &Store) {
     store.shared.signals.is_flusher_stopped.store(true, Ordering::Release);
 }
 
-/// How often replication has begun the log anew since the store was opened, in order to skip a part or to refill it.
+/// How often replication has restarted the log since the store was opened, in order to skip a part or to refill it.
 pub fn log_restart_count(store: &Store) -> u64 {
     store.shared.compaction.log_restart_count.load(Ordering::Acquire)
 }

@@ -79,7 +79,8 @@ fn record_term(cluster: &Cluster) {
     }
     let warn = |error: &std::io::Error| tracing::warn!(%error, "cannot record the tables with which this term begins");
     let has_base = record.is_follower && Base::save(cluster.tables()).inspect_err(warn).is_ok();
-    let (is_sync, is_forced) = (SyncRule::of(&settings).is_some(), cluster.configured.end_wait());
+    let is_sync = SyncRule::of(&settings).is_some();
+    let is_forced = cluster.configured.end_wait();
     core.lineage.begin(&settings, &core.store, NewTerm { is_sync, is_forced, has_base });
 }
 

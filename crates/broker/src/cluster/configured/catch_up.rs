@@ -28,9 +28,10 @@ pub(super) async fn copy(replica: &Arc<Replica>, slave: &Peer, times: ChangeTime
     let cluster = &replica.cluster;
     let client = &group_clients::group_client(cluster, &replica.client, false);
     let own = &Report::of(cluster);
-    let (is_related, choice) = (own.parting(&slave.report).is_some(), rules::tables(own, &slave.report));
+    let parting = own.parting(&slave.report);
+    let choice = rules::tables(own, &slave.report);
     if slave.log == Log::Longer {
-        match own.parting(&slave.report) {
+        match parting {
             None => times.merge(&cluster.core, client, slave).await?,
             Some(parting) if parting.own.has_written => {}
             Some(parting) => cluster.core.lineage.note_unwritten(parting.own.terms.len()),
@@ -40,11 +41,11 @@ pub(super) async fn copy(replica: &Arc<Replica>, slave: &Peer, times: ChangeTime
         copied?;
     }
     if choice == Tables::Own {
-        if is_related {
+        if parting.is_some() {
             add_topics(cluster, client, slave).await?;
         }
         // The slave's offsets would undo a reset that it has missed.
-        if !own.parting(&slave.report).is_some_and(|parting| parting.own.has_changes)
+        if !parting.is_some_and(|parting| parting.own.has_changes)
             && let Err(reason) = offset_sync::merge_from_slave(cluster.tables(), client, &slave.address).await
         {
             tracing::warn!(slave = slave.address, reason, "cannot copy the slave's offsets; messages may be repeated");

@@ -96,7 +96,8 @@ impl Report {
             true if is_idle && cluster.tiering.tier().is_none() => Role::IdleMaster,
             true => Role::Master,
         };
-        let (log_start, is_author) = (core.store.log_min_offset(), !record.is_follower && !record.is_copy);
+        let log_start = core.store.log_min_offset();
+        let is_author = !record.is_follower && !record.is_copy;
         Report {
             history,
             log_start,

@@ -30,7 +30,8 @@ pub(in crate::cluster) async fn watch(cluster: Arc<Cluster>) {
 /// Moves the end of the log there.
 pub(super) fn save_tail(cluster: &Cluster, &Tail { start, term_id, .. }: &Tail) -> Result<(), String> {
     let core = &*cluster.core;
-    let (path, end) = (directory(core).join(format!("tail-{start}-{term_id:x}")), core.store.log_max_offset());
+    let path = directory(core).join(format!("tail-{start}-{term_id:x}"));
+    let end = core.store.log_max_offset();
     raptormq_store::unstable::save_tail(&core.store, start, &path)
         .map_err(|error| format!("cannot save the records from offset {start} on in {}: {error}", path.display()))?;
     cluster.configured.has_saved_data.store(true, Ordering::Relaxed);
@@ -45,8 +46,10 @@ pub(super) fn save_tail(cluster: &Cluster, &Tail { start, term_id, .. }: &Tail) 
 
 /// Copies the tables there, before they are replaced for this reason.
 pub(super) fn save_tables(cluster: &Cluster, reason: &str) -> Result<(), String> {
-    let (core, directory) = (&*cluster.core, directory(&cluster.core));
-    let (disk, path) = (core.persister.disk(), directory.join(format!("tables-{}.json", core.now_ms())));
+    let core = &*cluster.core;
+    let disk = core.persister.disk();
+    let directory = directory(core);
+    let path = directory.join(format!("tables-{}.json", core.now_ms()));
     let write = || -> io::Result<()> {
         disk.create_folder(&directory)?;
         disk.replace_private(&path, &serde_json::to_vec_pretty(&merge::administered(cluster.tables())?)?)?;

@@ -111,7 +111,8 @@ impl Lineage {
 
     /// Durably begins a term at the end of the log.
     pub(crate) fn begin(&self, settings: &BrokerSettings, store: &Store, new: NewTerm) {
-        let (NewTerm { is_sync, is_forced, has_base }, id) = (new, fastrand::u64(..1 << 52));
+        let NewTerm { is_sync, is_forced, has_base } = new;
+        let id = fastrand::u64(..1 << 52);
         self.update(|record| {
             let may_lack_tail = record.has_crashed && settings.store.flush_disk_type != FlushDiskType::SyncFlush;
             let origin = match (record.is_follower, may_lack_tail) {

@@ -44,7 +44,7 @@ pub(crate) struct LiteOffsets {
     file: Mutex<OffsetsFile>,
     /// This broker's master is RocketMQ, which reports no [`Horizon`].
     pub(crate) follows_rocketmq: AtomicBool,
-    /// How often the log had begun anew when the journal was last merged.
+    /// How often the log had been restarted when the journal was last merged.
     pub(crate) log_restart_count: Mutex<Option<u64>>,
 }
 
