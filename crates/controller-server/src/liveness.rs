@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raptormq_controller::unstable::Missing;
 use raptormq_controller::{Condition, Epoch, Mastership, ReplicaReport};
 use raptormq_protocol::body::ElectionCause;
 use raptormq_protocol::collections::CollectTree;
@@ -58,8 +59,7 @@ pub(crate) struct Heartbeat {
     /// Lower values are preferred.
     pub priority: i32,
     pub timeout: Duration,
-    /// It has yet to copy compacted messages that are older than its log.
-    pub lacks_compacted: bool,
+    pub missing: Missing,
     /// `None` from a RocketMQ broker.
     pub report: Option<ReplicaReport>,
     pub condition: Condition,

@@ -3,7 +3,7 @@
 //! A log can lack its end: the member is [filling](crate::Replica::is_filling), and `election` does not rely on it. Or
 //! it can lack older records, which this module describes. Such a member still counts in elections, but it does not
 //! serve as master while another member has those records. The same holds for one that
-//! [lacks compacted messages](crate::Host::lacks_compacted).
+//! [lacks what outlasts the log](crate::unstable::Missing::limits_service).
 
 use std::time::Duration;
 

@@ -20,6 +20,7 @@ mod dledger;
 mod elector;
 mod error;
 mod host;
+mod missing;
 mod network;
 mod observed;
 mod refill;

@@ -23,6 +23,7 @@ mod fetcher;
 mod frames;
 mod hello;
 mod master;
+mod missing;
 mod options;
 mod port;
 mod rate;

@@ -1,8 +1,10 @@
 //! For RaptorMQ's own crates. Any release may change this module.
 
+pub use raptormq_controller::unstable::Missing;
 use ring::hmac;
 
 use crate::Slaves;
+pub use crate::missing::missing_in;
 use crate::secret::Secret;
 
 /// The length of a [`sign`]ature.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use raptormq_config::TERMINAL;
+use raptormq_controller::unstable::Missing;
 use raptormq_controller::{Condition, Guidance, ReplicaReport};
 use raptormq_protocol::body::EpochEntryCache;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
@@ -46,15 +47,17 @@ impl Controller {
         check_names(fields.cluster_name, fields.broker_name)?;
         check_text("brokerAddr", fields.broker_addr)?;
         let timeout = |ms: i64| Duration::from_millis(ms.clamp(TIMEOUT_MS.0, TIMEOUT_MS.1).unsigned_abs());
+        let report = report(request)?;
+        let condition = if request.body.is_empty() { Condition::default() } else { from_json(&request.body)? };
         let heartbeat = Heartbeat {
             epoch: fields.epoch.unwrap_or(0).max(0),
             max_offset: fields.max_offset.unwrap_or(0).max(0),
             confirm_offset: fields.confirm_offset.unwrap_or(0),
             priority: fields.election_priority.unwrap_or(i32::MAX),
             timeout: fields.heartbeat_timeout_mills.map_or(DEFAULT_TIMEOUT, timeout),
-            lacks_compacted: request.fields.get(ReplicaReport::LACKS_COMPACTED_FIELD) == Some("true"),
-            report: report(request)?,
-            condition: if request.body.is_empty() { Condition::default() } else { from_json(&request.body)? },
+            missing: Missing::of_heartbeat(request, &condition),
+            report,
+            condition,
         };
         let set_epoch = heartbeat.mastership().map_or(0, |mastership| mastership.sync_state_set_epoch);
         if heartbeat.highest_epoch().max(set_epoch) >= EPOCH_MAX {

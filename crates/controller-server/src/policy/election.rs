@@ -4,13 +4,14 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use raptormq_controller::unstable::Missing;
 use raptormq_controller::{Epoch, Space};
 use raptormq_protocol::body::ElectionCause;
 use raptormq_protocol::collections::CollectTree;
 
 use super::eligibility::{
-    are_holders_lost, before_unused_epoch, best, candidates, fullest, has_restarted, holders, is_willing,
-    lacks_outside_state, ready, space, voters,
+    are_holders_lost, before_unused_epoch, best, candidates, fullest, has_restarted, holders, is_willing, ready, space,
+    voters,
 };
 use super::{Context, Decision, list, recovery, registry};
 use crate::liveness::{Heartbeat, Presence, View};
@@ -108,7 +109,7 @@ pub(crate) fn hand_over(
     let candidates = candidates(group, view).filter(|(id, heartbeat)| {
         // Two brokers with full disks must not pass the role back and forth.
         let is_last_resort = is_urgent && !is_leaving(heartbeat) && !heartbeat.condition.is_stalled;
-        let would_lose = lacks_outside_state(heartbeat) || keeps_records && would_skip(heartbeat);
+        let would_lose = heartbeat.missing.prevents_election() || keeps_records && heartbeat.missing.skips_messages();
         let is_able = (is_willing(heartbeat) || is_last_resort) && !would_lose;
         let is_suitable = is_able || cause == ElectionCause::Operator;
         Some(*id) != group.master && successor.is_none_or(|successor| successor == *id) && is_suitable
@@ -132,7 +133,7 @@ pub(crate) fn designate(group: &Group, view: &View<'_>, context: Context, id: Br
     if group.master == Some(id) && !has_resigned(group, heartbeat) {
         return Ok(Decision::Keep);
     }
-    if heartbeat.condition.lacks_master_state && !context.allows_unclean {
+    if heartbeat.missing.includes(Missing::MASTER_STATE) && !context.allows_unclean {
         return Err(missing_master_state(id));
     }
     if group.master_epoch == 0 && !context.allows_unclean {
@@ -279,7 +280,7 @@ fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: Elect
     let may_be_running = holders.iter().any(|id| view.presence(*id) == Presence::Unknown);
     match best(group, ready(group, view)) {
         // A store that was opened again may be an older copy, which only another member's log would show.
-        Some((_, it)) if may_be_running && (it.condition.is_incomplete || has_restarted(it)) => {
+        Some((_, it)) if may_be_running && (it.missing.favors_another() || has_restarted(it)) => {
             return Ok(Decision::Keep);
         }
         Some((id, it)) if awaits_complete_member(group, view, context, it) => {
@@ -305,15 +306,18 @@ fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: Elect
     }
     let Some(fullest) = fullest(voters(view)) else { return Ok(Decision::Keep) };
     let crashed = crashed_holders(group, view).next().map(|(id, _)| id);
-    if let Some((id, _)) = voters(view).find(|(id, it)| holders.contains(id) && it.condition.lacks_bucket_url) {
+    if let Some((id, _)) =
+        voters(view).find(|(id, it)| holders.contains(id) && it.missing.includes(Missing::BUCKET_URL))
+    {
         Err(format!(
             "broker {id} is not elected, because it has no tieredStoreUrl, and consumers would skip the messages that \
              are only in the bucket; restart it with the last master's URL, or with tieredStorageLevel=DISABLE to give \
              up those messages"
         ))
-    } else if let Some((id, _)) = voters(view).find(|(id, it)| holders.contains(id) && it.condition.lacks_master_state)
+    } else if let Some((id, _)) =
+        voters(view).find(|(id, it)| holders.contains(id) && it.missing.includes(Missing::MASTER_STATE))
     {
-        match crashed_holders(group, view).find(|(_, it)| !it.condition.lacks_master_state) {
+        match crashed_holders(group, view).find(|(_, it)| !it.missing.includes(Missing::MASTER_STATE)) {
             // Its import may have appended records, so the length of its log does not prove that it has lost none.
             Some((crashed, _)) => Err(format!(
                 "broker {id} lacks what its RocketMQ master kept in RocksDB, and broker {crashed} has crashed or was \
@@ -359,11 +363,7 @@ fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: Elect
 fn awaits_complete_member(group: &Group, view: &View<'_>, context: Context, successor: &Heartbeat) -> bool {
     let is_early = group.master.is_some() || context.epoch_age < COMPLETE_MEMBER_WAIT;
     let is_awaited = |id: &BrokerId| view.is_dead(*id) && (is_early || !is_short_of_space(view, *id));
-    would_skip(successor) && !context.allows_unclean && holders(group).iter().any(is_awaited)
-}
-
-fn would_skip(successor: &Heartbeat) -> bool {
-    successor.condition.is_incomplete && !successor.condition.keeps_less
+    successor.missing.skips_messages() && !context.allows_unclean && holders(group).iter().any(is_awaited)
 }
 
 /// According to its last heartbeat, even if it is dead.
@@ -392,7 +392,8 @@ fn last_resort(group: &Group, view: &View<'_>, context: Context) -> Option<Broke
     let are_all_here = group.replicas.keys().all(|id| view.alive(*id).is_some() || view.is_learner(*id));
     let winner = fullest_of_group(group, view)?;
     let is_due = are_holders_lost(group, view) && (are_all_here || waited >= STRAGGLER_WAIT);
-    let heartbeat = view.alive(winner).filter(|it| !lacks_outside_state(it) || !holders(group).contains(&winner))?;
+    let heartbeat =
+        view.alive(winner).filter(|it| !it.missing.prevents_election() || !holders(group).contains(&winner))?;
     (is_due && is_able(&(winner, heartbeat)) && fuller_learner(group, view).is_none()).then_some(winner)
 }
 

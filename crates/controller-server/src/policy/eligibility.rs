@@ -40,7 +40,7 @@ pub(super) fn candidates<'a>(group: &Group, view: &View<'a>) -> impl Iterator<It
 /// for it alone.
 pub(super) fn ready<'a>(group: &Group, view: &View<'a>) -> impl Iterator<Item = Live<'a>> {
     candidates(group, view).filter(|(id, heartbeat)| {
-        !view.replicas[id].is_overdue && !heartbeat.condition.is_stalled && !lacks_outside_state(heartbeat)
+        !view.replicas[id].is_overdue && !heartbeat.condition.is_stalled && !heartbeat.missing.prevents_election()
     })
 }
 
@@ -66,7 +66,7 @@ pub(super) fn best<'a>(group: &Group, candidates: impl Iterator<Item = Live<'a>>
         let may_be_copy = |other: &Heartbeat| has_restarted(other) && other.position() < heartbeat.position();
         let is_wanted = Some(id) != group.master
             || !heartbeat.is_of(group.master_boot) && candidates.iter().all(|(at, it)| *at == id || may_be_copy(it));
-        let ours = (is_willing(heartbeat), is_complete, !heartbeat.lacks_compacted, has_space, is_wanted);
+        let ours = (is_willing(heartbeat), is_complete, !heartbeat.missing.limits_service(), has_space, is_wanted);
         (ours, heartbeat.position(), Reverse((heartbeat.priority, id)))
     };
     candidates.iter().max_by_key(rank).copied()
@@ -95,11 +95,6 @@ pub(super) fn has_restarted(heartbeat: &Heartbeat) -> bool {
 
 pub(super) fn may_have_lost_data(heartbeat: &Heartbeat) -> bool {
     heartbeat.condition.has_crashed || heartbeat.reports(|report| report.is_filling)
-}
-
-/// Whether its master has something that replication does not carry.
-pub(super) fn lacks_outside_state(heartbeat: &Heartbeat) -> bool {
-    heartbeat.condition.lacks_bucket_url || heartbeat.condition.lacks_master_state
 }
 
 pub(super) fn is_willing(heartbeat: &Heartbeat) -> bool {

@@ -21,10 +21,9 @@ pub(crate) fn successor(group: &Group, view: &View<'_>) -> Option<(BrokerId, Dur
     };
     let has_more = |other: &Heartbeat| lacks_records_of(master, other);
     let keeps_more = |other: &Heartbeat| {
-        // Before 0.4.0, a broker reports neither this minimum nor that it lacks compacted messages.
-        let reports_lacks = other.condition.sync_state_size_min > 0;
-        let has_reason = space(master) == Some(Space::Exhausted) || master.lacks_compacted && reports_lacks;
-        has_reason && !lacks_records_of(other, master) && !other.lacks_compacted
+        let serves_more = master.missing.limits_service() && other.missing.allows_full_service();
+        let has_reason = space(master) == Some(Space::Exhausted) || serves_more;
+        has_reason && !lacks_records_of(other, master) && !other.missing.limits_service()
     };
     let with_space = choose(&|other| space(other) == Some(Space::Enough) && (has_more(other) || keeps_more(other)));
     with_space.map(|id| (id, SETTLING_DELAY)).or_else(|| Some((choose(&has_more)?, Coverage::LOW_SPACE_DELAY)))
@@ -35,7 +34,7 @@ pub(crate) fn guidance(group: &Group, view: &View<'_>) -> Guidance {
     let mut guidance = Guidance::default();
     let Some((master_id, master)) = live_master(group, view) else { return guidance };
     guidance.source = coverage(master).filter(Coverage::is_intact);
-    let is_best = !master.lacks_compacted && !voters(view).any(|(_, other)| lacks_records_of(master, other));
+    let is_best = !master.missing.limits_service() && !voters(view).any(|(_, other)| lacks_records_of(master, other));
     let is_quiet = is_willing(master) && !voters(view).any(|(_, other)| may_have_lost_data(other));
     let is_dispensable = |id: &BrokerId| {
         let staying = ready(group, view).filter(|(other, it)| other != id && is_willing(it));

@@ -160,7 +160,7 @@ impl Agent {
     /// Whether the broker lacks unexpired records that its master has.
     #[doc(hidden)]
     pub fn is_incomplete(&self) -> bool {
-        self.0.view.read(|view| view.condition.is_incomplete)
+        self.0.view.read(|view| view.missing().favors_another())
     }
 
     /// Whether its last request to the controllers has failed.

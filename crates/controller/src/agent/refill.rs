@@ -21,7 +21,7 @@ impl refill::Slave for Node {
     }
 
     fn source(view: &View) -> Option<Coverage> {
-        view.better_log().filter(|_| view.condition.is_incomplete && !view.replica.is_filling)
+        view.better_log().filter(|_| view.missing().favors_another() && !view.replica.is_filling)
     }
 
     fn announce(&self, wants_refill: bool) {

@@ -20,6 +20,7 @@ use super::Node;
 use super::identity::Application;
 use super::leader::{Links, Metadata, Status};
 use super::view::{GroupState, Master, SetChange, Vendor};
+use crate::missing::Missing;
 use crate::{Condition, Epoch, Guidance, MemberId, ReplicaReport, SyncState};
 
 /// As in RocketMQ.
@@ -305,12 +306,9 @@ pub(super) fn heartbeat(node: &Node) -> (Request, (ReplicaReport, Condition)) {
         election_priority: Some(options.election_priority),
     };
     let body = body(&Reports { report: ReplicaReport { coverage, ..report.clone() }, condition });
-    let mut request = Request::new(RequestCode::BROKER_HEARTBEAT).header(&header).body(body);
-    // Read last, because it is set before the host stops filling.
-    if node.host.lacks_compacted() {
-        request = request.field(ReplicaReport::LACKS_COMPACTED_FIELD, "true");
-    }
-    (request, (report, condition))
+    let request = Request::new(RequestCode::BROKER_HEARTBEAT).header(&header).body(body);
+    let missing = Missing::of_host(&*node.host, &condition);
+    (missing.write_header(request), (report, condition))
 }
 
 /// Whether the broker at `address` has taken the master role: only a master tells its replication address.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::AgentOptions;
 use super::identity::Identity;
 use super::problem::Problem;
+use crate::missing::Missing;
 use crate::{Condition, Coverage, Epoch, Guidance, Mastership, MemberId, Replica, ReplicaReport, Role, SyncState};
 
 /// Whose controllers a broker runs under. RocketMQ's do not read the [`ReplicaReport`], so the broker itself must keep
@@ -183,14 +184,25 @@ impl View {
         }
         // Only a new response makes it incomplete, because the master may have deleted the same files since the last.
         let lacks = |(own, source): (Coverage, Coverage)| own.lacks_records_of(&source);
-        self.condition.is_incomplete &= coverage.zip(self.group.guidance.source).is_none_or(lacks);
+        if !coverage.zip(self.group.guidance.source).is_none_or(lacks) {
+            self.set_lacks_older(false);
+        }
     }
 
-    fn with_own_fields(&self, condition: Condition) -> Condition {
-        let Condition { is_incomplete, wants_refill, .. } = self.condition;
+    pub(super) fn missing(&self) -> Missing {
+        Missing::of_condition(&self.condition)
+    }
+
+    fn set_lacks_older(&mut self, lacks_older: bool) {
+        self.missing().with(Missing::OLDER_MESSAGES, lacks_older).write_condition(&mut self.condition);
+    }
+
+    fn with_own_fields(&self, mut condition: Condition) -> Condition {
+        let missing = Missing::of_condition(&condition).with(Missing::OLDER_MESSAGES, self.missing().favors_another());
+        missing.write_condition(&mut condition);
         // Without a fence it can take no role, and so must not be elected.
         let is_stalled = condition.is_stalled || self.fence_error.is_some();
-        Condition { is_stalled, is_incomplete, wants_refill, ..condition }
+        Condition { is_stalled, wants_refill: self.condition.wants_refill, ..condition }
     }
 
     /// The master's log, if this slave lacks records of it.
@@ -299,9 +311,9 @@ impl View {
             self.promised_size_min = 0;
         }
         if self.is_elected(state) {
-            self.condition.is_incomplete = false;
+            self.set_lacks_older(false);
         } else if let Some((own, source)) = self.coverage.zip(state.guidance.source) {
-            self.condition.is_incomplete = own.lacks_records_of(&source);
+            self.set_lacks_older(own.lacks_records_of(&source));
         }
     }
 

@@ -10,6 +10,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::missing::Missing;
 use crate::{Epoch, Group, MemberId, Position};
 
 /// One run of a member. What it reported about its log may no longer be true after a restart.
@@ -61,9 +62,8 @@ pub(crate) struct Ballot {
     pub is_unverified: bool,
     /// Whether it can be master, and has not resigned in the current epoch.
     pub is_willing: bool,
-    /// See [`Status::is_incomplete`](crate::dledger::view::Status::is_incomplete).
-    #[serde(default)]
-    pub is_incomplete: bool,
+    #[serde(flatten, with = "crate::missing::status")]
+    pub missing: Missing,
     /// Whether its disk is so full that it deletes unexpired files.
     #[serde(default)]
     pub is_out_of_space: bool,
@@ -78,7 +78,7 @@ pub(crate) struct Ballot {
 impl Ballot {
     /// A greater value makes a better master, regardless of where the logs end.
     fn fitness(&self) -> (bool, bool, bool) {
-        (self.is_willing, !self.is_incomplete, !self.is_out_of_space)
+        (self.is_willing, !self.missing.favors_another(), !self.is_out_of_space)
     }
 
     /// Whether this member meets every criterion for a master, so that no other can be a better choice.
@@ -136,7 +136,7 @@ mod tests {
             has_crashed: false,
             is_unverified: false,
             is_willing: true,
-            is_incomplete: false,
+            missing: Missing::NOTHING,
             is_out_of_space: false,
             is_unlisted: false,
             is_preferred: id == 2,
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn an_incomplete_member_is_chosen_only_when_it_may_have_the_last_copy() {
-        let incomplete = Ballot { is_incomplete: true, ..ballot(2, 1, 900) };
+        let incomplete = Ballot { missing: Missing::OLDER_MESSAGES, ..ballot(2, 1, 900) };
         let out_of_space = Ballot { is_out_of_space: true, ..ballot(0, 1, 900) };
         assert_eq!(chosen(&[incomplete.clone(), out_of_space.clone()]), Some(0));
         assert_eq!(chosen(&[incomplete.clone(), out_of_space, ballot(1, 1, 900)]), Some(1));

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::dledger::consensus::LogEnd;
 use crate::dledger::election::{Election, Process};
+use crate::missing::Missing;
 use crate::{Coverage, Epoch, Group, MemberId, Position, Role, Space};
 
 /// The heartbeat interval. Timeouts count ticks, so a member that was paused itself does not suspect the others.
@@ -66,12 +67,9 @@ pub(crate) struct Status {
     /// `None` from an earlier release.
     #[serde(default)]
     pub coverage: Option<Coverage>,
-    /// See [`Host::lacks_compacted`](crate::Host::lacks_compacted).
-    #[serde(default)]
-    pub lacks_compacted: bool,
-    /// Whether it [is less complete](Status::is_less_complete_than) than a member that could be master.
-    #[serde(default)]
-    pub is_incomplete: bool,
+    /// Includes older messages if it [is less complete](Status::is_less_complete_than) than a possible master.
+    #[serde(flatten, with = "crate::missing::status")]
+    pub missing: Missing,
     /// See [`Member::set_unlisted`](crate::Member::set_unlisted).
     #[serde(default)]
     pub is_unlisted: bool,
@@ -103,8 +101,8 @@ impl Status {
     /// Whether the other member has records or compacted messages that this one lacks. Never true in both directions: the
     /// log counts first, because a master can copy compacted messages from its slaves.
     pub(crate) fn is_less_complete_than(&self, other: &Status) -> bool {
-        let has_compacted = !other.lacks_compacted && !other.is_filling;
-        self.lacks_records_of(other) || self.lacks_compacted && has_compacted && !other.lacks_records_of(self)
+        let serves_more = self.missing.limits_service() && other.missing.allows_full_service() && !other.is_filling;
+        self.lacks_records_of(other) || serves_more && !other.lacks_records_of(self)
     }
 
     pub(crate) fn space(&self) -> Option<Space> {
@@ -245,8 +243,8 @@ impl View {
         self.me.fence = self.me.fence.max(self.fenced).max(self.me.epoch());
         self.me.has_majority = self.voters().count() >= self.majority;
         self.me.wants_election = self.is_epoch_over() || self.unusable_ticks >= self.failure_ticks;
-        let is_incomplete = self.more_complete().next().is_some();
-        self.me.is_incomplete = is_incomplete;
+        let lacks_older = self.more_complete().next().is_some();
+        self.me.missing = self.me.missing.with(Missing::OLDER_MESSAGES, lacks_older);
         // Learning of an election is not enough: the first attempt may only commit an earlier one.
         if !self.me.wants_election {
             self.forced_until = 0;
@@ -254,7 +252,7 @@ impl View {
         self.me.forces_election = self.ticks < self.forced_until;
         self.me.is_designated = self.ticks < self.designated_until;
         self.me.is_preferred = (self.is_named_preferred || self.me.is_designated)
-            && !is_incomplete
+            && !lacks_older
             && !self.me.is_unlisted
             && self.me.space() != Some(Space::Exhausted)
             && self.stalled_at.is_none_or(|at| self.ticks >= at + STALL_PENALTY_TICKS);
@@ -394,7 +392,7 @@ impl View {
         if master == self.me.process {
             let is_handing_over = self.handing_over == epoch || self.me.resigned == epoch || self.is_closing();
             // Consumers would skip the records that it lacks, so it only replicates the end of its log to a successor.
-            let is_interim = self.me.is_incomplete && self.opened < epoch;
+            let is_interim = self.me.missing.favors_another() && self.opened < epoch;
             return Some(Role::Master {
                 epoch,
                 is_accepting: self.me.has_majority && !is_handing_over && !is_interim,

@@ -24,6 +24,7 @@ use self::master::SetMaster;
 use crate::epoch::StreamEnd;
 use crate::epoch::member::{self, MemberHost, Mode, Upstream};
 use crate::epoch::slave::Start;
+use crate::missing::missing_for_controllers;
 use crate::options::Intervals;
 use crate::port::{self, Port};
 use crate::slave::{CONNECT_TIMEOUT, Disconnect};
@@ -211,12 +212,8 @@ impl<H: ControlledHost> Mode<H> for Controlled<H> {
         condition.sync_state_size_min = self.host.sync_state_size_min();
         condition.earlier_majority = self.host.earlier_majority();
         condition.missed_epoch = *self.missed_epoch.lock();
-        condition.lacks_bucket_url = self.host.lacks_bucket_url();
-        condition.lacks_master_state = self.host.lacks_master_state();
         condition.is_copy = self.host.store().is_copy();
-        condition.keeps_less = !self.copies_whole_log()
-            || self.host.store().coverage().is_some_and(|own| own.lacks_only_expired)
-            || self.host.has_deleted_only_consumed();
+        missing_for_controllers(&*self.host, &self.options).write_condition(&mut condition);
         condition
     }
 

@@ -20,6 +20,7 @@ use super::StreamEnd;
 use super::slave::Start;
 use super::stall::{Health, Stalls};
 use crate::Host;
+use crate::missing::missing_at;
 
 /// The delay before a reconnect.
 const BACKOFF: Backoff = Backoff { min: Duration::from_millis(4), max: Duration::from_millis(500) };
@@ -270,7 +271,7 @@ impl<H: MemberHost, M: Mode<H>> raptormq_controller::Host for Log<H, M> {
     }
 
     fn lacks_compacted(&self) -> bool {
-        self.host.store().awaits_topics() || self.host.lacks_archive()
+        missing_at(&*self.host).limits_service()
     }
 
     fn can_refill(&self, from: i64) -> bool {

@@ -152,8 +152,7 @@ fn a_master_that_several_slaves_miss_is_replaced_but_not_its_successor_at_once()
 #[test]
 fn an_incomplete_member_waits_for_one_that_may_be_running_and_hands_back() {
     let mut leader = Leader::new(&[1, 2, 3]);
-    leader
-        .hear(2, Heartbeat { condition: with(|it| it.is_incomplete = true).condition, ..covering(50, Space::Enough) });
+    leader.hear(2, Heartbeat { missing: Missing::OLDER_MESSAGES, ..covering(50, Space::Enough) });
     leader.kill(1);
     assert_eq!(leader.roles().0, Some(1));
     leader.pass(Duration::from_secs(1001));
@@ -167,16 +166,14 @@ fn an_incomplete_member_waits_for_one_that_may_be_running_and_hands_back() {
 
 #[test]
 fn a_master_that_lacks_compacted_messages_hands_over_only_to_a_member_that_would_keep_the_role() {
-    let condition = with(|it| it.sync_state_size_min = 1).condition;
-    let current = |start, space| Heartbeat { condition, ..covering(start, space) };
-    let lacking = || Heartbeat { lacks_compacted: true, ..current(0, Space::Enough) };
-    let of_0_3_0 = Heartbeat { condition: Default::default(), ..covering(0, Space::Enough) };
+    let lacking = || Heartbeat { missing: Missing::COMPACTED_TOPICS, ..covering(0, Space::Enough) };
+    let of_0_3_0 = Heartbeat { missing: Missing::UNREPORTED, ..covering(0, Space::Enough) };
     for (other, successor) in [
-        (current(0, Space::Enough), Some(2)),
+        (covering(0, Space::Enough), Some(2)),
         (lacking(), None),
         (of_0_3_0, None),
-        (current(50, Space::Enough), None),
-        (current(0, Space::Low), None),
+        (covering(50, Space::Enough), None),
+        (covering(0, Space::Low), None),
     ] {
         let mut leader = Leader::running(&[1, 2]);
         leader.hear(1, lacking());

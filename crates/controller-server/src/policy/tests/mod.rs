@@ -5,6 +5,7 @@ mod eligible;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use raptormq_controller::unstable::Missing;
 use raptormq_controller::{Coverage, Mastership, ReplicaReport, Space};
 use raptormq_protocol::body::{BrokerGroupStatus, ReplicaStatus, SyncStateSet};
 use tokio::time::Instant;
@@ -216,7 +217,7 @@ fn a_member_that_has_deleted_unexpired_records_loses_to_one_that_has_them() {
 #[test]
 fn a_member_that_lacks_compacted_messages_is_elected_last() {
     let mut leader = Leader::running(&[1, 2, 3]);
-    leader.hear(2, Heartbeat { lacks_compacted: true, max_offset: 200, ..ours(|_| {}) });
+    leader.hear(2, Heartbeat { missing: Missing::COMPACTED_TOPICS, max_offset: 200, ..ours(|_| {}) });
     leader.kill(1);
     assert_eq!(leader.roles(), (Some(3), 6, vec![2, 3]));
     leader.kill(3);

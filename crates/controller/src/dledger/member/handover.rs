@@ -57,7 +57,7 @@ async fn hand_over(node: &Node, epoch: Epoch) {
 /// lets a more complete member copy those records. Returns whether one has copied them; if not, this member serves as
 /// master after all.
 async fn pass_on_as_interim(node: &Node, epoch: Epoch) -> bool {
-    node.shared.view.until(|view| view.me.is_incomplete).await;
+    node.shared.view.until(|view| view.me.missing.favors_another()).await;
     tracing::info!(epoch, "elected without some unexpired records; only replicating the end of the log to a successor");
     let (mut positions, mut progress_at) = (Positions::new(), Instant::now());
     while progress_at.elapsed() < INTERIM_TIMEOUT {
@@ -87,7 +87,7 @@ async fn drain_to_better(node: &Node, epoch: Epoch) {
     let (mut complete_at, mut listed_at) = (Instant::now(), Instant::now());
     loop {
         sleep(CHECK_PERIOD).await;
-        if node.shared.view.read(|view| !view.me.is_incomplete) {
+        if node.shared.view.read(|view| !view.me.missing.favors_another()) {
             complete_at = Instant::now();
         }
         let listed = node.shared.view.read(listed_instead);
@@ -117,7 +117,8 @@ fn better(group: &Group, view: &View, incomplete_for: Duration) -> Option<(Vec<M
     let has_more = |other: &Status| {
         me.is_less_complete_than(other) && (has_space(other) || incomplete_for >= Coverage::LOW_SPACE_DELAY)
     };
-    let keeps_more = |other: &Status| me.space() == Some(Space::Exhausted) && has_space(other) && !other.is_incomplete;
+    let keeps_more =
+        |other: &Status| me.space() == Some(Space::Exhausted) && has_space(other) && !other.missing.favors_another();
     // Members whose files disagree would pass the role back and forth.
     let is_preferred = |other: &Status| {
         !group.preferred.contains(&group.me) && group.preferred.contains(&other.process.id) && other.is_preferred
@@ -134,7 +135,9 @@ fn better(group: &Group, view: &View, incomplete_for: Duration) -> Option<(Vec<M
 /// If clients cannot find this master: the members that they can find, and that would not hand the role back.
 fn listed_instead(view: &View) -> Vec<MemberId> {
     let would_stay = |other: &Status| {
-        !other.is_incomplete && !other.is_less_complete_than(&view.me) && other.space() != Some(Space::Exhausted)
+        !other.missing.favors_another()
+            && !other.is_less_complete_than(&view.me)
+            && other.space() != Some(Space::Exhausted)
     };
     ids(successors(view).filter(|other| view.me.is_unlisted && !other.is_unlisted && would_stay(other)))
 }

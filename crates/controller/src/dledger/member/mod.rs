@@ -31,6 +31,7 @@ use crate::dledger::election::{Ballot, Process};
 use crate::dledger::peer::hello::Purpose;
 use crate::dledger::state::{PersistentState, Persister};
 use crate::dledger::view::{Status, TICK, View};
+use crate::missing::Missing;
 use crate::observed::Observed;
 use crate::{
     BoxFuture, Connection, Disk, Elector, Epoch, Group, Host, Listener, MemberId, Network, Options, Position, Role,
@@ -265,18 +266,18 @@ impl Node {
     fn refresh(&self, change: impl FnOnce(&mut View)) {
         // The order of these reads matters: a host is marked as filling before it drops its log, so the coverage of the
         // new copy never looks complete.
-        let (coverage, has_crashed) = (self.host.coverage(), self.host.condition().has_crashed);
+        let coverage = self.host.coverage();
+        let condition = self.host.condition();
         let (replica, failure) = (self.host.replica(), self.shared.persister.failure());
-        // Read last, because it is set before the host stops filling.
-        let lacks_compacted = self.host.lacks_compacted();
+        let missing = Missing::of_host(&*self.host, &condition);
         let raft = self.shared.persister.with(|saved| saved.raft.end());
         self.shared.change(|view| {
             view.me.raft = raft;
             view.me.fence = view.me.fence.max(replica.fence);
             view.me.coverage = coverage;
-            view.me.lacks_compacted = lacks_compacted;
+            view.me.missing = missing;
             view.me.is_filling = replica.is_filling;
-            view.me.has_crashed = has_crashed && !replica.is_filling;
+            view.me.has_crashed = condition.has_crashed && !replica.is_filling;
             view.is_new &= replica.is_filling;
             view.me.is_writable = replica.is_writable && failure.is_none();
             change(view);
@@ -298,7 +299,7 @@ impl Node {
             has_crashed: has_crashed && !replica.is_filling,
             is_unverified: *is_new && replica.is_filling,
             is_willing: me.is_willing(),
-            is_incomplete: me.is_incomplete,
+            missing: me.missing,
             is_out_of_space: me.space() == Some(Space::Exhausted),
             is_unlisted: me.is_unlisted,
             is_preferred: me.is_preferred,

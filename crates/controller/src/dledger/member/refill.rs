@@ -23,7 +23,7 @@ impl refill::Slave for Node {
 
     fn source(view: &View) -> Option<Coverage> {
         let master = view.master().filter(|_| matches!(view.role, Role::Slave { .. }) && !view.me.is_filling)?;
-        let is_better = view.me.lacks_records_of(master) && !master.is_incomplete && !master.is_leaving;
+        let is_better = view.me.lacks_records_of(master) && !master.missing.favors_another() && !master.is_leaving;
         master.coverage.filter(|coverage| is_better && coverage.is_intact())
     }
 
