@@ -9,6 +9,7 @@ use raptormq_protocol::body::KVTable;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Client;
 use raptormq_store::PendingCounts;
+use raptormq_tier::Tier;
 use tokio::time::{Instant, sleep};
 
 use super::{Cluster, group_clients};
@@ -127,10 +128,16 @@ pub(super) async fn skip_deleted(cluster: &Cluster, client: &Client) {
         None => cluster.report_gap(start, "it continues there when it can read the bucket"),
         Some(_) => cluster.report_gap(
             start,
-            "the master's bucket is not known to have this slave's messages. Check tieredStoreUrl, or move this store \
-             away to copy the master's",
+            "the master's bucket is not known to have this slave's messages. Check tieredStoreUrl, or run `raptormq \
+             replicas resume`",
         ),
     }
+}
+
+/// Whether the master has found this slave's catalog to have its own log, up to this offset at least.
+pub(super) async fn has_master_verified(tier: &Tier, client: &Client, master: &str, log_offset: i64) -> bool {
+    let info = runtime_info(client, master).await;
+    field(&info, CATALOG_ID_FIELD) == tier.catalog_id() && field(&info, UPLOADED_OFFSET_FIELD) >= Some(log_offset)
 }
 
 /// Empty if the master does not respond.

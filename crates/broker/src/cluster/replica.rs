@@ -10,8 +10,8 @@ use raptormq_remoting::Client;
 use raptormq_replication::{Following, Host, Slaves};
 use raptormq_store::{Arrival, Store};
 
+use super::Cluster;
 use super::configured::follow;
-use super::{Cluster, bucket_slave};
 use crate::consume::long_polling;
 use crate::metadata::names::{METADATA_TOPIC, SYNC_QUEUE_ID};
 
@@ -56,9 +56,7 @@ impl Host for Replica {
     }
 
     async fn same_past(&self, _ha_address: &str) -> Result<(), String> {
-        follow::prepare_log(&self.cluster, &self.master_client).await?;
-        bucket_slave::skip_deleted(&self.cluster, &self.master_client).await;
-        Ok(())
+        follow::prepare_log(&self.cluster, &self.master_client).await
     }
 
     async fn resolve(&self, ha_address: &str) -> io::Result<Vec<SocketAddr>> {

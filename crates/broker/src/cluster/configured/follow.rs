@@ -1,16 +1,20 @@
 //! A slave with a configured role fits its log and its history to its master's, before it copies from there.
 
+use std::ops::Range;
+
 use raptormq_config::TERMINAL;
+use raptormq_protocol::names;
 use raptormq_remoting::Client;
 use raptormq_store::unstable::record_before;
+use raptormq_tier::Tier;
 
 use super::report::{Query, Report, Role};
 use super::rules::{self, Log, Tail};
 use super::survey::has_same_record;
 use super::{catch_up, saved};
-use crate::cluster::Cluster;
 use crate::cluster::log_comparison::compare_logs;
 use crate::cluster::role_change::clamp_offsets;
+use crate::cluster::{Cluster, bucket_slave};
 use crate::deferred::timer;
 use crate::metadata::persister::Table;
 
@@ -31,19 +35,25 @@ pub(in crate::cluster) async fn prepare_log(cluster: &Cluster, client: &Client) 
             Ok(_) => drop(cluster.configured.end_wait()),
             Err(difference) => drop(cluster.configured.must_wait(&diverged(difference), None)),
         }
-        return compared.map(drop);
+        compared?;
+        bucket_slave::skip_deleted(cluster, client).await;
+        return Ok(());
     };
     let own = Report::of(cluster);
     match compared {
         Err(difference) => give_up_tail(cluster, client, &address, &master, &difference).await?,
-        Ok(_) if (1..master.log_start).contains(&own.log_end()) && cluster.tiering.tier().is_none() => {
-            skip_deleted(cluster, &own, &master)?;
-        }
         // Before any record of a new term arrives. The copy of the tables repeats this, and reports a failure.
         Ok(is_same) if is_same || own.log_end() == 0 => {
             let _ = adopt_history(cluster, client, &address, &master, is_same).await;
         }
         Ok(_) => {}
+    }
+    let has_gap = || (1..master.log_start).contains(&cluster.core.store.log_max_offset());
+    if has_gap() {
+        bucket_slave::skip_deleted(cluster, client).await;
+    }
+    if has_gap() {
+        skip_deleted(cluster, &Report::of(cluster), &master)?;
     }
     cluster.configured.end_wait();
     Ok(())
@@ -110,7 +120,8 @@ async fn give_up_tail(
         let reason = format!("{difference}; {detail}");
         if cluster.configured.must_wait(&diverged(&reason), loss) { Err(reason) } else { Ok(()) }
     };
-    let Some(tail) = rules::tail(&own, master) else {
+    let corrected = without_bucket_copy(cluster, client, address, &own, master).await?;
+    let Some(tail) = rules::tail(&own, &corrected) else {
         return wait(&format!("their histories do not show where they part. {START_OVER}"), None);
     };
     if master.role == Role::IdleMaster && master.log_end() == tail.start {
@@ -145,7 +156,57 @@ async fn give_up_tail(
     adopt_history(cluster, client, address, master, true).await
 }
 
-/// Whether the records show the logs to part where the histories do, and none of the tail was uploaded.
+/// The master's report, as if its branch began at the first record that it lacks. Before its term, a master may have
+/// copied a part of this log from the bucket, which has no waiting messages.
+async fn without_bucket_copy(
+    cluster: &Cluster,
+    client: &Client,
+    address: &str,
+    own: &Report,
+    master: &Report,
+) -> Result<Report, String> {
+    let mut corrected = master.clone();
+    let Some(parting) = own.parting(master).filter(|_| cluster.tiering.tier().is_some()) else { return Ok(corrected) };
+    let shared_count = master.history.terms.len() - parting.other.terms.len();
+    let comparable = own.log_start.max(master.log_start)..parting.common.log_end;
+    if let Some(term) = corrected.history.terms.get_mut(shared_count)
+        && let Some(log_offset) = first_lacked(cluster, client, address, comparable).await?
+    {
+        term.start.log_end = log_offset;
+    }
+    Ok(corrected)
+}
+
+/// The first record in a range of the log that is not uploaded, and that the master lacks. It lacks all later ones too.
+async fn first_lacked(
+    cluster: &Cluster,
+    client: &Client,
+    address: &str,
+    log: Range<i64>,
+) -> Result<Option<i64>, String> {
+    let store = &cluster.core.store;
+    let mut first = None;
+    for queue in store.queues() {
+        if Tier::uploads(&queue.topic) || names::is_lmq(&queue.topic) {
+            continue;
+        }
+        let unreadable = |error| format!("cannot read the queue {queue:?}: {error}");
+        let mut offsets = store.offsets_in_log(&queue, 0, log.start..first.unwrap_or(log.end)).map_err(unreadable)?;
+        while !offsets.is_empty() {
+            let middle = offsets.start.midpoint(offsets.end);
+            if let Some(log_offset) = store.local_log_offset_of(&queue, middle).map_err(unreadable)?
+                && !has_same_record(cluster, client, address, log_offset).await?
+            {
+                (first, offsets.end) = (Some(log_offset), middle);
+            } else {
+                offsets.start = middle + 1;
+            }
+        }
+    }
+    Ok(first)
+}
+
+/// Whether the records show the logs to part where the histories do, and the master has what was uploaded of the tail.
 async fn is_confirmed(
     cluster: &Cluster,
     client: &Client,
@@ -154,9 +215,16 @@ async fn is_confirmed(
     tail: &Tail,
 ) -> Result<bool, String> {
     let Ok(before) = record_before(&cluster.core.store, tail.start) else { return Ok(false) };
-    Ok(cluster.tiering.tier().is_none_or(|tier| tier.status().uploaded_to <= tail.start)
-        && (before < master.log_start || has_same_record(cluster, client, address, before).await?)
-        && !has_same_record(cluster, client, address, tail.start).await?)
+    if before >= master.log_start && !has_same_record(cluster, client, address, before).await? {
+        return Ok(false);
+    }
+    if let Some(tier) = cluster.tiering.tier()
+        && let uploaded_to = tier.status().uploaded_to
+        && uploaded_to > tail.start
+    {
+        return Ok(bucket_slave::has_master_verified(tier, client, address, uploaded_to).await);
+    }
+    Ok(!has_same_record(cluster, client, address, tail.start).await?)
 }
 
 /// Begins the log again where the master's does, which is after its end.
@@ -166,7 +234,9 @@ fn skip_deleted(cluster: &Cluster, own: &Report, master: &Report) -> Result<(), 
         "this slave's commit log ends at offset {end}, but the master's begins at {start} and may never have had its \
          messages. Run `raptormq replicas resume` to delete them and follow"
     );
-    let is_dispensable = own.last_record_offset.is_none() || rules::has_expired(own, master);
+    // With a bucket, a master also deletes messages that have not expired.
+    let has_expired = cluster.tiering.tier().is_none() && rules::has_expired(own, master);
+    let is_dispensable = own.last_record_offset.is_none() || has_expired;
     if !is_dispensable && cluster.configured.must_wait(&reason, Some(LOG_LOSS)) {
         return Err(reason);
     }
