@@ -13,7 +13,7 @@ pub fn missing_in(store: &Store) -> Missing {
     let awaited = store.awaited_topics();
     let missing = Missing::NOTHING
         .with(Missing::COMPACTED_TOPICS, !awaited.topics.is_empty())
-        .with(Missing::TOPIC_LIST, awaited.is_open)
+        .with(Missing::QUEUE_ENDS, awaited.is_open)
         .with(Missing::LMQ_ENDS, awaited.lacks_lmq_ends)
         .with(Missing::LITE_BACKLOG, awaited.lacks_lite_backlog);
     // That is the only other reason for which a store waits, unless its copy has ended just now.

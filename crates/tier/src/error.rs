@@ -13,6 +13,22 @@ pub struct Error {
     pub kind: ErrorKind,
     message: String,
     is_full: bool,
+    loss: Option<Loss>,
+}
+
+/// What an operator can give up, so that a master continues despite an [`Error`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Loss {
+    /// The other master that holds the catalog.
+    Writer,
+    /// The segments from this log offset on.
+    Segments { from: i64 },
+    /// The archived messages of the queues that have restarted at offset 0.
+    RestartedQueues,
+    /// The other bucket, which the last master used.
+    MastersBucket,
+    /// The comparison with a catalog that cannot be read.
+    Comparison,
 }
 
 /// The class of an [`Error`].
@@ -39,7 +55,7 @@ pub enum ErrorKind {
 impl Error {
     /// An error with a complete message.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Error {
-        Error { kind, message: message.into(), is_full: false }
+        Error { kind, message: message.into(), is_full: false, loss: None }
     }
 
     /// Marks the error of a write for which the bucket has no space.
@@ -49,6 +65,19 @@ impl Error {
 
     pub(crate) fn is_full(&self) -> bool {
         self.is_full
+    }
+
+    pub(crate) fn with_loss(self, loss: Loss) -> Error {
+        Error { loss: Some(loss), ..self }
+    }
+
+    pub(crate) fn loss(&self) -> Option<Loss> {
+        self.loss
+    }
+
+    /// Whether it concerns one object, so that a retry would fail again.
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(self.kind, ErrorKind::Corrupt | ErrorKind::NotFound)
     }
 
     /// Whether it lasts until an operator acts, unlike an outage.

@@ -6,18 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raptormq_protocol::body::KVTable;
-use raptormq_protocol::code::RequestCode;
 use raptormq_tier::{Standing, Tier};
 use tokio::time::{Instant, timeout_at};
 
 use super::replica::Replica;
 use super::role_change::{NextRole, transition};
-use super::{Cluster, configured, group_clients};
+use super::{Cluster, configured};
 use crate::core::role::Admission;
 use crate::journal::handover;
-use crate::tables::peer;
-use crate::tiering::{CATALOG_ID_FIELD, UPLOADER_FIELD};
 
 /// How long sends are held. Clients time out after 3 s.
 const HOLD_MAX: Duration = Duration::from_millis(2500);
@@ -35,9 +31,6 @@ pub(super) async fn lead(replica: Arc<Replica>) {
         start_tier(cluster);
     }
     if compares_logs {
-        if has_running_original(&replica).await {
-            return;
-        }
         let is_follower = || core.lineage.snapshot(&core.store).is_follower;
         let was_follower = is_follower();
         if !configured::lead::prepare(&replica).await {
@@ -63,33 +56,6 @@ pub(super) async fn lead(replica: Arc<Replica>) {
         cluster.terms.end();
         cluster.tiering.tier().inspect(|tier| tier.end_appending());
     }
-}
-
-/// Whether this store was just restored from the bucket of a running master. If so, sends are rejected until the next
-/// start. It is probably a rehearsal, so the name servers may not list that master.
-async fn has_running_original(replica: &Replica) -> bool {
-    let (cluster, core) = (&replica.cluster, &*replica.cluster.core);
-    // A restore begins the log after the bucket's, with one record.
-    let is_restored =
-        core.store.last_record_offset().is_some_and(|last| last > 0 && last == core.store.log_min_offset());
-    let uploader = cluster.tiering.tier().and_then(Tier::uploader_address);
-    let Some(uploader) = uploader.filter(|_| is_restored && !core.settings().tier.read_only) else { return false };
-    let client = group_clients::group_client(cluster, &replica.client, false);
-    let catalog_id = cluster.tiering.tier().and_then(Tier::catalog_id).map(|id| id.to_string());
-    let is_uploading = |KVTable { table }| {
-        table.get(UPLOADER_FIELD).is_some_and(|it| it == "true") && table.get(CATALOG_ID_FIELD) == catalog_id.as_ref()
-    };
-    let reason = format!(
-        "this store was restored from a bucket to which the master at {uploader} is uploading; stop that master and restore again, or set \
-         tieredStoreReadOnly=true for a rehearsal"
-    );
-    let is_running =
-        peer::fetch(&client, &uploader, RequestCode::GET_BROKER_RUNTIME_INFO).await.is_ok_and(is_uploading);
-    if is_running {
-        core.role.reject_sends(reason);
-        cluster.registrar.is_replaced.store(true, Ordering::Release);
-    }
-    is_running
 }
 
 /// Starts the tier's thread, unless it runs.
@@ -163,11 +129,21 @@ async fn until_permitted(cluster: &Cluster) {
     }
     loop {
         let standing = tier.standing();
-        if tier.begin_appending() {
+        let may_append = tier.begin_appending();
+        leave_listing_to_original(cluster, tier);
+        if may_append {
             return;
         }
         admit(cluster, standing.as_ref());
         tier.standing_change(standing.as_ref()).await;
+    }
+}
+
+/// A copy must not replace its running original at the name servers either, not even while that restarts.
+fn leave_listing_to_original(cluster: &Cluster, tier: &Tier) {
+    let is_copy = cluster.elected.is_none() && raptormq_tier::unstable::has_running_original(tier);
+    if cluster.registrar.is_replaced.swap(is_copy, Ordering::AcqRel) != is_copy {
+        cluster.registrar.topics_changed();
     }
 }
 

@@ -1,6 +1,8 @@
 //! What a replica that has skipped a part of the log has yet to copy from its group, as an operator sees it.
 
-use std::{fmt, io};
+use std::io;
+
+use raptormq_replication::unstable::{Missing, missing_in};
 
 use super::Cluster;
 use crate::lite::backlog::has_parents;
@@ -9,46 +11,28 @@ pub(super) const REMEDY: &str =
     "start a broker of this group that has them; if none will return, run `raptormq replicas resume`";
 /// What [`give_up`] loses.
 pub(crate) const LOSS: &str =
-    "the older messages of compacted topics and lite topics. Their queues and the LMQs may use offsets again";
+    "the older messages of compacted topics and lite topics. Queues without newer messages may use offsets again";
 
-pub(crate) enum Missing {
-    CompactedTopics { count: usize, first: String },
-    LmqEnds,
-    LiteBacklog,
-}
+/// Each part of the [snapshot](super::snapshot), with its health check and its description.
+const PARTS: [(Missing, &str, &str); 4] = [
+    (Missing::COMPACTED_TOPICS, "compaction", "compacted topics that are not copied yet"),
+    (Missing::QUEUE_ENDS, "queues", "the ends of the queues are not copied yet"),
+    (Missing::LMQ_ENDS, "lmqs", "the ends of the LMQs are not copied yet"),
+    (Missing::LITE_BACKLOG, "liteTopics", "the backlog of the lite topics is not copied yet"),
+];
 
-impl Missing {
-    /// Does not block.
-    pub(crate) fn all(cluster: &Cluster) -> impl Iterator<Item = Missing> {
-        let awaited = cluster.core.store.awaited_topics();
-        let count = awaited.topics.len();
-        let parts = [
-            awaited.topics.into_keys().next().map(|first| Missing::CompactedTopics { count, first }),
-            awaited.lacks_lmq_ends.then_some(Missing::LmqEnds),
-            (awaited.lacks_lite_backlog && has_parents(&cluster.core)).then_some(Missing::LiteBacklog),
-        ];
-        parts.into_iter().flatten()
-    }
-
-    pub(crate) fn health_check(&self) -> &'static str {
-        match self {
-            Missing::CompactedTopics { .. } => "compaction",
-            Missing::LmqEnds => "lmqs",
-            Missing::LiteBacklog => "liteTopics",
+/// The health check and the reason for each part that is missing. Does not block.
+pub(crate) fn reasons(cluster: &Cluster) -> impl Iterator<Item = (&'static str, String)> {
+    let core = &*cluster.core;
+    let missing = missing_in(&core.store);
+    let is_needed = move |part| missing.includes(part) && (part != Missing::LITE_BACKLOG || has_parents(core));
+    PARTS.into_iter().filter(move |(part, ..)| is_needed(*part)).map(|(part, check, description)| {
+        let topics = core.store.awaited_topics().topics;
+        match topics.keys().next().filter(|_| part == Missing::COMPACTED_TOPICS) {
+            Some(first) => (check, format!("{description}: {}, such as {first}; {REMEDY}", topics.len())),
+            None => (check, format!("{description}; {REMEDY}")),
         }
-    }
-}
-
-impl fmt::Display for Missing {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Missing::CompactedTopics { count, first } => {
-                write!(f, "compacted topics that are not copied yet: {count}, such as {first}; {REMEDY}")
-            }
-            Missing::LmqEnds => write!(f, "the ends of the LMQs are not copied yet; {REMEDY}"),
-            Missing::LiteBacklog => write!(f, "the backlog of the lite topics is not copied yet; {REMEDY}"),
-        }
-    }
+    })
 }
 
 /// Stops waiting for all that is missing. Waits for the disk.
@@ -61,9 +45,5 @@ pub(crate) fn give_up(cluster: &Cluster) -> io::Result<()> {
     core.groups.for_each_lite(|group, _| lite.rescan(group));
     core.store.set_awaited_topics(awaited)?;
     // The store ignores this if the copier has changed the list meanwhile.
-    if core.store.awaited_topics() != before && Missing::all(cluster).next().is_some() {
-        give_up(cluster)
-    } else {
-        Ok(())
-    }
+    if core.store.awaited_topics() != before && reasons(cluster).next().is_some() { give_up(cluster) } else { Ok(()) }
 }

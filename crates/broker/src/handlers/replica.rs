@@ -6,6 +6,7 @@ use raptormq_config::TERMINAL;
 use raptormq_controller::unstable as dledger;
 use raptormq_protocol::header::FieldValue;
 use raptormq_remoting::Output;
+use raptormq_tier::unstable as tier;
 
 use super::call::{Call, Reply};
 use crate::access::record_access::SlaveComparison;
@@ -13,9 +14,8 @@ use crate::access::sender::Sender;
 use crate::base::failure::Failure;
 use crate::base::responses::{write_body, write_success};
 use crate::broker::Broker;
-use crate::cluster::Cluster;
 use crate::cluster::configured::report::Query;
-use crate::cluster::missing::{self, Missing};
+use crate::cluster::{Cluster, missing};
 use crate::core::role::Admission;
 
 const ELECTION_LOSS: &str =
@@ -35,10 +35,13 @@ pub(crate) fn state(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, F
     }))
 }
 
-/// RESUME_REPLICA (29032). The response has the fields `reason` if the broker waits, and `loss` if `force` ends that.
+/// RESUME_REPLICA (29032). The response has the fields `reason` if the broker waits, and `loss` if an operator can end
+/// that: by having the controllers elect `candidateId` if there is one, and otherwise with `force`.
 pub(crate) fn resume(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let Some((reason, remedy)) = wait_of(&broker.cluster) else { return Ok(call.success()) };
-    if let Some(Override { loss, apply }) = remedy.filter(|_| call.request.fields.get("force") == Some("true")) {
+    if let Remedy::Force { ref loss, apply } = remedy
+        && call.request.fields.get("force") == Some("true")
+    {
         tracing::warn!(target: TERMINAL, "an operator at {} has chosen to continue without {loss}", call.peer.peer_addr());
         return Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
             apply(&broker.cluster).map(|()| write_success).map_err(|error| Failure::system(error.to_string()))
@@ -46,40 +49,66 @@ pub(crate) fn resume(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
     }
     let write = |field: &mut dyn FnMut(&str, FieldValue<'_>)| {
         field("reason", FieldValue::Text(&reason));
-        remedy.inspect(|remedy| field("loss", FieldValue::Text(remedy.loss)));
+        match &remedy {
+            Remedy::None => {}
+            Remedy::Force { loss, .. } => field("loss", FieldValue::Text(loss)),
+            Remedy::Elect { broker_id } => {
+                field("loss", FieldValue::Text(ELECTION_LOSS));
+                field("candidateId", FieldValue::Text(&broker_id.to_string()));
+            }
+        }
     };
     Ok(call.success_fields_body(write, Vec::new()))
 }
 
 /// How an operator can end a wait.
-#[derive(Clone, Copy)]
-struct Override {
-    loss: &'static str,
-    apply: fn(&Cluster) -> io::Result<()>,
+enum Remedy {
+    None,
+    Force {
+        loss: String,
+        apply: Apply,
+    },
+    /// At the controllers, which check the operator's own account.
+    Elect {
+        broker_id: i64,
+    },
+}
+
+type Apply = fn(&Cluster) -> io::Result<()>;
+
+impl Remedy {
+    fn force(loss: Option<&str>, apply: Apply) -> Remedy {
+        loss.map_or(Remedy::None, |loss| Remedy::Force { loss: loss.to_owned(), apply })
+    }
 }
 
 /// The reason for the first thing that the broker waits for.
-fn wait_of(cluster: &Cluster) -> Option<(String, Option<Override>)> {
+fn wait_of(cluster: &Cluster) -> Option<(String, Remedy)> {
     let elected = cluster.elected.as_deref();
+    let of_bucket = cluster.tiering.tier().and_then(tier::wait);
+    let of_bucket = of_bucket.map(|wait| (wait.reason, Remedy::Force { loss: wait.loss, apply: force_bucket }));
     if let Some(wait) = cluster.configured.wait() {
-        Some((wait.reason, wait.loss.map(|loss| Override { loss, apply: force_role })))
+        Some((wait.reason, Remedy::force(wait.loss, force_role)))
     } else if let Admission::Closed(reason) = cluster.core.role.admission() {
-        Some((reason, None))
+        of_bucket.filter(|(cause, _)| *cause == reason).or(Some((reason, Remedy::None)))
     } else if let Some(member) = elected.and_then(|elected| elected.member.as_ref())
         && let Some(problem) = dledger::problem(member)
     {
-        Some((
-            problem,
-            dledger::awaits_absent_member(member).then_some(Override { loss: ELECTION_LOSS, apply: force_role }),
-        ))
+        let loss = dledger::awaits_absent_member(member).then_some(ELECTION_LOSS);
+        Some((problem, Remedy::force(loss, force_role)))
     } else if let Some(elected) = elected.filter(|elected| elected.master_addr().is_none()) {
-        Some((elected.why_no_master(), None))
+        let candidate = elected.elector.slave_id().filter(|_| elected.controlled.is_some());
+        Some((elected.why_no_master(), candidate.map_or(Remedy::None, |broker_id| Remedy::Elect { broker_id })))
+    } else if of_bucket.is_some() {
+        of_bucket
     } else {
-        Some((
-            Missing::all(cluster).next()?.to_string(),
-            Some(Override { loss: missing::LOSS, apply: missing::give_up }),
-        ))
+        Some((missing::reasons(cluster).next()?.1, Remedy::force(Some(missing::LOSS), missing::give_up)))
     }
+}
+
+fn force_bucket(cluster: &Cluster) -> io::Result<()> {
+    cluster.tiering.tier().into_iter().for_each(tier::end_wait);
+    Ok(())
 }
 
 fn force_role(cluster: &Cluster) -> io::Result<()> {

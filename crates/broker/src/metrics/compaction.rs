@@ -8,8 +8,8 @@ use raptormq_protocol::collections::CollectTree;
 use raptormq_store::Lack;
 
 use crate::broker::Broker;
+use crate::cluster::missing;
 use crate::cluster::compacted_ends::unknown_queues;
-use crate::cluster::missing::Missing;
 
 const SIZE: Metric = Metric::gauge("raptormq_compaction_size", "Size of a topic's compacted logs.").unit("bytes");
 const DIRTY: Metric =
@@ -87,8 +87,8 @@ pub(super) fn collect(broker: &Broker, out: &mut Snapshot) {
 }
 
 pub(super) fn check(broker: &Broker, health: &mut Health) {
-    for missing in Missing::all(&broker.cluster) {
-        health.note(missing.health_check(), Status::NotReady, missing.to_string());
+    for (check, reason) in missing::reasons(&broker.cluster) {
+        health.note(check, Status::NotReady, reason);
     }
     // The operator may be disabling them at one broker after the other, so this must not stop a rolling restart.
     if broker.core.store.has_disabled_lmqs() {

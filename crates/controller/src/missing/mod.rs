@@ -17,8 +17,8 @@ impl Missing {
     pub const NOTHING: Missing = Missing(0);
     /// The ends or the older messages of some compacted topics.
     pub const COMPACTED_TOPICS: Missing = Missing(1);
-    /// Which compacted topics the group has.
-    pub const TOPIC_LIST: Missing = Missing(1 << 1);
+    /// Where the queues ended at the start of its log, and which of them are compacted.
+    pub const QUEUE_ENDS: Missing = Missing(1 << 1);
     /// The ends of the LMQs that have no message in its log.
     pub const LMQ_ENDS: Missing = Missing(1 << 2);
     /// All LMQs, which its settings disable.
@@ -41,7 +41,7 @@ impl Missing {
     /// The parts that outlast the log's files. Heartbeats have one flag for all of them.
     const BEFORE_LOG: Missing = Missing(
         Self::COMPACTED_TOPICS.0
-            | Self::TOPIC_LIST.0
+            | Self::QUEUE_ENDS.0
             | Self::LMQ_ENDS.0
             | Self::DISABLED_LMQS.0
             | Self::LITE_BACKLOG.0

@@ -170,11 +170,32 @@ async fn an_operator_lets_a_dledger_majority_elect_without_an_absent_member() {
     for broker in &group.brokers {
         until("all have it", async || broker.peer().max_offset("T", 0).await > 0).await;
     }
-    group.brokers.iter_mut().for_each(Broker::stop);
+    // Member 2 is needed until the end, so that no master records its departure.
+    for number in [1, 2, 0] {
+        group.brokers[number].stop();
+    }
     std::fs::write(group.brokers[0].path("store/raptormq.boot"), "another-boot").unwrap();
     group.brokers[..2].iter_mut().for_each(Broker::start);
     group.resume(0, "a crash of the machine").await;
     group.brokers[0].acknowledges("second").await;
+}
+
+#[tokio::test]
+async fn an_operator_has_the_controllers_elect_a_replica_outside_the_sync_state_set() {
+    let controllers = Controllers::start(1).unwrap();
+    let keys = format!("enableControllerMode=true\ncontrollerAddr={}", controllers.addresses());
+    let mut group = Group::start(&[&keys, &keys]).await;
+    group.output(&["switch", "-b", &group.brokers[0].address]);
+    let [master, slave] = &mut group.brokers[..] else { unreachable!() };
+    slave.ready().await;
+    master.acknowledges("first").await;
+    slave.stop();
+    master.acknowledges("lost").await;
+    master.stop();
+    slave.start();
+    group.resume(1, "no master can be elected").await;
+    group.brokers[1].acknowledges("second").await;
+    group.brokers[1].serves(&["first", "second"]).await;
 }
 
 #[tokio::test]

@@ -4,8 +4,8 @@ use std::future::Future;
 
 use tokio::sync::watch;
 
-use super::Operation;
 use super::failure::Failure;
+use super::{Bucket, Operation};
 use crate::ErrorKind;
 
 /// What happens to a request.
@@ -101,6 +101,10 @@ impl Faults {
 
 impl State {
     fn next_fault(&mut self, operation: Operation, name: &str) -> Option<Fault> {
+        // A master polls that object in the background, which would make the numbers of its other requests random.
+        if name == Bucket::CLAIM && !self.is_outage {
+            return None;
+        }
         let number = self.request_count;
         self.request_count += 1;
         if self.is_outage {

@@ -8,6 +8,8 @@ use crate::Result;
 impl Bucket {
     /// The name of the object that the probes write.
     pub const PROBE: &str = "probe";
+    /// The name of the object with which a restored store tests whether a master still uses the bucket.
+    pub(crate) const CLAIM: &str = "claim";
 
     /// Proves that the server rejects the creation of an object that exists. One that ignores the condition would let
     /// two masters overwrite each other's catalog entries. Also proves the permission to delete, with an unused name.

@@ -52,7 +52,6 @@ pub enum Change {
         dropped: Vec<Run>,
     },
     /// Sets aside the segments after `to`, because the new master's log differs from them. Their objects are kept.
-    /// Only release 0.3.0 writes it if there are any.
     Rewind {
         /// The last point at which both logs agree. It must not be within a segment.
         to: Progress,

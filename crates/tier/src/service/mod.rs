@@ -4,7 +4,8 @@
 //! ([`agreement`]), and tells the store what it may read and delete ([`follower`]). A master also takes the catalog over
 //! ([`takeover`]), copies what its log lacks ([`overlap`], [`catch_up`]), and writes to it ([`master`]). The store's calls
 //! arrive in [`archive`], and the broker's questions in [`replica`]. What has expired follows from the [`retention`]
-//! and the bucket's [`clock`].
+//! and the bucket's [`clock`]. A restored store first tests for the [`presence`] of its original. An operator can [`resume`]
+//! a master that waits, which may [`rewind`] the catalog.
 
 mod agreement;
 mod archive;
@@ -15,9 +16,12 @@ mod follower;
 mod local;
 mod master;
 mod overlap;
+mod presence;
 mod replica;
 mod restored;
+mod resume;
 mod retention;
+mod rewind;
 mod shared;
 mod standing;
 mod status;
@@ -41,6 +45,7 @@ use self::archive::VerifiedArchive;
 use self::local::{Local, MissingDeletions};
 pub use self::master::segment_bytes;
 pub use self::replica::MissedQueue;
+pub use self::resume::Wait;
 pub use self::retention::Shortening;
 use self::shared::{Shared, Stop};
 pub use self::standing::Standing;

@@ -5,6 +5,7 @@
 //! without an object, and that segment is then given up. Version 0.3.0 reads both changes.
 
 use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::message::sys_flag;
 use raptormq_protocol::names::SELF_TEST_TOPIC;
 use raptormq_store::Store;
 
@@ -13,6 +14,15 @@ use crate::catalog::{Catalog, Change, Progress};
 use crate::segment::{Fingerprint, Run, Segment};
 use crate::write::is_uploaded;
 use crate::{Error, ErrorKind, Result, gap};
+
+/// Whether the log begins with the record of a restore, and the catalog does not continue into it yet.
+pub(super) fn is_new(session: &Session) -> bool {
+    let store = session.host.store();
+    let log_start = store.log_min_offset();
+    let is_of_restore = |first: RecordView<'_>| first.topic == SELF_TEST_TOPIC && sys_flag::is_queued(first.sys_flag);
+    session.shared.verified_to() < log_start
+        && store.local_record(log_start).is_ok_and(|record| RecordView::parse(&record).is_ok_and(is_of_restore))
+}
 
 /// Called before a master's first upload. Does nothing unless the gaps of its store are unrecorded.
 pub(super) fn record_gaps(session: &mut Session) -> Result<()> {

@@ -36,6 +36,8 @@ pub(super) struct Shared {
     pub(super) is_read_only: AtomicBool,
     /// See [`Tier::lacks_catalog`](super::Tier::lacks_catalog).
     pub(super) lacks_catalog: AtomicBool,
+    /// Whether a master has responded to the [challenge](super::presence) of this term.
+    pub(super) has_running_original: AtomicBool,
     pub(super) gate: Gate,
     /// The range of the log that was last compared with the segments in this role, and the result.
     pub(super) last_overlap: Mutex<Option<(Range<i64>, Overlap)>>,
@@ -88,6 +90,7 @@ impl Shared {
             report: Mutex::default(),
             is_read_only: AtomicBool::new(false),
             lacks_catalog: AtomicBool::new(false),
+            has_running_original: AtomicBool::new(false),
             gate: Gate::default(),
             last_overlap: Mutex::default(),
             inquiry: Mutex::default(),

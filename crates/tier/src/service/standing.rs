@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::local::Term;
+use crate::error::Loss;
 
 /// How a master's log relates to the catalog. A reason names the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,13 +44,22 @@ struct Check {
     /// Whether the catalog has been read in this term.
     is_read: bool,
     is_broker_appending: bool,
+    /// What an operator has given up for the next takeover.
+    accepted: Vec<Loss>,
 }
 
 impl Gate {
     pub(super) fn begin(&self, term: Term, timeout: Duration) {
         let standing = Standing::Checking;
-        *self.check.lock() =
-            Some(Check { term, standing, timeout, heard: None, is_read: false, is_broker_appending: false });
+        *self.check.lock() = Some(Check {
+            term,
+            standing,
+            timeout,
+            heard: None,
+            is_read: false,
+            is_broker_appending: false,
+            accepted: Vec::new(),
+        });
         self.changed.notify_waiters();
     }
 
@@ -97,6 +107,33 @@ impl Gate {
         });
     }
 
+    /// Records an operator's decision for the current term.
+    pub(super) fn accept(&self, loss: Loss) {
+        let mut check = self.check.lock();
+        let Some(check) = check.as_mut() else { return };
+        if !check.accepted.contains(&loss) {
+            check.accepted.push(loss);
+        }
+        if loss == Loss::Comparison {
+            check.standing = Standing::Agreed;
+            self.changed.notify_waiters();
+        }
+    }
+
+    pub(super) fn has_accepted(&self, term: Term, loss: Loss) -> bool {
+        self.has_accepted_any(term, |accepted| *accepted == loss)
+    }
+
+    /// Whether an operator has chosen this master over the one that holds the catalog.
+    pub(super) fn may_replace_writer(&self, term: Term) -> bool {
+        self.has_accepted_any(term, |loss| matches!(loss, Loss::Writer | Loss::Segments { .. }))
+    }
+
+    /// A decision counts for one takeover, so that two masters cannot alternate.
+    pub(super) fn forget_accepted(&self, term: Term) {
+        self.change(term, |check| check.accepted.clear());
+    }
+
     /// Lets the broker append, if the standing allows that.
     pub(super) fn begin_appending(&self) -> bool {
         self.check.lock().as_mut().is_none_or(|check| {
@@ -116,6 +153,10 @@ impl Gate {
             check.term == term && matches!(check.standing, Standing::Behind(_)) && !check.is_broker_appending
         };
         check.as_ref().is_some_and(is_allowed).then(append)
+    }
+
+    fn has_accepted_any(&self, term: Term, is_wanted: impl Fn(&Loss) -> bool) -> bool {
+        self.check.lock().as_ref().is_some_and(|check| check.term == term && check.accepted.iter().any(is_wanted))
     }
 
     fn change(&self, term: Term, change: impl FnOnce(&mut Check)) {

@@ -6,16 +6,17 @@ use super::local::{MissingDeletions, Term};
 use super::overlap::{self, Overlap};
 use super::shared::Shared;
 use super::worker::Session;
-use super::{Standing, catch_up, restored};
+use super::{Standing, catch_up, rewind};
 use crate::catalog::{Catalog, Change, Progress, QueueState};
+use crate::error::Loss;
 use crate::segment::Fingerprint;
-use crate::state::{DIRECTORY, State};
+use crate::state::{Checkpoint, DIRECTORY, State};
 use crate::{Error, ErrorKind, Result};
 
 /// Where the log and the catalog are to meet.
 #[derive(Clone, Copy)]
 struct Plan {
-    /// The bucket has no message after it.
+    /// The bucket has no message after it, unless an operator has given those up.
     log_offset: i64,
     /// The last record before it that the log has.
     last_record: Option<Fingerprint>,
@@ -28,11 +29,14 @@ pub(super) fn claim(session: &mut Session, term: Term) -> Result<()> {
     let (shared, address) = (&*session.shared, session.host.address());
     let (state, catalog) = (shared.local.state(), shared.catalog.read().clone());
     let (writer_epoch, writer) = catalog.writer().unwrap_or_default();
-    if !state.was_slave && (1..catalog.generation()).contains(&state.generation) && writer != address {
+    let is_chosen = shared.gate.may_replace_writer(term);
+    let is_replaced = !state.was_slave && (1..catalog.generation()).contains(&state.generation) && writer != address;
+    if is_replaced && !is_chosen {
         return Err(stay_out(session, term, ErrorKind::Foreign));
     }
     // That writer is either a successor, or from before this group's stores were put back. The next election tells.
     if (1..writer_epoch).contains(&term.epoch)
+        && !is_chosen
         && !term.known.is_current
         && term.known.generation != catalog.generation()
     {
@@ -42,7 +46,8 @@ pub(super) fn claim(session: &mut Session, term: Term) -> Result<()> {
     let plan = plan(session, term, &catalog)?;
     // Without elections the previous master may still be uploading messages that this one lacks.
     let awaits_fence = term.epoch == 0 && state.generation != catalog.generation();
-    if !plan.is_behind {
+    let sets_aside = plan.log_offset < overlap::stored_end(&catalog);
+    if !plan.is_behind && !sets_aside {
         shared.gate.set_if(term, Standing::Agreed, |standing| !awaits_fence || *standing != Standing::Checking);
     }
 
@@ -51,7 +56,7 @@ pub(super) fn claim(session: &mut Session, term: Term) -> Result<()> {
     // uploaded more than this log has, that needs more proof: this master still has its quorum.
     let is_level = !plan.is_behind && plan.log_offset == catalog.progress().log_offset;
     let precedes = term.known.generation == catalog.generation() && (is_level || session.host.store().term().is_some());
-    if precedes && (1..writer_epoch).contains(&term.epoch) {
+    if (precedes || is_chosen) && (1..writer_epoch).contains(&term.epoch) {
         changes.insert(0, Change::TakeOver { epoch: 0, address });
     }
     shared.bucket.block_on(shared.bucket.check_conditional_writes())?;
@@ -75,18 +80,17 @@ pub(super) fn align(session: &mut Session, term: Term) -> Result<()> {
     let catalog = session.shared.catalog.read().clone();
     let Plan { log_offset, mut last_record, is_behind } = plan(session, term, &catalog)?;
     if is_behind {
-        last_record = catch_up::run(session, term, &catalog, log_offset)?.or(last_record);
+        let copied = catch_up::run(session, term, &catalog, log_offset);
+        last_record = copied.map_err(|error| with_loss_if_damage(&session.shared, &catalog, error))?.or(last_record);
     }
     let mut progress = Progress { last_record, ..catalog.progress() };
     if log_offset < progress.log_offset {
-        let last_ms = catalog.segments().last().map_or(0, |last| last.last_ms);
+        let last_kept = catalog.segments().iter().rfind(|segment| segment.log.end <= log_offset);
+        let last_ms = last_kept.map_or(0, |last| last.last_ms);
         (progress.log_offset, progress.complete_ms) = (log_offset, last_ms.min(progress.complete_ms));
     }
-    // Only records that are not uploaded differ, so no message is given up.
     if log_offset < overlap::messages_end(&catalog) {
-        // No segment is set aside. This lets the queues end earlier than expired messages or a restore have left them.
-        let dropped = restored::foreign_gaps(session.host.store(), &catalog, log_offset)?;
-        session.commit(vec![Change::Rewind { to: progress, dropped }])?;
+        rewind::commit(session, &catalog, progress)?;
     } else if progress != catalog.progress() {
         session.commit(vec![Change::Advance(progress)])?;
     } else if is_behind {
@@ -94,6 +98,8 @@ pub(super) fn align(session: &mut Session, term: Term) -> Result<()> {
     }
     repeat_lost_deletions(session);
     session.shared.local.took_over(term);
+    session.shared.gate.forget_accepted(term);
+    *session.shared.last_overlap.lock() = None;
     session.shared.gate.set(term, Standing::Agreed);
     Ok(())
 }
@@ -126,20 +132,23 @@ pub(super) fn stay_out(session: &Session, term: Term, kind: ErrorKind) -> Error 
     }
     let message = format!(
         "the master {writer} has taken over {url}, so this broker uploads nothing. Start this broker as a slave of that \
-         master. If that one is gone for good, or was only a copy, stop it, make this broker a slave and promote it \
-         again, which keeps all messages. If they are different brokers, give each its own tieredStoreUrl"
+         master. If that one is gone for good, or was only a copy, stop it and run `raptormq replicas resume` for \
+         this broker. If they are different brokers, give each its own tieredStoreUrl"
     );
     if overlap::stored_end(&catalog) <= shared.verified_to() {
         shared.gate.set(term, Standing::Agreed);
-        return Error::new(kind, message);
+        return Error::new(kind, message).with_loss(Loss::Writer);
     }
     match plan(session, term, &catalog) {
         Ok(Plan { is_behind: true, .. }) => shared.gate.set(term, Standing::Behind(message.clone())),
         Ok(_) => shared.gate.set(term, Standing::Agreed),
-        Err(error) if error.kind == ErrorKind::Foreign => return Error::new(kind, error.to_string()),
+        Err(mut error) if error.kind == ErrorKind::Foreign => {
+            error.kind = kind;
+            return error;
+        }
         Err(_) => {}
     }
-    Error::new(kind, message)
+    Error::new(kind, message).with_loss(Loss::Writer)
 }
 
 /// The standing by the catalog in memory, for when the bucket does not answer.
@@ -207,7 +216,8 @@ pub(super) fn diverged(shared: &Shared, reason: &str) -> String {
     format!(
         "tieredStoreUrl={} and this store have different messages: {reason}. Both are unchanged. To keep both, give the \
          master another prefix and remove the directory {DIRECTORY} from its store; the old prefix can then be restored \
-         into a new store. Or let consumers finish the messages of this store before you replace it",
+         into a new store. To continue with this store, stop any other master or copy, and run `raptormq replicas resume` \
+         for the master",
         shared.bucket.url()
     )
 }
@@ -216,11 +226,15 @@ pub(super) fn diverged(shared: &Shared, reason: &str) -> String {
 fn plan(session: &Session, term: Term, catalog: &Catalog) -> Result<Plan> {
     let (shared, store) = (&*session.shared, session.host.store());
     let (state, url) = (shared.local.state(), shared.bucket.url());
-    let refuse = |standing: fn(String) -> Standing, message: String| {
+    let reject = |standing: fn(String) -> Standing, message: String, loss| {
         shared.gate.set(term, standing(message.clone()));
-        Error::new(ErrorKind::Foreign, message)
+        Error::new(ErrorKind::Foreign, message).with_loss(loss)
     };
-    check_catalog_id(shared).map_err(|error| refuse(Standing::Diverged, error.to_string()))?;
+    if shared.gate.has_accepted(term, Loss::MastersBucket) {
+        // The follower repeats the write, and reports its error.
+        let _ = shared.local.update(|state| state.master_catalog_id = None);
+    }
+    check_catalog_id(shared).map_err(|error| reject(Standing::Diverged, error.to_string(), Loss::MastersBucket))?;
     let (verified_to, progress, log_end) =
         (state.verified.log_offset, catalog.progress().log_offset, store.log_max_offset());
     if verified_to > progress {
@@ -230,30 +244,31 @@ fn plan(session: &Session, term: Term, catalog: &Catalog) -> Result<Plan> {
         );
         return Err(Error::new(ErrorKind::Foreign, message));
     }
+    let restarted =
+        catalog.queues().find(|(topic, id, queue)| reuses_offsets(shared, store, &state, (topic, *id), queue));
+    if let Some((topic, ..)) = restarted.filter(|_| !shared.gate.has_accepted(term, Loss::RestartedQueues)) {
+        let reason = format!("the topic {topic} restarted at offset 0 here before its archived messages were known");
+        return Err(reject(Standing::Diverged, diverged(shared, &reason), Loss::RestartedQueues));
+    }
+    let common = common_end(catalog, &state);
+    let later_segments = Loss::Segments { from: common.log_offset };
+    if shared.gate.has_accepted(term, later_segments) {
+        return Ok(Plan { log_offset: common.log_offset, last_record: common.last_record(), is_behind: false });
+    }
     if verified_to < progress && store.log_min_offset() == log_end {
         let message = format!(
             "this store is empty, but {url} has its broker's messages. Promote a replica that has them, and start this \
              broker as its slave. Without one, stop this broker, move its store away and run `raptormq store restore`; \
              with elections, do that at every member"
         );
-        return Err(refuse(Standing::Behind, message));
+        return Err(reject(Standing::Behind, message, later_segments));
     }
     if is_outdated_restore(catalog, &state) {
         let message = format!(
             "the previous master has uploaded messages to {url} since this store was restored, and consumers would skip \
              them. Stop both brokers, move this store away and run `raptormq store restore` again"
         );
-        return Err(refuse(Standing::Behind, message));
-    }
-    let mut queues = catalog.queues();
-    if let Some((topic, ..)) =
-        queues.find(|(topic, id, queue)| reuses_offsets(shared, store, &state, (topic, *id), queue))
-    {
-        let reason = format!(
-            "the topic {topic} restarted at offset 0 here before its archived messages were known (deleting the topic \
-             ends this, but deletes those too)"
-        );
-        return Err(refuse(Standing::Diverged, diverged(shared, &reason)));
+        return Err(reject(Standing::Behind, message, later_segments));
     }
     let end = overlap::messages_end(catalog);
     let at_verified = Plan { log_offset: verified_to, last_record: state.verified.last_record(), is_behind: false };
@@ -266,18 +281,33 @@ fn plan(session: &Session, term: Term, catalog: &Catalog) -> Result<Plan> {
     if is_behind {
         shared.gate.set_if(term, presumed(shared, store), |old| *old == Standing::Agreed);
     }
-    match overlap::compare(shared, store, catalog, &state, end.min(log_end))? {
+    let compared = overlap::compare(shared, store, catalog, &state, end.min(log_end));
+    match compared.map_err(|error| with_loss_if_damage(shared, catalog, error))? {
         Overlap::Same(last_record) if !catch_up::crosses_restore(store, catalog, end) => {
             shared.gate.set_if(term, behind(shared, end - log_end), |_| is_behind);
             Ok(Plan { log_offset: end, last_record, is_behind })
         }
         _ if overlap::stored_end(catalog) <= verified_to => Ok(at_verified),
-        Overlap::Same(_) => Err(refuse(Standing::Diverged, diverged(shared, "the broker has been restored since"))),
+        Overlap::Same(_) => {
+            Err(reject(Standing::Diverged, diverged(shared, "the broker has been restored since"), later_segments))
+        }
         Overlap::Different => {
             let reason = format!("those from log offset {verified_to} to {end} are not those of the local commit log");
-            Err(refuse(Standing::Diverged, diverged(shared, &reason)))
+            Err(reject(Standing::Diverged, diverged(shared, &reason), later_segments))
         }
     }
+}
+
+/// Where the catalog ends without the segments that are not known to be from this log.
+fn common_end(catalog: &Catalog, state: &State) -> Checkpoint {
+    let restored_at = state.restored_at.filter(|_| is_outdated_restore(catalog, state));
+    rewind::boundary(catalog, restored_at.map_or(state.verified, |log_offset| Checkpoint::new(log_offset, None)))
+}
+
+/// Lets an operator give up the segments that a damaged object keeps this master from comparing or copying.
+fn with_loss_if_damage(shared: &Shared, catalog: &Catalog, error: Error) -> Error {
+    let from = common_end(catalog, &shared.local.state()).log_offset;
+    if error.is_damage() { error.with_loss(Loss::Segments { from }) } else { error }
 }
 
 /// Whether the bucket has got messages between the point of this store's restore and the start of its log.

@@ -1,6 +1,7 @@
 //! The thread `broker-tier`. It alone reads and writes the catalog in the bucket.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use raptormq_config::backoff::Backoff;
@@ -8,9 +9,11 @@ use tokio::sync::watch;
 
 use super::local::Term;
 use super::master::Master;
+use super::presence::{Challenge, Presence};
 use super::shared::{Shared, Stop};
 use super::{Host, Standing, clock, follower, replica, restored, status, takeover};
 use crate::catalog::{Change, Log};
+use crate::error::Loss;
 use crate::write::Headroom;
 use crate::{Error, ErrorKind, Result};
 
@@ -31,6 +34,8 @@ pub(super) struct Worker {
     /// `None` at a slave.
     term: Option<Term>,
     stage: Stage,
+    /// `Some` while this master holds the catalog.
+    presence: Option<Presence>,
     /// `None` if the catalog must be read before anything else.
     refreshed_at: Option<Instant>,
     _alive: watch::Sender<()>,
@@ -45,9 +50,10 @@ pub(super) struct Session {
     pub(super) awaited_round: Option<u64>,
 }
 
-/// How far a master has come in its term. It never returns to an earlier stage, so two masters cannot alternate.
+/// How far a master has come in its term. Only an operator returns it to an earlier stage, so two masters cannot
+/// alternate.
 enum Stage {
-    Claiming,
+    Claiming(Challenge),
     Aligning,
     Uploading(Box<Master>),
     Fenced,
@@ -56,7 +62,14 @@ enum Stage {
 impl Worker {
     pub(super) fn new(host: Arc<dyn Host>, shared: Arc<Shared>, log: Log, alive: watch::Sender<()>) -> Worker {
         let session = Session { host, shared, log, awaited_round: None };
-        Worker { session, term: None, stage: Stage::Claiming, refreshed_at: None, _alive: alive }
+        Worker {
+            session,
+            term: None,
+            stage: Stage::Claiming(Challenge::default()),
+            presence: None,
+            refreshed_at: None,
+            _alive: alive,
+        }
     }
 
     pub(super) fn run(mut self) {
@@ -68,7 +81,9 @@ impl Worker {
             if shared.stopping().is_some() && result.is_err() {
                 return;
             }
-            if let Some(term) = self.term.filter(|_| result.is_err()) {
+            if let Some(term) = self.term.filter(|_| result.is_err())
+                && !shared.gate.has_accepted(term, Loss::Comparison)
+            {
                 let presumed = takeover::presumed(&shared, self.session.host.store());
                 shared.gate.set_if(term, presumed, |old| matches!(old, Standing::Checking | Standing::Agreed));
             }
@@ -112,7 +127,9 @@ impl Worker {
     fn step(&mut self) -> Result<bool> {
         let term = self.session.shared.local.term();
         if self.term != term {
-            (self.term, self.stage, self.refreshed_at) = (term, Stage::Claiming, None);
+            (self.term, self.refreshed_at, self.presence) = (term, None, None);
+            self.stage = Stage::Claiming(Challenge::default());
+            self.session.shared.has_running_original.store(false, Ordering::Release);
             *self.session.shared.last_overlap.lock() = None;
         }
         // The master may have created its catalog since the last look.
@@ -127,7 +144,7 @@ impl Worker {
         if !matches!(refreshed, Ok(false)) {
             self.session.shared.refresh_ended();
         }
-        let is_fresh = refreshed?;
+        let is_fresh = refreshed.map_err(|error| error.with_loss(Loss::Comparison))?;
         term.inspect(|term| self.session.shared.gate.note_read(*term));
         if !matches!(self.stage, Stage::Uploading(_)) {
             clock::observe(&self.session.shared, &*self.session.host);
@@ -162,13 +179,23 @@ impl Worker {
     fn lead(&mut self, term: Term) -> Result<bool> {
         let session = &mut self.session;
         let result = match &mut self.stage {
+            Stage::Fenced if session.shared.gate.may_replace_writer(term) => {
+                self.stage = Stage::Claiming(Challenge::default());
+                return self.lead(term);
+            }
             Stage::Fenced => return Err(takeover::stay_out(session, term, ErrorKind::Fenced)),
-            Stage::Claiming => {
-                takeover::claim(session, term).inspect_err(|error| {
+            Stage::Claiming(challenge) => {
+                let bucket = session.shared.bucket.clone();
+                let make_space = |error: &Error| {
                     if error.is_full() {
-                        Headroom::default().release(&session.shared.bucket);
+                        Headroom::default().release(&bucket);
                     }
-                })?;
+                };
+                if !challenge.has_passed(session, term).inspect_err(make_space)? {
+                    return Ok(false);
+                }
+                takeover::claim(session, term).inspect_err(make_space)?;
+                self.presence = Some(Presence::start(&session.shared));
                 self.stage = Stage::Aligning;
                 return Ok(true);
             }
@@ -184,7 +211,8 @@ impl Worker {
             if error.kind != ErrorKind::Fenced {
                 return error;
             }
-            self.stage = Stage::Fenced;
+            (self.stage, self.presence) = (Stage::Fenced, None);
+            self.session.shared.gate.forget_accepted(term);
             takeover::stay_out(&self.session, term, ErrorKind::Fenced)
         })
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use raptormq_store::disk::memory::MemoryDisk;
 use raptormq_tier::bucket::{Fault, Operation};
 use raptormq_tier::catalog::{Change, Deletion, Log, Owner};
-use raptormq_tier::{Election, ErrorKind, Standing};
+use raptormq_tier::{Election, ErrorKind, Standing, unstable};
 
 use crate::node::{Group, HOUR_MS, Node, Role};
 
@@ -52,6 +52,12 @@ fn take_over(group: &Group) -> Log {
 
 fn await_agreement(node: &Node) {
     node.until("it agrees with the bucket", || node.tier.standing() == Some(Standing::Agreed));
+}
+
+/// Waits until an operator is offered this loss, and accepts it.
+fn resume(node: &Node, loss: &str) {
+    node.until("it names the loss", || unstable::wait(&node.tier).is_some_and(|wait| wait.loss.contains(loss)));
+    unstable::end_wait(&node.tier);
 }
 
 /// A slave that lacks the end of its lost master's log, where messages alternate with records that are not uploaded.
@@ -297,10 +303,9 @@ fn a_master_that_a_copy_has_fenced_keeps_its_new_messages_by_following_the_advic
     drop(copy);
     master.send("T", "jk");
     let advice = master.await_error(ErrorKind::Fenced);
-    assert!(advice.contains("promote it again") && !advice.contains("restore"), "{advice}");
+    assert!(advice.contains("replicas resume") && !advice.contains("restore"), "{advice}");
     assert_eq!(master.tier.standing(), Some(Standing::Agreed));
-    master.tier.demote();
-    master.tier.promote(None);
+    resume(&master, "has not uploaded");
     master.await_upload();
     assert_eq!(group.catalog().queue("T", 0).unwrap().offsets, 0..11);
 }
@@ -437,4 +442,110 @@ fn an_outdated_catalog_does_not_bring_back_a_topic_that_was_deleted_before_the_s
     slave.send("T", "x");
     slave.await_upload();
     assert_eq!(group.catalog().queue("T", 0).unwrap().offsets, 0..1);
+}
+
+#[test]
+fn an_operator_has_another_masters_segments_set_aside_once() {
+    let group = Group::new();
+    let (master, other) = pair(&group);
+    let slave = group.start(Role::Slave);
+    master.expire_files();
+    other.tier.promote(None);
+    await_takeover(&other);
+    master.send("T", "j");
+    other.send("T", "JK");
+    other.send("Theirs", "x");
+    other.await_upload();
+    resume(&master, "set aside");
+    master.send("T", "klmnop");
+    master.await_upload();
+    slave.copy(&master);
+    slave.await_upload();
+    for node in [&master, &slave] {
+        node.expire_files();
+        assert_eq!(node.read("T").unwrap(), "abcdefghijklmnop");
+    }
+    let catalog = group.catalog();
+    assert!(!catalog.set_aside().is_empty() && catalog.topic_bytes().all(|(topic, _)| topic == "T"));
+
+    take_over(&group);
+    master.await_error(ErrorKind::Fenced);
+    master.until("it has tried again", unstable::request_round(&master.tier));
+    assert_eq!(group.catalog().writer(), Some((0, "other")));
+}
+
+#[test]
+fn a_kill_at_any_request_of_a_master_that_sets_segments_aside_loses_nothing() {
+    let run = |nth| {
+        let group = Group::new();
+        let new = stale_slave(&group);
+        new.send("T", "K");
+        let new = group.open(new.kill(), Role::Master).started();
+        new.await_error(ErrorKind::Foreign);
+        resume(&new, "set aside");
+        new.faults.fail_at(nth, Fault::KillAfter);
+        new.until("it is idle", || !new.faults.is_pending() || new.tier.status().is_uploader);
+        let was_killed = !new.tier.status().is_uploader;
+        let new = group.open(new.kill(), Role::Master).started();
+        new.until("it uploads", || {
+            unstable::end_wait(&new.tier);
+            new.tier.status().is_uploader
+        });
+        new.send("T", "LMNO");
+        new.await_upload();
+        new.expire_files();
+        assert_eq!(new.read("T").unwrap(), "abcdefghijKLMNO", "request {nth}");
+        was_killed
+    };
+    assert!((0..60).any(|nth| !run(nth)));
+}
+
+#[test]
+fn an_operator_lets_a_master_pass_over_a_lost_segment_that_it_lacks() {
+    let group = Group::new();
+    let disk = stale_slave(&group).kill();
+    group.bucket.block_on(group.bucket.delete(&group.catalog().segments().last().unwrap().name())).unwrap();
+    let new = group.open(disk, Role::Master).started();
+    resume(&new, "set aside");
+    await_takeover(&new);
+    new.send("T", "N");
+    new.await_upload();
+    let labels = new.read("T").unwrap();
+    assert!(labels.starts_with("abcdefghij") && labels.ends_with('N'), "{labels}");
+}
+
+#[test]
+fn an_operator_accepts_each_loss_of_a_master_that_began_without_its_bucket() {
+    let group = Group::new();
+    let new = late_slave(&group).1.offline().started();
+    new.tier.promote(None);
+    resume(&new, "the comparison");
+    new.until("it has failed again", unstable::request_round(&new.tier));
+    assert_eq!(new.tier.standing(), Some(Standing::Agreed));
+    new.send("Old", "w");
+    new.faults.clear();
+    resume(&new, "restarted at offset 0");
+    new.await_upload();
+    assert_eq!(["Old", "T"].map(|topic| new.read(topic).unwrap()), ["w", "abcdef"]);
+}
+
+#[test]
+fn an_operator_lets_a_master_continue_with_an_empty_store_or_another_bucket() {
+    let (group, other) = (Group::new(), Group::new());
+    let (master, _) = pair(&group);
+    let slave = other.start(Role::Slave);
+    slave.copy(&master);
+    slave.tier.expect_catalog(master.tier.catalog_id());
+    drop(master);
+    slave.tier.promote(None);
+    resume(&slave, "the last master's bucket");
+    slave.await_upload();
+
+    let segment_count = group.catalog().segments().len();
+    let empty = group.start(Role::Master);
+    resume(&empty, &format!("the last {segment_count} of the bucket's {segment_count} segments"));
+    await_agreement(&empty);
+    empty.send("T", "A");
+    empty.await_upload();
+    assert_eq!((empty.read("T").unwrap().as_str(), group.catalog().set_aside().len()), ("A", segment_count));
 }

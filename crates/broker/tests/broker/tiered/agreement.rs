@@ -21,6 +21,20 @@ pub(super) async fn rejected_with(peer: &Peer, text: &str) {
     .await;
 }
 
+/// Waits until an operator is offered this loss, accepts it, and waits until the broker has resumed.
+pub(super) async fn resume(peer: &Peer, loss: &str) {
+    let ask = async |force| ok(peer, Request::new(RequestCode::RESUME_REPLICA).field("force", force)).await;
+    until("the loss is named", async || {
+        let response = ask("false").await;
+        let is_named = response.fields.get("loss").is_some_and(|named| named.contains(loss));
+        if is_named { Ok(()) } else { Err(format!("{response:?}")) }
+    })
+    .await;
+    ask("true").await;
+    until("it has resumed", async || ask("false").await.fields.get("reason").map_or(Ok(()), |it| Err(it.to_owned())))
+        .await;
+}
+
 /// A stopped slave that has 3 of its lost master's 6 messages of T, and lacks the topic `Late`.
 async fn stale_slave() -> (Tiered, Rig) {
     let mut master = Tiered::new(|_| ());
@@ -92,6 +106,10 @@ async fn a_stale_master_serves_in_an_outage_and_then_catches_up_or_rejects_sends
             rejected_with(&peer, "To keep both").await;
             assert_eq!(names(&pop(&peer, wanted(32)).await), "0 1 2 9");
             assert_eq!(objects(&master.bucket), count);
+            resume(&peer, "set aside").await;
+            ok(&peer, numbered(10)).await;
+            uploaded(&peer).await;
+            assert_eq!(read_all(&peer).await, ["0", "1", "2", "9", "10"]);
         } else {
             until("it has caught up", async || read_all(&peer).await == numbers(0..6)).await;
             until("a send is accepted", async || peer.call(numbered(6)).await.is_success()).await;
@@ -390,4 +408,61 @@ async fn a_member_with_another_bucket_leaves_the_master_role_to_the_others() {
     group.rigs[master].stop().await;
     group.ok(numbered(1)).await;
     assert_ne!(group.settled().await, odd);
+}
+
+#[tokio::test]
+async fn a_former_master_saves_the_waiting_messages_that_its_successor_lacks_and_follows() {
+    for has_unuploaded_tail in [false, true] {
+        let (name_server, mut old, mut slave) = registered_pair(|_| ()).await;
+        ok(&old.peer, timed("both", HOUR_MS)).await;
+        catch_up(&slave, &old).await;
+        probe(&slave, "/readyz", 200, "").await;
+        slave.stop().await;
+        old.send(0..1).await;
+        ok(&old.peer, timed("missed", HOUR_MS)).await;
+        old.send(1..2).await;
+        uploaded(&old.peer).await;
+        old.bucket.disconnect();
+        if has_unuploaded_tail {
+            old.send(9..10).await;
+        }
+        old.rig.kill();
+        old.bucket.connect();
+
+        make_master(&mut slave);
+        slave.start();
+        let mut new = Tiered { peer: slave.peer(), rig: slave, clock: old.clock, bucket: old.bucket };
+        until("a send is accepted", async || new.peer.call(numbered(2)).await.is_success()).await;
+        ok(&new.peer, timed("new", HOUR_MS)).await;
+        let mut old = old.rig;
+        (old.settings.store.broker_role, old.settings.broker.broker_id) = (BrokerRole::Slave, 1);
+        old.start();
+        catch_up(&old, &new).await;
+        uploaded(&old.peer()).await;
+        let mut saved = std::fs::read_dir(old.store_path("raptormq.saved")).unwrap().map(|entry| entry.unwrap().path());
+        let tail = saved.find(|path| path.is_dir()).unwrap();
+        let records = std::fs::read(std::fs::read_dir(tail).unwrap().next().unwrap().unwrap().path()).unwrap();
+        let records = String::from_utf8_lossy(&records);
+        assert!(records.contains("missed") && !records.contains("ID0"));
+
+        new.rig.stop().await;
+        let peer = promote(&old).await;
+        new.clock.advance(2 * HOUR_MS);
+        until("the timer messages arrive", async || read_all(&peer).await == ["0", "1", "2", "both", "new"]).await;
+        name_server.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn an_operator_lets_a_slave_follow_that_cannot_show_its_log_to_be_uploaded() {
+    let other = Bucket::new();
+    let (name_server, master, mut slave) = registered_pair(|settings| other.configure(settings)).await;
+    probe(&slave, "/readyz", 503, "tables: copied from the master").await;
+    slave.stop().await;
+    master.evict().await;
+    slave.start();
+    probe(&slave, "/readyz", 503, "raptormq replicas resume").await;
+    resume(&slave.peer(), "whole commit log").await;
+    catch_up(&slave, &master).await;
+    name_server.shutdown().await;
 }

@@ -7,7 +7,7 @@ use raptormq_store::disk::real::RealDisk;
 use raptormq_testkit::peer::topic_request;
 use raptormq_tier::offline::restore::Restored;
 
-use super::agreement::uploaded;
+use super::agreement::{rejected_with, resume, uploaded};
 use super::replicas::new_slave;
 use super::*;
 use crate::group::{Group, Mode};
@@ -156,12 +156,14 @@ async fn neither_a_kill_nor_a_restore_gives_a_recreated_topic_old_messages_or_of
 #[tokio::test]
 async fn no_offset_is_used_again_after_a_restore_or_a_second_one() {
     let (bucket, clock) = abandoned().await;
-    let (mut first, _) = restored(&bucket, &clock, |settings| settings.tier.upload_interval_ms = 3_600_000);
+    let (mut first, _) = restored(&bucket, &clock, |_| ());
     let peer = first.peer();
     until("the gaps are recorded", async || {
         peer.runtime().await["tieredStoreUploadedOffset"].parse::<i64>().unwrap() > log_start(&peer).await
     })
     .await;
+    ok(&peer, Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("tieredStoreUploadInterval=3600000")).await;
+    first.settle().await;
     let mut ends = Vec::new();
     // The second queue has never had a message.
     for queue_id in [0, 1] {
@@ -328,19 +330,74 @@ async fn a_store_that_was_restored_before_the_last_upload_rejects_sends() {
     tiered.rig.stop().await;
     copy.settings.tier.read_only = false;
     copy.restart().await;
-    super::agreement::rejected_with(&copy.peer(), "since this store was restored").await;
+    let peer = copy.peer();
+    rejected_with(&peer, "since this store was restored").await;
+    resume(&peer, "set aside").await;
+    ok(&peer, numbered(4)).await;
+    uploaded(&peer).await;
+    assert_eq!(read_all(&peer).await, ["0", "1", "2", "4"]);
 }
 
 #[tokio::test]
 async fn a_copy_that_is_started_by_mistake_leaves_the_bucket_to_its_running_master() {
-    let tiered = Tiered::new(|settings| settings.broker.broker_ip1 = "127.0.0.1".into());
+    let mut tiered = Tiered::new(|_| ());
     tiered.send(0..3).await;
     uploaded(&tiered.peer).await;
-    let (mut copy, _) = restored(&tiered.bucket, &tiered.clock, |_| ());
-    super::agreement::rejected_with(&copy.peer(), "tieredStoreReadOnly=true for a rehearsal").await;
+    // With the default interval, the master has 15 s to respond.
+    let (copy, _) = restored(&tiered.bucket, &tiered.clock, |settings| settings.tier.upload_interval_ms = 300_000);
+    rejected_with(&copy.peer(), "tieredStoreReadOnly=true for a rehearsal").await;
+    tiered.restart().await;
+    tiered.rig.settle().await;
+    assert_eq!(tiered.peer.runtime().await["tieredStoreUploader"], "true");
+
+    resume(&copy.peer(), "has not uploaded").await;
+    assert_eq!(queue_offset(&ok(&copy.peer(), numbered(3)).await), GAP + 3);
+}
+
+/// Runs a restored copy until it has uploaded a message.
+async fn upload_from_copy(bucket: &Bucket, clock: &Arc<ManualClock>) {
+    let (mut copy, _) = restored(bucket, clock, |_| ());
+    let peer = copy.peer();
+    until("a send is accepted", async || peer.call(Message::new("T").request("rehearsal")).await.is_success()).await;
+    uploaded(&peer).await;
     copy.stop().await;
-    tiered.send(3..4).await;
-    uploaded(&tiered.peer).await;
+}
+
+#[tokio::test]
+async fn an_operator_lets_the_master_set_aside_what_a_copy_has_uploaded() {
+    let (mut tiered, _) = Tiered::with_archived(3).await;
+    tiered.rig.stop().await;
+    upload_from_copy(&tiered.bucket, &tiered.clock).await;
+    tiered.rig.start();
+    tiered.peer = tiered.rig.peer();
+    rejected_with(&tiered.peer, "raptormq replicas resume").await;
+    resume(&tiered.peer, "the last 1 of").await;
+    assert_eq!(queue_offset(&ok(&tiered.peer, numbered(3)).await), 3);
+    tiered.evict().await;
+    tiered.restart().await;
+    assert_eq!(read_all(&tiered.peer).await, numbers(0..4));
+
+    tiered.rig.stop().await;
+    let (rig, _) = restored(&tiered.bucket, &tiered.clock, |_| ());
+    assert_eq!(read_all(&rig.peer()).await, numbers(0..4));
+    assert_eq!(directories_with(&tiered.bucket, "rehearsal"), ["segments"]);
+}
+
+#[tokio::test]
+async fn an_operator_lets_an_elected_master_set_aside_what_a_copy_has_uploaded() {
+    for mode in [Mode::Dledger, Mode::Controller] {
+        let bucket = Bucket::new();
+        let mut group = Group::in_mode(mode, 1, |settings| bucket.configure(settings));
+        group.ok(numbered(0)).await;
+        uploaded(&group.master().await).await;
+        group.rigs[0].stop().await;
+        upload_from_copy(&bucket, &group.clock).await;
+        group.rigs[0].start();
+        let peer = group.rigs[0].peer();
+        resume(&peer, "set aside").await;
+        assert_eq!(queue_offset(&group.ok(numbered(1)).await), 1);
+        uploaded(&peer).await;
+    }
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! `raptormq replicas`: an operator's decisions about the brokers of one group, in any replication mode.
 
+mod resume;
 mod switch;
 mod tail;
 
@@ -8,9 +9,6 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use raptormq_client::{Admin, unstable};
-use raptormq_protocol::code::RequestCode;
-use raptormq_remoting::Request;
 
 use super::account::{self, AccountOption};
 use crate::argv::Invocation;
@@ -80,7 +78,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         let admin = client.admin().with_timeout(STEP_TIMEOUT);
         let outcome = match &options {
             Options::Switch { broker, .. } => switch::run(&admin, broker).await,
-            Options::Resume { broker, force, .. } => resume(&admin, broker, *force).await,
+            Options::Resume { broker, force, .. } => resume::run(&admin, broker, *force).await,
             Options::Tail { directory, topic, resend: None, .. } => tail::print(directory, topic.as_deref()),
             Options::Tail { directory, topic, resend: Some(master), .. } => {
                 tail::resend(&admin, directory, topic.as_deref(), master).await
@@ -89,26 +87,6 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         client.shutdown().await;
         outcome.map(|()| ExitCode::SUCCESS).map_err(account::explain)
     })
-}
-
-async fn resume(admin: &Admin, broker: &str, is_forced: bool) -> anyhow::Result<()> {
-    let ask = |force| unstable::call(admin, broker, Request::new(RequestCode::RESUME_REPLICA).field("force", force));
-    let response = ask("false").await?;
-    let Some(reason) = response.fields.get("reason") else {
-        say!("{broker} waits for no decision");
-        return Ok(());
-    };
-    say!("{broker} waits: {reason}");
-    let Some(loss) = response.fields.get("loss") else { bail!("--force cannot end this wait") };
-    say!("continuing gives up {loss}");
-    if !is_forced {
-        bail!("nothing was changed; add --force to accept that");
-    }
-    ask("true").await?;
-    until(&format!("{broker} still waits"), async || Ok(ask("false").await?.fields.get("reason").map(str::to_owned)))
-        .await?;
-    say!("{broker} has resumed");
-    Ok(())
 }
 
 /// Waits until there is no `obstacle`. After the timeout, the error has the `failure` and the last obstacle.

@@ -3,7 +3,6 @@
 
 use foldhash::HashSet;
 
-use super::expiry::Retention;
 use super::{ReclaimOptions, orphan};
 use crate::bucket::{Bucket, Object};
 use crate::catalog::{Catalog, Change, Log, metadata_name};
@@ -61,7 +60,6 @@ impl Collector {
         }
         self.sweep_ms = Some(soon_ms);
         log.refresh()?;
-        release_set_aside(log, options)?;
         let orphans = find_orphans(log, bucket, options.first_in_flight)?;
         if orphans.len() < ORPHAN_COUNT_MAX {
             self.sweep_ms = Some(soon_ms.max(now_ms.saturating_add(delay_ms)));
@@ -103,16 +101,6 @@ impl Collector {
         }
         deleted.map(drop)
     }
-}
-
-/// Turns the set-aside segments that have expired into orphans.
-fn release_set_aside(log: &mut Log, options: &ReclaimOptions) -> Result<()> {
-    let names: Vec<_> = {
-        let (catalog, now_ms) = (log.catalog().read(), options.now_ms.min(options.bucket_ms));
-        let retention = Retention::new(&catalog, options);
-        catalog.set_aside().iter().filter(|one| retention.end_of_any(one) <= now_ms).map(|one| one.name()).collect()
-    };
-    if names.is_empty() { Ok(()) } else { log.commit(vec![Change::Purge(names)]) }
 }
 
 /// Deletes the last few objects of a list, and returns their names. An error clears the list, unless an operator must

@@ -18,7 +18,7 @@ use super::SpareMemory;
 use crate::bucket::Bucket;
 use crate::catalog::{Catalog, Change, Log};
 use crate::segment::{ObjectId, Segment};
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, Result};
 
 /// Deletions and failures make a segment's directory be read at most this often in one reclaim delay.
 const READS_PER_DELAY: i64 = 8;
@@ -156,7 +156,7 @@ impl Reclaimer {
             let result = self
                 .examine(log, bucket, &segment, options)
                 .and_then(|input| rewrite::replace(log, bucket, Vec::from_iter(input), options.memory_bytes, spare));
-            if result.as_ref().is_err_and(is_damage) {
+            if result.as_ref().is_err_and(Error::is_damage) {
                 let schedule = self.schedule(&segment);
                 schedule.due_ms = options.now_ms.saturating_add(RETRY_MS.max(options.delay_ms / READS_PER_DELAY));
                 (schedule.read_ms, schedule.is_mergeable) = (options.now_ms, false);
@@ -174,7 +174,7 @@ impl Reclaimer {
         }
         drop(catalog);
         let result = merge::merge(log, bucket, &segments, options.memory_bytes, spare);
-        if result.as_ref().is_err_and(is_damage) {
+        if result.as_ref().is_err_and(Error::is_damage) {
             segments.iter().for_each(|segment| self.schedule(segment).is_mergeable = false);
         }
         result.map(|()| true)
@@ -190,7 +190,7 @@ impl Reclaimer {
         options: &ReclaimOptions,
     ) -> Result<Option<Input<'a>>> {
         let mut input = match Input::open(bucket, segment) {
-            Err(error) if is_damage(&error) => {
+            Err(error) if error.is_damage() => {
                 let end_ms = Retention::new(&log.catalog().read(), options).end_of_any(segment);
                 if end_ms > options.agreed_ms([end_ms]) {
                     return Err(error);
@@ -228,9 +228,4 @@ impl Reclaimer {
     fn schedule(&mut self, segment: &Segment) -> &mut Schedule {
         self.schedules.get_mut(&segment.id).expect("each step first schedules every segment")
     }
-}
-
-/// Whether an error concerns one object, so that a retry would fail again.
-fn is_damage(error: &Error) -> bool {
-    matches!(error.kind, ErrorKind::Corrupt | ErrorKind::NotFound)
 }

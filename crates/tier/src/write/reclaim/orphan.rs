@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use super::ReclaimOptions;
 use super::expiry::Retention;
-use super::{ReclaimOptions, is_damage};
 use crate::Result;
 use crate::bucket::{Bucket, Object};
 use crate::catalog::Log;
@@ -27,7 +27,7 @@ pub(super) fn is_redundant(log: &Log, bucket: &Bucket, object: &Object, options:
     let Some(footer_at) = object.bytes.checked_sub(FOOTER_BYTES as u64) else { return Ok(true) };
     let proof = bucket.block_on(bucket.get_range(&object.name, footer_at..object.bytes));
     let proof = proof.and_then(|footer| compare(log, bucket, &Segment::from_footer(object.bytes, &footer)?, options));
-    proof.or_else(|error| if is_damage(&error) { Ok(false) } else { Err(error) })
+    proof.or_else(|error| if error.is_damage() { Ok(false) } else { Err(error) })
 }
 
 fn compare(log: &Log, bucket: &Bucket, orphan: &Segment, options: &ReclaimOptions) -> Result<bool> {

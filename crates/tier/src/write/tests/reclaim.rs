@@ -175,7 +175,7 @@ fn a_corrupt_segment_does_not_block_the_others() {
 }
 
 #[test]
-fn a_sweep_deletes_only_orphans_and_expired_set_aside_segments() {
+fn a_sweep_deletes_only_orphans_and_never_a_segment_that_is_set_aside() {
     let mut master = Master::new();
     upload_one(&mut master, &[("T", 10)]);
     let set_aside = master.segments()[0].name();
@@ -200,7 +200,7 @@ fn a_sweep_deletes_only_orphans_and_expired_set_aside_segments() {
     let exists = |id| master.objects.block_on(master.objects.head(&metadata_name(id))).is_ok();
     assert!(exists(metadata) && !exists(old_metadata));
     master.reclaim_after(100 * HOUR_MS).unwrap();
-    assert_eq!(master.unused(), [&*foreign[0], &future, &foreign[1]]);
+    assert_eq!(master.unused(), [&*foreign[0], &set_aside, &future, &foreign[1]]);
 }
 
 /// Uploads, merges, rewrites, removes and sweeps, with a fault at one request. Returns whether the fault happened.
