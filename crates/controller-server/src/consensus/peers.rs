@@ -25,6 +25,9 @@ use crate::roster::{Kind, Peer, Roster};
 const POLL: Duration = Duration::from_millis(200);
 /// The shortest timeout of a first call, which includes resolving and connecting.
 const CONTACT_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Repeated first calls take these multiples of it in turn. A slow network needs the long ones, which would delay the
+/// contact after a partition if they were the rule.
+const CONTACT_FACTORS: [u32; 4] = [1, 2, 1, 4];
 /// The delay after a failed call.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// A controller that is out of contact for this long is logged.
@@ -264,21 +267,27 @@ impl Peers {
     async fn watch(&self, name: String) -> String {
         let (mut attempt, mut seen, mut logged, mut reached_at) = (0, None, None, Instant::now());
         let mut poll_timeout = PollTimeout::new(Instant::now());
+        let mut failure_count = 0;
         while let Some(addresses) = self.addresses(&name) {
             let known = self.contacts.borrow().get(&name).cloned();
             let address = match known {
                 Some(Contact::Reached { address, .. }) => address,
                 _ => addresses[attempt % addresses.len()].clone(),
             };
-            let limit = if seen.is_some() { poll_timeout.get() } else { poll_timeout.get().max(CONTACT_TIMEOUT) };
+            let factor = CONTACT_FACTORS[failure_count / addresses.len() % CONTACT_FACTORS.len()];
+            let limit =
+                if seen.is_some() { poll_timeout.get() } else { poll_timeout.get().max(factor * CONTACT_TIMEOUT) };
             let called_at = Instant::now();
             let contact = self.contact(&name, &address, seen, limit).await;
+            failure_count = if contact.is_err() && seen.is_none() { failure_count + 1 } else { 0 };
             if seen.take().is_some() {
                 poll_timeout.record(called_at.elapsed(), Instant::now());
                 // A timeout that fires this late says that this controller was stalled, not the other.
                 if contact.is_err() && called_at.elapsed() > limit + POLL {
                     continue;
                 }
+            } else if contact.is_ok() && called_at.elapsed() > CONTACT_TIMEOUT {
+                poll_timeout.record(called_at.elapsed(), Instant::now());
             }
             seen = contact.as_ref().ok().and_then(Contact::status).map(|status| status.version);
             match &contact {

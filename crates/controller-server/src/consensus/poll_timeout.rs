@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 const TIMEOUT_MIN: Duration = Duration::from_millis(800);
 const TIMEOUT_MAX: Duration = Duration::from_secs(8);
-/// The timeout is halved after this time without a slow response.
+/// The timeout is halved after this time without a slow response, but stays twice as long as the last poll.
 const QUIET_PERIOD: Duration = Duration::from_secs(30);
 
 pub(super) struct PollTimeout {
@@ -26,13 +26,13 @@ impl PollTimeout {
         self.value
     }
 
-    /// Records how long a poll of a controller that was in contact took, with or without a response.
+    /// Records how long a slow first contact took, or a later poll with or without a response.
     pub(super) fn record(&mut self, elapsed: Duration, now: Instant) {
         let needed = (2 * elapsed.min(self.value)).min(TIMEOUT_MAX);
         if needed >= self.value {
             *self = PollTimeout { value: needed, changed_at: now };
         } else if now >= self.changed_at + QUIET_PERIOD {
-            *self = PollTimeout { value: (self.value / 2).max(TIMEOUT_MIN), changed_at: now };
+            *self = PollTimeout { value: (self.value / 2).max(needed).max(TIMEOUT_MIN), changed_at: now };
         }
     }
 }

@@ -81,11 +81,26 @@ async fn an_isolated_leader_is_replaced_commits_nothing_and_returns_as_a_followe
 async fn a_leader_lasts_on_a_machine_that_is_slower_than_the_first_timeout() {
     let world = three().await;
     slow_down(&world, 700);
-    sleep(Duration::from_secs(30)).await;
+    assert_leader_lasts(&world, 30).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_lasts_on_a_network_that_is_slower_than_the_first_timeout() {
+    // The timeouts of contacts, polls and elections grow one after the other.
+    for (delay_ms, settling_s) in [(700, 30), (1200, 60)] {
+        let world = three().await;
+        world.net.quality.lock().delay_ms = delay_ms;
+        assert_leader_lasts(&world, settling_s).await;
+    }
+}
+
+async fn assert_leader_lasts(world: &World, settling_s: u64) {
+    sleep(Duration::from_secs(settling_s)).await;
     let leader = world.elected_leader().await;
-    for _ in 0..600 {
+    for check in 0..600 {
         sleep(Duration::from_millis(100)).await;
-        assert_eq!(world.reachable_leader(), Some(leader));
+        let quality = *world.net.quality.lock();
+        assert_eq!(world.reachable_leader(), Some(leader), "at check {check}, with {quality:?}");
     }
 }
 
