@@ -65,6 +65,9 @@ pub(crate) struct Group {
     /// The epoch and the confirm offset that a master reported, saved at each election and periodically. A store that
     /// ends before it is an older copy, also to a controller that has restarted since.
     pub confirmed: Option<(Epoch, i64)>,
+    /// The replicas at which consumers would skip messages, as of the last time that they ran together with a master.
+    /// A replica forgets that when it restarts.
+    pub lacking: BTreeSet<BrokerId>,
     /// Whether the set comes from earlier controllers, so that the master may know a newer one.
     pub is_set_inherited: bool,
     /// Whether a replica with a log has waited for the first election. No empty broker wins that, even while it is down.

@@ -66,7 +66,14 @@ impl Controller {
         let follows_cut_off = own_epoch.is_some_and(|(_, cause)| cause == ElectionCause::MasterCutOff);
         let (allows_unclean, now_ms) = (self.allows_unclean.load(Ordering::Relaxed), (self.now_ms)());
         self.liveness(|liveness| {
-            let context = Context { allows_unclean, epoch_age, follows_cut_off, table_age: liveness.age(), now_ms };
+            let context = Context {
+                allows_unclean,
+                accepts_loss: false,
+                epoch_age,
+                follows_cut_off,
+                table_age: liveness.age(),
+                now_ms,
+            };
             read(&liveness.view(group), context)
         })
     }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::decide::{Decided, master_header};
 use super::{Controller, Handled, Handover, OwnEpoch, header, success_with};
-use crate::policy::{Decision, Rejection, election, reject};
+use crate::policy::{Context, Decision, Rejection, election, reject};
 use crate::state::{BrokerId, Group, Phase};
 
 /// How long the controller waits for the master to hand over. `mqadmin` waits 3 s for the response.
@@ -27,7 +27,7 @@ impl Controller {
         let (name, id) = (fields.broker_name, fields.broker_id);
         let decided = match (fields.drained_epoch, fields.designate_elect) {
             (Some(epoch), is_designated) => self.hand_over(name, epoch, is_designated.then_some(id)).await?,
-            (None, true) => self.designate(name, id).await?,
+            (None, true) => self.designate(name, id, request.fields.get("acceptsLoss") == Some("true")).await?,
             (None, false) => self.elect_if_needed(name, id).await?,
         };
         let group = &decided.group;
@@ -113,7 +113,7 @@ impl Controller {
     }
 
     /// A RaptorMQ master is first asked to hand over, so that no send in flight fails.
-    async fn designate(self: &Arc<Self>, name: &str, id: BrokerId) -> Result<Decided, Rejection> {
+    async fn designate(self: &Arc<Self>, name: &str, id: BrokerId, accepts_loss: bool) -> Result<Decided, Rejection> {
         self.ensure_leader().await?;
         let serving = self.group(name).filter(|group| {
             self.observe(group, |view, context| {
@@ -129,7 +129,7 @@ impl Controller {
         }
         let decided = self
             .decide(name, unregistered(), &|group, view, context| {
-                election::designate(group, view, context, id).map_err(failed)
+                election::designate(group, view, Context { accepts_loss, ..context }, id).map_err(failed)
             })
             .await?;
         Ok(Decided { is_changed: decided.is_changed || serving.is_some(), ..decided })

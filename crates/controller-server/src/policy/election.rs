@@ -10,8 +10,8 @@ use raptormq_protocol::body::ElectionCause;
 use raptormq_protocol::collections::CollectTree;
 
 use super::eligibility::{
-    are_holders_lost, before_unused_epoch, best, candidates, fullest, has_restarted, holders, is_willing, ready, space,
-    voters,
+    Live, are_holders_lost, before_unused_epoch, best, candidates, fullest, has_restarted, holders, is_willing,
+    lacking, ready, space, voters, would_skip,
 };
 use super::{Context, Decision, list, recovery, registry};
 use crate::liveness::{Heartbeat, Presence, View};
@@ -109,7 +109,7 @@ pub(crate) fn hand_over(
     let candidates = candidates(group, view).filter(|(id, heartbeat)| {
         // Two brokers with full disks must not pass the role back and forth.
         let is_last_resort = is_urgent && !is_leaving(heartbeat) && !heartbeat.condition.is_stalled;
-        let would_lose = heartbeat.missing.prevents_election() || keeps_records && heartbeat.missing.skips_messages();
+        let would_lose = heartbeat.missing.prevents_election() || keeps_records && would_skip(group, (*id, heartbeat));
         let is_able = (is_willing(heartbeat) || is_last_resort) && !would_lose;
         let is_suitable = is_able || cause == ElectionCause::Operator;
         Some(*id) != group.master && successor.is_none_or(|successor| successor == *id) && is_suitable
@@ -146,7 +146,8 @@ pub(crate) fn designate(group: &Group, view: &View<'_>, context: Context, id: Br
     let better = ready(group, view).next().map(|(other, _)| other);
     // After a crash, a replica outside the set may have more than the members.
     let follows_crash = crashed_holders(group, view).any(|(crashed, _)| crashed == id || group.master.is_none());
-    let is_last_resort = are_holders_lost(group, view) || follows_crash && better.is_none();
+    let is_forced = context.accepts_loss && group.master.is_none() && heartbeat.max_offset > 0;
+    let is_last_resort = are_holders_lost(group, view) || (follows_crash || is_forced) && better.is_none();
     if is_last_resort && !context.allows_unclean {
         check_fullest(view, heartbeat, group.master_epoch)?;
     }
@@ -252,7 +253,8 @@ fn review_master(group: &Group, view: &View<'_>, context: Context, master: Broke
         let group = next_epoch(group, view, master, group.sync_state_set.clone());
         return Ok(Decision::Elect { group, cause: ElectionCause::Adopted, is_unclean: false });
     }
-    Ok(Decision::Keep)
+    let lacking = lacking(group, view, heartbeat);
+    Ok(if lacking == group.lacking { Decision::Keep } else { Decision::Update(Group { lacking, ..group.clone() }) })
 }
 
 fn has_resigned(group: &Group, master: &Heartbeat) -> bool {
@@ -283,7 +285,7 @@ fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: Elect
         Some((_, it)) if may_be_running && (it.missing.favors_another() || has_restarted(it)) => {
             return Ok(Decision::Keep);
         }
-        Some((id, it)) if awaits_complete_member(group, view, context, it) => {
+        Some((id, it)) if awaits_complete_member(group, view, context, (id, it)) => {
             return group.master.map(|_| vacate(group, view, cause)).ok_or_else(|| {
                 format!(
                     "broker {id} lacks unexpired log files, so the group waits for another member of the sync state \
@@ -360,10 +362,10 @@ fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: Elect
 }
 
 /// Whether the best successor would make consumers skip records that an absent member may still bring back.
-fn awaits_complete_member(group: &Group, view: &View<'_>, context: Context, successor: &Heartbeat) -> bool {
+fn awaits_complete_member(group: &Group, view: &View<'_>, context: Context, successor: Live<'_>) -> bool {
     let is_early = group.master.is_some() || context.epoch_age < COMPLETE_MEMBER_WAIT;
     let is_awaited = |id: &BrokerId| view.is_dead(*id) && (is_early || !is_short_of_space(view, *id));
-    successor.missing.skips_messages() && !context.allows_unclean && holders(group).iter().any(is_awaited)
+    would_skip(group, successor) && !context.allows_unclean && holders(group).iter().any(is_awaited)
 }
 
 /// According to its last heartbeat, even if it is dead.

@@ -13,7 +13,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use raptormq_controller::unstable::Missing;
 use raptormq_controller::{Coverage, Space};
+use raptormq_protocol::collections::CollectTree;
 
 use crate::liveness::{Heartbeat, View};
 use crate::state::{BrokerId, Group};
@@ -86,6 +88,22 @@ pub(super) fn before_unused_epoch(group: &Group, view: &View<'_>) -> Option<Grou
     let is_trusted = is_same_run || candidates(group, view).any(|(id, _)| Some(id) == group.master);
     let is_unused = is_trusted && master.report.is_some() && master.epoch < group.master_epoch;
     is_unused.then(|| Group { eligible: &group.eligible | &group.displaced, ..group.clone() })
+}
+
+/// The next value of [`Group::lacking`].
+pub(super) fn lacking(group: &Group, view: &View<'_>, master: &Heartbeat) -> BTreeSet<BrokerId> {
+    let is_lacking = |id: &BrokerId| match view.alive(*id) {
+        Some(heartbeat) => would_skip(group, (*id, heartbeat)) && lacks_records_of(heartbeat, master),
+        None => group.lacking.contains(id),
+    };
+    group.replicas.keys().copied().filter(is_lacking).collect_tree()
+}
+
+/// Whether consumers would skip messages at this replica, by its own report or by one from before its restart.
+pub(super) fn would_skip(group: &Group, (id, heartbeat): Live<'_>) -> bool {
+    let may_have_forgotten = group.lacking.contains(&id) && has_restarted(heartbeat);
+    let lacks_older = heartbeat.missing.favors_another() || may_have_forgotten;
+    heartbeat.missing.with(Missing::OLDER_MESSAGES, lacks_older).skips_messages()
 }
 
 /// Whether its log has reached no new epoch since its start, at which a broker resigns the epochs that it knows.

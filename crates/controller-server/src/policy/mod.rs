@@ -33,6 +33,8 @@ pub(crate) const EPOCH_MAX: i32 = 2_000_000_000;
 pub(crate) struct Context {
     /// `enableElectUncleanMaster`.
     pub allows_unclean: bool,
+    /// Whether the request comes from an operator who gives up what only absent replicas have.
+    pub accepts_loss: bool,
     /// The time since this leader began the group's epoch; `Duration::MAX` if another did.
     pub epoch_age: Duration,
     /// Whether it began that epoch because the previous master was cut off from its slaves.

@@ -33,6 +33,7 @@ impl Leader {
         (group.sync_state_set, group.sync_state_set_epoch) = (set.iter().copied().collect(), 9);
         let context = Context {
             allows_unclean: false,
+            accepts_loss: false,
             epoch_age: Duration::MAX,
             follows_cut_off: false,
             table_age: Duration::MAX,

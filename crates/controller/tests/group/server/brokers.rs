@@ -374,6 +374,43 @@ async fn an_incomplete_member_waits_for_the_master_unless_it_keeps_less_by_choic
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_incomplete_member_still_waits_after_all_have_restarted_unless_it_has_refilled() {
+    let starting_at = |start, broker: Broker| {
+        let coverage = Some(Coverage { start, intact_from: start, unexpired_from: Some(start), space: Space::Enough });
+        Broker { report: broker.report.clone().map(|report| ReplicaReport { coverage, ..report }), ..broker }
+    };
+    for (start, master) in [(50, None), (0, Some(2))] {
+        let mut world = one().await;
+        world.pair(Broker::ours).await;
+        world.run_broker(&starting_at(0, Broker::ours(1)));
+        world.run_broker(&starting_at(50, Broker { flags: &["isIncomplete"], ..Broker::ours(2) }));
+        sleep(Duration::from_secs(1)).await;
+        if start == 0 {
+            world.run_broker(&starting_at(0, Broker::ours(2)));
+            sleep(Duration::from_secs(1)).await;
+        }
+        world.kill(N0).await;
+        (1..=2).for_each(|id| world.kill_broker(id));
+        world.boot(N0, ONE).await;
+        start_broker(&world, &starting_at(start, restarted(2, 100))).await;
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(world.roles().await.0, master);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_who_accepts_a_loss_elects_a_copy_while_the_master_is_absent() {
+    let world = pair_without_master(&["isCopy"]).await;
+    assert!(designate(&world, 2).await.contains("is a copy"));
+    let forced = || Broker::java(2).elect().field("designateElect", "true").field("acceptsLoss", "true");
+    assert!(!world.call(forced()).await.is_success(), "its log is empty");
+    world.run_broker(&Broker { flags: &["isCopy"], max_offset: 100, ..Broker::ours(2) });
+    sleep(Duration::from_secs(1)).await;
+    world.ok(forced()).await;
+    assert_eq!(world.roles().await.0, Some(2));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_incomplete_member_succeeds_only_a_master_that_is_short_of_space_too() {
     for (space, is_planned) in [(Space::Enough, true), (Space::Low, true), (Space::Low, false)] {
         let world = one().await;
