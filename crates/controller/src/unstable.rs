@@ -1,4 +1,5 @@
 //! For RaptorMQ's own crates. Any release may change this module.
 
+pub use crate::dledger::member::departures::{Admission, admit};
 pub use crate::dledger::member::operator::{awaits_absent_member, designate, force_election, problem};
 pub use crate::missing::Missing;

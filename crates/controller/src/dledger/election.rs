@@ -5,7 +5,7 @@
 //! acknowledged message. Raft adds that an epoch gets one master only.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -47,6 +47,10 @@ impl fmt::Display for Election {
     }
 }
 
+/// For each member that has left a master: where that master's log ended then. The member has received nothing beyond
+/// that in the same epoch.
+pub(crate) type Departures = BTreeMap<MemberId, Position>;
+
 /// A member's report on itself. In an election, it is taken after the member was fenced.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Ballot {
@@ -73,6 +77,9 @@ pub(crate) struct Ballot {
     pub is_preferred: bool,
     /// The members that it knows to have ever joined.
     pub known: BTreeSet<MemberId>,
+    /// What it has recorded as master.
+    #[serde(default)]
+    pub departures: Departures,
 }
 
 impl Ballot {
@@ -88,10 +95,11 @@ impl Ballot {
 }
 
 /// The best of the members that certainly have every acknowledged message. `None` if no member qualifies yet.
-pub(crate) fn choose<'a>(group: &Group, ballots: &'a [Ballot]) -> Option<&'a Ballot> {
+/// `last_epoch` is that of the last election that was committed.
+pub(crate) fn choose<'a>(group: &Group, ballots: &'a [Ballot], last_epoch: Epoch) -> Option<&'a Ballot> {
     let has_all = |candidate: &&Ballot| {
         let covered: Vec<_> = ballots.iter().filter(|ballot| ballot.log <= candidate.log).collect();
-        is_quorum(group, &covered)
+        is_quorum(group, &covered) || covers_departed(group, ballots, candidate, last_epoch)
     };
     // One of such a majority has every acknowledged message.
     let are_enough = ballots.iter().filter(|ballot| !ballot.is_filling).count() >= group.majority();
@@ -117,10 +125,22 @@ pub(crate) fn choose_longest<'a>(group: &Group, ballots: &'a [Ballot]) -> Option
 
 /// Whether each acknowledged message that still exists is at one of these members. One that is filling may have lost
 /// what it acknowledged, so it counts only when every known member has responded.
-pub(crate) fn is_quorum(group: &Group, ballots: &[&Ballot]) -> bool {
+fn is_quorum(group: &Group, ballots: &[&Ballot]) -> bool {
     let has_responded = |id: &MemberId| ballots.iter().any(|ballot| ballot.process.id == *id);
     ballots.iter().filter(|ballot| !ballot.is_filling).count() >= group.majority()
         || (ballots.len() >= group.majority() && ballots.iter().all(|ballot| ballot.known.iter().all(has_responded)))
+}
+
+/// Whether a majority has acknowledged nothing beyond the candidate's log, if the last master's record of a departure
+/// stands in for that member's ballot.
+fn covers_departed(group: &Group, ballots: &[Ballot], candidate: &Ballot, last_epoch: Epoch) -> bool {
+    let is_covered = |id: MemberId| {
+        let own = ballots.iter().filter(|it| it.process.id == id && !it.is_filling).map(|it| &it.log);
+        let recorded = ballots.iter().filter_map(|it| it.departures.get(&id)).filter(|log| log.epoch >= last_epoch);
+        own.chain(recorded).any(|log| *log <= candidate.log)
+    };
+    let covered_count = group.peers.iter().filter(|peer| is_covered(peer.id)).count();
+    !candidate.is_unverified && ballots.len().min(covered_count) >= group.majority()
 }
 
 #[cfg(test)]
@@ -141,12 +161,13 @@ mod tests {
             is_unlisted: false,
             is_preferred: id == 2,
             known: [0, 1, 2].into(),
+            departures: Departures::new(),
         }
     }
 
     fn chosen(ballots: &[Ballot]) -> Option<MemberId> {
         let group = Group::parse("g", "n0-a:1;n1-a:2;n2-a:3", "n0", "").unwrap();
-        choose(&group, ballots).map(|ballot| ballot.process.id)
+        choose(&group, ballots, 3).map(|ballot| ballot.process.id)
     }
 
     #[test]
@@ -184,6 +205,19 @@ mod tests {
     fn a_filling_member_counts_only_when_all_have_responded() {
         assert_eq!(chosen(&[ballot(0, 0, 0), ballot(1, 3, 100)]), None);
         assert_eq!(chosen(&[ballot(0, 0, 0), ballot(1, 0, 100), ballot(2, 0, 0)]), Some(1));
+    }
+
+    #[test]
+    fn a_departure_from_the_last_epoch_stands_in_for_a_ballot() {
+        let crashed = |id, epoch| Ballot {
+            is_filling: true,
+            departures: [(id, Position { epoch, end: 500 })].into(),
+            ..ballot(0, 3, 100)
+        };
+        assert_eq!(chosen(&[crashed(2, 3), ballot(1, 3, 500)]), Some(1));
+        assert_eq!(chosen(&[crashed(2, 3), ballot(1, 3, 499)]), None, "the absent member may have more");
+        assert_eq!(chosen(&[crashed(2, 2), ballot(1, 3, 500)]), None, "it may have returned in epoch 3");
+        assert_eq!(chosen(&[crashed(1, 3), ballot(1, 3, 500)]), None, "a member counts once");
     }
 
     #[test]

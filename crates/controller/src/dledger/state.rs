@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::dledger::consensus::RaftState;
-use crate::dledger::election::Election;
+use crate::dledger::election::{Departures, Election};
 use crate::{BoxFuture, Group, MemberId};
 
 /// The delay after a failed write.
@@ -38,6 +38,9 @@ pub(crate) struct PersistentState {
     /// Whether this comes from a copy of the file, and the member has not joined again since.
     #[serde(default)]
     pub is_copy: bool,
+    /// What this member has recorded as master.
+    #[serde(default)]
+    pub departures: Departures,
 }
 
 impl PersistentState {
@@ -51,6 +54,7 @@ impl PersistentState {
             election: None,
             raft: RaftState::new(group),
             is_copy: false,
+            departures: Departures::new(),
         }
     }
 
@@ -79,13 +83,14 @@ impl PersistentState {
 /// Holds the state in memory and writes it to the disk.
 pub(crate) struct Persister {
     saved: Mutex<PersistentState>,
-    disk: Arc<dyn Disk>,
+    /// Locked before `saved` is read, so that no write overtakes one with newer content.
+    disk: tokio::sync::Mutex<Arc<dyn Disk>>,
     failure: Mutex<Option<String>>,
 }
 
 impl Persister {
     pub(crate) fn new(saved: PersistentState, disk: Arc<dyn Disk>) -> Persister {
-        Persister { saved: Mutex::new(saved), disk, failure: Mutex::new(None) }
+        Persister { saved: Mutex::new(saved), disk: disk.into(), failure: Mutex::new(None) }
     }
 
     /// Reads or changes the content in memory.
@@ -97,8 +102,10 @@ impl Persister {
     /// nothing until a write succeeds. Retrying after a failed sync is safe, because every byte is written again.
     pub(crate) async fn save(&self) {
         loop {
+            let disk = self.disk.lock().await;
             let content = self.with(|saved| serde_json::to_vec(saved)).expect("all keys are strings or numbers");
-            let written = self.disk.write(content).await;
+            let written = disk.write(content).await;
+            drop(disk);
             *self.failure.lock() = written.as_ref().err().map(ToString::to_string);
             if written.is_ok() {
                 return;

@@ -10,7 +10,8 @@ use raptormq_protocol::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 
 use crate::dledger::consensus::LogEnd;
-use crate::dledger::election::{Election, Process};
+use crate::dledger::election::{Departures, Election, Process};
+use crate::dledger::member::departures::Admissions;
 use crate::missing::Missing;
 use crate::{Coverage, Epoch, Group, MemberId, Position, Role, Space};
 
@@ -82,6 +83,9 @@ pub(crate) struct Status {
     /// Where its log ended when it started.
     #[serde(default)]
     pub log_at_start: Position,
+    /// What it has recorded as master.
+    #[serde(default)]
+    pub departures: Departures,
 }
 
 impl Status {
@@ -154,6 +158,9 @@ pub(crate) struct View {
     pub is_new: bool,
     /// This member has found that its log comes from another group, and never joins.
     pub has_foreign_log: bool,
+    /// This member has started with a copy of its saved state.
+    pub is_copy: bool,
+    pub admissions: Admissions,
     others: BTreeMap<MemberId, RemoteMember>,
     majority: usize,
     failure_ticks: u32,
@@ -179,6 +186,8 @@ impl View {
             disputed_at: None,
             is_new: false,
             has_foreign_log: false,
+            is_copy: false,
+            admissions: Admissions::default(),
             others: group.others().map(|peer| (peer.id, RemoteMember::default())).collect_tree(),
             majority: group.majority(),
             failure_ticks: FAILURE_TICKS_MIN,
@@ -246,7 +255,7 @@ impl View {
         let lacks_older = self.more_complete().next().is_some();
         self.me.missing = self.me.missing.with(Missing::OLDER_MESSAGES, lacks_older);
         // Learning of an election is not enough: the first attempt may only commit an earlier one.
-        if !self.me.wants_election {
+        if self.me.has_joined && !self.me.wants_election {
             self.forced_until = 0;
         }
         self.me.forces_election = self.ticks < self.forced_until;
@@ -268,6 +277,12 @@ impl View {
         let are_enough = |is: fn(&Status) -> bool| self.voters().filter(|status| is(status)).count() >= self.majority;
         self.master().is_some_and(|master| master.process == self.me.process && master.has_majority)
             && !are_enough(if self.me.is_leaving { Status::is_willing } else { |status| !status.is_leaving })
+    }
+
+    /// Whether this member waits to join only because its store is a copy, and a minority is absent.
+    pub(crate) fn is_waiting_copy(&self) -> bool {
+        let is_minority_absent = (self.majority..=self.others.len()).contains(&self.linked().count());
+        self.is_copy && !self.me.has_joined && !self.has_foreign_log && is_minority_absent
     }
 
     /// Whether the master can do without this member, which is leaving.

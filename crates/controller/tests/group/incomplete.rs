@@ -135,7 +135,7 @@ fn a_long_first_copy_is_reported_and_is_no_reason_to_hand_over() {
     });
 }
 
-async fn crash(world: &mut World, machine: usize, fate: Fate) {
+pub(crate) async fn crash(world: &mut World, machine: usize, fate: Fate) {
     world.kill(machine).await;
     world.machines[machine].disk = world.machines[machine].disk.after_crash(|_, _| fate);
 }

@@ -3,6 +3,7 @@
 //! of DLedger mode.
 #![cfg(test)]
 
+mod absent;
 mod bad_input;
 mod controlled;
 mod incomplete;

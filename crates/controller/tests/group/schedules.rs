@@ -5,7 +5,9 @@ use tokio::time::sleep;
 use crate::simulation::{Defect, Transcript, World, ms, note, play};
 use crate::steps::Step::{self, *};
 use crate::steps::Target::*;
-use crate::steps::{check_defect, check_repetition, check_seeds, follow, repair, rounds, take};
+use crate::steps::{
+    STORE_ANYTHING, STORE_SCHEDULES, check_defect, check_repetition, check_seeds, follow, repair, rounds, take,
+};
 
 #[rustfmt::skip]
 const SCHEDULES: &[(&str, &[Step])] = &[
@@ -82,6 +84,19 @@ const SCHEDULES: &[(&str, &[Step])] = &[
     ("anything", &[]),
 ];
 
+/// What this mode adds to [`STORE_SCHEDULES`].
+#[rustfmt::skip]
+const OWN_STORE_SCHEDULES: &[(&str, &[Step])] = &[
+    ("converted with a slave that lags", &[
+        Isolate(First), Wait(1000), ConvertMode, Heal, Start(Controllers), Start(First), Wait(12_000), Start(Any),
+        Wait(2000), Start(All), Synced,
+    ]),
+    ("crash while a member comes and goes", &[
+        Kill(First), Wait(600), SlowDisk(Master, 100), Start(First), StallLog(Second, 1500), Wait(600), Kill(First),
+        Wait(400), Kill(Master), LoseUnsynced(Master), Start(Master), Wait(3000),
+    ]),
+];
+
 /// The steps from which a fully random schedule chooses.
 #[rustfmt::skip]
 const ANYTHING: &[Step] = &[
@@ -94,10 +109,21 @@ fn no_schedule_loses_a_message_or_leaves_the_group_without_a_master() {
     check_seeds(rounds(3) * SCHEDULES.len() as u64, |seed| play_seed(seed, None));
 }
 
+#[test]
+fn no_schedule_of_replaced_stores_loses_a_message_or_leaves_the_group_without_a_master() {
+    let schedules = [STORE_SCHEDULES, OWN_STORE_SCHEDULES].concat();
+    let anything = [ANYTHING, STORE_ANYTHING].concat();
+    check_seeds(rounds(3) * schedules.len() as u64, |seed| {
+        let round = seed as usize / schedules.len();
+        play_schedule(seed, [3, 5, 3][round % 3], schedules[seed as usize % schedules.len()], &anything, None)
+    });
+}
+
 /// Two members on a slow network once took Raft leadership from each other forever.
 #[test]
 fn an_election_is_left_to_the_member_that_started_it() {
-    let play = |(seed, count)| play_schedule(seed, count, position_of("bad network"), None).failure;
+    let play =
+        |(seed, count)| play_schedule(seed, count, SCHEDULES[position_of("bad network")], ANYTHING, None).failure;
     assert_eq!([(543, 3), (648, 4)].map(play), [None, None]);
 }
 
@@ -128,16 +154,21 @@ fn position_of(name: &str) -> usize {
 
 fn play_seed(seed: u64, defect: Option<Defect>) -> Transcript {
     let (round, at) = (seed as usize / SCHEDULES.len(), seed as usize % SCHEDULES.len());
-    play_schedule(seed, [3, 5, 3, 2, 3, 3, 5, 3, 4, 3][round % 10], at, defect)
+    play_schedule(seed, [3, 5, 3, 2, 3, 3, 5, 3, 4, 3][round % 10], SCHEDULES[at], ANYTHING, defect)
 }
 
-fn play_schedule(seed: u64, count: usize, at: usize, defect: Option<Defect>) -> Transcript {
-    let (name, steps) = SCHEDULES[at];
+fn play_schedule(
+    seed: u64,
+    count: usize,
+    (name, steps): (&str, &[Step]),
+    anything: &[Step],
+    defect: Option<Defect>,
+) -> Transcript {
     play(seed, count, async |world| {
         (world.defect, world.is_sync_flush) = (defect, world.random.bool());
         note(format!("{name}, SYNC_FLUSH: {}", world.is_sync_flush));
         found(world).await;
-        follow(world, steps, ANYTHING).await;
+        follow(world, steps, anything).await;
         repair(world).await;
         world.verify().await;
     })

@@ -24,6 +24,8 @@ pub(crate) enum Target {
     /// The most recently elected master.
     Elected,
     Any,
+    /// Any broker whose store the group can do without, if there is one.
+    Spare,
     All,
     /// The leader of the controllers, if they have one.
     Leader,
@@ -64,6 +66,13 @@ pub(crate) enum Step {
     /// Applies to a stopped broker.
     LoseConfirmed(Target),
     DeleteGroupFile(Target),
+    TakeCopy(Target),
+    /// Stops the broker, and replaces its store with that copy.
+    RestoreCopy(Target),
+    /// Stops the broker, and replaces its store with another group's, until the repair.
+    ForeignStore(Target),
+    /// From DLedger mode to controller mode. Leaves all stopped.
+    ConvertMode,
     Stop(Target, u64),
     StallLog(Target, u64),
     /// For 20 s.
@@ -90,6 +99,26 @@ pub(crate) enum Step {
     FailDisk(Target),
     ExpireFiles(Target),
 }
+
+/// Schedules that replace stores, for both modes. Controllers stop before the master, so that the replaced store is not
+/// the only one in the sync state set.
+#[rustfmt::skip]
+pub(crate) const STORE_SCHEDULES: &[(&str, &[Step])] = &[
+    ("master restored", &[TakeCopy(Master), Wait(1000), Served, RestoreCopy(Master), Start(Master), Served]),
+    ("restored beside a slave that lags", &[
+        TakeCopy(Second), Isolate(First), Wait(1000), Kill(Controllers), Kill(Master), RestoreCopy(Second), Heal,
+        Start(Controllers), Start(Second), Wait(5000),
+    ]),
+    ("foreign store", &[ForeignStore(First), Start(First), Wait(2000), Kill(Master), Wait(500), Start(All), Wait(2000)]),
+    ("foreign store without a master", &[
+        Kill(Controllers), Kill(All), ForeignStore(First), Start(Controllers), Start(First), Start(Second), Wait(2000),
+        Start(All), Wait(100), Kill(Any), Start(All), Wait(2000),
+    ]),
+    ("anything with stores", &[]),
+];
+
+/// What their random steps add to those of the mode.
+pub(crate) const STORE_ANYTHING: &[Step] = &[Wipe(Spare), Wipe(Spare), FillDisk(Any), FillDisk(Elected), FreeDisk(All)];
 
 /// Plays the seeds that `RAPTORMQ_GROUP_SEED` and `RAPTORMQ_GROUP_SEEDS` select: the first, and their number.
 pub(crate) fn check_seeds(default_count: u64, play_seed: impl Fn(u64) -> Transcript) {
@@ -161,6 +190,9 @@ pub(crate) async fn repair(world: &mut World) {
         if world.brokers().any(|(at, broker)| at == machine && broker.store.failure().is_some()) {
             world.cut_power(machine).await;
         }
+        if world.machines[machine].hardware.lock().is_foreign {
+            world.wipe(machine).await;
+        }
         world.set_free_bytes(machine, 1 << 40);
         let mut hardware = world.machines[machine].hardware.lock();
         (hardware.refuses_votes, hardware.sync_ms) = (false, 0);
@@ -179,6 +211,7 @@ fn targets(world: &mut World, cast: &[usize], who: Target) -> Vec<usize> {
         Master | First | Second => vec![cast[(who as usize).min(cast.len() - 1)]],
         Elected => world.brokers().max_by_key(|(_, broker)| epoch(broker.role())).map(|it| it.0).into_iter().collect(),
         Any => vec![world.all()[0]],
+        Spare => world.all().into_iter().filter(|it| world.can_lose_store(*it)).take(1).collect(),
         All => world.all(),
         Leader => world.leader().into_iter().collect(),
         Follower => world.all_controllers().into_iter().filter(|it| Some(*it) != world.leader()).take(1).collect(),
@@ -248,6 +281,7 @@ pub(crate) async fn take(world: &mut World, cast: &[usize], step: Step) {
                 "a message is lost: a master has served a log that starts at {start}"
             );
         }
+        ConvertMode => world.convert_mode().await,
         Heal => world.net.heal(),
         BadNetwork => {
             let [delay_ms, loss_percent] = [[0, 20, 200], [1, 5, 20]].map(|it| world.random.choice(it).unwrap());
@@ -272,6 +306,9 @@ pub(crate) async fn take(world: &mut World, cast: &[usize], step: Step) {
         | CrowdDisk(who)
         | FreeDisk(who)
         | DeleteGroupFile(who)
+        | TakeCopy(who)
+        | RestoreCopy(who)
+        | ForeignStore(who)
         | Stop(who, _)
         | StallLog(who, _)
         | HangSyncs(who)
@@ -308,6 +345,9 @@ async fn strike(world: &mut World, machine: usize, step: Step) {
         (PowerOff(_), _) => world.cut_power(machine).await,
         (LoseUnsynced(_), None) => world.lose_unsynced(machine),
         (Wipe(_), _) => world.wipe(machine).await,
+        (TakeCopy(_), _) => world.take_copy(machine),
+        (RestoreCopy(_), _) => world.restore_copy(machine).await,
+        (ForeignStore(_), _) => world.give_foreign_store(machine).await,
         (WipeStore(_), _) => {
             world.kill(machine).await;
             world.machines[machine].disk = MemoryDisk::default();
@@ -349,7 +389,7 @@ async fn strike(world: &mut World, machine: usize, step: Step) {
         (Isolate(_), _) => world.isolate(machine),
         (Reset(_), _) => world.net.reset(machine),
         (SetClock(_), Some(broker)) => broker.clock.advance(random.i64(-3_600_000..3_600_000)),
-        (FillDisk(_), _) => world.set_free_bytes(machine, 0),
+        (FillDisk(_), Some(_)) => world.set_free_bytes(machine, 0),
         (FailVotes(_), _) => hardware.lock().refuses_votes = true,
         (SlowDisk(_, most), _) => hardware.lock().sync_ms = random.u64(..most),
         (FailDisk(_), _) => {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use raptormq_controller::unstable::admit;
 use raptormq_controller::{Connection, Elector, Member, MemberId, Peer};
 use raptormq_store::Term;
 use tokio::sync::{Mutex, mpsc};
@@ -62,7 +63,7 @@ impl<H: Host> Mode<H> for Dledger {
         tokio::select! {
             biased;
             () = master.run() => {}
-            () = serve(&master, &mut slaves) => {}
+            () = serve(&self.member, &master, &mut slaves) => {}
         }
     }
 
@@ -81,7 +82,7 @@ impl<H: Host> Mode<H> for Dledger {
     }
 }
 
-async fn serve<H: Host>(master: &Master<H>, slaves: &mut mpsc::Receiver<Slave>) {
+async fn serve<H: Host>(member: &Member, master: &Master<H>, slaves: &mut mpsc::Receiver<Slave>) {
     let mut served = FuturesUnordered::new();
     loop {
         tokio::select! {
@@ -89,13 +90,14 @@ async fn serve<H: Host>(master: &Master<H>, slaves: &mut mpsc::Receiver<Slave>) 
             Some(()) = served.next() => {}
             slave = slaves.recv(), if served.len() < CONNECTIONS_MAX => {
                 let Some((id, connection)) = slave else { return };
-                served.push(serve_one(master, id, connection));
+                served.push(serve_one(member, master, id, connection));
             }
         }
     }
 }
 
-async fn serve_one<H: Host>(master: &Master<H>, id: MemberId, connection: Box<dyn Connection>) {
+async fn serve_one<H: Host>(member: &Member, master: &Master<H>, id: MemberId, connection: Box<dyn Connection>) {
+    let _admission = admit(member, master.term().epoch, id).await;
     if let (Ok(address), Ok(connection)) = (connection.address(), connection.adopt()) {
         let end = master.serve(connection, id.into(), address).await;
         // The slave logs the reason, once.

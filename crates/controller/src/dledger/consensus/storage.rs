@@ -18,9 +18,9 @@ use raptormq_protocol::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 
 use super::Types;
-use crate::Group;
 use crate::dledger::election::Election;
 use crate::dledger::state::Persister;
+use crate::{Group, MemberId};
 
 /// The end of a Raft log. No member votes for one whose log is shorter than its own.
 pub(crate) type LogEnd = Option<LogIdOf<Types>>;
@@ -64,6 +64,11 @@ impl RaftState {
         self.last_entry().max(self.applied.meta.last_log_id)
     }
 
+    /// The last election that was applied. A leader has applied all that were committed before it began to lead.
+    pub(crate) fn election(&self) -> Option<Election> {
+        self.applied.election
+    }
+
     /// Keeps the higher vote and the longer log of the two.
     pub(crate) fn merge(&mut self, other: RaftState) {
         let vote = if other.vote > self.vote { other.vote } else { self.vote };
@@ -71,6 +76,12 @@ impl RaftState {
             *self = other;
         }
         self.vote = vote;
+    }
+
+    /// Leaves this many terms unused, by voting for `me` after them.
+    pub(crate) fn skip_terms(&mut self, count: u64, me: MemberId) {
+        let term = self.vote.map_or(0, |vote| vote.leader_id.term);
+        self.vote = Some(VoteOf::<Types>::new(term.saturating_add(count), me.into()));
     }
 
     fn last_entry(&self) -> LogEnd {

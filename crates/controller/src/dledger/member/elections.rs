@@ -14,9 +14,9 @@ use tokio::time::{sleep, timeout};
 use super::Node;
 use super::calls::Call;
 use crate::dledger::consensus::Consensus;
-use crate::dledger::election::{Ballot, Election, Process, choose, choose_after_crashes, choose_longest, is_quorum};
+use crate::dledger::election::{Ballot, Election, Process, choose, choose_after_crashes, choose_longest};
 use crate::dledger::view::{Status, TICK, View};
-use crate::{Epoch, MemberId};
+use crate::{Epoch, MemberId, Position};
 
 /// The time that a member gets for an election.
 const ROUND_TIMEOUT: Backoff = Backoff { min: Duration::from_millis(500), max: Duration::from_secs(30) };
@@ -52,7 +52,12 @@ pub(super) async fn run(node: &Node, consensus: &dyn Consensus) {
             }
         };
         shared.view.run_while(is_same, round).await;
-        node.refresh(|view| view.me.holds_election = false);
+        // An attempt that was given up may have been committed all the same.
+        let committed = shared.persister.with(|saved| saved.raft.election());
+        node.refresh(|view| {
+            view.me.holds_election = false;
+            view.learn(committed);
+        });
     }
 }
 
@@ -79,10 +84,20 @@ fn can_succeed(node: &Node) -> bool {
         is_filling: it.is_filling || it.has_crashed,
         has_crashed: it.has_crashed,
         is_unverified: false,
+        // Heartbeats do not say where the logs end.
+        log: Position { epoch: Epoch::MAX, end: 0 },
+        departures: it.departures.clone(),
         ..own.clone()
     };
     let ballots: Vec<_> = node.shared.view.read(|view| view.voters().map(expected).collect());
-    is_quorum(node.group(), &ballots.iter().collect::<Vec<_>>()) || last_resort(node, &ballots).is_some()
+    winner(node, &ballots).is_ok()
+}
+
+/// Only a guess until this member is the Raft leader, because it may not know of the last election before that.
+fn safe_choice<'a>(node: &Node, ballots: &'a [Ballot]) -> Option<&'a Ballot> {
+    let applied = node.shared.persister.with(|saved| saved.raft.election()).map_or(0, |election| election.epoch);
+    let learned = node.shared.view.read(|view| view.me.epoch());
+    choose(node.group(), ballots, applied.max(learned))
 }
 
 /// The choice at an operator's request, or after crashes of a majority once the other members have had time to return
@@ -98,19 +113,25 @@ fn last_resort<'a>(node: &Node, ballots: &'a [Ballot]) -> Option<&'a Ballot> {
 async fn hold(node: &Node, consensus: &dyn Consensus, epoch: Epoch) -> io::Result<()> {
     // Set before any request is sent, so that a member that responds and is then emptied learns of this fence again.
     node.shared.change(|view| view.me.fence = view.me.fence.max(epoch));
-    let (master, ()) = tokio::try_join!(biased; fence_and_choose(node, epoch), consensus.lead())?;
+    let (ballots, ()) = tokio::try_join!(biased; fence_voters(node, epoch), consensus.lead())?;
+    // A leader that has been replaced may choose wrongly, but cannot commit that.
+    let master = winner(node, &ballots)?;
+    let group = node.group();
+    let logs: Vec<_> = ballots.iter().map(|it| (group.name_of(it.process.id), it.log.epoch, it.log.end)).collect();
+    tracing::info!(epoch, master = group.name_of(master.id), ?logs, "proposing a master");
     let proposal = Election { epoch, master, history: master.boot };
     let committed = consensus.propose(proposal).await?;
     node.refresh(|view| view.learn(committed));
     Ok(())
 }
 
-async fn fence_and_choose(node: &Node, epoch: Epoch) -> io::Result<Process> {
+/// Returns ballots among which there seems to be a winner.
+async fn fence_voters(node: &Node, epoch: Epoch) -> io::Result<Vec<Ballot>> {
     let mut requests: FuturesUnordered<_> =
         node.shared.view.read(voters).iter().map(|it| fence(node, it.id, epoch)).collect();
-    let (group, mut ballots) = (node.group(), Vec::new());
+    let mut ballots = Vec::new();
     loop {
-        let wait = match choose(group, &ballots) {
+        let wait = match safe_choice(node, &ballots) {
             None if last_resort(node, &ballots).is_some() => ROUND_TIMEOUT.min,
             None => ROUND_TIMEOUT.max,
             Some(best) if best.is_fit() && !awaits_preferred(node, &ballots) => STRAGGLER_TIMEOUT,
@@ -119,11 +140,13 @@ async fn fence_and_choose(node: &Node, epoch: Epoch) -> io::Result<Process> {
         let Ok(Some(response)) = timeout(wait, requests.next()).await else { break };
         ballots.extend(response);
     }
-    let best = choose(group, &ballots).or_else(|| last_resort(node, &ballots));
-    let best = best.ok_or_else(|| io::Error::other("too few members could be fenced"))?;
-    let logs: Vec<_> = ballots.iter().map(|it| (group.name_of(it.process.id), it.log.epoch, it.log.end)).collect();
-    tracing::info!(epoch, master = group.name_of(best.process.id), ?logs, "proposing a master");
-    Ok(best.process)
+    winner(node, &ballots)?;
+    Ok(ballots)
+}
+
+fn winner(node: &Node, ballots: &[Ballot]) -> io::Result<Process> {
+    let best = safe_choice(node, ballots).or_else(|| last_resort(node, ballots));
+    best.map(|ballot| ballot.process).ok_or_else(|| io::Error::other("too few members could be fenced"))
 }
 
 fn awaits_preferred(node: &Node, ballots: &[Ballot]) -> bool {

@@ -71,6 +71,11 @@ pub(super) fn problem(group: &Group, view: &View) -> Option<String> {
         "all members are connected, but no election completes; check their logs and disks".to_owned()
     } else if view.linked().count() < group.majority() {
         format!("it needs {} of {} members; start or reconnect {missing}", group.majority(), group.peers.len())
+    } else if view.is_waiting_copy() {
+        format!(
+            "this broker's store is a copy, and may be out of date; start or reconnect {missing}. If the original has not \
+             run since it was copied, run `raptormq replicas resume`"
+        )
     } else if view.voters().next().is_none() && view.me.election.is_none() {
         join::why_waiting(view, &missing)
     } else if filling.is_empty() && crashed.is_empty() {

@@ -8,6 +8,7 @@
 //! counts as filling, like an empty one.
 //!
 //! A member whose state comes from a copy of its file takes the same steps: it has forgotten all that followed the copy.
+//! An operator who knows that nothing did can let it join with a majority.
 
 use std::collections::BTreeSet;
 
@@ -29,6 +30,10 @@ const WAIT_FOR_ALL_TICKS: u64 = 100;
 /// times during that period.
 const UNDISPUTED_TICKS: u64 = 7;
 
+/// How many epochs and Raft terms a copy skips if it joins without some member. Its original may have used the next ones
+/// with that member, whose log must not outrank the group's when it returns.
+const SKIPPED_COUNT: u16 = 10_000;
+
 /// The state that a member sends to one that is joining.
 #[derive(Serialize, Deserialize)]
 pub(super) struct JoinResponse {
@@ -46,6 +51,12 @@ pub(super) async fn run(node: &Node) {
     if has_joined && !has_lost_fence && !is_copy {
         return;
     }
+    // It may have admitted those members again since.
+    node.shared.persister.with(|saved| saved.departures.clear());
+    node.shared.change(|view| {
+        view.me.departures.clear();
+        view.is_copy = is_copy && has_joined;
+    });
     let (present, responses) = loop {
         let present = node.shared.view.find(|view| present(node, view)).await;
         if let Some(responses) = gather(node, &present).await {
@@ -62,7 +73,10 @@ pub(super) async fn run(node: &Node) {
         node.retry_write(&|| node.host.mark_filling()).await;
     }
     node.shared.change(|view| view.is_new = !has_joined);
-    if let Some(fence @ 1..) = responses.iter().map(|join_response| join_response.fence).max() {
+    let was_forced = responses.iter().any(|join_response| !join_response.known.is_subset(&present));
+    let highest = responses.iter().map(|join_response| join_response.fence).max().unwrap_or(0);
+    let fence = if was_forced { highest.saturating_add(SKIPPED_COUNT.into()) } else { highest };
+    if fence > 0 {
         node.fence_host(fence).await;
     }
     // Members that sent their own join request in the meantime have not been recorded yet.
@@ -71,6 +85,9 @@ pub(super) async fn run(node: &Node) {
         saved.is_copy = false;
         saved.known.extend(present.into_iter().chain(met));
         responses.into_iter().for_each(|join_response| saved.raft.merge(join_response.raft));
+        if was_forced {
+            saved.raft.skip_terms(SKIPPED_COUNT.into(), node.group().me);
+        }
     });
     node.shared.persister.save().await;
 }
@@ -112,6 +129,10 @@ pub(super) fn why_waiting(view: &View, missing: &str) -> String {
     }
 }
 
+fn is_forced(view: &View) -> bool {
+    view.is_waiting_copy() && view.me.forces_election
+}
+
 fn has_data(view: &View) -> bool {
     view.linked().any(|status| status.has_data)
 }
@@ -122,7 +143,8 @@ fn present(node: &Node, view: &View) -> Option<BTreeSet<MemberId>> {
     let may_found = view.ticks >= view.disputed_at.unwrap_or(0) + UNDISPUTED_TICKS
         && (present.len() == node.group().peers.len()
             || view.ticks >= WAIT_FOR_ALL_TICKS && !view.is_anyone_starting());
-    let is_enough = present.len() >= node.group().majority() && view.met().all(|id| present.contains(&id));
+    let are_met_present = view.met().all(|id| present.contains(&id));
+    let is_enough = present.len() >= node.group().majority() && (are_met_present || is_forced(view));
     (is_enough && (may_found || view.voters().next().is_some())).then_some(present)
 }
 
@@ -138,6 +160,7 @@ async fn gather(node: &Node, present: &BTreeSet<MemberId>) -> Option<Vec<JoinRes
         && (node.shared.view.read(has_data)
             || responses.iter().any(|join_response| join_response.log != Position::default()));
     let is_complete = present.len() == node.group().peers.len()
+        || node.shared.view.read(is_forced)
         || (!is_migration && responses.iter().all(|join_response| join_response.known.is_subset(present)));
     is_complete.then_some(responses)
 }

@@ -2,9 +2,11 @@
 //!
 //! `heartbeats` keeps the view current, `server` serves the peer port, and `calls` sends requests to other members.
 //! Once `join` is done, `elections` elects a master when one is needed, `handover` passes the role on, `stall` detects
-//! a master that confirms nothing, `refill` repairs an incomplete log, and `shutdown` drains a group that is stopping.
+//! a master that confirms nothing, `refill` repairs an incomplete log, `departures` records who is absent, and
+//! `shutdown` drains a group that is stopping.
 
 mod calls;
+pub(crate) mod departures;
 mod elections;
 mod handover;
 mod heartbeats;
@@ -71,6 +73,7 @@ impl Member {
             process: Process { id: group.me, boot: machine.boot },
             broker_address: options.broker_address.clone(),
             election: saved.election,
+            departures: saved.departures.clone(),
             ..Status::default()
         };
         Ok(Member(Arc::new(Shared {
@@ -113,6 +116,7 @@ impl Member {
             let mut loops = FuturesUnordered::<BoxFuture<'_, ()>>::new();
             loops.push(Box::pin(heartbeats::tick(&node)));
             loops.push(Box::pin(node.participate()));
+            loops.push(Box::pin(departures::run(&node)));
             loops.push(Box::pin(shutdown::run(&node)));
             loops.push(Box::pin(server::run(&node, listener)));
             for peer in node.group().others() {
@@ -304,6 +308,7 @@ impl Node {
             is_unlisted: me.is_unlisted,
             is_preferred: me.is_preferred,
             known,
+            departures: me.departures.clone(),
         })
     }
 

@@ -15,18 +15,17 @@ pub fn designate(member: &Member) {
     member.0.change(|view| view.designated_until = view.ticks + REQUEST_TICKS);
 }
 
-/// Whether a majority can vote, but too few of its members are sure to have all that they have acknowledged.
+/// Whether a majority runs, but too few of its members are sure to have all that they have acknowledged.
 pub fn awaits_absent_member(member: &Member) -> bool {
     let group = member.group();
     member.0.view.read(|view| {
         let sure_count = view.voters().filter(|status| !status.is_filling && !status.has_crashed).count();
-        view.me.has_joined
-            && (group.majority()..group.peers.len()).contains(&view.voters().count())
-            && sure_count < group.majority()
+        let is_minority_absent = (group.majority()..group.peers.len()).contains(&view.voters().count());
+        view.is_waiting_copy() || view.me.has_joined && is_minority_absent && sure_count < group.majority()
     })
 }
 
-/// Lets the next election choose the longest log of a majority, although an absent member may have more.
+/// Lets a copy join, and the next election choose the longest log of a majority, although an absent member may have more.
 pub fn force_election(member: &Member) {
     member.0.change(|view| view.forced_until = view.ticks + REQUEST_TICKS);
 }

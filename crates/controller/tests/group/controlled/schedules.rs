@@ -5,7 +5,9 @@ use tokio::time::sleep;
 use crate::simulation::{Defect, Transcript, Vendor, World, ms, note, play};
 use crate::steps::Step::{self, *};
 use crate::steps::Target::*;
-use crate::steps::{check_defect, check_repetition, check_seeds, follow, repair, rounds, take};
+use crate::steps::{
+    STORE_ANYTHING, STORE_SCHEDULES, check_defect, check_repetition, check_seeds, follow, repair, rounds, take,
+};
 
 /// A store is wiped only while another member of the sync state set is intact, because a set of one is one copy.
 #[rustfmt::skip]
@@ -168,6 +170,15 @@ fn no_schedule_loses_a_message_or_leaves_the_group_without_a_master() {
 #[test]
 fn no_schedule_of_crashes_stalls_or_partial_networks_loses_a_message_or_stops_sends() {
     check_seeds(rounds(2) * played_count(OWN_SCHEDULES), |seed| play_own_seed(seed, None));
+}
+
+#[test]
+fn no_schedule_of_replaced_stores_loses_a_message_or_stops_sends() {
+    let anything = [ANYTHING, STORE_ANYTHING].concat();
+    check_seeds(rounds(3) * STORE_SCHEDULES.len() as u64, |seed| {
+        let schedule = STORE_SCHEDULES[seed as usize % STORE_SCHEDULES.len()];
+        play_schedule(seed, schedule, (Vendor::RaptorMq(1), 3, 1 + seed as usize % 2), &anything, None)
+    });
 }
 
 /// RocketMQ's controller is emptied, and elects a broker in an epoch that the brokers already know as vacant.

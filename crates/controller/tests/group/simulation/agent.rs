@@ -111,6 +111,10 @@ impl ControlledHost for Broker {
     fn sync_state_size_min(&self) -> usize {
         self.size_min
     }
+
+    fn earlier_majority(&self) -> usize {
+        self.hardware.lock().earlier_majority
+    }
 }
 
 impl Service for Broker {

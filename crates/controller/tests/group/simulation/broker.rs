@@ -31,6 +31,8 @@ pub(crate) struct Process {
 pub(crate) struct Broker {
     pub store: Store,
     pub elector: Arc<dyn Elector>,
+    /// Set in DLedger mode.
+    pub member: Option<Member>,
     pub clock: Arc<ManualClock>,
     slaves: Slaves,
     following: Following,
@@ -94,6 +96,7 @@ impl Process {
         let broker = Arc::new(Broker {
             store: open_store(disk, clock.clone(), world.is_sync_flush),
             elector,
+            member: member.clone(),
             clock,
             slaves: Slaves::new(raptormq_replication::Options {
                 heartbeat_interval: ms(100),
@@ -172,6 +175,7 @@ impl Broker {
             let is_too_few = self.size_min > 1 && self.slaves.sync_state_size() < self.size_min;
             let Some(term) = self.store.term().filter(|_| !is_blocked && !is_too_few) else { continue };
             let Some(PutResult { queue_offset, log_end, .. }) = append(&self.store, &mut staging, id) else { continue };
+            assert!(!self.hardware.lock().is_foreign, "a message is lost: a foreign store is the master");
             let (broker, epoch) = (&self, term.epoch);
             let is_late = epoch < self.ledger.lock().newest.0;
             self.ledger.lock().appended(epoch, self.boot, self.store.log_min_offset());
@@ -209,7 +213,9 @@ impl Broker {
             if self.controlled.is_some() {
                 self.roster.lock().review_losses(&self, &self.ledger);
             }
-            next = self.consume(next);
+            if !self.hardware.lock().is_foreign {
+                next = self.consume(next);
+            }
             assert!(std::mem::replace(&mut fence, self.store.fenced_epoch()) <= fence, "the fence has gone back");
             if std::mem::replace(&mut role, self.role()) != role {
                 note(format!("n{} is {role:?} at {:?}", self.machine, self.store.position()));

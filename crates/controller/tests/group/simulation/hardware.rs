@@ -11,6 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raptormq_controller::agent::IdentityFiles;
 use raptormq_controller::{BoxFuture, Disk};
+use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -27,6 +28,10 @@ pub(crate) struct Hardware {
     pub has_copied_config: bool,
     /// `mappedFileSizeCommitLog` as the member reports it, if not the store's.
     pub log_file_bytes: Option<u64>,
+    /// The store has the messages of another group.
+    pub is_foreign: bool,
+    /// The majority of the DLedger group that this broker was converted from, or 0.
+    pub earlier_majority: usize,
     pub refuses_votes: bool,
     pub refuses_fences: bool,
     pub sync_ms: u64,
@@ -39,6 +44,17 @@ pub(crate) struct Hardware {
 }
 
 impl Hardware {
+    /// The content of `raptormq.group`, which must exist.
+    pub(crate) fn json(&self) -> Value {
+        serde_json::from_slice(self.saved.as_ref().unwrap()).unwrap()
+    }
+
+    pub(crate) fn set_field(&mut self, name: &str, value: Value) {
+        let mut json = self.json();
+        json[name] = value;
+        self.saved = Some(json.to_string().into_bytes());
+    }
+
     pub(super) fn hung_for(&self) -> Option<Duration> {
         self.hang.as_ref().filter(|hang| hang.contains(&Instant::now())).map(|hang| hang.start.elapsed())
     }

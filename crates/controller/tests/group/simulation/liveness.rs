@@ -46,6 +46,7 @@ impl World {
         let controllers = controllers.filter(|(_, it)| it.process.is_some() && is_healthy(&it.hardware.lock()));
         let controllers: Vec<usize> = controllers.map(|(at, _)| at).collect();
         let brokers = self.voters().filter(|(_, it)| it.store.is_writeable() && is_healthy(&it.hardware.lock()));
+        let brokers = brokers.filter(|(_, it)| !it.hardware.lock().is_foreign);
         let brokers: Vec<usize> = brokers.map(|(at, _)| at).collect();
         subsets(&controllers, self.controllers.len() / 2 + 1).any(|majority| {
             subsets(&brokers, self.size_min).any(|replicas| {

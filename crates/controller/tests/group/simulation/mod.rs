@@ -10,6 +10,7 @@ mod network;
 mod remoting;
 mod rocketmq;
 mod roster;
+mod stores;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -39,6 +40,7 @@ use self::network::Net;
 pub(crate) use self::network::Quality;
 pub(crate) use self::remoting::{Stub, address_of};
 use self::roster::Roster;
+use self::stores::Backup;
 
 const ROOT: &str = "/store";
 const START_MS: i64 = 1_800_000_000_000;
@@ -133,6 +135,7 @@ pub(crate) struct Machine {
     pub disk: MemoryDisk,
     pub hardware: Arc<Mutex<Hardware>>,
     pub process: Option<Process>,
+    backup: Option<Backup>,
 }
 
 pub(crate) struct World {
@@ -157,7 +160,7 @@ impl World {
     pub(crate) fn new(seed: u64, count: usize) -> World {
         let machine = |me| {
             let (disk, hardware, process) = Default::default();
-            Machine { options: options(me, count), agent: None, disk, hardware, process }
+            Machine { options: options(me, count), agent: None, disk, hardware, process, backup: None }
         };
         World {
             random: fastrand::Rng::with_seed(seed),

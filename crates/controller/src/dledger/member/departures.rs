@@ -1,0 +1,84 @@
+//! A master records how much of its log an absent member can have, so that the next election need not wait for it.
+//!
+//! Such a record must stay true through a crash. So the master stops admitting a member before it reads the end of its
+//! log, and admits it again only when the record is gone from the disk. A record says nothing about later epochs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raptormq_protocol::collections::CollectTree;
+
+use super::{Member, Node};
+use crate::dledger::election::Departures;
+use crate::dledger::view::View;
+use crate::{Epoch, MemberId, Position, Role};
+
+/// A slave's permission to copy the master's log. It must outlive the connection.
+pub struct Admission {
+    master: Member,
+    slave: MemberId,
+}
+
+/// Which members a master sends its log to.
+#[derive(Debug, Default)]
+pub(crate) struct Admissions {
+    /// How many connections of each member are admitted, or wait for that.
+    counts: BTreeMap<MemberId, usize>,
+    /// The members whose departure from an epoch may be on disk.
+    barred: BTreeSet<(Epoch, MemberId)>,
+}
+
+/// Waits until the master of `epoch` may send its log to a slave.
+pub async fn admit(master: &Member, epoch: Epoch, slave: MemberId) -> Admission {
+    master.0.view.change(|view| *view.admissions.counts.entry(slave).or_default() += 1);
+    let admission = Admission { master: master.clone(), slave };
+    master.0.view.until(|view| !view.admissions.barred.contains(&(epoch, slave))).await;
+    admission
+}
+
+impl Drop for Admission {
+    fn drop(&mut self) {
+        self.master.0.view.change(|view| *view.admissions.counts.entry(self.slave).or_default() -= 1);
+    }
+}
+
+pub(super) async fn run(node: &Node) {
+    let shared = &node.shared;
+    loop {
+        shared.view.until(|view| departed(node, view) != view.admissions.barred).await;
+        let departed = shared.view.change(|view| {
+            let departed = departed(node, view);
+            view.admissions.barred.extend(&departed);
+            departed
+        });
+        let end = node.host.replica().log.end;
+        let earlier = shared.persister.with(|saved| saved.departures.clone());
+        let departure = |&(epoch, id): &(Epoch, MemberId)| {
+            let recorded = earlier.get(&id).filter(|log| log.epoch == epoch);
+            (id, recorded.copied().unwrap_or(Position { epoch, end }))
+        };
+        let departures: Departures = departed.iter().map(departure).collect_tree();
+        shared.persister.with(|saved| saved.departures.clone_from(&departures));
+        shared.persister.save().await;
+        shared.change(|view| {
+            view.me.departures = departures;
+            view.admissions.barred = departed;
+        });
+    }
+}
+
+/// The departures that should be on disk.
+fn departed(node: &Node, view: &View) -> BTreeSet<(Epoch, MemberId)> {
+    let Admissions { counts, barred } = &view.admissions;
+    let epoch = match view.role {
+        // A write before that would delay the switch.
+        Role::Master { epoch, .. } if view.me.served == epoch => epoch,
+        _ => return barred.clone(),
+    };
+    let has_departed = |id: &MemberId| {
+        let is_connected = counts.get(id).is_some_and(|count| *count > 0);
+        // The return of a member that sends need must not wait for the disk.
+        let is_dispensable = view.link(*id).is_none() && view.me.has_majority;
+        !is_connected && (is_dispensable || barred.contains(&(epoch, *id)))
+    };
+    node.group().others().map(|peer| peer.id).filter(has_departed).map(|id| (epoch, id)).collect_tree()
+}
