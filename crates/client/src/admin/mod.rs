@@ -38,6 +38,7 @@ use raptormq_remoting::{Request, Response};
 use serde::de::DeserializeOwned;
 
 use crate::client::Client;
+use crate::consumer::calls::for_broker;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name_server::read_body;
 use crate::names;
@@ -167,8 +168,10 @@ fn any_member(broker: &BrokerData) -> Option<&str> {
     broker.broker_addrs.values().next().map(String::as_str)
 }
 
-/// Marks a request about a physical queue. Otherwise the broker of a static topic takes the id for a logical one.
+/// Names the queue's broker, and marks a request about a physical queue. Otherwise the broker of a static topic takes the
+/// id for a logical one.
 fn about_queue(request: Request, queue: &MessageQueue) -> Request {
+    let request = if queue.broker_name.is_empty() { request } else { for_broker(request, &queue.broker_name) };
     if names::is_logical_broker(&queue.broker_name) { request } else { request.field("lo", "false") }
 }
 

@@ -126,8 +126,9 @@ async fn offsets_do_not_reach_another_broker_at_the_address_of_the_route() {
     let consumer = client.pull_consumer(GROUP).manual_commit().start().await.unwrap();
     let queue = consumer.queues("T").await.unwrap().remove(0);
     let search = consumer.offset_for_time(&queue, SystemTime::now()).await.unwrap_err();
+    let of_admin = client.admin().commit_offset(other.broker_addr(), GROUP, &queue, 1).await.unwrap_err();
     let commit = consumer.commit_offsets([(queue, 1)]).await.unwrap_err();
-    for error in [search, commit] {
+    for error in [search, of_admin, commit] {
         assert!(error.to_string().contains("another broker has this address"), "{error}");
     }
     assert_ne!(peer.consumer_offset(GROUP, "T", 0).await, Some(1));
