@@ -19,7 +19,7 @@ use ring::digest::{Context, SHA256};
 use crate::signature::{Field, content, is_always_signed};
 
 /// The header field. Its value is `MARKER LENGTH CODE TIME_MS DIGEST RECEIVER`.
-pub(crate) const BOUND: &str = "!Bound";
+pub const BOUND: &str = "!Bound";
 const MARKER: &str = "RaptorMQ-bound-1";
 
 /// The server that a request is meant for. It is never an address, so forwarding and port mapping still work.

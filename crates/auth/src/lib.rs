@@ -28,6 +28,7 @@ mod rules;
 mod seal;
 mod signature;
 mod spelling;
+pub mod unstable;
 mod users;
 mod want;
 mod yaml;

@@ -8,6 +8,7 @@ use std::fmt;
 use raptormq_protocol::code::RequestCode;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
+use ring::rand::{SecureRandom as _, SystemRandom};
 
 use crate::signature::Secret;
 
@@ -32,8 +33,7 @@ impl Seal {
     /// The system provides no random numbers.
     pub fn apply(&self, mut body: Vec<u8>) -> Vec<u8> {
         let Some(key) = &self.0 else { return body };
-        let random = ring::rand::generate::<[u8; NONCE_LEN]>(&ring::rand::SystemRandom::new());
-        let nonce = random.expect("the system provides random numbers").expose();
+        let nonce = random::<NONCE_LEN>();
         key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut body)
             .expect("a body is shorter than 256 GiB");
         [PREFIX, &nonce, &body].concat()
@@ -53,6 +53,12 @@ impl fmt::Debug for Seal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Seal").finish_non_exhaustive()
     }
+}
+
+pub(crate) fn random<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    SystemRandom::new().fill(&mut bytes).expect("the system provides random numbers");
+    bytes
 }
 
 /// Whether the response to a bound request with this code is sealed.

@@ -8,9 +8,12 @@
 mod effect;
 mod info;
 mod initial;
+pub(crate) mod latest;
 mod policy;
 mod role;
+pub(crate) mod sealed;
 mod source;
+pub(crate) mod table;
 mod user;
 
 use std::collections::BTreeMap;

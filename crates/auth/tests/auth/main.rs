@@ -3,5 +3,6 @@
 
 mod binding;
 mod plain;
+mod revisions;
 mod roles;
 mod users;

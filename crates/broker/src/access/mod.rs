@@ -99,10 +99,15 @@ fn is_public(core: &Core, request: &Command<'_>) -> bool {
 
 /// Whether the sender of an admitted request is an administrator, or needs no permissions.
 pub(crate) fn is_unrestricted(core: &Core, call: Incoming<'_, '_>) -> bool {
+    !core.access.is_on || verified_sender(core, call).is_ok_and(|who| who.is_admin() || !who.is_restricted())
+}
+
+/// The sender of a request that may have been admitted without a valid signature.
+pub(crate) fn verified_sender(core: &Core, call: Incoming<'_, '_>) -> Result<Principal, Failure> {
     let settings = core.settings();
     let here = Receiver::Broker(&settings.broker.broker_name);
     let signer = |authority: &Authority, request: &Command<'_>, from| authority.signer_at(request, from, here);
-    !core.access.is_on || principal(core, call, signer).is_ok_and(|who| who.is_admin() || !who.is_restricted())
+    principal(core, call, signer)
 }
 
 /// The principal whose permissions apply. A proxy in this process needs no signature, and has checked its client.

@@ -1,5 +1,6 @@
 //! The broker's accounts, users and policies. The `access` layer checks requests against them.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Once};
 
 use raptormq_auth::{AccessControl, AccessError, Credentials, PlainAcl};
@@ -22,6 +23,8 @@ pub(crate) struct Access {
     pub(crate) control: Arc<AccessControl>,
     pub(crate) file: UserFile,
     pub(crate) rejections: RejectionLog,
+    /// Since the start, a member that cannot read sealed users has asked for the replication address.
+    pub(crate) has_older_member: AtomicBool,
     unchecked_warning: Once,
 }
 
@@ -39,6 +42,7 @@ impl Access {
             control,
             file,
             rejections: RejectionLog::default(),
+            has_older_member: AtomicBool::new(false),
             unchecked_warning: Once::new(),
         })
     }

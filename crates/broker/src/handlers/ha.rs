@@ -1,6 +1,9 @@
 //! Replication status (907, 1007) and discovery of the master (905, 906, 1008).
 //! Java: `processor/AdminBrokerProcessor.java`.
 
+use std::sync::atomic::Ordering;
+
+use raptormq_auth::unstable::BOUND;
 use raptormq_protocol::body::{
     EpochEntryCache, EpochRange, HAClientRuntimeInfo, HAConnectionRuntimeInfo, HARuntimeInfo,
 };
@@ -10,10 +13,13 @@ use raptormq_protocol::header::{
 use raptormq_replication::SlaveStatus;
 
 use super::call::{Call, Reply};
+use crate::access;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::cluster::elected::controlled::STREAM_FIELD;
 use crate::cluster::membership;
+use crate::core::Core;
+use crate::peers::signing::SEALED_USERS_FIELD;
 
 /// GET_BROKER_HA_STATUS (907).
 pub(crate) fn status(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
@@ -116,6 +122,7 @@ pub(crate) fn exchange(
     }
     // An elected master takes id 0 only after its slaves have connected, so it responds in any role.
     if broker.cluster.controlled().is_some() {
+        note_older_member(&broker.core, call);
         let registrar = &broker.cluster.registrar;
         let (ha_address, address) = (registrar.ha_server_addr(), registrar.broker_addr());
         return Ok(call.success_fields_body(
@@ -136,4 +143,24 @@ pub(crate) fn exchange(
         master_address: Some(&broker.cluster.registrar.broker_addr()),
     };
     Ok(call.success_with(&response))
+}
+
+/// Stops sealing the users if the sender runs a release before 0.5.0. RocketMQ does not bind its signatures.
+fn note_older_member(core: &Core, call: &Call<'_, '_>) {
+    let fields = &call.request.fields;
+    let is_older = fields.get(BOUND).is_some() && fields.get(SEALED_USERS_FIELD).is_none();
+    if !is_older || !core.settings().auth.authentication_enabled {
+        return;
+    }
+    let is_super = access::verified_sender(core, call.incoming()).is_ok_and(|who| who.is_admin());
+    if is_super && !core.access.has_older_member.swap(true, Ordering::AcqRel) {
+        tracing::warn!(
+            member = %call.peer.peer_addr().ip(),
+            "a member runs a release before 0.5.0, so passwords are written to the commit log unencrypted; restart this \
+             broker after upgrading that member"
+        );
+        if let Some(quorum) = core.quorum.get() {
+            quorum.metadata_requested.notify_one();
+        }
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raptormq_auth::unstable::UserTable;
 use raptormq_auth::{AclInfo, UserError, UserInfo, Users};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::json;
@@ -84,6 +85,9 @@ pub(crate) fn get(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Fai
 
 /// AUTH_LIST_USER (3005).
 pub(crate) fn list(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+    if call.request.fields.get(UserTable::REQUEST_FIELD) == Some("true") && is_by_super(broker, call)? {
+        return show_table(broker, call);
+    }
     let (part, shown) = (field(call, "filter"), as_shown(broker, call)?);
     show(broker, call, move |users| {
         Ok(Vec::from_iter(users.users().filter(|user| user.username.contains(&part)).map(shown)))
@@ -185,7 +189,7 @@ fn change(
     Ok(call.change_later(broker, &broker.consumers.read_pools.admin, Changed::Users, move |broker| {
         let mut is_changed = false;
         let carry_out = || {
-            broker.core.access.file.change(&broker.core.access.control, |users| {
+            broker.core.access.file.change(&broker.core.access.control, broker.core.now_ms(), |users| {
                 let before = users.clone();
                 match change(users) {
                     Err(ChangeError::NeedsSuperUser(failure)) => sender.logged(&broker.core, Err(failure)),
@@ -221,6 +225,17 @@ fn show<T: Serialize>(
         let mut found = serde_json::to_value(find(&users)?).map_err(Failure::encoding)?;
         let body = if prune(&mut found) { found.to_string() } else { String::new() };
         let body = seal.apply(body.into_bytes());
+        Ok(|to, out: &mut _| write_body(body.into(), to, out))
+    }))
+}
+
+/// Responds with all users, policies and revisions.
+fn show_table(broker: &Broker, call: &Call<'_, '_>) -> Result<Reply, Failure> {
+    users(&broker.core, call)?;
+    let seal = crate::access::seal(&broker.core, call.incoming());
+    Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
+        let table = broker.core.access.file.table(&broker.core.access.control);
+        let body = seal.apply(serde_json::to_vec(&table).map_err(Failure::encoding)?);
         Ok(|to, out: &mut _| write_body(body.into(), to, out))
     }))
 }

@@ -9,6 +9,7 @@ mod entry;
 pub(crate) mod floor;
 pub(crate) mod handover;
 mod lite_offsets;
+mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,10 +29,14 @@ use crate::core::Core;
 use crate::metadata::change_feed::Revision;
 use crate::metadata::names;
 use crate::tables::rows::Rows;
+use crate::tables::users::USERS;
 use crate::tables::{self, State, offsets};
 
 const OFFSETS: &str = offsets::OFFSETS.name;
 const HISTORY: &str = offsets::HISTORY.name;
+
+/// The kind of the error if all tables but the users were applied.
+pub(crate) const UNREADABLE_USERS: io::ErrorKind = io::ErrorKind::PermissionDenied;
 
 /// The number of entries between two snapshots, which bounds what a start has to read. Between these bounds, a snapshot
 /// is due once the entries have as many rows as the tables, so that large tables do not multiply the cost of a change.
@@ -59,6 +64,8 @@ pub(crate) struct Journal {
     is_of_master: bool,
     /// The connections of the slaves when the tables were last written, in controller mode.
     slaves: Vec<SocketAddr>,
+    /// Whether the users were last written in sealed form.
+    seals_users: bool,
     lite_offsets: lite_offsets::Writer,
 }
 
@@ -116,6 +123,11 @@ impl Journal {
     /// Appends what has changed at the master, if anything has or a slave has connected.
     pub(crate) fn write(&mut self, state: State<'_>, term: &Term) -> io::Result<()> {
         let kind = if self.needs_snapshot(state.core) { Kind::Snapshot } else { Kind::Changes };
+        let sealer = users::sealer(state.core);
+        if self.seals_users != sealer.is_some() {
+            self.seals_users = sealer.is_some();
+            self.tables.remove(USERS.name);
+        }
         let (mut entry, mut versions, mut revisions) = (Entry::new(), BTreeMap::new(), Vec::new());
         for (name, table) in tables::journaled() {
             let before = self.tables.get(name).filter(|_| kind == Kind::Changes);
@@ -150,7 +162,8 @@ impl Journal {
             if state.core.settings().broker.enable_controller_mode { state.core.slaves.status(0) } else { Vec::new() };
         let slaves: Vec<_> = slaves.iter().map(|slave| slave.address).collect();
         if !entry.is_empty() || slaves.iter().any(|slave| !self.slaves.contains(slave)) {
-            let log_offset = entry::append(state.core, &queue(state.core)?, kind, &entry)?;
+            let encoded = users::encode(&entry, sealer)?;
+            let log_offset = entry::append(state.core, &queue(state.core)?, kind, encoded.as_ref().unwrap_or(&entry))?;
             self.apply(kind, entry, log_offset);
         }
         (self.versions, self.slaves) = (versions, slaves);
@@ -178,6 +191,7 @@ impl Journal {
         for last in entries {
             match entry::read(&core.store, queue, last)? {
                 Some(mut entry) if last.kind == Kind::Snapshot || self.snapshot.is_some() => {
+                    users::decode(&mut entry)?;
                     self.check_history(last.kind, &mut entry);
                     self.note_untaken(last.kind, &entry);
                     self.apply(last.kind, entry, last.log_offset);
@@ -236,18 +250,21 @@ impl Journal {
     fn take(&mut self, state: State<'_>) -> io::Result<()> {
         let core = state.core;
         assert!(self.untaken.is_empty() || self.snapshot.is_some(), "only tables built from a snapshot are applied");
+        let mut users_applied = Ok(());
         for (name, table) in tables::journaled() {
             let Some((keys, rows)) = self.untaken.get(name).zip(self.tables.get(name)) else { continue };
             let (feed, old) = (table.feed.as_ref(), self.revisions.remove(name));
             // Replacing the whole table also undoes any changes that this slave has made itself.
             match feed.filter(|feed| old == Some((feed.revision)(core))) {
                 Some(feed) => (feed.apply)(core, rows, keys)?,
+                // Users that cannot be decrypted must not hold up the other tables.
+                None if name == USERS.name => users_applied = (table.apply)(state, rows),
                 None => (table.apply)(state, rows)?,
             }
             self.revisions.extend(feed.map(|feed| (name, (feed.revision)(core))));
         }
-        self.untaken.clear();
-        Ok(())
+        self.untaken.retain(|name, _| name == USERS.name && users_applied.is_err());
+        users_applied.map_err(|error| io::Error::new(UNREADABLE_USERS, error))
     }
 }
 

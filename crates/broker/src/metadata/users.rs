@@ -1,4 +1,4 @@
-//! `config/auth.json`: the users and policies of access control 2.0.
+//! `config/auth.json` and `authRevisions.json`: the users and policies of access control 2.0, and their revisions.
 //!
 //! Unlike in the other tables, a change takes effect only once it is on disk, and the file has no backup, which could
 //! restore revoked permissions. Every change waits for the disk.
@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use raptormq_auth::unstable::{Revisions, UserTable};
 use raptormq_auth::{AccessControl, AclError, PlainAcl, Users};
 use raptormq_config::{BrokerSettings, TERMINAL};
 use raptormq_store::disk::Disk;
@@ -18,8 +19,11 @@ use crate::base::import_command::import_command;
 /// Maximum file size: about 50,000 policy entries, which still fit in one response.
 const FILE_BYTES_MAX: u64 = 15 << 20;
 
-const HOW_TO_REPAIR: &str = "no client can be authenticated. Repair the file or copy it from another broker; if you move it away, only \
-                             the users named in the settings are created";
+/// A separate file, because releases before 0.5.0 reject unknown keys in `auth.json`.
+const REVISIONS_FILE: &str = "authRevisions.json";
+
+const HOW_TO_REPAIR: &str = "no client can be authenticated. Repair the file or copy it and authRevisions.json from \
+                             another broker; if you move it away, only the users named in the settings are created";
 
 /// The file. All changes to the users of an [`AccessControl`] go through it.
 pub(crate) struct UserFile {
@@ -27,8 +31,14 @@ pub(crate) struct UserFile {
     path: PathBuf,
     /// The users from the settings and `plain_acl.yml`, until the group is known to have them.
     initial: Mutex<Users>,
-    /// Whether the active users differ from the file. Locked while they change.
-    is_unsaved: Mutex<bool>,
+    /// Locked while the users change.
+    state: Mutex<State>,
+}
+
+struct State {
+    revisions: Revisions,
+    /// Whether the active users or their revisions differ from the files.
+    is_unsaved: bool,
 }
 
 impl UserFile {
@@ -38,7 +48,7 @@ impl UserFile {
         disk: Arc<dyn Disk>,
         now_ms: i64,
     ) -> Result<(UserFile, Option<Users>), AclError> {
-        let path = Path::new(&settings.store.store_path_root_dir).join("config").join("auth.json");
+        let path = path(settings);
         let read_both = || Ok::<_, AclError>((read(settings, &*disk, &path)?, initial(settings, now_ms)?));
         let (users, initial) = match settings.auth.keeps_users().then(read_both).transpose() {
             Ok(both) => both.unzip(),
@@ -48,29 +58,40 @@ impl UserFile {
                 (None, None)
             }
         };
-        Ok((UserFile { disk, path, initial: initial.unwrap_or_default().into(), is_unsaved: Mutex::new(false) }, users))
+        let revisions = users.as_ref().map(|users| read_revisions(&*disk, &path, users)).unwrap_or_default();
+        let state = Mutex::new(State { revisions, is_unsaved: false });
+        Ok((UserFile { disk, path, initial: initial.unwrap_or_default().into(), state }, users))
+    }
+
+    /// The users with their revisions. Waits for a change that is being written.
+    pub(crate) fn table(&self, control: &AccessControl) -> Option<UserTable> {
+        self.state.lock().table(control)
     }
 
     /// Applies an administrator's change: first on disk, then in memory, or not at all.
     pub(crate) fn change(
         &self,
         control: &AccessControl,
+        now_ms: i64,
         change: impl FnOnce(&mut Users) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let mut is_unsaved = self.is_unsaved.lock();
-        let mut users = Arc::unwrap_or_clone(control.users().unwrap_or_default());
-        change(&mut users)?;
-        self.write(&users)
+        let mut state = self.state.lock();
+        let mut table = state.table(control).unwrap_or_default();
+        let before = table.users.clone();
+        change(&mut table.users)?;
+        table.record_changes(&before, now_ms);
+        self.write(&table.users)
             .map_err(|error| Failure::system(format!("cannot write config/auth.json: {error}; nothing was changed")))?;
-        *is_unsaved = false;
-        control.replace_users(users);
+        // Second, so that after a crash no old value has a new revision.
+        let written = self.write_revisions(&table.revisions);
+        state.activate(control, table, written);
         Ok(())
     }
 
     /// Creates any missing users that the settings name.
     pub(crate) fn add_initial(&self, control: &AccessControl) {
         let initial = self.initial.lock().clone();
-        self.follow(control, |users| users.add_missing(&initial));
+        self.follow(control, |table| table.users.add_missing(&initial));
     }
 
     /// Called when the active users are those of the group. If they include the initial users, the initial
@@ -84,25 +105,29 @@ impl UserFile {
 
     /// Applies a change that was decided elsewhere. It takes effect even if the disk is full; the next call retries the
     /// write.
-    pub(crate) fn follow(&self, control: &AccessControl, change: impl FnOnce(&mut Users)) {
-        let mut is_unsaved = self.is_unsaved.lock();
-        let Some(before) = control.users() else { return };
-        let mut users = Users::clone(&before);
-        change(&mut users);
-        if users == *before && !*is_unsaved {
-            return;
+    pub(crate) fn follow(&self, control: &AccessControl, change: impl FnOnce(&mut UserTable)) {
+        let mut state = self.state.lock();
+        let Some(before) = state.table(control) else { return };
+        let mut table = before.clone();
+        change(&mut table);
+        if table != before || state.is_unsaved {
+            let written = self.write(&table.users).and_then(|()| self.write_revisions(&table.revisions));
+            state.activate(control, table, written);
         }
-        let written = self.write(&users);
-        if let (Err(error), false) = (&written, *is_unsaved) {
-            tracing::warn!(%error, "cannot write the changed users and policies to config/auth.json");
-        }
-        *is_unsaved = written.is_err();
-        control.replace_users(users);
+    }
+
+    /// Like [`UserFile::follow`], for a copy from another broker: backs the users up if `change` removes any.
+    pub(crate) fn replace(&self, control: &AccessControl, change: impl FnOnce(&mut UserTable)) {
+        self.follow(control, |table| {
+            let own = table.users.clone();
+            change(table);
+            self.back_up_replaced(&own, &table.users);
+        });
     }
 
     /// Saves the local users `own` to `auth.json.replaced` if `new` lacks some of them. A master that has lost its
     /// store has no users.
-    pub(crate) fn back_up_replaced(&self, own: &Users, new: &Users) {
+    fn back_up_replaced(&self, own: &Users, new: &Users) {
         let count = own.users().filter(|user| new.user(&user.username).is_none()).count();
         if count == 0 {
             return;
@@ -133,6 +158,44 @@ impl UserFile {
         }
         self.disk.replace_private(&self.path, &text)
     }
+
+    fn write_revisions(&self, revisions: &Revisions) -> io::Result<()> {
+        self.disk.replace_private(&self.path.with_file_name(REVISIONS_FILE), &serde_json::to_vec(revisions)?)
+    }
+}
+
+impl State {
+    fn table(&self, control: &AccessControl) -> Option<UserTable> {
+        Some(UserTable { users: Arc::unwrap_or_clone(control.users()?), revisions: self.revisions.clone() })
+    }
+
+    fn activate(&mut self, control: &AccessControl, table: UserTable, written: io::Result<()>) {
+        if let (Err(error), false) = (&written, self.is_unsaved) {
+            tracing::warn!(%error, "cannot write the changed users and policies to config/auth.json or {REVISIONS_FILE}");
+        }
+        *self = State { revisions: table.revisions, is_unsaved: written.is_err() };
+        control.replace_users(table.users);
+    }
+}
+
+/// The path of `auth.json`.
+pub(crate) fn path(settings: &BrokerSettings) -> PathBuf {
+    Path::new(&settings.store.store_path_root_dir).join("config").join("auth.json")
+}
+
+fn read_revisions(disk: &dyn Disk, users_path: &Path, users: &Users) -> Revisions {
+    // If `auth.json` was moved away, the revisions of its users would count as deletions.
+    if *users == Users::default() {
+        return Revisions::default();
+    }
+    let path = users_path.with_file_name(REVISIONS_FILE);
+    let read = disk.read(&path, FILE_BYTES_MAX).and_then(|text| Ok(serde_json::from_slice(&text)?));
+    read.unwrap_or_else(|error| {
+        if error.kind() != ErrorKind::NotFound {
+            tracing::warn!(%error, "cannot read {}; proxies will prefer the users of other brokers", path.display());
+        }
+        Revisions::default()
+    })
 }
 
 fn read(settings: &BrokerSettings, disk: &dyn Disk, path: &Path) -> Result<Users, AclError> {

@@ -15,5 +15,5 @@ pub(crate) mod lost_topics;
 pub(crate) mod name_servers;
 pub(crate) mod registrar;
 pub(crate) mod routes;
-mod signing;
+pub(crate) mod signing;
 pub(crate) mod static_topics;

@@ -1,7 +1,12 @@
 //! Signs the broker's own requests, each for one request code at one receiver.
 
 use raptormq_auth::{Credentials, Receiver};
+use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::{Request, Signer};
+
+/// Says that the signer of EXCHANGE_BROKER_HA_INFO can read sealed users. It is added here because a single signed
+/// request without it makes the receiver stop sealing.
+pub(crate) const SEALED_USERS_FIELD: &str = "readsSealedUsers";
 
 pub(super) struct Signing {
     pub(super) credentials: Credentials,
@@ -14,7 +19,11 @@ impl Signer for Signing {
         let receiver = Receiver::of_code(request.code)
             .or_else(|| Receiver::named_in(|key| request.fields.get(key)))
             .unwrap_or(Receiver::Broker(&self.broker_name));
-        self.credentials.sign_bound(request.code, receiver, request.fields.iter(), &request.body).into()
+        let added = (request.code == RequestCode::EXCHANGE_BROKER_HA_INFO).then_some((SEALED_USERS_FIELD, "true"));
+        let fields = request.fields.iter().chain(added);
+        let mut signed = Vec::from(self.credentials.sign_bound(request.code, receiver, fields, &request.body));
+        signed.extend(added.map(|(key, value)| (key, value.to_owned())));
+        signed
     }
 
     fn unseal(&self, signed: &Request, body: &[u8]) -> Option<Vec<u8>> {

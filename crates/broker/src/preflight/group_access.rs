@@ -1,5 +1,5 @@
-//! Rejects a replica whose settings omit the access control of its group. It would copy the group's messages, and serve
-//! them to everybody.
+//! Rejects a broker whose settings omit the access control of its group. It would serve the group's messages to
+//! everybody.
 //!
 //! Only a start can be rejected: while a rolling restart turns access control on, the remaining members must keep serving.
 
@@ -14,6 +14,7 @@ use raptormq_protocol::route::AUTHENTICATING_BROKERS;
 use raptormq_remoting::{Client, Request, task};
 
 use crate::error::StartError;
+use crate::metadata::users;
 use crate::peers::client;
 use crate::peers::dns::configured_names;
 
@@ -26,7 +27,9 @@ pub(super) fn check(settings: &BrokerSettings) -> Result<(), StartError> {
     let is_decided = settings.auth.authentication_enabled
         || settings.broker.acl_enable
         || settings.value_origin("authenticationEnabled") == Origin::Set;
-    if !is_replica || is_decided {
+    // A master that never had users must not wait for a name server.
+    let may_have_protected_messages = is_replica || users::path(settings).exists();
+    if !may_have_protected_messages || is_decided {
         return Ok(());
     }
     let client = client::new(settings)?;

@@ -1,9 +1,12 @@
 //! The users and policies of access control 2.0. A slave copies those of its master, which RocketMQ leaves to
 //! `mqadmin copyUser`.
 
-use raptormq_auth::Users;
+use raptormq_auth::unstable::{SealedUsers, UserTable};
+use raptormq_auth::{UserError, Users};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{Client, Request};
+use serde::de::Error as _;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::declaration::{Bucket, Declaration, File, Journal, OnDeletion, Polling};
@@ -17,16 +20,11 @@ pub(crate) const USERS: Declaration = Declaration {
     name: "users",
     file: File::Own("auth.json"),
     journal: Journal::Rows(RowAccess {
-        read: |state| encode(state.core.access.control.users().as_deref().map(|users| ("all".to_owned(), users))),
-        apply: |state, rows| {
+        read: |state| {
             let access = &state.core.access;
-            for all in decode(rows)?.into_values() {
-                access.file.follow(&access.control, |users| *users = all);
-                access.file.note_initial(&access.control);
-                access.note_group_users();
-            }
-            Ok(())
+            encode(access.file.table(&access.control).map(|table| (ROW_KEY.to_owned(), Row::Plain(table))))
         },
+        apply: |state, rows| decode(rows)?.into_values().try_for_each(|row| apply(&state.core.access, row)),
         version: Some(rules),
         feed: None,
         is_handed_over: false,
@@ -38,6 +36,18 @@ pub(crate) const USERS: Declaration = Declaration {
     group_deleted: OnDeletion::Keep("policies apply to names"),
 };
 
+pub(crate) const ROW_KEY: &str = "all";
+
+const CANNOT_DECRYPT: &str = "cannot decrypt the group's users, so this member keeps its own and cannot be the master; \
+                              innerClientAuthenticationCredentials must name a Super user of the group, with its password";
+
+/// The row in memory. The journal gives it another form in the log.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Row {
+    Plain(UserTable),
+    Sealed(SealedUsers),
+}
+
 /// Why the master's users were not copied.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum CopyError {
@@ -45,6 +55,19 @@ enum CopyError {
     NoUsers,
     #[error("{0}")]
     Failed(String),
+}
+
+fn apply(access: &Access, row: Row) -> serde_json::Result<()> {
+    access.note_group_users();
+    let Some(known) = access.control.users() else { return Ok(()) };
+    let of_group = match row {
+        Row::Plain(table) => Some(table),
+        Row::Sealed(sealed) => sealed.open(access.control.inner.as_ref(), &known),
+    };
+    let of_group = of_group.ok_or_else(|| serde_json::Error::custom(CANNOT_DECRYPT))?;
+    access.file.follow(&access.control, |table| *table = of_group);
+    access.file.note_initial(&access.control);
+    Ok(())
 }
 
 /// Copies periodically until the future is dropped.
@@ -86,18 +109,17 @@ async fn try_copy(link: &dyn Link, master: &str) -> Result<bool, CopyError> {
     let access = &link.state().core.access;
     let Some(before) = access.control.users() else { return Ok(true) };
     let (of_master, mut is_copied) = (fetch(access, link.client(), master).await?, false);
-    access.file.follow(&access.control, |users| {
-        is_copied = *users == *before;
+    access.file.replace(&access.control, |table| {
+        is_copied = table.users == *before;
         if is_copied {
-            access.file.back_up_replaced(users, &of_master);
-            *users = of_master;
+            *table = of_master;
         }
     });
     Ok(is_copied)
 }
 
 /// The users of another broker of the group; `None` unless both manage users.
-pub(crate) async fn of_peer(core: &Core, client: &Client, address: &str) -> Result<Option<Users>, String> {
+pub(crate) async fn of_peer(core: &Core, client: &Client, address: &str) -> Result<Option<UserTable>, String> {
     if core.access.control.users().is_none() {
         return Ok(None);
     }
@@ -117,21 +139,19 @@ pub(crate) fn split(users: &Users) -> serde_json::Result<Rows> {
 pub(super) fn replace(core: &Core, rows: &Rows) -> serde_json::Result<()> {
     let all =
         serde_json::from_value(serde_json::json!({ "users": Vec::from_iter(decode::<Value>(rows)?.into_values()) }))?;
-    core.access.file.follow(&core.access.control, |users| {
-        core.access.file.back_up_replaced(users, &all);
-        *users = all;
-    });
+    core.access.file.replace(&core.access.control, |table| table.users = all);
     Ok(())
 }
 
+/// Adds the revisions of a broker whose users were merged into this one's.
+pub(crate) fn add_revisions(core: &Core, theirs: &UserTable) {
+    core.access.file.follow(&core.access.control, |table| table.revisions.raise_to(&theirs.revisions));
+}
+
 /// The master's users. Its address comes from a name server, so it must prove that it knows this broker's password.
-async fn fetch(access: &Access, client: &Client, master: &str) -> Result<Users, CopyError> {
-    let list = |code| async move {
-        match client
-            .call(master, Request::new(code), TIMEOUT)
-            .await
-            .map_err(|error| CopyError::Failed(error.to_string()))?
-        {
+async fn fetch(access: &Access, client: &Client, master: &str) -> Result<UserTable, CopyError> {
+    let list = |request| async move {
+        match client.call(master, request, TIMEOUT).await.map_err(|error| CopyError::Failed(error.to_string()))? {
             response if response.is_success() => Ok(response),
             response if response.code == ResponseCode::REQUEST_CODE_NOT_SUPPORTED => Err(CopyError::NoUsers),
             rejection => Err(CopyError::Failed(format!(
@@ -141,12 +161,20 @@ async fn fetch(access: &Access, client: &Client, master: &str) -> Result<Users, 
             ))),
         }
     };
-    let (users, acls) = (list(RequestCode::AUTH_LIST_USER).await?, list(RequestCode::AUTH_LIST_ACL).await?);
-    let table = Users::from_responses(&users.body, &acls.body).map_err(|error| CopyError::Failed(error.to_string()))?;
+    let invalid = |error: UserError| CopyError::Failed(error.to_string());
+    let users = list(Request::new(RequestCode::AUTH_LIST_USER).field(UserTable::REQUEST_FIELD, "true")).await?;
+    let (table, are_acls_sealed) = match UserTable::from_response(&users.body).map_err(invalid)? {
+        Some(table) => (table, users.was_sealed()),
+        None => {
+            let acls = list(Request::new(RequestCode::AUTH_LIST_ACL)).await?;
+            let all = Users::from_responses(&users.body, &acls.body).map_err(invalid)?;
+            (UserTable::unrecorded(all), acls.was_sealed())
+        }
+    };
     let is_proven = match &access.control.inner {
         // A peer in between may have passed one request on to the real master, and responded to the other itself.
-        Some(_) if users.was_sealed() => acls.was_sealed(),
-        Some(inner) => inner.is_user_of(&table),
+        Some(_) if users.was_sealed() => are_acls_sealed,
+        Some(inner) => inner.is_user_of(&table.users),
         None => !access.is_on,
     };
     is_proven.then_some(table).ok_or_else(|| {

@@ -4,12 +4,12 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use raptormq_auth::Credentials;
+use raptormq_auth::{Credentials, Receiver};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_testkit::rejections;
 
 use crate::acl::{call, request};
-use crate::group::{Group, leave_dledger_mode};
+use crate::group::{Group, Mode, leave_dledger_mode};
 use crate::support::{Rig, repeat_until, until};
 use crate::users::{APP, CREATE_APP, ROOT, SEND, allow, checking, ok, rejected, rig};
 
@@ -35,6 +35,67 @@ fn mode(path: &Path) -> u32 {
 
 fn with_files(directory: &Path) -> Vec<PathBuf> {
     fs::read_dir(directory).unwrap().map(|file| file.unwrap().path()).chain([directory.to_owned()]).collect()
+}
+
+/// Two members in controller mode with the user `app`, and the index of the master.
+async fn controlled() -> (Group, usize) {
+    let group = Group::in_mode(Mode::Controller, 2, |settings| {
+        checking(settings);
+        settings.auth.authentication_whitelist = "28".into();
+        settings.auth.authorization_whitelist = "28".into();
+        settings.store.max_message_size = 64 << 10;
+        settings.store.mapped_file_size_commit_log = 256 << 10;
+    });
+    group.ok(request(&format!("{ROOT} {CREATE_APP}"))).await;
+    let master = group.settled().await;
+    (group, master)
+}
+
+fn log_has_passwords(rig: &Rig) -> bool {
+    let mut files = fs::read_dir(rig.store_path("commitlog")).unwrap().flat_map(|file| fs::read(file?.path()));
+    files.any(|bytes| String::from_utf8_lossy(&bytes).contains("-secret"))
+}
+
+#[tokio::test]
+async fn the_log_of_controller_mode_has_passwords_only_for_a_member_of_an_earlier_release() {
+    let (group, master) = controlled().await;
+    let rig = &group.rigs[master];
+    let locate_as = async |user: &str, password: &str| {
+        let query = request("- - 906");
+        let signature =
+            Credentials::new(user, password).sign_bound(query.code, Receiver::AnyBroker, [].into_iter(), b"");
+        rig.peer().ok(signature.into_iter().fold(query, |query, (key, value)| query.field(key, &value))).await;
+    };
+    locate_as("app", "app-secret").await;
+    locate_as("inner", "wrong").await;
+    // As RocketMQ signs it.
+    ok(&rig.peer(), INNER, "906").await;
+    group.ok(request(&format!("{ROOT} {}", allow("*", "Get", "127.0.0.1")))).await;
+    let revisions = |rig: &Rig| rig.persisted("authRevisions.json");
+    until("the slave has the change", async || revisions(&group.rigs[1 - master]) == revisions(rig)).await;
+    assert!(!group.rigs.iter().any(log_has_passwords));
+
+    locate_as("inner", "inner-secret").await;
+    until("the users are written again", async || log_has_passwords(rig)).await;
+}
+
+#[tokio::test]
+async fn a_member_needs_the_password_of_any_super_user_to_read_the_users() {
+    let (mut group, master) = controlled().await;
+    group.ok(request(&format!(r#"{ROOT} 3001 username=next body={{"password":"right","userType":"Super"}}"#))).await;
+    let slave = &mut group.rigs[1 - master];
+    slave.stop().await;
+    fs::remove_file(slave.store_path("config/auth.json")).unwrap();
+    slave.settings.auth.init_authentication_user = Default::default();
+    slave.settings.auth.inner_client_authentication_credentials =
+        r#"{"accessKey":"app","secretKey":"app-secret"}"#.into();
+    slave.start();
+    until("it names the reason", async || slave.broker().health().to_string().contains("cannot decrypt")).await;
+    rejected(&slave.peer(), "- -", "26", "username").await;
+
+    slave.settings.auth.inner_client_authentication_credentials = r#"{"accessKey":"next","secretKey":"right"}"#.into();
+    slave.restart().await;
+    until("it has the users", async || slave.persisted("auth.json").contains("root-secret")).await;
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use raptormq_store::disk::Usage;
 use raptormq_store::disk::memory::MemoryDisk;
 
 use crate::acl::{call, request};
-use crate::support::{Peer, Rig, settings};
+use crate::support::{Peer, Rig, settings, until};
 
 pub(crate) const ROOT: &str = "root root-secret";
 pub(crate) const APP: &str = "app app-secret";
@@ -152,7 +152,9 @@ async fn a_popped_retry_can_be_dead_lettered_by_its_consumer() {
 async fn passwords_are_for_super_users_and_never_among_the_settings() {
     let (rig, peer) = rig(&[("*", "All")]).await;
     assert!(ok(&peer, ROOT, "3005").await.contains("app-secret"));
-    for (login, text) in [(APP, "3005"), (APP, "3004 username=root"), (APP, "26"), (ROOT, "26")] {
+    for (login, text) in
+        [(APP, "3005"), (APP, "3005 withRevisions=true"), (APP, "3004 username=root"), (APP, "26"), (ROOT, "26")]
+    {
         let shown = ok(&peer, login, text).await;
         assert!(!shown.is_empty() && !shown.contains("-secret"), "{shown}");
     }
@@ -237,4 +239,20 @@ async fn a_start_creates_missing_users_from_settings_and_accounts_and_keeps_the_
     rejected(&peer, ROOT, "28", "signature").await;
     ok(&peer, "RocketMQ new", &format!("{SEND} b=topicB")).await;
     rejected(&peer, "RocketMQ new", &format!("{SEND} b=topicA"), "the decision is deny").await;
+}
+
+#[tokio::test]
+async fn a_master_that_has_had_users_does_not_start_if_its_settings_omit_them() {
+    let names = raptormq_testkit::Cluster::builder().set("brokerName", "other").start().await.unwrap();
+    let mut rig = Rig::with(|settings| {
+        checking(settings);
+        settings.broker.namesrv_addr = names.namesrv_addr().into();
+    });
+    let query = format!("- - 101 namespace=AUTHENTICATING_BROKERS key={}", rig.settings.broker.broker_name);
+    let name_server = Peer::new(names.namesrv_addr());
+    until("it is registered", async || call(&name_server, &query).await.0 == 0).await;
+    rig.stop().await;
+    rig.settings.auth = Default::default();
+    let error = raptormq_broker::start(rig.settings.clone()).err().unwrap().to_string();
+    assert!(error.contains("set authenticationEnabled=false"), "{error}");
 }

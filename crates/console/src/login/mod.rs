@@ -9,9 +9,12 @@ use std::time::{Duration, Instant};
 
 use axum::http::HeaderMap;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+use futures_util::future::join_all;
 use parking_lot::Mutex;
-use raptormq_auth::{UserCopy, UserSource};
-use raptormq_remoting::task;
+use raptormq_auth::unstable::{LatestUsers, UserTable};
+use raptormq_auth::{UserCopy, UserInfo, UserSource, Users};
+use raptormq_protocol::code::RequestCode;
+use raptormq_remoting::{Request, task};
 
 use self::oidc::Oidc;
 use crate::cluster::{Cluster, Server, Targets};
@@ -38,7 +41,8 @@ const TOKEN_BYTES: usize = 24;
 pub(crate) struct Logins {
     pub(crate) oidc: Option<Arc<Oidc>>,
     users: Mutex<Vec<Arc<User>>>,
-    /// With `authMode=acl`, the broker that provides the users.
+    /// With `authMode=acl`: the brokers' users, and the broker that provides what cannot be merged.
+    latest: LatestUsers,
     source: UserSource<Vec<Arc<User>>>,
     sessions: Mutex<HashMap<String, Session>>,
     failures: Mutex<Vec<(Instant, IpAddr, String)>>,
@@ -80,6 +84,7 @@ impl Logins {
         Ok(Logins {
             oidc,
             users: Mutex::new(all),
+            latest: LatestUsers::default(),
             source: UserSource::default(),
             sessions: Mutex::default(),
             failures: Mutex::default(),
@@ -223,22 +228,44 @@ async fn reload(console: &Console) -> Result<Vec<String>> {
     Ok(problems)
 }
 
-/// The users of the broker that [`UserSource`] chooses.
+/// The merged users of all brokers, or else those of the broker that [`UserSource`] chooses.
 async fn users_of(console: &Console, cluster: &Cluster) -> Result<Vec<Arc<User>>> {
     let servers = cluster.brokers(&Targets::default()).await?;
     let names: Vec<_> = servers.iter().map(|server| server.name.as_str()).collect();
     let copy = |index: usize| copy_users(&console.options, cluster, &servers[index]);
     let runtime_info = |index: usize| runtime_info(cluster, &servers[index]);
-    Ok(console.logins.source.choose(&names, copy, runtime_info, |one, other| one != other).await?.unwrap_or_default())
+    let chosen = console.logins.source.choose(&names, copy, runtime_info, |one, other| one != other).await?;
+    let chosen = chosen.unwrap_or_default();
+    let responses = join_all(servers.iter().map(|server| table_at(&console.options, cluster, server))).await;
+    let merged = broker_users(&chosen)
+        .and_then(|source| console.logins.latest.merge(&source, responses.into_iter().flatten().collect()));
+    Ok(merged.map_or(chosen, |merged| enabled_users(merged.users())))
+}
+
+/// A broker's name, and its table if it records revisions. `None` if it provides no users that can be trusted.
+async fn table_at(options: &Options, cluster: &Cluster, server: &Server) -> Option<(String, Option<Arc<UserTable>>)> {
+    cluster.check_responsive(server).ok()?;
+    let request = Request::new(RequestCode::AUTH_LIST_USER).field(UserTable::REQUEST_FIELD, "true");
+    let body = raptormq_client::unstable::call(&cluster.admin, &server.address, request).await.ok()?.body;
+    let table = UserTable::from_response(&body).ok()?;
+    let users = match &table {
+        Some(table) => enabled_users(table.users.users()),
+        None => enabled_users(Users::from_responses(&body, b"").ok()?.users()),
+    };
+    is_trusted(options, &users).then(|| (server.name.clone(), table.map(Arc::new)))
 }
 
 /// A broker must prove its membership of the cluster by listing the console's own account and password. Anyone who can
 /// write to the name servers can impersonate a broker.
+fn is_trusted(options: &Options, users: &[Arc<User>]) -> bool {
+    let is_own = |user: &Arc<User>| user.name == options.access_key && user.secret == options.secret_key;
+    options.access_key.is_empty() || users.iter().any(is_own)
+}
+
 async fn copy_users(options: &Options, cluster: &Cluster, server: &Server) -> Result<UserCopy<Vec<Arc<User>>>> {
     cluster.check_responsive(server)?;
     let users = users_at(cluster, &server.address).await?;
-    let is_own = |user: &Arc<User>| user.name == options.access_key && user.secret == options.secret_key;
-    if !options.access_key.is_empty() && !users.iter().any(is_own) {
+    if !is_trusted(options, &users) {
         return Err(Code::Cluster.because(format!(
             "{} does not list the console's account with its password; rocketmq.config.accessKey must name a Super user or \
              an admin account",
@@ -255,15 +282,31 @@ async fn runtime_info(cluster: &Cluster, server: &Server) -> Option<BTreeMap<Str
 
 /// Cluster administrators become console admins. Other users cannot read messages, because the console reads with its
 /// own account, which may have more permissions than theirs.
+fn user(name: Option<String>, secret: Option<String>, is_admin: bool) -> Option<Arc<User>> {
+    let (role, resources) = if is_admin { (Role::Admin, vec!["*".into()]) } else { (Role::Viewer, Vec::new()) };
+    Some(Arc::new(User { name: name?, secret: secret?, role, resources }))
+}
+
+fn enabled_users(all: impl IntoIterator<Item = UserInfo>) -> Vec<Arc<User>> {
+    (all.into_iter().filter(|info| info.user_status.as_deref() != Some("disable")))
+        .filter_map(|info| user(Some(info.username), info.password, info.user_type.as_deref() == Some("Super")))
+        .collect()
+}
+
+/// The reverse of [`enabled_users`].
+fn broker_users(users: &[Arc<User>]) -> Option<Users> {
+    let mut all = Users::default();
+    for user in users {
+        let user_type = (user.role == Role::Admin).then(|| "Super".to_owned());
+        let password = Some(user.secret.clone());
+        all.create(&UserInfo { username: user.name.clone(), password, user_type, user_status: None }).ok()?;
+    }
+    Some(all)
+}
+
 async fn users_at(cluster: &Cluster, address: &str) -> Result<Vec<Arc<User>>> {
-    let user = |name: Option<String>, secret: Option<String>, is_admin: bool| {
-        let (role, resources) = if is_admin { (Role::Admin, vec!["*".into()]) } else { (Role::Viewer, Vec::new()) };
-        Some(Arc::new(User { name: name?, secret: secret?, role, resources }))
-    };
     Ok(match cluster.admin.users(address).await {
-        Ok(users) => (users.into_iter().filter(|info| info.user_status.as_deref() != Some("disable")))
-            .filter_map(|info| user(Some(info.username), info.password, info.user_type.as_deref() == Some("Super")))
-            .collect(),
+        Ok(users) => enabled_users(users),
         Err(error) => (cluster.admin.accounts(address).await.map_err(|_| error)?.plain_access_configs.into_iter())
             .filter_map(|account| user(account.access_key, account.secret_key, account.admin))
             .collect(),

@@ -76,20 +76,21 @@ async fn a_broker_that_has_missed_a_change_of_users_does_not_take_over_from_one_
 }
 
 #[tokio::test]
-async fn a_console_that_starts_takes_the_users_of_the_broker_that_has_run_longest() {
+async fn a_console_that_starts_rejects_a_user_whose_deletion_one_broker_has_missed() {
     let inner = r#"{"accessKey":"console","secretKey":"12345678"}"#;
     let builder = |name| {
         let builder = Cluster::builder().set("brokerName", name).set("authenticationEnabled", "true");
         builder.set("innerClientAuthenticationCredentials", inner)
     };
     let cluster = builder("broker-b").start().await.unwrap();
-    for name in ["ann", "new"] {
+    for name in ["ann", "new", "deleted"] {
         create_user(&cluster, name).await;
     }
     let stale = builder("broker-a").set("namesrvAddr", cluster.namesrv_addr()).start().await.unwrap();
     for name in ["ann", "deleted"] {
         create_user(&stale, name).await;
     }
+    change_user(&cluster, Request::new(RequestCode::AUTH_DELETE_USER).field("username", "deleted")).await;
     let site = TestConsole::start(&cluster, |options| {
         (options.login_required, options.auth_mode) = (true, AuthMode::Acl);
         (options.access_key, options.secret_key) = ("console".into(), "12345678".into());
@@ -102,9 +103,13 @@ async fn a_console_that_starts_takes_the_users_of_the_broker_that_has_run_longes
 
 async fn create_user(cluster: &Cluster, name: &str) {
     let create = Request::new(RequestCode::AUTH_CREATE_USER).field("username", name).body(r#"{"password":"secret"}"#);
-    let signature = Credentials::new("console", "12345678").sign(create.fields.iter(), &create.body);
-    let create = signature.into_iter().fold(create, |request, (key, value)| request.field(key, &value));
-    Peer::new(cluster.broker_addr()).ok(create).await;
+    change_user(cluster, create).await;
+}
+
+async fn change_user(cluster: &Cluster, change: Request) {
+    let signature = Credentials::new("console", "12345678").sign(change.fields.iter(), &change.body);
+    let change = signature.into_iter().fold(change, |request, (key, value)| request.field(key, &value));
+    Peer::new(cluster.broker_addr()).ok(change).await;
 }
 
 #[tokio::test]

@@ -1,16 +1,18 @@
 //! Fetches the brokers' access control for a proxy in cluster mode. Their settings determine the kind of access
-//! control, and one of the brokers that have one provides the tables. [`UserSource`] chooses it.
+//! control. [`LatestUsers`] merges their users. [`UserSource`] chooses the broker that provides everything else.
 //!
 //! Anyone who can write to the name servers can pose as a broker. So a proxy with credentials accepts tables only with
 //! proof that the sender knows its password: they are either sealed or contain the password.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::RwLock;
+use raptormq_auth::unstable::{LatestUsers, UserTable};
 use raptormq_auth::{AccessError, Authority, Checking, Credentials, Rules, UserCopy, UserSource, Users};
 use raptormq_config::AuthConfig;
 use raptormq_protocol::body::KVTable;
@@ -62,6 +64,7 @@ pub(super) struct Cluster {
     credentials: Option<Credentials>,
     known: RwLock<Option<(Authority, Instant)>>,
     source: UserSource<Authority>,
+    latest: LatestUsers,
     /// Callers that need a fetch queue on this lock, and share the next fetch.
     fetches: tokio::sync::Mutex<Fetches>,
     following: Once,
@@ -75,6 +78,17 @@ struct Fetches {
     /// Why that fetch failed. Each reason is logged once.
     failure: String,
 }
+
+/// What a broker's settings say.
+struct Broker<'a> {
+    address: &'a str,
+    name: String,
+    mode: Mode,
+    is_sealed: bool,
+}
+
+/// A broker's access control, with its users' revisions if it records them.
+type Tables = (Authority, Option<Arc<UserTable>>);
 
 /// The kind of access control in a broker's settings.
 #[derive(Clone)]
@@ -95,6 +109,7 @@ impl Cluster {
             credentials: Credentials::inner(&own.auth).ok().flatten(),
             known: RwLock::default(),
             source: UserSource::default(),
+            latest: LatestUsers::default(),
             fetches: tokio::sync::Mutex::default(),
             following: Once::new(),
         }
@@ -162,9 +177,9 @@ impl Cluster {
             join_all(addresses.iter().map(|address| self.fetch_body(address, RequestCode::GET_BROKER_CONFIG))).await;
         let (mut open, mut checking, mut failure) = (Vec::new(), Vec::new(), None);
         for (address, settings) in addresses.iter().zip(settings) {
-            match settings.map(|(text, is_sealed)| (Mode::of(&String::from_utf8_lossy(&text)), is_sealed)) {
-                Ok((Mode::Open, is_sealed)) => open.push((address, is_sealed)),
-                Ok((mode, is_sealed)) => checking.push((address, mode, is_sealed)),
+            match settings.map(|(text, is_sealed)| Broker::new(address, &String::from_utf8_lossy(&text), is_sealed)) {
+                Ok(broker @ Broker { mode: Mode::Open, .. }) => open.push(broker),
+                Ok(broker) => checking.push(broker),
                 Err(reason) => failure = Some(format!("{address}: {reason}")),
             }
         }
@@ -172,31 +187,48 @@ impl Cluster {
             // An unresponsive broker may be the one with access control. It is ignored only if that grants no new
             // access.
             let was_open = self.was_open().unwrap_or(!self.signs);
-            for (address, is_sealed) in open {
+            for broker in open {
                 if self.own.authentication_enabled {
-                    checking.push((address, Mode::Users(Checking::new(&self.own)), is_sealed));
+                    checking.push(Broker { mode: Mode::Users(Checking::new(&self.own)), ..broker });
                 } else if failure.is_none() || was_open {
-                    checking.push((address, Mode::Open, is_sealed));
+                    checking.push(broker);
                 }
             }
         }
-        let names: Vec<_> = checking.iter().map(|(address, ..)| address.as_str()).collect();
-        let copy = |index: usize| self.copy(names[index], checking[index].1.clone(), checking[index].2);
-        let runtime_info = |index: usize| self.runtime_info(names[index], &checking[index].1);
-        let chosen = self.source.choose(&names, copy, runtime_info, have_different_users).await?;
-        chosen.ok_or(failure.unwrap_or_else(|| "no broker is registered".to_owned()))
+        self.combine(&checking).await?.ok_or(failure.unwrap_or_else(|| "no broker is registered".to_owned()))
     }
 
-    async fn copy(&self, address: &str, mode: Mode, is_mode_sealed: bool) -> Result<UserCopy<Authority>, String> {
-        let content =
-            self.tables(address, mode, is_mode_sealed).await.map_err(|reason| format!("{address}: {reason}"))?;
+    /// The authority that results from these brokers' tables; `None` without brokers.
+    async fn combine(&self, brokers: &[Broker<'_>]) -> Result<Option<Authority>, String> {
+        let fetched = join_all(brokers.iter().map(|broker| self.tables(broker))).await;
+        let responses = brokers.iter().zip(&fetched).filter_map(|(broker, tables)| {
+            let (_, table) = tables.as_ref().ok()?;
+            Some((broker.name.clone(), table.clone()))
+        });
+        let responses: Vec<_> = responses.collect();
+        let addresses: Vec<_> = brokers.iter().map(|broker| broker.address).collect();
+        let copy = |index: usize| match &fetched[index] {
+            Ok((authority, _)) => ready(Ok(self.copy(authority.clone()))),
+            Err(reason) => ready(Err(format!("{}: {reason}", addresses[index]))),
+        };
+        let runtime_info = |index: usize| self.runtime_info(brokers[index].address, &brokers[index].mode);
+        let mut chosen = self.source.choose(&addresses, copy, runtime_info, have_different_users).await?;
+        if let Some(Authority::Users(users, _)) = &mut chosen
+            && let Some(merged) = self.latest.merge(users, responses)
+        {
+            *users = Arc::new(merged);
+        }
+        Ok(chosen)
+    }
+
+    fn copy(&self, content: Authority) -> UserCopy<Authority> {
         let Authority::Users(users, checking) = &content else {
             // Accounts are in a file, which a loss of the store does not affect.
-            return Ok(UserCopy { content, has_policies: true, user_count: usize::MAX });
+            return UserCopy { content, has_policies: true, user_count: usize::MAX };
         };
         let needs_policies = checking.has_rights || self.own.authorization_enabled;
         let (has_policies, user_count) = (!needs_policies || !users.acls("", "").is_empty(), users.users().count());
-        Ok(UserCopy { content, has_policies, user_count })
+        UserCopy { content, has_policies, user_count }
     }
 
     /// The status of a broker with users, if it responds.
@@ -215,20 +247,20 @@ impl Cluster {
         self.brokers.ask_sealed(address, code).await?.ok_or_else(|| format!("the broker does not support {code}"))
     }
 
-    /// Fetches the authority of a broker whose settings, which may have been sealed, specify `mode`.
-    async fn tables(&self, address: &str, mode: Mode, is_mode_sealed: bool) -> Result<Authority, String> {
+    async fn tables(&self, broker: &Broker<'_>) -> Result<Tables, String> {
+        let Broker { address, is_sealed: is_mode_sealed, .. } = *broker;
         let fetch = |code| self.fetch_body(address, code);
-        match mode {
-            Mode::Open => self.open(is_mode_sealed),
+        match broker.mode.clone() {
+            Mode::Open => Ok((self.open(is_mode_sealed)?, None)),
             Mode::Accounts => match self.brokers.ask_sealed(address, RequestCode::GET_BROKER_CLUSTER_ACL_CONFIG).await?
             {
                 Some((body, is_sealed)) => {
                     let rules = Rules::from_response(&body).map_err(|error| error.to_string())?;
                     self.check_proof(is_sealed, is_mode_sealed, |own| own.is_account_of(&rules))?;
-                    Ok(Authority::Accounts(Arc::new(rules)))
+                    Ok((Authority::Accounts(Arc::new(rules)), None))
                 }
                 // RocketMQ 5 does not expose its accounts. The proxy's own file replaces an open authority.
-                None if self.has_own_file => Ok(Authority::Open),
+                None if self.has_own_file => Ok((Authority::Open, None)),
                 None => Err(
                     "the broker does not expose its accounts; set enableACL and copy its plain_acl.yml to the proxy"
                         .to_owned(),
@@ -236,12 +268,17 @@ impl Cluster {
             },
             Mode::Users(checking) => {
                 let (users, is_sealed) = fetch(RequestCode::AUTH_LIST_USER).await?;
+                if let Some(table) = UserTable::from_response(&users).map_err(|error| error.to_string())? {
+                    self.check_proof(is_sealed, is_mode_sealed, |own| own.is_user_of(&table.users))?;
+                    let authority = Authority::Users(Arc::new(table.users.clone()), Arc::new(checking));
+                    return Ok((authority, Some(Arc::new(table))));
+                }
                 let has_rights = checking.has_rights || self.own.authorization_enabled;
                 let (acls, are_acls_sealed) =
                     if has_rights { fetch(RequestCode::AUTH_LIST_ACL).await? } else { (Bytes::new(), true) };
                 let users = Users::from_responses(&users, &acls).map_err(|error| error.to_string())?;
                 self.check_proof(is_sealed, is_mode_sealed && are_acls_sealed, |own| own.is_user_of(&users))?;
-                Ok(Authority::Users(Arc::new(users), Arc::new(checking)))
+                Ok((Authority::Users(Arc::new(users), Arc::new(checking)), None))
             }
         }
     }
@@ -271,11 +308,19 @@ fn have_different_users(one: &Authority, other: &Authority) -> bool {
     matches!((one, other), (Authority::Users(one, _), Authority::Users(other, _)) if one != other)
 }
 
+fn setting<'a>(settings: &'a str, key: &str) -> &'a str {
+    settings.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')).unwrap_or_default().trim()
+}
+
+impl<'a> Broker<'a> {
+    fn new(address: &'a str, settings: &str, is_sealed: bool) -> Broker<'a> {
+        Broker { address, name: setting(settings, "brokerName").to_owned(), mode: Mode::of(settings), is_sealed }
+    }
+}
+
 impl Mode {
     fn of(settings: &str) -> Mode {
-        let value = |key: &str| {
-            settings.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')).unwrap_or_default().trim()
-        };
+        let value = |key: &str| setting(settings, key);
         let is_on = |key: &str| value(key).eq_ignore_ascii_case("true");
         if is_on("authenticationEnabled") || is_on("authorizationEnabled") {
             return Mode::Users(Checking::new(&AuthConfig {

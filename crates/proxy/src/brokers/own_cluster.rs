@@ -5,6 +5,7 @@ use std::sync::{Once, OnceLock};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use raptormq_auth::unstable::UserTable;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::route::{BrokerData, ClusterInfo};
 use raptormq_remoting::Request;
@@ -50,7 +51,11 @@ impl AskBrokers for OwnCluster {
         code: RequestCode,
     ) -> BoxFuture<'a, Result<Option<(Bytes, bool)>, String>> {
         Box::pin(async move {
-            match self.brokers.call_at(address, Attributed::to_proxy(Request::new(code)), TIMEOUT).await {
+            let request = match code {
+                RequestCode::AUTH_LIST_USER => Request::new(code).field(UserTable::REQUEST_FIELD, "true"),
+                _ => Request::new(code),
+            };
+            match self.brokers.call_at(address, Attributed::to_proxy(request), TIMEOUT).await {
                 Ok(response) if response.code == ResponseCode::REQUEST_CODE_NOT_SUPPORTED => Ok(None),
                 result => {
                     let response = result.and_then(success).map_err(|error| error.to_string())?;

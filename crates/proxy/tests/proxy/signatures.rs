@@ -149,3 +149,34 @@ async fn a_broker_that_has_lost_its_users_no_longer_provides_those_of_the_proxy(
     assert!(!is_served("unknown").await);
     assert!(is_served("shop").await);
 }
+
+#[tokio::test]
+async fn a_deletion_that_one_broker_has_missed_applies_after_the_other_restarts_and_stops() {
+    let keys = [INNER, ("authenticationEnabled", "true"), ("brokerRole", "ASYNC_MASTER"), ("brokerName", "broker-b")];
+    let builder = Cluster::builder().set("brokerName", "broker-a").set(INNER.0, INNER.1);
+    let mut cluster = builder.set("authenticationEnabled", "true").start().await.unwrap();
+    let stale = cluster.slave(0, &keys).await.unwrap();
+    let change = |code, user: &str| {
+        let request = Request::new(code).field("username", user).body(format!(r#"{{"password":"{user}-secret"}}"#));
+        signed("inner", Receiver::AnyBroker, request)
+    };
+    for broker in [Peer::new(cluster.broker_addr()), Peer::new(stale.addr())] {
+        for user in ["shop", "deleted"] {
+            broker.ok(change(Code::AUTH_CREATE_USER, user)).await;
+        }
+    }
+    Peer::new(cluster.broker_addr()).ok(change(Code::AUTH_DELETE_USER, "deleted")).await;
+    cluster.restart_broker().await.unwrap();
+
+    let proxy = proxy(cluster.namesrv_addr(), &[INNER]);
+    let peer = client(&proxy);
+    let query = Request::new(Code::GET_MAX_OFFSET).field("topic", "T").field("queueId", "0").field("bname", "broker-b");
+    let is_served = async |user: &str| peer.call(signed(user, Receiver::AnyBroker, query.clone())).await.is_success();
+    until("the users", async || is_served("shop").await).await;
+    assert!(!is_served("deleted").await);
+    cluster.stop_broker().await;
+    // A rejection makes the proxy fetch the users.
+    assert!(!is_served("unknown").await);
+    assert!(!is_served("deleted").await);
+    assert!(is_served("shop").await);
+}

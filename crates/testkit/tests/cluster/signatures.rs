@@ -95,7 +95,7 @@ async fn requests_to_a_consumer_carry_no_credentials() {
     }
 }
 
-/// Whether a slave admits `intruder` after an impostor has taken the place of its master, and has responded to two copies.
+/// Whether a slave admits `intruder` after an impostor has taken the place of its master, and a second copy has begun.
 async fn admits_intruder(respond: fn(&Request) -> Option<Response>) -> bool {
     let (real, mut cluster) = (checking().await, checking().await);
     let intruder = Request::new(Code::AUTH_CREATE_USER).field("username", "intruder").body(r#"{"password":"known"}"#);
@@ -104,7 +104,7 @@ async fn admits_intruder(respond: fn(&Request) -> Option<Response>) -> bool {
     let impostor = Impostor::start(real.broker_addr(), respond);
     impostor.register(cluster.namesrv_addr(), "broker-a").await;
     let slave = cluster.slave(1, CHECKING).await.unwrap();
-    impostor.received(Code::AUTH_LIST_ACL, 2).await;
+    impostor.received(Code::AUTH_LIST_USER, 2).await;
     for (_, response) in impostor.exchanges() {
         assert!(!String::from_utf8_lossy(&response.body).contains(PASSWORD));
     }

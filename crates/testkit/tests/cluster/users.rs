@@ -57,6 +57,8 @@ async fn a_slave_follows_the_users_of_its_master_and_keeps_them_without_it() {
     until("the user is deleted", async || !is_admitted(slave.addr()).await).await;
     let replaced = std::fs::read_to_string(slave.store_directory().join("config/auth.json.replaced")).unwrap();
     assert!(replaced.contains(r#""app""#), "{replaced}");
+    let revisions = |store: std::path::PathBuf| std::fs::read(store.join("config/authRevisions.json")).unwrap();
+    assert_eq!(revisions(slave.store_directory()), revisions(cluster.store_directory()));
 }
 
 #[tokio::test]

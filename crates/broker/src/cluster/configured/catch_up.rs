@@ -94,8 +94,9 @@ async fn take_tables(cluster: &Cluster, client: &Client, slave: &Peer, choice: T
     for (name, _) in tables::journaled().filter(|(name, _)| *name != USERS.name) {
         theirs.insert(name, fetch(client, slave, Source::Table(name.to_owned())).await?);
     }
-    if let Some(all) = users::of_peer(core, client, address).await? {
-        theirs.insert(USERS.name, users::split(&all).map_err(invalid)?);
+    let their_users = users::of_peer(core, client, address).await?;
+    if let Some(table) = &their_users {
+        theirs.insert(USERS.name, users::split(&table.users).map_err(invalid)?);
     }
     let (base, has_changes) = match choice {
         Tables::Merged { has_changes } => {
@@ -112,6 +113,9 @@ async fn take_tables(cluster: &Cluster, client: &Client, slave: &Peer, choice: T
         tracing::warn!(target: TERMINAL, "keeping changes that {address} never copied: {}", names(&merged.kept));
     }
     merged.apply(cluster.tables()).map_err(invalid)?;
+    if let Some(table) = &their_users {
+        users::add_revisions(core, table);
+    }
     lite_offsets::merge_from(core, client, address).await?;
     // The history claims these tables, so it follows them to the disk.
     for written in Vec::from_iter(files::schedules().iter().map(|file| core.persister.persist(file.table))) {

@@ -10,13 +10,18 @@ use raptormq_remoting::Client;
 
 use super::context::Context;
 use crate::cluster::slave;
+use crate::journal::UNREADABLE_USERS;
 
 /// The interval between copies. Changes of this last period are missing when the slave takes over.
 const INTERVAL: Duration = Duration::from_secs(3);
 
 /// Ends the use of the journal, before any record of the master's epoch is copied.
 pub(super) async fn prepare(context: &Context, epoch: Epoch) -> io::Result<()> {
-    context.catch_up().await?;
+    match context.catch_up().await {
+        // They will be copied from the master.
+        Err(error) if error.kind() == UNREADABLE_USERS => {}
+        other => other?,
+    }
     context
         .blocking(move |context, journal| journal.supersede(context.cluster.tables(), &context.elected.floor, epoch))
         .await

@@ -101,13 +101,12 @@ async fn merge_users(core: &Core, client: &Client, slave: &str, last: &[u8]) -> 
         return Ok(());
     }
     let Some(mut theirs) = users::of_peer(core, client, slave).await? else { return Ok(()) };
-    access.file.follow(&access.control, |users| {
+    access.file.replace(&access.control, |own| {
         // Only a successor proves a deletion. A slave may never have had this broker's users.
         if !has_had_successor {
-            theirs.add_missing(users);
+            theirs.users.add_missing(&own.users);
         }
-        access.file.back_up_replaced(users, &theirs);
-        *users = theirs;
+        *own = theirs;
     });
     tracing::info!(slave, "copied users and policies from a slave");
     Ok(())
