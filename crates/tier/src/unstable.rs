@@ -20,14 +20,19 @@ pub fn wait(tier: &Tier) -> Option<Wait> {
     tier.wait()
 }
 
-/// Accepts the loss of the present [`wait`], for one takeover in this term.
-pub fn end_wait(tier: &Tier) {
-    tier.end_wait();
+/// Accepts the loss of the present [`wait`], for one takeover in this term, if it is still this one.
+pub fn end_wait(tier: &Tier, loss: &str) {
+    tier.end_wait(loss);
 }
 
 /// Whether this master's store was restored from the bucket of one that has turned out to be running.
 pub fn has_running_original(tier: &Tier) -> bool {
     tier.has_running_original()
+}
+
+/// Before [`Tier::start`] on a restored store: reports that its original has been found running by other means.
+pub fn note_running_original(tier: &Tier) {
+    tier.note_running_original();
 }
 
 /// Ends the threads of a closed bucket, and waits for the file operations that they have begun.

@@ -6,14 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use raptormq_protocol::body::KVTable;
+use raptormq_protocol::code::RequestCode;
 use raptormq_tier::{Standing, Tier};
 use tokio::time::{Instant, timeout_at};
 
 use super::replica::Replica;
 use super::role_change::{NextRole, transition};
-use super::{Cluster, configured};
+use super::{Cluster, configured, group_clients};
 use crate::core::role::Admission;
 use crate::journal::handover;
+use crate::tables::peer;
+use crate::tiering::{CATALOG_ID_FIELD, UPLOADER_FIELD};
 
 /// How long sends are held. Clients time out after 3 s.
 const HOLD_MAX: Duration = Duration::from_millis(2500);
@@ -31,6 +35,7 @@ pub(super) async fn lead(replica: Arc<Replica>) {
         start_tier(cluster);
     }
     if compares_logs {
+        look_for_original(&replica).await;
         let is_follower = || core.lineage.snapshot(&core.store).is_follower;
         let was_follower = is_follower();
         if !configured::lead::prepare(&replica).await {
@@ -55,6 +60,27 @@ pub(super) async fn lead(replica: Arc<Replica>) {
         }
         cluster.terms.end();
         cluster.tiering.tier().inspect(|tier| tier.end_appending());
+    }
+}
+
+/// At a store that was just restored: asks the catalog's writer whether it runs. The tier asks through the bucket, where
+/// neither a release before 0.5.0 responds, nor a master that has lost its access.
+async fn look_for_original(replica: &Replica) {
+    let cluster = &replica.cluster;
+    let store = &cluster.core.store;
+    // A restore begins the log after the bucket's, with one record.
+    let is_restored = store.last_record_offset().is_some_and(|last| last > 0 && last == store.log_min_offset());
+    let may_take_over = is_restored && !cluster.core.settings().tier.read_only;
+    let Some(tier) = cluster.tiering.tier().filter(|_| may_take_over) else { return };
+    let Some(uploader) = tier.uploader_address() else { return };
+    let client = group_clients::group_client(cluster, &replica.client, false);
+    let catalog_id = tier.catalog_id().map(|id| id.to_string());
+    let is_uploading = |KVTable { table }| {
+        table.get(UPLOADER_FIELD).is_some_and(|it| it == "true") && table.get(CATALOG_ID_FIELD) == catalog_id.as_ref()
+    };
+    if peer::fetch(&client, &uploader, RequestCode::GET_BROKER_RUNTIME_INFO).await.is_ok_and(is_uploading) {
+        raptormq_tier::unstable::note_running_original(tier);
+        leave_listing_to_original(cluster, tier);
     }
 }
 
@@ -125,7 +151,7 @@ async fn until_outranked(cluster: &Cluster) {
 async fn until_permitted(cluster: &Cluster) {
     let Some(tier) = cluster.tiering.tier() else { return };
     if cluster.core.role.admission() == Admission::Checking && hold(cluster, tier).await {
-        return;
+        return leave_listing_to_original(cluster, tier);
     }
     loop {
         let standing = tier.standing();

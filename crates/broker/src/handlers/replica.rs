@@ -18,8 +18,8 @@ use crate::cluster::configured::report::Query;
 use crate::cluster::{Cluster, missing};
 use crate::core::role::Admission;
 
-const ELECTION_LOSS: &str =
-    "acknowledged messages that only an absent member has. That member may then need an empty store";
+const ELECTION_LOSS: &str = "acknowledged messages that only an absent member has, or a bucket that the next master cannot use. \
+     That member may then need an empty store";
 
 /// GET_REPLICA_STATE (29031).
 pub(crate) fn state(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
@@ -36,15 +36,22 @@ pub(crate) fn state(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, F
 }
 
 /// RESUME_REPLICA (29032). The response has the fields `reason` if the broker waits, and `loss` if an operator can end
-/// that: by having the controllers elect `candidateId` if there is one, and otherwise with `force`.
+/// that: by having the controllers elect `candidateId` if there is one, and otherwise with `force`. That is rejected if
+/// the request names another `loss`.
 pub(crate) fn resume(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let Some((reason, remedy)) = wait_of(&broker.cluster) else { return Ok(call.success()) };
     if let Remedy::Force { ref loss, apply } = remedy
         && call.request.fields.get("force") == Some("true")
     {
+        if call.request.fields.get("loss").is_some_and(|shown| shown != loss.as_str()) {
+            return Err(Failure::invalid(
+                "nothing was changed, because the loss is now another; run the command again",
+            ));
+        }
+        let loss = loss.clone();
         tracing::warn!(target: TERMINAL, "an operator at {} has chosen to continue without {loss}", call.peer.peer_addr());
         return Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
-            apply(&broker.cluster).map(|()| write_success).map_err(|error| Failure::system(error.to_string()))
+            apply(&broker.cluster, &loss).map(|()| write_success).map_err(|error| Failure::system(error.to_string()))
         }));
     }
     let write = |field: &mut dyn FnMut(&str, FieldValue<'_>)| {
@@ -74,7 +81,8 @@ enum Remedy {
     },
 }
 
-type Apply = fn(&Cluster) -> io::Result<()>;
+/// Is given the loss that was accepted.
+type Apply = fn(&Cluster, &str) -> io::Result<()>;
 
 impl Remedy {
     fn force(loss: Option<&str>, apply: Apply) -> Remedy {
@@ -102,16 +110,19 @@ fn wait_of(cluster: &Cluster) -> Option<(String, Remedy)> {
     } else if of_bucket.is_some() {
         of_bucket
     } else {
-        Some((missing::reasons(cluster).next()?.1, Remedy::force(Some(missing::LOSS), missing::give_up)))
+        Some((
+            missing::reasons(cluster).next()?.1,
+            Remedy::force(Some(missing::LOSS), |cluster, _| missing::give_up(cluster)),
+        ))
     }
 }
 
-fn force_bucket(cluster: &Cluster) -> io::Result<()> {
-    cluster.tiering.tier().into_iter().for_each(tier::end_wait);
+fn force_bucket(cluster: &Cluster, loss: &str) -> io::Result<()> {
+    cluster.tiering.tier().into_iter().for_each(|it| tier::end_wait(it, loss));
     Ok(())
 }
 
-fn force_role(cluster: &Cluster) -> io::Result<()> {
+fn force_role(cluster: &Cluster, _loss: &str) -> io::Result<()> {
     match &cluster.elected {
         Some(elected) => elected.member.iter().for_each(dledger::force_election),
         None => cluster.configured.force(),

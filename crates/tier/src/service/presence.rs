@@ -26,7 +26,10 @@ const CONTENT: &[u8] = b"A restored RaptorMQ broker takes this prefix over, unle
 /// A new master's question whether the catalog's writer still runs.
 #[derive(Default)]
 pub(super) struct Challenge {
-    written_at: Option<Instant>,
+    is_written: bool,
+    is_passed: bool,
+    /// Since when the object has been seen without a failure in between.
+    seen_since: Option<Instant>,
 }
 
 impl Challenge {
@@ -37,24 +40,22 @@ impl Challenge {
         let bucket = &shared.bucket;
         let url = bucket.url();
         let writer = shared.catalog.read().writer().map(|(_, address)| address.to_owned());
-        let must_ask = restored::is_new(session) && !shared.gate.may_replace_writer(term);
+        let must_ask = !self.is_passed && restored::is_new(session) && !shared.gate.may_replace_writer(term);
         let Some(writer) = writer.filter(|_| must_ask) else {
             shared.has_running_original.store(false, Ordering::Release);
             return Ok(true);
         };
-        let timeout = MISSED_POLL_COUNT * poll_interval(shared);
-        let Some(written_at) = self.written_at else {
-            bucket.block_on(bucket.put(Bucket::CLAIM, vec![Bytes::from_static(CONTENT)]))?;
-            self.written_at = Some(Instant::now());
+        if !shared.has_running_original.load(Ordering::Acquire) {
+            let timeout = MISSED_POLL_COUNT * poll_interval(shared);
             let reason = format!(
-                "this store was restored, and waits {timeout:?} to see whether the master {writer} still uses {url}"
+                "this store was restored, and waits {timeout:?} to see whether the master {writer} still uses {url}; if \
+                 that takes longer, see the health check tier"
             );
             shared.gate.set(term, Standing::Behind(reason));
-            return Ok(false);
-        };
-        let is_overdue = written_at.elapsed() >= timeout;
-        if !shared.has_running_original.load(Ordering::Acquire) && bucket.block_on(is_claimed(bucket))? {
-            return Ok(is_overdue);
+            if let Some(silence) = self.silence(bucket).map_err(|error| error.with_loss(Loss::Writer))? {
+                self.is_passed = silence >= timeout;
+                return Ok(self.is_passed);
+            }
         }
         let reason = format!(
             "this store was restored from {url}, which the master {writer} was still using at this broker's start; stop \
@@ -63,6 +64,21 @@ impl Challenge {
         shared.has_running_original.store(true, Ordering::Release);
         shared.gate.set(term, Standing::Behind(reason.clone()));
         Err(Error::new(ErrorKind::Fenced, reason).with_loss(Loss::Writer))
+    }
+
+    /// Begins the wait again, because the bucket may have failed for the master too.
+    pub(super) fn note_failure(&mut self) {
+        self.seen_since = None;
+    }
+
+    /// For how long no master has responded; `None` if one has.
+    fn silence(&mut self, bucket: &Bucket) -> Result<Option<Duration>> {
+        if !self.is_written {
+            bucket.block_on(bucket.put(Bucket::CLAIM, vec![Bytes::from_static(CONTENT)]))?;
+            self.is_written = true;
+        }
+        let silence = self.seen_since.get_or_insert_with(Instant::now).elapsed();
+        Ok(bucket.block_on(is_claimed(bucket))?.then_some(silence))
     }
 }
 

@@ -20,8 +20,10 @@ impl Tier {
         Some(Wait { reason, loss: self.describe(loss) })
     }
 
-    pub(crate) fn end_wait(&self) {
-        if let Some((_, loss)) = self.obstacle() {
+    pub(crate) fn end_wait(&self, shown: &str) {
+        if let Some((_, loss)) = self.obstacle()
+            && self.describe(loss) == shown
+        {
             self.shared.gate.accept(loss);
             self.shared.wake();
         }
@@ -29,6 +31,10 @@ impl Tier {
 
     pub(crate) fn has_running_original(&self) -> bool {
         self.shared.has_running_original.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn note_running_original(&self) {
+        self.shared.has_running_original.store(true, Ordering::Release);
     }
 
     fn obstacle(&self) -> Option<(String, Loss)> {

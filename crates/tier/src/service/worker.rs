@@ -103,6 +103,9 @@ impl Worker {
                     shared.sleep(if has_more { Duration::ZERO } else { pause(interval) });
                 }
                 Err(_) => {
+                    if let Stage::Claiming(challenge) = &mut self.stage {
+                        challenge.note_failure();
+                    }
                     // This also settles whether a failed commit took effect.
                     self.refreshed_at = None;
                     backoff = next_backoff(backoff, interval);
@@ -127,9 +130,11 @@ impl Worker {
     fn step(&mut self) -> Result<bool> {
         let term = self.session.shared.local.term();
         if self.term != term {
+            if self.term.is_some() {
+                self.session.shared.has_running_original.store(false, Ordering::Release);
+            }
             (self.term, self.refreshed_at, self.presence) = (term, None, None);
             self.stage = Stage::Claiming(Challenge::default());
-            self.session.shared.has_running_original.store(false, Ordering::Release);
             *self.session.shared.last_overlap.lock() = None;
         }
         // The master may have created its catalog since the last look.

@@ -56,8 +56,10 @@ fn await_agreement(node: &Node) {
 
 /// Waits until an operator is offered this loss, and accepts it.
 fn resume(node: &Node, loss: &str) {
-    node.until("it names the loss", || unstable::wait(&node.tier).is_some_and(|wait| wait.loss.contains(loss)));
-    unstable::end_wait(&node.tier);
+    node.until("it names the loss", || {
+        let wait = unstable::wait(&node.tier).filter(|wait| wait.loss.contains(loss));
+        wait.inspect(|wait| unstable::end_wait(&node.tier, &wait.loss)).is_some()
+    });
 }
 
 /// A slave that lacks the end of its lost master's log, where messages alternate with records that are not uploaded.
@@ -456,6 +458,7 @@ fn an_operator_has_another_masters_segments_set_aside_once() {
     other.send("T", "JK");
     other.send("Theirs", "x");
     other.await_upload();
+    master.until("it has read the catalog", unstable::request_round(&master.tier));
     resume(&master, "set aside");
     master.send("T", "klmnop");
     master.await_upload();
@@ -488,7 +491,7 @@ fn a_kill_at_any_request_of_a_master_that_sets_segments_aside_loses_nothing() {
         let was_killed = !new.tier.status().is_uploader;
         let new = group.open(new.kill(), Role::Master).started();
         new.until("it uploads", || {
-            unstable::end_wait(&new.tier);
+            unstable::wait(&new.tier).inspect(|wait| unstable::end_wait(&new.tier, &wait.loss));
             new.tier.status().is_uploader
         });
         new.send("T", "LMNO");

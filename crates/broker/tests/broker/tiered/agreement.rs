@@ -30,6 +30,8 @@ pub(super) async fn resume(peer: &Peer, loss: &str) {
         if is_named { Ok(()) } else { Err(format!("{response:?}")) }
     })
     .await;
+    let mistaken = Request::new(RequestCode::RESUME_REPLICA).field("force", "true").field("loss", "another");
+    assert!(!peer.call(mistaken).await.is_success());
     ask("true").await;
     until("it has resumed", async || ask("false").await.fields.get("reason").map_or(Ok(()), |it| Err(it.to_owned())))
         .await;

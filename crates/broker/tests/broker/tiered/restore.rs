@@ -340,7 +340,10 @@ async fn a_store_that_was_restored_before_the_last_upload_rejects_sends() {
 
 #[tokio::test]
 async fn a_copy_that_is_started_by_mistake_leaves_the_bucket_to_its_running_master() {
-    let mut tiered = Tiered::new(|_| ());
+    // The copy cannot reach it at that address.
+    let mut tiered = Tiered::new(|settings| {
+        (settings.broker.broker_ip1, settings.server.bind_address) = ("127.0.0.9".into(), "127.0.0.1".into());
+    });
     tiered.send(0..3).await;
     uploaded(&tiered.peer).await;
     // With the default interval, the master has 15 s to respond.
@@ -352,6 +355,22 @@ async fn a_copy_that_is_started_by_mistake_leaves_the_bucket_to_its_running_mast
 
     resume(&copy.peer(), "has not uploaded").await;
     assert_eq!(queue_offset(&ok(&copy.peer(), numbered(3)).await), GAP + 3);
+}
+
+#[tokio::test]
+async fn a_copy_that_cannot_ask_through_the_bucket_asks_its_master_or_waits() {
+    let mut tiered = Tiered::new(|settings| settings.broker.broker_ip1 = "127.0.0.1".into());
+    tiered.send(0..3).await;
+    tiered.rig.settle().await;
+    std::fs::create_dir_all(tiered.bucket.path().join("claim/obstacle")).unwrap();
+    let (mut copy, _) = restored(&tiered.bucket, &tiered.clock, |_| ());
+    rejected_with(&copy.peer(), "tieredStoreReadOnly=true for a rehearsal").await;
+
+    tiered.rig.stop().await;
+    copy.restart().await;
+    rejected_with(&copy.peer(), "see the health check tier").await;
+    resume(&copy.peer(), "has not uploaded").await;
+    ok(&copy.peer(), numbered(3)).await;
 }
 
 /// Runs a restored copy until it has uploaded a message.

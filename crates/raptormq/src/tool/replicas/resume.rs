@@ -10,8 +10,9 @@ use raptormq_store::{Clock as _, SystemClock};
 use super::until;
 
 pub(super) async fn run(admin: &Admin, broker: &str, is_forced: bool) -> anyhow::Result<()> {
-    let ask = |force| unstable::call(admin, broker, Request::new(RequestCode::RESUME_REPLICA).field("force", force));
-    let response = ask("false").await?;
+    let request = || Request::new(RequestCode::RESUME_REPLICA);
+    let ask = || unstable::call(admin, broker, request());
+    let response = ask().await?;
     let Some(reason) = response.fields.get("reason") else {
         say!("{broker} waits for no decision");
         return Ok(());
@@ -24,10 +25,9 @@ pub(super) async fn run(admin: &Admin, broker: &str, is_forced: bool) -> anyhow:
     }
     match response.fields.get("candidateId") {
         Some(id) => elect(admin, broker, id.parse()?).await?,
-        None => drop(ask("true").await?),
+        None => drop(unstable::call(admin, broker, request().field("force", "true").field("loss", loss)).await?),
     }
-    until(&format!("{broker} still waits"), async || Ok(ask("false").await?.fields.get("reason").map(str::to_owned)))
-        .await?;
+    until(&format!("{broker} still waits"), async || Ok(ask().await?.fields.get("reason").map(str::to_owned))).await?;
     say!("{broker} has resumed");
     Ok(())
 }
