@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::Store;
+pub use crate::maintenance::snapshot::Snapshot;
 pub use crate::write::saved_tail::{read_saved_tail, record_before, save_tail};
 
 /// Stops the background flushes, so that dropping the store flushes nothing.

@@ -18,9 +18,7 @@ use super::configured::{lead, saved};
 use super::elected::opening::Candidacy;
 use super::replica::Replica;
 use super::role_change::{NextRole, act_for_master, transition};
-use super::{
-    Cluster, bucket_master, bucket_slave, compacted_ends, elected, escape, group_clients, rocksdb_master, slave,
-};
+use super::{Cluster, bucket_master, bucket_slave, elected, escape, group_clients, rocksdb_master, slave, snapshot};
 use crate::core::{copy_requests, role};
 use crate::error::StartError;
 use crate::journal::handover;
@@ -158,7 +156,7 @@ async fn follow_configured_role(replica: Arc<Replica>) {
                 if let Err(error) = handover::take(cluster.tables()) {
                     tracing::warn!(%error, "cannot read the last master's consumer offsets; messages may be repeated");
                 }
-                compacted_ends::adopt_from_group(cluster, client).await;
+                snapshot::before_promotion(cluster, client).await;
                 let may_append = match cluster.tiering.tier() {
                     Some(_) => bucket_master::promote(cluster).await,
                     None => lead::promote(cluster, client).await,

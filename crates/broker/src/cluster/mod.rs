@@ -1,6 +1,6 @@
 //! The tasks that talk to other servers: name servers ([`registration`], [`routes`], [`address_server`]), the master or
-//! the slaves ([`role_change`], [`ha`], [`slave`], [`slave_lag`], [`membership`]), a group whose roles are
-//! [`configured`] or [`elected`], and brokers with other names ([`escape`], [`static_topics`]).
+//! the slaves ([`role_change`], [`ha`], [`slave`], [`snapshot`], [`slave_lag`], [`membership`]), a group whose roles
+//! are [`configured`] or [`elected`], and brokers with other names ([`escape`], [`static_topics`]).
 //!
 //! Layer: above [`peers`](crate::peers), which has the state that they share. [`Cluster`] combines that with the lower
 //! layers, and uses none of the tasks.
@@ -8,14 +8,11 @@
 pub(crate) mod address_server;
 mod bucket_master;
 mod bucket_slave;
-pub(crate) mod compacted_copy;
-pub(crate) mod compacted_ends;
 pub(crate) mod configured;
 pub(crate) mod elected;
 pub(crate) mod escape;
 mod group_clients;
 pub(crate) mod ha;
-mod lmq_ends;
 pub(crate) mod log_comparison;
 pub(crate) mod membership;
 pub(crate) mod missing;
@@ -26,6 +23,7 @@ pub(crate) mod role_change;
 pub(crate) mod routes;
 pub(crate) mod slave;
 pub(crate) mod slave_lag;
+pub(crate) mod snapshot;
 pub(crate) mod static_topics;
 
 use std::sync::Arc;
@@ -43,10 +41,9 @@ use crate::mastership::Terms;
 use crate::peers::client;
 use crate::peers::configured::Configured;
 use crate::peers::controllers::Controlled;
-use crate::peers::copy_status::{SlaveLag, TableCopies};
+use crate::peers::copy_status::{QueueEndsCopy, SlaveLag, TableCopies};
 use crate::peers::elected::Elected;
 use crate::peers::ha_tls::HaTls;
-use crate::peers::known_ends::KnownEnds;
 use crate::peers::registrar::{self, Registrar};
 use crate::peers::routes::Routes;
 use crate::peers::static_topics::Peers;
@@ -78,7 +75,7 @@ pub(crate) struct Cluster {
     /// The end of the log at which a slave has last reported that its master has deleted the rest.
     gap_reported_at: AtomicI64,
     pub(crate) table_copies: TableCopies,
-    pub(crate) compacted_ends: KnownEnds,
+    queue_ends: Mutex<QueueEndsCopy>,
 }
 
 impl Cluster {
@@ -110,7 +107,7 @@ impl Cluster {
             slave_lag: Mutex::default(),
             gap_reported_at: AtomicI64::new(-1),
             table_copies: TableCopies::default(),
-            compacted_ends: KnownEnds::default(),
+            queue_ends: Mutex::default(),
         })
     }
 

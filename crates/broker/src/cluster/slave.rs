@@ -18,7 +18,7 @@ use raptormq_protocol::names::{is_lmq, is_system_topic};
 use raptormq_remoting::{Client, Connection, Request};
 use tokio::time::Instant;
 
-use super::configured::{self, follow};
+use super::configured::follow;
 use super::{Cluster, log_comparison, rocksdb_master};
 use crate::metadata::names;
 use crate::tables::State;
@@ -229,10 +229,7 @@ async fn copy_periodically(slave: &Slave, interval: Duration) {
                         examined = connection;
                     }
                     version = last.master_version(slave, &master).await;
-                    match last.session.copy(slave, &master, version).await {
-                        Ok(()) => configured::copy_queue_ends(cluster, client, &master).await,
-                        failure => failure,
-                    }
+                    last.session.copy(slave, &master, version).await
                 }
                 Err(reason) => Err(reason),
             },
@@ -281,10 +278,7 @@ async fn closes_within(
     let is_closed = || connection.as_ref().is_none_or(Connection::is_closed);
     while begin.elapsed() < interval {
         last.pause(slave, master).await;
-        if is_closed()
-            || last.session.deletions.expects_topic(last.state.core)
-            || configured::lacks_queue_ends(&slave.cluster)
-        {
+        if is_closed() || last.session.deletions.expects_topic(last.state.core) {
             break;
         }
         let version = last.master_version(slave, master).await.map(|version| version.tables);

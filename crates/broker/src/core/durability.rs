@@ -16,13 +16,15 @@ pub(crate) fn lasting(
     changed: Changed,
     persisted: Option<oneshot::Receiver<Result<(), String>>>,
 ) -> impl Future<Output = Result<(), Failure>> + use<> {
-    let needs_file = changed == Changed::Offsets && !core.role.is_elected();
-    let persisted = persisted.or_else(|| needs_file.then(|| core.persister.persist(Table::Offsets)));
+    let mut writes = Vec::from_iter(persisted);
+    if changed == Changed::Offsets && !core.role.is_elected() {
+        writes.extend([Table::Offsets, Table::RESETS].map(|table| core.persister.persist(table)));
+    }
     let (confirmed, copied) = (quorum::metadata_replicated(core), copy_requests::publish(core, changed));
     async move {
         confirmed.await.map_err(|_| quorum::unconfirmed())??;
-        if let Some(persisted) = persisted {
-            persisted.await.unwrap_or_else(|_| Err("the broker is shutting down".to_owned())).map_err(|reason| {
+        for write in writes {
+            write.await.unwrap_or_else(|_| Err("the broker is shutting down".to_owned())).map_err(|reason| {
                 Failure::system(format!("{reason}; the change is in effect, but a crash may undo it"))
             })?;
         }

@@ -1,4 +1,4 @@
-//! Serves a compacted queue to another broker of the group, which [copies](crate::cluster::compacted_copy) it, and
+//! Serves a compacted queue to another broker of the group, which [copies](crate::cluster::snapshot) it, and
 //! rejects requests for what this broker has not copied itself.
 
 use raptormq_protocol::code::ResponseCode;
@@ -9,7 +9,7 @@ use raptormq_store::{GetLimits, GetResult, GetStatus, Lack};
 use super::call::{Call, Reply};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
-use crate::cluster::compacted_copy::COMPLETE_FIELD;
+use crate::cluster::snapshot::COMPLETE_FIELD;
 use crate::core::Core;
 use crate::tables::peer::IDENTITY_FIELD;
 

@@ -9,7 +9,7 @@ use raptormq_store::Lack;
 
 use crate::broker::Broker;
 use crate::cluster::missing;
-use crate::cluster::compacted_ends::unknown_queues;
+use crate::cluster::snapshot::unknown_queues;
 
 const SIZE: Metric = Metric::gauge("raptormq_compaction_size", "Size of a topic's compacted logs.").unit("bytes");
 const DIRTY: Metric =

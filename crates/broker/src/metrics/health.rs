@@ -159,7 +159,6 @@ fn tables(broker: &Broker, sample: &StallSample) -> Finding {
     match copy_failure("topics, groups and offsets", &broker.cluster.table_copies.tables, sample.tables).or_else(users)
     {
         Some(reason) => (NotReady, reason),
-        None if configured::lacks_queue_ends(&broker.cluster) => (NotReady, "copying the ends of the queues".into()),
         None => (Status::Ok, "copied from the master".into()),
     }
 }

@@ -1,6 +1,6 @@
 //! The broker as a member of a group with configured roles.
 
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 
@@ -13,8 +13,6 @@ pub(crate) struct Configured {
     pub(crate) has_given_up_copying: AtomicBool,
     /// The directory of saved tails and tables is not empty.
     pub(crate) has_saved_data: AtomicBool,
-    /// One more than the count of the log's restarts for which the ends of the queues were copied.
-    pub(crate) queue_ends_copied: AtomicU64,
 }
 
 /// Why a master does not lead, or a slave does not follow.

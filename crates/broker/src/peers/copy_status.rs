@@ -48,3 +48,14 @@ pub(crate) enum SlaveLag {
     NotQueried,
     Bytes(u64),
 }
+
+/// Whether this process has copied where the queues ended at the start of its log.
+#[derive(Default, PartialEq, Eq)]
+pub(crate) enum QueueEndsCopy {
+    #[default]
+    Unchecked,
+    /// It has become the master without them.
+    Missing,
+    /// When the log had restarted this often.
+    Installed(u64),
+}

@@ -10,7 +10,6 @@ pub(crate) mod dns;
 pub(crate) mod elected;
 pub(crate) mod forwarder;
 pub(crate) mod ha_tls;
-pub(crate) mod known_ends;
 pub(crate) mod lost_topics;
 pub(crate) mod name_servers;
 pub(crate) mod registrar;

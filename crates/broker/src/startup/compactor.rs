@@ -1,11 +1,11 @@
-//! The thread `broker-compact`: compacts queues, and copies those that this broker lacks from its group.
+//! The thread `broker-compact`: compacts queues, and copies what this broker lacks from its group.
 
 use std::sync::Arc;
 
 use raptormq_remoting::Client;
 
 use crate::broker::Broker;
-use crate::cluster::compacted_copy::Copier;
+use crate::cluster::snapshot::Installer;
 use crate::compaction::schedule::Schedule;
 
 /// Runs until the compaction is stopped.
@@ -17,13 +17,13 @@ pub(super) fn run(broker: &Broker, client: Client) {
         }
     };
     let compaction = &broker.compaction;
-    let mut copier = Copier::new(Arc::clone(&broker.cluster), Arc::clone(compaction), client);
+    let mut installer = Installer::new(Arc::clone(&broker.cluster), client);
     let mut schedule = Schedule::new();
     // Both steps block on the disk. That delays nothing else, because the runtime has no other work.
     let working = async {
         loop {
             broker.core.store.check_compacted_logs_set_aside();
-            copier.step().await;
+            installer.step().await;
             tokio::select! {
                 () = tokio::time::sleep(schedule.step(compaction)) => {}
                 () = compaction.wake.notified() => {}

@@ -15,6 +15,7 @@ mod matrix;
 pub(crate) mod merge;
 pub(crate) mod peer;
 pub(crate) mod polling;
+pub(crate) mod queue_ends;
 pub(crate) mod rows;
 mod state;
 

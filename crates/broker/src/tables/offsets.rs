@@ -6,14 +6,14 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;
 
 use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Periodic, Polling};
-use super::rows::{Feed, RowAccess, decode, decode_keys, encode};
+use super::peer::Master;
+use super::polling::{Fetched, Session};
+use super::rows::{Feed, RowAccess, Rows, decode, decode_keys, encode};
 use super::{State, offset_sync};
 use crate::consume::start_log;
 use crate::metadata::history_files;
 use crate::metadata::offsets::row_keys;
 use crate::metadata::persister::Table;
-
-const REPEATS_RESET: &str = "a late copy would repeat a reset";
 
 pub(crate) const OFFSETS: Declaration = Declaration {
     name: "offsets",
@@ -94,10 +94,13 @@ pub(crate) const HISTORY: Declaration = Declaration {
     group_deleted: OnDeletion::With(OFFSETS.name),
 };
 
+const RESETS_NAME: &str = "resets";
+
 /// The resets that running consumers have not been told of. Without them, their next commit would undo the reset.
+/// An outdated row moves a consumer to its group's committed offset once.
 pub(super) const RESETS: Declaration = Declaration {
-    name: "resets",
-    file: File::No(REPEATS_RESET),
+    name: RESETS_NAME,
+    file: File::Rows(Table::RESETS),
     journal: Journal::Rows(RowAccess {
         read: |state| encode(state.core.offsets.resets()),
         apply: |state, rows| decode(rows).map(|table| state.core.offsets.replace_resets(&table)),
@@ -106,8 +109,28 @@ pub(super) const RESETS: Declaration = Declaration {
         is_handed_over: true,
         is_perishable: true,
     }),
-    polling: Polling::No(REPEATS_RESET),
-    bucket: Bucket::No(REPEATS_RESET),
+    polling: Polling::Request(RequestCode::GET_TABLE_ROWS, |master, session| Box::pin(copy_resets(master, session))),
+    bucket: Bucket::No("a late copy would repeat a reset"),
     topic_deleted: OnDeletion::With(OFFSETS.name),
     group_deleted: OnDeletion::With(OFFSETS.name),
 };
+
+/// Applies the master's rows only when they change. A consumer that reads here would otherwise go back after each copy.
+async fn copy_resets(master: Master<'_>, session: &mut Session) -> Result<(), String> {
+    let offsets = &master.state.core.offsets;
+    let invalid = |error| format!("cannot copy the pending resets: {error}");
+    let known = session.resets.clone().map_or_else(|| encode(offsets.resets()), Ok).map_err(invalid)?;
+    let rows = match session.fetch_rows(master, RESETS_NAME, &known).await? {
+        Fetched::Rows(rows) => rows,
+        // Such a master would never clear them.
+        Fetched::Unknown if !known.is_empty() => Rows::new(),
+        Fetched::Unknown | Fetched::Unchanged => {
+            session.resets = Some(known);
+            return Ok(());
+        }
+    };
+    offsets.replace_resets(&decode(&rows).map_err(invalid)?);
+    master.state.core.persister.changed(Table::RESETS);
+    session.resets = Some(rows);
+    Ok(())
+}

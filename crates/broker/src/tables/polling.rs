@@ -15,6 +15,7 @@ use super::deletions::follower::Follower;
 use super::lite_offsets::{LiteSync, backlog};
 use super::offset_sync::OffsetSync;
 use super::peer::{self, Link, Master, PAGES_MAX, TIMEOUT};
+use super::queue_ends::{self, QueueEnds};
 use super::rows::{self, Rows};
 use super::session_sync::{SessionChanges, SessionSync};
 use super::{State, TABLES, definitions, users};
@@ -23,11 +24,9 @@ use crate::metadata::change_feed::{Revision, Tracked as _};
 use crate::metadata::lineage;
 use crate::metadata::persister::Table;
 
-/// The number of LMQ ends in a page, each of which takes up to 44 bytes.
-const PAGE_LMQS: usize = 50_000;
-
 /// What a [`Query`] can name besides the tables.
 const SESSIONS: &str = "sessions";
+const QUEUE_ENDS: &str = "queueEnds";
 const LMQ_ENDS: &str = "lmqEnds";
 const LITE_BACKLOG: &str = "liteBacklog";
 const VERSION: &str = "version";
@@ -37,6 +36,8 @@ pub(crate) struct Session {
     pub(super) topics: Cursor,
     pub(super) groups: Cursor,
     pub(super) offsets: OffsetSync,
+    /// The master's pending resets at the last copy.
+    pub(super) resets: Option<Rows>,
     pub(super) sessions: SessionSync,
     pub(super) lite: LiteSync,
     pub(crate) deletions: Follower,
@@ -62,6 +63,7 @@ impl Session {
             topics: Cursor::default(),
             groups: Cursor::default(),
             offsets,
+            resets: None,
             sessions: SessionSync::default(),
             lite: LiteSync::default(),
             deletions,
@@ -241,6 +243,9 @@ pub(crate) struct Query {
     /// For [`SESSIONS`]: the master's revision that the slave has.
     #[serde(skip_serializing_if = "Option::is_none")]
     since: Option<Revision>,
+    /// For [`QUEUE_ENDS`]: where the slave's commit log begins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    log_start: Option<i64>,
     /// For [`LMQ_ENDS`]: where the slave's commit log begins, and the least hash of the page.
     #[serde(skip_serializing_if = "Option::is_none")]
     lmqs_from: Option<(i64, u64)>,
@@ -259,7 +264,7 @@ pub(crate) enum Page {
     Part(Rows),
     Last(Rows),
     Sessions(SessionChanges),
-    /// See [`Store::lmq_ends`](raptormq_store::Store::lmq_ends). The last page is empty.
+    QueueEnds(QueueEnds),
     LmqEnds(Vec<(u64, i64)>),
     LiteBacklog(backlog::Answer),
     Version(Version),
@@ -278,6 +283,10 @@ impl Query {
 
     pub(super) fn lite_backlog(question: backlog::Question) -> Query {
         Query { lite_backlog: Some(question), ..Query::of(LITE_BACKLOG) }
+    }
+
+    pub(crate) fn queue_ends(log_start: i64, after: Option<String>) -> Query {
+        Query { log_start: Some(log_start), after, ..Query::of(QUEUE_ENDS) }
     }
 
     pub(crate) fn lmq_ends(log_start: i64, from: u64) -> Query {
@@ -315,7 +324,11 @@ impl Query {
         } else if let Some(question) = &self.lite_backlog {
             return serde_json::to_vec(&question.answer(state.core).map_or_else(Page::Unavailable, Page::LiteBacklog));
         } else if let Some((log_start, from)) = self.lmqs_from {
-            return serde_json::to_vec(&lmq_ends(state.core, log_start, from).unwrap_or_else(Page::Unavailable));
+            let page = queue_ends::lmq_page(state.core, log_start, from);
+            return serde_json::to_vec(&page.map_or_else(Page::Unavailable, Page::LmqEnds));
+        } else if let Some(log_start) = self.log_start {
+            let page = queue_ends::page(state.core, log_start, self.after.as_deref().unwrap_or_default());
+            return serde_json::to_vec(&page.map_or_else(Page::Unavailable, Page::QueueEnds));
         }
         let table = TABLES.iter().find(|table| {
             table.name == self.table
@@ -334,13 +347,6 @@ impl Query {
             (page, false) => Page::Part(page),
         }
     }
-}
-
-fn lmq_ends(core: &Core, log_start: i64, from: u64) -> Result<Page, String> {
-    if core.store.awaited_topics().lacks_lmq_ends || core.store.log_max_offset() < log_start {
-        return Err("that broker does not know them either".to_owned());
-    }
-    core.store.lmq_ends(log_start, from, PAGE_LMQS).map(Page::LmqEnds).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -43,7 +43,8 @@ pub enum Lack {
 pub struct AwaitedTopics {
     /// What the queues of each topic may lack.
     pub topics: BTreeMap<String, Lack>,
-    /// Whether the group may have further compacted topics. Each is added when it is marked as compacted.
+    /// Whether the ends of the queues are not copied yet, so that the group may have further compacted topics. Each is
+    /// added when it is marked as compacted.
     pub is_open: bool,
     /// Whether the group may know where LMQs end that have no message here; see [`Store::continue_lmqs`].
     pub lacks_lmq_ends: bool,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::files::{EpochFiles, are_in_order};
 use super::{EpochEntry, EpochError, Epochs, Term};
 use crate::consume_queue::QueueType;
+use crate::maintenance::snapshot::Snapshot;
 use crate::store::Store;
 
 /// A master's description of its log.
@@ -110,8 +111,12 @@ impl Store {
             }
             Resumption::Refill => {
                 epochs.set_filling(files, true)?;
-                self.shared
-                    .skip_log_to(master.min, || self.shared.start_again_at(Some(epochs), master.min, empty_queues))?;
+                self.shared.skip_log_to(master.min, || self.shared.start_again_at(Some(epochs), master.min))?;
+                match Snapshot::of_refill(master.min, empty_queues).install(self) {
+                    // Such as a recreated topic that still has its old type here. The broker copies all ends later.
+                    Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
+                    other => other?,
+                }
                 files.remove_damage()?;
             }
         }

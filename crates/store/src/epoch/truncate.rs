@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
-use super::{EmptyQueue, Epochs};
+use super::Epochs;
 use crate::commit_log::LogEnd;
 use crate::commit_log::recover::Step;
 use crate::store::Shared;
@@ -96,12 +96,7 @@ impl Shared {
     ///
     /// This does not wait for tiered storage. The master either sends the confirmed records again or has deleted them
     /// under its own limit, and only a master uploads, so waiting would just keep this member out of its group.
-    pub(crate) fn start_again_at(
-        &self,
-        epochs: Option<&Epochs>,
-        log_offset: i64,
-        empty_queues: &[EmptyQueue],
-    ) -> io::Result<()> {
+    pub(crate) fn start_again_at(&self, epochs: Option<&Epochs>, log_offset: i64) -> io::Result<()> {
         if !self.options.is_segment_start(log_offset) {
             return Err(io::Error::other(CopyError::NoFileStart(log_offset)));
         }
@@ -128,12 +123,6 @@ impl Shared {
             }
             // Otherwise a crash could mix the old files with the new ones.
             self.files.assume_unsynced();
-            self.files.sync()?;
-            for empty in empty_queues {
-                if let Ok(queue) = self.queues.get_or_create(&empty.topic, empty.queue_id) {
-                    queue.start_at(&self.files, empty.next_offset)?;
-                }
-            }
             self.files.sync()?;
             self.begin_cleaning();
             tracing::warn!(

@@ -37,7 +37,7 @@ impl Store {
         if shared.epochs.get().is_some() || !(self.log_max_offset() + 1..FILE_START_MAX).contains(&log_offset) {
             return Err(io::Error::other(format!("cannot restart the commit log at {log_offset}")));
         }
-        shared.skip_log_to(log_offset, || shared.start_again_at(None, log_offset, &[]))?;
+        shared.skip_log_to(log_offset, || shared.start_again_at(None, log_offset))?;
         let _maintenance = shared.maintenance.lock();
         shared.log.add_first_file()
     }
@@ -71,7 +71,12 @@ impl Shared {
         queue_type: QueueType,
         end: i64,
     ) -> io::Result<()> {
-        let invalid = |reason: &str| io::Error::other(format!("cannot continue {topic}-{queue_id} at {end}: {reason}"));
+        let invalid = |reason: &str| {
+            io::Error::new(
+                io::ErrorKind::InvalidInput,
+                format!("cannot continue {topic}-{queue_id} at {end}: {reason}"),
+            )
+        };
         if self.queues.get(topic, queue_id).map_or(end <= 0, |queue| !queue.can_continue_at(end)) {
             return Ok(());
         }
@@ -85,7 +90,7 @@ impl Shared {
             return Err(invalid("the offset is too large"));
         }
         self.queues.load_type(topic, queue_type).map_err(|_| invalid("the topic has another queue.type"))?;
-        let queue = self.queues.get_or_create(topic, queue_id).map_err(io::Error::other)?;
+        let queue = self.queues.get_or_create(topic, queue_id).map_err(|error| invalid(&error.to_string()))?;
         self.tails.forget()?;
         self.log.between_appends(|_| {
             let _dispatch = self.dispatch.lock();

@@ -1,11 +1,12 @@
 //! Background maintenance.
 //!
 //! The [`background`] threads flush the log, write out the queues and the index, advance the [`checkpoint`], and delete
-//! expired files ([`retention`]). With tiered storage, a [`continuation`] lets queues go on where their archived
-//! messages end.
+//! expired files ([`retention`]). A [`continuation`] lets a queue go on after messages that this store never had, and a
+//! [`snapshot`] does that for all queues.
 
 pub(crate) mod background;
 pub(crate) mod checkpoint;
 mod continuation;
 pub(crate) mod lite;
 pub(crate) mod retention;
+pub(crate) mod snapshot;

@@ -8,12 +8,10 @@ mod catch_up;
 pub(crate) mod follow;
 pub(crate) mod lead;
 mod legacy;
-mod queue_ends;
 pub(crate) mod report;
 mod rules;
 pub(crate) mod saved;
 mod successor;
 mod survey;
 
-pub(crate) use self::queue_ends::{are_missing as lacks_queue_ends, copy as copy_queue_ends};
 pub(super) use self::successor::watch_pauses;

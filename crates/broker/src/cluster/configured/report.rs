@@ -11,7 +11,6 @@ use raptormq_replication::unstable::{SIGNATURE_BYTES, sign, verify};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::queue_ends;
 use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::metadata::lineage::history::History;
@@ -75,9 +74,6 @@ pub(crate) enum Source {
     /// Any table of the journal except the users.
     Table(String),
     Base,
-    QueueEnds {
-        log_start: i64,
-    },
 }
 
 impl Report {
@@ -170,7 +166,6 @@ impl Source {
                 None => Err(io::Error::other("no such table is served")),
             },
             Source::Base => Ok(rows::encode(Base::load(&cluster.core)?.digests)?),
-            Source::QueueEnds { log_start } => queue_ends::read(&cluster.core, *log_start),
         }
     }
 

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::context::Context;
 use super::{metadata_writer, rocketmq_master};
 use crate::cluster::role_change::{NextRole, transition};
-use crate::cluster::{bucket_master, compacted_ends, rocksdb_master};
+use crate::cluster::{bucket_master, rocksdb_master, snapshot};
 use crate::core::quorum::{Destination, Quorum};
 use crate::metadata::names;
 
@@ -127,7 +127,7 @@ async fn serve(context: &Context, client: &Client, term: &Arc<Term>) -> io::Resu
     // A master with a full disk still serves consumers, and tries again.
     let _ = metadata_writer::write_changes(&quorum, context).await;
     term.confirmed().reached(term.start).await.map_err(io::Error::other)?;
-    compacted_ends::adopt_from_group(cluster, client).await;
+    snapshot::before_promotion(cluster, client).await;
     rocksdb_master::report(cluster, false);
     // No name server may see the id 0 with an earlier epoch.
     cluster.core.topics.set_state_version(epoch.into());

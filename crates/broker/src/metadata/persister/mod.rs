@@ -54,6 +54,8 @@ pub(crate) enum Table {
 }
 
 impl Table {
+    pub(crate) const RESETS: Table = Table::Named("pendingResets.json");
+
     pub(crate) const fn file_name(self) -> &'static str {
         match self {
             Table::DeletedTopics => "deletedTopics.json",

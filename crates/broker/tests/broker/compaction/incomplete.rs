@@ -142,6 +142,22 @@ async fn a_new_slave_that_is_restarted_as_master_reuses_no_offset() {
 }
 
 #[tokio::test]
+async fn a_master_without_the_ends_of_ordinary_queues_serves_and_learns_them_when_a_member_returns() {
+    let cluster = name_server().await;
+    let old = Compacted::new(|settings| in_cluster(settings, &cluster)).await;
+    ok(&old.peer, about(RequestCode::DELETE_TOPIC_IN_BROKER, "T")).await;
+    ok(&old.peer, Message::new("Idle").request("expires")).await;
+    old.expire().await;
+    let (mut old, new) = replace_master(old, &cluster).await;
+    probe(&new, "/readyz", 200, "").await;
+    let peer = new.peer();
+    ok(&peer, filler()).await;
+    assert_eq!(peer.max_offset("Idle", 0).await, 0);
+    old.start();
+    until("the queue continues", async || peer.max_offset("Idle", 0).await == 1).await;
+}
+
+#[tokio::test]
 async fn an_operator_can_give_up_the_old_keys_and_a_copy_that_returns_is_kept() {
     let cluster = name_server().await;
     let (mut old, new) = promoted_too_early(&cluster).await;

@@ -5,6 +5,7 @@ use raptormq_protocol::message::sys_flag;
 use raptormq_remoting::{Request, Response};
 
 use self::Kind::*;
+use super::cell::Topology;
 use crate::group::{create, log_offset};
 use crate::support::*;
 use crate::tables::probes::{body, request};
@@ -16,6 +17,7 @@ pub(super) const DUE_MS: i64 = 300_000;
 pub(super) enum Kind {
     Plain,
     QueueEnd,
+    BatchQueueEnd,
     Compacted,
     Lmq,
     LmqEnd,
@@ -33,18 +35,20 @@ pub(super) enum Kind {
     DeletedUser,
     RequestMode,
     Reset,
+    /// A reset that a running consumer has not been told of, and must not undo with its next commit.
+    PendingReset,
     Commit,
     /// The messages after a commit, which must not be skipped even if the commit is lost.
     Backlog,
 }
 
 impl Kind {
-    pub(super) const STORED: [Kind; 6] = [Plain, QueueEnd, Compacted, Lmq, LmqEnd, LiteBacklog];
+    pub(super) const STORED: [Kind; 7] = [Plain, QueueEnd, BatchQueueEnd, Compacted, Lmq, LmqEnd, LiteBacklog];
     /// These would keep the log from expiring.
     const WAITING: [Kind; 5] = [Delayed, Timer, Half, OpenPop, OrderedPop];
     /// No change may save an earlier one: a topic's deletion syncs the log, and topics and groups start a slave's copy.
-    pub(super) const ADMINISTRATIVE: [Kind; 8] =
-        [DeletedTopic, Topic, Group, DeletedGroup, User, DeletedUser, RequestMode, Reset];
+    pub(super) const ADMINISTRATIVE: [Kind; 9] =
+        [DeletedTopic, Topic, Group, DeletedGroup, User, DeletedUser, RequestMode, Reset, PendingReset];
 }
 
 /// When state is written.
@@ -61,11 +65,13 @@ pub(super) enum Round {
 }
 
 impl Round {
-    pub(super) fn items(self) -> impl Iterator<Item = Item> {
-        let kinds = match self {
+    pub(super) fn items(self, topology: Topology) -> impl Iterator<Item = Item> {
+        let mut kinds = match self {
             Round::Expired => Kind::STORED.to_vec(),
             _ => [&Kind::STORED[..], &Kind::WAITING, &Kind::ADMINISTRATIVE, &[Commit, Backlog]].concat(),
         };
+        // Groups with elections have no batch queues.
+        kinds.retain(|kind| *kind != BatchQueueEnd || !topology.has_elections());
         kinds.into_iter().map(move |kind| Item { kind, name: format!("{self:?}{kind:?}") })
     }
 }
@@ -91,14 +97,15 @@ impl Item {
             Topic | Group | User => vec![],
             DeletedGroup => vec![self.create_group()],
             DeletedUser => vec![self.create_user()],
+            BatchQueueEnd => vec![topic.field("attributes", "+queue.type=BatchCQ")],
             Compacted => vec![topic.field("attributes", "+cleanup.policy=COMPACTION")],
             LiteBacklog => vec![
                 topic.field("attributes", "+message.type=LITE"),
                 self.request(r#"200 body={"groupName":"@","attributes":{"+lite.bind.topic":"@"}}"#),
             ],
             OpenPop | OrderedPop | RequestMode => vec![topic, self.create_group()],
-            Reset | Commit | Backlog => {
-                let commit = self.commit(if self.kind == Reset { 2 } else { 0 });
+            Reset | PendingReset | Commit | Backlog => {
+                let commit = self.commit(if matches!(self.kind, Reset | PendingReset) { 2 } else { 0 });
                 vec![topic, self.create_group(), self.send("first"), self.send("second"), commit]
             }
             _ => vec![topic],
@@ -107,7 +114,9 @@ impl Item {
 
     pub(super) fn writes(&self) -> Vec<Request> {
         match self.kind {
-            Plain | QueueEnd | Compacted | Lmq | LmqEnd | Delayed | Timer | Half => vec![self.send("first")],
+            Plain | QueueEnd | BatchQueueEnd | Compacted | Lmq | LmqEnd | Delayed | Timer | Half => {
+                vec![self.send("first")]
+            }
             LiteBacklog => vec![self.subscribe(), self.send("first")],
             OpenPop => vec![self.send("first"), self.pop()],
             OrderedPop => vec![self.send("first"), self.send("second"), self.pop()],
@@ -118,7 +127,9 @@ impl Item {
             User => vec![self.create_user()],
             DeletedUser => vec![self.request("3003 username=@")],
             RequestMode => vec![self.request(r#"401 body={"topic":"@","consumerGroup":"@","mode":"POP"}"#)],
-            Reset => vec![self.request("222 topic=@ group=@ queueId=0 offset=1 timestamp=0 isForce=true")],
+            Reset | PendingReset => {
+                vec![self.request("222 topic=@ group=@ queueId=0 offset=1 timestamp=0 isForce=true")]
+            }
             Commit | Backlog => vec![self.commit(1)],
         }
     }
@@ -138,7 +149,7 @@ impl Item {
         };
         match self.kind {
             Plain | Delayed | Timer => receives_first(peer, pull(&self.name)).await,
-            QueueEnd => continues_queue().await,
+            QueueEnd | BatchQueueEnd => continues_queue().await,
             Compacted => {
                 receives_first(peer, pull(&self.name)).await?;
                 continues_queue().await
@@ -173,6 +184,10 @@ impl Item {
             DeletedUser => expect(!is_listed("3005").await?, "revived"),
             RequestMode => expect(is_listed("402").await?, "lost"),
             Reset | Commit => expect(peer.consumer_offset(&self.name, &self.name, 0).await == Some(1), "lost"),
+            PendingReset => {
+                call(peer, self.commit(2)).await?;
+                expect(peer.consumer_offset(&self.name, &self.name, 0).await == Some(1), "undone")
+            }
             Backlog => expect(matches!(peer.consumer_offset(&self.name, &self.name, 0).await, Some(0 | 1)), "skipped"),
         }
     }

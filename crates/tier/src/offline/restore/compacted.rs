@@ -9,7 +9,7 @@ use raptormq_protocol::message::record::RecordView;
 use raptormq_store::{CompactedImport, CompactionOptions, Store};
 
 use super::tables::Queues;
-use super::{is_damage, unless_damaged};
+use super::unless_damaged;
 use crate::bucket::Bucket;
 use crate::catalog::Catalog;
 use crate::compacted::{Index, QueueCopy};
@@ -80,7 +80,7 @@ impl<'a> Source<'a> {
         for part in &copy.parts {
             match part.read(self.bucket) {
                 Ok(records) => import.append(&records).map_err(local)?,
-                Err(error) if !is_damage(&error) => return Err(error),
+                Err(error) if !error.is_damage() => return Err(error),
                 Err(_) if Index::read(self.bucket, u64::MAX)?.name == self.index.name => is_whole = false,
                 Err(_) => return Err(super::overtaken(&part.name())),
             }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use raptormq_protocol::names::SELF_TEST_TOPIC;
 use raptormq_store::clock::ManualClock;
+use raptormq_store::unstable::Snapshot;
 use raptormq_store::{NewMessage, PutStatus, Store, StoreOptions};
 
 pub use self::directory::UNFINISHED_FILE;
@@ -156,21 +157,19 @@ fn note_missing_segments(target: &Target<'_>, catalog: &Catalog, restored: &mut 
 fn begin_queues(store: &Store, catalog: &Catalog, queues: &Queues) -> io::Result<i64> {
     // The master needs a log offset in between to record the gaps.
     let log_start = store.begin_log_after(catalog.progress().log_offset.saturating_add(1))?;
+    let mut snapshot = Snapshot::at(log_start);
     for ((topic, queue_id), queue) in queues {
-        store.continue_queue_at(topic, *queue_id, queue.queue_type, queue.start())?;
+        snapshot.add_queue(topic, *queue_id, queue.queue_type, queue.start());
     }
-    store.continue_all_lmqs(gap::lmq_start(catalog.generation(), log_start))?;
+    snapshot.add_all_lmqs(gap::lmq_start(catalog.generation(), log_start));
+    snapshot.install(store)?;
     Ok(log_start)
-}
-
-fn is_damage(error: &Error) -> bool {
-    matches!(error.kind, ErrorKind::NotFound | ErrorKind::Corrupt)
 }
 
 /// `None` for a missing or damaged object.
 fn unless_damaged<T>(read: Result<T>) -> Result<Option<T>> {
     match read {
-        Err(error) if is_damage(&error) => Ok(None),
+        Err(error) if error.is_damage() => Ok(None),
         read => read.map(Some),
     }
 }

@@ -17,18 +17,14 @@ use raptormq_config::backoff::Backoff;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::PullMessageRequestHeader;
 use raptormq_protocol::message::record::RecordView;
-use raptormq_remoting::{Client, Request, Response};
-use raptormq_store::{AwaitedTopics, Lack, Queue, Store};
+use raptormq_remoting::{Request, Response};
+use raptormq_store::{Lack, Queue, Store};
 
-use super::compacted_ends;
-use super::missing::REMEDY;
-use super::{Cluster, group_clients, lmq_ends, membership};
-use crate::compaction::Compaction;
+use super::group::Group;
+use crate::cluster::missing::REMEDY;
 use crate::consume::pull::validation::pull_flag;
-use crate::lite::backlog::has_parents;
+use crate::core::Core;
 use crate::options::compaction_options;
-use crate::peers::known_ends::QueueKey;
-use crate::tables::lite_offsets::backlog::BacklogCopy;
 use crate::tables::peer;
 use crate::takeover::compaction::append_detached;
 
@@ -46,19 +42,16 @@ const PULL_GROUP: &str = "TOOLS_CONSUMER";
 /// The maximum number of messages in a page. The first page has one, because the source may turn out to be useless.
 const PAGE_COUNT: i32 = 16_384;
 
-pub(crate) struct Copier {
-    cluster: Arc<Cluster>,
-    compaction: Arc<Compaction>,
-    name_server_client: Client,
-    broker_client: Client,
-    /// The master, for which `broker_client` and `attempts` hold; `None` at a master.
-    master: Option<String>,
+const PART: &str = "the compacted topics";
+
+/// A topic and a queue id.
+type QueueKey = (String, i32);
+
+#[derive(Default)]
+pub(super) struct Copier {
     attempts: HashMap<QueueKey, Attempts>,
     /// The queues to attempt next.
     due: VecDeque<QueueKey>,
-    /// By the address of the source.
-    lite_backlog: HashMap<String, BacklogCopy>,
-    last_logged: String,
     /// Whether the operator was told that this master awaits topics.
     is_master_waiting: bool,
 }
@@ -88,77 +81,21 @@ struct Page {
 }
 
 impl Copier {
-    pub(crate) fn new(cluster: Arc<Cluster>, compaction: Arc<Compaction>, client: Client) -> Copier {
-        Copier {
-            broker_client: group_clients::group_client(&cluster, &client, false),
-            name_server_client: client,
-            cluster,
-            compaction,
-            master: None,
-            attempts: HashMap::new(),
-            due: VecDeque::new(),
-            lite_backlog: HashMap::new(),
-            last_logged: String::new(),
-            is_master_waiting: false,
-        }
-    }
-
-    /// Copies queues for about a second, or until the current one is done. Blocks its thread while it writes.
-    pub(crate) async fn step(&mut self) {
-        if self.cluster.core.store.awaited_topics().is_open {
-            // The log has skipped, so earlier copies no longer count.
-            self.attempts.clear();
-        }
+    pub(super) async fn step(&mut self, group: &mut Group) {
         if self.due.is_empty() {
-            self.plan().await;
+            self.plan(&group.cluster.core);
         }
-        self.copy_lite_backlog().await;
         if !self.due.is_empty() {
-            self.copy_due().await;
+            self.copy_due(group).await;
         }
-        if let Err(error) = self.release_copied() {
-            self.warn("the compacted topics".to_owned(), error.to_string());
-        }
-    }
-
-    /// A slave copies from its master. A master that awaits the backlog copies from the other members.
-    async fn copy_lite_backlog(&mut self) {
-        let core = Arc::clone(&self.cluster.core);
-        let mut awaited = core.store.awaited_topics();
-        let sources = if core.is_slave() {
-            Vec::from_iter(self.master.clone())
-        } else if !std::mem::take(&mut awaited.lacks_lite_backlog) {
-            Vec::new()
-        } else if core.store.keeps_pending() && has_parents(&core) {
-            self.sources().await.into_iter().map(|source| source.address).collect()
-        } else {
-            return self.release_lite_backlog(awaited);
-        };
-        self.lite_backlog.retain(|source, _| sources.contains(source));
-        for source in sources {
-            let copy = self.lite_backlog.entry(source.clone()).or_default();
-            match copy.step(&core, &self.broker_client, &source).await {
-                Ok(Some(awaited)) => return self.release_lite_backlog(awaited),
-                Ok(None) => return,
-                Err(reason) => self.warn(format!("the older messages of the lite topics from {source}"), reason),
-            }
-        }
-    }
-
-    fn release_lite_backlog(&mut self, awaited: AwaitedTopics) {
-        let Cluster { core, lite, .. } = &*self.cluster;
-        if !core.store.lacks_lite_backlog() {
-            return;
-        }
-        core.groups.for_each_lite(|group, _| lite.rescan(group));
-        if let Err(error) = core.store.set_awaited_topics(awaited) {
-            self.warn("the older messages of the lite topics".to_owned(), error.to_string());
+        if let Err(error) = self.release_copied(&group.cluster.core) {
+            group.warn(PART, error.to_string());
         }
     }
 
     /// Stops awaiting the topics that are copied.
-    fn release_copied(&mut self) -> std::io::Result<()> {
-        let store = &self.cluster.core.store;
+    fn release_copied(&mut self, core: &Core) -> std::io::Result<()> {
+        let store = &core.store;
         let mut awaited = store.awaited_topics();
         let is_copied = |queue: &Arc<Queue>| {
             let attempts = self.attempts.get(&(queue.topic.to_string(), queue.queue_id));
@@ -167,7 +104,7 @@ impl Copier {
         if !awaited.is_open {
             awaited.topics.retain(|topic, lack| *lack == Lack::End || !store.queues_of(topic).iter().all(is_copied));
         }
-        let is_master_waiting = !self.cluster.core.is_slave() && !awaited.topics.is_empty();
+        let is_master_waiting = !core.is_slave() && !awaited.topics.is_empty();
         if !std::mem::replace(&mut self.is_master_waiting, is_master_waiting) && is_master_waiting {
             let topics: Vec<_> = awaited.topics.keys().collect();
             tracing::warn!(target: TERMINAL, "this master has not copied the compacted topics {topics:?} yet; {REMEDY}");
@@ -175,17 +112,20 @@ impl Copier {
         store.set_awaited_topics(awaited)
     }
 
-    async fn copy_due(&mut self) {
-        let (mut sources, start) = (self.sources().await, Instant::now());
+    async fn copy_due(&mut self, group: &mut Group) {
+        let source =
+            |address| Source { is_master: group.master.as_ref() == Some(&address), address, is_rocketmq: false };
+        let mut sources = Vec::from_iter(group.others().await.into_iter().map(source));
+        let start = Instant::now();
         while let Some(key) = self.due.pop_front() {
-            let copied = self.complete(&key, &mut sources).await;
+            let copied = self.complete(group, &key, &mut sources).await;
             if let Some(attempts) = self.attempts.get_mut(&key) {
-                let is_awaited = self.cluster.core.store.lack_of(&key.0, key.1).is_some();
+                let is_awaited = group.cluster.core.store.lack_of(&key.0, key.1).is_some();
                 let next_pause = if is_awaited { BACKOFF.min } else { BACKOFF.after(attempts.pause) };
                 (attempts.next, attempts.pause) = (Instant::now() + attempts.pause, next_pause);
             }
             if let Err(reason) = copied {
-                self.warn(format!("queue {} of topic {}", key.1, key.0), reason);
+                tracing::warn_span!("queue", topic = key.0, queue_id = key.1).in_scope(|| group.warn(PART, reason));
             }
             if start.elapsed() >= STEP_MAX {
                 break;
@@ -193,37 +133,8 @@ impl Copier {
         }
     }
 
-    /// Logs a failure unless the last one had the same reason.
-    fn warn(&mut self, what: String, reason: String) {
-        if reason != self.last_logged {
-            tracing::warn!(reason, "cannot copy {what}; retrying");
-            self.last_logged = reason;
-        }
-    }
-
     /// Lists the queues that lack messages.
-    async fn plan(&mut self) {
-        let core = Arc::clone(&self.cluster.core);
-        let master = self.cluster.registrar.master_addr().filter(|master| core.is_slave() && !master.is_empty());
-        if master != self.master {
-            self.broker_client = group_clients::group_client(&self.cluster, &self.name_server_client, master.is_some());
-            (self.master, self.attempts) = (master.clone(), HashMap::new());
-        }
-        if let Some(master) = &master {
-            let topics = self.compaction.topics();
-            if let Err(reason) =
-                compacted_ends::follow_master(&self.cluster, &self.broker_client, master, &topics).await
-            {
-                self.warn(format!("the ends of the compacted queues from {master}"), reason);
-            }
-        } else if !core.is_slave()
-            && let Err(reason) = compacted_ends::follow_group(&self.cluster, &self.name_server_client).await
-        {
-            self.warn("the ends of the compacted queues".to_owned(), reason);
-        }
-        if core.store.awaited_topics().lacks_lmq_ends {
-            self.copy_lmq_ends().await;
-        }
+    fn plan(&mut self, core: &Core) {
         let mut earlier = std::mem::take(&mut self.attempts);
         for queue in core.store.compacted_queues().iter().filter(|queue| is_incomplete(&core.store, queue)) {
             let key = (queue.topic.to_string(), queue.queue_id);
@@ -235,43 +146,19 @@ impl Copier {
         }
     }
 
-    async fn copy_lmq_ends(&mut self) {
-        for Source { address, is_master, .. } in self.sources().await {
-            match lmq_ends::copy(&self.cluster.core, &self.broker_client, &address, is_master).await {
-                Ok(()) => return,
-                Err(reason) => self.warn(format!("the ends of the LMQs from {address}"), reason),
-            }
-        }
-    }
-
-    /// The master, then the other members.
-    async fn sources(&self) -> Vec<Source> {
-        let master = &self.master;
-        let members = membership::members_of(&self.cluster, &self.name_server_client).await.unwrap_or_default();
-        let own = self.cluster.registrar.broker_addr();
-        let others =
-            members.broker_addrs.into_values().filter(|address| *address != own && Some(address) != master.as_ref());
-        let source = |address, is_master| Source { address, is_master, is_rocketmq: false };
-        master
-            .iter()
-            .map(|master| source(master.clone(), true))
-            .chain(others.map(|other| source(other, false)))
-            .collect()
-    }
-
     /// Copies a queue from the first source that has all of it, or else the partial copy that begins first.
-    async fn complete(&mut self, key: &QueueKey, sources: &mut [Source]) -> Result<(), String> {
-        let core = Arc::clone(&self.cluster.core);
+    async fn complete(&mut self, group: &Group, key: &QueueKey, sources: &mut [Source]) -> Result<(), String> {
+        let core = Arc::clone(&group.cluster.core);
         let queue = core.store.queue(&key.0, key.1).filter(|_| core.store.is_compacted(&key.0));
         let Some(queue) = queue.filter(|queue| is_incomplete(&core.store, queue)) else { return Ok(()) };
         let (mut outcome, mut partial) = (Ok(()), None::<(usize, Page, i64)>);
         // A member that awaits the queue rejects the request.
-        let accepts_any = self.master.is_none() && !core.is_slave() && queue.lack().is_some();
+        let accepts_any = group.master.is_none() && !core.is_slave() && queue.lack().is_some();
         for (index, source) in sources.iter_mut().enumerate() {
             let end = queue.local_min_offset();
-            match self.fetch(source, &queue, 0, 1).await {
+            match source.fetch(group, &queue, 0, 1).await {
                 Ok(Some(first)) if first.max_offset >= end && first.is_complete => {
-                    return self.copy(source, &queue, first, end).await;
+                    return source.copy(group, &queue, first, end).await;
                 }
                 Ok(Some(first))
                     if first.max_offset >= end
@@ -289,21 +176,23 @@ impl Copier {
             .filter(|_| self.attempts.get(key).is_some_and(|attempts| !attempts.has_partial_copy(&core.store, &queue)))
         {
             Some((index, first, end)) => {
-                self.copy(&mut sources[index], &queue, first, end).await?;
+                sources[index].copy(group, &queue, first, end).await?;
                 self.attempts.entry(key.clone()).and_modify(|attempts| attempts.was_partly_copied = true);
                 Ok(())
             }
             None => outcome,
         }
     }
+}
 
+impl Source {
     /// Replaces the queue's compacted log with the source's messages before `end`.
-    async fn copy(&self, source: &mut Source, queue: &Queue, mut page: Page, end: i64) -> Result<(), String> {
+    async fn copy(&mut self, group: &Group, queue: &Queue, mut page: Page, end: i64) -> Result<(), String> {
         assert!(
-            page.is_complete || source.is_master || self.master.is_none(),
+            page.is_complete || self.is_master || group.master.is_none(),
             "a slave may copy an incomplete queue only from its master"
         );
-        let (core, address) = (&*self.cluster.core, source.address.clone());
+        let (core, address) = (&*group.cluster.core, self.address.clone());
         let failed = |error: std::io::Error| format!("cannot store the messages of {address}: {error}");
         let options = compaction_options(&core.settings().store);
         let mut import = core.store.import_compacted(&queue.topic, queue.queue_id, &options).map_err(failed)?;
@@ -316,7 +205,7 @@ impl Copier {
             (from, bytes) = (page.next_offset, bytes + page.records.len());
             if from < end {
                 let next = self
-                    .fetch(source, queue, from, PAGE_COUNT)
+                    .fetch(group, queue, from, PAGE_COUNT)
                     .await
                     .map_err(|reason| format!("{address}: {reason}"))?;
                 page = next.ok_or_else(|| format!("{address} no longer serves the queue"))?;
@@ -329,7 +218,7 @@ impl Copier {
     }
 
     /// `None` if the source is a RocketMQ slave, which does not tell whether it has the whole queue.
-    async fn fetch(&self, source: &mut Source, queue: &Queue, from: i64, count: i32) -> Result<Option<Page>, String> {
+    async fn fetch(&mut self, group: &Group, queue: &Queue, from: i64, count: i32) -> Result<Option<Page>, String> {
         let header = PullMessageRequestHeader {
             consumer_group: PULL_GROUP,
             topic: &queue.topic,
@@ -341,11 +230,11 @@ impl Copier {
             ..PullMessageRequestHeader::default()
         };
         let call = async |code| {
-            let request = peer::for_own_topic(&self.cluster.core, &queue.topic, Request::new(code).header(&header));
-            let response = self.broker_client.call(&source.address, request, TIMEOUT).await;
+            let request = peer::for_own_topic(&group.cluster.core, &queue.topic, Request::new(code).header(&header));
+            let response = group.client.call(&self.address, request, TIMEOUT).await;
             response.map_err(|error| error.to_string())
         };
-        if !source.is_rocketmq {
+        if !self.is_rocketmq {
             let response = call(RequestCode::GET_COMPACTED_RECORDS).await?;
             if response.code != ResponseCode::REQUEST_CODE_NOT_SUPPORTED {
                 peer::check_success(&response)?;
@@ -353,8 +242,8 @@ impl Copier {
                 return Ok(Some(Page { is_complete, ..Page::of(&response)? }));
             }
         }
-        let response = if source.is_master { Some(call(RequestCode::PULL_MESSAGE).await?) } else { None };
-        source.is_rocketmq = true;
+        let response = if self.is_master { Some(call(RequestCode::PULL_MESSAGE).await?) } else { None };
+        self.is_rocketmq = true;
         response.as_ref().map(Page::of_rocketmq).transpose()
     }
 }

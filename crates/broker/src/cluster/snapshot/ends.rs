@@ -1,0 +1,227 @@
+//! Installs the ends that all queues had where this broker's commit log begins.
+//!
+//! A replica cannot tell a queue without later messages from an empty one, and as master it would reuse the offsets. So
+//! it rejects messages for such compacted queues and LMQs until it has their ends. A slave also copies the ends after each
+//! start, because RocketMQ and earlier releases do not record that they lack them.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+use raptormq_protocol::collections::CollectTree;
+use raptormq_remoting::Client;
+use raptormq_store::unstable::{Snapshot, log_restart_count};
+use raptormq_store::{AwaitedTopics, Lack, QueueType};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::fetch::{Fetched, Source, max_offset, without_local_messages};
+use super::group::Group;
+use crate::cluster::Cluster;
+use crate::core::Core;
+use crate::metadata::topics::is_compacted;
+use crate::peers::copy_status::QueueEndsCopy;
+use crate::tables::peer::{self, QUEUE_END_TIMEOUT};
+use crate::tables::queue_ends::TopicEnds;
+
+/// The ids of the queues of a compacted topic that may end later than this broker knows, in ascending order.
+pub(crate) fn unknown_queues(cluster: &Cluster, topic: &str) -> Vec<i32> {
+    let core = &*cluster.core;
+    let has_whole_log = core.store.log_min_offset() == 0 && core.store.log_max_offset() > 0;
+    if has_whole_log {
+        return Vec::new();
+    }
+    let is_installed = is_installed(cluster);
+    without_local_messages(core, topic, core.topics.get(topic).map_or(0, |topic| topic.queue_count()))
+        .filter(|id| !is_installed || core.store.lack_of(topic, *id) == Some(Lack::End))
+        .collect()
+}
+
+/// Copies the ends if any are missing.
+pub(super) async fn step(group: &Group) -> Result<(), String> {
+    let core = &*group.cluster.core;
+    // Before the role, because a master that is demoted may skip more of the log.
+    let awaited = core.store.awaited_topics();
+    match &group.master {
+        // Replication has then shown that the master has the same log.
+        Some(master) if group.cluster.following.status().is_connected => follow_master(group, master).await,
+        None if !core.is_slave() => ask_group(group, awaited, false).await,
+        _ => Ok(()),
+    }
+}
+
+/// Copies the missing ends, so that the new master need not reject sends.
+pub(in crate::cluster) async fn before_promotion(cluster: &Arc<Cluster>, client: &Client) {
+    let group = Group::new(Arc::clone(cluster), client.clone());
+    if let Err(reason) = ask_group(&group, cluster.core.store.awaited_topics(), has_unknown_queues(cluster)).await {
+        tracing::warn!(reason, "cannot learn the ends of the queues that have no message in the commit log");
+    }
+}
+
+async fn follow_master(group: &Group, master: &str) -> Result<(), String> {
+    let cluster = &*group.cluster;
+    let core = &*cluster.core;
+    let attempt = Attempt::begin(group);
+    let is_log_empty = core.store.log_max_offset() == 0;
+    let is_unchecked = !is_installed(cluster) && (attempt.log_start > 0 || is_log_empty && has_unknown_queues(cluster));
+    // The master may have deleted it, or this broker's table may be older than the log that it has skipped.
+    let awaits_other_topic = attempt.awaited.topics.keys().any(|topic| !is_compacted_here(core, topic));
+    let is_due = is_unchecked || awaits_other_topic || lacks_ends(&attempt.awaited);
+    // An empty log may yet begin anywhere.
+    if !is_due || is_log_empty && !peer::has_log_of(core, &group.client, master).await {
+        return Ok(());
+    }
+    let fetched = attempt.fetch(master.to_owned()).await?;
+    attempt.install(vec![fetched])
+}
+
+/// At a master, whose table is the group's. It asks every broker, because one that an earlier release has filled may
+/// report ends that are too low.
+async fn ask_group(group: &Group, awaited: AwaitedTopics, is_unchecked: bool) -> Result<(), String> {
+    let cluster = &*group.cluster;
+    if awaited.is_open {
+        *cluster.queue_ends.lock() = QueueEndsCopy::Missing;
+    }
+    // First, so that no topic which is created from now on is awaited.
+    record(cluster, awaited, &BTreeSet::new(), |_| false)?;
+    let attempt = Attempt::begin(group);
+    let is_missing = *cluster.queue_ends.lock() == QueueEndsCopy::Missing;
+    if !(is_missing || is_unchecked || lacks_ends(&attempt.awaited)) {
+        return Ok(());
+    }
+    let listed = timeout(QUEUE_END_TIMEOUT, group.others()).await.unwrap_or_default();
+    let mut others: BTreeSet<_> = listed.into_iter().chain(cluster.registrar.master_addr()).collect_tree();
+    others.remove(&cluster.registrar.broker_addr());
+    let requests = JoinSet::from_iter(others.into_iter().map(|address| attempt.fetch(address)));
+    let responses = Vec::from_iter(requests.join_all().await.into_iter().flatten());
+    if responses.is_empty() {
+        return Err("no other broker of the group has reported them".to_owned());
+    }
+    attempt.install(responses)
+}
+
+/// The state of the store before the requests. If the log skips again meanwhile, the ends still count as missing.
+struct Attempt<'a> {
+    group: &'a Group,
+    awaited: AwaitedTopics,
+    restart_count: u64,
+    log_start: i64,
+}
+
+impl Attempt<'_> {
+    fn begin(group: &Group) -> Attempt<'_> {
+        let store = &group.cluster.core.store;
+        Attempt {
+            group,
+            awaited: store.awaited_topics(),
+            restart_count: log_restart_count(store),
+            log_start: store.log_min_offset(),
+        }
+    }
+
+    fn fetch(&self, address: String) -> impl Future<Output = Result<Fetched, String>> + use<> {
+        let source = Source {
+            core: Arc::clone(&self.group.cluster.core),
+            client: self.group.client.clone(),
+            is_master: self.group.master.is_some(),
+            address,
+            log_start: self.log_start,
+        };
+        source.fetch(self.awaited.lacks_lmq_ends)
+    }
+
+    /// Installs the highest end that any response has for each queue.
+    fn install(mut self, mut responses: Vec<Fetched>) -> Result<(), String> {
+        let cluster = &*self.group.cluster;
+        let core = &*cluster.core;
+        let mut snapshot = Snapshot::at(self.log_start);
+        let mut lmq_failure = None;
+        for lmqs in responses.iter_mut().filter_map(|response| response.lmqs.take()) {
+            match lmqs {
+                Ok(ends) => {
+                    snapshot.add_lmqs(ends);
+                    self.awaited.lacks_lmq_ends = false;
+                }
+                Err(reason) => lmq_failure = Some(reason),
+            }
+        }
+        let rows = || responses.iter().flat_map(|response| &response.queues);
+        let mut compacted = BTreeSet::new();
+        for (topic, row) in rows().filter(|(topic, _)| !is_deleted_since(core, topic, self.log_start)) {
+            let queue_type = if row.is_batch { QueueType::Batch } else { QueueType::Simple };
+            row.ends.iter().for_each(|(queue_id, end)| snapshot.add_queue(topic, *queue_id, queue_type, *end));
+            if row.is_compacted && self.group.master.is_some() {
+                compacted.insert(topic.clone());
+            }
+        }
+        let rejection = match snapshot.install(&core.store) {
+            Ok(()) => None,
+            Err(error) if error.kind() == ErrorKind::InvalidInput => Some(error.to_string()),
+            Err(error) => return Err(error.to_string()),
+        };
+
+        let is_known = |topic: &str| {
+            let is_reached = |(id, end): (&i32, &i64)| max_offset(core, topic, *id) >= *end;
+            let is_whole =
+                |row: &TopicEnds| row.is_complete && (rejection.is_none() || row.ends.iter().all(is_reached));
+            responses.iter().any(|response| response.queues.get(topic).is_none_or(is_whole))
+        };
+        let lmq_failure = lmq_failure.filter(|_| self.awaited.lacks_lmq_ends);
+        record(cluster, self.awaited, &compacted, is_known)?;
+        if rows().all(|(topic, _)| is_known(topic)) {
+            *cluster.queue_ends.lock() = QueueEndsCopy::Installed(self.restart_count);
+        }
+        rejection.or(lmq_failure).map_or(Ok(()), Err)
+    }
+}
+
+/// Records which compacted topics are awaited, among this broker's and those `of_master`, and which have all their ends.
+fn record(
+    cluster: &Cluster,
+    mut awaited: AwaitedTopics,
+    of_master: &BTreeSet<String>,
+    is_known: impl Fn(&str) -> bool,
+) -> Result<(), String> {
+    let core = &*cluster.core;
+    if std::mem::take(&mut awaited.is_open) {
+        let topics = compacted_topics(core).into_iter().chain(of_master.iter().cloned());
+        awaited.topics = topics.map(|topic| (topic, Lack::End)).collect_tree();
+    }
+    awaited.topics.retain(|topic, _| of_master.contains(topic) || is_compacted_here(core, topic));
+    for (topic, lack) in &mut awaited.topics {
+        if is_compacted_here(core, topic) && (is_known(topic) || unknown_queues(cluster, topic).is_empty()) {
+            *lack = Lack::Messages;
+        }
+    }
+    core.store.set_awaited_topics(awaited).map_err(|error| error.to_string())
+}
+
+/// Whether all ends were copied since the start, and since the log last skipped.
+fn is_installed(cluster: &Cluster) -> bool {
+    *cluster.queue_ends.lock() == QueueEndsCopy::Installed(log_restart_count(&cluster.core.store))
+}
+
+fn lacks_ends(awaited: &AwaitedTopics) -> bool {
+    awaited.is_open || awaited.lacks_lmq_ends || awaited.topics.values().any(|lack| *lack == Lack::End)
+}
+
+fn has_unknown_queues(cluster: &Cluster) -> bool {
+    compacted_topics(&cluster.core).iter().any(|topic| !unknown_queues(cluster, topic).is_empty())
+}
+
+/// Those that may be older than the log.
+fn compacted_topics(core: &Core) -> Vec<String> {
+    let listing = core.topics.list();
+    let compacted = listing.entries.iter().map(|topic| &topic.config).filter(|config| is_compacted(config));
+    let names = compacted.map(|config| config.topic_name.clone());
+    names.filter(|name| !is_deleted_since(core, name, core.store.log_min_offset())).collect()
+}
+
+fn is_compacted_here(core: &Core, topic: &str) -> bool {
+    core.topics.get(topic).is_some_and(|topic| is_compacted(&topic.config))
+}
+
+/// The log has the whole history of such a topic, but a lagging broker has the old queues.
+fn is_deleted_since(core: &Core, topic: &str, log_start: i64) -> bool {
+    core.deletions.identity(topic) >= log_start.max(1)
+}
