@@ -20,9 +20,13 @@ pub(crate) struct CopiedRun<'a> {
 }
 
 impl CommitLog {
-    /// Starts an empty log at a non-zero offset. Returns `false` if the log has files or the offset is not a file
+    /// Starts an empty log at a non-zero offset. Returns `false` if the log has begun or the offset is not a file
     /// boundary.
     pub(crate) fn begin_at(&self, log_offset: i64) -> io::Result<bool> {
+        // A crash leaves the file that was prepared for offset 0.
+        if self.appended.value() == 0 && !self.segments.read().is_empty() {
+            self.start_again_at(0)?;
+        }
         let mut tail = self.tail.lock();
         if !self.options.is_segment_start(log_offset) || !self.segments.read().is_empty() || tail.offset != 0 {
             return Ok(false);

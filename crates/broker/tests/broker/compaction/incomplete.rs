@@ -98,6 +98,25 @@ async fn a_replica_that_is_elected_before_its_copy_hands_over_to_a_complete_one(
     assert_eq!(values(&group.master().await).await, "a=2 c=1 d=1 b=4");
 }
 
+#[tokio::test]
+async fn a_new_slave_that_is_killed_before_its_first_record_follows() {
+    let cluster = name_server().await;
+    let master = Compacted::with_history(|settings| in_cluster(settings, &cluster)).await;
+    let mut slave = Rig::with_clock(master.clock.clone(), |settings| {
+        configure(settings);
+        serve(settings);
+        (settings.store.broker_role, settings.broker.broker_id) = (BrokerRole::Slave, 1);
+    });
+    let prepared = slave.store_path("commitlog/00000000000000000000");
+    until("it has prepared a file", async || prepared.exists()).await;
+    slave.kill();
+    assert!(prepared.exists());
+    in_cluster(&mut slave.settings, &cluster);
+    slave.start();
+    until("it skips to the master's log", async || log_start(&slave.peer()).await > 0).await;
+    probe(&slave, "/readyz", 200, "").await;
+}
+
 /// A stopped master, and its new slave, which was restarted as master when it had only the topics and the commit log.
 async fn promoted_too_early(cluster: &Cluster) -> (Compacted, Rig) {
     replace_master(Compacted::with_history(|settings| in_cluster(settings, cluster)).await, cluster).await
