@@ -1,9 +1,10 @@
-//! The status of a slave's copies of its master's tables, for the health check.
+//! The status of what a slave copies from its master besides the log.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
+use raptormq_remoting::Connection;
 
 /// The two kinds of tables, which are copied independently.
 #[derive(Default)]
@@ -50,7 +51,7 @@ pub(crate) enum SlaveLag {
 }
 
 /// Whether this process has copied where the queues ended at the start of its log.
-#[derive(Default, PartialEq, Eq)]
+#[derive(Default, PartialEq)]
 pub(crate) enum QueueEndsCopy {
     #[default]
     Unchecked,
@@ -58,4 +59,16 @@ pub(crate) enum QueueEndsCopy {
     Missing,
     /// When the log had restarted this often.
     Installed(u64),
+    /// The same, but only for the compacted queues. Once this connection closes, the master may have been upgraded.
+    FromOlderMaster(u64, Option<Connection>),
+}
+
+impl QueueEndsCopy {
+    pub(crate) fn is_installed(&self, restart_count: u64) -> bool {
+        matches!(self, Self::Installed(count) | Self::FromOlderMaster(count, _) if *count == restart_count)
+    }
+
+    pub(crate) fn may_get_more(&self) -> bool {
+        matches!(self, Self::FromOlderMaster(_, connection) if connection.as_ref().is_none_or(Connection::is_closed))
+    }
 }

@@ -53,7 +53,10 @@ pub(super) async fn step(group: &Group) -> Result<(), String> {
 /// Copies the missing ends, so that the new master need not reject sends.
 pub(in crate::cluster) async fn before_promotion(cluster: &Arc<Cluster>, client: &Client) {
     let group = Group::new(Arc::clone(cluster), client.clone());
-    if let Err(reason) = ask_group(&group, cluster.core.store.awaited_topics(), has_unknown_queues(cluster)).await {
+    // An elected master of an earlier release has sent the other ends with its log.
+    let may_get_more = !cluster.core.role.is_elected() && cluster.queue_ends.lock().may_get_more();
+    let is_unchecked = may_get_more || has_unknown_queues(cluster);
+    if let Err(reason) = ask_group(&group, cluster.core.store.awaited_topics(), is_unchecked).await {
         tracing::warn!(reason, "cannot learn the ends of the queues that have no message in the commit log");
     }
 }
@@ -66,7 +69,8 @@ async fn follow_master(group: &Group, master: &str) -> Result<(), String> {
     let is_unchecked = !is_installed(cluster) && (attempt.log_start > 0 || is_log_empty && has_unknown_queues(cluster));
     // The master may have deleted it, or this broker's table may be older than the log that it has skipped.
     let awaits_other_topic = attempt.awaited.topics.keys().any(|topic| !is_compacted_here(core, topic));
-    let is_due = is_unchecked || awaits_other_topic || lacks_ends(&attempt.awaited);
+    let may_get_more = cluster.queue_ends.lock().may_get_more();
+    let is_due = is_unchecked || may_get_more || awaits_other_topic || lacks_ends(&attempt.awaited);
     // An empty log may yet begin anywhere.
     if !is_due || is_log_empty && !peer::has_log_of(core, &group.client, master).await {
         return Ok(());
@@ -169,7 +173,12 @@ impl Attempt<'_> {
         let lmq_failure = lmq_failure.filter(|_| self.awaited.lacks_lmq_ends);
         record(cluster, self.awaited, &compacted, is_known)?;
         if rows().all(|(topic, _)| is_known(topic)) {
-            *cluster.queue_ends.lock() = QueueEndsCopy::Installed(self.restart_count);
+            *cluster.queue_ends.lock() = match &self.group.master {
+                Some(master) if responses.iter().all(|response| response.is_of_older_broker) => {
+                    QueueEndsCopy::FromOlderMaster(self.restart_count, self.group.client.connection(master))
+                }
+                _ => QueueEndsCopy::Installed(self.restart_count),
+            };
         }
         rejection.or(lmq_failure).map_or(Ok(()), Err)
     }
@@ -198,7 +207,7 @@ fn record(
 
 /// Whether all ends were copied since the start, and since the log last skipped.
 fn is_installed(cluster: &Cluster) -> bool {
-    *cluster.queue_ends.lock() == QueueEndsCopy::Installed(log_restart_count(&cluster.core.store))
+    cluster.queue_ends.lock().is_installed(log_restart_count(&cluster.core.store))
 }
 
 fn lacks_ends(awaited: &AwaitedTopics) -> bool {

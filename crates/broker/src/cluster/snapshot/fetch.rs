@@ -30,6 +30,7 @@ pub(super) struct Source {
 
 pub(super) struct Fetched {
     pub(super) queues: QueueEnds,
+    pub(super) is_of_older_broker: bool,
     /// `None` if they were not wanted. A broker may know the other ends without these.
     pub(super) lmqs: Option<Result<Vec<(u64, i64)>, String>>,
 }
@@ -39,12 +40,14 @@ impl Source {
         if !self.is_master && self.log_end().await? < self.log_start {
             return Err("its commit log ends before this broker's begins".to_owned());
         }
-        let queues = match self.queues().await? {
+        let offered = self.queues().await?;
+        let is_of_older_broker = offered.is_none();
+        let queues = match offered {
             Some(queues) => queues,
             None => self.queues_of_older_broker().await?,
         };
         let lmqs = if wants_lmqs { Some(self.lmqs().await) } else { None };
-        Ok(Fetched { queues, lmqs })
+        Ok(Fetched { queues, is_of_older_broker, lmqs })
     }
 
     async fn log_end(&self) -> Result<i64, String> {
