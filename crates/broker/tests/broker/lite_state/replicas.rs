@@ -63,7 +63,8 @@ async fn a_refill_brings_back_the_offsets_that_were_dropped_with_a_log_file() {
         settings.store.clean_file_forcibly_enable = false;
     });
     let fillers = (0..40).map(|_| Message::new("Filler").request(&"x".repeat(500)));
-    for request in setup().chain([move_to("a", 2)]).chain(fillers) {
+    // The offset's record outlasts the first file, and the next change marks it as merged.
+    for request in setup().chain(fillers).chain([move_to("a", 2), bound_group("later", true)]) {
         group.ok(request).await;
     }
     until("n0 leads", async || group.settled().await == 0).await;
