@@ -107,6 +107,11 @@ fn wait_of(cluster: &Cluster) -> Option<(String, Remedy)> {
     } else if let Some(elected) = elected.filter(|elected| elected.master_addr().is_none()) {
         let candidate = elected.elector.slave_id().filter(|_| elected.controlled.is_some());
         Some((elected.why_no_master(), candidate.map_or(Remedy::None, |broker_id| Remedy::Elect { broker_id })))
+    } else if elected.is_some() && cluster.core.is_slave() && !cluster.following.status().is_connected {
+        Some((
+            "not connected to the master; if that is down, ask again after its heartbeat timeout".into(),
+            Remedy::None,
+        ))
     } else if of_bucket.is_some() {
         of_bucket
     } else {

@@ -129,8 +129,8 @@ impl Shared {
         tracing::warn!(
             target: TERMINAL,
             "the lite topics are rebuilt without their unconsumed messages in the bucket; lite pops and new lite topics \
-             are rejected until another broker of this group supplies their entries. If there is none, delete \
-             raptormq.incomplete in the store, restart the broker, and read those messages from the parent topic"
+             are rejected until another broker of this group supplies their entries. If there is none, run \
+             `raptormq replicas resume`, and read those messages from the parent topic"
         );
         self.set_lite_backlog_file(false)
     }

@@ -7,7 +7,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use raptormq_client::{Admin, unstable};
 use raptormq_config::host_port;
 use raptormq_protocol::code::RequestCode;
-use raptormq_remoting::Request;
+use raptormq_remoting::{Request, Response};
 
 use super::until;
 
@@ -169,16 +169,19 @@ impl<'a> Broker<'a> {
 
     async fn position(&self) -> anyhow::Result<Position> {
         let request = Request::new(RequestCode::GET_REPLICA_STATE).body(r#""report""#);
-        let response = unstable::call(self.admin, &self.address, request).await.map_err(|error| {
-            anyhow!("{error}; a switch needs an administrator, and RaptorMQ 0.5 or later at both brokers")
-        })?;
+        let response = self.call(request).await?;
         let report: serde_json::Value = serde_json::from_slice(&response.body)?;
         Ok(serde_json::from_value(report["history"]["position"].clone())?)
     }
 
     async fn designate(&self) -> anyhow::Result<()> {
-        unstable::call(self.admin, &self.address, Request::new(RequestCode::DESIGNATE_MASTER)).await?;
-        Ok(())
+        self.call(Request::new(RequestCode::DESIGNATE_MASTER)).await.map(drop)
+    }
+
+    async fn call(&self, request: Request) -> anyhow::Result<Response> {
+        unstable::call(self.admin, &self.address, request).await.map_err(|error| {
+            anyhow!("{error}; a switch needs an administrator, and RaptorMQ 0.5 or later at both brokers")
+        })
     }
 
     async fn set_role(&self, role: &str, id: i64) -> anyhow::Result<()> {
