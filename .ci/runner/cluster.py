@@ -5,7 +5,7 @@ from pathlib import Path
 
 from runner import INTEROP, RAPTORMQ, Word
 from runner.job import Job
-from runner.kits import JARS
+from runner.kits import JARS, JAVA_8, OLDER_JARS
 from runner.machine import Process, until
 from runner.result import Failure
 
@@ -16,6 +16,8 @@ NAMESRV, BROKER_A, BROKER_B = (f"127.0.0.1:{port}" for port in (NAMESRV_PORT, PO
 NO_FAST_FAILURE: dict[str, Word] = {"brokerFastFailureEnable": "false", "osPageCacheBusyTimeOutMills": 60_000}
 # Java's broker reads its whole timer wheel at each flush, which costs half a core at the default interval of 1 s.
 RARE_TIMER_FLUSH = "timerFlushIntervalMs=60000"
+# For interop/java-cluster/run.sh with the jars of an older release.
+ON_JAVA_8: dict[str, Word] = {"JAVA_HOME": JAVA_8, "JAVA_GC": "Serial"}
 # With these providers a broker stores users and policies. They do not enable authentication.
 ACL_2 = {
     f"{part}MetadataProvider": f"org.apache.rocketmq.auth.{part}.provider.Local{part.title()}MetadataProvider"
@@ -120,9 +122,12 @@ class Cluster:
         self._boot(name, self._started[name][1])
 
     def java(self, role: str, name: str = "broker-a", port: int = PORT_A, jars: Path = JARS, /, **settings: Word) -> None:
-        data = self.job.directory / f"java-{role}"
+        older = [release for release in OLDER_JARS if OLDER_JARS[release] == jars]
+        data = self.job.directory / "-".join(["java", role, *older])
         env: dict[str, Word] = {"LIB": jars, "DATA": data, "NS_PORT": NAMESRV_PORT, "BROKER_NAME": name, "BROKER_PORT": port}
         env["EXTRA_CONF"] = properties(NO_FAST_FAILURE | settings) + RARE_TIMER_FLUSH
+        if older:
+            env |= ON_JAVA_8
         booted(self.job.start(data.name, INTEROP / "java-cluster/run.sh", role, **env))
 
     def mqadmin(self, *words: Word) -> str:

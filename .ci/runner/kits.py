@@ -10,6 +10,9 @@ from s3 import MINIO_PACKAGE
 from runner import CACHE, ENDS_WITH_CALLER, INTEROP, Word
 
 JAVA_CLIENTS = ["5.3.3", "4.9.8", "5.5.0"]
+# The servers, tools and client of each older release from which a migration is tested.
+OLDER_JARS = {release: CACHE / f"java-cluster-{release}/lib" for release in ["4.3.2", "4.4.0", "4.7.1", "4.9.7", "5.1.4"]}
+JAVA_8 = CACHE / "jvm-8"
 JARS = CACHE / "java-cluster/lib"
 JARS_5_5 = CACHE / "java-cluster-5.5/lib"
 STORECHECK = CACHE / "storecheck/storecheck"
@@ -171,6 +174,26 @@ CROSS_RECIPES: Recipes = {
           qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross; }
         debian || { thrice apt-get update -qq; thrice debian; }""",
     ),
+}
+# Only the jobs with older releases need these. They run on Java 8, as they do in production.
+OLDER_RECIPES: Recipes = {
+    JAVA_8.name: (
+        [],
+        """thrice micromamba create -q -y --no-deps -r "$1/mamba" -p "$1/env" --override-channels -c conda-forge openjdk=8.0.472
+        rm -r "$1/mamba"; mkdir "$1/bin"
+        flags=(-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:+UseTransparentHugePages -XX:-UsePerfData -Xverify:none
+          -XX:+IgnoreUnrecognizedVMOptions -Dtls.server.mode=disabled)
+        # The launcher of Java 8 then ignores --add-opens.
+        printf '#!/bin/sh\\nexec %s %s "$@"\\n' "$1/env/bin/java" "${flags[*]}" > "$1/bin/java"
+        chmod +x "$1/bin/java" """,
+    ),
+    **{
+        f"java-cluster-{release}": (
+            ["java-cluster/pom-older.xml"],
+            f'jars "$1" java-cluster/pom-older.xml -Drocketmq.version={release}',
+        )
+        for release in OLDER_JARS
+    },
 }
 
 
