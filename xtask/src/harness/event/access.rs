@@ -90,7 +90,7 @@ pub(super) fn miss_changes_of_users(scene: &mut Scene<'_>) -> Result<()> {
         // An unknown user makes the proxy copy the users now. A rejection of the deleted one may come from the broker.
         expect_admission(scene, ("unknown", PASSWORD), false)?;
         expect_admission(scene, (user, PASSWORD), false)?;
-        expect_session(scene, console.as_ref(), false)?;
+        expect_logout(scene, console.as_ref())?;
         scene.stage.brokers[stale].settle()?;
         if stale == 0 {
             // The stale broker is the first by name.
@@ -98,10 +98,13 @@ pub(super) fn miss_changes_of_users(scene: &mut Scene<'_>) -> Result<()> {
             scene.proxy()?.start()?;
         } else {
             scene.stage.brokers[current].stop_all()?;
-            until("the other broker stands in", || Ok(is_admitted(scene, (user, PASSWORD)).filter(|it| *it)))?;
-            expect_session(scene, console.as_ref(), true)?;
+            // Only the stale broker has this user, so its admission shows that the proxy has copied from there.
+            scene.stage.brokers[stale].command(&create_user("cat"))?;
+            expect_admission(scene, ("cat", PASSWORD), true)?;
+            expect_admission(scene, (user, PASSWORD), false)?;
+            expect_logout(scene, console.as_ref())?;
             scene.stage.brokers[current].settle()?;
-            expect_session(scene, console.as_ref(), false)?;
+            expect_logout(scene, console.as_ref())?;
         }
         expect_admission(scene, APPLICATION, true)?;
         expect_admission(scene, (user, PASSWORD), false)?;
@@ -163,11 +166,9 @@ fn expect_admission(scene: &mut Scene<'_>, user: (&str, &str), expected: bool) -
     Ok(())
 }
 
-fn expect_session(scene: &mut Scene<'_>, console: Option<&Console>, expected: bool) -> Result<()> {
+fn expect_logout(scene: &mut Scene<'_>, console: Option<&Console>) -> Result<()> {
     let Some(console) = console else { return Ok(()) };
-    let outcome = within(Duration::from_secs(30), || Ok((console.is_logged_in()? == expected).then_some(())))?;
-    let detail =
-        if expected { "the console ignores the only running broker" } else { "the console admits a deleted user" };
-    scene.replicas().expect(outcome.is_some(), Kind::Metadata, detail.to_owned());
+    let outcome = within(Duration::from_secs(30), || Ok((!console.is_logged_in()?).then_some(())))?;
+    scene.replicas().expect(outcome.is_some(), Kind::Metadata, "the console admits a deleted user".to_owned());
     Ok(())
 }
