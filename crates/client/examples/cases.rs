@@ -252,7 +252,7 @@ async fn tag(client: &Client, producer: &Producer, topic: &str) -> Outcome {
 
 /// Two members of a group share the queues. When one leaves, the other takes over all of them.
 async fn share(addresses: &str, producer: &Producer, topic: &str) -> Outcome {
-    producer.send(text(topic, 0)).await?;
+    let creating_id = producer.send(text(topic, 0)).await?.message_id;
     let (first, second) = (Client::connect(addresses).await?, Client::connect(addresses).await?);
     let seen = Seen::default();
     let (one, two) = (consumer(&first, topic, &seen).await?, consumer(&second, topic, &seen).await?);
@@ -262,11 +262,15 @@ async fn share(addresses: &str, producer: &Producer, topic: &str) -> Outcome {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let balanced = began.elapsed();
-    seen.lock().clear();
     let mut ids = Vec::new();
     for number in 0..40 {
         ids.push(producer.send(text(topic, number)).await?.message_id);
     }
+    while seen.lock().len() <= ids.len() && began.elapsed() < balanced + WAIT_TIMEOUT {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    // Its queue may have changed owners, so it can arrive late, or twice.
+    seen.lock().remove(&creating_id);
     exactly_once(&seen, &ids).await?;
     one.shutdown().await;
     let left = tokio::time::Instant::now();
