@@ -20,7 +20,7 @@ use super::retention::Recorder;
 use super::worker::Session;
 use crate::bucket::Operation;
 use crate::write::{Headroom, ReclaimOptions, Reclaimer, SpareMemory};
-use crate::{Error, ErrorKind, Result};
+use crate::{Error, Result};
 
 /// How long space is reclaimed without delay after the bucket has rejected a write for lack of it.
 const FULL_FOR: Duration = Duration::from_secs(600);
@@ -162,7 +162,7 @@ fn reclaim_segment(
     spare: &mut SpareMemory,
 ) -> Result<Outcome> {
     match reclaimer.step(&mut session.log, &session.shared.bucket, options, spare) {
-        Err(error) if matches!(error.kind, ErrorKind::Corrupt | ErrorKind::NotFound) => {
+        Err(error) if error.is_damage() => {
             tracing::warn!(%error, "cannot reclaim the space of a segment; run `raptormq store check`");
             session.shared.report.lock().error_count += 1;
             Ok(Outcome::Done)
