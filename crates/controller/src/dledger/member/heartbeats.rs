@@ -73,7 +73,7 @@ pub(super) fn problem(group: &Group, view: &View) -> Option<String> {
         format!("it needs {} of {} members; start or reconnect {missing}", group.majority(), group.peers.len())
     } else if view.is_waiting_copy() {
         format!(
-            "this broker's store is a copy, and may be out of date; start or reconnect {missing}. If the original has not \
+            "this broker's store is a copy, and may be out of date; start or reconnect {missing}. If its source has not \
              run since it was copied, run `raptormq replicas resume`"
         )
     } else if view.voters().next().is_none() && view.me.election.is_none() {
