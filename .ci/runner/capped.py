@@ -68,9 +68,9 @@ class CappedCluster(Cluster):
             until("the control group is empty", lambda: not (self._groups[-1] / "cgroup.procs").read_text())
             self._groups.pop().rmdir()
 
-    def _boot(self, name: str, words: list[Word]) -> None:
+    def boot(self, name: str, words: list[Word]) -> None:
         if name == "namesrv":
-            return super()._boot(name, words)
+            return super().boot(name, words)
         self._ours.append(self.job.start(f"ours-{name}", *self._enter_new_group(), *OURS, self.home(name), *words))
         self._started[name] = booted(self._ours[-1]), words
         self.capped[name] = Capped(self._ours[-1])

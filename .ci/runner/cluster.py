@@ -90,7 +90,7 @@ class Cluster:
 
     def proxy(self, name: str, **settings: object) -> None:
         """Starts a proxy in cluster mode."""
-        self._boot(name, ["proxy", "-n", NAMESRV, "-pc", self.proxy_file(name, **settings)])
+        self.boot(name, ["proxy", "-n", NAMESRV, "-pc", self.proxy_file(name, **settings)])
 
     def standalone(self, **settings: Word) -> None:
         """Starts `standalone`, with its name server and broker at the ports of this module."""
@@ -109,6 +109,11 @@ class Cluster:
         file.write_text(json.dumps(PROXY | settings))
         return file
 
+    def boot(self, name: str, words: list[Word]) -> None:
+        """Starts our binary with exactly these arguments."""
+        self._ours.append(booted(self.job.start(f"ours-{name}", *OURS, self.home(name), *words)))
+        self._started[name] = self._ours[-1], words
+
     def stop(self, name: str) -> None:
         self._started[name][0].stop()
 
@@ -119,7 +124,7 @@ class Cluster:
 
     def restart(self, name: str) -> None:
         self.stop(name)
-        self._boot(name, self._started[name][1])
+        self.boot(name, self._started[name][1])
 
     def java(self, role: str, name: str = "broker-a", port: int = PORT_A, jars: Path = JARS, /, **settings: Word) -> None:
         older = [release for release in OLDER_JARS if OLDER_JARS[release] == jars]
@@ -160,8 +165,4 @@ class Cluster:
     def _start(self, name: str, settings: dict[str, Word], *words: Word) -> None:
         conf = self.home(name) / "conf/server.conf"
         conf.write_text(properties(settings))
-        self._boot(name, [*words, "-c", conf])
-
-    def _boot(self, name: str, words: list[Word]) -> None:
-        self._ours.append(booted(self.job.start(f"ours-{name}", *OURS, self.home(name), *words)))
-        self._started[name] = self._ours[-1], words
+        self.boot(name, [*words, "-c", conf])

@@ -10,8 +10,9 @@ from s3 import MINIO_PACKAGE
 from runner import CACHE, ENDS_WITH_CALLER, INTEROP, Word
 
 JAVA_CLIENTS = ["5.3.3", "4.9.8", "5.5.0"]
-# The servers, tools and client of each older release from which a migration is tested.
-OLDER_JARS = {release: CACHE / f"java-cluster-{release}/lib" for release in ["4.3.2", "4.4.0", "4.7.1", "4.9.7", "5.1.4"]}
+# The older releases from which a migration is tested, by level, and the servers, tools and client of each.
+OLDER_RELEASES = {"full": ["4.4.0", "5.1.4"], "campaign": ["4.3.2", "4.7.1", "4.9.7"]}
+OLDER_JARS = {release: CACHE / f"java-cluster-{release}/lib" for releases in OLDER_RELEASES.values() for release in releases}
 JAVA_8 = CACHE / "jvm-8"
 JARS = CACHE / "java-cluster/lib"
 JARS_5_5 = CACHE / "java-cluster-5.5/lib"
@@ -194,6 +195,7 @@ OLDER_RECIPES: Recipes = {
         )
         for release in OLDER_JARS
     },
+    "programs-8": (["programs/java8"], 'compile "$1" "$1/../java-cluster-4.3.2" --release 8 programs/java8/*.java'),
 }
 
 
@@ -220,3 +222,13 @@ def java(home: Path, jars: str = "java-cluster") -> list[Word]:
     opens = [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in OPENED]
     path = f"{CACHE}/programs/classes:{CACHE}/{jars}/classes:{CACHE}/{jars}/lib/*"
     return ["java", "-Xmx512m", f"-Duser.home={home}", f"-Drocketmq.home.dir={home}", *opens, "-cp", path]
+
+
+def older_java(home: Path, release: str) -> list[Word]:
+    """Like `java`, for one of OLDER_JARS and the programs for Java 8."""
+    path = f"{CACHE}/programs-8/classes:{OLDER_JARS[release]}/*"
+    return [JAVA_8 / "bin/java", "-Xmx512m", f"-Duser.home={home}", f"-Drocketmq.home.dir={home}", "-cp", path]
+
+
+def version(release: str) -> tuple[int, ...]:
+    return tuple(map(int, release.split(".")))
