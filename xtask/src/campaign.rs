@@ -63,6 +63,8 @@ fn parts(minutes: u64, seed: u64) -> Vec<String> {
         format!("FUZZ_SEED={seed} fuzz/run.sh {}", scaled(225)),
         ".ci/run --long".to_owned(),
         ".ci/run --only static".to_owned(),
+        "RAPTORMQ_BIN=\"$PWD/target/static/bin/raptormq\" .ci/run --only old_kernel --only c_library --only package"
+            .to_owned(),
         // Last, because the next run of selected jobs deletes its logs.
         ".ci/run --stalls -m interop".to_owned(),
     ]
