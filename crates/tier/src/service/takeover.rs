@@ -190,7 +190,7 @@ pub(super) fn has_skipped(shared: &Shared, store: &Store, state: &State) -> bool
 pub(super) fn behind(shared: &Shared, bytes: i64) -> Standing {
     Standing::Behind(format!(
         "this master is {bytes} bytes behind {}, and accepts sends when it has copied them; if that does not proceed, \
-         see the health check tier, or promote a replica that has them",
+         let it read and write the bucket (see the health check tier), or promote a replica that has them",
         shared.bucket.url()
     ))
 }
