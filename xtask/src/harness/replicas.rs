@@ -489,5 +489,5 @@ fn offset_request(code: RequestCode) -> Request {
 
 /// A master can hand over its role while it is read, for example just after its disk was full.
 fn is_from_unreadable_slave(response: &Response) -> bool {
-    response.remark.as_ref().is_some_and(|remark| remark.contains("slaveReadEnable=false"))
+    response.remark.as_ref().is_some_and(|remark| remark.contains("slaveReadEnable"))
 }
