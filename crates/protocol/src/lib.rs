@@ -36,6 +36,8 @@ pub mod release;
 pub mod route;
 pub mod send_back;
 pub mod state;
+#[doc(hidden)]
+pub mod unstable;
 
 /// Property tests try the same cases in each run, unless `PROPTEST_RNG_SEED` chooses others.
 #[cfg(test)]

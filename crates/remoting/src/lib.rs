@@ -34,6 +34,8 @@ mod socket;
 pub mod task;
 mod timing;
 mod tls;
+#[doc(hidden)]
+pub mod unstable;
 mod warnings;
 
 pub use self::acceptor::{Accepted, Acceptor};

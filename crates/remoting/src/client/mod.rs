@@ -7,6 +7,7 @@ mod link;
 mod pool;
 mod silence;
 mod tls;
+pub(crate) mod versions;
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -18,9 +19,11 @@ use std::time::Duration;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::{Command, Language};
 use raptormq_protocol::frame::{FRAME_BYTES_MAX, Serialization};
+use raptormq_protocol::unstable::releases::SilentServers;
 use tokio::time::Instant;
 
 use self::pool::Pool;
+use self::versions::Attempt;
 use crate::calls::{Begun, Outgoing, ResponseFuture, Timing};
 use crate::connection::{EnqueueError, Limit, Settings};
 use crate::tls::ClientTls;
@@ -194,6 +197,8 @@ impl Client {
     /// Sends a request to `address` (`host:port`) and waits for the response. `timeout` includes the time to connect.
     /// The request is retried once on a new connection if the server responds with GO_AWAY, or if the connection closed
     /// just before the request was sent.
+    ///
+    /// The response is REQUEST_CODE_NOT_SUPPORTED if the server is an old RocketMQ that would send none.
     pub async fn call(&self, address: &str, request: Request, timeout: Duration) -> Result<Response, CallError> {
         let timing = Timing::new(Instant::now(), timeout);
         match self.attempt(address, &request, timing).await {
@@ -206,14 +211,27 @@ impl Client {
 
     async fn attempt(&self, address: &str, request: &Request, timing: Timing) -> Result<Response, CallError> {
         let link = self.link(address, request.code, timing).await?;
+        let attempt = Attempt { link: &link, address, timing };
+        if let Some(silent) = SilentServers::of(request.code)
+            && !link.is_in_process()
+            && link.server_version().is_none_or(|version| silent.include(version))
+        {
+            return Box::pin(self.exchange_or_probe(attempt, request, silent)).await;
+        }
+        self.exchange(attempt, request).await
+    }
+
+    async fn exchange(&self, attempt: Attempt<'_>, request: &Request) -> Result<Response, CallError> {
+        let Attempt { link, address, timing } = attempt;
         let signed = self.shared.pool.signed(address, request);
         let begun = link.begin_or_wait(&signed, timing, &[Limit::Bytes]).await;
         let pending = begun.map_err(|error| self.explain(error, address, request.code))?;
-        let mut result = pending.await.map_err(|why| why.explain(address, request.code, timing.timeout()));
-        if let (Some(signer), Ok(response)) = (&self.shared.pool.options.signer, &mut result) {
+        let mut response = pending.await.map_err(|why| why.explain(address, request.code, timing.timeout()))?;
+        link.note_server_version(response.version);
+        if let Some(signer) = &self.shared.pool.options.signer {
             response.set_unsealed(signer.unseal(&signed, &response.body));
         }
-        result
+        Ok(response)
     }
 
     /// Queues a request for `address` and returns as soon as a connection is open, so that consecutive requests are

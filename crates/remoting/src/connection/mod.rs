@@ -8,15 +8,16 @@ mod wait_queue;
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::command::{Command, Head, Language};
+use raptormq_protocol::command::{Command, Head, Language, Version};
 use raptormq_protocol::frame::Serialization;
+use raptormq_protocol::unstable::releases::Feature;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -48,6 +49,11 @@ pub(crate) struct Peer {
     /// The client address from a PROXY header.
     proxied: OnceLock<SocketAddr>,
     direct: DirectEnd,
+    /// The highest version in the responses to a client's calls; negative before the first. A proxy's own version thus
+    /// prevails over those of the brokers whose responses it relays.
+    server_version: AtomicI32,
+    /// The language of the settings, or a substitute if the server does not know that.
+    language: AtomicU8,
 }
 
 /// Settings shared by all connections of one server or client.
@@ -185,6 +191,8 @@ impl Connection {
             waiting: WaitQueue::new(),
             proxied: OnceLock::new(),
             direct: DirectEnd::default(),
+            server_version: AtomicI32::new(-1),
+            language: settings.language.0.into(),
         };
         Connection { peer: Arc::new(peer) }
     }
@@ -371,7 +379,23 @@ impl Connection {
     /// The language field of this end's requests.
     #[inline]
     pub(crate) fn language(&self) -> Language {
-        self.peer.settings.language
+        Language(self.peer.language.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn server_version(&self) -> Option<Version> {
+        let number = self.peer.server_version.load(Ordering::Acquire);
+        (number >= 0).then_some(Version(number))
+    }
+
+    pub(crate) fn note_server_version(&self, version: Version) {
+        if version.0 <= self.peer.server_version.load(Ordering::Relaxed) {
+            return;
+        }
+        let own = self.peer.settings.language;
+        let is_unknown = own == Language::RUST && !Feature::RustLanguage.is_in(version);
+        let language = if is_unknown { Language::OTHER } else { own };
+        self.peer.language.store(language.0, Ordering::Relaxed);
+        self.peer.server_version.fetch_max(version.0, Ordering::Release);
     }
 
     fn head<'h>(&self, head: Head<'h>) -> Head<'h> {

@@ -1,10 +1,7 @@
 //! A group's position in its queues, and moving it past a single message.
 
-use std::time::Duration;
-
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::command::Version;
 use raptormq_protocol::header::{ConsumerSendMsgBackRequestHeader, GroupStateRequestHeader, SkipMessageRequestHeader};
 use raptormq_protocol::message::MessageExt;
 use raptormq_remoting::Request;
@@ -13,9 +10,6 @@ use serde::de::DeserializeOwned;
 use super::{GroupState, SkipOutcome};
 use crate::admin::Admin;
 use crate::error::{Error, Result};
-
-/// How long a response may take before the broker's version is checked.
-const PROBE_DELAY: Duration = Duration::from_millis(300);
 
 impl Admin {
     /// A group's position in each of its queues at a broker. `None` if the broker is RocketMQ or an older RaptorMQ.
@@ -61,25 +55,11 @@ impl Admin {
     /// Sends one of RaptorMQ's own requests. `None` if the broker does not know it.
     async fn fetch_if_supported<T: DeserializeOwned>(&self, address: &str, request: Request) -> Result<Option<T>> {
         let unreadable = |error| Error::protocol(format!("invalid response body from {address}")).with_source(error);
-        let response = tokio::select! {
-            biased;
-            response = self.call(address, request) => response,
-            true = self.ignores_unknown_requests(address) => return Ok(None),
-        };
-        match response {
+        match self.call(address, request).await {
             Ok(response) => serde_json::from_slice(&response.body).map(Some).map_err(unreadable),
             Err(error) if error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => Ok(None),
             Err(error) => Err(error),
         }
-    }
-
-    /// RocketMQ 4.7 does not respond to a request that it does not know. So when a response is late, the broker's version
-    /// is taken from the response to a cheap request, even if that is an error.
-    async fn ignores_unknown_requests(&self, address: &str) -> bool {
-        tokio::time::sleep(PROBE_DELAY).await;
-        let probe = Request::new(RequestCode::GET_SYSTEM_TOPIC_LIST_FROM_BROKER);
-        let response = self.client.remoting().call(address, probe, self.timeout).await;
-        response.is_ok_and(|response| (Version(1)..Version::V5_0_0).contains(&response.version))
     }
 
     /// Like `fetch_if_supported`, for a query. An older RaptorMQ requires a permission on the cluster for any request

@@ -1,0 +1,3 @@
+//! For RaptorMQ's own crates. Any release may change this module.
+
+pub use crate::client::versions::{known_version, version};
