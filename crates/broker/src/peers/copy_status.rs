@@ -42,7 +42,7 @@ impl CopyStatus {
 /// How far a slave's log is behind its master's.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum SlaveLag {
-    /// Lag is not monitored, or the master does not report it (4.x).
+    /// Lag is not monitored, or the master has not reported it.
     #[default]
     Unknown,
     /// No master was connected at the last check.

@@ -9,14 +9,16 @@ use raptormq_protocol::body::{
 };
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::collections::CollectTree;
+use raptormq_protocol::command::Version;
 use raptormq_protocol::header::{
     QueryDataVersionRequestHeader, QueryDataVersionResponseHeader, RegisterBrokerRequestHeader,
     RegisterBrokerResponseHeader, UnRegisterBrokerRequestHeader,
 };
 use raptormq_protocol::json;
 use raptormq_protocol::route::{AUTHENTICATES_FIELD, LOST_TOPICS_FIELD};
-use raptormq_remoting::task;
+use raptormq_protocol::unstable::releases::{Feature, ServerKind};
 use raptormq_remoting::{CallError, Client, Connection, Request, Response};
+use raptormq_remoting::{task, unstable};
 
 use crate::cluster::Cluster;
 use crate::core::Core;
@@ -78,7 +80,7 @@ impl NameServer<'_> {
 
     /// Registers a body with all topics.
     pub(super) async fn register(self, body: Bytes) -> Result<Response, NotRegistered> {
-        self.send(request(self.cluster, body)).await
+        self.send(self.request(body).await?).await
     }
 
     /// Registers some of the topics.
@@ -87,7 +89,31 @@ impl NameServer<'_> {
         topics: BTreeMap<String, TopicConfig>,
         version: DataVersion,
     ) -> Result<Response, NotRegistered> {
-        self.send(request(self.cluster, encode(&self.cluster.core, topics, version)?).field(PARTIAL, "true")).await
+        let request = self.request(encode(&self.cluster.core, topics, version)?).await?;
+        self.send(request.field(PARTIAL, "true")).await
+    }
+
+    /// Removes an id that this broker no longer has. The name server also forgets the broker's registration.
+    pub(super) async fn unregister_id(self, broker_id: i64) -> Result<(), NotRegistered> {
+        let request = unregistration(self.cluster, broker_id);
+        let response = self.client.call(self.address, request, UNREGISTER_TIMEOUT).await?;
+        if response.is_success() { Ok(()) } else { Err(NotRegistered::Rejected(rejection(&response))) }
+    }
+
+    pub(super) async fn has(self, feature: Feature) -> Result<bool, NotRegistered> {
+        let version = unstable::version(self.client, self.address, ServerKind::NameServer, timeout(&self.cluster.core));
+        Ok(feature.is_in(version.await?))
+    }
+
+    /// The registration with a body from [`encode`]. A name server that cannot read its compressed form gets JSON.
+    async fn request(self, body: Bytes) -> Result<Request, NotRegistered> {
+        let is_compressed = !body.starts_with(b"{");
+        if !is_compressed || self.has(Feature::TopicAttributes).await? {
+            return Ok(registration(self.cluster, body, is_compressed));
+        }
+        let json = RegisterBrokerBody::decode(&body, Version::CURRENT).and_then(|body| body.encode());
+        let json = json.map_err(|error| NotRegistered::Rejected(error.to_string()))?;
+        Ok(registration(self.cluster, json.into(), false))
     }
 
     async fn send(self, request: Request) -> Result<Response, NotRegistered> {
@@ -120,6 +146,8 @@ impl NameServer<'_> {
         let response = client.call(address, request, timeout(&cluster.core)).await?;
         let changed = response.header::<QueryDataVersionResponseHeader>().is_ok_and(|header| header.changed);
         let theirs = json::from_slice::<DataVersion>(&response.body).ok();
+        let has_state = Feature::StateVersion.is_in(response.version);
+        let version = if has_state { version } else { DataVersion { state_version: 0, ..version } };
         Ok(!response.is_success() || changed || theirs.is_some_and(|theirs| theirs != version))
     }
 }
@@ -129,7 +157,7 @@ pub(super) fn timeout(core: &Core) -> Duration {
     Duration::from_millis(core.settings().broker.register_broker_timeout_mills)
 }
 
-fn request(cluster: &Cluster, body: Bytes) -> Request {
+fn registration(cluster: &Cluster, body: Bytes, compressed: bool) -> Request {
     let registrar = &cluster.registrar;
     let identity = &cluster.core.settings().broker;
     let header = RegisterBrokerRequestHeader {
@@ -143,7 +171,7 @@ fn request(cluster: &Cluster, body: Bytes) -> Request {
             false => HEARTBEAT_TIMEOUT_MS,
         }),
         enable_acting_master: Some(identity.enable_slave_acting_master),
-        compressed: identity.compressed_register,
+        compressed,
         body_crc32: raptormq_protocol::message::record::body_crc(&body),
     };
     let request = Request::new(RequestCode::REGISTER_BROKER).header(&header).body(body);
@@ -212,16 +240,20 @@ pub(super) fn encode(
     encoded.map(Bytes::from).map_err(|error| NotRegistered::Rejected(error.to_string()))
 }
 
-/// Unregisters from all name servers concurrently.
-pub(crate) async fn unregister(cluster: &Cluster, client: &Client) {
+fn unregistration(cluster: &Cluster, broker_id: i64) -> Request {
     let identity = &cluster.core.settings().broker;
     let header = UnRegisterBrokerRequestHeader {
         broker_name: &identity.broker_name,
         broker_addr: &cluster.registrar.broker_addr(),
         cluster_name: &identity.broker_cluster_name,
-        broker_id: cluster.core.role.broker_id(),
+        broker_id,
     };
-    let request = Request::new(RequestCode::UNREGISTER_BROKER).header(&header);
+    Request::new(RequestCode::UNREGISTER_BROKER).header(&header)
+}
+
+/// Unregisters from all name servers concurrently.
+pub(crate) async fn unregister(cluster: &Cluster, client: &Client) {
+    let request = unregistration(cluster, cluster.core.role.broker_id());
     let names = cluster.registrar.names();
     let calls: Vec<_> = names
         .into_iter()

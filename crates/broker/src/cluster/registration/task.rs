@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use raptormq_protocol::unstable::releases::Feature;
 use raptormq_remoting::{Client, Connection};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -146,8 +147,28 @@ impl Task {
         };
         if is_whole {
             self.registered.register(server).await?;
+            if self.remove_previous_ids(server).await? {
+                self.registered = Registered::default();
+                self.registered.register(server).await?;
+            }
         }
         Ok(is_whole)
+    }
+
+    /// An old name server would list this broker under the id of its previous role too, even after it has stopped.
+    /// Returns whether the broker must register again.
+    async fn remove_previous_ids(&self, server: NameServer<'_>) -> Result<bool, NotRegistered> {
+        if server.connection().is_none() || server.has(Feature::BrokerIdChange).await? {
+            return Ok(false);
+        }
+        let own = self.cluster.registrar.broker_addr();
+        // After an error, the next registration repeats this.
+        let mut previous = self.members().await.unwrap_or_default();
+        previous.retain(|id, address| *address == own && *id != self.cluster.core.role.broker_id());
+        for id in previous.keys() {
+            server.unregister_id(*id).await?;
+        }
+        Ok(!previous.is_empty())
     }
 
     /// A master that has been replaced registers only to be rejected, which makes the name server report the conflict.
