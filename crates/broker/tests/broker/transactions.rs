@@ -99,7 +99,22 @@ async fn a_half_message_is_visible_after_commit_and_never_after_rollback() {
     }
     let ops = at(&peer, OP, 0).await;
     let ops: Vec<_> = ops.iter().map(|op| (String::from_utf8_lossy(&op.body).into_owned(), op.tags())).collect();
-    assert_eq!(ops, [("1,".to_owned(), Some("d")), ("0,".to_owned(), Some("d"))]);
+    assert_eq!(ops, [("1".to_owned(), Some("d")), ("0".to_owned(), Some("d"))]);
+}
+
+/// RocketMQ 4 parses the whole body as one number.
+#[tokio::test]
+async fn the_smallest_op_messages_have_one_offset_each() {
+    let rig = Rig::with(|settings| {
+        settings.broker.transaction_check_interval = 50;
+        settings.broker.transaction_time_out = 100;
+        settings.broker.transaction_op_msg_max_size = 1;
+    });
+    let peer = rig.peer();
+    let sent = send_half(&peer, "one").await;
+    until("the half message has copies", async || at(&peer, HALF, 0).await.len() > 2).await;
+    assert!(end(&peer, &sent, sys_flag::TRANSACTION_COMMIT).await.is_success());
+    assert_eq!(bodies(&peer.try_pull(Pull::new(OP, 0)).await)[..2], ["0", "1"]);
 }
 
 /// After a power loss, a new half message can have the offsets of one whose producer has yet to decide.
@@ -322,7 +337,7 @@ async fn a_transaction_uses_no_checks_while_its_group_has_no_producer() {
     until("many rounds have passed", async || count().await > 100).await;
     assert!(end(&peer, &late, sys_flag::TRANSACTION_COMMIT).await.is_success());
     let listed = bodies(&peer.try_pull(Pull::new(OP, 0)).await).remove(0);
-    assert!(listed.starts_with("0,") && listed.matches(',').count() == 33, "{listed}");
+    assert!(listed.starts_with("0,") && listed.matches(',').count() == 32, "{listed}");
 
     peer.heartbeat("p1", &[]).await;
     let (message, _) = MessageExt::decode(&peer.next_request().await.body, 1 << 20).unwrap();
@@ -521,7 +536,7 @@ async fn check_after_death(settings: BrokerSettings, stamp: u64, image: MemoryDi
         half_messages.iter().filter(|half| half.property("TRANSACTION_CHECK_TIMES").is_none()).count();
     assert!(first_half_messages as u64 >= stamp.div_ceil(2), "{stamp}: {first_half_messages} half messages");
     assert!(delivered <= 1 && (delivered == 1 || stamp < 2), "{stamp}: {delivered} delivered");
-    assert!(!ended.iter().any(|offsets| offsets == "0,") || delivered == 1, "{stamp}: ended without its message");
+    assert!(!ended.iter().any(|offsets| offsets == "0") || delivered == 1, "{stamp}: ended without its message");
     assert!(ended.len() as u64 >= stamp / 2, "{stamp}: {ended:?}");
     // Exactly the open transactions are checked.
     let open = first_half_messages.saturating_sub(ended.len());

@@ -35,7 +35,7 @@ use crate::metadata::offsets::Offsets;
 pub(crate) const GROUP: &str = names::TRANSACTION_GROUP;
 /// The tag of an op message.
 const OP_TAGS: &str = "d";
-/// Follows each offset in an op message.
+/// Separates the offsets in an op message. RocketMQ before 5.1 reads only one that has a single offset and no separator.
 const OP_SEPARATOR: char = ',';
 /// Maximum number of tracked copies, and of retries. Beyond that, a producer may have to end a transaction twice.
 const COPIES_MAX: usize = 1 << 18;
@@ -245,24 +245,35 @@ impl TransactionTerm {
         ops.clear();
         let max_bytes = deferred.core.settings().broker.transaction_op_msg_max_size as usize;
         let mut written: Vec<(Slot, Vec<i64>)> = Vec::new();
+        let mut stage =
+            |text: String, offsets: Vec<i64>| match ops.put(&self.op, &op_message(&deferred.core, text.as_bytes())) {
+                Ok(slot) => written.push((slot, offsets)),
+                Err(error) => {
+                    tracing::error!(%error, "cannot stage an op message; its transactions will be checked again");
+                    self.release(&offsets);
+                }
+            };
         let mut offsets = Vec::new();
         let mut text = String::new();
-        for (number, end) in ends.iter().enumerate() {
-            for offset in end.half_offsets.iter().skip(end.is_revocable.into()) {
-                text.push_str(&offset.to_string());
-                text.push(OP_SEPARATOR);
-            }
-            offsets.extend(&end.half_offsets);
-            if text.len() >= max_bytes || number + 1 == ends.len() {
-                match ops.put(&self.op, &op_message(&deferred.core, text.as_bytes())) {
-                    Ok(slot) => written.push((slot, std::mem::take(&mut offsets))),
-                    Err(error) => {
-                        tracing::error!(%error, "cannot stage an op message; its transactions will be checked again");
-                        self.release(&std::mem::take(&mut offsets));
-                    }
+        for end in ends {
+            for (index, offset) in end.half_offsets.iter().enumerate() {
+                offsets.push(*offset);
+                if index == 0 && end.is_revocable {
+                    continue;
                 }
-                text.clear();
+                if !text.is_empty() {
+                    text.push(OP_SEPARATOR);
+                }
+                text.push_str(&offset.to_string());
+                // The copies of a half message end together, unless the limit leaves no space for a second offset.
+                let may_split = index + 1 == end.half_offsets.len() || max_bytes <= 1;
+                if text.len() >= max_bytes && may_split {
+                    stage(std::mem::take(&mut text), std::mem::take(&mut offsets));
+                }
             }
+        }
+        if !offsets.is_empty() {
+            stage(text, offsets);
         }
         let store = &deferred.core.store;
         match store.keeps_pending() && !store.is_writeable() {
