@@ -10,6 +10,7 @@ mod disk;
 pub(crate) mod dry_run;
 mod elections;
 mod group_access;
+mod log_location;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -121,6 +122,7 @@ impl LoadedState {
         let group = dledger::group(settings)?;
         controlled::check(settings)?;
         elections::check(settings, &**disk)?;
+        log_location::check(settings, &**disk)?;
         let ha_tls = HaTls::new(settings)?;
         let access = Access::open(settings, Arc::clone(disk), now_ms)?;
         let root = settings.store.store_path_root_dir.as_ref();

@@ -81,3 +81,14 @@ async fn files_of_unsupported_features_are_left_unchanged() {
         assert_eq!(text, format!("{{\n\t\"of\":\"{name}\"\n}}"), "{name}");
     }
 }
+
+#[tokio::test]
+async fn a_store_of_rocketmq_4_with_its_log_elsewhere_is_rejected() {
+    let directory = tempfile::TempDir::new().unwrap();
+    let settings = settings(&directory);
+    let queue = std::path::Path::new(&settings.store.store_path_root_dir).join("consumequeue/T/0");
+    std::fs::create_dir_all(&queue).unwrap();
+    let error = raptormq_broker::start(settings).map(drop).unwrap_err();
+    assert!(error.to_string().contains("set storePathCommitLog"), "{error}");
+    assert!(queue.exists());
+}
