@@ -5,6 +5,7 @@ use std::time::Duration;
 pub(crate) use raptormq_client::KeyQuery as Query;
 use raptormq_client::{IndexType, ResponseCode};
 use raptormq_protocol::message::MessageExt;
+use raptormq_protocol::unstable::inner_batch;
 
 use crate::failure::{Failure, Result};
 use crate::output::text;
@@ -18,10 +19,15 @@ pub(crate) const UNIQUE_MESSAGES_MAX: i32 = 32;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Finds a message by its offset id, which encodes the broker and the position, or by its producer-assigned id. Only
-/// the latter needs `topic`.
-pub(crate) async fn find(session: &Session<'_>, cluster: Option<&str>, topic: &str, id: &str) -> Result<MessageExt> {
+/// the latter needs `topic`. The ids of an inner batch find all its messages. The result is not empty.
+pub(crate) async fn find(
+    session: &Session<'_>,
+    cluster: Option<&str>,
+    topic: &str,
+    id: &str,
+) -> Result<Vec<MessageExt>> {
     if let Some(message) = session.admin.message_by_offset_id(topic, id).await? {
-        return Ok(message);
+        return Ok(inner_batch::messages(message));
     }
     if topic.is_empty() {
         return Err(Failure::argument(format!(
@@ -29,13 +35,17 @@ pub(crate) async fn find(session: &Session<'_>, cluster: Option<&str>, topic: &s
         )));
     }
     let query = Query { topic, key: id, max: UNIQUE_MESSAGES_MAX, span: (text::now_ms() - UNIQUE_SPAN_MS, i64::MAX) };
-    let found = query_all(session, cluster, &query, IndexType::UniqueKey, None).await?;
-    found.into_iter().next().ok_or_else(|| {
+    let mut found = query_all(session, cluster, &query, IndexType::UniqueKey, None).await?;
+    let offset_id = found.first().map(|first| first.msg_id.clone()).ok_or_else(|| {
         Failure::Coded(
             ResponseCode::NO_MESSAGE,
             format!("no message {id} in topic {topic}: none of its brokers has it; it may have expired"),
         )
-    })
+    })?;
+    found.retain(|message| message.msg_id == offset_id);
+    // The index may list a record twice.
+    found.dedup_by(|next, previous| next.queue_offset <= previous.queue_offset);
+    Ok(found)
 }
 
 /// Queries all brokers for the messages with a key, tag or id.

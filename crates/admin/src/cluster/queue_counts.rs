@@ -60,7 +60,7 @@ impl ExistingTopic {
         let (old, may_grow) = match session.admin.topic_config(address, name).await {
             Ok(old) => (Some((old.read_queue_nums, old.write_queue_nums)), !is_compacted(&old)),
             Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => (None, true),
-            // RocketMQ 4 lacks the request, and an account may lack its permission.
+            // An account may lack the permission.
             Err(error) => match &self.route {
                 Some(route) => (counts_in(route, address), false),
                 None if error.code().is_none() => return Err(error.into()),
@@ -84,7 +84,9 @@ impl ExistingTopic {
             }
             return Ok(Some(topic));
         };
-        let kept = |default: i32, old: i32| if may_grow { default.max(old) } else { old };
+        // A topic that is being drained stays so.
+        let is_drained = [read, write, topic.read_queue_nums, topic.write_queue_nums].contains(&0);
+        let kept = |default: i32, old: i32| if may_grow && !is_drained { default.max(old) } else { old };
         if !given.read {
             topic.read_queue_nums = kept(topic.read_queue_nums, read);
         }

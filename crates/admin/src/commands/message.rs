@@ -120,15 +120,18 @@ async fn by_id(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     for id in ids {
         // A bad id does not prevent the others from being processed.
         let outcome = async {
-            let message = messages::find(session, cluster, topic, id).await?;
+            let found = messages::find(session, cluster, topic, id).await?;
             if let Some((group, client)) = consumer {
-                return consume_directly(session, group, client, &message).await;
+                return consume_directly(session, group, client, &found[0]).await;
             }
-            match arguments.boolean("s") {
-                Some(true) => send_again(session, &message, id).await,
-                Some(false) => Ok(()),
-                None => print_message(session, &message, format).await,
+            for message in &found {
+                match arguments.boolean("s") {
+                    Some(true) => send_again(session, message, id).await?,
+                    Some(false) => {}
+                    None => print_message(session, message, format).await?,
+                }
             }
+            Ok(())
         };
         session.continue_after(outcome.await)?;
     }
@@ -318,8 +321,8 @@ async fn by_unique_key(session: &Session<'_>, arguments: &Arguments) -> Result<(
     let (topic, id) = (arguments.require("t")?, arguments.require("i")?);
     let span = (arguments.number("s")?.unwrap_or(0), arguments.number("e")?.unwrap_or(i64::MAX));
     if let Some((group, client)) = consumer(arguments) {
-        let message = messages::find(session, arguments.get("c"), topic, id).await?;
-        return consume_directly(session, group, client, &message).await;
+        let found = messages::find(session, arguments.get("c"), topic, id).await?;
+        return consume_directly(session, group, client, &found[0]).await;
     }
     let query = Query { topic, key: id, max: UNIQUE_MESSAGES_MAX, span };
     let mut found = messages::query_all(session, arguments.get("c"), &query, IndexType::UniqueKey, None).await?;

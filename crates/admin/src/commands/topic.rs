@@ -130,8 +130,8 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let topic = TopicConfig {
         topic_name: arguments.require("t")?.to_owned(),
         attributes: settings::attributes(arguments.get("a").unwrap_or_default())?,
-        read_queue_nums: arguments.number_at_least("r", 1)?.unwrap_or(8),
-        write_queue_nums: arguments.number_at_least("w", 1)?.unwrap_or(8),
+        read_queue_nums: arguments.number_at_least("r", 0)?.unwrap_or(8),
+        write_queue_nums: arguments.number_at_least("w", 0)?.unwrap_or(8),
         perm: settings::perm(arguments.number("p")?.unwrap_or(6))?,
         topic_sys_flag: i32::from(arguments.boolean("u") == Some(true))
             | i32::from(arguments.boolean("s") == Some(true)) << 1,
@@ -358,15 +358,9 @@ async fn topic_at(
     let queues =
         group.and_then(|group| route.queue_datas.iter().find(|queues| queues.broker_name == group.broker_name));
     let Some(queues) = queues else { return Ok(None) };
-    let topic = match session.admin.topic_config(address, name).await {
-        // 4.x brokers can only return all topics at once.
-        Err(error) if error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => {
-            session.admin.all_topics(address).await?.topic_config_table.remove(name)
-        }
-        topic => Some(topic?),
-    };
+    let topic = session.admin.topic_config(address, name).await?;
     // In a request, attributes are a list of changes, so leave them empty.
-    Ok(topic.map(|topic| TopicConfig { perm: queues.perm, attributes: BTreeMap::new(), ..topic }))
+    Ok(Some(TopicConfig { perm: queues.perm, attributes: BTreeMap::new(), ..topic }))
 }
 
 async fn route(session: &Session<'_>, arguments: &Arguments) -> Result<()> {

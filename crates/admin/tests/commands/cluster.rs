@@ -139,8 +139,8 @@ async fn groups_brokers_and_name_servers_are_administrated() {
         ("wipeWritePerm -b nobody".to_owned(), "unknown broker nobody"),
         ("deleteKvConfig -s N -k k".to_owned(), "key k does not exist"),
         ("updateTopic -c DefaultCluster -t T -r four".to_owned(), "-r four: expected an integer"),
-        ("updateTopic -c DefaultCluster -t T -r 0".to_owned(), "-r 0: must be at least 1"),
-        ("updateTopic -c DefaultCluster -t T -w -3".to_owned(), "-w -3: must be at least 1"),
+        ("updateTopic -c DefaultCluster -t T -r -1".to_owned(), "-r -1: must be at least 0"),
+        ("updateTopic -c DefaultCluster -t T -w -3".to_owned(), "-w -3: must be at least 0"),
         ("updateSubGroup -c DefaultCluster -g g -r -2".to_owned(), "-r -2: must be at least -1"),
         // RocketMQ reports these only on standard output.
         ("consumeMessage -t Orders -i 0".to_owned(), "-i needs -b"),

@@ -90,3 +90,13 @@ async fn a_list_needs_its_numbers_but_no_plus_before_attributes() {
     let admin = Client::connect(cluster.namesrv_addr()).await.unwrap().admin();
     assert_eq!(admin.topic_config(cluster.broker_addr(), "T").await.unwrap().attributes["message.type"], "FIFO");
 }
+
+#[tokio::test]
+async fn a_topic_without_write_queues_stays_so_until_a_count_is_given() {
+    let cluster = Cluster::start().await.unwrap();
+    ok(&cluster, &format!("updateTopic {ALL} -t Orders -r 2 -w 2")).await;
+    for (options, write) in [("-w 0", 0), ("-p 6", 0), ("-w 2", 2)] {
+        let printed = ok(&cluster, &format!("updateTopic {ALL} -t Orders {options}")).await;
+        assert!(printed.contains(&format!("readQueueNums=2, writeQueueNums={write},")), "{options}: {printed}");
+    }
+}

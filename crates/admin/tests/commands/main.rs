@@ -4,7 +4,9 @@
 mod cluster;
 mod controller;
 mod effects;
+mod inner_batches;
 mod keys;
+mod old_servers;
 mod queries;
 mod scripts;
 mod snapshots;

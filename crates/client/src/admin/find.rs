@@ -5,6 +5,7 @@ use raptormq_protocol::header::QueryMessageRequestHeader;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::id::OffsetMessageId;
 use raptormq_protocol::route::BrokerData;
+use raptormq_protocol::unstable::inner_batch;
 
 use super::{Admin, IndexType, any_member};
 use crate::error::{Error, Result};
@@ -141,7 +142,9 @@ impl Admin {
             let named = |message| MessageExt { broker_name: name.clone(), ..message };
             match response {
                 Ok((messages, error)) => {
-                    found.messages.extend(messages.into_iter().filter(matches).map(named));
+                    found
+                        .messages
+                        .extend(messages.into_iter().filter(matches).map(named).flat_map(inner_batch::messages));
                     found.failures.extend(error);
                 }
                 Err(error) => found.failures.push(error),

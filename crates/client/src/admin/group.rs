@@ -15,6 +15,7 @@ use raptormq_protocol::header::{
     GetProducerConnectionListRequestHeader, ResetOffsetRequestHeader,
 };
 use raptormq_protocol::json;
+use raptormq_protocol::unstable::releases::{Feature, ServerKind};
 use raptormq_remoting::Request;
 
 use super::Admin;
@@ -44,7 +45,10 @@ impl Admin {
     #[doc(alias = "deleteSubscriptionGroup")]
     pub async fn delete_group(&self, address: &str, group_name: &str, clean_offset: bool) -> Result<()> {
         let header = DeleteSubscriptionGroupRequestHeader { group_name, clean_offset };
-        self.call(address, Request::new(RequestCode::DELETE_SUBSCRIPTIONGROUP).header(&header)).await.map(drop)
+        let request = Request::new(RequestCode::DELETE_SUBSCRIPTIONGROUP).header(&header);
+        // The field's name in RocketMQ 4.9.
+        let request = if clean_offset { request.field("removeOffset", "true") } else { request };
+        self.call(address, request).await.map(drop)
     }
 
     /// Deletes several groups on a broker in one request. Requires RaptorMQ or RocketMQ 5.5.1.
@@ -138,13 +142,26 @@ impl Admin {
         self.fetch(address, request, "a consume result").await
     }
 
-    /// Resets a group's offsets on a broker and notifies its members. Returns the new offsets.
+    /// Resets a group's offsets on a broker and notifies its members. Returns the new offsets. RocketMQ before 5.1
+    /// cannot reset a single queue, so that fails.
     #[doc(alias = "resetOffsetByTimestamp")]
     pub async fn reset_offsets(
         &self,
         address: &str,
         header: &ResetOffsetRequestHeader<'_>,
     ) -> Result<BTreeMap<MessageQueue, i64>> {
+        // This also selects a language that the broker knows.
+        let version =
+            raptormq_remoting::unstable::version(self.client.remoting(), address, ServerKind::Broker, self.timeout)
+                .await?;
+        if header.queue_id >= 0 && !Feature::QueueReset.is_in(version) {
+            // Like the reset itself, this fails with CONSUMER_NOT_ONLINE for a group without members.
+            self.consumer_connections(address, header.group).await?;
+            return Err(Error::invalid(format!(
+                "{address} is RocketMQ {version}, which cannot reset one queue while {} has consumers; stop them first",
+                header.group
+            )));
+        }
         let request = Request::new(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET).header(header);
         let body: ResetOffsetBody = self.fetch(address, request, "offsets").await?;
         Ok(body.offset_table)

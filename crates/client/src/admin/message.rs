@@ -10,6 +10,7 @@ use raptormq_protocol::header::{
 use raptormq_protocol::heartbeat::EXPRESSION_TAG;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::properties::name;
+use raptormq_protocol::unstable::inner_batch;
 use raptormq_remoting::Request;
 
 use super::{Admin, about_queue, read_header};
@@ -117,7 +118,7 @@ pub struct QueueRange<'a> {
 }
 
 impl Admin {
-    /// The message at an offset of a broker's commit log.
+    /// The message at an offset of a broker's commit log. A batch in a `BatchCQ` topic is returned as it is stored.
     #[doc(alias = "viewMessage")]
     pub async fn message_at(&self, address: &str, topic: &str, log_offset: i64) -> Result<MessageExt> {
         let header = ViewMessageRequestHeader { topic: Some(topic), offset: log_offset };
@@ -239,20 +240,22 @@ impl Admin {
         };
         let header: PullMessageResponseHeader = read_header(&response, address)?;
         let messages = if status == PullStatus::Found { decode(&response.body, address)? } else { Vec::new() };
-        let mut messages = messages;
+        let mut messages = Vec::from_iter(messages.into_iter().flat_map(inner_batch::messages));
         calls::make_logical(&mut messages, queue, &header);
+        calls::drop_earlier(&mut messages, queue, offset);
+        let mut next_offset = header.next_begin_offset;
+        // An inner batch is returned whole, whatever the limit.
+        let count_max = messages_max.max(1) as usize;
+        if let Some(surplus) = messages.get(count_max).filter(|message| message.topic == queue.topic) {
+            next_offset = surplus.queue_offset;
+            messages.truncate(count_max);
+        }
         for message in &mut messages {
             message.broker_name.clone_from(&queue.broker_name);
             message.set_property(name::MIN_OFFSET, header.min_offset.to_string());
             message.set_property(name::MAX_OFFSET, header.max_offset.to_string());
         }
-        Ok(PullResult {
-            status,
-            messages,
-            next_offset: header.next_begin_offset,
-            min_offset: header.min_offset,
-            max_offset: header.max_offset,
-        })
+        Ok(PullResult { status, messages, next_offset, min_offset: header.min_offset, max_offset: header.max_offset })
     }
 
     /// The first offset of a queue.

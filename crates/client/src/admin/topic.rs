@@ -1,15 +1,17 @@
 //! Topics on brokers.
 
+use raptormq_protocol::attributes::MESSAGE_TYPE;
 use raptormq_protocol::body::{
     CreateTopicListRequestBody, DeleteTopicListRequestBody, GroupList, TopicConfig,
     TopicConfigAndMappingSerializeWrapper, TopicConfigSerializeWrapper, TopicList, TopicStatsTable,
 };
-use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{
     CreateTopicRequestHeader, DeleteTopicRequestHeader, GetTopicConfigRequestHeader, GetTopicStatsInfoRequestHeader,
     QueryTopicConsumeByWhoRequestHeader,
 };
 use raptormq_protocol::json;
+use raptormq_protocol::unstable::releases::Feature;
 use raptormq_remoting::Request;
 
 use super::{Admin, warning};
@@ -45,7 +47,17 @@ impl Admin {
             force: None,
         };
         let request = Request::new(RequestCode::UPDATE_AND_CREATE_TOPIC).header(&header);
-        Ok(warning(self.call(address, request).await?))
+        let response = self.call(address, request).await?;
+        // Without attributes, a topic accepts all types of messages.
+        let needs_attributes =
+            topic.attributes.keys().any(|name| name.strip_prefix('+').is_some_and(|name| name != MESSAGE_TYPE));
+        if needs_attributes && !Feature::TopicAttributes.is_in(response.version) {
+            let version = response.version;
+            return Ok(Some(format!(
+                "RocketMQ {version} has ignored {attributes}; attributes need RaptorMQ or RocketMQ 5"
+            )));
+        }
+        Ok(warning(response))
     }
 
     /// Creates or updates several topics on a broker in one request. Prefix attribute names with `+`.
@@ -80,13 +92,25 @@ impl Admin {
     /// A topic's settings on a broker.
     #[doc(alias = "examineTopicConfig")]
     pub async fn topic_config(&self, address: &str, topic: &str) -> Result<TopicConfig> {
+        match self.single_topic_config(address, topic).await {
+            // RocketMQ 4 can only return all topics at once.
+            Err(error) if error.code() == Some(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => {
+                let remark = format!("topic {topic} does not exist on this broker");
+                let missing = || Error::from_response(ResponseCode::TOPIC_NOT_EXIST.0, Some(&remark), address);
+                self.all_topics(address).await?.topic_config_table.remove(topic).ok_or_else(missing)
+            }
+            config => config,
+        }
+    }
+
+    async fn single_topic_config(&self, address: &str, topic: &str) -> Result<TopicConfig> {
         let request = Request::new(RequestCode::GET_TOPIC_CONFIG).header(&GetTopicConfigRequestHeader { topic });
         self.fetch(address, request, "a topic").await
     }
 
     /// Like [`Admin::topic_config`], but `None` if the broker is too old, or the account may not read the settings.
     pub(crate) async fn optional_topic_config(&self, address: &str, topic: &str) -> Result<Option<TopicConfig>> {
-        match self.topic_config(address, topic).await {
+        match self.single_topic_config(address, topic).await {
             Err(error) if error.code().is_some() && !error.is_retryable() => Ok(None),
             config => config.map(Some),
         }

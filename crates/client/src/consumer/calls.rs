@@ -12,7 +12,11 @@ use raptormq_protocol::header::{
 use raptormq_protocol::heartbeat::SubscriptionData;
 use raptormq_protocol::json;
 use raptormq_protocol::message::MessageExt;
+use raptormq_protocol::message::properties::name;
 use raptormq_protocol::message::record::{RecordError, RecordView};
+use raptormq_protocol::unstable::inner_batch;
+use raptormq_protocol::unstable::releases::Feature;
+use raptormq_remoting::unstable::known_version;
 use raptormq_remoting::{Request, Response};
 
 use crate::client::Client;
@@ -110,7 +114,8 @@ pub(crate) async fn pull(client: &Client, address: &str, pull: &Pull<'_>) -> Res
         max_msg_bytes: Some(pull.bytes_max),
         ..PullMessageRequestHeader::default()
     };
-    let code = if pull.is_lite { RequestCode::LITE_PULL_MESSAGE } else { RequestCode::PULL_MESSAGE };
+    let has_lite_pull = || known_version(client.remoting(), address).is_some_and(|it| Feature::LitePull.is_in(it));
+    let code = if pull.is_lite && has_lite_pull() { RequestCode::LITE_PULL_MESSAGE } else { RequestCode::PULL_MESSAGE };
     let request = for_broker(Request::new(code).header(&header), &pull.queue.broker_name);
     let response = client.remoting().call(address, request, PULL_TIMEOUT).await?;
     let mut outcome = match response.code {
@@ -126,6 +131,7 @@ pub(crate) async fn pull(client: &Client, address: &str, pull: &Pull<'_>) -> Res
     let header: PullMessageResponseHeader = read_header(&response)?;
     if let PullOutcome::Found(messages) = &mut outcome {
         make_logical(messages, pull.queue, &header);
+        drop_earlier(messages, pull.queue, pull.offset);
     }
     Ok(Pulled {
         outcome,
@@ -144,6 +150,14 @@ pub(crate) fn make_logical(messages: &mut [MessageExt], queue: &MessageQueue, he
     }
 }
 
+/// Drops the messages before `offset`, which a pull returns if it begins within an inner batch.
+pub(crate) fn drop_earlier(messages: &mut Vec<MessageExt>, queue: &MessageQueue, offset: i64) {
+    // The messages of an LMQ have the offsets of their own topic.
+    if messages.first().is_some_and(|first| inner_batch::is_flagged(first.sys_flag) && first.topic == queue.topic) {
+        messages.retain(|message| message.queue_offset >= offset || message.property(name::INNER_NUM).is_some());
+    }
+}
+
 /// Limits the estimate of the number of messages in a pull response.
 const RESERVED_MESSAGES_MAX: usize = 1024;
 
@@ -158,6 +172,7 @@ fn decode(mut bytes: &[u8], queue: &MessageQueue) -> Result<Vec<MessageExt>, Rec
             messages.reserve((bytes.len() / record.size + 1).min(RESERVED_MESSAGES_MAX));
         }
         match MessageExt::from_record(&record, BODY_BYTES_MAX) {
+            Ok(batch) if inner_batch::is_flagged(record.sys_flag) => messages.append(&mut inner_batch::messages(batch)),
             Ok(message) => messages.push(message),
             Err(error) => {
                 let offset = record.queue_offset;

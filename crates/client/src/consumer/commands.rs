@@ -20,6 +20,7 @@ use raptormq_protocol::header::{
 };
 use raptormq_protocol::json;
 use raptormq_protocol::message::MessageExt;
+use raptormq_protocol::unstable::inner_batch;
 use raptormq_remoting::task;
 use raptormq_remoting::{Connection, Exchange, Output, Responder, Response};
 use serde::Serialize;
@@ -249,7 +250,13 @@ impl Shared {
         };
         self.restore_topic(&mut message);
         let began = Instant::now();
-        let outcome = handler.run(vec![MessageView::new(message)], DIRECT_TIMEOUT).await;
+        let mut outcome = Ok(());
+        for message in inner_batch::messages(message) {
+            outcome = handler.run(vec![MessageView::new(message)], DIRECT_TIMEOUT).await;
+            if outcome.is_err() {
+                break;
+            }
+        }
         let (result, remark) = match outcome {
             Ok(()) => (CMResult::CrSuccess, None),
             Err(Failure::Panicked(text)) => (CMResult::CrThrowException, Some(text)),

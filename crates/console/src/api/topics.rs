@@ -150,8 +150,7 @@ pub(super) async fn show(call: &Call, request: TopicRequest) -> Result<Json<Topi
     };
     let servers = Server::leading(&route.broker_datas);
     let mut errors = snapshot.missing_from(name, &servers);
-    let configs =
-        cluster.query_each(&servers, &mut errors, |address| topics::config_at(&cluster.admin, address, name)).await;
+    let configs = cluster.query_each(&servers, &mut errors, |address| cluster.admin.topic_config(address, name)).await;
     let responding: Vec<_> = configs.iter().map(|(server, _)| Server::clone(server)).collect();
     let stats = cluster.query_each(&responding, &mut errors, |address| sizes::measure(&cluster.admin, address, name));
     let (stats, sizes): (Vec<_>, Vec<_>) = stats.await.into_iter().map(|(_, measured)| measured).unzip();

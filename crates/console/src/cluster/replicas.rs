@@ -6,6 +6,7 @@
 use raptormq_config::host_port;
 use raptormq_protocol::body::HARuntimeInfo;
 use raptormq_protocol::release;
+use raptormq_protocol::unstable::releases::{self, Feature};
 use serde::Serialize;
 
 use super::configs::Configs;
@@ -119,7 +120,9 @@ pub(super) async fn query(
 /// RocketMQ logs an error for this request before 5.0 and in DLedger mode.
 fn reports_slaves(node: &Node, configs: &Configs) -> bool {
     let is_dledger = configs.of(node).is_some_and(|config| config.peer.is_some());
-    let is_supported = node.text("brokerVersionDesc").is_some_and(|version| !version.starts_with("V4"));
+    let is_supported = node
+        .text("brokerVersionDesc")
+        .is_some_and(|name| releases::parse(name).is_none_or(|version| Feature::HaStatus.is_in(version)));
     node.server.id == 0 && is_supported && (!is_dledger || node.text(release::VERSION_KEY).is_some())
 }
 

@@ -13,7 +13,7 @@ use raptormq_protocol::names::TRACE_TOPIC;
 use serde::Serialize;
 
 use super::snapshot::Snapshot;
-use super::{Server, concurrently, topics};
+use super::{Server, concurrently};
 
 const HOUR_MS: u64 = 3_600_000;
 /// This many hours mean forever in a broker's configuration.
@@ -99,7 +99,7 @@ fn limited(ms: u64) -> Option<u64> {
 impl Rules {
     pub(crate) async fn query(admin: &Admin, snapshot: &Snapshot, address: &str, name: &str) -> Result<Rules, Error> {
         let (topic, settings, storage, runtime) = tokio::try_join!(
-            topics::config_at(admin, address, name),
+            admin.topic_config(address, name),
             admin.broker_config(address),
             admin.topic_storage(address, name),
             admin.runtime_info(address),

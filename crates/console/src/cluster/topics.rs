@@ -35,16 +35,6 @@ pub(crate) fn message_type(config: &TopicConfig) -> &'static str {
     MESSAGE_TYPES.into_iter().find(|kind| attribute == Some(kind)).unwrap_or(UNSPECIFIED)
 }
 
-/// A topic's configuration on a broker. RocketMQ 4.x can only return the configurations of all topics.
-pub(crate) async fn config_at(admin: &Admin, address: &str, topic: &str) -> Result<TopicConfig, Error> {
-    match admin.topic_config(address, topic).await {
-        Err(error) if error.kind() == ErrorKind::Refused => {
-            admin.all_topics(address).await?.topic_config_table.remove(topic).ok_or(error)
-        }
-        config => config,
-    }
-}
-
 /// Checks that a change at `routed` reaches all of a topic's brokers. One that stops leaves the route before a survey
 /// reports it as down.
 pub(crate) fn check_all_routed(snapshot: &Snapshot, topic: &str, routed: &[Server]) -> Result<()> {
@@ -122,7 +112,7 @@ async fn check_compacted(
     };
     let Some(Server { name, .. }) = servers.iter().find(changes_queues) else { return Ok(()) };
     let (owners, mut errors) = (Server::leading(&route.broker_datas), Errors::default());
-    let configs = cluster.query_each(&owners, &mut errors, |address| config_at(&cluster.admin, address, topic)).await;
+    let configs = cluster.query_each(&owners, &mut errors, |address| cluster.admin.topic_config(address, topic)).await;
     if configs.iter().any(|(_, old)| is_compacted(old)) {
         return Err(Code::Invalid.because(format!(
             "{topic} is a compacted topic, and a change of its queues on {name} would move its keys; keep the queue \
@@ -136,7 +126,7 @@ async fn check_compacted(
 async fn put(admin: &Admin, address: &str, mut config: TopicConfig) -> Result<(), Error> {
     let (set_policy, remove_window) = (format!("+{CLEANUP_POLICY}"), format!("-{DEDUP_WINDOW}"));
     if config.attributes.contains_key(&set_policy) || config.attributes.contains_key(&remove_window) {
-        let old = match config_at(admin, address, &config.topic_name).await {
+        let old = match admin.topic_config(address, &config.topic_name).await {
             Err(error) if error.code().is_some() => TopicConfig::default(),
             old => old?,
         };

@@ -58,6 +58,13 @@ enum Type {
     Set(&'static Type),
 }
 
+/// Whether this is one of the settings of a group that came with RocketMQ 5.
+pub(super) fn is_group_policy(name: &str) -> bool {
+    let is_retry_policy =
+        GROUP.iter().any(|field| field.name == name && field.pointer.starts_with("/groupRetryPolicy"));
+    is_retry_policy || ["consumeMessageOrderly", "consumeTimeoutMinute", "groupSysFlag"].contains(&name)
+}
+
 const fn field(name: &'static str, values: Type, default: &'static str, pointer: &'static str) -> Field {
     Field { name, values, default, pointer }
 }

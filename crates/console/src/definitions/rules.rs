@@ -7,6 +7,7 @@ use raptormq_protocol::attributes::{
     BATCH_QUEUES, CLEANUP_POLICY, COMPACTION, DEDUP_WINDOW, LITE, LITE_BIND_TOPIC, LITE_EXPIRATION, MESSAGE_TYPE,
     PRIORITY, PRIORITY_FACTOR, QUEUE_TYPE, RESERVE_TIME,
 };
+use raptormq_protocol::unstable::releases::Feature;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -59,6 +60,8 @@ pub(super) fn check(member: &Member, key: &Key, after: &Settings) -> Vec<String>
         _ if !member.kinds.contains(&key.kind) => Err(unsupported(member, key.kind)),
         Kind::Topic => topic(member, &key.name, before, after),
         Kind::Group if is_internal_group(&key.name) => Err("this is a system group; remove it from the file".into()),
+        // RocketMQ 4 creates groups of any name.
+        Kind::Group if before.is_some() => Ok(()),
         Kind::Group => check_group(&key.name).map_err(|error| error.to_string()),
         Kind::PopMode => Ok(()),
         Kind::Policy | Kind::DefaultPolicy => policy(member, key, after),
@@ -110,14 +113,15 @@ fn unsupported(member: &Member, kind: Kind) -> String {
 
 /// Rejects a setting that this broker lacks.
 fn check_support(member: &Member, name: &str, value: &Value) -> Result<(), String> {
-    let is_before = |version| member.rocketmq_version.is_some_and(|own| own < version);
+    let lacks = |feature: Feature| member.rocketmq_version.is_some_and(|version| !feature.is_in(version));
     let is_type = |word: &str| name == MESSAGE_TYPE && value == word;
     let is_elected = ["enableDLegerCommitLog", "enableControllerMode"].map(|key| member.is_enabled(key));
     let needed = match name {
         DEDUP_WINDOW if member.rocketmq_version.is_some() => "RaptorMQ",
-        _ if (name.starts_with("lite.") || is_type(LITE)) && is_before((5, 5)) => "RaptorMQ or RocketMQ 5.5",
-        _ if (name == PRIORITY_FACTOR || is_type(PRIORITY)) && is_before((5, 4)) => "RaptorMQ or RocketMQ 5.4",
-        _ if name.contains('.') && is_before((5, 0)) => "RaptorMQ or RocketMQ 5",
+        _ if (name.starts_with("lite.") || is_type(LITE)) && lacks(Feature::LiteTopics) => "RaptorMQ or RocketMQ 5.5",
+        _ if (name == PRIORITY_FACTOR || is_type(PRIORITY)) && lacks(Feature::Priorities) => "RaptorMQ or RocketMQ 5.4",
+        _ if name.contains('.') && lacks(Feature::TopicAttributes) => "RaptorMQ or RocketMQ 5",
+        _ if fields::is_group_policy(name) && lacks(Feature::GroupPolicies) => "RaptorMQ or RocketMQ 5",
         _ if is_type("MIXED") && member.is_enabled("enableMixedMessageType") == Some(false) => {
             "enableMixedMessageType=true"
         }
@@ -145,9 +149,8 @@ fn topic(member: &Member, name: &str, before: Option<&Settings>, after: &Setting
     if is_static && counts(after) != [None; 2] {
         return Err("a static topic has no queue counts here; change them with mqadmin updateStaticTopic".into());
     }
-    let is_valid = |count: &Option<i64>| count.is_some_and(|count| count > 0 || member.rocketmq_version.is_some());
-    if !is_static && !counts(after).iter().all(is_valid) {
-        return Err(format!("expected queues, or both {READ_QUEUES} and {WRITE_QUEUES}, of at least 1"));
+    if !is_static && counts(after).contains(&None) {
+        return Err(format!("expected queues, or both {READ_QUEUES} and {WRITE_QUEUES}"));
     }
     if let Some(before) = before {
         if let Some(name) = [CLEANUP_POLICY, QUEUE_TYPE].iter().find(|name| before.get(**name) != after.get(**name)) {

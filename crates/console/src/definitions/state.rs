@@ -6,6 +6,8 @@ use raptormq_client::names::is_system_group;
 use raptormq_client::{Admin, Error, ResponseCode};
 use raptormq_protocol::body::{MessageRequestMode, SubscriptionGroupConfig, TopicConfig};
 use raptormq_protocol::collections::CollectTree;
+use raptormq_protocol::command::Version;
+use raptormq_protocol::unstable::releases;
 use raptormq_protocol::{names, release};
 
 use super::fields::{self, COLD_BYTES};
@@ -20,8 +22,8 @@ const PROXY_TOPIC: &str = "DefaultHeartBeatSyncerTopic";
 #[derive(Default)]
 pub(super) struct Member {
     pub(super) server: Server,
-    /// RocketMQ's major and minor version; `None` for RaptorMQ.
-    pub(super) rocketmq_version: Option<(u32, u32)>,
+    /// RocketMQ's version; `None` for RaptorMQ.
+    pub(super) rocketmq_version: Option<Version>,
     pub(super) config: BTreeMap<String, String>,
     /// The kinds that were read: those that it supports and, at a slave, does not copy from its master.
     pub(super) kinds: BTreeSet<Kind>,
@@ -77,9 +79,8 @@ impl Member {
         self.config = admin.broker_config(address).await?;
         // Early releases of RaptorMQ report no version, and lack its later features too.
         if !runtime.contains_key(release::VERSION_KEY) {
-            let version = runtime.get("brokerVersionDesc").map_or("", |version| version.trim_start_matches('V'));
-            let mut numbers = version.split('_').map(|number| number.parse().unwrap_or(u32::MAX));
-            self.rocketmq_version = Some((numbers.next().unwrap_or_default(), numbers.next().unwrap_or_default()));
+            let version = runtime.get("brokerVersionDesc").and_then(|name| releases::parse(name));
+            self.rocketmq_version = Some(version.unwrap_or(Version::CURRENT));
         }
         if self.is_master() && (kinds.contains(&Kind::Topic) || kinds.contains(&Kind::PopMode)) {
             self.read_topics(admin, address).await?;

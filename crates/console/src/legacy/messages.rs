@@ -71,7 +71,7 @@ pub(super) async fn send(call: &Call) -> Result<Value> {
     }
     let servers = Server::leading(&route.broker_datas);
     let configs = cluster
-        .query_each(&servers, &mut Errors::default(), |address| topics::config_at(&cluster.admin, address, topic))
+        .query_each(&servers, &mut Errors::default(), |address| cluster.admin.topic_config(address, topic))
         .await;
     let transaction = configs
         .iter()

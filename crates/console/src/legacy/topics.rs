@@ -58,8 +58,7 @@ pub(super) async fn route(call: &Call) -> Result<Value> {
 
 pub(super) async fn configs(call: &Call) -> Result<Value> {
     let ((topic, servers, mut errors), cluster) = (routed(call).await?, &call.cluster);
-    let configs =
-        cluster.query_each(&servers, &mut errors, |address| topics::config_at(&cluster.admin, address, topic)).await;
+    let configs = cluster.query_each(&servers, &mut errors, |address| cluster.admin.topic_config(address, topic)).await;
     errors.check_empty()?;
     let body = configs.iter().map(|(server, config)| {
         json!({

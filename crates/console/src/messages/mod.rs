@@ -18,6 +18,7 @@ pub(crate) mod view;
 use raptormq_client::state::Location;
 use raptormq_client::{KeyQuery, KeyQueryResult, MessageExt, MessageQueue};
 use raptormq_protocol::collections::DynSort;
+use raptormq_protocol::unstable::inner_batch;
 use serde::{Deserialize, Serialize};
 
 use self::ranges::Range;
@@ -78,8 +79,10 @@ pub(crate) async fn by_key(
     let mut found = cluster.fail_fast_admin().query_messages(None, &query, unique).await?;
     // The index stores only hashes of topic and key, and returns a message once for each occurrence of the key.
     found.messages.retain(|message| message.topic == topic);
-    found.messages.dyn_sort_by_key(|message| (message.store_timestamp_ms, message.commit_log_offset));
-    found.messages.dedup_by(|one, other| one.msg_id == other.msg_id);
+    found
+        .messages
+        .dyn_sort_by_key(|message| (message.store_timestamp_ms, message.commit_log_offset, message.queue_offset));
+    found.messages.dedup_by(|one, other| one.msg_id == other.msg_id && one.queue_offset == other.queue_offset);
     Ok(found)
 }
 
@@ -87,7 +90,7 @@ pub(crate) async fn by_key(
 pub(crate) async fn all_by_id(call: &Call, topic: &str, id: &str) -> Result<KeyQueryResult> {
     call.permit(topic)?;
     match offset_id::message(call, topic, id).await? {
-        Some(message) => Ok(KeyQueryResult { messages: vec![message], failures: Vec::new() }),
+        Some(message) => Ok(KeyQueryResult { messages: inner_batch::messages(message), failures: Vec::new() }),
         None => by_key(&call.cluster, topic, id, ALL_TIME, true).await,
     }
 }

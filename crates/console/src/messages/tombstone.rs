@@ -8,7 +8,7 @@ use raptormq_protocol::release;
 
 use super::MessageLocation;
 use super::send::PRODUCER_GROUP;
-use crate::cluster::{Server, static_topics, topics};
+use crate::cluster::{Server, static_topics};
 use crate::failure::{Code, Result};
 use crate::http::call::Call;
 
@@ -23,7 +23,7 @@ pub(crate) async fn send(call: &Call, location: &MessageLocation) -> Result<Send
     let server = Server::leading(&route.broker_datas).into_iter().find(|server| server.name == *broker);
     let server = server.ok_or_else(|| Code::Cluster.because(format!("{broker} is down")))?;
     server.check_master()?;
-    if !attributes::is_compacted(&topics::config_at(&cluster.admin, &server.address, topic).await?) {
+    if !attributes::is_compacted(&cluster.admin.topic_config(&server.address, topic).await?) {
         return Err(Code::Invalid.because(format!("{topic} is not a compacted topic, so its keys cannot be deleted")));
     }
     if static_topics::is_static(&route) {
