@@ -23,7 +23,7 @@ use super::order::OrderInfo;
 use super::record::{ORDER_QUEUE_ID, Receipt};
 use super::request::{Pop, Selector};
 use super::turns::Reader;
-use super::{PopTerm, inspect, retry};
+use super::{PopTerm, inner_batch, inspect, retry};
 use crate::base::failure::Failure;
 use crate::base::location::{Location, locate};
 use crate::consume::filter::TagFilter;
@@ -433,7 +433,7 @@ impl<'a> Pass<'a> {
     fn read(&self, queue: &Arc<Queue>, from: i64, remaining: GetLimits) -> io::Result<Option<GetResult>> {
         let get =
             |filter: Filter<'_>| reader::read(&self.pops.core.store, (queue, from), &remaining, filter, self.mode);
-        let result = match &self.pop.selector {
+        let mut result = match &self.pop.selector {
             // The name of a retry topic is longer than that of its topic.
             _ if queue.topic.len() != self.pop.request.target.topic.len() => self.read_retries(queue, from, remaining),
             Selector::Tags(tags) => {
@@ -446,6 +446,11 @@ impl<'a> Pass<'a> {
                 get(Filter { by_tags: &mut |_| true, by_extension: None, by_record: Some(&mut wants) })
             }
         };
+        if queue.queue_type == QueueType::Batch
+            && let Some(found) = &mut result
+        {
+            inner_batch::unpack(found, from, remaining.count);
+        }
         match result {
             Some(ref found) if found.status != GetStatus::OffsetFoundNull || found.next_offset != from => Ok(result),
             Some(_) if let Some(lack) = queue.lack() => Err(io::Error::other(lack)),
@@ -489,7 +494,7 @@ impl<'a> Pass<'a> {
         if batch.offsets.is_empty() {
             state.move_to(next_offset);
         } else if request.is_order {
-            // An ack moves the cursor by one offset, which is still within the record if that is a batch.
+            // An ack moves the cursor by one offset, which is still within the record if that is an opaque batch.
             let first = batch.offsets[0];
             let is_acked = |info: &OrderInfo| matches!(info.popped(first), Some(inspect::Popped::AckedInOrder));
             if first < batch.start_offset && state.order.as_ref().is_some_and(is_acked) {

@@ -16,6 +16,7 @@ mod cursor;
 mod cursors;
 mod earlier;
 pub(crate) mod fetch;
+mod inner_batch;
 pub(crate) mod inspect;
 pub(crate) mod order;
 pub(crate) mod polling;

@@ -25,6 +25,7 @@ use self::archived::ArchiveWait;
 use super::record::{CHECKPOINT_LEAD_MS, CHECKPOINT_TAG, LOG_END_PROPERTY, PopId, Record};
 use super::{PopTerm, retry, worker};
 use crate::base::records;
+use crate::consume::reader::shared_retries;
 use crate::core::Core;
 use crate::metadata::names::METADATA_TOPIC;
 use crate::metadata::offsets::{Offsets, QueueOffset};
@@ -276,7 +277,12 @@ fn stage_retry(pops: &PopTerm, staging: &mut Staging, checkpoint: &Record, offse
         tracing::warn!(?id, offset, "an unacknowledged message has expired or was deleted");
         return Ok(None);
     };
+    let bytes = super::inner_batch::popped_record(&queue, bytes, offset);
     let view = RecordView::parse(&bytes).map_err(io::Error::other)?;
+    // A client can change the invisible time of any offset, and the copy would count as its group's.
+    if shared_retries::is_foreign(core, &id.group, &view) {
+        return Ok(None);
+    }
     let slot = retry::stage(pops, staging, id, &view, !checkpoint.is_suspended).map_err(io::Error::other)?;
     pops.stats.events.revived(&id.group, &id.topic);
     Ok(Some(slot))

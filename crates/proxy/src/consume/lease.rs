@@ -14,6 +14,7 @@ use raptormq_protocol::header::{
 };
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::state::{ATTEMPTS_FIELD, RENEWAL_FIELD};
+use raptormq_protocol::unstable::inner_batch;
 use raptormq_remoting::{Request, Response};
 use tokio::sync::Mutex;
 
@@ -174,7 +175,7 @@ impl Lease {
         };
         let is_at_position = |view: &RecordView<'_>| match &self.location.lite_topic {
             Some(name) => lite::position(&view.properties()) == Some((name, *queue_offset)),
-            None => (view.queue_id, view.queue_offset) == (*queue_id, *queue_offset),
+            None => view.queue_id == *queue_id && inner_batch::offsets(view).contains(queue_offset),
         };
         match RecordView::parse(&response.body) {
             Ok(view) if view.topic == topic && is_at_position(&view) => Ok(()),

@@ -239,10 +239,43 @@ async fn an_ordered_pop_continues_after_an_acknowledged_batch() {
     for (offset, ids) in [(0, ["a", "b", "c"]), (3, ["d", "e", "f"])] {
         assert!(popper.peer.call(crate::dedup::batch_of("Batched", 0, &ids)).await.is_success());
         let got = pop(&popper.peer, header.clone()).await;
-        assert_eq!(Vec::from_iter(got.iter().map(|got| got.offset)), [offset]);
-        popper.ack(&PoppedMessage { topic: "Batched", ..got[0].clone() }).await;
+        assert_eq!(Vec::from_iter(got.iter().map(|got| got.offset)), [offset, offset + 1, offset + 2]);
+        for message in got {
+            popper.ack(&PoppedMessage { topic: "Batched", ..message }).await;
+        }
     }
     assert!(pop(&popper.peer, header).await.is_empty());
+}
+
+#[tokio::test]
+async fn each_message_of_an_inner_batch_has_its_own_ack_retry_and_dead_letter() {
+    let popper = Popper::new(0, |_| ()).await;
+    let create = crate::group::create("Batched").field("attributes", "+queue.type=BatchCQ");
+    assert!(popper.peer.call(create).await.is_success());
+    let header = PopMessageRequestHeader { topic: "Batched", ..wanted(2) };
+    assert!(popper.peer.call(crate::dedup::batch_of("Batched", 0, &["a", "b", "c"])).await.is_success());
+    for expected in ["<a> <b>", "<c>"] {
+        let got = pop(&popper.peer, header.clone()).await;
+        assert_eq!(names(&got), expected);
+        popper.ack(&PoppedMessage { topic: "Batched", ..got[0].clone() }).await;
+    }
+    repeat_until("the retry is stored", async || {
+        popper.clock.advance(1000);
+        popper.end_of("%RETRY%g_Batched").await > 0
+    })
+    .await;
+    assert_eq!(names(&pop(&popper.peer, header).await), "<b>");
+
+    let stored = messages(&popper.peer.try_pull(Pull::new("Batched", 0)).await);
+    let back = ConsumerSendMsgBackRequestHeader {
+        offset: stored[0].commit_log_offset,
+        group: "g",
+        delay_level: -1,
+        origin_msg_id: Some("c"),
+        ..ConsumerSendMsgBackRequestHeader::default()
+    };
+    assert!(popper.peer.get(RequestCode::CONSUMER_SEND_MSG_BACK, &back).await.is_success());
+    assert_eq!(bodies(&popper.peer.try_pull(Pull::new("%DLQ%g", 0)).await), ["<c>"]);
 }
 
 #[tokio::test]

@@ -1,0 +1,47 @@
+//! Pops the messages of an inner batch one by one. A consumer cannot unpack it, because each message needs its own receipt.
+
+use bytes::Bytes;
+use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::unstable::inner_batch;
+use raptormq_store::{GetResult, Queue, QueueType};
+
+/// Replaces the inner batches that were read from a batch queue with their messages: those from the offset `from` on, and
+/// at most `count_max` in all.
+#[cold]
+pub(super) fn unpack(result: &mut GetResult, from: i64, count_max: usize) {
+    'slices: for mut rest in std::mem::take(&mut result.slices) {
+        while let Ok(view) = RecordView::parse(&rest) {
+            let stored = inner_batch::offsets(&view);
+            let start = stored.start.max(from);
+            let capacity = count_max.max(1).saturating_sub(result.slices.len());
+            if capacity == 0 {
+                result.next_offset = start;
+                break 'slices;
+            }
+            let wanted = start..start.saturating_add_unsigned(capacity as u64);
+            match inner_batch::records(&view, &|offset, _| wanted.contains(&offset)) {
+                Some(records) => {
+                    result.slices.extend(records.into_iter().map(Bytes::from));
+                    if wanted.end < stored.end {
+                        result.next_offset = wanted.end;
+                        break 'slices;
+                    }
+                }
+                None => result.slices.push(rest.slice(..view.size)),
+            }
+            rest = rest.slice(view.size..);
+        }
+    }
+    result.count = result.slices.len();
+    result.bytes = result.slices.iter().map(Bytes::len).sum();
+}
+
+/// What a pop has returned for an offset of this stored record.
+pub(super) fn popped_record(queue: &Queue, record: Bytes, offset: i64) -> Bytes {
+    if queue.queue_type != QueueType::Batch {
+        return record;
+    }
+    let view = RecordView::parse(&record).ok();
+    let inner = view.and_then(|view| inner_batch::records(&view, &|own, _| own == offset)?.pop());
+    inner.map_or(record, Bytes::from)
+}
