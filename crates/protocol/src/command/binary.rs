@@ -5,9 +5,14 @@
 //! field: i16 + key | i32 + value
 //! ```
 
+use std::borrow::Cow;
+
 use simdutf8::compat::from_utf8;
 
 use super::{Command, CommandError, Fields, Language, Version};
+
+/// The bytes from the code to the flag.
+const FIXED_BYTES: usize = 13;
 
 /// Reads `header` into a command that has no entries yet.
 pub(super) fn read<'a>(command: &mut Command<'a>, header: &'a [u8]) -> Result<(), CommandError> {
@@ -28,6 +33,42 @@ pub(super) fn read<'a>(command: &mut Command<'a>, header: &'a [u8]) -> Result<()
     }
     command.remark = (!remark.is_empty()).then(|| utf8(remark, "remark", header.len())).transpose()?;
     Ok(())
+}
+
+/// Reads a header that Java accepts but [`read`] does not, by rewriting it in `scratch`. Invalid UTF-8 is replaced, a
+/// remark or fields of negative length are absent, and the last field may extend past the stated length of all fields.
+#[cold]
+pub(super) fn read_unusual<'a>(
+    command: &mut Command<'a>,
+    header: &[u8],
+    scratch: &'a mut Vec<u8>,
+) -> Result<(), CommandError> {
+    let mut reader = Reader::new(header, header.len());
+    scratch.clear();
+    scratch.extend_from_slice(reader.take(FIXED_BYTES, "fixed part")?);
+    let length = reader.i32("remark")?.max(0);
+    push_sized(scratch, reader.lossy_text(length, "remark")?.as_bytes());
+    let length = usize::try_from(reader.i32("fields")?).unwrap_or(0);
+    let after_bytes = reader.rest.len().checked_sub(length).ok_or_else(|| reader.invalid("fields"))?;
+    let mut block = Vec::new();
+    while reader.rest.len() > after_bytes {
+        let length = reader.i16("field's key")?;
+        let key = reader.lossy_text(length.into(), "field's key")?;
+        let length = i16::try_from(key.len()).map_err(|_| reader.invalid("field's key"))?;
+        block.extend_from_slice(&length.to_be_bytes());
+        block.extend_from_slice(key.as_bytes());
+        let length = reader.i32("field's value")?;
+        push_sized(&mut block, reader.lossy_text(length, "field's value")?.as_bytes());
+    }
+    push_sized(scratch, &block);
+    command.clear();
+    read(command, scratch)
+}
+
+/// The length fits, because replacement at most triples the size of a header.
+fn push_sized(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.extend_from_slice(&(bytes.len() as i32).to_be_bytes());
+    out.extend_from_slice(bytes);
 }
 
 /// Java omits entries without a key or value, and treats empty ones as missing.
@@ -96,6 +137,11 @@ impl<'a> Reader<'a> {
     fn text(&mut self, length: i32, part: &'static str) -> Result<&'a str, CommandError> {
         let length = usize::try_from(length).map_err(|_| self.invalid(part))?;
         utf8(self.take(length, part)?, part, self.bytes)
+    }
+
+    fn lossy_text(&mut self, length: i32, part: &'static str) -> Result<Cow<'a, str>, CommandError> {
+        let length = usize::try_from(length).map_err(|_| self.invalid(part))?;
+        self.take(length, part).map(String::from_utf8_lossy)
     }
 
     fn field(&mut self) -> Result<(&'a str, &'a str), CommandError> {

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use smallvec::SmallVec;
 
 use super::{Command, CommandError, FIELDS_MAX, Fields, Language, Version};
-use crate::json::{self, JsonError};
+use crate::json::{self, JsonError, spelling};
 use crate::{digits, marks};
 
 /// Reads `header` into a command that has no entries yet.
@@ -353,11 +353,14 @@ fn escape(text: &[u8]) -> Option<(char, usize)> {
 }
 
 /// Reads a header that Java's lenient parser accepts but the fast path does not: quoted numbers, unquoted field values,
-/// unknown keys, enum ordinals or invalid UTF-8. The strings are copied to `scratch` and borrowed from there.
+/// unknown keys, keys in another spelling, enum ordinals or invalid UTF-8. The strings are copied to `scratch` and
+/// borrowed from there.
 fn read_unusual<'a>(command: &mut Command<'a>, header: &[u8], scratch: &'a mut Vec<u8>) -> Result<(), CommandError> {
     let rejected = |error: JsonError| CommandError::Json(error.to_string());
     let (mut object, mut fields) = (HashMap::new(), Vec::new());
-    for (key, text) in json::parse_members::<Box<RawValue>>(header).map_err(rejected)? {
+    let mut members = json::parse_members::<Box<RawValue>>(header).map_err(rejected)?;
+    respell(&mut members);
+    for (key, text) in members {
         if key == "extFields" && text.get().starts_with('{') {
             fields = json::parse_members::<serde_json::Value>(text.get().as_bytes()).map_err(rejected)?;
         } else {
@@ -410,12 +413,23 @@ fn read_unusual<'a>(command: &mut Command<'a>, header: &[u8], scratch: &'a mut V
     Ok(())
 }
 
-/// The value of a number or a numeric string; 0 for anything else.
+/// For each key that the header lacks, renames the first one that is spelled similarly.
+fn respell(members: &mut [(String, Box<RawValue>)]) {
+    for known in ["code", "extFields", "flag", "language", "opaque", "remark", "version"] {
+        if members.iter().all(|(key, _)| key != known)
+            && let Some((key, _)) = members.iter_mut().find(|(key, _)| spelling::is_similar(key.as_bytes(), known))
+        {
+            known.clone_into(key);
+        }
+    }
+}
+
+/// The value of an integer in any form that a body may have; 0 for anything else.
 fn lenient_integer(value: Option<&serde_json::Value>) -> i32 {
-    match value {
-        Some(serde_json::Value::Number(number)) => number.as_i64().map_or(0, |wide| wide as i32),
-        Some(serde_json::Value::String(text)) => text.trim().parse().unwrap_or(0),
-        _ => 0,
+    let Some(value) = value else { return 0 };
+    match value.as_i64() {
+        Some(wide) => wide as i32,
+        None => json::from_slice(value.to_string().as_bytes()).unwrap_or(0),
     }
 }
 

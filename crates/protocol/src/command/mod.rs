@@ -78,7 +78,9 @@ impl<'a> Command<'a> {
         let header = &bytes[frame.header.clone()];
         match frame.serialization {
             Serialization::Json => json::read(self, header, scratch),
-            Serialization::Rocketmq => binary::read(self, header),
+            Serialization::Rocketmq => {
+                binary::read(self, header).or_else(|_| binary::read_unusual(self, header, scratch))
+            }
         }
     }
 

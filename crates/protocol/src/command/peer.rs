@@ -24,9 +24,11 @@ impl Language {
         Self::NAMES.get(self.0 as usize).copied().unwrap_or("OTHER")
     }
 
-    /// The language with this name. An unknown name yields `OTHER`, because it must not close the connection.
+    /// The language with this name, in any case. An unknown name yields `OTHER`, because it must not close the connection.
     pub fn from_name(name: &str) -> Language {
-        Self::NAMES.iter().position(|known| *known == name).map_or(Language::OTHER, |at| Language(at as u8))
+        let exact = Self::NAMES.iter().position(|known| *known == name);
+        let found = exact.or_else(|| Self::NAMES.iter().position(|known| known.eq_ignore_ascii_case(name)));
+        found.map_or(Language::OTHER, |at| Language(at as u8))
     }
 }
 

@@ -54,7 +54,7 @@ pub trait FieldSink {
 /// The fields of one request or response.
 pub trait Header<'a>: Sized {
     /// Decodes the header from its fields, as leniently as Java does. Unknown fields are ignored. A missing field gets
-    /// its declared default, and so does an invalid number, except in `strict` headers.
+    /// its declared default, and so does an invalid number, except in a required field of a `strict` header.
     fn decode(fields: impl Iterator<Item = (&'a str, &'a str)>) -> Result<Self, HeaderError>;
 
     /// Writes the fields that have a value.
@@ -77,6 +77,8 @@ pub struct HeaderError {
 trait Field<'a>: Sized {
     /// A description of the valid values, for error messages.
     const EXPECTED: &'static str;
+    /// Whether the field is an `Option`.
+    const IS_OPTIONAL: bool = false;
     /// The value of a missing field.
     fn missing() -> Self;
     /// Parses a value, or returns `None` if it is invalid.
@@ -162,6 +164,7 @@ impl Field<'_> for bool {
 
 impl<'a, T: Field<'a>> Field<'a> for Option<T> {
     const EXPECTED: &'static str = T::EXPECTED;
+    const IS_OPTIONAL: bool = true;
     fn missing() -> Self {
         None
     }
@@ -189,7 +192,7 @@ impl<'a, A: Header<'a>, B: Header<'a>> Header<'a> for (A, B) {
 
 /// Declares header types. A field is `name: Type = "wireName"`, followed by `=> value` if its default is not the type's
 /// ("", 0, false or None). With `@strict` before `struct`, invalid numbers are rejected, as in Java's four fast
-/// headers. Other headers use the default instead.
+/// headers. Their optional fields use the default instead, as before Java had fast headers, and so do other headers.
 macro_rules! headers {
     ($( $(#[$meta:meta])* $(@$strict:ident)? struct $name:ident $(<$life:lifetime>)? { $($body:tt)* } )*) => { $(
         headers!(@one [$(#[$meta])*] [$($strict)?] $name [$($life)?] { $($body)* });
@@ -242,11 +245,13 @@ macro_rules! headers {
     (@default $field_type:ty, $life:lifetime) => { <$field_type as $crate::header::Field<$life>>::missing() };
     (@default $field_type:ty, $life:lifetime, $default:expr) => { $default };
     (@bad [strict] $key:literal, $text:ident, $field_type:ty, $life:lifetime) => {
-        return Err($crate::header::HeaderError {
-            field: $key,
-            value: $text.chars().take(64).collect(),
-            expected: <$field_type as $crate::header::Field<$life>>::EXPECTED,
-        })
+        if !<$field_type as $crate::header::Field<$life>>::IS_OPTIONAL {
+            return Err($crate::header::HeaderError {
+                field: $key,
+                value: $text.chars().take(64).collect(),
+                expected: <$field_type as $crate::header::Field<$life>>::EXPECTED,
+            });
+        }
     };
     (@bad [] $key:literal, $text:ident, $field_type:ty, $life:lifetime) => { {} };
 }

@@ -2,11 +2,13 @@
 //!
 //! | expected | also accepted |
 //! |---|---|
-//! | number | the number in quotes, `true`/`false` as 1/0, a whole float, `null` and `""` as 0 |
+//! | number | the number in quotes, `true`/`false` as 1/0, a float without its fraction, `null` and `""` as 0 |
 //! | boolean | `"true"`, `"1"`, any number (not 0 is true), `null` and `""` as false |
 //! | string | numbers and booleans as their text, `null` as `""` |
-//! | list, map | `null` as empty |
-//! | enum | its ordinal; a name or ordinal it does not have goes to its `#[serde(other)]` variant |
+//! | list | `null`, `""` and `{}` as empty, any other value as the only element |
+//! | map | `null` and `""` as empty |
+//! | struct | names in another [`spelling`] |
+//! | enum | its ordinal, its name in another case; a name or ordinal it does not have goes to its `#[serde(other)]` variant |
 //! | struct as a map's key | a string that holds its JSON, which `normalize` makes of an object |
 //!
 //! `Option` and unknown fields pass through untouched.
@@ -18,6 +20,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error as _, Expected, MapAccess, 
 use serde_json::Error;
 
 use super::reader::{Container, Reader, Token};
+use super::spelling;
 
 /// The maximum size in bytes of an object that is used as a key. Only such keys are parsed into a tree, which needs
 /// many times the size of the text. A queue with the longest names needs less than a kilobyte.
@@ -28,6 +31,18 @@ pub(super) struct Lenient<'a> {
     pub(super) reader: Reader<'a>,
     /// Holds the last string that is not in the text as it is.
     buffer: String,
+    /// The fields of the innermost struct.
+    fields: &'static [&'static str],
+    pub(super) names: Names,
+}
+
+/// How the names of fields are matched, and what has been seen of them.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Names {
+    /// Members with any other name are skipped.
+    Exact { has_similar: bool },
+    /// Each object is respelled before it is read, which is slower.
+    Similar { has_exact: bool },
 }
 
 /// The type to which a scalar is coerced.
@@ -41,8 +56,8 @@ enum Wanted {
 }
 
 impl<'a> Lenient<'a> {
-    pub(super) fn new(text: &'a [u8]) -> Self {
-        Lenient { reader: Reader::new(text), buffer: String::new() }
+    pub(super) fn new(text: &'a [u8], names: Names) -> Self {
+        Lenient { reader: Reader::new(text), buffer: String::new(), fields: &[], names }
     }
 
     /// Reads a token and coerces it.
@@ -62,8 +77,8 @@ impl<'a> Lenient<'a> {
         Ok(match (wanted, self.reader.token(&mut self.buffer)?) {
             (Wanted::Integer, Token::Null) => Token::Integer(0),
             (Wanted::Integer, Token::Boolean(value)) => Token::Integer(value.into()),
-            (Wanted::Integer, Token::Float(number)) if is_whole(number) => Token::Integer(number as i64),
-            (Wanted::Integer, Token::Text(text)) => Token::Integer(parse_number(text, "a whole number")?),
+            (Wanted::Integer, Token::Float(number)) if number.abs() < i64::MAX as f64 => Token::Integer(number as i64),
+            (Wanted::Integer, Token::Text(text)) => Token::Integer(parse_integer(text)?),
             (Wanted::Float, Token::Null) => Token::Float(0.0),
             (Wanted::Float, Token::Text(text)) => Token::Float(parse_number(text, "a number")?),
             (Wanted::Boolean, Token::Null) => Token::Boolean(false),
@@ -101,7 +116,11 @@ impl<'a> Lenient<'a> {
     #[inline(never)]
     fn variant(&mut self, variants: &[&'static str], expected: &dyn Expected) -> Result<&str, Error> {
         if self.reader.peek() == Some(b'"') {
-            return self.name(expected);
+            let name = self.name(expected)?;
+            if variants.contains(&name) {
+                return Ok(name);
+            }
+            return Ok(variants.iter().copied().find(|variant| variant.eq_ignore_ascii_case(name)).unwrap_or(name));
         }
         self.buffer = match self.reader.token(&mut self.buffer)? {
             Token::Null => "null".to_owned(),
@@ -132,6 +151,71 @@ impl<'a> Lenient<'a> {
         };
         self.reader.insert(inserted);
         self.open(container, expected)
+    }
+
+    /// Enters a list or a map. Unless it is the whole text, it may have another form.
+    #[inline(never)]
+    fn open_collection(&mut self, container: Container, expected: &dyn Expected) -> Result<(), Error> {
+        let has_other_form = match container {
+            Container::List => !matches!(self.reader.peek(), Some(b'[' | b'n')),
+            Container::Object => self.reader.peek() == Some(b'"'),
+        };
+        if has_other_form && self.reader.depth() > 0 && !self.reader.is_key() {
+            self.insert_collection(container, expected)?;
+        }
+        self.open(container, expected)
+    }
+
+    /// Replaces the next value with the list or the map that it represents.
+    #[cold]
+    fn insert_collection(&mut self, container: Container, expected: &dyn Expected) -> Result<(), Error> {
+        let text = match container {
+            Container::List => {
+                let range = self.reader.skip()?;
+                match self.reader.slice(&range) {
+                    b"\"\"" => Vec::from("[]"),
+                    [b'{', inside @ .., b'}'] if inside.trim_ascii().is_empty() => Vec::from("[]"),
+                    element => [b"[", element, b"]"].concat(),
+                }
+            }
+            Container::Object => match self.reader.token(&mut self.buffer)? {
+                Token::Text("") => Vec::from("{}"),
+                token => return Err(Mismatch::new(&token, expected).locate(&mut self.reader)),
+            },
+        };
+        self.reader.insert(text);
+        Ok(())
+    }
+
+    /// Enters a struct, and returns the fields of the one around it.
+    #[inline(never)]
+    fn open_struct(
+        &mut self,
+        fields: &'static [&'static str],
+        expected: &dyn Expected,
+    ) -> Result<&'static [&'static str], Error> {
+        self.open(Container::Object, expected)?;
+        if let Names::Similar { has_exact } = &mut self.names {
+            let object = spelling::respell(&mut self.reader, fields)?;
+            *has_exact |= object.has_exact_name;
+            self.reader.insert(object.text);
+            self.open(Container::Object, expected)?;
+        }
+        Ok(std::mem::replace(&mut self.fields, fields))
+    }
+
+    /// Skips a value, and notes whether its name may be that of a field in another spelling.
+    #[inline(never)]
+    fn skip(&mut self) -> Result<(), Error> {
+        let value = self.reader.skip()?;
+        if let Names::Exact { has_similar: has_similar @ false } = &mut self.names
+            && let Some(name) = self.reader.name_before(&value)
+        {
+            let has_escape = name.contains(&b'\\');
+            *has_similar =
+                has_escape || spelling::similar_field(self.fields, name, self.reader.slice(&value)).is_some();
+        }
+        Ok(())
     }
 
     /// Reads a token that has the wrong type, and returns the error.
@@ -194,10 +278,20 @@ fn parse_number<T: std::str::FromStr + Default>(text: &str, expected: &str) -> R
     }
 }
 
+/// Also accepts thousands separators, and a fraction of zeros.
+fn parse_integer(text: &str) -> Result<i64, Error> {
+    parse_number(text, "a whole number").or_else(|error| {
+        let whole = text.trim_end_matches('0').strip_suffix('.').unwrap_or(text);
+        whole.replace(',', "").parse().map_err(|_| error)
+    })
+}
+
 fn parse_boolean(text: &str) -> Result<bool, Error> {
     match text.trim() {
-        "true" | "TRUE" | "True" | "1" | "Y" | "T" => Ok(true),
-        "false" | "FALSE" | "False" | "0" | "N" | "F" | "" => Ok(false),
+        "1" | "Y" | "y" | "T" => Ok(true),
+        "0" | "N" | "F" | "f" | "" => Ok(false),
+        word if word.eq_ignore_ascii_case("true") => Ok(true),
+        word if word.eq_ignore_ascii_case("false") => Ok(false),
         _ => Err(Error::invalid_value(Unexpected::Str(text), &"a boolean")),
     }
 }
@@ -261,7 +355,7 @@ impl<'de> Deserializer<'de> for &mut Lenient<'_> {
 
     #[inline(never)]
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.open(Container::List, &visitor)?;
+        self.open_collection(Container::List, &visitor)?;
         self.visit_list(visitor)
     }
 
@@ -280,18 +374,22 @@ impl<'de> Deserializer<'de> for &mut Lenient<'_> {
 
     #[inline(never)]
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.open(Container::Object, &visitor)?;
+        self.open_collection(Container::Object, &visitor)?;
         self.visit_object(visitor)
     }
 
     /// Unlike `serde_json`, this does not accept a list of the fields' values.
+    #[inline(never)]
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _: &'static str,
-        _: &'static [&'static str],
+        fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        self.deserialize_map(visitor)
+        let outer_fields = self.open_struct(fields, &visitor)?;
+        let result = self.visit_object(visitor);
+        self.fields = outer_fields;
+        result
     }
 
     #[inline(never)]
@@ -306,7 +404,7 @@ impl<'de> Deserializer<'de> for &mut Lenient<'_> {
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.reader.skip()?;
+        self.skip()?;
         visitor.visit_unit()
     }
 }

@@ -6,7 +6,7 @@
 //! * Reading first treats the input as standard JSON. Only after a syntax error does `normalize` convert the dialect in
 //!   one pass for a second attempt. In both cases `lenient` sits between `reader`'s tokens and the type, and accepts
 //!   `"1"` for 1, an ordinal for an enum name, and a struct as a map key. Types therefore only need to derive
-//!   `Deserialize` with `#[serde(default)]`.
+//!   `Deserialize` with `#[serde(default)]`. A text with names in another `spelling` is read a second time.
 //! * Writing uses one `serde` serializer, `write`, in three styles: [`to_vec`] as Java writes, [`to_vec_strict`] for
 //!   peers that want standard JSON, [`to_pretty`] for configuration files. Fields are written in declaration order,
 //!   which is alphabetical for bodies because fastjson sorts them. A `None` field is omitted, as fastjson omits nulls.
@@ -17,6 +17,7 @@
 mod lenient;
 mod normalize;
 mod reader;
+pub(crate) mod spelling;
 mod write;
 
 use std::fmt;
@@ -25,7 +26,7 @@ use std::marker::PhantomData;
 use serde::de::{DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
 
-use self::lenient::Lenient;
+use self::lenient::{Lenient, Names};
 
 /// How deep objects and lists may nest before a text is rejected. Real bodies nest six deep.
 pub const DEPTH_MAX: usize = 100;
@@ -95,8 +96,17 @@ fn parse_leniently(
     read: &mut dyn FnMut(&mut Lenient<'_>) -> Result<(), serde_json::Error>,
 ) -> Result<(), JsonError> {
     attempt(text, |standard| {
-        let mut lenient = Lenient::new(standard);
-        (read(&mut lenient).and_then(|()| lenient.reader.finish()), lenient.reader.is_malformed())
+        let mut exact = Lenient::new(standard, Names::Exact { has_similar: false });
+        let first = read(&mut exact).and_then(|()| exact.reader.finish());
+        let is_complete = first.is_ok() && exact.names == Names::Exact { has_similar: false };
+        if is_complete || exact.reader.is_malformed() {
+            return (first, exact.reader.is_malformed());
+        }
+        let mut similar = Lenient::new(standard, Names::Similar { has_exact: false });
+        let second = read(&mut similar).and_then(|()| similar.reader.finish());
+        // A text that is valid by its exact names stays valid, whatever its other members hold.
+        let keeps_first = second.is_err() && (first.is_err() || similar.names == Names::Similar { has_exact: true });
+        (if keeps_first { first } else { second }, similar.reader.is_malformed())
     })
 }
 

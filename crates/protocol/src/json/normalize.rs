@@ -80,6 +80,10 @@ impl Pass<'_> {
             expect = match (expect, byte) {
                 (Expect::Element, b']') | (Expect::Key, b'}') => self.close()?,
                 (Expect::Comma, b']' | b'}') => self.close()?,
+                (Expect::Element | Expect::Key, b',') => {
+                    self.at += 1;
+                    expect
+                }
                 (Expect::Value | Expect::Element, _) => self.value(byte)?,
                 (Expect::Key, _) => self.key(byte)?,
                 (Expect::Colon, b':') => {
@@ -107,6 +111,10 @@ impl Pass<'_> {
         match byte {
             b'{' => self.open(true),
             b'[' => self.open(false),
+            b'S' | b'T' if [&b"Set["[..], b"TreeSet["].iter().any(|start| self.text[self.at..].starts_with(start)) => {
+                self.take_word();
+                self.open(false)
+            }
             b'"' | b'\'' => {
                 self.string(byte)?;
                 Ok(self.after_value())
@@ -201,9 +209,9 @@ impl Pass<'_> {
             }
             _ => {
                 let number = word.strip_prefix(b"+").unwrap_or(word);
-                // fastjson may mark the type of a number: 1L, 2S, 3B, 0.5F, 0.5D.
+                // fastjson may mark the type of a number: 1L, 2S, 3B, 0.5F, 0.5D. It also reads `1.` and `007`.
                 let number = match number {
-                    [digits @ .., b'L' | b'S' | b'B' | b'F' | b'D'] => digits,
+                    [digits @ .., b'L' | b'S' | b'B' | b'F' | b'D' | b'.'] => digits,
                     _ => number,
                 };
                 let is_number = matches!(number.last(), Some(b'0'..=b'9'))
@@ -212,7 +220,10 @@ impl Pass<'_> {
                     self.at = start;
                     return Err(self.error("expected a number, true, false, null or a quoted string"));
                 }
-                number
+                let (sign, digits) = number.split_at(usize::from(number[0] == b'-'));
+                self.out.extend_from_slice(sign);
+                let zero_count = digits.windows(2).take_while(|pair| matches!(pair, [b'0', b'0'..=b'9'])).count();
+                &digits[zero_count..]
             }
         };
         self.out.extend_from_slice(standard);
@@ -362,6 +373,9 @@ impl Pass<'_> {
             let rest = &self.text[self.at..];
             match rest {
                 [b' ' | b'\t' | b'\r' | b'\n' | 0x0C | 0x08, ..] => self.at += 1,
+                // Such as the end of a C string. Within a value, zeros are more likely a hole in a damaged file.
+                [0..=0x1F | 0x7F, ..] if self.stack.is_empty() => self.at += 1,
+                [0xEF, 0xBB, 0xBF, ..] if self.at == 0 => self.at += '\u{FEFF}'.len_utf8(),
                 [b'/', b'/', ..] => self.at += rest.iter().take_while(|byte| **byte != b'\n').count(),
                 [b'/', b'*', comment @ ..] => match comment.windows(2).position(|pair| pair == b"*/") {
                     Some(len) => self.at += len + 4,
@@ -420,7 +434,7 @@ mod tests {
     #[test]
     fn words_and_numbers() {
         assert_eq!(standard("[1L,+2,-3.5F,1e3,NaN,undefined,true,null]"), "[1,2,-3.5,1e3,null,null,true,null]");
-        for wrong in ["[x]", "[L]", "[1,,2]", "[,]", "{:1}", "{a}", "[1}", "{a:1]", "", "1 2", "/*", "'a", "]"] {
+        for wrong in ["[x]", "[L]", "[1 2]", "[1,\0 2]", "{:1}", "{a}", "[1}", "{a:1]", "", "1 2", "/*", "'a", "]"] {
             assert!(normalize(wrong.as_bytes()).is_err(), "{wrong}");
         }
     }

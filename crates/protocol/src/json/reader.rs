@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 use std::fmt::Display;
+use std::ops::Range;
 
 use serde::de::{DeserializeOwned, Error as _, IgnoredAny, Unexpected};
 use serde_json::{Error, Number};
@@ -59,6 +60,8 @@ pub(super) struct Reader<'a> {
     text: Cow<'a, [u8]>,
     at: usize,
     open_count: usize,
+    /// The lists and objects that are open around an inserted text.
+    outer_count: usize,
     /// No entry of the innermost container has been read.
     is_first: bool,
     is_key: bool,
@@ -77,6 +80,22 @@ impl<'a> Reader<'a> {
         self.is_key
     }
 
+    /// The number of open lists and objects.
+    pub(super) fn depth(&self) -> usize {
+        self.outer_count + self.open_count
+    }
+
+    /// A part of the current text.
+    pub(super) fn slice(&self, range: &Range<usize>) -> &[u8] {
+        &self.text[range.clone()]
+    }
+
+    /// The name of the member that has this value, with its escapes.
+    pub(super) fn name_before(&self, value: &Range<usize>) -> Option<&[u8]> {
+        let before = self.text[..value.start].trim_ascii_end().strip_suffix(b":")?;
+        before.rsplit(|byte| *byte == b'"').nth(1)
+    }
+
     /// Whether reading failed because the text is not standard JSON.
     pub(super) fn is_malformed(&self) -> bool {
         self.is_malformed
@@ -85,6 +104,7 @@ impl<'a> Reader<'a> {
     /// Reads `text`, which is one list or object, before the rest of the current text.
     pub(super) fn insert(&mut self, text: Vec<u8>) {
         let outer = std::mem::replace(self, Reader { text: Cow::Owned(text), ..Reader::default() });
+        self.outer_count = outer.depth();
         self.outer = Some(Box::new(outer));
     }
 
@@ -115,12 +135,15 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Skips a value of any type.
-    pub(super) fn skip(&mut self) -> Result<(), Error> {
+    /// Skips a value of any type, and returns where it is.
+    pub(super) fn skip(&mut self) -> Result<Range<usize>, Error> {
+        self.peek();
+        let start = self.at;
         match self.is_key {
-            true => self.token(&mut String::new()).map(drop),
-            false => self.delegate(self.text.len()).map(|IgnoredAny| ()),
+            true => self.token(&mut String::new()).map(drop)?,
+            false => self.delegate(self.text.len()).map(|IgnoredAny| ())?,
         }
+        Ok(start..self.at)
     }
 
     /// Skips a `null`, and returns whether there was one.
@@ -202,7 +225,7 @@ impl<'a> Reader<'a> {
 
     fn open(&mut self, container: Container) -> Result<Token<'static>, Error> {
         self.at += 1;
-        if self.open_count == OPEN_MAX {
+        if self.depth() == OPEN_MAX {
             return Err(self.malformed("recursion limit exceeded"));
         }
         self.open_count += 1;
@@ -281,7 +304,7 @@ impl<'a> Reader<'a> {
         if self.open_count == 0
             && let Some(outer) = self.outer.take()
         {
-            *self = *outer;
+            *self = Reader { is_malformed: self.is_malformed, ..*outer };
         }
     }
 
@@ -290,11 +313,12 @@ impl<'a> Reader<'a> {
         self.peek().map_or(Ok(()), |_| Err(self.unexpected_byte("trailing characters")))
     }
 
-    /// Gives an error the current position unless it has one. An error in a key gets it from the key's object.
+    /// Gives an error the current position unless it has one. An error in a key or an inserted text gets it from
+    /// the container around that.
     #[cold]
     pub(super) fn locate(&self, error: Error) -> Error {
-        let is_in_key = self.is_key || self.outer.as_ref().is_some_and(|outer| outer.is_key);
-        if error.line() > 0 || is_in_key { error } else { self.error_here(error) }
+        let is_located_later = self.is_key || self.outer.is_some();
+        if error.line() > 0 || is_located_later { error } else { self.error_here(error) }
     }
 
     #[cold]

@@ -1,7 +1,8 @@
 //! The inner form of a batch: the body of `SEND_BATCH_MESSAGE` (320) is these messages one after another.
 //!
 //! Per message: i32 total size, i32 magic 0, i32 CRC 0, i32 flag, i32 body length and body, i16 properties length and
-//! properties (Java: `common/message/MessageDecoder.java`, `encodeMessage` and `decodeMessage`).
+//! properties (Java: `common/message/MessageDecoder.java`, `encodeMessage` and `decodeMessage`). Like Java, the decoder
+//! ignores the first three fields: the Erlang client's total size does not count itself.
 
 use super::properties;
 
@@ -22,7 +23,7 @@ pub struct InnerMessage<'a> {
 /// Why a batch cannot be read or written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// A length extends past the end of the batch, or the total size is not the sum of its parts.
+    /// A length is negative, or extends past the end of the batch.
     #[error("message {index} of the batch has inconsistent length fields")]
     Lengths {
         /// Number of the message within the batch.
@@ -107,17 +108,16 @@ impl<'a> Iterator for Messages<'a> {
     }
 }
 
-/// The first message, its property bytes and what follows it; `None` when the lengths contradict each other.
+/// The first message, its property bytes and what follows it; `None` if the message does not fit in the batch.
 #[inline]
 fn split_message(batch: &[u8]) -> Option<(InnerMessage<'_>, &[u8], &[u8])> {
-    let total = usize::try_from(i32::from_be_bytes(*batch.first_chunk()?)).ok()?;
-    let (message, rest) = batch.split_at_checked(total)?;
-    let flag = i32::from_be_bytes(*message.get(12..)?.first_chunk()?);
-    let body_len = usize::try_from(i32::from_be_bytes(*message.get(16..)?.first_chunk()?)).ok()?;
-    let (body, tail) = message.get(20..)?.split_at_checked(body_len)?;
-    let properties_len = usize::try_from(i16::from_be_bytes(*tail.first_chunk()?)).ok()?;
-    let properties = tail.get(2..)?;
-    (properties.len() == properties_len).then_some((InnerMessage { flag, body, properties: "" }, properties, rest))
+    let (head, tail) = batch.split_first_chunk::<20>()?;
+    let flag = i32::from_be_bytes(*head[12..].first_chunk()?);
+    let body_len = usize::try_from(i32::from_be_bytes(*head.last_chunk()?)).ok()?;
+    let (body, tail) = tail.split_at_checked(body_len)?;
+    let (properties_len, tail) = tail.split_first_chunk()?;
+    let (properties, rest) = tail.split_at_checked(usize::try_from(i16::from_be_bytes(*properties_len)).ok()?)?;
+    Some((InnerMessage { flag, body, properties: "" }, properties, rest))
 }
 
 #[cfg(test)]

@@ -86,7 +86,6 @@ fn malformed_frames() -> Vec<(&'static str, Vec<u8>, Expected)> {
         ("100,000 fields", frame(&header(310, &many.join(",")), b"x"), Closed),
         ("100,000 fields in a binary header", binary(0, many_binary.len() as i32, &many_binary), Closed),
         ("a binary remark of 2 GB", binary(0x7fff_ffff, 0, b"x"), Closed),
-        ("a binary remark of negative length", binary(-1, 0, b"x"), Closed),
         ("binary fields of 2 GB", binary(0, 0x7fff_fff0, b"\0\x01a"), Closed),
         ("a binary key of negative length", binary(0, 7, b"\xff\xffaaaaa"), Closed),
         ("a binary value of negative length", binary(0, 7, b"\0\x01a\xff\xff\xff\xff"), Closed),
@@ -111,16 +110,13 @@ fn bodies_for_a_broker() -> Vec<(&'static str, Vec<u8>, Expected)> {
     let illegal = Response(ResponseCode::MESSAGE_ILLEGAL);
     let error = Response(ResponseCode::SYSTEM_ERROR);
     let whole = batch_of(["first", "second"]);
-    let [i32_max, minus_1, zero] = [i32::MAX, -1, 0].map(i32::to_be_bytes);
+    let [i32_max, minus_1] = [i32::MAX, -1].map(i32::to_be_bytes);
     let mut cases = vec![
         ("a batch of noise", batch(&noise(100_000)), illegal),
         ("a batch of zeros", batch(&[0; 100_000]), illegal),
         ("a batch of nothing", batch(b""), illegal),
         ("a batch that is cut", batch(&whole[..whole.len() - 1]), illegal),
         ("a batch with a tail", batch(&[&whole[..], b"x"].concat()), illegal),
-        ("a message of 2 GB in a batch", batch(&batch_with(0, i32_max)), illegal),
-        ("a message of negative length in a batch", batch(&batch_with(0, minus_1)), illegal),
-        ("a message of no length in a batch", batch(&batch_with(0, zero)), illegal),
         ("a body of 2 GB in a batch", batch(&batch_with(16, i32_max)), illegal),
         ("a body of negative length in a batch", batch(&batch_with(16, minus_1)), illegal),
         ("a body longer than its message in a batch", batch(&batch_with(16, 6_i32.to_be_bytes())), illegal),
