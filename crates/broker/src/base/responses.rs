@@ -1,7 +1,7 @@
 //! Writers for the responses that many requests share.
 
 use bytes::Bytes;
-use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{FieldSink, FieldValue, Header};
 use raptormq_remoting::{Exchange, Output, Responder};
 
@@ -38,6 +38,18 @@ pub(crate) fn write_remarked<'h>(
         writer.header(header).finish_detached(slices.iter().map(Bytes::len).sum());
         slices.into_iter().for_each(|slice| out.attach(slice));
     }
+}
+
+/// Whether a request is a producer's send, whose responses all have the fields `MSG_REGION` and `TRACE_ON`.
+pub(crate) fn is_send(code: i32) -> bool {
+    matches!(
+        RequestCode(code),
+        RequestCode::SEND_MESSAGE
+            | RequestCode::SEND_MESSAGE_V2
+            | RequestCode::SEND_BATCH_MESSAGE
+            | RequestCode::SEND_REPLY_MESSAGE
+            | RequestCode::SEND_REPLY_MESSAGE_V2
+    )
 }
 
 /// Writes an error response.

@@ -14,7 +14,7 @@ use raptormq_store::Staging;
 use super::dispatch;
 use super::held::HeldSends;
 use crate::base::failure::Failure;
-use crate::base::responses::reject_pending;
+use crate::base::responses::{is_send, reject_pending};
 use crate::broker::Broker;
 use crate::cluster::elected::forwarding;
 use crate::consume::{long_polling, rebalance};
@@ -71,13 +71,9 @@ impl BrokerService {
         appended_at.elapsed() > Duration::from_millis(self.broker.core.settings().store.sync_flush_timeout)
     }
 
-    /// Calls the request's handler, and `reject` if a failure is to be sent.
+    /// Calls the request's handler. A request that `was_held` gets its response through a responder.
     #[inline(always)]
-    fn run<'c, 'r>(
-        &self,
-        call: &mut Call<'c, 'r>,
-        reject: impl FnOnce(&mut Call<'c, 'r>, &Failure),
-    ) -> Outcome<StagedResponse> {
+    fn run(&self, call: &mut Call<'_, '_>, was_held: bool) -> Outcome<StagedResponse> {
         let failure = match dispatch::handle(&self.broker, call) {
             Ok(Reply::Done) => return Outcome::Done,
             Ok(Reply::Turn(staged_response)) => {
@@ -94,9 +90,21 @@ impl BrokerService {
         };
         let is_withheld = send_back::ignores_errors(call.request) && send_back::is_temporary(failure.code);
         if !forwarding::try_forward(&self.broker.cluster, call.incoming(), &failure) && !is_withheld {
-            reject(call, &failure);
+            self.reject(call, &failure, was_held);
         }
         Outcome::Done
+    }
+
+    #[cold]
+    fn reject(&self, call: &mut Call<'_, '_>, failure: &Failure, was_held: bool) {
+        if is_send(call.request.code) {
+            let out = (!was_held).then_some(&mut *call.out);
+            response::reject(&self.broker.core, call.peer, out, call.request.into(), failure);
+        } else if was_held {
+            reject_pending(call.responder(), failure);
+        } else {
+            call.reject(failure);
+        }
     }
 
     /// Holds a request, or fails if there is no room.
@@ -111,9 +119,7 @@ impl BrokerService {
         let (mut staged, mut out) = (Vec::new(), Output::new(Serialization::Json));
         for stored in requests {
             let mut call = Call { request: &stored.command(), peer: &stored.peer, out: &mut out, turn: &self.turn };
-            if let Outcome::Turn(response) =
-                self.run(&mut call, |call, failure| reject_pending(call.responder(), failure))
-            {
+            if let Outcome::Turn(response) = self.run(&mut call, true) {
                 staged.push((&stored.peer, response));
             }
         }
@@ -178,7 +184,7 @@ impl Service for BrokerService {
     #[inline(always)]
     fn handle(&self, peer: &Connection, request: &Command<'_>, out: &mut Output) -> Outcome<StagedResponse> {
         let mut call = Call { request, peer, out, turn: &self.turn };
-        self.run(&mut call, Call::reject)
+        self.run(&mut call, false)
     }
 
     fn end_turn(&self) {

@@ -216,7 +216,6 @@ async fn sends_are_rejected_with_rocketmq_remarks() {
         (Message::new(&long), "x", 29, too_long),
         (Message::new("SELF_TEST_TOPIC"), "x", 16, "Sending message to topic[SELF_TEST_TOPIC] is forbidden."),
         (no_template, "x", 17, &not_there),
-        (Message::new("T"), "", 13, ILLEGAL),
     ];
     for (message, body, code, remark) in cases {
         let rejected = peer.call(message.request(body)).await;
@@ -236,6 +235,7 @@ async fn too_long_messages_are_rejected_and_others_of_the_turn_are_not() {
         tokio::join!(peer.try_send("T", &long), peer.call(wide.request("x")), peer.try_send("T", "second"));
     let remark = ILLEGAL.replace("4194304", "1000");
     assert_rejected(&rejected, ResponseCode::MESSAGE_ILLEGAL, &remark);
+    assert!(rejected.fields.iter().eq([("MSG_REGION", "DefaultRegion"), ("TRACE_ON", "true")]));
     assert_rejected(&too_wide, ResponseCode::MESSAGE_ILLEGAL, &remark);
     assert_eq!(taken.code, ResponseCode::SUCCESS);
     assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await), ["first", "second"]);

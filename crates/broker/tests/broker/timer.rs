@@ -8,7 +8,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Language;
 use raptormq_protocol::header::*;
 use raptormq_protocol::json;
-use raptormq_protocol::message::sys_flag;
+use raptormq_protocol::message::{properties, sys_flag};
 use raptormq_remoting::{Request, Response};
 use raptormq_store::Clock;
 use raptormq_store::clock::ManualClock;
@@ -217,8 +217,58 @@ async fn send_deferred(peer: &Peer) -> EndTransactionRequestHeader<'static> {
 }
 
 #[tokio::test]
+async fn messages_for_a_queue_that_is_not_read_yet_stay_in_it() {
+    let (rig, clock) = rig_at(START_MS, |_| ());
+    let peer = rig.peer();
+    set_queues(&peer, 2, 4).await;
+    let commit = send_deferred(&peer).await;
+    assert!(peer.get(RequestCode::END_TRANSACTION, &commit).await.is_success());
+    clock.advance(2000);
+    rig.settle().await;
+    set_queues(&peer, 4, 4).await;
+    assert_eq!(peer.pull("T", 2, 0).await.messages.len(), 3);
+}
+
+#[tokio::test]
+async fn a_delivered_message_waits_again_only_for_a_new_absolute_time() {
+    let (rig, clock) = rig_at(START_MS, |_| ());
+    let peer = rig.peer();
+    send(&peer, "first", "TIMER_DELAY_SEC", 1).await;
+    clock.advance(1000);
+    assert_eq!(delivered(&rig, 1, &clock).await, ["first"]);
+    let received = peer.pull("T", 0, 0).await.messages.remove(0);
+    let resend = async |body: &'static str, changes: &[(&str, i64)]| {
+        let mut text = properties::encode(received.properties.iter());
+        for (name, after_ms) in changes {
+            properties::append(&mut text, name, &(START_MS + after_ms).to_string());
+        }
+        peer.ok(Request::new(RequestCode::SEND_MESSAGE_V2).header(&Message::new("T").header(&text)).body(body)).await
+    };
+    resend("unchanged", &[]).await;
+    resend("faster clock", &[("TIMER_OUT_MS", 2000), ("TIMER_DELIVER_MS", 3000)]).await;
+    assert!(resend("postponed", &[("TIMER_DELIVER_MS", 5000)]).await.fields.get("recallHandle").is_some());
+    assert_eq!(peer.max_offset("T", 0).await, 3);
+    clock.advance(3000);
+    assert_eq!(delivered(&rig, 2, &clock).await, ["first", "unchanged", "faster clock"]);
+    clock.advance(1000);
+    assert_eq!(delivered(&rig, 2, &clock).await[3..], ["postponed"]);
+}
+
+#[tokio::test]
+async fn a_message_without_a_body_is_delivered_and_survives_a_crash() {
+    let (mut rig, clock) = rig_at(START_MS, |_| ());
+    for name in ["KEYS", "DELAY", "TIMER_DELAY_SEC"] {
+        rig.peer().ok(Message::new("T").property(name, "1").request("")).await;
+    }
+    rig.kill();
+    rig.start();
+    clock.advance(2000);
+    assert_eq!(delivered(&rig, 1, &clock).await, [""; 3]);
+}
+
+#[tokio::test]
 async fn messages_for_a_queue_that_was_removed_go_to_one_that_is_left() {
-    for (read_count, write_count) in [(2, 2), (4, 2), (2, 4)] {
+    for (read_count, write_count) in [(2, 2), (4, 2)] {
         let (rig, clock) = rig_at(START_MS, |_| ());
         let peer = rig.peer();
         set_queues(&peer, 4, 4).await;

@@ -107,7 +107,7 @@ impl Service for Thread {
         if let Err(failure) = self.begin(peer, command)
             && let Some(response) = Requester::of(command).response(Err(failure), peer, &self.warnings)
         {
-            out.respond_with(command, &response);
+            out.respond_with(command, &with_region(&self.proxy, response));
         }
         Outcome::Done
     }

@@ -29,3 +29,4 @@ mod support;
 mod tiered;
 mod transactions;
 mod transport;
+mod variations;

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{OffsetResponseHeader, QueryConsumerOffsetRequestHeader};
+use raptormq_protocol::message::properties::name;
 use raptormq_protocol::send_back;
 use raptormq_remoting::{Client, Request, Response};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::access::{self, Incoming};
 use crate::base::failure::{Failure, NOT_MASTER};
+use crate::base::responses::is_send;
 use crate::cluster::{Cluster, membership};
 use crate::core::Core;
 use crate::metadata::names::TIMER_TOPIC;
@@ -83,7 +85,14 @@ pub(crate) fn try_forward(cluster: &Cluster, call: Incoming<'_, '_>, failure: &F
 /// to the end of the queue, so they get the local offset or no response at all.
 fn fallback_response(core: &Core, call: Incoming<'_, '_>) -> Option<Response> {
     if RequestCode(call.request.code) != RequestCode::QUERY_CONSUMER_OFFSET {
-        return Some(Response::new(ResponseCode::SERVICE_NOT_AVAILABLE).remark(NOT_MASTER));
+        let response = Response::new(ResponseCode::SERVICE_NOT_AVAILABLE).remark(NOT_MASTER);
+        if !is_send(call.request.code) {
+            return Some(response);
+        }
+        let config = &core.settings().broker;
+        return Some(
+            response.field(name::MSG_REGION, &config.region_id).field(name::TRACE_ON, &config.trace_on.to_string()),
+        );
     }
     let query: QueryConsumerOffsetRequestHeader<'_> = call.request.header().ok()?;
     // The offset in a static topic's queue may be at another broker.

@@ -1,14 +1,28 @@
 //! Sends with a delivery time (timer messages). Java: `util/HookUtils.java`.
 
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::message::properties::{Properties, name};
+use raptormq_protocol::message::properties::{self, Properties, name};
 
-use super::DeliveryMode;
+use super::send_properties::SendProperties;
+use super::{DeliveryMode, Send};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::core::Core;
 use crate::deferred::timer;
 use crate::handlers::turn::Turn;
+use crate::metadata::names::TIMER_TOPIC;
+
+/// What a delivered message retains of its wait. A relative delay would override the new delivery time.
+const OF_EARLIER_WAIT: [&str; 8] = [
+    name::TIMER_OUT_MS,
+    name::TIMER_ENQUEUE_MS,
+    name::TIMER_DEQUEUE_MS,
+    name::TIMER_ROLL_TIMES,
+    name::TIMER_DELAY_SEC,
+    name::TIMER_DELAY_MS,
+    name::REAL_TOPIC,
+    name::REAL_QID,
+];
 
 /// The delivery mode of a message with timer properties. `untimed` is the mode that it would have without them.
 #[cold]
@@ -38,6 +52,18 @@ pub(super) fn delivery_mode(
     let slot_ms = broker.deferred.timer.options.slot_ms(deliver_ms);
     check_flow(broker, turn, slot_ms)?;
     Ok(DeliveryMode::Timed(slot_ms))
+}
+
+/// The properties of a first send, for a message that has passed through the timer and has a new time in the future.
+/// A time is new if it is after the slot in which the message has waited. So a message that is merely forwarded does not
+/// wait again, even if this broker's clock is behind.
+#[cold]
+pub(super) fn rescheduled(broker: &Broker, send: &Send<'_>, parsed: &SendProperties<'_>) -> Option<String> {
+    let time_ms = |name| Properties(send.properties).get(name)?.parse::<i64>().ok();
+    let deliver_ms = time_ms(name::TIMER_DELIVER_MS).filter(|deliver_ms| *deliver_ms > broker.core.now_ms())?;
+    let is_new = broker.deferred.timer.options.slot_ms(deliver_ms) > time_ms(name::TIMER_OUT_MS)?;
+    let ignores_times = send.is_batch || send.topic == TIMER_TOPIC || parsed.delay_level > 0;
+    (is_new && !ignores_times).then(|| properties::changed(send.properties, &OF_EARLIER_WAIT.map(|name| (name, None))))
 }
 
 /// The delivery time from the first of the three properties that is set, or `None` if its value is not a number.

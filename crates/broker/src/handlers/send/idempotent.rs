@@ -93,14 +93,14 @@ pub(super) fn finish(broker: &Arc<Broker>, peer: &Connection, send: WithdrawnSen
     let (core, WithdrawnSend { staged, key, reason, pending }) = (&*broker.core, send);
     let Withdrawn::Duplicate(Duplicate { topic, placements, term }) = reason else {
         let failure = if core.role.is_elected() { quorum::unconfirmed() } else { response::not_available(core) };
-        return response::reject(peer, out, staged.to, &failure);
+        return response::reject(core, peer, out, staged.to, &failure);
     };
     if let Err(failure) = placements.iter().try_for_each(|placement| response::put_result(core, placement.status)) {
-        return response::reject(peer, out, staged.to, &failure);
+        return response::reject(core, peer, out, staged.to, &failure);
     }
     // After a failure of the disk, the first send may never become durable.
     if core.store.failure().is_some() {
-        return response::reject(peer, out, staged.to, &response::not_available(core));
+        return response::reject(core, peer, out, staged.to, &response::not_available(core));
     }
     let Some(first) = placements.first().filter(|_| !staged.to.oneway) else { return };
     let log_end = placements.iter().map(|one| one.log_offset + i64::from(one.size)).max().unwrap_or_default();

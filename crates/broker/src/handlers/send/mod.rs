@@ -130,7 +130,8 @@ fn accept(broker: &Broker, call: &Call<'_, '_>, send: Send<'_>) -> Result<Reply,
     let core = &*broker.core;
     let known = core.topics.get_cached(send.topic, &call.turn.last_topic);
     let parsed = SendProperties::read(send.properties);
-    if known.as_ref().is_none_or(|topic| topic.has_special_sends) || may_name_lmqs(core, &send, &parsed, call) {
+    if known.as_ref().is_none_or(|topic| topic.has_special_sends) || has_special_properties(core, &send, &parsed, call)
+    {
         return special::accept(broker, call, (&send, &parsed), known);
     }
     validation::time(core)?;
@@ -144,10 +145,11 @@ fn accept(broker: &Broker, call: &Call<'_, '_>, send: Send<'_>) -> Result<Reply,
     Ok(Reply::Turn(StagedResponse::Send(staged)))
 }
 
-/// With LMQs, the messages of a batch could name the queues of another topic's lite topics.
+/// Whether the properties need one of the steps in [`special`]. With LMQs, the messages of a batch could name the queues
+/// of another topic's lite topics.
 #[inline(always)]
-fn may_name_lmqs(core: &Core, send: &Send<'_>, parsed: &SendProperties<'_>, call: &Call<'_, '_>) -> bool {
-    parsed.is_directed || (send.is_batch && batch_may_name_lmqs(core, call, send.topic))
+fn has_special_properties(core: &Core, send: &Send<'_>, parsed: &SendProperties<'_>, call: &Call<'_, '_>) -> bool {
+    parsed.is_special || (send.is_batch && batch_may_name_lmqs(core, call, send.topic))
 }
 
 /// Reading all messages would slow down every batch. So without LMQs, only the first one is looked at until the topic has
@@ -187,7 +189,7 @@ struct Message<'a> {
 /// Chooses the delivery mode and stages the message, once its target and its properties are final.
 #[inline(always)]
 fn admit(broker: &Broker, call: &Call<'_, '_>, message: Message<'_>, target: &Target) -> Result<StagedSend, Failure> {
-    let Message { send, parsed, body } = message;
+    let Message { send, parsed, .. } = message;
     let mut mode = match send.is_batch {
         true => {
             validation::batch(send)?;
@@ -197,9 +199,6 @@ fn admit(broker: &Broker, call: &Call<'_, '_>, message: Message<'_>, target: &Ta
     };
     if parsed.wants_timer() && !target.is_dead && (mode == DeliveryMode::Half || sys_flag::is_queued(send.sys_flag)) {
         mode = delivery_time::delivery_mode(broker, call.turn, send.properties, mode)?;
-    }
-    if body.is_empty() {
-        return Err(validation::illegal(&broker.core));
     }
     stage(broker, call, message, Destination { target, mode })
 }

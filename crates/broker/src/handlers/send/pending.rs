@@ -18,9 +18,9 @@ use raptormq_store::Term;
 use tokio::task::spawn_local;
 use tokio::time::Instant;
 
-use super::response::{SendKind, is_usual, write_sent};
+use super::response::{SendKind, is_usual, reject_pending, write_sent};
+use crate::base::failure::Failure;
 use crate::base::limits::Permit;
-use crate::base::responses::reject_pending;
 use crate::broker::Broker;
 use crate::core::quorum::Quorum;
 use crate::core::replicas::{self, SyncRule};
@@ -122,7 +122,7 @@ impl PendingSend {
             (broker.core.persister.persisted(Table::Topics), broker.cluster.registrar.topics_registered());
         spawn_local(async move {
             if let Ok(Err(reason)) = persisted.await {
-                return self.responder.respond(ResponseCode::SYSTEM_ERROR, Some(&reason));
+                return reject_pending(&broker.core, self.responder, &Failure::system(reason));
             }
             registered.await;
             self.respond(&broker, &Deadlines::of(&broker.core)).await;
@@ -142,12 +142,12 @@ impl PendingSend {
             .await
             {
                 broker.stats.counters.count_unconfirmed(Unconfirmed::NoMajority);
-                return reject_pending(self.responder, &failure);
+                return reject_pending(core, self.responder, &failure);
             }
             // The wait also ends when a lagging slave is removed from the set.
             if let Err(failure) = replicas::check_sync_state_size(core, deadlines.sync_state_size_min) {
                 broker.stats.counters.count_unconfirmed(Unconfirmed::InSyncReplicasNotEnough);
-                return reject_pending(self.responder, &failure);
+                return reject_pending(core, self.responder, &failure);
             }
             // Under SYNC_FLUSH the quorum has it on disk.
             self.flush = Flush::Done;
@@ -157,7 +157,7 @@ impl PendingSend {
         let (flushed, replicated) = tokio::join!(flushed, replicated);
         // What slaves have acknowledged since may be another master's records.
         if self.slaves.is_some() && self.term.as_ref().is_some_and(|term| term.is_over()) {
-            return reject_pending(self.responder, &quorum::unconfirmed());
+            return reject_pending(core, self.responder, &quorum::unconfirmed());
         }
         // If both failed, RocketMQ reports the replication failure.
         let confirmed = replicated.and(flushed).inspect_err(|code| broker.stats.counters.count_response(*code));

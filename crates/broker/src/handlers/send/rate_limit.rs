@@ -1,11 +1,13 @@
 //! Applies the rate limits of a send's topic and user.
 
+use std::sync::Arc;
+
 use raptormq_protocol::message::batch;
 
 use super::Send;
+use super::response::reject_pending;
 use crate::access::sender::Sender;
 use crate::base::failure::Failure;
-use crate::base::responses::reject_pending;
 use crate::broker::Broker;
 use crate::cluster::escape::ESCAPED_FIELD;
 use crate::handlers::call::{Call, Reply};
@@ -18,16 +20,17 @@ pub(crate) fn check(broker: &Broker, call: &Call<'_, '_>, send: &Send<'_>) -> Op
         return None;
     }
     let (flow, body) = (&broker.consumers.flow, call.request.body);
-    let count = || if send.is_batch { batch::decode(body).take_while(Result::is_ok).count().max(1) } else { 1 };
+    let count = || if send.is_batch { batch::decode_bytes(body).take_while(Result::is_ok).count().max(1) } else { 1 };
     let rejection =
         flow.admit_send(call.incoming(), send.topic, || [count(), body.len() + send.properties.len()]).err()?;
     let Some((delay, reservation)) = flow.delay(&rejection).filter(|_| !call.request.is_oneway()) else {
         return Some(Err(rejection.failure));
     };
     let responder = call.responder();
+    let core = Arc::clone(&broker.core);
     tokio::task::spawn_local(async move {
         tokio::time::sleep(delay).await;
-        reject_pending(responder, &rejection.failure);
+        reject_pending(&core, responder, &rejection.failure);
         drop(reservation);
     });
     Some(Ok(Reply::Done))

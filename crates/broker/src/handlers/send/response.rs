@@ -9,13 +9,12 @@ use raptormq_protocol::command::{CommandWriter, ReadySent, SentIds};
 use raptormq_protocol::frame::Serialization;
 use raptormq_protocol::header::SendMessageResponseHeader;
 use raptormq_protocol::message::id::write_offset_ids;
-use raptormq_remoting::{Connection, Exchange, Output};
+use raptormq_remoting::{Connection, Exchange, Output, Responder};
 use raptormq_store::{PutResult, PutStatus, Slot, Staging};
 
 use super::idempotent::{self, WithdrawnSend};
 use super::pending::{Flush, PendingSend, PendingSends};
 use crate::base::failure::{self, Failure};
-use crate::base::responses;
 use crate::broker::Broker;
 use crate::core::replicas::{self, SyncRule};
 use crate::core::role::Admission;
@@ -85,7 +84,7 @@ pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: AppendedSend
         }
         broker.stats.counters.count_failed_append(&core.store, placed.status);
         let failure = if staged_response.kind == SendKind::Recall { recall::not_stored() } else { failure };
-        return reject(peer, out, staged_response.to, &failure);
+        return reject(core, peer, out, staged_response.to, &failure);
     }
     if staged_response.to.oneway {
         return;
@@ -171,12 +170,25 @@ pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: AppendedSend
     }
 }
 
-/// Rejects a send at the end of its turn.
+/// Rejects a send: to `out`, or else through a responder.
 #[cold]
-pub(super) fn reject(peer: &Connection, out: Option<&mut Output>, to: Exchange, failure: &Failure) {
+pub(crate) fn reject(core: &Core, peer: &Connection, out: Option<&mut Output>, to: Exchange, failure: &Failure) {
     match out {
-        Some(out) => responses::reject(out, to, failure),
-        None => responses::reject_pending(peer.responder(to), failure),
+        Some(out) => write_rejection(core, out, to, failure),
+        None => reject_pending(core, peer.responder(to), failure),
+    }
+}
+
+/// Rejects a send after its turn.
+#[cold]
+pub(super) fn reject_pending(core: &Core, responder: Responder, failure: &Failure) {
+    responder.write_response(|to, out| write_rejection(core, out, to, failure));
+}
+
+/// A rejection has the shared fields too, because the Erlang client ignores a response without fields.
+fn write_rejection(core: &Core, out: &mut Output, to: Exchange, failure: &Failure) {
+    if let Some(writer) = out.write_response(to, failure.code, Some(&failure.remark)) {
+        write_fields(core, writer);
     }
 }
 

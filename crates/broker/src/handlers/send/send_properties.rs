@@ -23,8 +23,8 @@ pub(super) struct SendProperties<'a> {
     pub(super) lite_topic: Option<&'a str>,
     /// The producer has listed LMQs for the message.
     pub(super) names_lmqs: bool,
-    /// The message has a lite topic or LMQs.
-    pub(super) is_directed: bool,
+    /// The message has a lite topic or LMQs, or has passed through the timer.
+    pub(super) is_special: bool,
     /// The properties that the store needs, including the keys.
     pub(super) facts: DispatchProperties<'a>,
     /// Some properties must be removed before the message is stored.
@@ -42,9 +42,9 @@ impl<'a> SendProperties<'a> {
                 name::TRAN_MSG => parsed.is_transactional = value.eq_ignore_ascii_case("true"),
                 name::DELAY => parsed.delay_level = value.parse().unwrap_or(0),
                 name::TIMER_DELAY_MS | name::TIMER_DELAY_SEC | name::TIMER_DELIVER_MS => parsed.is_timed = true,
-                name::TIMER_OUT_MS => parsed.was_timed = true,
-                name::LITE_TOPIC => (parsed.lite_topic, parsed.is_directed) = (Some(value), true),
-                name::INNER_MULTI_DISPATCH => (parsed.names_lmqs, parsed.is_directed) = (true, true),
+                name::TIMER_OUT_MS => (parsed.was_timed, parsed.is_special) = (true, true),
+                name::LITE_TOPIC => (parsed.lite_topic, parsed.is_special) = (Some(value), true),
+                name::INNER_MULTI_DISPATCH => (parsed.names_lmqs, parsed.is_special) = (true, true),
                 name::CLUSTER | name::MSG_REGION | name::TRACE_ON | name::POP_CK => parsed.needs_rewrite = true,
                 name::TRANSACTION_CHECK_TIMES | name::TRAN_PREPARED_QUEUE_OFFSET => parsed.needs_rewrite = true,
                 name if name.starts_with(name::TRANSIENT_PREFIX) => parsed.needs_rewrite = true,
@@ -54,7 +54,8 @@ impl<'a> SendProperties<'a> {
         parsed
     }
 
-    /// Whether the message goes to the timer. A delay level takes precedence, and a message is never timed twice.
+    /// Whether the message goes to the timer. A delay level takes precedence, and a message waits again only if it
+    /// is [rescheduled](super::delivery_time::rescheduled).
     pub(super) fn wants_timer(&self) -> bool {
         self.is_timed && !self.was_timed && self.delay_level <= 0
     }

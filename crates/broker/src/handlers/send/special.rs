@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use super::logical::LogicalSend;
 use super::send_properties::SendProperties;
-use super::{Message, Send, admit, compacted, idempotent, may_name_lmqs, rate_limit, typed, validation};
+use super::{
+    Message, Send, admit, compacted, delivery_time, has_special_properties, idempotent, rate_limit, typed, validation,
+};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::handlers::call::{Awaited, Call, Reply};
@@ -21,6 +23,11 @@ pub(super) fn accept(
     mut known: Option<Arc<Topic>>,
 ) -> Result<Reply, Failure> {
     let core = &*broker.core;
+    if parsed.was_timed
+        && let Some(properties) = &delivery_time::rescheduled(broker, send, parsed)
+    {
+        return accept(broker, call, (&Send { properties, ..*send }, &SendProperties::read(properties)), known);
+    }
 
     // 1. Convert a static topic's logical queue to a physical one.
     let (mut send, mut logical) = (send, None);
@@ -54,7 +61,7 @@ pub(super) fn accept(
     // 5. Direct the message to its lite topic, its LMQs or its priority level.
     let mut message = Message { send, parsed, body: call.request.body };
     let (mut text, directed, directed_send);
-    if target.topic.policy.kind != TopicKind::Ordinary || may_name_lmqs(core, send, parsed, call) {
+    if target.topic.policy.kind != TopicKind::Ordinary || has_special_properties(core, send, parsed, call) {
         text = call.turn.text.borrow_mut();
         directed = typed::direct(core, call.incoming(), message, &mut target, &mut text)?;
         directed_send = Send { properties: directed.properties, ..*send };
