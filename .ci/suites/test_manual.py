@@ -1,7 +1,12 @@
 """Follows the tutorial, and then the pages that use its cluster, with the commands as they are printed."""
 
+import re
+from pathlib import Path
+
 import pytest
 from runner import CACHE, ROOT
+from runner.job import Job
+from runner.kits import JAVA_CLIENTS, OLDER_JARS
 from runner.machine import until_delivered
 from runner.page import BLOCK, Shell
 
@@ -61,4 +66,22 @@ def test_tutorial(job):
 def test_tutorial_in_chinese(job):
     """The translated tutorial has the same commands."""
     assert BLOCK.findall(page("zh-CN/tutorial")) == BLOCK.findall(page("operating/tutorial"))
+    job.result.passed += 1
+
+
+def untranslated_parts(name: str) -> list[list[str]]:
+    """For each paragraph after the choice of language: its code, its numbers and the pages that it links to."""
+    parts = []
+    for paragraph in page(name).split("\n\n")[2:]:
+        links = [Path(target).name for target in re.findall(r"\]\(([^#)][^)]*)\)", paragraph)]
+        parts.append(sorted(links + re.findall(r"`[^`]+`|\d+(?:\.\d+)*", paragraph)))
+    return parts
+
+
+@pytest.mark.job(cores=0.1, minutes=0.1, level="gate", stage="lint")
+def test_migration_guide(job: Job) -> None:
+    """The migration guide names the tested releases, and its translation has the same commands, keys, numbers and links."""
+    assert f"| {', '.join(sorted(OLDER_JARS))} |" in page("operating/migrating")
+    assert f"| {', '.join(sorted(JAVA_CLIENTS))} |" in page("operating/migrating")
+    assert untranslated_parts("zh-CN/migrating") == untranslated_parts("operating/migrating")
     job.result.passed += 1
