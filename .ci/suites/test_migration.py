@@ -29,6 +29,8 @@ QUEUES = 2
 # More than the pulls in flight can return to a paused consumer.
 BACKLOG = 10
 FIRST_MARKER = "before"
+# What RocketMQ 4 logs.
+UNREADABLE_OP_MESSAGE = "GetLong error"
 
 
 # Maven does not lock its repository, so this waits for the other kits.
@@ -40,7 +42,7 @@ def test_older_kits(job: Job) -> None:
 
 
 @pytest.mark.interop
-@pytest.mark.job(cores=0.4, minutes=8, needs=["binary", "older_kits"])
+@pytest.mark.job(cores=0.5, minutes=8, needs=["binary", "older_kits"])
 @pytest.mark.parametrize("release", variants(**kits.OLDER_RELEASES))
 def test_migration(job: Job, release: str) -> None:
     """Two masters with slaves move to RaptorMQ and back under load. Consumers read from our slave while its master is down."""
@@ -130,6 +132,8 @@ class Migration:
         for broker in BROKERS:
             self.cluster.stop(broker)
             self.cluster.check_store(broker)
+        unreadable = [process.log.name for process in self.job.processes if UNREADABLE_OP_MESSAGE in process.output]
+        self.job.check(not unreadable, Failure(f"RocketMQ could not read which transactions had ended: see {unreadable}"))
 
     def _drain_and_stop(self, master: Server) -> None:
         with self.load.flag("undecided"):

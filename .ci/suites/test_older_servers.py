@@ -50,7 +50,8 @@ def test_older_servers(job: Job, release: str) -> None:
         for role in ["namesrv", "broker"]:
             cluster.java(role, "broker-a", PORT_A, OLDER_JARS[release])
         cluster.registered(BROKER_A)
-        parts = {"mqadmin": check_mqadmin, "console": check_console, "definitions": check_definitions, "client": check_client}
+        # Definitions come first, because RocketMQ creates a deleted group again when its last long poll expires.
+        parts = {"definitions": check_definitions, "mqadmin": check_mqadmin, "console": check_console, "client": check_client}
         for part in job.cases or parts:
             parts[part](cluster, release)
 
@@ -131,7 +132,8 @@ def check_console(cluster: Cluster, _release: str) -> None:
     until_delivered("the consumer has the message", lambda: "hello" in consumer.output)
     shows("topics", "Payments")
     shows("groups", "audit")
-    shows("clients", "audit")
+    # The page also reports that older brokers cannot list their producers.
+    until("the consumer is listed", lambda: "audit" in request(job, "clients", {})[1], interval_s=1)
     returns("overview", BROKER_A)
     returns("topic?topic=Payments", "audit")
     returns("group?group=audit", '"retryMaxTimes":3')

@@ -123,7 +123,7 @@ public class Migrating implements TransactionListener {
         return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
     }
 
-    /** Some bodies are long enough to be compressed. Those of transactions are not, because RocketMQ 4.3's checks corrupt them. */
+    /** Some bodies are long enough to be compressed. Those of transactions are not, because 4.3 and 4.4 corrupt them in a check. */
     private static byte[] body(String key) {
         boolean isLong = key.hashCode() % 8 == 0 && !TRANSACTIONAL.contains(key.split("-")[0]);
         byte[] body = new byte[isLong ? 5000 : 500];
