@@ -1,5 +1,6 @@
 //! Commands against a broker that behaves like RocketMQ 4.4.0. The jobs in `test_older_servers.py` use the real one.
 
+use raptormq_client::Client;
 use raptormq_protocol::code::{RequestCode as Code, ResponseCode};
 use raptormq_protocol::command::{Command, Language, Version};
 use raptormq_remoting::{Connection, Listen, Outcome, Output, Response, Server, ServerOptions, Service};
@@ -39,6 +40,11 @@ impl Service for OldBroker {
             | Code::UPDATE_CONSUMER_OFFSET
             | Code::GET_CONSUMER_CONNECTION_LIST
             | Code::INVOKE_BROKER_TO_RESET_OFFSET => "{}",
+            // The response of a current consumer.
+            Code::GET_CONSUMER_RUNNING_INFO => {
+                out.respond_with(request, &Response::new(ResponseCode::SUCCESS).body("{}"));
+                return Outcome::Done;
+            }
             _ => return Outcome::Done,
         };
         let response = Response::new(ResponseCode::SUCCESS).body(body);
@@ -77,4 +83,14 @@ async fn a_reset_of_one_queue_does_not_rewind_the_others() {
     let error = rejected(&cluster, &line).await;
     assert!(error.contains("cannot reset one queue"), "{error}");
     assert_eq!(broker.language_of(Code::INVOKE_BROKER_TO_RESET_OFFSET), None);
+}
+
+#[tokio::test]
+async fn a_relayed_response_does_not_count_for_the_brokers_version() {
+    let cluster = Cluster::start().await.unwrap();
+    let server = OldBroker::default().start();
+    let address = server.local_addrs()[0].to_string();
+    let admin = Client::connect(cluster.namesrv_addr()).await.unwrap().admin();
+    admin.running_info(&address, "readers", "one", false).await.unwrap();
+    assert!(admin.group_state(&address, "readers").await.unwrap().is_none());
 }

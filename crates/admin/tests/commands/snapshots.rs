@@ -347,7 +347,7 @@ const MASKS: &[(&str, &str)] = &[
     (r"rt=\d+ms", "rt=1ms"),
     (r"(?m)(true {17,})\d+$", "${1}1"),
     (r"(?m)(Avg RT: )\d+\.\d\d", "${1}0.42"),
-    (r"(?m)^(DefaultCluster +broker-a +)\d\.\d\d( +2)", "${1}0.42$2"),
+    (r"(?m)^(DefaultCluster +broker-a +)\d+\.\d\d +2\b", "${1}0.42      2"),
     (r"\b\d+ms +(success)", "1ms        $1"),
     (r"(?m)^(Orders .* )\d\.\d\d( +0\.00 +)\d( +0)$", "${1}0.20${2}5$3"),
     (r"(Consume TPS: )\d+\.\d\d", "${1}0.00"),

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_protocol::body::MessageQueue;
-use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::message::id::UniqueIdGenerator;
 use raptormq_protocol::route::TopicRouteData;
@@ -376,7 +376,13 @@ impl Shared {
             Box::pin(self.look_up_receivers()).await;
         }
         let began = Instant::now();
-        let response = self.remoting.call(address, request, timeout).await;
+        let response = match request.code {
+            // RocketMQ relays the consumer's response, whose version `call` would record as the broker's.
+            RequestCode::GET_CONSUMER_RUNNING_INFO | RequestCode::CONSUME_MESSAGE_DIRECTLY => {
+                Box::pin(async { self.remoting.begin(address, &request, timeout).await?.await }).await
+            }
+            _ => self.remoting.call(address, request, timeout).await,
+        };
         if response.is_ok() {
             let is_back = self.hung.lock().remove(address);
             if is_back {
