@@ -13,16 +13,23 @@ use super::{AclInfo, Admin};
 use crate::error::{Error, Result};
 
 impl Admin {
+    /// The entries of a namespace at a name server; none if it does not exist.
+    pub(crate) async fn kv_table(&self, namespace: &str) -> crate::Result<KVTable> {
+        let header = GetKVListByNamespaceRequestHeader { namespace };
+        let request = Request::new(RequestCode::GET_KVLIST_BY_NAMESPACE).header(&header);
+        match self.fetch_from_name_server(request, "a list of keys").await {
+            Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => Ok(KVTable::default()),
+            table => table,
+        }
+    }
+
     /// The name of each broker with users that a change misses, and a warning about it. `is_missed` gets the cluster and
     /// the name of each one that the name server remembers, whether it is running or not. A name server that does not
     /// answer gets a warning itself.
     #[doc(hidden)]
     pub async fn check_missed_brokers(&self, is_missed: impl Fn(&str, &str) -> bool) -> Vec<(String, String)> {
-        let header = GetKVListByNamespaceRequestHeader { namespace: AUTHENTICATING_BROKERS };
-        let request = Request::new(RequestCode::GET_KVLIST_BY_NAMESPACE).header(&header);
-        let known: KVTable = match self.fetch_from_name_server(request, "a list of brokers").await {
+        let known = match self.kv_table(AUTHENTICATING_BROKERS).await {
             Ok(known) => known,
-            Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => return Vec::new(),
             Err(error) => {
                 let warning = format!("cannot tell whether a broker with users is down: {error}; repeat the change");
                 return vec![("name server".to_owned(), warning)];

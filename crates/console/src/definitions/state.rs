@@ -7,11 +7,12 @@ use raptormq_client::{Admin, Error, ResponseCode};
 use raptormq_protocol::body::{MessageRequestMode, SubscriptionGroupConfig, TopicConfig};
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::command::Version;
-use raptormq_protocol::unstable::releases;
+use raptormq_protocol::unstable::releases::{self, Feature};
 use raptormq_protocol::{names, release};
 
 use super::fields::{self, COLD_BYTES};
 use super::item::{Key, Kind, Settings};
+use super::plan::ORDER_NAMESPACE;
 use crate::cluster::{Cluster, Server, concurrently, limits};
 use crate::failure::{Failure, Result};
 
@@ -102,6 +103,11 @@ impl Member {
         self.system_topics = admin.system_topics(address).await?.into_iter().collect_tree();
         let all = admin.all_topics_with_mappings(address).await?;
         self.topics = all.topic_config_table.into_iter().filter(|(name, _)| !self.is_internal_topic(name)).collect();
+        // A broker without attributes ignores `order` too. It takes that from the name server at its next registration.
+        if self.rocketmq_version.is_some_and(|version| !Feature::TopicAttributes.is_in(version)) {
+            let ordered = raptormq_client::unstable::kv_table(admin, ORDER_NAMESPACE).await?.table;
+            self.topics.iter_mut().for_each(|(name, topic)| topic.order = ordered.contains_key(name));
+        }
         for (name, topic) in &self.topics {
             let is_static = all.topic_queue_mapping_detail_map.contains_key(name);
             self.items.insert(Key::new(Kind::Topic, name), fields::of_topic(topic, is_static));
