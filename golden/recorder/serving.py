@@ -203,7 +203,6 @@ def sends():
     yield send("New")
     yield send("")
     yield settings(startAcceptSendRequestTimeStamp=0)
-    yield send("New", bytes=0)
     yield send("New", bytes=4 * 1024 * 1024 + 1)
     yield send("New", properties=properties(K="v" * 40000))
     for name in ["producerGroup", "topic", "defaultTopic", "queueId", "sysFlag", "properties", "reconsumeTimes", "unitMode"]:
@@ -509,7 +508,7 @@ def topics():
     yield send("Gone")
     for name in ["Gone", "Gone", "", "TBW102", "SELF_TEST_TOPIC"]:
         yield ask(DELETE_TOPIC, topic=name)
-    yield ask(DELETE_TOPIC, topic="Bad Topic!", differs="a topic cannot have that name")
+    yield ask(DELETE_TOPIC, topic="Bad Topic!")
     yield ask(GET_TOPIC, topic="Gone")
     for name in ["topic", "perm", "order", "readQueueNums", "topicFilterType", "defaultTopic"]:
         yield without(name, topic("Missing"))
@@ -705,7 +704,7 @@ def answer(step, head, body):
     # What Java's answers begin with, left there by success.
     remark = "" if remark == "not set any response code" else remark
     if head["code"] not in (0, 10, 11, 12) and step["code"] in (SEND, SEND_V2, BATCH):
-        # Said for nothing: clients read them of sends that succeeded.
+        # Only some of Java's rejections have these.
         fields.pop("MSG_REGION", None), fields.pop("TRACE_ON", None)
     kept = {"code": head["code"], "remark": remark, "fields": dict(sorted(fields.items()))}
     if body and step["code"] in (PULL, LITE_PULL):

@@ -194,7 +194,7 @@ impl Core {
                 return Ok((grown, false));
             }
         }
-        names::check_topic(name)?;
+        self.groups.check_topic_name(name)?;
         let topic = self.topics.create_for_group(name, queues, sys_flag, self.now_ms());
         let topic = topic.ok_or_else(|| Failure::system(format!("topic[{name}] not exist")))?;
         self.topics_changed();

@@ -9,16 +9,21 @@ use raptormq_store::{Queue, Staging};
 use super::Deferred;
 use crate::consume::long_polling;
 use crate::core::Core;
-use crate::metadata::names::RETRY_PREFIX;
+use crate::metadata::names::{RETRY_PREFIX, is_group_topic};
 
-/// The queue for a message that was accepted for `queue_id` earlier. If that queue is no longer readable or writable,
-/// one that producers and consumers still use is chosen: no lag has shown the operator that the message was waiting.
+/// The queue for a message that was accepted for `queue_id` earlier. If that queue is no longer writable, one that
+/// producers and consumers still use is chosen: no lag has shown the operator that the message was waiting. In a topic
+/// without queues, the message stays in its own until they are added again.
 ///
 /// `None` if the topic [was deleted](is_deleted), or the store cannot create the queue.
 pub(crate) fn destination(core: &Core, topic: &str, queue_id: i32) -> Option<Arc<Queue>> {
     let Some(known) = core.topics.get(topic) else {
         return if is_deleted(core, topic) { None } else { core.queue_for_redelivery(topic, queue_id) };
     };
+    // A queue that is written but not read yet keeps its messages, as it does those of producers.
+    if queue_id < known.config.write_queue_nums && !is_group_topic(topic) {
+        return core.queue_for_redelivery(topic, queue_id);
+    }
     let counts = [known.config.read_queue_nums, known.config.write_queue_nums];
     let queue_id = match counts.into_iter().filter(|count| *count > 0).min() {
         // The broker reads every queue of its own topics, and a pop checkpoint must stay in the same queue as its acks.

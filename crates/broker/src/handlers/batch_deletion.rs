@@ -21,7 +21,7 @@ const NAMES_MAX: usize = 100_000;
 pub(crate) fn topics(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let DeleteTopicListRequestBody { topic_list } = json::from_slice(call.request.body).map_err(Failure::body)?;
     check_count(&topic_list, "topic")?;
-    topic_list.iter().try_for_each(|name| topic::check_own(&broker.core, name))?;
+    topic_list.iter().try_for_each(|name| topic::check_deletable(&broker.core, name))?;
     delete_each(broker, call, topic_list, Table::Topics, topic::delete_one)
 }
 

@@ -144,7 +144,7 @@ fn consume(
 /// an ordered topic.
 fn create_retry_topic(core: &Core, group: &SubscriptionGroupConfig, member: &ConsumerData, with_subscriptions: bool) {
     let name = names::retry_topic(&group.group_name);
-    if group.retry_queue_nums <= 0 || names::check_topic(&name).is_err() {
+    if group.retry_queue_nums <= 0 || core.groups.check_topic_name(&name).is_err() {
         return;
     }
     let sys_flag = if member.unit_mode { UNIT_SUB } else { 0 };
@@ -198,6 +198,9 @@ pub(crate) fn consumer_list(
 
 /// CHECK_CLIENT_CONFIG (46).
 pub(crate) fn check_config(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+    if call.request.body.is_empty() {
+        return Ok(call.success());
+    }
     let body: CheckClientRequestBody = json::from_slice(call.request.body).map_err(Failure::body)?;
     if let Some(subscription) = &body.subscription_data {
         filter::check_subscription(&broker.core, subscription)?;

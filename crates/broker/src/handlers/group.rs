@@ -23,6 +23,9 @@ use crate::stats::events::Timing;
 use crate::tables;
 use crate::tables::changes::{self, Extent};
 
+/// The name of `cleanOffset` in RocketMQ 4.9.
+const OLD_CLEAN_OFFSET_FIELD: &str = "removeOffset";
+
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP (200).
 pub(crate) fn create(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let timing = broker.stats.events.creating_group();
@@ -32,8 +35,10 @@ pub(crate) fn create(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
 
 /// Validates `config` and merges its attribute changes with the existing group's attributes.
 fn validated(core: &Core, mut config: SubscriptionGroupConfig) -> Result<SubscriptionGroupConfig, Failure> {
-    names::check_group(&config.group_name)?;
     let known = core.groups.stored(&config.group_name);
+    if known.is_none() {
+        names::check_group(&config.group_name)?;
+    }
     let current = known.as_ref().map(|group| &group.attributes);
     config.attributes = attributes::alter(attributes::OF_GROUPS, current, &config.attributes)?;
     Ok(config)
@@ -97,7 +102,9 @@ pub(crate) fn delete(
     header: DeleteSubscriptionGroupRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     let core = &*broker.core;
-    if delete_one(broker, header.group_name, header.clean_offset, call.peer.peer_addr())? {
+    let old_flag = call.request.fields.get(OLD_CLEAN_OFFSET_FIELD);
+    let with_offsets = header.clean_offset || old_flag.is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    if delete_one(broker, header.group_name, with_offsets, call.peer.peer_addr())? {
         // Tables are written in the order of their list, so the topics are on disk once the groups are.
         return Ok(call.success_when_persisted_and(
             core,

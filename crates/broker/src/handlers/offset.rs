@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::command::Version;
 use raptormq_protocol::header::{
     GetEarliestMsgStoretimeRequestHeader, GetEarliestMsgStoretimeResponseHeader, GetMaxOffsetRequestHeader,
     GetMinOffsetRequestHeader, OffsetResponseHeader, QueryConsumerOffsetRequestHeader, SearchOffsetRequestHeader,
@@ -102,7 +103,10 @@ pub(crate) fn update_consumer_offset(
     call: &mut Call<'_, '_>,
     header: UpdateConsumerOffsetRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
-    if broker.core.groups.get(header.consumer_group).is_none() {
+    // RocketMQ 4 stores the offsets of any group. Later tools, and slaves, rely on the rejection.
+    let is_old_client = call.request.version < Version::V5_0_0;
+    let is_created = || is_old_client && broker.core.group_or_create(header.consumer_group).is_some();
+    if broker.core.groups.get(header.consumer_group).is_none() && !is_created() {
         let remark = format!("Group {} not exist!", header.consumer_group);
         return Err(Failure::new(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST, remark));
     }

@@ -263,8 +263,12 @@ fn through_clients(
         Failure::new(ResponseCode::TOPIC_NOT_EXIST, remark)
     })?;
     let mut offset_table = BTreeMap::new();
-    for (queue_id, wanted) in all_by_time(core, name, topic.config.write_queue_nums, header.timestamp)? {
+    for (queue_id, wanted) in all_by_time(core, name, topic.queue_count(), header.timestamp)? {
         let consumed = core.offsets.get(group, name, queue_id);
+        // A queue that is being drained is reset only if the group reads it.
+        if consumed.is_none() && queue_id >= topic.config.write_queue_nums {
+            continue;
+        }
         let consumed = consumed.ok_or_else(|| Failure::system(format!("THe consumer group <{group}> not exist")))?;
         let queue = names::message_queue(name, &core.settings().broker.broker_name, queue_id);
         offset_table.insert(queue, if header.is_force { wanted } else { wanted.min(consumed) });

@@ -54,11 +54,28 @@ pub(crate) fn create(
         .map_err(|failure| check_own(core, header.topic).err().unwrap_or(failure))?;
     core.topics.exclusively(|| {
         let config = validated(core, config, &changes)?;
+        require_counts(call, &config)?;
         if call.request.language == Language::JAVA {
             reject_default_counts(core, &config)?;
         }
         Ok(put_all(broker, call, vec![(config, sets_reserve_time(&changes))], timing))
     })
+}
+
+/// A missing or invalid count is decoded as 0, which would take the topic's queues out of its route.
+fn require_counts(call: &Call<'_, '_>, config: &TopicConfig) -> Result<(), Failure> {
+    for (count, field) in counts(config) {
+        let is_given = call.request.fields.get(field).is_some_and(|text| text.parse::<i32>().is_ok());
+        if count == 0 && !is_given {
+            return Err(Failure::invalid(format!("{field} is missing or not a number; expected 0 to {QUEUES_MAX}")));
+        }
+    }
+    Ok(())
+}
+
+/// The queue counts, with the names of their fields.
+fn counts(config: &TopicConfig) -> [(i32, &'static str); 2] {
+    [(config.read_queue_nums, "readQueueNums"), (config.write_queue_nums, "writeQueueNums")]
 }
 
 /// Keeps an update that was meant for something else from moving the keys of a compacted topic, or hiding its queues.
@@ -125,9 +142,9 @@ fn validated(core: &Core, config: TopicConfig, changes: &Changes) -> Result<Topi
         }
         return with_attributes(core, config, changes, true);
     }
-    for (number, what) in [(config.read_queue_nums, "readQueueNums"), (config.write_queue_nums, "writeQueueNums")] {
-        if !(1..=QUEUES_MAX).contains(&number) {
-            return Err(Failure::invalid(format!("{what} is {number}; expected 1 to {QUEUES_MAX}")));
+    for (number, what) in counts(&config) {
+        if !(0..=QUEUES_MAX).contains(&number) {
+            return Err(Failure::invalid(format!("{what} is {number}; expected 0 to {QUEUES_MAX}")));
         }
     }
     with_attributes(core, config, changes, false)
@@ -199,7 +216,21 @@ fn put_all(broker: &Broker, call: &mut Call<'_, '_>, configs: Vec<(TopicConfig, 
 
 /// Rejects invalid names and system topics.
 pub(super) fn check_own(core: &Core, name: &str) -> Result<(), Failure> {
-    names::check_topic(name)?;
+    core.groups.check_topic_name(name)?;
+    reject_system_topic(core, name)
+}
+
+/// Like [`check_own`], but a topic may exist under an invalid name, such as the retry topic `%RETRY%group+topic`.
+pub(super) fn check_deletable(core: &Core, name: &str) -> Result<(), Failure> {
+    let may_exist = names::is_storable(name) && !name.trim().is_empty();
+    // The name of an LMQ could be that of a lite topic, which is deleted with its parent.
+    if !may_exist || names::is_lmq(name) {
+        names::check_topic(name)?;
+    }
+    reject_system_topic(core, name)
+}
+
+fn reject_system_topic(core: &Core, name: &str) -> Result<(), Failure> {
     let is_checked = core.settings().broker.validate_system_topic_when_update_topic || name == names::METADATA_TOPIC;
     if is_checked && core.topics.system.contains(name) {
         return Err(Failure::invalid(format!("The topic[{name}] is conflict with system topic.")));
@@ -214,7 +245,7 @@ pub(crate) fn delete(
     header: DeleteTopicRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     let core = &*broker.core;
-    check_own(core, header.topic)?;
+    check_deletable(core, header.topic)?;
     delete_one(broker, header.topic, call.peer.peer_addr())?;
     Ok(call.success_when_persisted_and(
         core,
@@ -224,6 +255,10 @@ pub(crate) fn delete(
 }
 
 pub(super) fn delete_one(broker: &Broker, name: &str, by: SocketAddr) -> Result<(), Failure> {
+    // The record of a deletion would bring an invalid name into the tables.
+    if names::check_topic(name).is_err() && broker.core.topics.get(name).is_none() {
+        return Ok(());
+    }
     tracing::info!(topic = name, %by, "deleting topic");
     tables::delete_topic(broker.cluster.tables(), name).map_err(offset::disk_failure)
 }

@@ -106,7 +106,15 @@ impl Groups {
 
     /// Checks that a group of this name exists or could be created.
     pub(crate) fn check_name(&self, name: &str) -> Result<(), Failure> {
-        if self.is_implicit(name) { Ok(()) } else { names::check_group(name) }
+        if self.get(name).is_some() { Ok(()) } else { names::check_group(name) }
+    }
+
+    /// Checks the name of a topic. A group in the table gets its retry and dead-letter topics even if it could not be
+    /// created here under its name.
+    pub(crate) fn check_topic_name(&self, topic: &str) -> Result<(), Failure> {
+        let group = names::group_of_retry_topic(topic).or_else(|| topic.strip_prefix(names::DEAD_LETTER_PREFIX));
+        let has_group = group.is_some_and(|group| self.stored(group).is_some());
+        if has_group && names::is_storable(topic) { Ok(()) } else { names::check_topic(topic) }
     }
 
     /// Returns the group and whether it is new. A missing group is created if its name is valid, and automatic creation

@@ -40,7 +40,8 @@ pub(crate) fn is_system_group(group: &str) -> bool {
 
 /// Checks the name of a topic.
 pub(crate) fn check_topic(topic: &str) -> Result<(), Failure> {
-    check(topic, "topic", topic_bytes_max(topic))
+    let is_legal = has_legal_characters(topic) || (is_group_topic(topic) && is_legal_for_group(topic));
+    check(topic, "topic", is_legal, topic_bytes_max(topic))
 }
 
 /// Checks the name of a topic that a client sends to.
@@ -54,14 +55,26 @@ pub(crate) fn check_topic_to_send(topic: &str) -> Result<(), Failure> {
 
 /// Checks the name of a group.
 pub(crate) fn check_group(group: &str) -> Result<(), Failure> {
-    check(group, "group", GROUP_BYTES_MAX)
+    check(group, "group", is_legal_for_group(group), GROUP_BYTES_MAX)
 }
 
-fn check(name: &str, what: &'static str, bytes_max: usize) -> Result<(), Failure> {
+/// RocketMQ 4 leaves the check of group names to clients, and some have none. Most other punctuation separates names in
+/// keys, policies or paths, but a dot between two words is safe.
+fn is_legal_for_group(name: &str) -> bool {
+    name.split('.').all(|word| !word.is_empty() && has_legal_characters(word))
+}
+
+/// Whether a topic can have a directory. A table from RocketMQ may have such names that [`check_topic`] rejects.
+pub(crate) fn is_storable(topic: &str) -> bool {
+    let is_path = topic.starts_with('.') || topic.contains(['/', '\\', '\0']);
+    !is_path && (1..=GROUP_TOPIC_BYTES_MAX).contains(&topic.len())
+}
+
+fn check(name: &str, what: &'static str, is_legal: bool, bytes_max: usize) -> Result<(), Failure> {
     if name.trim().is_empty() {
         return Err(Failure::invalid(format!("The specified {what} is blank.")));
     }
-    if !has_legal_characters(name) {
+    if !is_legal {
         let remark = format!("The specified {what} contains illegal characters, allowing only {LEGAL_PATTERN}");
         return Err(Failure::invalid(remark));
     }

@@ -40,7 +40,7 @@ pub(super) fn queues(pops: &PopTerm, group: &str, origin: &str) -> Vec<Arc<Queue
         let Some(topic) = topic_with_queue(pops, group, &name, last.map_or(0, |queue| queue.queue_id)) else {
             continue;
         };
-        let ids = 0..topic.readable_count().max(1) as i32;
+        let ids = 0..topic.readable_count() as i32;
         queues.extend(ids.filter_map(|id| topic.queue(&core.store, id).cloned()));
     }
     queues
@@ -50,7 +50,7 @@ pub(super) fn queues(pops: &PopTerm, group: &str, origin: &str) -> Vec<Arc<Queue
 fn topic_with_queue(pops: &PopTerm, group: &str, name: &str, queue_id: i32) -> Option<Arc<Topic>> {
     let core = &*pops.core;
     let known = core.topics.get(name);
-    let known_count = known.as_ref().map_or(0, |topic| topic.config.read_queue_nums.max(1));
+    let known_count = known.as_ref().map_or(0, |topic| topic.config.read_queue_nums.max(0));
     if queue_id < known_count {
         return known;
     }

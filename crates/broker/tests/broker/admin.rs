@@ -258,6 +258,21 @@ async fn offsets_are_reset_through_clients_without_server_side_reset() {
     let back = ResetOffsetRequestHeader { is_force: false, ..reset("g", "T", -1) };
     let response = peer.get(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, &back).await;
     assert_eq!(body::<ResetOffsetBody>(&response).offset_table[&queue("T", 0)], 2, "not forward without force");
+
+    let drain = Request::new(RequestCode::UPDATE_AND_CREATE_TOPIC).field("topic", "T").field("perm", "6");
+    peer.ok(drain.field("readQueueNums", "4").field("writeQueueNums", "0")).await;
+    let response = peer.get(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, &reset("g", "T", -1)).await;
+    assert_eq!(body::<ResetOffsetBody>(&response).offset_table.len(), 4, "without write queues");
+}
+
+#[tokio::test]
+async fn the_tools_of_rocketmq_4_9_delete_a_group_with_its_offsets() {
+    let rig = Rig::new();
+    let peer = rig_with_messages(&rig).await;
+    assert_eq!(peer.consumer_offset("g", "T", 0).await, Some(2));
+    let delete = Request::new(RequestCode::DELETE_SUBSCRIPTIONGROUP).field("groupName", "g");
+    peer.ok(delete.field("removeOffset", "true")).await;
+    assert_eq!(peer.consumer_offset("g", "T", 0).await, None);
 }
 
 #[tokio::test]

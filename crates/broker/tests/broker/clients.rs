@@ -309,7 +309,9 @@ async fn malformed_requests_get_errors_and_affect_nobody_else() {
         let nested = "[".repeat(10_000);
         for body in ["", "{", "[1,2]", "\u{0}\u{1}", nested.as_str()] {
             let response = peer.call(Request::new(code).body(body.to_owned())).await;
-            assert_eq!(response.code, ResponseCode::SYSTEM_ERROR, "{code} {body:.10}");
+            let has_nothing_to_check = code == RequestCode::CHECK_CLIENT_CONFIG && body.is_empty();
+            let expected = if has_nothing_to_check { ResponseCode::SUCCESS } else { ResponseCode::SYSTEM_ERROR };
+            assert_eq!(response.code, expected, "{code} {body:.10}");
         }
     }
     let unknown = peer.call(Request::new(RequestCode(7777))).await;

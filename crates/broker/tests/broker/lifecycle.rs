@@ -122,7 +122,7 @@ async fn invalid_topics_are_rejected() {
             29,
             "The topic[TBW102] is conflict with system topic.",
         ),
-        (CreateTopicRequestHeader { write_queue_nums: 0, ..base.clone() }, 29, "writeQueueNums is 0"),
+        (CreateTopicRequestHeader { write_queue_nums: -1, ..base.clone() }, 29, "writeQueueNums is -1"),
         (CreateTopicRequestHeader { read_queue_nums: i32::MAX, ..base.clone() }, 29, "readQueueNums is 2147483647"),
         (CreateTopicRequestHeader { attributes: Some("+a=b"), ..base.clone() }, 1, "unsupported key: a"),
         (

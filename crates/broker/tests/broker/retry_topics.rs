@@ -54,3 +54,27 @@ async fn the_retry_topic_grows_with_the_retry_queues_of_its_group() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn groups_with_names_that_only_rocketmq_4_allows_keep_working() {
+    let mut rig = Rig::new();
+    rig.stop().await;
+    let table = r#"{"subscriptionGroupTable":{"app:订单":{"groupName":"app:订单"}}}"#;
+    std::fs::write(rig.store_path("config/subscriptionGroup.json"), table).unwrap();
+    rig.start();
+    let peer = rig.peer();
+    peer.try_send("T", "x").await;
+    for group in ["app.orders", "app:订单"] {
+        peer.heartbeat("c1", &[(group, &[("T", "*")])]).await;
+        assert_eq!(bodies(&peer.try_pull(Pull { group, flags: 0, ..Pull::new("T", 0) }).await), ["x"], "{group}");
+        let update = Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP);
+        peer.ok(update.body(format!("{{groupName:'{group}',retryMaxTimes:3}}"))).await;
+        for (prefix, level) in [("%RETRY%", 1), ("%DLQ%", -1)] {
+            let topic = &format!("{prefix}{group}");
+            assert_eq!(send_back(&peer, group, level).await, ResponseCode::SUCCESS);
+            until(topic, async || bodies(&peer.try_pull(Pull::new(topic, 0)).await) == ["x"]).await;
+            peer.ok(Request::new(RequestCode::DELETE_TOPIC_IN_BROKER).field("topic", topic)).await;
+            assert_eq!(peer.try_pull(Pull::new(topic, 0)).await.code, ResponseCode::TOPIC_NOT_EXIST);
+        }
+    }
+}

@@ -54,6 +54,8 @@ async fn each_bad_message_gets_its_code_and_nothing_is_stored() {
     let fixture = Fixture::start().await;
     fixture.topic("Normal", "NORMAL", Queues { read: 1, write: 1, perm: 6 }).await;
     fixture.topic("ReadOnly", "NORMAL", Queues { read: 1, write: 1, perm: 4 }).await;
+    fixture.topic("Drained", "NORMAL", Queues { read: 1, write: 0, perm: 6 }).await;
+    fixture.topic("Closed", "NORMAL", Queues { read: 0, write: 0, perm: 6 }).await;
     let client = fixture.client("producer");
     for (bad, expected, text) in [
         (plain(" ", "id"), 40002, "topic is blank"),
@@ -97,6 +99,8 @@ async fn each_bad_message_gets_its_code_and_nothing_is_stored() {
         (pb::Message { topic: pb::resource("Normal"), ..half(|_| ()) }, 40014, "actual type is TRANSACTION"),
         (plain("Missing", "id"), 40402, "Missing"),
         (plain("ReadOnly", "id"), 40300, "no writable queue"),
+        (plain("Drained", "id"), 40300, "no writable queue"),
+        (plain("Closed", "id"), 40300, "no writable queue"),
     ] {
         let response = client.send([plain(pb::name(&bad.topic), "good"), bad]).await;
         let status = response.status.unwrap();

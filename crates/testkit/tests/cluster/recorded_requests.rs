@@ -232,6 +232,13 @@ pub(super) fn recorded_form(code: i64, head: &Value, body: &[u8]) -> Value {
         let is_id = key == "msgId" || value.as_str().is_some_and(|value| value.len() >= 32);
         fields.insert(key, if is_id { json!("ID") } else { value.clone() });
     }
+    // The recordings omit these, because only some of RocketMQ's rejections have them. All of ours must.
+    let is_rejected_send = matches!(code, 10 | 310 | 320) && !matches!(head["code"].as_i64(), Some(0 | 10..=12));
+    if is_rejected_send {
+        for name in ["MSG_REGION", "TRACE_ON"] {
+            assert!(fields.remove(&name.to_owned()).is_some(), "{head}");
+        }
+    }
     let remark = head["remark"].as_str().unwrap_or_default();
     let remark = match remark.split_once("127.0.0.1:") {
         Some((before, after)) => format!("{before}ADDRESS{}", after.trim_start_matches(|c: char| c.is_ascii_digit())),

@@ -25,7 +25,7 @@ fn next_millisecond() {
 async fn replay(part: &Value, steps: &[Value], comparison: &mut Comparison) {
     let settings = part["set"].as_object().unwrap().iter();
     // As in the recorder.
-    let builder = Cluster::builder().set("timerWheelEnable", "false");
+    let builder = Cluster::builder().set("timerWheelEnable", "false").set("slaveReadEnable", "false");
     let builder = settings.fold(builder, |builder, (key, value)| builder.set(key, value.as_str().unwrap()));
     let cluster = builder.start().await.unwrap();
     let mut clients: Vec<_> = (0..CLIENTS).map(|_| Client::new(cluster.broker_addr())).collect();

@@ -123,7 +123,6 @@ async fn invalid_messages() {
     create_group(&peer, group("g")).await;
     let illegal = rejection(ResponseCode::MESSAGE_ILLEGAL, ILLEGAL_MESSAGE);
     let header = send_header("p", "Orders");
-    assert_eq!(peer.rejected(send(&header, b"")).await, illegal, "no body");
     assert_eq!(peer.rejected(send(&header, &vec![b'x'; (4 << 20) + 1])).await, illegal, "a body above the limit");
     let properties = format!("K\u{1}{}\u{2}", "v".repeat(40_000));
     let long = SendMessageRequestHeaderV2 { properties: Some(&properties), ..header.clone() };

@@ -130,7 +130,7 @@ async fn a_slave_copies_topics_groups_and_offsets_and_rejects_sends() {
     let rejection = peer.rejected(Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body("two")).await;
     let words = "[REJECTREQUEST]system busy, start flow control for a while".to_owned();
     assert_eq!(rejection, (ResponseCode::SYSTEM_BUSY, words));
-    let silent = cluster.slave(4, &[]).await.unwrap();
+    let silent = cluster.slave(4, &[("slaveReadEnable", "false")]).await.unwrap();
     let pulled = Peer::new(silent.addr()).pull("Orders", 2, 0).await;
     assert_eq!(pulled.code, ResponseCode::SYSTEM_BUSY);
     assert!(pulled.remark.unwrap().contains("a slave with slaveReadEnable=false"));

@@ -173,7 +173,10 @@ pub(super) fn group_filter(
 }
 
 fn is_by_tags(expression_type: &str) -> bool {
-    expression_type.is_empty() || expression_type == EXPRESSION_TAG
+    // The exact comparison is cheaper, and nearly always decides.
+    expression_type.is_empty()
+        || expression_type == EXPRESSION_TAG
+        || expression_type.eq_ignore_ascii_case(EXPRESSION_TAG)
 }
 
 /// Rejects filters other than by tags, unless `enablePropertyFilter` is set.

@@ -138,6 +138,42 @@ async fn acks_count_while_the_group_is_deleted_and_after_their_queue_is_removed(
 }
 
 #[tokio::test]
+async fn a_topic_with_a_queue_count_of_zero_loses_nothing() {
+    for (read, write) in [(4, 0), (0, 4), (0, 0)] {
+        let popper = Popper::new(0, |_| ()).await;
+        popper.send_to("T", 1, "retried").await;
+        assert_eq!(names(&popper.pop(32).await), "retried");
+        popper.send_to("T", 2, "backlog").await;
+        for (property, body) in [("DELAY", "delayed"), ("TIMER_DELAY_SEC", "timer")] {
+            popper.peer.ok(Message::new("T").queue(3).property(property, "1").request(body)).await;
+        }
+        for topic in ["T", RETRY] {
+            let fields = format!("topic={topic} readQueueNums={read} writeQueueNums={write} perm=6");
+            popper.call(RequestCode::UPDATE_AND_CREATE_TOPIC, &fields).await;
+        }
+        let mut got = popper.after(INVISIBLE_MS).await;
+        if read == 0 {
+            assert_eq!(names(&got), "retried");
+            popper.set_queues("T", 4).await;
+            got.extend(popper.pop(32).await);
+        }
+        assert_eq!(names(&got), "backlog delayed retried timer", "{read} read and {write} write queues");
+    }
+}
+
+#[tokio::test]
+async fn a_topic_without_queues_rejects_sends_and_no_count_is_zero_by_omission() {
+    let popper = Popper::new(0, |_| ()).await;
+    let update = Request::new(RequestCode::UPDATE_AND_CREATE_TOPIC).field("topic", "T").field("readQueueNums", "4");
+    assert!(popper.peer.rejected(update).await.1.starts_with("writeQueueNums is missing"));
+    popper.set_queues("T", 0).await;
+    for queue_id in [-1, 0] {
+        popper.peer.rejected(Message::new("T").queue(queue_id).request("x")).await;
+    }
+    assert_eq!(names(&popper.pop(32).await), "");
+}
+
+#[tokio::test]
 async fn a_new_group_begins_in_all_queues_at_once_and_reads_all_of_a_later_queue() {
     let popper = Popper::new(0, |settings| settings.store.access_message_in_memory_max_ratio = 0).await;
     let send_three = async |queue_id: i32| {
