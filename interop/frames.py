@@ -6,6 +6,7 @@ Java's client writes. The instruction counts in bench/instructions.json depend o
 
 import base64
 import hmac
+import io
 import json
 import re
 import struct
@@ -18,6 +19,8 @@ VERSION = 479
 RESPONSE, ONE_WAY = 1, 2
 PREFIX = struct.Struct(">II")
 HEADER_LENGTH_MASK = 0xFFFFFF
+# The start of a binary header: code, language, version, opaque, flag, and the remark's length.
+BINARY_START = struct.Struct(">hBhiii")
 COMPACT = json.JSONEncoder(separators=(",", ":"))
 
 Header = dict[str, Any]
@@ -44,7 +47,7 @@ def binary_request(code: int, fields: Mapping[str, object], body: bytes = b"", *
     """A request with the header encoding ROCKETMQ."""
     encoded = ((key.encode(), str(value).encode()) for key, value in fields.items())
     pairs = b"".join(len(key).to_bytes(2) + key + len(value).to_bytes(4) + value for key, value in encoded)
-    return pack(struct.pack(">hBhiiii", code, 0, VERSION, opaque, 0, 0, len(pairs)) + pairs, body, is_binary=True)
+    return pack(BINARY_START.pack(code, 0, VERSION, opaque, 0, 0) + len(pairs).to_bytes(4) + pairs, body, is_binary=True)
 
 
 def signed(fields: Mapping[str, object], body: bytes, user: str, password: str) -> dict[str, str]:
@@ -87,10 +90,24 @@ def decode(frame: bytes) -> tuple[Header, bytes]:
 
 
 def read(source: Source) -> tuple[Header, bytes]:
-    """The JSON header and the body of the next frame."""
+    """The header and the body of the next frame."""
     length, word = PREFIX.unpack(exactly(source, 8))
     data, body = exactly(source, length - 4), word & HEADER_LENGTH_MASK
-    return json.loads(data[:body]), data[body:]
+    parse = binary_header if word >> 24 else json.loads
+    return parse(data[:body]), data[body:]
+
+
+def binary_header(data: bytes) -> Header:
+    """Decodes the header encoding ROCKETMQ."""
+    take = io.BytesIO(data).read
+    code, _, version, opaque, flag, remark_bytes = BINARY_START.unpack(take(BINARY_START.size))
+    remark = take(remark_bytes).decode()
+    take(4)
+    fields = {}
+    while length := take(2):
+        key = take(int.from_bytes(length)).decode()
+        fields[key] = take(int.from_bytes(take(4))).decode()
+    return {"code": code, "extFields": fields, "flag": flag, "opaque": opaque, "remark": remark, "version": version}
 
 
 def exactly(source: Source, count: int) -> bytes:

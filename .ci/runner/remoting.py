@@ -40,11 +40,18 @@ class Connection:
         self._socket.close()
 
     def call(self, code: int, body: bytes = b"", **fields: Word) -> Response:
-        self._socket.sendall(frames.request(code, fields, body))
-        header, received = frames.read(self._reader.read)
+        header, received = self.exchange(frames.request(code, fields, body))
         if header["code"] != 0:
             raise RejectedError(f"port {self.port}, request {code}: code {header['code']}, {header.get('remark')}")
         return Response(header.get("extFields") or {}, received)
+
+    def exchange(self, frame: bytes) -> tuple[frames.Header, bytes]:
+        """Returns the response, whatever its code is. The server's own requests are skipped."""
+        self._socket.sendall(frame)
+        while True:
+            header, body = frames.read(self._reader.read)
+            if header["flag"] & frames.RESPONSE:
+                return header, body
 
     def one_way(self, code: int, body: bytes = b"", **fields: Word) -> None:
         self._socket.sendall(frames.request(code, fields, body, flag=frames.ONE_WAY))

@@ -25,6 +25,12 @@ def test_a_request_has_the_bytes_of_javas(form, encode):
     assert encoded == frame
 
 
+def test_a_binary_header_is_read():
+    vector, frame = recorded("SendMessageRequestHeader/ROCKETMQ")
+    header, _ = frames.read(io.BytesIO(frame).read)
+    assert all(header[key] == vector[key] for key in ["code", "opaque", "extFields"])
+
+
 def test_a_frame_is_read_in_pieces_and_not_before_it_is_complete():
     vector, frame = recorded("SendMessageRequestHeader/JSON")
     stream = io.BytesIO(frame + frame[:-1])
