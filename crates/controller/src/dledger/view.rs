@@ -158,6 +158,8 @@ pub(crate) struct View {
     pub is_new: bool,
     /// This member has found that its log comes from another group, and never joins.
     pub has_foreign_log: bool,
+    /// The tick at which a member with another history last showed itself as the master of a majority.
+    pub foreign_master_at: Option<u64>,
     /// This member has started with a copy of its saved state.
     pub is_copy: bool,
     pub admissions: Admissions,
@@ -186,6 +188,7 @@ impl View {
             disputed_at: None,
             is_new: false,
             has_foreign_log: false,
+            foreign_master_at: None,
             is_copy: false,
             admissions: Admissions::default(),
             others: group.others().map(|peer| (peer.id, RemoteMember::default())).collect_tree(),
@@ -283,6 +286,11 @@ impl View {
     pub(crate) fn is_waiting_copy(&self) -> bool {
         let is_minority_absent = (self.majority..=self.others.len()).contains(&self.linked().count());
         self.is_copy && !self.me.has_joined && !self.has_foreign_log && is_minority_absent
+    }
+
+    /// Whether a majority follows a master that has another history than this member.
+    pub(crate) fn has_foreign_master(&self) -> bool {
+        self.foreign_master_at.is_some_and(|at| self.ticks < at + u64::from(FAILURE_TICKS_MAX))
     }
 
     /// Whether the master can do without this member, which is leaving.

@@ -48,10 +48,10 @@ pub(super) fn problem(group: &Group, view: &View) -> Option<String> {
             "another broker runs with dLegerSelfId={me}, so this one does not join the group; give each a unique id"
         ));
     }
-    if view.has_foreign_log {
+    if view.has_foreign_log || view.has_foreign_master() {
         return Some(format!(
-            "the group {} was created without this broker's log, so this broker does not join it; decide whose messages to \
-             keep, stop all members, and empty the other stores",
+            "the group {} was created without this broker's log, so this broker does not join it; run `raptormq \
+             replicas resume` to copy the group's log, or keep this one: stop all members, and empty the other stores",
             group.name
         ));
     }
@@ -165,7 +165,12 @@ fn check(node: &Node, peer: &Peer, frame: &[u8]) -> Result<Status, Rejection> {
     match (status.election, node.shared.view.read(|view| view.me.election)) {
         _ if status.process.id != peer.id => Err(Rejection::Foreign),
         (Some(theirs), Some(ours)) if theirs.history != ours.history => {
-            node.shared.change(|view| view.lost(peer.id));
+            node.shared.change(|view| {
+                view.lost(peer.id);
+                if status.has_majority && status.served == theirs.epoch {
+                    view.foreign_master_at = Some(view.ticks);
+                }
+            });
             Err(Rejection::OtherHistory)
         }
         _ => Ok(status),
