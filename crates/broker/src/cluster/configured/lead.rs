@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raptormq_protocol::body::HARuntimeInfo;
-use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{Client, Request};
 use tokio::time::{Instant, sleep};
 
@@ -184,7 +184,8 @@ pub(crate) async fn running_master(cluster: &Arc<Cluster>) -> Option<String> {
     let (client, request) =
         (group_clients::group_client(cluster, client, false), Request::new(RequestCode::GET_BROKER_HA_STATUS));
     let response = client.call(&master, request, INTERVAL_SHORT).await.ok()?;
-    peer::body_of::<HARuntimeInfo>(&response).ok()?.master.then_some(master)
+    let is_rocketmq_4 = response.code == ResponseCode::REQUEST_CODE_NOT_SUPPORTED;
+    (is_rocketmq_4 || peer::body_of::<HARuntimeInfo>(&response).ok()?.master).then_some(master)
 }
 
 /// At a slave that is promoted: returns whether it may append at once. If not, sends are rejected from now on.
